@@ -16,6 +16,7 @@ use synod_telemetry::{Event, Telemetry};
 
 use crate::disks;
 
+/// Disks, and how full apps are, tell nobody when they change.
 const EVERY: Duration = Duration::from_secs(10);
 
 /// A disk with less free is nearly full: telemetry begins to go then.
