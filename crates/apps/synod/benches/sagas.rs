@@ -8,9 +8,10 @@
 //!
 //! The services are this program, started once more: they answer 200 to everything.
 
+mod client;
 mod house;
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufReader, Write};
 use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -19,6 +20,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
+use client::{cpu_time, message};
 use house::{House, path, report};
 
 const ALONE: usize = 2_000;
@@ -131,27 +133,6 @@ fn request(
     Some((head.split(' ').nth(1)?.parse().ok()?, String::from_utf8(body).ok()?))
 }
 
-/// Reads a request or an answer whose length is told.
-fn message(stream: &mut impl BufRead) -> Option<(String, Vec<u8>)> {
-    let (mut head, mut len) = (String::new(), 0);
-    loop {
-        let begin = head.len();
-        if stream.read_line(&mut head).ok()? == 0 {
-            return None;
-        }
-        let line = head[begin..].to_ascii_lowercase();
-        if let Some(text) = line.strip_prefix("content-length:") {
-            len = text.trim().parse().ok()?;
-        }
-        if line == "\r\n" {
-            break;
-        }
-    }
-    let mut body = vec![0; len];
-    stream.read_exact(&mut body).ok()?;
-    Some((head, body))
-}
-
 /// A service that does all it is asked for.
 fn serve() {
     let port: u16 = env::var("PORT").ok().and_then(|port| port.parse().ok()).expect("a port");
@@ -168,16 +149,4 @@ fn serve() {
             }
         });
     }
-}
-
-/// What processes have used of the processors.
-fn cpu_time(pids: [u64; 2]) -> Duration {
-    let ticks = pids.map(|pid| {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
-        let (_, fields) = stat.rsplit_once(") ").expect("the kernel says so");
-        let fields = fields.split(' ').skip(11).take(2);
-        fields.map(|ticks| ticks.parse::<u64>().expect("a number")).sum::<u64>()
-    });
-    // A tick is a hundredth of a second on all that we measure on.
-    Duration::from_millis(10 * ticks.iter().sum::<u64>())
 }

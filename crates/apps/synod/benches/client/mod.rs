@@ -1,0 +1,38 @@
+//! What benches need that put a daemon under load.
+
+use std::fs;
+use std::io::BufRead;
+use std::time::Duration;
+
+/// Reads a request or an answer whose length is told.
+pub(crate) fn message(stream: &mut impl BufRead) -> Option<(String, Vec<u8>)> {
+    let (mut head, mut len) = (String::new(), 0);
+    loop {
+        let begin = head.len();
+        if stream.read_line(&mut head).ok()? == 0 {
+            return None;
+        }
+        let line = head[begin..].to_ascii_lowercase();
+        if let Some(text) = line.strip_prefix("content-length:") {
+            len = text.trim().parse().ok()?;
+        }
+        if line == "\r\n" {
+            break;
+        }
+    }
+    let mut body = vec![0; len];
+    stream.read_exact(&mut body).ok()?;
+    Some((head, body))
+}
+
+/// What processes have used of the processors.
+pub(crate) fn cpu_time(pids: [u64; 2]) -> Duration {
+    let ticks = pids.map(|pid| {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
+        let (_, fields) = stat.rsplit_once(") ").expect("the kernel says so");
+        let fields = fields.split(' ').skip(11).take(2);
+        fields.map(|ticks| ticks.parse::<u64>().expect("a number")).sum::<u64>()
+    });
+    // A tick is a hundredth of a second on all that we measure on.
+    Duration::from_millis(10 * ticks.iter().sum::<u64>())
+}

@@ -1,0 +1,214 @@
+//! What telemetry costs the daemon, measured from outside: `cargo bench -p synod --bench telemetry [-- DAYS]`.
+//!
+//! - `idle`: the share of one core that daemon and gateway use while an app runs and nothing happens.
+//! - `day`: a soak. A day's worth is 200 spans and 25 log records a second, sent by OTLP over HTTP as fast as the daemon
+//!   takes them. After each quarter it tells the rate by CPU time, memory and disk, which have to become flat.
+//! - `trace by id`, `errors of an operation`: what is asked of the API afterwards.
+
+mod client;
+mod house;
+
+use std::io::{BufReader, Read, Write};
+use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{env, fs, thread};
+
+use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use prost::Message;
+use synod_base::checksum;
+
+use client::{cpu_time, message};
+use house::{House, path, report};
+
+const DAYS: u64 = 2;
+const SPANS_OF_DAY: u64 = 200 * 24 * 60 * 60;
+/// A trace has one log record.
+const SPANS_OF_TRACE: u64 = 8;
+/// As SDKs send them.
+const BATCH: u64 = 512;
+const OPERATIONS: u64 = 10;
+const IDLE: Duration = Duration::from_secs(30);
+const ASKED: u64 = 200;
+
+fn main() {
+    let days = env::args().skip(1).find_map(|arg| arg.parse().ok()).unwrap_or(DAYS);
+    let house = House::new();
+    let (dir, manifest) = (house.path().join("state"), house.path().join("app.toml"));
+    let text = "app = \"bench\"\n[service.a]\nrun = \"sleep 1000000\"\n";
+    fs::write(&manifest, text).expect("the manifest can be written");
+    house.run(&dir, &["up", path(&manifest), "--detach"]);
+    measure_idle(&house, &dir);
+    let sent = soak(&house, &dir, days);
+    measure_questions(&dir, sent);
+}
+
+fn measure_idle(house: &House, dir: &Path) {
+    let pids = house.pids(dir);
+    let before = cpu_time(pids);
+    thread::sleep(IDLE);
+    let share = (cpu_time(pids) - before).div_duration_f64(IDLE);
+    println!("{:32} {:.2} % of a core", "idle", share * 100.0);
+}
+
+/// Answers how many spans were sent.
+fn soak(house: &House, dir: &Path, days: u64) -> u64 {
+    let (pids, mut sdk, mut sent) = (house.pids(dir), Sdk::of(house, dir), 0);
+    for quarter in 1..=4 * days {
+        let (first, before, mut dropped) = (sent, cpu_time(pids), 0);
+        while sent < quarter * SPANS_OF_DAY / 4 {
+            let answer = sdk.export("traces", &spans(sent));
+            let answer = ExportTraceServiceResponse::decode(&*answer).expect("OTLP's answer");
+            dropped += answer.partial_success.map_or(0, |part| part.rejected_spans);
+            sdk.export("logs", &logs(sent));
+            sent += BATCH;
+        }
+        let rate = (sent - first) as f64 / (cpu_time(pids) - before).as_secs_f64();
+        println!(
+            "{:32} {rate:.0} spans a second of CPU time, {dropped} dropped, {:.0} MiB of memory, {} MiB on disk",
+            format!("day {:.2}", quarter as f64 / 4.0),
+            house.resident_mib(dir),
+            bytes_below(&dir.join("telemetry")) >> 20,
+        );
+    }
+    sent
+}
+
+/// Asks for what is among the newest million spans, which are kept.
+fn measure_questions(dir: &Path, sent: u64) {
+    let mut api = BufReader::new(UnixStream::connect(dir.join("api.sock")).expect("it runs"));
+    let mut measure = |what: &str, target: &dyn Fn(u64) -> String| {
+        let ask = |nth| {
+            let began = Instant::now();
+            let answer = exchange(&mut api, &format!("GET {} HTTP/1.1", target(nth)), &[]);
+            assert!(String::from_utf8_lossy(&answer).contains("trace_id"), "it is found");
+            began.elapsed()
+        };
+        report(what, &mut (0..ASKED).map(ask).collect::<Vec<_>>());
+    };
+    measure("trace by id", &|nth| {
+        let id = trace_id(sent - 1 - random(nth) % 1_000_000);
+        format!("/v1/traces/{:032x}", u128::from_be_bytes(id))
+    });
+    measure("errors of an operation", &|nth| {
+        format!("/v1/traces?status=error&operation=things-{}", nth % OPERATIONS)
+    });
+}
+
+/// A program of the app, as far as it exports.
+struct Sdk {
+    stream: BufReader<TcpStream>,
+    token: String,
+}
+
+impl Sdk {
+    fn of(house: &House, dir: &Path) -> Self {
+        let told = house.run(dir, &["exec", "a", "--", "sh", "-c", "echo $SYNOD_URL $SYNOD_TOKEN"]);
+        let (url, token) = told.trim().split_once(' ').expect("an instance has both");
+        let stream = TcpStream::connect(url.trim_start_matches("http://")).expect("it listens");
+        stream.set_nodelay(true).expect("a connection");
+        Self { stream: BufReader::new(stream), token: token.to_owned() }
+    }
+
+    fn export(&mut self, signal: &str, request: &impl Message) -> Vec<u8> {
+        let head = format!(
+            "POST /v1/{signal} HTTP/1.1\r\nauthorization: Bearer {}\r\ncontent-type: application/x-protobuf",
+            self.token
+        );
+        exchange(&mut self.stream, &head, &request.encode_to_vec())
+    }
+}
+
+/// Sends a request, and reads the body of its answer.
+fn exchange(stream: &mut BufReader<impl Read + Write>, head: &str, body: &[u8]) -> Vec<u8> {
+    let head = format!("{head}\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", body.len());
+    stream.get_mut().write_all(&[head.as_bytes(), body].concat()).expect("the daemon reads");
+    let (head, body) = message(stream).expect("the daemon answers");
+    assert!(head.contains(" 200 "), "{head}{}", String::from_utf8_lossy(&body));
+    body
+}
+
+fn spans(first: u64) -> ExportTraceServiceRequest {
+    let now_ns = now_ns();
+    let spans = (first..first + BATCH).map(|number| span(number, now_ns)).collect();
+    let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
+    let resource_spans = vec![ResourceSpans { scope_spans, ..ResourceSpans::default() }];
+    ExportTraceServiceRequest { resource_spans }
+}
+
+fn span(number: u64, now_ns: u64) -> Span {
+    let (root, chance) = (number / SPANS_OF_TRACE * SPANS_OF_TRACE, random(number));
+    let (operation, is_error) = (chance % OPERATIONS, (chance >> 8).is_multiple_of(100));
+    let span_id = |number| (random(number) | 1).to_be_bytes().to_vec();
+    Span {
+        trace_id: trace_id(number).to_vec(),
+        span_id: span_id(number),
+        parent_span_id: if number == root { Vec::new() } else { span_id(root) },
+        name: format!("things-{operation}"),
+        kind: 2,
+        start_time_unix_nano: now_ns - (chance >> 16) % 500_000_000,
+        end_time_unix_nano: now_ns,
+        attributes: vec![
+            attribute("http.request.method", "GET".into()),
+            attribute("url.path", format!("/things/{operation}/{}", chance >> 32)),
+            attribute("http.route", format!("/things/{operation}/{{id}}")),
+            attribute("server.address", "shop.localhost".into()),
+            attribute("http.response.status_code", if is_error { "500" } else { "200" }.into()),
+            attribute("user_agent.original", "python-requests/2.32.5".into()),
+        ],
+        status: is_error.then(|| Status { message: "it failed".into(), code: 2 }),
+        ..Span::default()
+    }
+}
+
+fn logs(first: u64) -> ExportLogsServiceRequest {
+    let record = |number| LogRecord {
+        time_unix_nano: now_ns(),
+        severity_number: 9,
+        trace_id: trace_id(number).to_vec(),
+        body: text(format!("order {} was placed", random(number))),
+        ..LogRecord::default()
+    };
+    let log_records = (first..first + BATCH).step_by(SPANS_OF_TRACE as usize).map(record).collect();
+    let scope_logs = vec![ScopeLogs { log_records, ..ScopeLogs::default() }];
+    let resource_logs = vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }];
+    ExportLogsServiceRequest { resource_logs }
+}
+
+fn attribute(name: &str, value: String) -> KeyValue {
+    KeyValue { key: name.to_owned(), value: text(value), ..KeyValue::default() }
+}
+
+fn text(value: String) -> Option<AnyValue> {
+    Some(AnyValue { value: Some(Value::StringValue(value)) })
+}
+
+/// That of the span with this number.
+fn trace_id(span: u64) -> [u8; 16] {
+    let trace = span / SPANS_OF_TRACE;
+    (u128::from(random(trace)) << 64 | u128::from(random(!trace))).to_be_bytes()
+}
+
+fn random(number: u64) -> u64 {
+    checksum(0, &number.to_le_bytes())
+}
+
+fn now_ns() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock that is right").as_nanos() as u64
+}
+
+fn bytes_below(path: &Path) -> u64 {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| bytes_below(&entry.path())).sum(),
+        // A file, or a slice that has just gone.
+        Err(_) => fs::metadata(path).map_or(0, |file| file.len()),
+    }
+}
