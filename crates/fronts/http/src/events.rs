@@ -6,6 +6,7 @@
 mod again;
 mod answer;
 mod commit;
+mod groups;
 mod keys;
 mod programs;
 mod publish;

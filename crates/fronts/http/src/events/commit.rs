@@ -164,6 +164,12 @@ impl Commit {
         self.marks.push(mark(whose, format!("{TAKEN}{by}\0{id}"), 0));
     }
 
+    /// Its one append, if it is one event that comes now and answers none.
+    pub(super) fn into_single(mut self) -> Option<Append> {
+        let is_single = self.is_later == [false] && self.answered == 0;
+        self.appends.pop().filter(|_| is_single)
+    }
+
     /// Does it.
     pub(crate) async fn run(mut self, api: &Api, whose: &Whose) -> Result<Done, Failure> {
         if let Some(key) = self.key.take() {

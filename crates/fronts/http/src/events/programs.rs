@@ -9,6 +9,7 @@ use synod_serve::Connection;
 use synod_telemetry::Source;
 use tokio::io::AsyncReadExt;
 
+use super::groups::Groups;
 use super::{publisher, routes};
 use crate::api::{Api, no_such_endpoint, no_such_method};
 use crate::extract::BODY_BYTES_MAX;
@@ -26,6 +27,7 @@ const HTTP2: &[u8] = b"PRI * HTTP/2";
 pub struct ForPrograms {
     api: Api,
     passes: Passes,
+    groups: Groups,
     router: Router,
 }
 
@@ -42,14 +44,16 @@ impl Api {
             .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
             .layer(from_fn_with_state((passes.clone(), self.clone()), check))
             .with_state(self.clone());
-        ForPrograms { api: self.clone(), passes, router }
+        ForPrograms { api: self.clone(), passes, groups: Groups::default(), router }
     }
 }
 
 impl synod_serve::Front for ForPrograms {
     async fn serve(self, Connection { mut io, .. }: Connection) {
-        let Self { api, passes, router } = self;
-        let Some(received) = publisher::serve(&mut io, &api, &passes).await else { return };
+        let Self { api, passes, groups, router } = self;
+        let Some(received) = publisher::serve(&mut io, &api, &passes, &groups).await else {
+            return;
+        };
         let (rest, writer) = tokio::io::split(io);
         let speaks_http2 = received.get_ref().starts_with(HTTP2);
         let io = tokio::io::join(received.chain(rest), writer);

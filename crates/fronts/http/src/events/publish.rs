@@ -8,6 +8,7 @@ use synod_store::{Expect, Revision};
 
 use super::Whose;
 use super::commit::{Commit, Done, Failure};
+use super::groups::Groups;
 use super::query::NoneCame;
 use crate::api::Api;
 use crate::extract::{Params, Raw};
@@ -47,12 +48,21 @@ pub(crate) async fn publish(
     Ok(Json(Published { revision: None, ..answer(done, is_batch) }))
 }
 
-/// Appends an event to its stream.
+/// Appends an event to its stream, with others of the moment if it can.
 pub(super) async fn publish_one(
     api: &Api,
+    groups: &Groups,
     whose: &Whose,
     event: &Event,
 ) -> Result<Published, Problem> {
+    let mut commit = Commit::default();
+    commit.append(whose, event, Expect::Any)?;
+    if let Some(append) = commit.into_single()
+        && let Some(position) = groups.append(api.store(), append).await?
+    {
+        let places = Places::Position(Some(position.get()));
+        return Ok(Published { places, revision: None, duplicate: false });
+    }
     let events = std::slice::from_ref(event);
     let done = append(api, whose, Commit::default(), events, Expect::Any).await?;
     Ok(Published { revision: None, ..answer(done, false) })

@@ -15,6 +15,7 @@ use synod_events::Event;
 use synod_serve::Io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::groups::Groups;
 use super::{Whose, publish};
 use crate::api::Api;
 use crate::extract::BODY_BYTES_MAX;
@@ -54,7 +55,12 @@ enum Parsed<'a> {
 
 /// Publishes what a program sends until it hangs up, or until the API's tasks are cancelled. Returns what was received
 /// and not answered when that needs the usual way.
-pub(super) async fn serve(io: &mut Io, api: &Api, passes: &Passes) -> Option<Cursor<BytesMut>> {
+pub(super) async fn serve(
+    io: &mut Io,
+    api: &Api,
+    passes: &Passes,
+    groups: &Groups,
+) -> Option<Cursor<BytesMut>> {
     let mut received = BytesMut::new();
     let mut answer = Vec::new();
     let mut cancelled = pin!(api.tasks().cancelled());
@@ -63,7 +69,7 @@ pub(super) async fn serve(io: &mut Io, api: &Api, passes: &Passes) -> Option<Cur
             Parsed::Other => return Some(Cursor::new(received)),
             Parsed::Publish(head) if head.len + head.body_len <= received.len() => {
                 let len = head.len + head.body_len;
-                match publish(api, passes, head.token, &received[head.len..len]).await {
+                match publish(api, passes, groups, head.token, &received[head.len..len]).await {
                     Some(published) => write(&mut answer, &published, api.tasks().is_cancelled()),
                     None => return Some(Cursor::new(received)),
                 }
@@ -97,11 +103,17 @@ async fn fill(
 }
 
 /// The answer's body; `None` when the usual way has to say what is wrong.
-async fn publish(api: &Api, passes: &Passes, token: &[u8], body: &[u8]) -> Option<Vec<u8>> {
+async fn publish(
+    api: &Api,
+    passes: &Passes,
+    groups: &Groups,
+    token: &[u8],
+    body: &[u8],
+) -> Option<Vec<u8>> {
     let holder = passes.holder(token)?;
     let event = Event::from_json(body).ok()?;
     let whose = Whose::program(api, &holder.app).await.ok()?;
-    let published = publish::publish_one(api, &whose, &event).await.ok()?;
+    let published = publish::publish_one(api, groups, &whose, &event).await.ok()?;
     let mut body = serde_json::to_vec(&published).ok()?;
     body.push(b'\n');
     Some(body)
