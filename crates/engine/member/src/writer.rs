@@ -35,12 +35,19 @@ impl Job {
             Self::Read { .. } => Lane::Snapshot,
         }
     }
+
+    /// Whether it only writes records, as one does after each batch of the log that has any.
+    fn writes_records(&self) -> bool {
+        let is_record =
+            |op: &DiskOp| matches!(op, DiskOp::Write { file: FileName::Records { .. }, .. });
+        matches!(self, Self::Execute(job) if job.ops.iter().all(is_record))
+    }
 }
 
 /// Executes jobs until no more can come, or one of the log fails.
 pub(crate) fn run(mut files: Files, jobs: &Receiver<Job>, mailbox: &Mailbox) {
     while let Ok(job) = jobs.recv() {
-        let lane = job.lane();
+        let is_routine = job.lane() == Lane::Log || job.writes_records();
         let report = match job {
             Job::Execute(DiskJob { lane, ticket, ops }) => {
                 let done = ops.into_iter().try_for_each(|op| match op {
@@ -65,10 +72,10 @@ pub(crate) fn run(mut files: Files, jobs: &Receiver<Job>, mailbox: &Mailbox) {
             }
         };
         let has_failed = matches!(report, Input::DiskFailed { .. });
-        match lane {
-            // Somebody waits for what follows, and this thread is awake.
-            Lane::Log => mailbox.carry_on(Message::Disk(report)),
-            Lane::Snapshot => mailbox.post(Message::Disk(report)),
+        match is_routine {
+            // This thread is awake, and waking another costs more than what follows.
+            true => mailbox.carry_on(Message::Disk(report)),
+            false => mailbox.post(Message::Disk(report)),
         }
         if has_failed {
             return;
