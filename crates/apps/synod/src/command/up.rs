@@ -212,7 +212,14 @@ async fn apply(
         redone => redone?,
     };
     taken_down::forget(data_dir, &seen.name)?;
-    let applied = ask(session, &client, "/v1/apply", &mut call);
+    // The daemon reads every instance for the list of apps, which takes as long as an apply that changes nothing.
+    let list = async || client.get::<Vec<AppOverview>>("/v1/apps").await;
+    let mut apps = None;
+    let applied = async {
+        let (plan, listed) = tokio::join!(ask(session, &client, "/v1/apply", &mut call), list());
+        apps = listed.ok();
+        plan
+    };
     let applied = interrupts.beside(terminal, applied).await;
     let mut plan = match applied {
         // Another command took the last app down just now, and the daemon went with it.
@@ -227,8 +234,11 @@ async fn apply(
     let named = surroundings::named(&call.apply.app);
     plan.passed_over.retain(|name| !named.contains(name));
     terminal.say(&plan.to_string());
-    let warn = async || warn_of_renamed(session, &client, &call.apply.app).await;
-    steadily(session, &client, warn).await?;
+    let apps = match apps {
+        Some(apps) => apps,
+        None => steadily(session, &client, list).await?,
+    };
+    warn_of_renamed(session, &apps, &call.apply.app);
     Ok(Started { client, sources: found.sources, was_there: plan.is_empty() })
 }
 
@@ -277,13 +287,11 @@ async fn steadily<T>(
 }
 
 /// The app of this file may have had another name before; that one runs on.
-async fn warn_of_renamed(session: &Session, client: &Client, app: &App) -> Result<()> {
-    let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+fn warn_of_renamed(session: &Session, apps: &[AppOverview], app: &App) {
     for other in apps.iter().filter(|other| other.path == app.path && other.app != app.name) {
         let name = &other.app;
         session.terminal.say(&format!(
             "warning: {name}, an earlier name of this app, still runs; `synod down {name}` ends it"
         ));
     }
-    Ok(())
 }
