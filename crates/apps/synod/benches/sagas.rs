@@ -4,7 +4,7 @@
 //! - `64 side by side`: the same by 64 clients.
 //! - `CPU`: of daemon and gateway, for each saga.
 //! - `parked`: 10,000 that sleep: what each takes in memory, and how long it takes until the last one has been done when the
-//!   daemon was killed and their time came meanwhile.
+//!   daemon was killed and their time came meanwhile. Then the same on three members, of which the leader is killed.
 //!
 //! The services are this program, started once more: they answer 200 to everything.
 
@@ -21,13 +21,13 @@ use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
 use client::{cpu_time, message};
-use house::{House, path, report};
+use house::{House, path, pid_with, report};
 
 const ALONE: usize = 2_000;
 const SIDE_BY_SIDE: usize = 64;
 const TOGETHER: usize = 40_000;
 const PARKED: usize = 10_000;
-const SLEEP: &str = "25s";
+const SLEEP: Duration = Duration::from_secs(25);
 
 fn main() {
     if env::args().nth(1).as_deref() == Some("serve") {
@@ -39,7 +39,7 @@ fn main() {
     let text = format!(
         "app = \"bench\"\n[service.a]\nrun = [{:?}, \"serve\"]\nports.http = \"auto\"\n\
          [saga.three]\nsteps = [{}]\n\
-         [saga.parked]\nsteps = [{{ name = \"rest\", sleep = \"{SLEEP}\" }}, {{ name = \"a\", call = \"a:/a\" }}]\n",
+         [saga.parked]\nsteps = [{{ name = \"rest\", sleep = \"{SLEEP:?}\" }}, {{ name = \"a\", call = \"a:/a\" }}]\n",
         path(&program),
         ["a", "b", "c"]
             .map(|name| format!("{{ name = \"{name}\", call = \"a:/{name}\" }}"))
@@ -49,7 +49,18 @@ fn main() {
     house.run(&dir, &["up", path(&manifest), "--detach"]);
     measure(&house, &dir, "alone", 1, ALONE);
     measure(&house, &dir, "64 side by side", SIDE_BY_SIDE, TOGETHER);
-    measure_parked(&house, &dir);
+    let before = house.resident_mib(&dir);
+    let began = park(&dir);
+    let each = (house.resident_mib(&dir) - before) * 1024.0 / PARKED as f64;
+    println!("{:32} {each:.2} KiB each", "parked");
+    let [daemon, _] = house.pids(&dir);
+    measure_resumed(&dir, "  daemon killed to last one done", began, daemon, daemon);
+    house.run(&dir, &["down", "--all"]);
+
+    let dir = house.path().join("cluster");
+    house.run(&dir, &["up", path(&manifest), "--detach", "--members", "3"]);
+    let (began, [daemon, _]) = (park(&dir), house.pids(&dir));
+    measure_resumed(&dir, "  leader killed to last one done", began, daemon, leader(&house, &dir));
 }
 
 fn measure(house: &House, dir: &Path, what: &str, clients: usize, count: usize) {
@@ -63,34 +74,39 @@ fn measure(house: &House, dir: &Path, what: &str, clients: usize, count: usize) 
     println!("{:32} {:.1} MiB", "  memory", house.resident_mib(dir));
 }
 
-fn measure_parked(house: &House, dir: &Path) {
-    let before = house.resident_mib(dir);
+/// Begins the sagas that sleep, and answers when the last one began.
+fn park(dir: &Path) -> Instant {
     begin_all(dir, "parked", SIDE_BY_SIDE, PARKED, 202);
-    let began = Instant::now();
-    let each = (house.resident_mib(dir) - before) * 1024.0 / PARKED as f64;
-    println!("{:32} {each:.2} KiB each", "parked");
-    let sleep = humantime(SLEEP);
-    // The last ones are due while nobody is there.
-    thread::sleep(sleep.saturating_sub(began.elapsed() + Duration::from_secs(5)));
-    let [daemon, _] = house.pids(dir);
-    assert!(
-        Command::new("kill").args(["-STOP", &daemon.to_string()]).status().expect("kill").success()
-    );
+    Instant::now()
+}
+
+fn leader(house: &House, dir: &Path) -> u64 {
+    let listed = house.run(dir, &["member", "list", "--output", "json"]);
+    let listed: serde_json::Value = serde_json::from_str(&listed).expect("it prints JSON");
+    let mut members = listed["members"].as_array().expect("it lists members").iter();
+    let leader = members.find(|member| member["id"] == listed["leader"]).expect("one leads");
+    pid_with(dir, &format!("\0--name\0{}\0", leader["name"].as_str().expect("a name")))
+}
+
+fn signal(name: &str, pid: u64) {
+    assert!(Command::new("kill").args([name, &pid.to_string()]).status().expect("kill").success());
+}
+
+/// Has the daemon stand still until all sagas are due, and kills the victim.
+fn measure_resumed(dir: &Path, what: &str, began: Instant, daemon: u64, victim: u64) {
+    thread::sleep(SLEEP.saturating_sub(began.elapsed() + Duration::from_secs(5)));
+    signal("-STOP", daemon);
     thread::sleep(Duration::from_secs(6));
-    assert!(
-        Command::new("kill").args(["-KILL", &daemon.to_string()]).status().expect("kill").success()
-    );
+    signal("-KILL", victim);
+    if victim != daemon {
+        signal("-CONT", daemon);
+    }
     let killed = Instant::now();
     let running = || request(&mut connect(dir), "GET", "?state=running&limit=1");
     while !matches!(running(), Some((200, body)) if body.trim() == "{\"sagas\":[]}") {
         thread::sleep(Duration::from_millis(20));
     }
-    println!("{:32} {:.1?}", "  killed to the last one done", killed.elapsed());
-}
-
-fn humantime(text: &str) -> Duration {
-    let seconds = text.strip_suffix('s').and_then(|seconds| seconds.parse().ok());
-    Duration::from_secs(seconds.expect("whole seconds"))
+    println!("{:32} {:.1?}", what, killed.elapsed());
 }
 
 /// Begins sagas by so many clients, and says how long each took to be answered.

@@ -59,7 +59,8 @@ impl House {
     pub(crate) fn pids(&self, data_dir: &Path) -> [u64; 2] {
         let status = self.run(data_dir, &["daemon", "status", "--output", "json"]);
         let status: Value = serde_json::from_str(&status).expect("status prints JSON");
-        [status["health"]["pid"].as_u64().expect("the daemon tells its pid"), gateway_pid(data_dir)]
+        let daemon = status["health"]["pid"].as_u64().expect("the daemon tells its pid");
+        [daemon, pid_with(&data_dir.join("proxy"), "\0--control\0")]
     }
 }
 
@@ -77,17 +78,16 @@ pub(crate) fn path(path: &Path) -> &str {
     path.to_str().expect("temporary paths are text")
 }
 
-fn gateway_pid(data_dir: &Path) -> u64 {
-    let control = data_dir.join("proxy");
-    let control = path(&control);
+/// The process whose command line names something below `dir`, and has these words.
+pub(crate) fn pid_with(dir: &Path, words: &str) -> u64 {
     let pids = fs::read_dir("/proc").expect("/proc lists processes").flatten();
     let mut pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let is_gateway = |pid: &u64| {
+    let has_both = |pid: &u64| {
         let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let command = String::from_utf8_lossy(&command);
-        command.contains("\0--control\0") && command.contains(control)
+        command.contains(words) && command.contains(path(dir))
     };
-    pids.find(is_gateway).expect("the gateway runs")
+    pids.find(has_both).expect("it runs")
 }
 
 /// A number that the kernel tells of a process.
