@@ -17,7 +17,7 @@ fn every_order_reaches_its_listener_in_order_though_service_and_daemon_are_kille
     let mut shop = Shop::new(&["mail"], &[]);
     for nth in 0..300 {
         match nth {
-            50 | 200 => shop.kill(&["listener.py", "mail.seen"]),
+            50 | 200 => shop.kill(&["listener.py", "mail"]),
             // The data plane starts the next one.
             100 => kill(shop.home.daemon_pid(), "KILL"),
             _ => {}
@@ -25,6 +25,7 @@ fn every_order_reaches_its_listener_in_order_though_service_and_daemon_are_kille
         shop.place();
     }
     shop.check();
+    shop.check_rebuilt("mail");
 }
 
 #[test]
@@ -45,14 +46,15 @@ fn every_order_survives_kills_at_random() {
             shop.place();
         }
         match random.below(7) {
-            0 | 1 => shop.kill(&["listener.py", "mail.seen"]),
-            2 => shop.kill(&["listener.py", "stats.seen"]),
+            0 | 1 => shop.kill(&["listener.py", "mail"]),
+            2 => shop.kill(&["listener.py", "stats"]),
             3 => shop.kill(&["daemon", "run"]),
             member => shop.kill(&["server", "--name", &format!("n{}", member - 3)]),
         }
         killed += 1;
     }
     shop.check();
+    shop.check_rebuilt("mail");
     println!("{} orders, {killed} kills", shop.count);
 }
 

@@ -12,9 +12,9 @@ use crate::home::{Home, PATIENCE, kill};
 
 /// Stores the position of each subject with its own writes, and passes over what comes again.
 const LISTENER: &str = r#"
-import http.server, os, sys, threading
+import http.server, os, threading
 
-file, known, one_at_a_time = sys.argv[1], {}, threading.Lock()
+file, known, one_at_a_time = os.environ["SYNOD_DATA"] + "/seen", {}, threading.Lock()
 if os.path.exists(file):
     for line in open(file):
         subject, position, _ = line.split()
@@ -40,13 +40,13 @@ class Listener(http.server.BaseHTTPRequestHandler):
 http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Listener).serve_forever()
 "#;
 
-/// A service that listens to orders.
+/// A read model of orders. Its argument only names the process.
 fn listener(name: &str) -> String {
     format!(
-        "[service.{name}]\nrun = \"python3 listener.py {name}.seen\"\nports.http = \"auto\"\n\
+        "[service.{name}]\nrun = \"python3 listener.py {name}\"\nports.http = \"auto\"\ndata = \"{name}\"\n\
          restart.backoff = \"10ms..100ms\"\n\
          [subscription.{name}]\non = \"order.*\"\nto = \"{name}:/events\"\nkey = \"subject\"\n\
-         backoff = \"10ms..100ms\"\n"
+         from = \"start\"\nbackoff = \"10ms..100ms\"\n"
     )
 }
 
@@ -109,23 +109,8 @@ impl Shop {
     /// Waits until every listener has seen every order, and checks that each came once, in its order, and stands
     /// once in the app's events.
     pub(super) fn check(&self) {
+        self.listeners.iter().for_each(|name| self.check_directory(name));
         let give_up = Instant::now() + PATIENCE;
-        for name in self.listeners {
-            loop {
-                let seen = fs::read_to_string(self.home.path(&format!("{name}.seen")));
-                let seen = seen.unwrap_or_default();
-                if seen.lines().count() >= self.count {
-                    assert_eq!(by_subject(&seen), self.placed, "what {name} has seen");
-                    break;
-                }
-                let came = seen.lines().count();
-                assert!(
-                    Instant::now() < give_up,
-                    "{name} has seen {came} of {} orders",
-                    self.count
-                );
-            }
-        }
         // Positions are gapless: there is no event beside them.
         let end = loop {
             // Whoever answers may have been killed last.
@@ -135,6 +120,24 @@ impl Shop {
             }
         };
         assert_eq!(end["position"], self.count, "each order is there once: {end}");
+    }
+
+    /// Checks that a listener knows the same when it is told of all orders anew.
+    pub(super) fn check_rebuilt(&self, name: &str) {
+        self.home.run(["projection", "rebuild", name, "--wait"]).expect_code(0);
+        self.check_directory(&format!("{name}.1"));
+    }
+
+    fn check_directory(&self, directory: &str) {
+        let (file, give_up) = (self.home.path(directory).join("seen"), Instant::now() + PATIENCE);
+        loop {
+            let seen = fs::read_to_string(&file).unwrap_or_default();
+            let came = seen.lines().count();
+            if came >= self.count {
+                return assert_eq!(by_subject(&seen), self.placed, "what is in {directory}");
+            }
+            assert!(Instant::now() < give_up, "{directory} has {came} of {} orders", self.count);
+        }
     }
 }
 
