@@ -633,6 +633,16 @@ impl Keyspaces {
             || self.keyspaces.iter().any(|keyspace| keyspace.held_bytes() > held.bytes_max)
     }
 
+    /// About how long a snapshot of the present state is.
+    #[must_use]
+    pub fn snapshot_len(&self) -> u64 {
+        let len = |keyspace: &Keyspace| {
+            let stats = keyspace.stats();
+            stats.live_bytes + stats.history_bytes + keyspace.streams.snapshot_len()
+        };
+        self.keyspaces.iter().map(len).sum()
+    }
+
     /// How much is used of what this member may hold for a running snapshot, in thousandths. Past all
     /// of it the snapshot is given up.
     #[must_use]

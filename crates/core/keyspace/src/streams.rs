@@ -197,6 +197,12 @@ impl Streams {
         self.recent.unpin();
     }
 
+    /// About how many bytes a snapshot takes for them.
+    pub(crate) fn snapshot_len(&self) -> u64 {
+        let each = 1 + size_of::<NameHash>() + size_of::<Head>();
+        (each * self.heads.len()) as u64 + self.recent.snapshot_len()
+    }
+
     /// How much is put aside for a snapshot.
     pub(crate) fn kept(&self) -> usize {
         self.heads.kept() + self.recent.kept()

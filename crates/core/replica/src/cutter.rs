@@ -306,7 +306,8 @@ impl Replica {
             cursor,
             chunks: 0,
             frames: Frames::default(),
-            len_expected: self.snapshot_len_expected(),
+            // Rather too much: writers that are slowed would wait for all that comes after it at once.
+            len_expected: self.keyspaces.snapshot_len() / 8 * 9,
             grown_before,
             hurry: None,
             has_slowed: false,

@@ -69,12 +69,6 @@ impl Cutting {
 }
 
 impl Replica {
-    /// About how long a snapshot of the present state is.
-    pub(crate) fn snapshot_len_expected(&self) -> u64 {
-        let stats = self.keyspaces.names().filter_map(|(id, _)| self.keyspaces.stats(id).ok());
-        stats.map(|stats| stats.live_bytes + stats.history_bytes).sum()
-    }
-
     /// Hurries the cut if it follows a lost one, or has fallen behind.
     pub(crate) fn hurry(&self, cutting: &mut Cutting) {
         let used = self.room_used();

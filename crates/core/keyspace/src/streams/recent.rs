@@ -61,6 +61,12 @@ impl Outline {
         Self { labels: hashes.into_iter().map(label).collect(), once }
     }
 
+    /// Its bytes in a snapshot: a tag, the labels with their count, and the name if there is one.
+    fn snapshot_len(&self) -> u64 {
+        let name = self.once.map_or(0, |name| size_of_val(&name));
+        (6 + HASH_LEN * self.labels.len() + name) as u64
+    }
+
     fn label(&self, hash: u64) -> Option<&Label> {
         let nth = self.labels.binary_search_by_key(&hash, |label| label.hash).ok()?;
         Some(&self.labels[nth])
@@ -75,6 +81,8 @@ pub(crate) struct Recent {
     last: Position,
     /// Without gap up to `last`. A snapshot may hold more than the newest.
     outlines: VecDeque<Outline>,
+    /// What they take in a snapshot.
+    bytes: u64,
     /// The newest record with each label.
     labels: BTreeMap<u64, Position>,
     names: BTreeMap<NameHash, Position>,
@@ -95,6 +103,7 @@ impl Recent {
             max,
             last,
             outlines: VecDeque::new(),
+            bytes: 0,
             labels: BTreeMap::new(),
             names: BTreeMap::new(),
             held: None,
@@ -103,6 +112,11 @@ impl Recent {
 
     pub(crate) fn last(&self) -> Position {
         self.last
+    }
+
+    /// About how many bytes a snapshot takes for them.
+    pub(crate) fn snapshot_len(&self) -> u64 {
+        self.bytes
     }
 
     /// The record before the newest ones, and the last one.
@@ -160,6 +174,7 @@ impl Recent {
             // Doubled, it would stay half empty once there are as many as ever.
             self.outlines.reserve_exact(self.outlines.len() / 8 + 8);
         }
+        self.bytes += outline.snapshot_len();
         self.outlines.push_back(outline);
         if leaving == self.oldest() {
             return None;
@@ -176,6 +191,7 @@ impl Recent {
                 return;
             }
             let Some(outline) = self.outlines.pop_front() else { return };
+            self.bytes -= outline.snapshot_len();
             for label in &outline.labels {
                 if self.labels.get(&label.hash) == Some(&first) {
                     self.labels.remove(&label.hash);

@@ -1,10 +1,10 @@
 //! Snapshots: cut while writes go on, kept in twos, done without when damaged.
 
-use synod_keyspace::{Held, HistoryBudget};
+use synod_keyspace::{Command, Held, HistoryBudget};
 use synod_replica::{Answer, Error, Lane, OpenError, Options, Warning};
 use synod_wal::FileName;
 
-use crate::world::{World, put, seconds, small, without_snapshots};
+use crate::world::{World, append, put, seconds, small, without_snapshots};
 
 fn snapshots(world: &World) -> Vec<FileName> {
     let files = world.disk.files();
@@ -81,6 +81,36 @@ fn a_snapshot_that_was_given_up_is_followed_by_a_faster_one() {
     assert!(matches!(world.replies[&token], Ok(Answer::Snapshot { .. })));
     assert!((2..20).contains(&writes), "{writes} writes meanwhile");
     assert!(world.warnings.contains(&Warning::WritesSlowed));
+}
+
+/// Streams are no keys, and may be nearly all of a snapshot.
+#[test]
+fn a_snapshot_of_streams_slows_writes_evenly() {
+    const STREAMS: usize = 4000;
+    let held = Held { entries_max: 40, ..Held::default() };
+    let options =
+        Options { held, feature_level: 4, snapshot_chunk_bytes: 3000, ..without_snapshots() };
+    let mut world = World::new(options);
+    world.settled(Command::RaiseFeatures { level: 4 }).expect("applied");
+    let order = |nth: usize| append(&format!("order-{}", nth % STREAMS), "placed");
+    (0..STREAMS).for_each(|nth| drop(world.settled(order(nth)).expect("applied")));
+    let token = world.snapshot();
+    // For how many jobs of the snapshots' lane each write waited. That lane gets little of the disk.
+    let mut waits = Vec::new();
+    while !world.replies.contains_key(&token) {
+        let (write, mut jobs) = (world.propose(order(waits.len())), 0);
+        while !world.replies.contains_key(&write) {
+            let lane = if world.has_work(Lane::Log) { Lane::Log } else { Lane::Snapshot };
+            jobs += usize::from(lane == Lane::Snapshot);
+            world.disk_job(lane);
+        }
+        waits.push(jobs);
+        world.disk_job(Lane::Snapshot);
+        world.disk_job(Lane::Snapshot);
+    }
+    assert!(matches!(world.replies[&token], Ok(Answer::Snapshot { .. })), "it is not given up");
+    let (longest, all) = (waits.iter().max().expect("some came"), waits.iter().sum::<usize>());
+    assert!(4 * longest < all, "{waits:?}");
 }
 
 #[test]
