@@ -12,12 +12,15 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
 
-use synod_base::{Time, Xoshiro256, decode_all, encode_to_vec};
+use synod_base::{Bytes, Encode, Time, Xoshiro256, decode_all};
 use synod_keyspace::{Command, Error as Refusal, Origin, Request};
 use synod_raft::{Entry, Payload};
 
 use crate::watch::Woken;
 use crate::{Answer, Error, Replica, Token};
+
+/// Room for encoding that is kept from one request to the next.
+const SCRATCH_BYTES: usize = 256 << 10;
 
 /// Proposals that are not answered.
 #[derive(Debug)]
@@ -30,6 +33,8 @@ pub(crate) struct Proposals {
     bytes: usize,
     /// The newest time given to an entry.
     time: Time,
+    /// Where requests are encoded: a vector of their own would be copied each time that it grows.
+    scratch: Vec<u8>,
 }
 
 #[derive(Debug)]
@@ -45,7 +50,7 @@ impl Proposals {
     /// an earlier life.
     pub(crate) fn new(seed: u64) -> Self {
         let first = 1 << 63 | Xoshiro256::new(!seed).next_u64() >> 2;
-        Self { pending: VecDeque::new(), first, bytes: 0, time: Time::ZERO }
+        Self { pending: VecDeque::new(), first, bytes: 0, time: Time::ZERO, scratch: Vec::new() }
     }
 
     fn push(&mut self, pending: Pending) -> synod_raft::Token {
@@ -104,7 +109,7 @@ impl Replica {
             return Err(Error::TooLarge { len, max });
         }
         let token = self.proposals.push(Pending { token, request, bytes: len });
-        self.raft.take(now, synod_raft::Input::Propose { token, command: payload.into() });
+        self.raft.take(now, synod_raft::Input::Propose { token, command: payload });
         Ok(())
     }
 
@@ -116,16 +121,21 @@ impl Replica {
         let payload = self.encode(&mut request);
         let has_room = self.raft.has_room(payload.len());
         if has_room {
-            self.raft.take(now, synod_raft::Input::ProposeOwn { command: payload.into() });
+            self.raft.take(now, synod_raft::Input::ProposeOwn { command: payload });
         }
         has_room
     }
 
     /// The bytes of a request, at a time not before any that is known.
-    fn encode(&mut self, request: &mut Request) -> Vec<u8> {
+    fn encode(&mut self, request: &mut Request) -> Bytes {
         request.time = request.time.max(self.proposals.time).max(self.keyspaces.clock());
         self.proposals.time = request.time;
-        encode_to_vec(request)
+        let scratch = &mut self.proposals.scratch;
+        request.encode(scratch);
+        let bytes = Bytes::from(&scratch[..]);
+        scratch.clear();
+        scratch.shrink_to(SCRATCH_BYTES);
+        bytes
     }
 
     /// Applies committed entries, in order.
