@@ -13,6 +13,16 @@ use core::ops::Deref;
 pub struct Bytes(Arc<[u8]>);
 
 impl Bytes {
+    /// `len` bytes that `fill` writes where they stay, which spares a copy.
+    ///
+    /// # Errors
+    /// What `fill` answers.
+    pub fn filled<E>(len: usize, fill: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Self, E> {
+        let mut bytes: Arc<[u8]> = core::iter::repeat_n(0, len).collect();
+        fill(Arc::make_mut(&mut bytes))?;
+        Ok(Self(bytes))
+    }
+
     /// The bytes as UTF-8 text, with replacement characters where they are not.
     #[must_use]
     pub fn to_text_lossy(&self) -> String {

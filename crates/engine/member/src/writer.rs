@@ -11,7 +11,7 @@ use std::sync::mpsc::Receiver;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use synod_base::Ticket;
+use synod_base::{Bytes, Ticket};
 use synod_replica::{DiskJob, Failure, Input, Lane};
 use synod_wal::{DiskOp, FileName};
 
@@ -68,7 +68,7 @@ pub(crate) fn run(mut files: Files, jobs: &Receiver<Job>, mailbox: &Mailbox) {
             Job::Read { ticket, file, offset, len } => {
                 let bytes = files.read(file, offset, len);
                 let bytes = bytes.inspect_err(|error| tracing::warn!(%file, %error, "no reading"));
-                Input::DiskRead { ticket, bytes: bytes.ok().map(Into::into) }
+                Input::DiskRead { ticket, bytes: bytes.ok() }
             }
         };
         let has_failed = matches!(report, Input::DiskFailed { .. });
@@ -181,10 +181,9 @@ impl Files {
     }
 
     /// Reads a part of a file, whatever it is opened for here.
-    fn read(&self, name: FileName, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; len];
-        File::open(self.path(name))?.read_exact_at(&mut bytes, offset)?;
-        Ok(bytes)
+    fn read(&self, name: FileName, offset: u64, len: usize) -> io::Result<Bytes> {
+        let file = File::open(self.path(name))?;
+        Bytes::filled(len, |bytes| file.read_exact_at(bytes, offset))
     }
 
     fn write(&mut self, name: FileName, offset: u64, bytes: &[u8]) -> io::Result<()> {

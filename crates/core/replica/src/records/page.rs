@@ -358,7 +358,7 @@ impl Replica {
     fn on_part(&mut self, mut page: Page, part: Part, bytes: &[u8]) {
         let FileName::Records { keyspace, first } = part.file else { return };
         let stream = FrameStream::records(keyspace, first);
-        let (mut at, mut there) = (0, BTreeMap::new());
+        let (mut at, mut there) = (0, Vec::new());
         while let Some(len) = claimed_len(&bytes[at..])
             && let Some(frame) = bytes[at..].get(..len)
         {
@@ -371,7 +371,7 @@ impl Replica {
                 let Ok(record) = Appended::decode(keyspace, frame.payload) else {
                     return self.miss(&page, &Missing::Lost);
                 };
-                there.insert(record.position, Arc::new(record));
+                there.push(Arc::new(record));
             }
         }
         if at == 0 {
@@ -380,9 +380,14 @@ impl Replica {
             let len = if claimed > bytes.len() as u64 { claimed } else { 0 };
             return self.read_part(page, Part { len, ..part });
         }
-        let is_found = there.contains_key(&page.wanted);
+        // A file has its records without a gap.
+        let find = |wanted: Position| {
+            let nth = wanted.get().checked_sub(there.first()?.position.get())?;
+            there.get(usize::try_from(nth).ok()?).filter(|record| record.position == wanted)
+        };
+        let is_found = find(page.wanted).is_some();
         while page.room > 0
-            && let Some(record) = there.get(&page.wanted)
+            && let Some(record) = find(page.wanted)
         {
             page.take(Arc::clone(record));
         }

@@ -3,6 +3,8 @@
 //! The body of a record is the event as JSON, without what the store knows better: its position, its revision in the
 //! stream, and its time when the publisher gave none. Readers get these as attributes.
 
+use std::fmt::Display;
+use std::io::Write;
 use std::time::{Duration, UNIX_EPOCH};
 
 use synod_store::{Appended, Bytes, Record};
@@ -37,7 +39,7 @@ impl Event {
     pub fn from_record(appended: &Appended) -> Result<Self, Invalid> {
         let mut event = Self::from_json(&appended.record.body)?;
         if event.value("time").is_none() {
-            event.attributes.push(("time".into(), Value::from(time_of(appended))));
+            event.attributes.push(("time".into(), Value::from(time_of(appended).to_string())));
         }
         for (name, number) in
             GIVEN.into_iter().zip([appended.position.get(), appended.revision.get()])
@@ -54,18 +56,16 @@ pub fn json_of(appended: &Appended, out: &mut Vec<u8>) -> bool {
     let Some(rest) = appended.record.body.strip_prefix(HEAD.as_bytes()) else { return false };
     out.extend_from_slice(HEAD.as_bytes());
     if !rest.starts_with(TIME.as_bytes()) {
-        out.extend_from_slice(format!(r#"{TIME}"{}""#, time_of(appended)).as_bytes());
+        write!(out, r#"{TIME}"{}""#, time_of(appended)).expect("memory takes it");
     }
     let (position, revision) = (appended.position.get(), appended.revision.get());
-    out.extend_from_slice(
-        format!(r#","position":"{position}","revision":"{revision}""#).as_bytes(),
-    );
+    write!(out, r#","position":"{position}","revision":"{revision}""#).expect("memory takes it");
     out.extend_from_slice(rest);
     true
 }
 
 /// The agreed time, to the microsecond: more is more than some clients read.
-fn time_of(appended: &Appended) -> String {
+fn time_of(appended: &Appended) -> impl Display {
     let time = UNIX_EPOCH + Duration::from_nanos(appended.time.as_nanos());
-    humantime::format_rfc3339_micros(time).to_string()
+    humantime::format_rfc3339_micros(time)
 }
