@@ -46,6 +46,12 @@ impl Connection {
         .await
     }
 
+    /// So many bytes, as text. A lossy conversion would take the client longer than a replay takes the servers.
+    pub(crate) async fn text(&mut self, len: usize) -> String {
+        let text = |bytes: &[u8]| std::str::from_utf8(bytes).expect("text was sent").to_owned();
+        self.receive(|bytes| Some((text(bytes.get(..len)?), len))).await
+    }
+
     /// So many bytes.
     pub(crate) async fn skip(&mut self, len: usize) {
         self.receive(|bytes| (bytes.len() >= len).then_some(((), len))).await;

@@ -64,11 +64,7 @@ impl Nats {
                 Some("MSG") => {
                     let len = head.rsplit(' ').next().and_then(|len| len.parse::<usize>().ok());
                     let len = len.expect("a message has a length");
-                    let whole = |bytes: &[u8]| {
-                        let body = bytes.get(..len + 2)?;
-                        Some((String::from_utf8_lossy(&body[..len]).into_owned(), len + 2))
-                    };
-                    return (head, self.connection.receive(whole).await);
+                    return (head, self.connection.text(len + 2).await);
                 }
                 Some("PING") => self.connection.send(b"PONG\r\n").await,
                 _ => assert!(head.starts_with("INFO") || head == "PONG", "{head}"),

@@ -76,9 +76,7 @@ impl Synod {
             }
             assert!(!line.starts_with("transfer-encoding"), "answers have a length");
         }
-        let whole =
-            |bytes: &[u8]| Some((String::from_utf8_lossy(bytes.get(..len)?).into_owned(), len));
-        let body = self.connection.receive(whole).await;
+        let body = self.connection.text(len).await;
         assert!(status.contains(" 200 "), "{status}: {body}");
         body
     }
