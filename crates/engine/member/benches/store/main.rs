@@ -17,6 +17,10 @@ use figures::{cpu_seconds, peak_mb, report, resident_mb};
 use synod_member::{Member, MemberStore, Options};
 use synod_store::{Consistency, KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn};
 
+/// That of the program.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const IN_FLIGHT: usize = 64;
 const PUTS: usize = 200_000;
 /// Puts per round while the snapshot's end is looked out for, and in what it is compared with.
