@@ -56,7 +56,17 @@ pub fn beside_last(
 /// # Errors
 /// When the records can't be removed.
 pub fn forget(data_dir: &Path, app: &str) -> io::Result<()> {
-    match fs::remove_dir_all(kept(data_dir).join("instances").join(app)) {
+    const ATTEMPTS: usize = 10;
+    let remove = || fs::remove_dir_all(kept(data_dir).join("instances").join(app));
+    // The agent may be putting the records of the last instances there at this moment.
+    let is_overtaken = |removed: &io::Result<()>| {
+        removed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::DirectoryNotEmpty)
+    };
+    match (0..ATTEMPTS)
+        .map(|_| remove())
+        .find(|removed| !is_overtaken(removed))
+        .unwrap_or_else(remove)
+    {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
