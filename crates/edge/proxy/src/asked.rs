@@ -33,6 +33,8 @@ pub(crate) struct Asked {
     pub(crate) course: Course,
     /// Why it is held, while it is.
     pub(crate) held: Option<Cause>,
+    /// Whether it asks for a stream without a deadline, whose head may come only with its first message.
+    pub(crate) may_be_silent: bool,
     /// The `Content-Type` of a call by gRPC.
     grpc: Option<HeaderValue>,
     /// Whether the next request on the connection begins behind the body.
@@ -53,6 +55,7 @@ impl Asked {
             body: Some(body),
             course: Course::default(),
             held: None,
+            may_be_silent: false,
             grpc: content_type.filter(|media_type| is_grpc(media_type.as_bytes())).cloned(),
             is_http1: downstream.link.is_some(),
             is_expecting: !progress.is_empty() && parts.headers.contains_key(header::EXPECT),

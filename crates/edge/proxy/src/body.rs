@@ -1,5 +1,6 @@
 //! Bodies on their way through: streamed frame by frame, never collected.
 
+use std::fmt::Display;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use crate::expectation::Word;
 use crate::link::Link;
 use crate::pool::Lease;
 use crate::rewind::{Reader, Rewind};
+use crate::sequel::Sequel;
 use crate::silence::Silence;
 
 /// What an error of a body is, in any direction.
@@ -188,12 +190,13 @@ impl Body for RequestBody {
 /// An answer's body on its way to the client. Its request is under way as long as it lives.
 pub(crate) struct ResponseBody {
     content: Content,
+    sequel: Option<Sequel>,
     _in_flight: InFlight,
 }
 
 impl ResponseBody {
-    pub(crate) fn new(content: Content, in_flight: InFlight) -> Self {
-        Self { content, _in_flight: in_flight }
+    pub(crate) fn new(content: Content, sequel: Option<Sequel>, in_flight: InFlight) -> Self {
+        Self { content, sequel, _in_flight: in_flight }
     }
 }
 
@@ -271,7 +274,13 @@ impl Upstream {
     fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
+        sequel: &mut Option<Sequel>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let mut tell = |reason: &dyn Display| {
+            if let Some(sequel) = sequel.take() {
+                sequel.cut_off(reason);
+            }
+        };
         match Pin::new(&mut self.inner).poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => {
                 if let Some(silence) = &mut self.silence {
@@ -284,10 +293,14 @@ impl Upstream {
             }
             // What the program itself says of the end is passed on.
             Poll::Ready(Some(Err(error))) if self.has_grpc_trailers && !is_reset(&error) => {
+                tell(&error);
                 self.lease = None;
                 Poll::Ready(Some(Ok(Frame::trailers(cut_off()))))
             }
-            Poll::Ready(Some(Err(error))) => Poll::Ready(Some(Err(error.into()))),
+            Poll::Ready(Some(Err(error))) => {
+                tell(&error);
+                Poll::Ready(Some(Err(error.into())))
+            }
             Poll::Ready(None) => {
                 self.end();
                 Poll::Ready(None)
@@ -303,7 +316,9 @@ impl Upstream {
                 let Some(silence) = &mut self.silence else { return Poll::Pending };
                 ready!(silence.poll_over(cx));
                 self.lease = None;
-                Poll::Ready(Some(Err("nothing moved for too long".into())))
+                let reason = "nothing moved for too long";
+                tell(&reason);
+                Poll::Ready(Some(Err(reason.into())))
             }
         }
     }
@@ -317,9 +332,10 @@ impl Body for ResponseBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        match &mut self.get_mut().content {
+        let this = self.get_mut();
+        match &mut this.content {
             Content::Own(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-            Content::Upstream(upstream) => upstream.poll_frame(cx),
+            Content::Upstream(upstream) => upstream.poll_frame(cx, &mut this.sequel),
         }
     }
 

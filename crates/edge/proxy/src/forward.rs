@@ -1,5 +1,6 @@
 //! One request's way: sanitize → route → pick → send → answer.
 
+use std::fmt::Display;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,16 +17,18 @@ use synod_routing::{
 };
 use tokio::time::Instant;
 
+use crate::abandoned::Abandoned;
 use crate::answer::answer;
-use crate::asked::{Asked, Course};
+use crate::asked::Asked;
 use crate::body::{Content, InFlight, Kept, RequestBody, ResponseBody, Upstream};
 use crate::expectation::wait_for_word;
-use crate::hold::{Failed, Hope, Wait};
+use crate::hold::{Failed, Hope, Wait, take_patience};
 use crate::link::Upgrade;
 use crate::pool::{Lease, Unavailable, Want};
 use crate::sanitize::{
     Sanitized, X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO, sanitize, strip_response,
 };
+use crate::sequel::Sequel;
 use crate::serve::Downstream;
 use crate::snapshot::{Picked, Snapshot};
 use crate::spans::{End, Request as Begun};
@@ -34,6 +37,8 @@ use crate::tunnel;
 
 /// How many endpoints are tried before a request is given up, while none has seen any of it.
 const ENDPOINTS_MAX: usize = 3;
+
+const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 /// Serves one request.
 pub(crate) async fn forward(
@@ -47,9 +52,13 @@ pub(crate) async fn forward(
     let number = asked.number;
     let begun = begin(&downstream, &parts);
     let mut way = None;
-    let handled = handle(&downstream, parts, &mut asked, &begun, &mut way).await;
-    tell(&downstream, &begun, way.as_ref(), asked.course, &handled);
-    let (response, status) = match handled {
+    let (has_span, handled) = {
+        let open =
+            Open { downstream: &downstream, begun: &begun, asked: &mut asked, way: &mut way };
+        let handled = handle(&downstream, parts, open.asked, &begun, open.way).await;
+        (open.close(&handled), handled)
+    };
+    let (mut response, status) = match handled {
         Ok(response) => {
             let status = response.status();
             (response, status.as_u16())
@@ -65,7 +74,12 @@ pub(crate) async fn forward(
         link.answer_upgrade(number, Upgrade::Declined);
     }
     downstream.counters.answered(status);
-    response.map(|content| ResponseBody::new(content, in_flight))
+    if status >= 500 {
+        begun.trace.name_in(response.headers_mut());
+    }
+    let sequel =
+        way.map(|way| Sequel { downstream, request: begun, tally: way.tally, status, has_span });
+    response.map(|content| ResponseBody::new(content, sequel, in_flight))
 }
 
 /// Notes what its span will say of a request.
@@ -75,26 +89,57 @@ fn begin(downstream: &Downstream, parts: &Parts) -> Begun {
     Begun { begun, method: parts.method.clone(), uri: parts.uri.clone(), trace }
 }
 
-/// Counts a request whose answer begins, and makes its span if it is to have one.
-fn tell(
-    downstream: &Downstream,
-    request: &Begun,
-    way: Option<&Way>,
-    course: Course,
-    handled: &Result<Response<Content>, Cause>,
-) {
-    let shared = &downstream.shared;
-    let took = request.begun.elapsed();
-    let (status, cause) = match handled {
-        Ok(response) => (response.status().as_u16(), None),
-        Err(cause) => (cause.status(), Some(cause)),
-    };
-    let tally = way.map_or(&shared.traffic.stray, |way| &*way.tally);
-    tally.count(status, took);
-    let (service, route) = (tally.service(), tally.route());
-    let instance = way.zip(course.endpoint).map(|(way, place)| way.instance(place));
-    let end = End { service, route, instance, status, took, course, cause };
-    shared.spans.end(request, &end);
+/// A request that is not counted yet. The library drops it when its client leaves, and it is counted then.
+struct Open<'a> {
+    downstream: &'a Downstream,
+    begun: &'a Begun,
+    asked: &'a mut Asked,
+    way: &'a mut Option<Way>,
+}
+
+impl Open<'_> {
+    /// Its answer begins; whether it has a span.
+    fn close(self, handled: &Result<Response<Content>, Cause>) -> bool {
+        let has_span = match handled {
+            Ok(response) => self.tell(response.status().as_u16(), None),
+            Err(cause) => self.tell(cause.status(), Some((cause.code(), cause))),
+        };
+        std::mem::forget(self);
+        has_span
+    }
+
+    /// Counts it, and makes its span if it is to have one.
+    fn tell(&self, status: u16, cause: Option<(&'static str, &dyn Display)>) -> bool {
+        let shared = &self.downstream.shared;
+        let took = self.begun.begun.elapsed();
+        let tally = self.way.as_ref().map_or(&shared.traffic.stray, |way| &*way.tally);
+        tally.count(status, took);
+        let (instance, course) = (self.instance(), self.asked.course);
+        shared.spans.end(self.begun, &End { tally, instance, status, took, course, cause })
+    }
+
+    fn instance(&self) -> Option<&str> {
+        Some(self.way.as_ref()?.instance(self.asked.course.endpoint?))
+    }
+}
+
+impl Drop for Open<'_> {
+    #[cold]
+    fn drop(&mut self) {
+        let begun = self.begun.begun;
+        if self.asked.held.is_some() {
+            self.asked.course.held = begun.elapsed();
+        }
+        let half_closed = self.downstream.link.as_ref().and_then(|link| link.half_closed());
+        let abandoned = Abandoned {
+            asked: self.asked,
+            service: self.way.as_ref().map_or("", Way::service),
+            instance: self.instance(),
+            begun,
+            left: half_closed.unwrap_or_else(Instant::now),
+        };
+        self.tell(abandoned.status(), Some((Abandoned::CODE, &abandoned)));
+    }
 }
 
 /// Has the request answered. `found` is the way that it went last.
@@ -122,7 +167,9 @@ async fn handle(
         upgrade @ Some(_) if is_websocket => upgrade,
         _ => None,
     };
-    let silence_max = way.timeout.filter(|_| !asks_for_stream(&parts.headers));
+    let is_stream = asks_for_stream(&parts.headers);
+    asked.may_be_silent = is_stream && !parts.headers.contains_key(GRPC_TIMEOUT);
+    let silence_max = way.timeout.filter(|_| !is_stream);
     let progress = asked.progress.clone();
     let method = parts.method.clone();
     let mut outbound = Outbound::new(parts, host, asked, downstream, upgrade.is_some());
@@ -291,6 +338,9 @@ impl<'a> Outbound<'a> {
         downstream: &Downstream,
     ) -> Result<(Response<Incoming>, Lease), Cause> {
         let mut wait = downstream.shared.hold.wait(&downstream.tunnels);
+        if let Some(max) = take_patience(&mut self.headers) {
+            wait.shorten(max);
+        }
         loop {
             let Failed { cause, hope } = match self.try_endpoints(way, downstream, &mut wait).await
             {

@@ -292,8 +292,11 @@ impl AsyncRead for Inspected {
                 Poll::Ready(Ok(())) if this.may_be_answered() => {
                     this.is_half_closed = true;
                     this.idle.is_active = false;
-                    let patience = Instant::now() + this.half_closed_max;
-                    this.idle.tick.as_mut().reset(patience);
+                    let now = Instant::now();
+                    this.idle.tick.as_mut().reset(now + this.half_closed_max);
+                    if !this.link.is_idle(this.inspector.heads()) {
+                        this.link.half_close(now);
+                    }
                 }
                 Poll::Ready(end) => return Poll::Ready(end),
                 Poll::Pending => match ready!(this.poll_deadlines(cx)) {

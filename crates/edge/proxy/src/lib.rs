@@ -19,6 +19,7 @@
 //! answer, a lower bound on the rate of bodies, and ejection of endpoints that keep failing (one
 //! that takes no connection is passed over, for that request).
 
+mod abandoned;
 mod alarm;
 mod answer;
 mod asked;
@@ -40,6 +41,7 @@ mod pool;
 mod proxy;
 mod rewind;
 mod sanitize;
+mod sequel;
 mod serve;
 mod silence;
 mod snapshot;
@@ -58,5 +60,5 @@ pub use plane::{Absence, Plane, PlaneError, Reviver, Setup, StandIn, Steering, V
 pub use proxy::{BindError, Proxy};
 pub use spans::RequestSpan;
 pub use synod_routing::{TrustedProxies, TrustedProxiesError};
-pub use traffic::{LATENCY_BOUNDS_US, Served, ServedSoFar};
+pub use traffic::{LATENCY_BOUNDS_US, Served, ServedSoFar, UNANSWERED, is_failure};
 pub use withdrawal::Withdrawal;

@@ -10,6 +10,7 @@ use std::task::Waker;
 
 use parking_lot::Mutex;
 use synod_routing::Refusal;
+use tokio::time::Instant;
 
 /// The shared state of one HTTP/1.1 connection.
 #[derive(Debug, Default)]
@@ -27,6 +28,7 @@ struct Notes {
     body: Option<(u64, Refusal)>,
     upgrade: Option<(u64, Upgrade)>,
     reader: Option<Waker>,
+    half_closed: Option<Instant>,
 }
 
 /// How an upgrade stands that was asked for.
@@ -64,6 +66,16 @@ impl Link {
         // Noted before the look, so that a request that ends meanwhile is either seen or wakes.
         self.note(|notes| notes.reader = Some(reader.clone()));
         self.is_idle(heads)
+    }
+
+    /// The client sends no more from now on.
+    pub(crate) fn half_close(&self, now: Instant) {
+        self.note(|notes| notes.half_closed = Some(now));
+    }
+
+    /// Since when the client sends no more, if so.
+    pub(crate) fn half_closed(&self) -> Option<Instant> {
+        self.noted()?.lock().half_closed
     }
 
     /// The reader gave the library a stand-in for request `number`, which is refused.

@@ -1,11 +1,13 @@
 //! Requests as spans of their traces: those that failed, slow ones, and a sample of the rest.
 //!
-//! A request without a trace begins one here. Its `traceparent` says whether it is in the sample, so that
-//! the services behind record the same traces and no others. Of one that comes with a trace, the gateway is
-//! a part when the trace is sampled; otherwise the header goes on as it is. Each kind of span has a bound per
-//! second, and what nobody fetches is dropped, the oldest first.
+//! Each kind of span has a bound per second, and what nobody fetches is dropped, the oldest first. The bounds
+//! are on the gateway's own spans only. A request without a trace begins one here, and its `traceparent`
+//! always says "sampled": SDKs follow that flag, and would record nothing of a request that fails later. Of a
+//! request that comes with a trace, the gateway is a part when both sample it; otherwise the header goes on as
+//! it is.
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,18 +15,24 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Uri};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use synod_routing::{Cause, TraceContext};
+use synod_routing::TraceContext;
 use tokio::time::Instant;
 
 use crate::asked::Course;
+use crate::traffic::{Tally, is_failure};
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
+const X_SYNOD_TRACE: HeaderName = HeaderName::from_static("x-synod-trace");
 
+/// The cause of an answer that began and did not end.
+pub(crate) const CUT_OFF: &str = "cut_off";
 /// From when on an answer is slow.
-const SLOW: Duration = Duration::from_secs(1);
+pub(crate) const SLOW: Duration = Duration::from_secs(1);
 /// How many spans of each kind are made in a second.
 const PER_SECOND: u32 = 100;
+/// How many more each service and route has for failures and slow answers, which the others can't use up.
+const RESERVE_PER_SECOND: u32 = 5;
 /// How many wait to be fetched.
 const WAITING_MAX: usize = 1000;
 /// How much is told of a path, in bytes.
@@ -49,18 +57,26 @@ pub struct RequestSpan {
     pub method: String,
     /// The path, without a query.
     pub path: String,
-    /// The answer's status.
+    /// The answer's status; [`UNANSWERED`](crate::UNANSWERED) or 499 where the client left before.
     pub status: u16,
     /// When it came, in microseconds since the Unix epoch.
     pub begun_us: u64,
-    /// How long it took until its answer began, in microseconds.
+    /// How long it took until its answer began or it was given up, in microseconds.
     pub took_us: u64,
     /// How much of that it waited for an instance, in microseconds.
     pub held_us: u64,
     /// How often it was sent again.
     pub retries: u32,
-    /// Why the gateway answered itself, if it did: a word for programs, and a line.
+    /// Why the gateway answered itself or nobody did, if so: a word for programs, and a line.
     pub cause: Option<(String, String)>,
+}
+
+impl RequestSpan {
+    /// Whether it counts against the service.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        is_failure(self.status) || self.cause.as_ref().is_some_and(|(code, _)| code == CUT_OFF)
+    }
 }
 
 /// Spans that are to be fetched.
@@ -77,8 +93,8 @@ pub(crate) struct Trace {
     /// With the gateway's own span.
     context: TraceContext,
     parent: Option<[u8; 8]>,
-    /// Whether the next one is told of the gateway's span.
-    is_told: bool,
+    /// Whether the gateway's span is made however the request ends.
+    is_in_sample: bool,
 }
 
 /// What a span says of a request from its beginning on.
@@ -91,13 +107,13 @@ pub(crate) struct Request {
 
 /// What became of a request.
 pub(crate) struct End<'a> {
-    pub(crate) service: &'a str,
-    pub(crate) route: &'a str,
+    pub(crate) tally: &'a Tally,
     pub(crate) instance: Option<&'a str>,
     pub(crate) status: u16,
     pub(crate) took: Duration,
     pub(crate) course: Course,
-    pub(crate) cause: Option<&'a Cause>,
+    /// A word for programs, and a line.
+    pub(crate) cause: Option<(&'static str, &'a dyn Display)>,
 }
 
 impl Default for Spans {
@@ -116,8 +132,7 @@ impl Spans {
         random: impl Fn() -> u64,
     ) -> Trace {
         let given = given(headers);
-        let is_sampled =
-            given.is_none_or(|given| given.is_sampled) && self.sampled.pass(self.second(now));
+        let is_sampled = given.is_none_or(|given| given.is_sampled);
         let trace = given.map_or_else(
             || {
                 let (high, low) = (random(), random());
@@ -130,19 +145,21 @@ impl Spans {
         Trace {
             context: TraceContext { trace, span, is_sampled },
             parent: given.map(|given| given.span),
-            is_told: is_sampled || given.is_none(),
+            is_in_sample: is_sampled && self.sampled.pass(self.second(now), PER_SECOND),
         }
     }
 
-    /// Makes a span of a request that has its answer, if it is to have one.
-    pub(crate) fn end(&self, request: &Request, end: &End<'_>) {
+    /// Makes a span of a request that has its answer or gets none, if it is to have one; whether it is.
+    pub(crate) fn end(&self, request: &Request, end: &End<'_>) -> bool {
         let second = || self.second(request.begun + end.took);
-        let has_failed = end.status >= 500 || end.cause.is_some();
-        let is_wanted = request.trace.context.is_sampled
-            || has_failed && self.failed.pass(second())
-            || end.took >= SLOW && self.slow.pass(second());
+        let has_failed = is_failure(end.status) || end.cause.is_some();
+        let is_slow = end.took >= SLOW;
+        let is_wanted = request.trace.is_in_sample
+            || has_failed && self.failed.pass(second(), PER_SECOND)
+            || is_slow && self.slow.pass(second(), PER_SECOND)
+            || (has_failed || is_slow) && end.tally.reserve.pass(second(), RESERVE_PER_SECOND);
         if !is_wanted {
-            return;
+            return false;
         }
         let span = request.span(end);
         let mut waiting = self.waiting.lock();
@@ -150,6 +167,7 @@ impl Spans {
             waiting.pop_front();
         }
         waiting.push_back(span);
+        true
     }
 
     /// The spans that were made since this was last called.
@@ -165,7 +183,8 @@ impl Spans {
 impl Trace {
     /// Has whoever gets these headers go on with the trace.
     pub(crate) fn tell(&self, headers: &mut HeaderMap) {
-        if !self.is_told {
+        // A span that may never be made would cut the trace in two.
+        if self.parent.is_some() && !self.is_in_sample {
             return;
         }
         if self.parent.is_none() {
@@ -174,6 +193,23 @@ impl Trace {
         }
         let header = HeaderValue::from_bytes(&self.context.header());
         headers.insert(TRACEPARENT, header.expect("hex digits may stand in a header"));
+    }
+
+    /// Names the trace in an answer, so that its client can ask what became of it.
+    pub(crate) fn name_in(&self, headers: &mut HeaderMap) {
+        let id = format!("{:032x}", u128::from_be_bytes(self.context.trace));
+        let id = HeaderValue::try_from(id).expect("hex digits may stand in a header");
+        headers.insert(X_SYNOD_TRACE, id);
+    }
+
+    /// Prepares for a later span, which the sample has no room for. With `random` it is a part of the one
+    /// that was made.
+    pub(crate) fn go_on(&mut self, random: Option<u64>) {
+        self.is_in_sample = false;
+        if let Some(random) = random {
+            let span = (random | 1).to_be_bytes();
+            self.parent = Some(std::mem::replace(&mut self.context.span, span));
+        }
     }
 }
 
@@ -189,8 +225,8 @@ impl Request {
             trace: context.trace,
             span: context.span,
             parent: *parent,
-            service: end.service.to_owned(),
-            route: end.route.to_owned(),
+            service: end.tally.service().to_owned(),
+            route: end.tally.route().to_owned(),
             instance: end.instance.map(str::to_owned),
             method: self.method.to_string(),
             path: path[..length].to_owned(),
@@ -199,7 +235,7 @@ impl Request {
             took_us: micros(end.took),
             held_us: micros(end.course.held),
             retries: end.course.retries,
-            cause: end.cause.map(|cause| (cause.code().to_owned(), cause.to_string())),
+            cause: end.cause.map(|(code, line)| (code.to_owned(), line.to_string())),
         }
     }
 }
@@ -211,19 +247,19 @@ fn given(headers: &HeaderMap) -> Option<TraceContext> {
     TraceContext::parse(given.as_bytes())
 }
 
-/// Lets [`PER_SECOND`] pass in each second.
-#[derive(Default)]
-struct PerSecond {
+/// Lets only so many pass in each second.
+#[derive(Debug, Default)]
+pub(crate) struct PerSecond {
     /// The second, and how many have passed in it.
     state: AtomicU64,
 }
 
 impl PerSecond {
-    fn pass(&self, second: u32) -> bool {
+    fn pass(&self, second: u32, max: u32) -> bool {
         let next = |state: u64| {
             let is_same = state >> 32 == u64::from(second);
             let passed = if is_same { state as u32 } else { 0 };
-            (passed < PER_SECOND).then(|| u64::from(second) << 32 | u64::from(passed + 1))
+            (passed < max).then(|| u64::from(second) << 32 | u64::from(passed + 1))
         };
         self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
@@ -237,7 +273,7 @@ mod tests {
     fn each_second_has_its_own_bound() {
         let bound = PerSecond::default();
         for second in [0, 1, 7] {
-            assert_eq!((0..1000).filter(|_| bound.pass(second)).count(), PER_SECOND as usize);
+            assert_eq!((0..1000).filter(|_| bound.pass(second, 100)).count(), 100);
         }
     }
 }

@@ -12,6 +12,17 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::spans::PerSecond;
+
+/// In the place of a status: the service kept its client waiting until that left.
+pub const UNANSWERED: u16 = 0;
+
+/// Whether a request with this status counts against its service.
+#[must_use]
+pub fn is_failure(status: u16) -> bool {
+    status >= 500 || status == UNANSWERED
+}
+
 /// Up to which latencies, in microseconds, requests are counted together; longer ones are, too.
 pub const LATENCY_BOUNDS_US: [u64; 14] = [
     500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
@@ -20,7 +31,8 @@ pub const LATENCY_BOUNDS_US: [u64; 14] = [
 
 /// How many statuses of each class are counted: those with a meaning, and in the last place all others.
 const STATUSES: [usize; 5] = [5, 10, 10, 33, 13];
-const STATUSES_ALL: usize = 71;
+/// All of those, and [`UNANSWERED`] behind them.
+const STATUSES_ALL: usize = 72;
 
 /// What a service was asked by one route, from some moment on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +41,8 @@ pub struct Served {
     pub service: String,
     /// The route; empty where the service was asked at its own address.
     pub route: String,
-    /// How many answers had each status. 199, 299 and so on stand for all others of their class.
+    /// How many answers had each status. 199, 299 and so on stand for all others of their class, and
+    /// 499 also for clients that left early. Those that waited in vain are at [`UNANSWERED`].
     pub answers: BTreeMap<u16, u64>,
     /// How many answers began within each of [`LATENCY_BOUNDS_US`] and not within the one before; the last
     /// number is that of later ones.
@@ -43,6 +56,12 @@ impl Served {
     #[must_use]
     pub fn requests(&self) -> u64 {
         self.answers.values().sum()
+    }
+
+    /// Those that count against the service.
+    #[must_use]
+    pub fn failures(&self) -> u64 {
+        self.answers.iter().filter(|(status, _)| is_failure(**status)).map(|(_, count)| count).sum()
     }
 
     /// Adds what was counted later.
@@ -75,6 +94,8 @@ pub(crate) struct Tally {
     answers: [AtomicU64; STATUSES_ALL],
     latencies: [AtomicU64; LATENCY_BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
+    /// For its spans when others have used up the common bounds.
+    pub(crate) reserve: PerSecond,
 }
 
 impl Tally {
@@ -85,6 +106,7 @@ impl Tally {
             answers: std::array::from_fn(|_| AtomicU64::new(0)),
             latencies: std::array::from_fn(|_| AtomicU64::new(0)),
             sum_us: AtomicU64::new(0),
+            reserve: PerSecond::default(),
         }
     }
 
@@ -119,6 +141,7 @@ impl Tally {
             };
             (0..of_class).map(status)
         });
+        let statuses = statuses.chain([UNANSWERED]);
         let answers = statuses.zip(&self.answers).map(|(status, counter)| (status, take(counter)));
         let answers: BTreeMap<u16, u64> = answers.filter(|(_, count)| *count > 0).collect();
         let served = Served {
@@ -136,6 +159,9 @@ impl Tally {
 
 /// Where a status is counted.
 fn place(status: u16) -> usize {
+    if status == UNANSWERED {
+        return STATUSES_ALL - 1;
+    }
     let class = usize::from(status / 100).clamp(1, 5) - 1;
     let before: usize = STATUSES[..class].iter().sum();
     before + usize::from(status % 100).min(STATUSES[class] - 1)

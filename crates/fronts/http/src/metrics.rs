@@ -25,7 +25,7 @@ pub(crate) async fn page(State(api): State<Api>) -> Result<Response, Problem> {
 
 fn requests(page: &mut MetricsPage, served: &[Served]) {
     let name = "synod_requests_total";
-    page.family(name, "counter", "Requests answered, through the gateway and services' addresses.");
+    page.family(name, "counter", "Requests through the gateway and services' addresses.");
     for one in served {
         for (status, count) in &one.answers {
             let status = match status % 100 {

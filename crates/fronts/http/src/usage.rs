@@ -14,9 +14,6 @@ use crate::extract::Params;
 use crate::json::Json;
 use crate::problem::{Kind, Problem};
 
-/// From what status on an answer is an error of the service.
-const ERROR: u16 = 500;
-
 /// What services do, at one moment. Two of these tell what happened between.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
@@ -37,9 +34,9 @@ pub struct ServiceUsage {
     pub app: String,
     /// The service.
     pub service: String,
-    /// Requests through its addresses that have an answer.
+    /// Requests through its addresses that have an answer, or whose clients have left.
     pub requests: u64,
-    /// Those of them with a status of 500 or more.
+    /// Those of them with a status of 500 or more, and those whose clients waited in vain.
     pub errors: u64,
     /// How many answers began within each bound and not within the one before, and then the rest.
     pub latencies: Vec<u64>,
@@ -106,14 +103,13 @@ pub(crate) async fn read(
             let latencies = vec![0; LATENCY_BOUNDS_US.len() + 1];
             let mut sum = Served { latencies, ..Served::default() };
             served.services.iter().filter(|one| one.service == name).for_each(|one| sum.add(one));
-            let errors = sum.answers.range(ERROR..).map(|(_, count)| count).sum();
             let instances = service.instances.iter().filter(|report| is_there(report));
             let instances = instances.map(|report| {
                 InstanceUse::new(report, running.get(&(&*app, &*report.instance.id)).copied())
             });
             services.push(ServiceUsage {
                 requests: sum.requests(),
-                errors,
+                errors: sum.failures(),
                 latencies: sum.latencies,
                 instances: instances.collect(),
                 app: app.clone(),

@@ -24,9 +24,9 @@ const TOLD_MS: u64 = 1000;
 
 /// Show what services do now.
 ///
-/// Requests and errors per second (answers with 500 or more), how long half and 99 % of the answers took to begin, and
-/// the CPU, memory and open files of all instances on this machine. On a terminal the table stays until Ctrl-C;
-/// otherwise it is printed once, after two seconds.
+/// Requests and errors per second (answers with 500 or more, and clients that waited in vain), how long half and 99 %
+/// of the answers took to begin, and the CPU, memory and open files of all instances on this machine. On a terminal
+/// the table stays until Ctrl-C; otherwise it is printed once, after two seconds.
 #[derive(Debug, Args)]
 pub(crate) struct TopArgs {
     /// Only this app

@@ -7,7 +7,7 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use synod_otlp::Forwarder;
-use synod_proxy::RequestSpan;
+use synod_proxy::{RequestSpan, UNANSWERED};
 use synod_telemetry::{Batch, Telemetry};
 
 /// How much of a path is the name of an operation.
@@ -50,11 +50,11 @@ fn resource_spans(span: RequestSpan) -> ResourceSpans {
 
 fn of_request(span: RequestSpan) -> Span {
     // By the names that OpenTelemetry has for them.
-    let mut attributes = vec![
-        text("http.request.method", &span.method),
-        text("url.path", &span.path),
-        number("http.response.status_code", span.status.into()),
-    ];
+    let mut attributes =
+        vec![text("http.request.method", &span.method), text("url.path", &span.path)];
+    if span.status != UNANSWERED {
+        attributes.push(number("http.response.status_code", span.status.into()));
+    }
     if !span.route.is_empty() {
         attributes.push(text("synod.route", &span.route));
     }
@@ -64,6 +64,7 @@ fn of_request(span: RequestSpan) -> Span {
     if span.retries > 0 {
         attributes.push(number("http.request.resend_count", span.retries.into()));
     }
+    let has_failed = span.has_failed();
     let (cause, message) = span.cause.unwrap_or_default();
     if !cause.is_empty() {
         attributes.push(text("synod.cause", &cause));
@@ -80,20 +81,27 @@ fn of_request(span: RequestSpan) -> Span {
         start_time_unix_nano: begun,
         end_time_unix_nano: begun + span.took_us * 1000,
         attributes,
-        status: (span.status >= 500).then(failed),
+        status: has_failed.then(failed),
         ..Default::default()
     }
 }
 
-/// The path without what is most likely the name of a thing: parts with digits, but for versions.
+/// The path without what is most likely the name of a thing.
 fn operation(path: &str) -> String {
-    let part = |part: &str| {
-        let version = part.strip_prefix('v').filter(|rest| !rest.is_empty());
-        let is_version = version.is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()));
-        let is_name = is_version || !part.bytes().any(|byte| byte.is_ascii_digit());
-        if is_name { format!("/{part}") } else { "/*".to_owned() }
-    };
+    let part = |part: &str| if is_id(part) { "/*".to_owned() } else { format!("/{part}") };
     path.split('/').skip(1).take(SEGMENTS_MAX).map(part).collect()
+}
+
+/// Parts with digits are, but for words with one, as `s3` and `oauth2`, and versions, as `v10` and `v1beta1`.
+fn is_id(part: &str) -> bool {
+    let letters: String = part.chars().filter(|one| !one.is_ascii_digit()).collect();
+    let is_word = !letters.is_empty() && letters.bytes().all(|byte| byte.is_ascii_lowercase());
+    let is_version = part.starts_with('v') && matches!(&*letters, "v" | "valpha" | "vbeta");
+    match part.len() - letters.len() {
+        0 => false,
+        1 => !is_word,
+        _ => !is_version,
+    }
 }
 
 /// Of whom the data plane tells; what reached no service is the gateway's own.
@@ -155,6 +163,24 @@ mod tests {
         assert_eq!((span.start_time_unix_nano, span.end_time_unix_nano), (5_000, 2_005_000));
         assert!(span.attributes.contains(&number("synod.held_ms", 1)));
         assert_eq!(span.status.as_ref().expect("it failed").message, "it took no connection");
+    }
+
+    #[test]
+    fn a_request_without_an_answer_has_failed_and_has_no_status() {
+        let span = of_request(RequestSpan { status: UNANSWERED, ..failed() });
+        assert!(span.status.is_some());
+        assert!(span.attributes.iter().all(|one| one.key != "http.response.status_code"));
+        assert_eq!(of_request(RequestSpan { status: 499, ..failed() }).status, None);
+    }
+
+    #[test]
+    fn a_digit_in_a_word_does_not_make_it_an_id() {
+        for path in ["/n1", "/s3/oauth2/2fa", "/v1", "/v10/k8s", "/apis/v1beta1", "/"] {
+            assert_eq!(operation(path), path);
+        }
+        for id in ["7", "42", "user42", "a1b2c3", "aB3xYz", "2026-12-25", "main.f3a.js"] {
+            assert_eq!(operation(&format!("/of/{id}")), "/of/*");
+        }
     }
 
     #[test]
