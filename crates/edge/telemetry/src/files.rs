@@ -17,8 +17,14 @@ use crate::rows::Rows;
 /// How many slices the space is for.
 const SLICES: u64 = 16;
 
-/// What is left to others on the disk.
-const FREE_BYTES_MIN: u64 = 512 << 20;
+/// How much of a signal is kept.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    pub(crate) bytes_max: u64,
+    pub(crate) age_us_max: u64,
+    /// What is left to others on the disk.
+    pub(crate) free_bytes_min: u64,
+}
 
 struct Slice {
     path: PathBuf,
@@ -37,8 +43,7 @@ pub(crate) struct Files {
     open_bytes: u64,
     /// The number of the next block.
     next: u64,
-    bytes_max: u64,
-    age_us_max: u64,
+    bounds: Bounds,
 }
 
 /// What was there.
@@ -60,7 +65,7 @@ impl Files {
     }
 
     /// Reads what is known of the blocks, and cuts off what was not written to its end.
-    pub(crate) fn load(directory: &Path, bytes_max: u64, age_us_max: u64) -> io::Result<Found> {
+    pub(crate) fn load(directory: &Path, bounds: Bounds) -> io::Result<Found> {
         let mut numbers = Vec::new();
         for entry in fs::read_dir(directory)? {
             let name = entry?.file_name();
@@ -77,8 +82,7 @@ impl Files {
             open,
             open_bytes: 0,
             next: 0,
-            bytes_max,
-            age_us_max,
+            bounds,
         };
         let mut blocks = Vec::new();
         for number in numbers {
@@ -138,15 +142,16 @@ impl Files {
         Ok(all)
     }
 
+    /// Whether the disk has so many bytes beside what is left to others.
+    pub(crate) fn has_room(&self, bytes: u64) -> bool {
+        let free_bytes_min = self.bounds.free_bytes_min;
+        free_bytes_min == 0
+            || synod_sys::file::has_room(&self.directory, free_bytes_min.saturating_add(bytes))
+    }
+
     /// Writes a whole block, after which `open` is empty.
     pub(crate) fn write(&mut self, rows: &Rows, now_us: u64) -> io::Result<Block> {
         let bytes = block::encode(rows, self.next, now_us);
-        if !synod_sys::file::has_room(&self.directory, FREE_BYTES_MIN + bytes.len() as u64) {
-            return Err(io::Error::new(
-                io::ErrorKind::StorageFull,
-                "the last 512 MiB of the disk are left to others",
-            ));
-        }
         let slice = self.slice(now_us)?;
         if let Err(error) = (&*slice.file).write_all(&bytes) {
             // What follows a part of a block would not be found.
@@ -185,10 +190,9 @@ impl Files {
     pub(crate) fn retire(&mut self, now_us: u64) -> usize {
         let mut blocks = 0;
         while let Some(oldest) = self.slices.front() {
-            let is_old = oldest.last_us.saturating_add(self.age_us_max) < now_us;
-            let is_much = self.bytes() > self.bytes_max && self.slices.len() > 1;
-            let is_in_the_way = self.slices.len() > 1
-                && !synod_sys::file::has_room(&self.directory, FREE_BYTES_MIN);
+            let is_old = oldest.last_us.saturating_add(self.bounds.age_us_max) < now_us;
+            let is_much = self.bytes() > self.bounds.bytes_max && self.slices.len() > 1;
+            let is_in_the_way = self.slices.len() > 1 && !self.has_room(0);
             if !is_old && !is_much && !is_in_the_way {
                 break;
             }
@@ -208,7 +212,8 @@ impl Files {
 
     /// The slice that gets the next block.
     fn slice(&mut self, now_us: u64) -> io::Result<&mut Slice> {
-        let (bytes_max, age_us_max) = (self.bytes_max / SLICES, self.age_us_max / SLICES);
+        let (bytes_max, age_us_max) =
+            (self.bounds.bytes_max / SLICES, self.bounds.age_us_max / SLICES);
         let goes_on = self.slices.back().is_some_and(|slice| {
             slice.bytes < bytes_max && slice.first_us.saturating_add(age_us_max) > now_us
         });

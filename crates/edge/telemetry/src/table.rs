@@ -91,15 +91,20 @@ impl Table {
         self.state.lock().full.front().cloned()
     }
 
-    /// The oldest full rows are on disk now, or lost when there is no block.
+    /// The oldest full rows are on disk now. Without a block they are lost, unless they were sealed early: then
+    /// they are open again.
     pub(crate) fn written(&self, block: Option<Block>) {
         let mut state = self.state.lock();
         let rows = state.full.pop_front().expect("the writer alone takes them away");
         state.waiting_bytes -= bytes(&rows);
         match block {
             Some(block) => state.blocks.push(Arc::new(block)),
-            None => {
+            None if rows.is_full() => {
                 self.dropped.fetch_add(rows.len() as u64, Relaxed);
+            }
+            None => {
+                drop(state);
+                self.add(&rows);
             }
         }
     }

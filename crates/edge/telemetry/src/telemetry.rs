@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::{self, Plotting, Summing};
-use crate::files::Files;
+use crate::files::{Bounds, Files};
 use crate::intake::Intake;
 use crate::names::{self, Names};
 use crate::rows::Rows;
@@ -59,11 +59,17 @@ pub struct Options {
     pub bytes_max: u64,
     /// For how long.
     pub age_max: Duration,
+    /// What is left to others on the disk. The timeline takes from it: it is small, and tells that the disk is full.
+    pub free_bytes_min: u64,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { bytes_max: 1 << 30, age_max: Duration::from_secs(7 * 24 * 60 * 60) }
+        Self {
+            bytes_max: 1 << 30,
+            age_max: Duration::from_secs(7 * 24 * 60 * 60),
+            free_bytes_min: 512 << 20,
+        }
     }
 }
 
@@ -103,21 +109,26 @@ impl Telemetry {
         let age_us_max = u64::try_from(options.age_max.as_micros()).unwrap_or(u64::MAX);
         let mut parts = Vec::new();
         // Each signal has its share, so that many spans drive no event away.
-        let mut signal = |name: &str, sixteenths: u64| -> Result<Signal, OpenError> {
-            let directory = directory.join(name);
-            Files::prepare(&directory)?;
-            let signal = Signal { table: Arc::default(), bytes: Arc::default() };
-            parts.push(Part {
-                table: Arc::clone(&signal.table),
-                directory,
-                bytes_max: options.bytes_max / 16 * sixteenths,
-                age_us_max,
-                bytes: Arc::clone(&signal.bytes),
-            });
-            Ok(signal)
-        };
-        let (spans, logs) = (signal("spans", 9)?, signal("logs", 4)?);
-        let (metrics, events) = (signal("metrics", 2)?, signal("events", 1)?);
+        let mut signal =
+            |name: &str, sixteenths: u64, free_bytes_min: u64| -> Result<Signal, OpenError> {
+                let directory = directory.join(name);
+                Files::prepare(&directory)?;
+                let signal = Signal { table: Arc::default(), bytes: Arc::default() };
+                parts.push(Part {
+                    table: Arc::clone(&signal.table),
+                    directory,
+                    bounds: Bounds {
+                        bytes_max: options.bytes_max / 16 * sixteenths,
+                        age_us_max,
+                        free_bytes_min,
+                    },
+                    bytes: Arc::clone(&signal.bytes),
+                });
+                Ok(signal)
+            };
+        let free = options.free_bytes_min;
+        let (spans, logs) = (signal("spans", 9, free)?, signal("logs", 4, free)?);
+        let (metrics, events) = (signal("metrics", 2, free)?, signal("events", 1, 0)?);
         let pace = Arc::new(Pace::default());
         let paced = Arc::clone(&pace);
         let writer = thread::Builder::new()

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::files::{Files, Found};
+use crate::block::Block;
+use crate::files::{Bounds, Files, Found};
+use crate::rows::Rows;
 use crate::table::Table;
 
 /// How long what came is in memory only. A killed process loses no more than that and the time to write it.
@@ -109,8 +111,7 @@ struct Work {
 pub(crate) struct Part {
     pub(crate) table: Arc<Table>,
     pub(crate) directory: PathBuf,
-    pub(crate) bytes_max: u64,
-    pub(crate) age_us_max: u64,
+    pub(crate) bounds: Bounds,
     /// Told to whoever asks.
     pub(crate) bytes: Arc<AtomicU64>,
 }
@@ -154,8 +155,8 @@ struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     fn load(part: &'a Part) -> Option<Self> {
-        let Part { table, directory, bytes_max, age_us_max, .. } = part;
-        let Found { files, blocks, rows } = match Files::load(directory, *bytes_max, *age_us_max) {
+        let Part { table, directory, bounds, .. } = part;
+        let Found { files, blocks, rows } = match Files::load(directory, *bounds) {
             Ok(found) => found,
             Err(error) => {
                 tracing::error!(directory = %directory.display(), %error, "telemetry is not kept");
@@ -167,13 +168,18 @@ impl<'a> Writer<'a> {
         for rows in rows {
             match writer.files.write(&rows, now_us()) {
                 Ok(block) => blocks.push(Arc::new(block)),
-                Err(error) => writer.lost(rows.len(), &error),
+                Err(error) => {
+                    writer.warn(&error);
+                    // They are saved again below, in the room that they had.
+                    table.add(&rows);
+                }
             }
         }
         table.found(blocks);
         if let Err(error) = writer.files.empty_open() {
             writer.warn(&error);
         }
+        writer.save();
         part.bytes.store(writer.files.bytes(), Relaxed);
         Some(writer)
     }
@@ -186,7 +192,7 @@ impl<'a> Writer<'a> {
         }
         loop {
             while let Some(rows) = table.next_full() {
-                let written = self.files.write(&rows, now_us());
+                let written = self.write_block(&rows);
                 if let Err(error) = &written {
                     self.warn(error);
                     // What was saved of it would be taken for a part of the next one.
@@ -207,6 +213,15 @@ impl<'a> Writer<'a> {
         part.bytes.store(self.files.bytes(), Relaxed);
     }
 
+    /// A block that is not full has its room in `open` already, so only a full one must leave the disk to others.
+    fn write_block(&mut self, rows: &Rows) -> io::Result<Block> {
+        if rows.is_full() && !self.files.has_room(rows.bodies.len() as u64) {
+            let reason = "the rest of the disk is left to others";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
+        }
+        self.files.write(rows, now_us())
+    }
+
     /// Saves what the open block has got, unless there are full ones again: those come first.
     fn save(&mut self) -> bool {
         let Some(rows) = self.part.table.open_rows(self.saved) else { return false };
@@ -221,11 +236,6 @@ impl<'a> Writer<'a> {
             Err(error) => self.warn(&error),
         }
         true
-    }
-
-    fn lost(&mut self, rows: usize, error: &io::Error) {
-        self.part.table.dropped.fetch_add(rows as u64, Relaxed);
-        self.warn(error);
     }
 
     fn warn(&mut self, error: &io::Error) {

@@ -10,7 +10,8 @@ use crate::world::{batch, open, span, take, text, trace};
 #[test]
 fn old_slices_go_and_events_stay() {
     let directory = tempfile::tempdir().unwrap();
-    let options = Options { bytes_max: 4 << 20, age_max: Duration::from_secs(3600) };
+    let options =
+        Options { bytes_max: 4 << 20, age_max: Duration::from_secs(3600), ..Options::default() };
     let telemetry = Telemetry::open(directory.path(), options).unwrap();
     telemetry.tell(Event { at_us: 1, kind: "deployed".into(), ..Event::default() });
     let mut state = 1_u64;
@@ -83,4 +84,31 @@ fn a_clock_that_is_ahead_does_not_stay_the_newest() {
         + Duration::from_secs(1);
     let query = TraceQuery { until_us: Some(newer.as_micros() as u64), ..TraceQuery::default() };
     assert_eq!(telemetry.traces(&query).unwrap().traces.len(), 1);
+}
+
+#[test]
+fn a_disk_that_is_nearly_full_costs_no_event_and_nothing_that_was_saved() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = Options { bytes_max: 64 << 20, free_bytes_min: u64::MAX, ..Options::default() };
+    let reopen = || Telemetry::open(directory.path(), options).unwrap();
+    let telemetry = reopen();
+    // A whole block of spans finds no room, and what follows is saved.
+    let spans = (1..=4097).map(|number| span(number, 1, "GET /", number, 1));
+    take(&telemetry, batch("shop", "web", spans.collect()));
+    // Whole blocks of events do.
+    for at_us in 1..=30_000 {
+        telemetry.tell(Event { at_us, kind: "alarm".into(), ..Event::default() });
+    }
+    telemetry.flush();
+    assert_eq!(telemetry.usage().dropped, 4096);
+    drop(telemetry);
+    for _ in 0..2 {
+        let telemetry = reopen();
+        assert!(telemetry.trace(trace(4097)).unwrap().is_some());
+        for at_us in [1, 30_000] {
+            let (since_us, until_us) = (Some(at_us), Some(at_us + 1));
+            let query = EventQuery { since_us, until_us, ..EventQuery::default() };
+            assert_eq!(telemetry.events(&query).unwrap().len(), 1, "{at_us}");
+        }
+    }
 }
