@@ -30,5 +30,5 @@ pub use event::Event;
 pub use id::{NoId, SpanId, TraceId};
 pub use query::{EventQuery, LogQuery, MetricQuery, QueryError, Status, TraceQuery};
 pub use source::{Batch, Source, Taken};
-pub use telemetry::{OpenError, Options, Telemetry, Usage};
+pub use telemetry::{OpenError, Options, Share, Telemetry, Usage};
 pub use view::{Log, LogPage, Series, Span, Trace, TracePage, TraceSummary};

@@ -151,9 +151,12 @@ impl Table {
         sources
     }
 
-    /// When the oldest rows on disk were written.
+    /// The time of the oldest row.
     pub(crate) fn oldest_us(&self) -> Option<u64> {
-        self.state.lock().blocks.first().map(|block| block.head.written_us)
+        let state = self.state.lock();
+        let on_disk = state.blocks.iter().map(|block| block.head.at_us_min);
+        let in_memory = state.full.iter().map(|rows| &**rows).chain([&state.open]);
+        on_disk.chain(in_memory.flat_map(|rows| rows.columns.at_us.iter().copied())).min()
     }
 }
 

@@ -87,12 +87,25 @@ pub enum OpenError {
     },
 }
 
+/// One of the things that are kept, each in its share of the space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    /// The timeline.
+    Events,
+    /// Log records of SDKs.
+    Logs,
+    /// Metrics.
+    Metrics,
+    /// Traces.
+    Spans,
+}
+
 /// What is kept, and what is not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Usage {
     /// Bytes on disk.
     pub bytes: u64,
-    /// When the oldest of what is kept came.
+    /// The time of the oldest that is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_us: Option<u64>,
     /// How much was dropped for want of room in memory or on disk since the start.
@@ -337,6 +350,18 @@ impl Telemetry {
             oldest_us: signals.iter().filter_map(|signal| signal.table.oldest_us()).min(),
             dropped: signals.iter().map(|signal| signal.table.dropped.load(Relaxed)).sum(),
         }
+    }
+
+    /// The same with the oldest of one share: events outlast spans by days.
+    #[must_use]
+    pub fn usage_with_oldest_of(&self, share: Share) -> Usage {
+        let signal = match share {
+            Share::Events => &self.shared.events,
+            Share::Logs => &self.shared.logs,
+            Share::Metrics => &self.shared.metrics,
+            Share::Spans => &self.shared.spans,
+        };
+        Usage { oldest_us: signal.table.oldest_us(), ..self.usage() }
     }
 
     fn sources(&self, signal: &Signal) -> Vec<crate::table::Source> {

@@ -6,8 +6,8 @@ use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
 use synod_agent::log::{LogLine, LogQuery as LinesQuery};
 use synod_telemetry::{
-    Event, EventQuery, Log, LogPage, LogQuery, MetricQuery, QueryError, Series, Status, Telemetry,
-    Trace, TraceId, TracePage, TraceQuery, Usage,
+    Event, EventQuery, Log, LogPage, LogQuery, MetricQuery, QueryError, Series, Share, Status,
+    Telemetry, Trace, TraceId, TracePage, TraceQuery, Usage,
 };
 
 use crate::api::Api;
@@ -80,7 +80,7 @@ pub(crate) async fn list(
         until_us: asked.until_us,
         limit: asked.limit,
     };
-    ask(&api, move |telemetry| telemetry.traces(&query)).await
+    ask(&api, Share::Spans, move |telemetry| telemetry.traces(&query)).await
 }
 
 #[derive(Serialize)]
@@ -100,7 +100,7 @@ pub(crate) async fn show(
     let id = id
         .parse::<TraceId>()
         .map_err(|error| Problem::new(Kind::TraceNotFound, error.to_string()))?;
-    let found = ask(&api, move |telemetry| {
+    let found = ask(&api, Share::Spans, move |telemetry| {
         let Some(trace) = telemetry.trace(id)? else { return Ok(None) };
         let query = LogQuery { trace: Some(id), limit: LINES_MAX, ..LogQuery::default() };
         Ok(Some((trace, telemetry.logs(&query)?.logs)))
@@ -190,7 +190,7 @@ pub(crate) async fn logs(
         until_us: asked.until_us,
         limit: asked.limit,
     };
-    ask(&api, move |telemetry| telemetry.logs(&query)).await
+    ask(&api, Share::Logs, move |telemetry| telemetry.logs(&query)).await
 }
 
 #[derive(Deserialize)]
@@ -216,7 +216,8 @@ pub(crate) async fn metrics(
 ) -> Result<Json<Kept<Found>>, Problem> {
     let Metrics { app, service, name, since_us, until_us, limit } = asked;
     let query = MetricQuery { app, service, name, since_us, until_us, limit };
-    ask(&api, move |telemetry| Ok(Found { series: telemetry.metrics(&query)? })).await
+    ask(&api, Share::Metrics, move |telemetry| Ok(Found { series: telemetry.metrics(&query)? }))
+        .await
 }
 
 #[derive(Deserialize)]
@@ -242,19 +243,21 @@ pub(crate) async fn timeline(
 ) -> Result<Json<Kept<Timeline>>, Problem> {
     let Events { app, service, kind, since_us, until_us, limit } = asked;
     let query = EventQuery { app, service, kind, since_us, until_us, limit };
-    ask(&api, move |telemetry| Ok(Timeline { events: telemetry.events(&query)? })).await
+    ask(&api, Share::Events, move |telemetry| Ok(Timeline { events: telemetry.events(&query)? }))
+        .await
 }
 
 /// Asks on a thread that may wait for the disk.
 async fn ask<T: Send + 'static>(
     api: &Api,
+    share: Share,
     question: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
 ) -> Result<Json<Kept<T>>, Problem> {
     let permit = api.begin_wait()?;
     let telemetry = api.telemetry().clone();
     let asked = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        Ok(Kept { answer: question(&telemetry)?, kept: telemetry.usage() })
+        Ok(Kept { answer: question(&telemetry)?, kept: telemetry.usage_with_oldest_of(share) })
     });
     match asked.await {
         Ok(Ok(answer)) => Ok(Json(answer)),

@@ -67,3 +67,15 @@ async fn the_timeline_and_metrics_answer() {
     assert_eq!(home.get("/v1/metrics?name=depth").await.json()["series"], json!([]));
     assert_eq!(home.get("/v1/logs").await.json()["logs"], json!([]));
 }
+
+#[tokio::test]
+async fn each_answer_says_since_when_its_own_kind_is_kept() {
+    let home = Home::new().await;
+    fill(&home);
+    home.telemetry.tell(Event { at_us: 5, kind: "started".into(), ..Event::default() });
+    for (path, oldest_us) in
+        [("/v1/traces", json!(1_000_000)), ("/v1/timeline", json!(5)), ("/v1/logs", json!(null))]
+    {
+        assert_eq!(home.get(path).await.json()["kept"]["oldest_us"], oldest_us, "{path}");
+    }
+}
