@@ -115,6 +115,12 @@ impl Summing {
         }
     }
 
+    /// A row that was added has a span that another one has too.
+    pub(crate) fn uncount(&mut self, columns: &Columns, row: usize) {
+        self.spans -= 1;
+        self.errors -= usize::from(columns.keys[usize::from(columns.key[row])].level > 0);
+    }
+
     pub(crate) fn summary(mut self, trace: [u8; 16]) -> TraceSummary {
         self.services.sort_unstable();
         TraceSummary {
@@ -218,6 +224,8 @@ impl Plotting {
     pub(crate) fn series(mut self) -> Vec<Series> {
         for one in &mut self.series {
             one.points.sort_by_key(|point| point.at_us);
+            // A sender that had no answer sends again.
+            one.points.dedup();
         }
         let order = |one: &Series| {
             (one.name.clone(), one.app.clone(), one.service.clone(), one.instance.clone())

@@ -10,6 +10,7 @@
 mod answer;
 mod attributes;
 mod block;
+mod doubles;
 mod event;
 mod files;
 mod filter;

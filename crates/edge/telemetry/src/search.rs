@@ -338,13 +338,37 @@ pub(crate) fn read(
     Ok(())
 }
 
+/// The oldest rows of a trace, in no order. Its root is among them, which the others hang from.
+pub(crate) fn first_of_trace(
+    sources: &[Source],
+    trace: [u8; 16],
+    rows_max: usize,
+) -> Result<Found, QueryError> {
+    let prune = |found: &mut Found| {
+        if found.hits.len() > rows_max {
+            found.hits.select_nth_unstable_by_key(rows_max, |hit| hit.at_us);
+            found.hits.truncate(rows_max);
+            found.is_cut = true;
+        }
+    };
+    let mut found = Found::default();
+    traces(sources, &HashSet::from([trace]), |_, hit| {
+        found.hits.push(*hit);
+        if found.hits.len() >= 2 * rows_max {
+            prune(&mut found);
+        }
+    })?;
+    prune(&mut found);
+    Ok(found)
+}
+
 /// The rows of traces, with which their summaries are made.
 pub(crate) fn traces(
     sources: &[Source],
     wanted: &HashSet<[u8; 16]>,
-    mut each: impl FnMut(&Columns, usize),
+    mut each: impl FnMut(&Columns, &Hit),
 ) -> Result<(), QueryError> {
-    for source in sources {
+    for (number, source) in sources.iter().enumerate() {
         let may_have = match source {
             Source::Memory(_) => true,
             Source::Disk(block) => wanted.iter().any(|trace| block.head.filter.may_have(trace)),
@@ -361,7 +385,10 @@ pub(crate) fn traces(
                 last = (*trace, wanted.contains(trace));
             }
             if last.1 {
-                each(columns, row);
+                each(
+                    columns,
+                    &Hit { at_us: columns.at_us[row], trace: *trace, source: number, row },
+                );
             }
         }
     }

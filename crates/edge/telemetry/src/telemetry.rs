@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::{self, Plotting, Summing};
+use crate::doubles::Doubles;
 use crate::files::{Bounds, Files};
 use crate::intake::Intake;
 use crate::names::{self, Names};
@@ -221,8 +222,13 @@ impl Telemetry {
         let Found { hits, is_cut, searched_since_us } = search::search(&sources, &want, enough)?;
         let wanted: HashSet<_> = hits.iter().map(|hit| hit.trace).collect();
         let mut summaries: HashMap<[u8; 16], Summing> = HashMap::new();
-        search::traces(&sources, &wanted, |columns, row| {
-            summaries.entry(columns.trace[row]).or_insert_with(Summing::new).add(columns, row);
+        let mut doubles = Doubles::default();
+        search::traces(&sources, &wanted, |columns, hit| {
+            summaries.entry(hit.trace).or_insert_with(Summing::new).add(columns, hit.row);
+            doubles.add(columns, hit);
+        })?;
+        doubles.find(&sources, |columns, hit| {
+            summaries.entry(hit.trace).and_modify(|summing| summing.uncount(columns, hit.row));
         })?;
         let summary = |hit: &Hit| Some(summaries.remove(&hit.trace)?.summary(hit.trace));
         let next_until_us = hits.last().filter(|_| is_cut).map(|hit| hit.at_us);
@@ -238,9 +244,8 @@ impl Telemetry {
     /// # Errors
     /// When a file can't be read.
     pub fn trace(&self, id: TraceId) -> Result<Option<Trace>, QueryError> {
-        let want = Want { trace: Some(id.0), ..Want::default() };
         let sources = self.sources(&self.shared.spans);
-        let found = search::search(&sources, &want, Enough { hits: SPANS_MAX, by_trace: false })?;
+        let found = search::first_of_trace(&sources, id.0, SPANS_MAX)?;
         let mut spans = Vec::new();
         search::read(&sources, &found.hits, |_, columns, hit, message| {
             spans.extend(answer::span(columns, hit, message));
