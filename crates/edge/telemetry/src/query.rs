@@ -1,7 +1,7 @@
 //! What can be asked.
 //!
 //! Times are in microseconds since 1970; `since_us` is part of the range, `until_us` is not. Every answer is
-//! the newest `limit` of what matches.
+//! the newest `limit` of what matches. A page of traces or logs also has the rest of its last microsecond.
 
 use crate::TraceId;
 

@@ -44,6 +44,9 @@ pub(crate) struct Found {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Enough {
     pub(crate) hits: usize,
+    /// So many more are found that are as old as the last of these. A page ends at a time, and the next one would
+    /// miss them.
+    pub(crate) ties: usize,
     /// Whether only the newest row of each trace counts.
     pub(crate) by_trace: bool,
 }
@@ -57,7 +60,7 @@ pub(crate) fn search(
     let groups = GroupFilter::of(want);
     let words = Words::of(want);
     let began = Instant::now();
-    let mut best = Best { enough, hits: Vec::new(), floor_us: 0, is_cut: false };
+    let mut best = Best { enough, hits: Vec::new(), pruned: 0, floor_us: 0, is_cut: false };
     for (number, source) in sources.iter().enumerate() {
         if source.at_us_max() < best.floor_us.max(want.at_us.start) {
             // All that follow are older still.
@@ -115,6 +118,8 @@ pub(crate) fn search(
 struct Best {
     enough: Enough,
     hits: Vec<Hit>,
+    /// How many there were after the last pruning.
+    pruned: usize,
     /// Older ones are not wanted any more.
     floor_us: u64,
     is_cut: bool,
@@ -123,7 +128,7 @@ struct Best {
 impl Best {
     fn add(&mut self, hit: Hit) {
         self.hits.push(hit);
-        if self.hits.len() >= 2 * self.enough.hits + 1024 {
+        if self.hits.len() >= 2 * self.pruned + 1024 {
             self.prune();
         }
     }
@@ -135,11 +140,17 @@ impl Best {
             let mut seen = HashSet::new();
             self.hits.retain(|hit| seen.insert(hit.trace));
         }
-        if self.hits.len() >= self.enough.hits {
-            self.is_cut |= self.hits.len() > self.enough.hits;
-            self.hits.truncate(self.enough.hits);
-            self.floor_us = self.hits.last().map_or(0, |hit| hit.at_us);
+        let Enough { hits, ties, .. } = self.enough;
+        if let Some(last_us) = self.hits.get(hits - 1).map(|hit| hit.at_us) {
+            let end = self.hits.partition_point(|hit| hit.at_us >= last_us).min(hits + ties);
+            self.is_cut |= end < self.hits.len();
+            self.hits.truncate(end);
+            // Until one was left out, an older one still tells that there are more.
+            if self.is_cut {
+                self.floor_us = last_us;
+            }
         }
+        self.pruned = self.hits.len();
     }
 
     fn sorted(mut self) -> Self {

@@ -30,7 +30,10 @@ const LOGS: (usize, usize) = (200, 5_000);
 const METRICS: (usize, usize) = (2_000, 20_000);
 const EVENTS: (usize, usize) = (200, 5_000);
 
-/// A trace is given back with so many of its spans.
+/// A page has so many more than its limit when they are of its last microsecond.
+const TIES_MAX: usize = 5_000;
+
+/// A trace is given back with so many of its spans, the first ones.
 const SPANS_MAX: usize = 10_000;
 
 /// What happened on a node. Clones are the same; what came is written when the last one goes.
@@ -218,7 +221,7 @@ impl Telemetry {
             ..Want::default()
         };
         let sources = self.sources(&self.shared.spans);
-        let enough = Enough { hits: limit(query.limit, TRACES), by_trace: true };
+        let enough = Enough { hits: limit(query.limit, TRACES), ties: TIES_MAX, by_trace: true };
         let Found { hits, is_cut, searched_since_us } = search::search(&sources, &want, enough)?;
         let wanted: HashSet<_> = hits.iter().map(|hit| hit.trace).collect();
         let mut summaries: HashMap<[u8; 16], Summing> = HashMap::new();
@@ -289,7 +292,7 @@ impl Telemetry {
             ..Want::default()
         };
         let sources = self.sources(&self.shared.logs);
-        let enough = Enough { hits: limit(query.limit, LOGS), by_trace: false };
+        let enough = Enough { hits: limit(query.limit, LOGS), ties: TIES_MAX, by_trace: false };
         let Found { hits, is_cut, searched_since_us } = search::search(&sources, &want, enough)?;
         let mut logs = Vec::new();
         search::read(&sources, &hits, |_, columns, hit, message| {
@@ -313,7 +316,7 @@ impl Telemetry {
             ..Want::default()
         };
         let sources = self.sources(&self.shared.metrics);
-        let enough = Enough { hits: limit(query.limit, METRICS), by_trace: false };
+        let enough = Enough { hits: limit(query.limit, METRICS), ties: 0, by_trace: false };
         let hits = search::search(&sources, &want, enough)?.hits;
         let mut plotting = Plotting::default();
         search::read(&sources, &hits, |_, columns, hit, message| {
@@ -336,7 +339,7 @@ impl Telemetry {
             ..Want::default()
         };
         let sources = self.sources(&self.shared.events);
-        let enough = Enough { hits: limit(query.limit, EVENTS), by_trace: false };
+        let enough = Enough { hits: limit(query.limit, EVENTS), ties: 0, by_trace: false };
         let hits = search::search(&sources, &want, enough)?.hits;
         let mut events = Vec::new();
         search::read(&sources, &hits, |_, _, _, message| {

@@ -3,4 +3,5 @@
 mod bounds;
 mod directory;
 mod finding;
+mod paging;
 mod world;

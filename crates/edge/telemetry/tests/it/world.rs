@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use synod_telemetry::{Batch, Options, Telemetry, TraceId};
@@ -57,6 +58,11 @@ pub(crate) fn batch(app: &str, service: &str, spans: Vec<Span>) -> Batch {
     let resource = Some(Resource { attributes, ..Resource::default() });
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
     Batch::Traces(vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }])
+}
+
+pub(crate) fn logs(log_records: Vec<LogRecord>) -> Batch {
+    let scope_logs = vec![ScopeLogs { log_records, ..ScopeLogs::default() }];
+    Batch::Logs(vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }])
 }
 
 /// Takes all of it.

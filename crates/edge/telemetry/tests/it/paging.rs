@@ -1,0 +1,64 @@
+//! Pages lead to everything, wherever blocks end and whatever has the same time.
+
+use opentelemetry_proto::tonic::logs::v1::LogRecord;
+use synod_telemetry::{LogQuery, Telemetry, TraceQuery};
+
+use crate::world::{batch, logs, open, span, take};
+
+/// A log record and a trace at each of these times.
+fn fill(telemetry: &Telemetry, times_us: &[u64]) {
+    let log = |at_us: &u64| LogRecord { time_unix_nano: at_us * 1000, ..LogRecord::default() };
+    take(telemetry, logs(times_us.iter().map(log).collect()));
+    let spans = (1..).zip(times_us).map(|(number, at_us)| span(number, 1, "GET /", *at_us, 1));
+    take(telemetry, batch("shop", "web", spans.collect()));
+}
+
+/// The lengths of all pages.
+fn walk(page: impl Fn(Option<u64>) -> (usize, Option<u64>)) -> Vec<usize> {
+    let (mut lengths, mut until_us) = (Vec::new(), None);
+    loop {
+        let (length, next) = page(until_us);
+        lengths.push(length);
+        until_us = next;
+        if until_us.is_none() {
+            return lengths;
+        }
+    }
+}
+
+#[track_caller]
+fn check(times_us: &[u64], limit: usize, lengths: &[usize]) {
+    let directory = tempfile::tempdir().unwrap();
+    let telemetry = open(directory.path());
+    fill(&telemetry, times_us);
+    let logs = walk(|until_us| {
+        let page = telemetry.logs(&LogQuery { limit, until_us, ..LogQuery::default() }).unwrap();
+        (page.logs.len(), page.next_until_us)
+    });
+    let traces = walk(|until_us| {
+        let query = TraceQuery { limit, until_us, ..TraceQuery::default() };
+        let page = telemetry.traces(&query).unwrap();
+        (page.traces.len(), page.next_until_us)
+    });
+    assert_eq!((&*logs, &*traces), (lengths, lengths));
+}
+
+#[test]
+fn a_page_that_ends_with_a_block_is_not_the_last() {
+    let times_us: Vec<_> = (1..=4096 + 500).collect();
+    check(&times_us, 500, &[500, 500, 500, 500, 500, 500, 500, 500, 500, 96]);
+    check(&[1, 2, 3, 4], 2, &[2, 2]);
+}
+
+#[test]
+fn a_page_has_all_of_its_last_microsecond() {
+    check(&[1, 1, 1, 2, 2, 2], 2, &[3, 3]);
+    check(&[1, 2, 2, 2, 3], 2, &[4, 1]);
+    // In two blocks.
+    check(&[vec![1], vec![2; 4500]].concat(), 10, &[4500, 1]);
+}
+
+#[test]
+fn one_microsecond_makes_no_endless_page() {
+    check(&[vec![1], vec![2; 6000]].concat(), 10, &[5010, 1]);
+}
