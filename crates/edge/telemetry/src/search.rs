@@ -165,10 +165,19 @@ struct Words<'a> {
     attributes: &'a [(String, String)],
 }
 
-/// The part of a message that has its attributes, whose number differs.
+/// The parts of a span that have attributes.
 #[derive(Clone, PartialEq, Message)]
 struct SpanAttributes {
     #[prost(message, repeated, tag = "9")]
+    attributes: Vec<KeyValue>,
+    #[prost(message, repeated, tag = "11")]
+    events: Vec<EventAttributes>,
+}
+
+/// The same of a span's event.
+#[derive(Clone, PartialEq, Message)]
+struct EventAttributes {
+    #[prost(message, repeated, tag = "3")]
     attributes: Vec<KeyValue>,
 }
 
@@ -200,7 +209,9 @@ impl<'a> Words<'a> {
         if missing.is_empty() {
             return true;
         }
-        let has = SpanAttributes::decode(message).unwrap_or_default().attributes;
+        let span = SpanAttributes::decode(message).unwrap_or_default();
+        let mut has = span.attributes;
+        has.extend(span.events.into_iter().flat_map(|event| event.attributes));
         missing.iter().all(|number| has_attribute(&has, &self.attributes[*number]))
     }
 }
