@@ -9,13 +9,14 @@ use opentelemetry_proto::tonic::metrics::v1::number_data_point::Value as Number;
 use opentelemetry_proto::tonic::metrics::v1::{Metric, NumberDataPoint};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span as OtlpSpan;
+use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
 use prost::Message;
 
-use crate::attributes::{map_of, source_of, text_of};
+use crate::attributes::{map_of, map_with, source_of, text_of};
 use crate::intake::STATUS_ERROR;
 use crate::rows::Columns;
 use crate::search::Hit;
-use crate::view::{Log, Point, Series, Span, SpanEvent, TraceSummary};
+use crate::view::{Log, Point, Series, Span, SpanEvent, SpanLink, TraceSummary};
 use crate::{Source, SpanId, TraceId};
 
 /// OTLP's kinds of spans by number.
@@ -30,11 +31,26 @@ fn source(columns: &Columns, hit: &Hit) -> Source {
 pub(crate) fn span(columns: &Columns, hit: &Hit, message: &[u8]) -> Option<Span> {
     let span = OtlpSpan::decode(message).ok()?;
     let Source { app, service, instance } = source(columns, hit);
-    let event = |event: &opentelemetry_proto::tonic::trace::v1::span::Event| SpanEvent {
+    let event = |event: &Event| SpanEvent {
         at_us: event.time_unix_nano / 1000,
         name: event.name.clone(),
-        attributes: map_of(&event.attributes),
+        attributes: map_with(&event.attributes, &[("attributes", event.dropped_attributes_count)]),
     };
+    let link = |link: &Link| {
+        Some(SpanLink {
+            trace_id: TraceId::from_bytes(&link.trace_id)?,
+            span_id: SpanId::from_bytes(&link.span_id)?,
+            attributes: map_with(
+                &link.attributes,
+                &[("attributes", link.dropped_attributes_count)],
+            ),
+        })
+    };
+    let dropped = [
+        ("attributes", span.dropped_attributes_count),
+        ("events", span.dropped_events_count),
+        ("links", span.dropped_links_count),
+    ];
     let kind = usize::try_from(span.kind).ok().and_then(|kind| KINDS.get(kind));
     Some(Span {
         span_id: SpanId::from_bytes(&span.span_id)?,
@@ -47,8 +63,9 @@ pub(crate) fn span(columns: &Columns, hit: &Hit, message: &[u8]) -> Option<Span>
         duration_us: columns.duration_us[hit.row],
         is_error: span.status.as_ref().is_some_and(|status| status.code == STATUS_ERROR),
         status_message: span.status.map(|status| status.message).unwrap_or_default(),
-        attributes: map_of(&span.attributes),
+        attributes: map_with(&span.attributes, &dropped),
         events: span.events.iter().map(event).collect(),
+        links: span.links.iter().filter_map(link).collect(),
         name: span.name,
     })
 }
@@ -65,7 +82,7 @@ pub(crate) fn log(columns: &Columns, hit: &Hit, message: &[u8]) -> Option<Log> {
         text: log.body.as_ref().map(|body| text_of(Some(body))).unwrap_or_default(),
         trace_id: TraceId::from_bytes(&hit.trace),
         span_id: SpanId::from_bytes(&log.span_id),
-        attributes: map_of(&log.attributes),
+        attributes: map_with(&log.attributes, &[("attributes", log.dropped_attributes_count)]),
         level: log.severity_text,
     })
 }

@@ -1,22 +1,12 @@
-//! Attributes: bounded where they come in, and in plain JSON where they go out.
+//! Attributes: who they say sent something, and in plain JSON where they go out.
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use opentelemetry_proto::tonic::resource::v1::Resource;
-use prost::Message;
 use serde_json::{Map, Value};
 
-use crate::Source;
-
-/// A message with attributes may have so many bytes before these are cut.
-pub(crate) const MESSAGE_BYTES_FREE: usize = 8 << 10;
-
-/// A message that is longer even when its attributes are cut loses them.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 10;
-
-/// Of a message that is too long, so many attributes are kept, and so much of each text.
-const ATTRIBUTES_MAX: usize = 64;
-const TEXT_BYTES_MAX: usize = 1 << 10;
+use crate::shorten::shorten;
+use crate::{Source, float};
 
 /// A name, such as that of an operation, has so many bytes at most.
 pub(crate) const NAME_BYTES_MAX: usize = 256;
@@ -25,30 +15,6 @@ pub(crate) const NAME_BYTES_MAX: usize = 256;
 const APP: &str = "service.namespace";
 const SERVICE: &str = "service.name";
 const INSTANCE: &str = "service.instance.id";
-
-/// Cuts attributes, and says how many are gone.
-pub(crate) fn cut(attributes: &mut Vec<KeyValue>) -> u32 {
-    let dropped = attributes.len().saturating_sub(ATTRIBUTES_MAX);
-    attributes.truncate(ATTRIBUTES_MAX);
-    for attribute in attributes {
-        cut_text(&mut attribute.key, NAME_BYTES_MAX);
-        if let Some(value) = &mut attribute.value {
-            cut_value(value, TEXT_BYTES_MAX);
-        }
-    }
-    u32::try_from(dropped).unwrap_or(u32::MAX)
-}
-
-/// Cuts a text; one of several parts that is longer is left out.
-pub(crate) fn cut_value(value: &mut AnyValue, bytes_max: usize) {
-    let is_long = value.encoded_len() > bytes_max;
-    match &mut value.value {
-        Some(Any::StringValue(text)) => cut_text(text, bytes_max),
-        Some(Any::BytesValue(bytes)) => bytes.truncate(bytes_max),
-        Some(Any::ArrayValue(_) | Any::KvlistValue(_)) if is_long => value.value = None,
-        _ => {}
-    }
-}
 
 pub(crate) fn cut_text(text: &mut String, bytes_max: usize) {
     if text.len() > bytes_max {
@@ -69,12 +35,21 @@ pub(crate) fn map_of(attributes: &[KeyValue]) -> Map<String, Value> {
     attributes.iter().map(|one| (one.key.clone(), json_of(one.value.as_ref()))).collect()
 }
 
+/// The same with how much of each kind was dropped, under the names that OpenTelemetry gives these counts.
+pub(crate) fn map_with(attributes: &[KeyValue], dropped: &[(&str, u32)]) -> Map<String, Value> {
+    let mut map = map_of(attributes);
+    for (what, count) in dropped.iter().filter(|(_, count)| *count > 0) {
+        map.insert(format!("otel.dropped_{what}_count"), (*count).into());
+    }
+    map
+}
+
 fn json_of(value: Option<&AnyValue>) -> Value {
     match value.and_then(|value| value.value.as_ref()) {
         Some(Any::StringValue(text)) => text.as_str().into(),
         Some(Any::BoolValue(is)) => (*is).into(),
         Some(Any::IntValue(number)) => (*number).into(),
-        Some(Any::DoubleValue(number)) => (*number).into(),
+        Some(Any::DoubleValue(number)) => float::json_of(*number),
         Some(Any::ArrayValue(array)) => {
             array.values.iter().map(|value| json_of(Some(value))).collect()
         }
@@ -90,7 +65,7 @@ fn json_of(value: Option<&AnyValue>) -> Value {
 pub(crate) fn sender(from: Option<&Source>, resource: Option<Resource>) -> (Source, Resource) {
     let mut resource = resource.unwrap_or_default();
     resource.entity_refs.clear();
-    resource.dropped_attributes_count += cut(&mut resource.attributes);
+    shorten(&mut resource);
     let Some(from) = from else { return (source_of(&resource), resource) };
     resource.attributes.retain(|one| ![APP, SERVICE, INSTANCE].contains(&one.key.as_str()));
     for (name, value) in [(APP, &from.app), (SERVICE, &from.service), (INSTANCE, &from.instance)] {

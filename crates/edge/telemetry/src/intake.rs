@@ -1,16 +1,15 @@
 //! From OTLP's messages to rows.
 
-use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs};
+use opentelemetry_proto::tonic::logs::v1::ResourceLogs;
 use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use opentelemetry_proto::tonic::metrics::v1::{Metric, ResourceMetrics};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
 use prost::Message;
 
-use crate::attributes::{
-    MESSAGE_BYTES_FREE, MESSAGE_BYTES_MAX, NAME_BYTES_MAX, cut, cut_text, cut_value, sender,
-};
+use crate::attributes::{NAME_BYTES_MAX, cut_text, sender};
 use crate::rows::{Key, Row, Rows};
+use crate::shorten::{cut_middle, shorten};
 use crate::{Event, Source, SpanId, TraceId};
 
 /// `SEVERITY_NUMBER_ERROR`.
@@ -21,6 +20,9 @@ pub(crate) const STATUS_ERROR: i32 = 2;
 
 /// A metric may have so many bytes: one message has the points of all its attributes.
 const METRIC_BYTES_MAX: usize = 1 << 20;
+
+/// The text of an event on the timeline is kept with so many bytes.
+const EVENT_BYTES_MAX: usize = 8 << 10;
 
 /// Makes rows and hands them on whenever there are enough for a block.
 pub(crate) struct Intake<F: FnMut(&Rows)> {
@@ -54,14 +56,16 @@ impl<F: FnMut(&Rows)> Intake<F> {
         };
         // The row has it.
         span.trace_id.clear();
-        if span.encoded_len() > MESSAGE_BYTES_FREE {
-            shorten_span(&mut span);
-        }
+        shorten(&mut span);
         sender.key.name.clone_from(&span.name);
         cut_text(&mut sender.key.name, NAME_BYTES_MAX);
         let is_error = span.status.as_ref().is_some_and(|status| status.code == STATUS_ERROR);
         sender.key.level = if is_error { SEVERITY_ERROR } else { 0 };
-        sender.key.is_root = span.parent_span_id.is_empty();
+        sender.key.is_root = SpanId::from_bytes(&span.parent_span_id).is_none();
+        if span.start_time_unix_nano == 0 {
+            // It would have lasted since 1970, and be the oldest of all.
+            span.start_time_unix_nano = self.or_now(span.end_time_unix_nano);
+        }
         let (start, end) = (span.start_time_unix_nano, span.end_time_unix_nano);
         self.add(sender, start / 1000, end.saturating_sub(start) / 1000, trace, &span);
     }
@@ -70,9 +74,7 @@ impl<F: FnMut(&Rows)> Intake<F> {
         for ResourceLogs { resource, scope_logs, .. } in batch {
             let mut sender = Sender::new(from, resource);
             for mut log in scope_logs.into_iter().flat_map(|scope| scope.log_records) {
-                if log.encoded_len() > MESSAGE_BYTES_FREE {
-                    shorten_log(&mut log);
-                }
+                shorten(&mut log);
                 sender.key.level = u8::try_from(log.severity_number.clamp(0, 24)).unwrap_or(0);
                 let at = if log.time_unix_nano == 0 {
                     log.observed_time_unix_nano
@@ -80,8 +82,7 @@ impl<F: FnMut(&Rows)> Intake<F> {
                     log.time_unix_nano
                 };
                 let trace = TraceId::from_bytes(&log.trace_id).unwrap_or_default().0;
-                let at_us = if at == 0 { self.now_us } else { at / 1000 };
-                self.add(&sender, at_us, 0, trace, &log);
+                self.add(&sender, self.or_now(at) / 1000, 0, trace, &log);
             }
         }
     }
@@ -99,14 +100,14 @@ impl<F: FnMut(&Rows)> Intake<F> {
                     continue;
                 };
                 sender.key.name.clone_from(&metric.name);
-                self.add(&sender, at / 1000, 0, [0; 16], &metric);
+                self.add(&sender, self.or_now(at) / 1000, 0, [0; 16], &metric);
             }
         }
     }
 
     pub(crate) fn event(&mut self, mut event: Event) {
         cut_text(&mut event.kind, NAME_BYTES_MAX);
-        cut_text(&mut event.text, MESSAGE_BYTES_FREE);
+        cut_middle(&mut event.text, EVENT_BYTES_MAX);
         let key = Key {
             app: event.app.clone().unwrap_or_default(),
             service: event.service.clone().unwrap_or_default(),
@@ -116,6 +117,11 @@ impl<F: FnMut(&Rows)> Intake<F> {
         let Ok(body) = serde_json::to_vec(&event) else { return };
         let (key, resource) = (self.rows.key(&key), self.rows.resource(&[]));
         self.rows.push(key, resource, Row { at_us: event.at_us, body: &body, ..Row::default() });
+    }
+
+    /// A time in nanoseconds, or the present for one that is missing.
+    fn or_now(&self, at_ns: u64) -> u64 {
+        if at_ns == 0 { self.now_us.saturating_mul(1000) } else { at_ns }
     }
 
     /// A time to come is that of a clock that is wrong: such rows would stay the newest for long.
@@ -157,41 +163,6 @@ impl Sender {
     fn new(from: Option<&Source>, resource: Option<Resource>) -> Self {
         let (Source { app, service, .. }, resource) = sender(from, resource);
         Self { key: Key { app, service, ..Key::default() }, resource: resource.encode_to_vec() }
-    }
-}
-
-fn shorten_span(span: &mut Span) {
-    cut_text(&mut span.name, NAME_BYTES_MAX);
-    cut_text(&mut span.trace_state, NAME_BYTES_MAX);
-    if let Some(status) = &mut span.status {
-        cut_text(&mut status.message, MESSAGE_BYTES_FREE);
-    }
-    span.dropped_attributes_count =
-        span.dropped_attributes_count.saturating_add(cut(&mut span.attributes));
-    for event in &mut span.events {
-        cut_text(&mut event.name, NAME_BYTES_MAX);
-        event.dropped_attributes_count =
-            event.dropped_attributes_count.saturating_add(cut(&mut event.attributes));
-    }
-    if span.encoded_len() > MESSAGE_BYTES_MAX {
-        span.links.clear();
-        span.events.clear();
-    }
-    if span.encoded_len() > MESSAGE_BYTES_MAX {
-        span.attributes.clear();
-    }
-}
-
-fn shorten_log(log: &mut LogRecord) {
-    cut_text(&mut log.severity_text, NAME_BYTES_MAX);
-    cut_text(&mut log.event_name, NAME_BYTES_MAX);
-    if let Some(body) = &mut log.body {
-        cut_value(body, MESSAGE_BYTES_MAX / 2);
-    }
-    log.dropped_attributes_count =
-        log.dropped_attributes_count.saturating_add(cut(&mut log.attributes));
-    if log.encoded_len() > MESSAGE_BYTES_MAX {
-        log.attributes.clear();
     }
 }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::{SpanId, TraceId};
+use crate::{SpanId, TraceId, float};
 
 /// Traces, the newest first.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
@@ -84,6 +84,20 @@ pub struct Span {
     /// What happened meanwhile.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<SpanEvent>,
+    /// Spans that led to it beside its parent, such as those that sent the messages of a batch.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub links: Vec<SpanLink>,
+}
+
+/// A span that another one refers to, of any trace.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+pub struct SpanLink {
+    /// Its trace.
+    pub trace_id: TraceId,
+    /// Its id.
+    pub span_id: SpanId,
+    /// More about the link.
+    pub attributes: Map<String, Value>,
 }
 
 /// Something that happened during a span.
@@ -164,13 +178,13 @@ pub struct Point {
     /// When.
     pub at_us: u64,
     /// The value; for histograms and summaries the sum of all measurements.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "float::option")]
     pub value: Option<f64>,
     /// How many measurements a histogram or summary has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
     /// The upper bounds of a histogram's buckets, but for the last, which has none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "float::list")]
     pub bounds: Vec<f64>,
     /// How many measurements each bucket has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

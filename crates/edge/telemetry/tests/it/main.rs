@@ -4,4 +4,5 @@ mod bounds;
 mod directory;
 mod finding;
 mod paging;
+mod showing;
 mod world;

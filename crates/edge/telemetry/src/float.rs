@@ -1,0 +1,46 @@
+//! Numbers that JSON lacks are the texts `NaN`, `Infinity` and `-Infinity`, as in OTLP.
+
+use serde::de::Error;
+use serde_json::Value;
+
+pub(crate) fn json_of(number: f64) -> Value {
+    match number {
+        f64::INFINITY => "Infinity".into(),
+        f64::NEG_INFINITY => "-Infinity".into(),
+        _ if number.is_nan() => "NaN".into(),
+        _ => number.into(),
+    }
+}
+
+fn number_of<E: Error>(value: &Value) -> Result<f64, E> {
+    let number = value.as_f64().or_else(|| value.as_str()?.parse().ok());
+    number.ok_or_else(|| E::custom(format!("{value} is no number")))
+}
+
+/// For `#[serde(with)]`.
+pub(crate) mod list {
+    use serde::{Deserialize, Deserializer, Serializer};
+    use serde_json::Value;
+
+    pub(crate) fn serialize<S: Serializer>(numbers: &[f64], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(numbers.iter().copied().map(super::json_of))
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<f64>, D::Error> {
+        Vec::<Value>::deserialize(from)?.iter().map(super::number_of).collect()
+    }
+}
+
+/// For `#[serde(with)]`.
+pub(crate) mod option {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+    use serde_json::Value;
+
+    pub(crate) fn serialize<S: Serializer>(number: &Option<f64>, to: S) -> Result<S::Ok, S::Error> {
+        number.map(super::json_of).serialize(to)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<f64>, D::Error> {
+        Option::<Value>::deserialize(from)?.as_ref().map(super::number_of).transpose()
+    }
+}

@@ -1,0 +1,180 @@
+//! Makes messages fit that are too long.
+//!
+//! The longest texts are cut first, and no further than is needed. They lose their middle: a stack trace has its cause
+//! at the beginning in one language and at the end in another. Only when short texts are still too much do
+//! attributes, events and links go, also from the middle, and OTLP's counts of what was dropped say so.
+
+use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
+use opentelemetry_proto::tonic::logs::v1::LogRecord;
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::Span;
+use prost::Message;
+
+use crate::attributes::{NAME_BYTES_MAX, cut_text, text_of};
+
+/// A span or log record is kept with so many bytes.
+const MESSAGE_BYTES_MAX: usize = 64 << 10;
+
+/// A resource is repeated in every block that has its rows.
+const RESOURCE_BYTES_MAX: usize = 16 << 10;
+
+/// No text is cut to less.
+const TEXT_BYTES_MIN: usize = 512;
+
+/// Room for what stands in the place of a text's middle.
+const MARK_BYTES_MAX: usize = 40;
+
+/// A message that can do with less.
+pub(crate) trait Long: Message {
+    const BYTES_MAX: usize = MESSAGE_BYTES_MAX;
+
+    /// Bounds names and ids, and gives the texts that may be cut.
+    fn texts(&mut self) -> Vec<&mut String>;
+
+    /// Drops half of its longest list; `false` when all are empty.
+    fn thin(&mut self) -> bool;
+}
+
+pub(crate) fn shorten<M: Long>(message: &mut M) {
+    while message.encoded_len() > M::BYTES_MAX {
+        let lengths: Vec<usize> = message.texts().iter().map(|text| text.len()).collect();
+        let excess = message.encoded_len().saturating_sub(M::BYTES_MAX);
+        if let Some(bytes_max) = longest_that_fits(&lengths, excess) {
+            message.texts().into_iter().for_each(|text| cut_middle(text, bytes_max));
+            return;
+        }
+        if !message.thin() {
+            return;
+        }
+    }
+}
+
+/// How long texts may stay when they have to lose `excess` bytes together; `None` when they can't.
+fn longest_that_fits(lengths: &[usize], excess: usize) -> Option<usize> {
+    let is_enough = |bytes_max: usize| {
+        lengths.iter().map(|length| length.saturating_sub(bytes_max)).sum::<usize>() >= excess
+    };
+    let (mut fits, mut too_long) = (TEXT_BYTES_MIN, MESSAGE_BYTES_MAX + 1);
+    while too_long - fits > 1 {
+        let middle = fits.midpoint(too_long);
+        if is_enough(middle) {
+            fits = middle;
+        } else {
+            too_long = middle;
+        }
+    }
+    is_enough(fits).then_some(fits)
+}
+
+/// Leaves both ends of a text, and says between them how much is gone.
+pub(crate) fn cut_middle(text: &mut String, bytes_max: usize) {
+    if text.len() <= bytes_max {
+        return;
+    }
+    let half = bytes_max.saturating_sub(MARK_BYTES_MAX) / 2;
+    let start = (0..=half).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let end = (text.len() - half..text.len()).find(|at| text.is_char_boundary(*at));
+    let end = end.unwrap_or(text.len());
+    text.replace_range(start..end, &format!("[… {} bytes cut …]", end - start));
+}
+
+impl Long for Span {
+    fn texts(&mut self) -> Vec<&mut String> {
+        cut_text(&mut self.name, NAME_BYTES_MAX);
+        forget_long_id(&mut self.parent_span_id);
+        let mut texts = vec![&mut self.trace_state];
+        texts.extend(self.status.as_mut().map(|status| &mut status.message));
+        texts.extend(texts_of(&mut self.attributes));
+        for event in &mut self.events {
+            texts.push(&mut event.name);
+            texts.extend(texts_of(&mut event.attributes));
+        }
+        for link in &mut self.links {
+            forget_long_id(&mut link.trace_id);
+            forget_long_id(&mut link.span_id);
+            texts.push(&mut link.trace_state);
+            texts.extend(texts_of(&mut link.attributes));
+        }
+        texts
+    }
+
+    fn thin(&mut self) -> bool {
+        let others = self.events.len().max(self.links.len());
+        let events =
+            self.events.iter_mut().map(|it| (&mut it.attributes, &mut it.dropped_attributes_count));
+        let links =
+            self.links.iter_mut().map(|it| (&mut it.attributes, &mut it.dropped_attributes_count));
+        let own = (&mut self.attributes, &mut self.dropped_attributes_count);
+        let lists: Vec<_> = events.chain(links).chain([own]).collect();
+        let longest = lists.iter().map(|(list, _)| list.len()).max().unwrap_or(0);
+        if longest > others {
+            for (list, dropped) in lists.into_iter().filter(|(list, _)| list.len() > longest / 2) {
+                halve(list, dropped);
+            }
+            true
+        } else if self.links.len() >= self.events.len() {
+            halve(&mut self.links, &mut self.dropped_links_count)
+        } else {
+            halve(&mut self.events, &mut self.dropped_events_count)
+        }
+    }
+}
+
+impl Long for LogRecord {
+    fn texts(&mut self) -> Vec<&mut String> {
+        cut_text(&mut self.severity_text, NAME_BYTES_MAX);
+        cut_text(&mut self.event_name, NAME_BYTES_MAX);
+        forget_long_id(&mut self.trace_id);
+        forget_long_id(&mut self.span_id);
+        texts_of(&mut self.attributes).chain(self.body.as_mut().and_then(as_text)).collect()
+    }
+
+    fn thin(&mut self) -> bool {
+        halve(&mut self.attributes, &mut self.dropped_attributes_count)
+    }
+}
+
+impl Long for Resource {
+    const BYTES_MAX: usize = RESOURCE_BYTES_MAX;
+
+    fn texts(&mut self) -> Vec<&mut String> {
+        texts_of(&mut self.attributes).collect()
+    }
+
+    fn thin(&mut self) -> bool {
+        halve(&mut self.attributes, &mut self.dropped_attributes_count)
+    }
+}
+
+fn texts_of(attributes: &mut [KeyValue]) -> impl Iterator<Item = &mut String> {
+    attributes.iter_mut().filter_map(|attribute| {
+        cut_text(&mut attribute.key, NAME_BYTES_MAX);
+        as_text(attribute.value.as_mut()?)
+    })
+}
+
+/// The text that a value is. A long list, map or string of bytes becomes the text that it is shown as.
+fn as_text(value: &mut AnyValue) -> Option<&mut String> {
+    if !matches!(value.value, Some(Any::StringValue(_))) && value.encoded_len() > TEXT_BYTES_MIN {
+        value.value = Some(Any::StringValue(text_of(Some(&*value))));
+    }
+    match &mut value.value {
+        Some(Any::StringValue(text)) => Some(text),
+        _ => None,
+    }
+}
+
+fn forget_long_id(id: &mut Vec<u8>) {
+    if id.len() > 16 {
+        id.clear();
+    }
+}
+
+/// Drops the middle half of a list and counts it; `false` when the list is empty.
+fn halve<T>(list: &mut Vec<T>, dropped: &mut u32) -> bool {
+    let (start, count) = (list.len() / 4, list.len().div_ceil(2));
+    list.drain(start..start + count);
+    *dropped = dropped.saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
+    count > 0
+}
