@@ -18,9 +18,12 @@ mod forwarder;
 mod grpc;
 mod http_api;
 mod intake;
+mod lenient;
 mod message;
 mod refusal;
+mod schema;
 mod signal;
+mod wire;
 
 use std::sync::Arc;
 

@@ -13,7 +13,9 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use synod_telemetry::{Batch, Taken};
 
+use crate::lenient;
 use crate::message::Format;
+use crate::schema::Schema;
 
 /// A signal of OpenTelemetry's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,11 +57,11 @@ impl Signal {
     /// Reads a request. Fields that nobody here knows are passed over.
     pub(crate) fn decode(self, format: Format, bytes: &[u8]) -> Result<Batch, String> {
         match self {
-            Self::Logs => read(format, bytes)
+            Self::Logs => read(Schema::LogsRequest, format, bytes)
                 .map(|all: ExportLogsServiceRequest| Batch::Logs(all.resource_logs)),
-            Self::Metrics => read(format, bytes)
+            Self::Metrics => read(Schema::MetricsRequest, format, bytes)
                 .map(|all: ExportMetricsServiceRequest| Batch::Metrics(all.resource_metrics)),
-            Self::Traces => read(format, bytes)
+            Self::Traces => read(Schema::TracesRequest, format, bytes)
                 .map(|all: ExportTraceServiceRequest| Batch::Traces(all.resource_spans)),
         }
     }
@@ -103,13 +105,26 @@ impl fmt::Display for Signal {
 }
 
 fn read<M: Message + Default + DeserializeOwned>(
+    schema: Schema,
     format: Format,
     bytes: &[u8],
 ) -> Result<M, String> {
-    match format {
-        Format::Json => serde_json::from_slice(bytes).map_err(|error| error.to_string()),
+    let strictly = || match format {
+        Format::Json => serde_json::from_slice::<M>(bytes).map_err(|error| error.to_string()),
         Format::Protobuf => M::decode(bytes).map_err(|error| error.to_string()),
+    };
+    let leniently = || {
+        let mended = match format {
+            Format::Json => lenient::json(schema, bytes),
+            Format::Protobuf => lenient::protobuf(schema, bytes),
+        };
+        M::decode(mended?.as_slice()).ok()
+    };
+    if (schema, format) == (Schema::MetricsRequest, Format::Json) {
+        // The generated types leave out the points and values that they can't read, and report no error.
+        return leniently().map_or_else(strictly, Ok);
     }
+    strictly().or_else(|error| leniently().ok_or(error))
 }
 
 /// How many spans, log records or data points these are.

@@ -1,6 +1,7 @@
 //! The front as programs ask it, and a backend that is passed everything.
 
 mod backend;
+mod lenient;
 mod passing_on;
 
 use std::io::Write;

@@ -1,0 +1,225 @@
+//! Makes sound protobuf of a request that the generated types refuse, so that one odd value costs no batch.
+//!
+//! Programs put any bytes into texts, and SDKs cut them in the middle of a character. JSON may also have numbers as
+//! texts, as it must for `NaN` and the infinities, names for the values of enums, and `null` for any field.
+
+use std::fmt;
+
+use opentelemetry_proto::tonic::common::v1::AnyValue;
+use opentelemetry_proto::tonic::logs::v1::SeverityNumber;
+use opentelemetry_proto::tonic::metrics::v1::AggregationTemporality;
+use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
+use prost::Message;
+use prost::encoding::encode_varint;
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::json;
+use synod_telemetry::{SpanId, TraceId};
+
+use crate::schema::{Kind, Schema};
+use crate::wire::{self, FIXED_32, FIXED_64, VARINT};
+
+/// What lies deeper is left out. `prost` refuses a message that is 100 deep.
+const DEPTH_MAX: usize = 90;
+
+/// The same message with U+FFFD for what is no UTF-8 in its texts; `None` when it is no protobuf.
+pub(crate) fn protobuf(schema: Schema, message: &[u8]) -> Option<Vec<u8>> {
+    mend(schema, message, 0)
+}
+
+fn mend(schema: Schema, mut message: &[u8], depth: usize) -> Option<Vec<u8>> {
+    let mut mended = Vec::new();
+    while !message.is_empty() {
+        let wire::Field { number, whole, content } = wire::next(&mut message)?;
+        let known = schema.fields().iter().find(|(known, ..)| *known == number);
+        match known.map(|(.., kind)| *kind).zip(content) {
+            Some((Kind::Message(_), _)) if depth == DEPTH_MAX => {}
+            Some((Kind::Message(inner), content)) => {
+                wire::put_delimited(&mut mended, number, &mend(inner, content, depth + 1)?);
+            }
+            Some((Kind::Text | Kind::Texts, text)) => put_text(&mut mended, number, text),
+            _ => mended.extend_from_slice(whole),
+        }
+    }
+    Some(mended)
+}
+
+fn put_text(message: &mut Vec<u8>, number: u64, text: &[u8]) {
+    wire::put_delimited(message, number, String::from_utf8_lossy(text).as_bytes());
+}
+
+/// A message of JSON in protobuf. It is written as it is read: a tree of values would be many times as large.
+pub(crate) fn json(schema: Schema, text: &[u8]) -> Option<Vec<u8>> {
+    let mut field = Vec::new();
+    let mut reader = serde_json::Deserializer::from_slice(text);
+    let writer = Writer { number: 1, kind: Kind::Message(schema), message: &mut field };
+    reader.deserialize_map(writer).and_then(|()| reader.end()).ok()?;
+    Some(wire::next(&mut field.as_slice())?.content?.to_vec())
+}
+
+/// Adds the next value of JSON to a message as one of its fields.
+struct Writer<'a> {
+    number: u64,
+    kind: Kind,
+    message: &'a mut Vec<u8>,
+}
+
+impl Writer<'_> {
+    fn integer<E: Error>(self, integer: i128) -> Result<(), E> {
+        let Self { number, kind, message } = self;
+        // Negative numbers are written in two's complement.
+        let bits = u64::try_from(integer).or_else(|_| i64::try_from(integer).map(|it| it as u64));
+        let bits = bits.map_err(E::custom)?;
+        match kind {
+            Kind::Double => return Self { number, kind, message }.double(integer as f64),
+            Kind::Fixed32 => {
+                wire::put_key(message, number, FIXED_32);
+                message.extend(u32::try_from(integer).map_err(E::custom)?.to_le_bytes());
+            }
+            Kind::Fixed64 => {
+                wire::put_key(message, number, FIXED_64);
+                message.extend(bits.to_le_bytes());
+            }
+            Kind::Integer => {
+                wire::put_key(message, number, VARINT);
+                encode_varint(bits, message);
+            }
+            Kind::Zigzag => {
+                wire::put_key(message, number, VARINT);
+                encode_varint(((integer << 1) ^ (integer >> 127)) as u64, message);
+            }
+            Kind::Base64 | Kind::Id | Kind::Message(_) | Kind::Text | Kind::Texts => {
+                return Err(E::custom("no number is expected"));
+            }
+        }
+        Ok(())
+    }
+
+    fn double<E: Error>(self, double: f64) -> Result<(), E> {
+        if self.kind == Kind::Double {
+            wire::put_key(self.message, self.number, FIXED_64);
+            self.message.extend(double.to_le_bytes());
+            Ok(())
+        } else if double.fract() == 0.0 {
+            self.integer(double as i128)
+        } else {
+            Err(E::custom("no fraction is expected"))
+        }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Writer<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, reader: D) -> Result<(), D::Error> {
+        reader.deserialize_option(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Writer<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.kind)
+    }
+
+    fn visit_none<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, reader: D) -> Result<(), D::Error> {
+        match self.kind {
+            // Asked for bytes, `serde_json` takes any text.
+            Kind::Text => reader.deserialize_bytes(self),
+            _ => reader.deserialize_any(self),
+        }
+    }
+
+    fn visit_bool<E: Error>(self, is: bool) -> Result<(), E> {
+        self.integer(is.into())
+    }
+
+    fn visit_i64<E: Error>(self, integer: i64) -> Result<(), E> {
+        self.integer(integer.into())
+    }
+
+    fn visit_u64<E: Error>(self, integer: u64) -> Result<(), E> {
+        self.integer(integer.into())
+    }
+
+    fn visit_f64<E: Error>(self, double: f64) -> Result<(), E> {
+        self.double(double)
+    }
+
+    fn visit_bytes<E: Error>(self, text: &[u8]) -> Result<(), E> {
+        put_text(self.message, self.number, &without_surrogates(text));
+        Ok(())
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        match self.kind {
+            Kind::Base64 => {
+                // Only this message has such a field.
+                let value = serde_json::from_value::<AnyValue>(json!({ "bytesValue": text }));
+                self.message.extend(value.map_err(E::custom)?.encode_to_vec());
+                Ok(())
+            }
+            Kind::Double => self.double(text.parse().map_err(E::custom)?),
+            // What is no id is left out. A span without one is refused by itself.
+            Kind::Id => {
+                if let Ok(TraceId(id)) = text.parse() {
+                    wire::put_delimited(self.message, self.number, &id);
+                } else if let Ok(SpanId(id)) = text.parse() {
+                    wire::put_delimited(self.message, self.number, &id);
+                }
+                Ok(())
+            }
+            _ => match named(text) {
+                Some(value) => self.integer(value.into()),
+                None => self.integer(text.parse().map_err(E::custom)?),
+            },
+        }
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        let Self { number, kind, message } = self;
+        let kind = if kind == Kind::Texts { Kind::Text } else { kind };
+        while items.next_element_seed(Writer { number, kind, message: &mut *message })?.is_some() {}
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
+        let Kind::Message(schema) = self.kind else {
+            return Err(A::Error::custom("no object is expected"));
+        };
+        let mut inner = Vec::new();
+        while let Some(name) = fields.next_key::<String>()? {
+            if let Some(&(number, _, kind)) = schema.fields().iter().find(|known| known.1 == name) {
+                fields.next_value_seed(Writer { number, kind, message: &mut inner })?;
+            } else {
+                fields.next_value::<IgnoredAny>()?;
+            }
+        }
+        wire::put_delimited(self.message, self.number, &inner);
+        Ok(())
+    }
+}
+
+/// The value of an enum that has this name. Each name begins with that of its enum.
+fn named(name: &str) -> Option<i32> {
+    (SpanKind::from_str_name(name).map(i32::from))
+        .or_else(|| StatusCode::from_str_name(name).map(i32::from))
+        .or_else(|| SeverityNumber::from_str_name(name).map(i32::from))
+        .or_else(|| AggregationTemporality::from_str_name(name).map(i32::from))
+}
+
+/// Half of a surrogate pair comes as three bytes, and is to be one replacement character.
+fn without_surrogates(text: &[u8]) -> Vec<u8> {
+    let mut text = text.to_vec();
+    for at in 0..text.len() {
+        if matches!(text[at..], [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..]) {
+            text[at..at + 3].copy_from_slice("\u{fffd}".as_bytes());
+        }
+    }
+    text
+}

@@ -1,0 +1,75 @@
+//! Messages of protobuf field by field, for what the generated types can't do.
+
+use prost::encoding::{decode_varint, encode_varint};
+
+/// Protobuf's wire types.
+pub(crate) const VARINT: u64 = 0;
+pub(crate) const FIXED_64: u64 = 1;
+pub(crate) const DELIMITED: u64 = 2;
+pub(crate) const FIXED_32: u64 = 5;
+
+pub(crate) struct Field<'a> {
+    pub(crate) number: u64,
+    /// All of its bytes, with the key.
+    pub(crate) whole: &'a [u8],
+    /// The message, text or bytes that it is; `None` for a number.
+    pub(crate) content: Option<&'a [u8]>,
+}
+
+/// Takes the first field off a message; `None` when it has no whole one.
+pub(crate) fn next<'a>(message: &mut &'a [u8]) -> Option<Field<'a>> {
+    let mut rest = *message;
+    let key = decode_varint(&mut rest).ok()?;
+    let length = match key & 7 {
+        VARINT => decode_varint(&mut rest).ok().map(|_| 0)?,
+        FIXED_64 => 8,
+        DELIMITED => usize::try_from(decode_varint(&mut rest).ok()?).ok()?,
+        FIXED_32 => 4,
+        _ => return None,
+    };
+    let (content, rest) = rest.split_at_checked(length)?;
+    let whole = &message[..message.len() - rest.len()];
+    *message = rest;
+    Some(Field { number: key >> 3, whole, content: (key & 7 == DELIMITED).then_some(content) })
+}
+
+pub(crate) fn put_key(message: &mut Vec<u8>, number: u64, wire_type: u64) {
+    encode_varint(number << 3 | wire_type, message);
+}
+
+pub(crate) fn put_delimited(message: &mut Vec<u8>, number: u64, content: &[u8]) {
+    put_key(message, number, DELIMITED);
+    encode_varint(content.len() as u64, message);
+    message.extend_from_slice(content);
+}
+
+/// Two requests that have the records of one between them; `None` when it has only one.
+pub(crate) fn halves(request: &[u8]) -> Option<[Vec<u8>; 2]> {
+    // In all signals a request has resources, these have scopes, and these have records.
+    halve(request, &[1, 2, 2])
+}
+
+/// Halves the first list on a path of field numbers that has several items. Both halves get all other fields.
+fn halve(mut message: &[u8], path: &[u64]) -> Option<[Vec<u8>; 2]> {
+    let (&number, path) = path.split_first()?;
+    let (mut items, mut others) = (Vec::new(), Vec::new());
+    while let Some(field) = next(&mut message) {
+        match field.content.filter(|_| field.number == number) {
+            Some(item) => items.push(item),
+            None => others.extend_from_slice(field.whole),
+        }
+    }
+    let with = |items: &[&[u8]]| {
+        let mut half = others.clone();
+        items.iter().for_each(|item| put_delimited(&mut half, number, item));
+        half
+    };
+    match &*items {
+        [] => None,
+        [only] => Some(halve(only, path)?.map(|half| with(&[half.as_slice()]))),
+        _ => {
+            let (first, second) = items.split_at(items.len() / 2);
+            Some([with(first), with(second)])
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! One odd value costs no batch.
+
+use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
+use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use prost::Message;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use synod_task::Tasks;
+
+use crate::backend::Recorder;
+use crate::{Home, JSON, PROTOBUF};
+
+/// What the backend gets of a request that is taken whole.
+async fn taken(path: &str, format: &str, body: Vec<u8>) -> Vec<u8> {
+    let (tasks, mut backend) = (Tasks::new(), Recorder::start(&[]).await);
+    let home = Home::new(Some(backend.forwarder(&tasks)));
+    let answer = home.post(path, &[("content-type", format)], body).await;
+    assert!(answer.status == 200 && answer.body.len() <= 2, "{:?}", answer.body);
+    backend.next().await.into_body().into()
+}
+
+fn replaced(bytes: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
+    let (mut all, mut rest) = (Vec::new(), bytes);
+    while let Some(at) = rest.windows(old.len()).position(|window| window == old) {
+        all.extend([&rest[..at], new].concat());
+        rest = &rest[at + old.len()..];
+    }
+    assert!(!all.is_empty(), "{old:?} is not there");
+    [&all, rest].concat()
+}
+
+/// Sends a message whose texts are `caf#` and whose fractions are 0.25, with odd ones in their place.
+async fn check<M: Message + DeserializeOwned>(path: &str, message: &Value) {
+    let encoded = |text: &str| {
+        let json = message.to_string().replace("caf#", text);
+        serde_json::from_str::<M>(&json).unwrap().encode_to_vec()
+    };
+    let json = message.to_string().into_bytes();
+    let mended = taken(path, PROTOBUF, encoded("caf\u{fffd}")).await;
+    assert_eq!(
+        taken(path, PROTOBUF, replaced(&encoded("caf#"), b"caf#", b"caf\xc3")).await,
+        mended
+    );
+    assert_eq!(taken(path, JSON, replaced(&json, b"caf#", b"caf\xc3")).await, mended);
+    // JavaScript cuts texts between the halves of a character.
+    assert_eq!(taken(path, JSON, replaced(&json, b"caf#", br"caf\ud83d")).await, mended);
+    for (word, number) in [("NaN", f64::NAN), ("-Infinity", f64::NEG_INFINITY), ("1.5", 1.5)] {
+        let odd = replaced(&encoded("caf#"), &0.25_f64.to_le_bytes(), &number.to_le_bytes());
+        let json = replaced(&json, b"0.25", format!("{word:?}").as_bytes());
+        assert_eq!(taken(path, JSON, json).await, taken(path, PROTOBUF, odd).await, "{word}");
+    }
+}
+
+fn attributes() -> Value {
+    let inner = json!([{ "key": "caf#", "value": { "stringValue": "caf#" } }]);
+    let values = json!([
+        { "stringValue": "caf#" }, { "boolValue": true }, { "intValue": "-7" }, { "doubleValue": 0.25 },
+        { "bytesValue": "wyg=" }, { "kvlistValue": { "values": inner } }, {},
+    ]);
+    json!([{ "key": "caf#", "value": { "arrayValue": { "values": values } } }])
+}
+
+/// A request with all fields around its records.
+fn request([resources, scopes, records]: [&str; 3], all: &Value) -> Value {
+    let entity = json!({
+        "schemaUrl": "caf#", "type": "caf#", "idKeys": ["caf#"], "descriptionKeys": ["caf#", "b"],
+    });
+    let resource =
+        json!({ "attributes": attributes(), "droppedAttributesCount": 1, "entityRefs": [entity] });
+    let scope = json!({
+        "name": "caf#", "version": "caf#", "attributes": attributes(), "droppedAttributesCount": 2,
+    });
+    json!({ resources: [{
+        "resource": resource, "schemaUrl": "caf#", "aNewField": [{ "of": 1 }],
+        scopes: [{ "scope": scope, "schemaUrl": "caf#", records: all }],
+    }] })
+}
+
+const TRACE: &str = "5b8efff798038103d269b633813fc60c";
+const SPAN: &str = "EEE19B7EC3C1B174";
+
+#[tokio::test]
+async fn odd_texts_and_numbers_in_spans_are_taken() {
+    let spans = json!([{
+        "traceId": TRACE, "spanId": SPAN, "traceState": "caf#", "parentSpanId": "00000000000000c3",
+        "flags": 257, "name": "caf#", "kind": 2, "startTimeUnixNano": "1544712660000000001",
+        "endTimeUnixNano": 1_544_712_661_000_000_001_u64, "attributes": attributes(),
+        "droppedAttributesCount": 1, "droppedEventsCount": 2, "droppedLinksCount": 3,
+        "events": [{
+            "timeUnixNano": "5", "name": "caf#", "attributes": attributes(), "droppedAttributesCount": 4,
+        }],
+        "links": [{
+            "traceId": TRACE, "spanId": SPAN, "traceState": "caf#", "attributes": attributes(),
+            "droppedAttributesCount": 5, "flags": 1,
+        }],
+        "status": { "message": "caf#", "code": 2 },
+    }]);
+    let request = request(["resourceSpans", "scopeSpans", "spans"], &spans);
+    check::<ExportTraceServiceRequest>("/v1/traces", &request).await;
+}
+
+#[tokio::test]
+async fn odd_texts_and_numbers_in_logs_are_taken() {
+    let logs = json!([{
+        "timeUnixNano": "1", "observedTimeUnixNano": "2", "severityNumber": 17, "severityText": "caf#",
+        "body": { "stringValue": "caf#" }, "attributes": attributes(), "droppedAttributesCount": 3,
+        "flags": 1, "traceId": TRACE, "spanId": SPAN, "eventName": "caf#",
+    }]);
+    let request = request(["resourceLogs", "scopeLogs", "logRecords"], &logs);
+    check::<ExportLogsServiceRequest>("/v1/logs", &request).await;
+}
+
+#[tokio::test]
+async fn odd_texts_and_numbers_in_metrics_are_taken() {
+    let with = |mut all: Value, more: Value| {
+        all.as_object_mut().unwrap().extend(more.as_object().cloned().unwrap());
+        all
+    };
+    let exemplar = json!({
+        "filteredAttributes": attributes(), "timeUnixNano": "3", "spanId": SPAN, "traceId": TRACE,
+    });
+    let exemplars = [json!({ "asDouble": 0.25 }), json!({ "asInt": "-1" })]
+        .map(|it| with(exemplar.clone(), it));
+    let point = json!({
+        "attributes": attributes(), "startTimeUnixNano": "1", "timeUnixNano": "2", "flags": 1,
+        "exemplars": exemplars, "count": "4", "sum": 0.25, "min": 0.5, "max": 0.75,
+    });
+    let points = |more| json!([with(point.clone(), more)]);
+    let histogram = json!({ "bucketCounts": ["1", 2], "explicitBounds": [0.25, 3] });
+    let buckets = |offset| json!({ "offset": offset, "bucketCounts": ["1", 300] });
+    let exponential = json!({
+        "scale": -2, "zeroCount": "5", "zeroThreshold": 0.25, "positive": buckets(-3), "negative": buckets(4),
+    });
+    let summary = json!({ "quantileValues": [{ "quantile": 0.5, "value": 0.25 }] });
+    let metrics = [
+        json!({ "gauge": { "dataPoints": points(json!({ "asDouble": 0.25 })) } }),
+        json!({ "sum": {
+            "dataPoints": points(json!({ "asInt": -6 })), "aggregationTemporality": 1, "isMonotonic": true,
+        } }),
+        json!({ "histogram": { "dataPoints": points(histogram), "aggregationTemporality": 2 } }),
+        json!({ "exponentialHistogram": { "dataPoints": points(exponential), "aggregationTemporality": 2 } }),
+        json!({ "summary": { "dataPoints": points(summary) } }),
+    ];
+    let named =
+        json!({ "name": "caf#", "description": "caf#", "unit": "caf#", "metadata": attributes() });
+    let metrics = json!(metrics.map(|data| with(named.clone(), data)));
+    let request = request(["resourceMetrics", "scopeMetrics", "metrics"], &metrics);
+    check::<ExportMetricsServiceRequest>("/v1/metrics", &request).await;
+}
+
+#[tokio::test]
+async fn json_may_have_nulls_and_names_and_a_wrong_id_costs_one_span() {
+    let (tasks, mut backend) = (Tasks::new(), Recorder::start(&[]).await);
+    let home = Home::new(Some(backend.forwarder(&tasks)));
+    let good = json!({
+        "traceId": TRACE, "spanId": SPAN, "parentSpanId": null, "events": null, "kind": "SPAN_KIND_CLIENT",
+    });
+    let spans = json!([good, { "traceId": "none", "spanId": SPAN }]);
+    let request = request(["resourceSpans", "scopeSpans", "spans"], &spans);
+    let answer = home.post("/v1/traces", &[("content-type", JSON)], request.to_string()).await;
+    let said: Value = serde_json::from_slice(&answer.body).unwrap();
+    assert_eq!(said["partialSuccess"]["rejectedSpans"], "1", "{said}");
+    let passed = ExportTraceServiceRequest::decode(backend.next().await.into_body()).unwrap();
+    assert_eq!(passed.resource_spans[0].scope_spans[0].spans[0].kind, 3);
+}
