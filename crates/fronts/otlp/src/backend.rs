@@ -55,6 +55,8 @@ pub(crate) enum Failure {
     Final { reason: String },
     /// It may be later.
     Passing { reason: String, retry_after: Option<Duration> },
+    /// Parts of it may be.
+    TooLarge { reason: String },
 }
 
 /// A connection, encrypted or not.
@@ -180,6 +182,9 @@ impl Backend {
         }
         let text: String = String::from_utf8_lossy(&body).chars().take(200).collect();
         let reason = format!("{} answers {status}: {text:?}", self.endpoint.authority());
+        if status == StatusCode::PAYLOAD_TOO_LARGE {
+            return Err(Failure::TooLarge { reason });
+        }
         // OTLP names those that are worth another try.
         if !matches!(status.as_u16(), 429 | 502..=504) {
             return Err(Failure::Final { reason });

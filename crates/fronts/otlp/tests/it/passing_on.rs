@@ -1,10 +1,13 @@
 //! A backend that is away, busy, or takes nothing.
 
 use std::net::TcpListener;
+use std::ops::Range;
 use std::time::Duration;
 
+use serde_json::json;
 use synod_otlp::{Backend, Endpoint, Forwarder};
 use synod_task::Tasks;
+use synod_telemetry::Batch;
 
 use crate::backend::{Answer, Recorder};
 use crate::{Home, PROTOBUF, protobuf};
@@ -62,4 +65,44 @@ async fn nobody_waits_for_a_backend_that_says_nothing() {
     // Within less than an answer may take.
     let overdue = tasks.shutdown(Duration::from_secs(8)).await;
     assert!(overdue.0.is_empty(), "{overdue:?}");
+}
+
+/// Spans of one sender that have 100 KB each, and these numbers as names.
+fn heavy(numbers: Range<usize>) -> Batch {
+    let trace_state = "x".repeat(100_000);
+    let span = |number: usize| json!({ "name": number.to_string(), "traceState": trace_state });
+    let resource =
+        json!({ "attributes": [{ "key": "zone", "value": { "stringValue": "north" } }] });
+    let spans: Vec<_> = numbers.map(span).collect();
+    let all = json!([{ "resource": resource, "scopeSpans": [{ "spans": spans }] }]);
+    Batch::Traces(serde_json::from_value(all).unwrap())
+}
+
+fn names(numbers: Range<usize>) -> Vec<String> {
+    numbers.map(|number| number.to_string()).collect()
+}
+
+#[tokio::test]
+async fn batches_are_joined_only_up_to_a_megabyte() {
+    let (tasks, mut backend) = (Tasks::new(), Recorder::start(&[]).await);
+    let forwarder = backend.forwarder(&tasks);
+    // The forwarder shares this thread, so all of them wait.
+    (0..5).for_each(|batch| forwarder.pass_on(&heavy(4 * batch..4 * batch + 4)));
+    for numbers in [0..8, 8..16, 16..20] {
+        assert_eq!(backend.spans().await.1, names(numbers));
+    }
+}
+
+#[tokio::test]
+async fn what_is_too_large_for_the_backend_comes_in_halves() {
+    let (large, fine): (Answer, Answer) = ((413, &[]), (200, &[]));
+    let mut backend = Recorder::start(&[large, large, large, fine, fine]).await;
+    let tasks = Tasks::new();
+    let forwarder = backend.forwarder(&tasks);
+    forwarder.pass_on(&heavy(0..2));
+    forwarder.pass_on(&heavy(2..4));
+    // The first span is too large by itself, and the only one that is lost.
+    for numbers in [0..4, 0..2, 0..1, 1..2, 2..4] {
+        assert_eq!(backend.spans().await, (vec!["zone=north".to_owned()], names(numbers)));
+    }
 }
