@@ -73,7 +73,11 @@ async fn search(
 ) -> Result<Answer<Trace>, Refusal> {
     let query = question::read(parameters)?;
     let find = move |telemetry: &Telemetry| {
-        let TracePage { traces, searched_since_us, .. } = telemetry.traces(&query)?;
+        let TracePage { mut traces, searched_since_us, .. } = telemetry.traces(&query)?;
+        if query.limit > 0 {
+            // A page may have more, and no other one follows here.
+            traces.truncate(query.limit);
+        }
         let (mut found, mut spans) = (Vec::new(), 0);
         let mut left = traces.len();
         for summary in traces {

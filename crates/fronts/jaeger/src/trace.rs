@@ -7,6 +7,9 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use synod_telemetry::{Span as OtelSpan, TraceId, view};
 
+/// JavaScript rounds larger integers, so Jaeger sends them as texts.
+const EXACT_MAX: u64 = (1 << 53) - 1;
+
 /// A trace.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -101,6 +104,12 @@ impl Span {
             trace_id,
             span_id: parent.to_string(),
         };
+        let link = |link: &view::SpanLink| Reference {
+            ref_type: "FOLLOWS_FROM",
+            trace_id: link.trace_id,
+            span_id: link.span_id.to_string(),
+        };
+        let references = span.parent_id.map(parent).into_iter().chain(span.links.iter().map(link));
         let mut tags = tags(span.attributes);
         if span.kind != "unknown" {
             tags.push(Tag::new("span.kind", span.kind));
@@ -117,7 +126,7 @@ impl Span {
             span_id: span.span_id.to_string(),
             flags: 1,
             operation_name: span.name,
-            references: span.parent_id.map(parent).into_iter().collect(),
+            references: references.collect(),
             start_time: span.start_us,
             duration: span.duration_us,
             tags,
@@ -147,6 +156,11 @@ impl Tag {
             value @ Value::Bool(_) => ("bool", value),
             value @ Value::String(_) => ("string", value),
             Value::Number(number) if number.is_f64() => ("float64", Value::Number(number)),
+            Value::Number(number)
+                if number.as_i64().is_none_or(|it| it.unsigned_abs() > EXACT_MAX) =>
+            {
+                ("int64", number.to_string().into())
+            }
             value @ Value::Number(_) => ("int64", value),
             other => ("string", other.to_string().into()),
         };

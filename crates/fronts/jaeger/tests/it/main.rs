@@ -124,3 +124,34 @@ async fn what_has_no_answer_says_why_in_jaegers_words() {
         assert!(error["msg"].as_str().is_some_and(|text| text.contains(message)), "{error}");
     }
 }
+
+#[tokio::test]
+async fn links_are_references_and_large_integers_are_texts() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let telemetry = Telemetry::open(directory.path(), Options::default()).expect("an empty one");
+    let other = "5b8efff798038103d269b633813fc60c";
+    let integer = |name: &str, value: &str| json!({ "key": name, "value": { "intValue": value } });
+    let attributes = [integer("a", "9007199254740991"), integer("b", "-9007199254740993")];
+    let spans = json!([{ "scopeSpans": [{ "spans": [
+        {
+            "traceId": TRACE, "spanId": "00f067aa0ba902b7", "attributes": attributes,
+            "links": [{ "traceId": other, "spanId": "00f067aa0ba902b8" }],
+        },
+        { "traceId": other, "spanId": "00f067aa0ba902b8" },
+    ] }] }]);
+    let from = Source { service: "web".into(), ..Source::default() };
+    let spans = serde_json::from_value(spans).expect("OTLP");
+    assert_eq!(telemetry.take(Some(&from), Batch::Traces(spans)).rejected, 0);
+    let router = synod_jaeger::router(telemetry);
+    let shown = get(&router, &format!("/api/traces/{TRACE}")).await.1;
+    let span = &shown["data"][0]["spans"][0];
+    let link = json!({ "refType": "FOLLOWS_FROM", "traceID": other, "spanID": "00f067aa0ba902b8" });
+    let tags = json!([
+        { "key": "a", "type": "int64", "value": 9_007_199_254_740_991_i64 },
+        { "key": "b", "type": "int64", "value": "-9007199254740993" },
+    ]);
+    assert_eq!((&span["references"], &span["tags"]), (&json!([link]), &tags));
+    // Both began at the same time, and Jaeger has no pages.
+    let found = get(&router, "/api/traces?service=web&limit=1").await.1;
+    assert_eq!(found["data"].as_array().map(Vec::len), Some(1));
+}
