@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use http::{HeaderMap, HeaderName};
 use parking_lot::Mutex;
 use synod_routing::Cause;
 use synod_task::Tasks;
@@ -25,6 +26,15 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// From one to the next of those that have waited. All of them take two seconds.
 const PACE: Duration = Duration::from_millis(2);
+
+/// By this header a client shortens the wait of its request. It ends here.
+const HOLD_MS: HeaderName = HeaderName::from_static("synod-hold-ms");
+
+/// Takes from a request how long it may be held, if it says so.
+pub(crate) fn take_patience(headers: &mut HeaderMap) -> Option<Duration> {
+    let millis = headers.remove(HOLD_MS)?.to_str().ok()?.parse().ok()?;
+    Some(Duration::from_millis(millis))
+}
 
 /// What all that wait have in common.
 pub(crate) struct Hold {
@@ -77,7 +87,7 @@ impl Hold {
 
     /// A request or connection that may have to wait, unless `tasks` are cancelled.
     pub(crate) fn wait<'a>(&'a self, tasks: &'a Tasks) -> Wait<'a> {
-        Wait { hold: self, tasks, begun: None, place: None, pause: PAUSE_MIN }
+        Wait { hold: self, tasks, begun: None, place: None, pause: PAUSE_MIN, max: self.max }
     }
 }
 
@@ -88,9 +98,15 @@ pub(crate) struct Wait<'a> {
     begun: Option<Instant>,
     place: Option<SemaphorePermit<'a>>,
     pause: Duration,
+    max: Duration,
 }
 
 impl Wait<'_> {
+    /// Waits no longer than that.
+    pub(crate) fn shorten(&mut self, max: Duration) {
+        self.max = self.max.min(max);
+    }
+
     /// Lets those go first that have waited longer. There is an endpoint to try.
     pub(crate) async fn turn(&self) {
         if self.place.is_none() {
@@ -124,7 +140,7 @@ impl Wait<'_> {
         if *newest.borrow() > tried {
             return true;
         }
-        let until = until.min(begun + self.hold.max);
+        let until = until.min(begun + self.max);
         if now >= until || self.tasks.is_cancelled() {
             return false;
         }

@@ -8,13 +8,17 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, HeaderMap, HeaderValue, LOCATION, RETRY_AFTER};
+use http::header::{CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, LOCATION, RETRY_AFTER};
 use http::{Method, Request, Uri};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use synod_manifest::Listener;
+
+/// How long the gateway may hold a request while no instance takes it. Without this header a call says half its time:
+/// then the gateway tells that nobody was there before the call is given up as one that may have been done.
+pub const HOLD_MS: HeaderName = HeaderName::from_static("synod-hold-ms");
 
 /// Why the gateway could not pass a request on: then no instance has seen it.
 const ABSENCES: [&[u8]; 3] = [b"connect_failed", b"no_endpoints", b"overloaded"];
@@ -172,7 +176,7 @@ impl Body {
 fn request(
     address: SocketAddr,
     to: &Listener,
-    Call { headers, body, .. }: Call,
+    Call { headers, body, timeout, .. }: Call,
 ) -> Result<Request<Full<Bytes>>, http::Error> {
     let uri = Uri::try_from(format!("http://{address}{}", to.path))?;
     let len = body.len();
@@ -181,6 +185,8 @@ fn request(
     *request.headers_mut() = headers;
     // Also of nothing: small servers read as much as this says.
     request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(len));
+    let hold_ms = u64::try_from(timeout.as_millis() / 2).unwrap_or(u64::MAX);
+    request.headers_mut().entry(HOLD_MS).or_insert_with(|| hold_ms.into());
     Ok(request)
 }
 
