@@ -336,15 +336,47 @@ fn read_name_before(reader: &Reader<'_>, before: &[SagaStep], node: &Node) -> Op
     None
 }
 
-/// Reports sagas that begin each other for ever, and steps that could not be undone because the saga that they begin has
+/// Reports sagas that begin each other for ever, by steps or by events, and steps that could not be undone because the saga that they begin has
 /// a pivot.
 pub(crate) fn check_nested(reader: &Reader<'_>, entries: &[Entry], sagas: &BTreeMap<String, Saga>) {
     for entry in entries {
         let Some(saga) = sagas.get(&entry.key) else { continue };
         if let Some(message) = misfit(saga, sagas) {
             reader.report(entry.node.get("steps").unwrap_or(&entry.node), message);
+        } else if is_endless(saga, sagas) {
+            let message = "what it publishes begins it again, at once and without end";
+            let help = "publish another type, or have a service decide whether it goes on";
+            reader.report_help(entry.node.get("on").unwrap_or(&entry.node), message, help);
         }
     }
+}
+
+/// Whether a saga begins itself by events, with no step on the way that could end or slow that.
+fn is_endless(saga: &Saga, sagas: &BTreeMap<String, Saga>) -> bool {
+    let (mut reached, mut left) = (BTreeSet::new(), vec![saga]);
+    while let Some(one) = left.pop() {
+        left.extend(heralded(one, sagas).filter(|next| reached.insert(next.name.as_str())));
+    }
+    reached.contains(saga.name.as_str())
+}
+
+/// The sagas that the events of this one begin, if it does nothing but publish. No saga is begun by its own events.
+fn heralded<'s>(
+    saga: &'s Saga,
+    sagas: &'s BTreeMap<String, Saga>,
+) -> impl Iterator<Item = &'s Saga> {
+    let all = all_begun(&saga.name, sagas).into_iter().filter_map(|name| sagas.get(name));
+    let mut all: Vec<&Saga> = all.collect();
+    let is_prompt = |step: &SagaStep| matches!(step.action, Action::Publish(_) | Action::Saga(_));
+    if !all.iter().flat_map(|one| &one.steps).all(is_prompt) {
+        all.clear();
+    }
+    sagas.values().filter(move |next| {
+        let Some(on) = &next.on else { return false };
+        let is_it = |step: &SagaStep| matches!(&step.action, Action::Publish(kind) if kind == on);
+        let mut others = all.iter().filter(|one| one.name != next.name);
+        others.any(|one| on == "synod.saga.done" || one.steps.iter().any(is_it))
+    })
 }
 
 /// Why a step can't begin the saga that it names, if one can't.
