@@ -24,6 +24,9 @@ use synod_telemetry::{Event, Telemetry};
 /// What changes within that time is seen as one change.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// How long a store that does not answer may keep the daemon from ending.
+const LAST_LOOK_MAX: Duration = Duration::from_millis(500);
+
 /// What is told of.
 pub(super) struct Told {
     pub(super) store: Arc<dyn Store>,
@@ -44,45 +47,78 @@ pub(super) fn start(told: Told, telemetry: &Telemetry, now_ms: fn() -> u64, task
     telemetry.tell(Event { at_us, kind, text, ..Event::default() });
     let jobs = Jobs::new(Arc::clone(&store));
     let watched = alarms::Watched { data_dir, jobs, keyspaces, sagas, view };
-    tasks.spawn(TaskKind::lasting("timeline"), run(store, telemetry.clone(), now_ms));
+    let apps = run(store, telemetry.clone(), now_ms, tasks.clone());
+    tasks.spawn(TaskKind::lasting("timeline").waits(), apps);
     let members = cluster::run(cluster, telemetry.clone(), now_ms);
     tasks.spawn(TaskKind::lasting("timeline-of-members"), members);
     let alarms = alarms::run(watched, telemetry.clone(), now_ms);
     tasks.spawn(TaskKind::lasting("alarms"), alarms);
 }
 
-/// Follows the apps for ever. What has happened before is not told again.
-async fn run(store: Arc<dyn Store>, telemetry: Telemetry, now_ms: fn() -> u64) {
+/// Follows the apps until `tasks` are cancelled. What has happened before is not told again.
+async fn run(store: Arc<dyn Store>, telemetry: Telemetry, now_ms: fn() -> u64, tasks: Tasks) {
     let jobs = Jobs::new(Arc::clone(&store));
-    let ranges = ["apps/", "instances/", "status/"].map(KeyRange::prefix);
-    let mut follow = Follow::new(store, SYNOD, ranges);
-    let mut known: BTreeMap<String, AppStatus> = BTreeMap::new();
-    let mut is_first = true;
-    loop {
-        let news = follow.next().await;
-        let names = news.changes().filter_map(|(_, kv)| {
-            let key = kv.key.to_text_lossy();
-            key.split('/').nth(1).map(str::to_owned)
-        });
-        let changed: BTreeSet<String> = names.collect();
-        for app in changed {
-            let after = match jobs.status(&app).await {
+    let mut apps = Apps { jobs, telemetry, now_ms, known: BTreeMap::new(), is_first: true };
+    tokio::select! {
+        biased;
+        () = tasks.cancelled() => {}
+        () = apps.follow(store) => {}
+    }
+    // A daemon ends with its last app, which is sooner than the next look.
+    let _ = tokio::time::timeout(LAST_LOOK_MAX, apps.look_at_all()).await;
+}
+
+/// The apps as they were seen last.
+struct Apps {
+    jobs: Jobs,
+    telemetry: Telemetry,
+    now_ms: fn() -> u64,
+    known: BTreeMap<String, AppStatus>,
+    is_first: bool,
+}
+
+impl Apps {
+    /// Cancel safety: an app is known as it was when its events were told.
+    async fn follow(&mut self, store: Arc<dyn Store>) {
+        let ranges = ["apps/", "instances/", "status/"].map(KeyRange::prefix);
+        let mut follow = Follow::new(store, SYNOD, ranges);
+        loop {
+            let news = follow.next().await;
+            let names = news.changes().filter_map(|(_, kv)| {
+                let key = kv.key.to_text_lossy();
+                key.split('/').nth(1).map(str::to_owned)
+            });
+            let changed = names.collect();
+            self.look_at(changed).await;
+            self.is_first = false;
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn look_at_all(&mut self) {
+        let there = self.jobs.apps().await.unwrap_or_default().into_iter().map(|app| app.app);
+        let all = there.chain(self.known.keys().cloned()).collect();
+        self.look_at(all).await;
+    }
+
+    async fn look_at(&mut self, apps: BTreeSet<String>) {
+        for app in apps {
+            let after = match self.jobs.status(&app).await {
                 Ok(status) => Some(status),
                 Err(ReadError::NotFound(_)) => None,
                 // The next change tells the rest.
                 Err(_) => continue,
             };
-            if !is_first {
-                let events = changes(&app, known.get(&app), after.as_ref(), now_ms() * 1000);
-                events.into_iter().for_each(|event| telemetry.tell(event));
+            if !self.is_first {
+                let now_us = (self.now_ms)() * 1000;
+                let events = changes(&app, self.known.get(&app), after.as_ref(), now_us);
+                events.into_iter().for_each(|event| self.telemetry.tell(event));
             }
             match after {
-                Some(after) => known.insert(app, after),
-                None => known.remove(&app),
+                Some(after) => self.known.insert(app, after),
+                None => self.known.remove(&app),
             };
         }
-        is_first = false;
-        tokio::time::sleep(PAUSE).await;
     }
 }
 
@@ -129,7 +165,7 @@ fn changes(
             .iter()
             .filter(|(name, version)| old.get(*name) != Some(*version))
             .map(|(name, _)| name.clone());
-        let what: Vec<String> = changed.chain(gone).collect();
+        let what: Vec<String> = changed.chain(gone).chain(routes(before, after)).collect();
         let what = if what.is_empty() { "no service".to_owned() } else { what.join(", ") };
         events.push(event(
             asked_us,
@@ -153,6 +189,16 @@ fn changes(
         events.push(event(at_ms * 1000, Some(service.as_str()), None, kind, text));
     }
     events
+}
+
+/// The routes that are new, changed or gone in an app that was there.
+fn routes(before: Option<&AppStatus>, after: &AppStatus) -> Vec<String> {
+    let Some(before) = before else { return Vec::new() };
+    let (old, new) = (&before.routes, &after.routes);
+    let changed = new.iter().filter(|(name, route)| old.get(*name) != Some(*route));
+    let gone = old.keys().filter(|name| !new.contains_key(*name));
+    let changed = changed.map(|(name, _)| format!("route {name}"));
+    changed.chain(gone.map(|name| format!("route {name} (removed)"))).collect()
 }
 
 /// What somebody asked for that is no new version.
@@ -194,7 +240,7 @@ fn moments(status: &AppStatus) -> BTreeMap<(String, u32, u64, &'static str), Str
 #[cfg(test)]
 mod tests {
     use synod_jobs::{AppState, InstanceReport, ServiceStatus};
-    use synod_manifest::Kind;
+    use synod_manifest::{Kind, Route};
     use synod_placement::{Desired, ExitCause, Instance, JobState, JobSummary, ServiceState};
 
     use super::*;
@@ -247,6 +293,24 @@ mod tests {
             services: vec![service],
             routes: Default::default(),
         }
+    }
+
+    #[test]
+    fn a_deployment_names_the_routes_that_changed() {
+        let with = |generation, routes: &[(&str, &str)]| {
+            let route = |(name, path): &(&str, &str)| {
+                let (name, path, host) = ((*name).to_owned(), (*path).to_owned(), String::new());
+                (name.clone(), Route { name, host, path, to: Vec::new(), timeout: PAUSE })
+            };
+            AppStatus {
+                routes: routes.iter().map(route).collect(),
+                ..status(generation, "a", None)
+            }
+        };
+        let before = with(1, &[("api", "/api"), ("old", "/old"), ("site", "/")]);
+        let after = with(2, &[("api", "/v2"), ("site", "/")]);
+        let told = changes("shop", Some(&before), Some(&after), 9).remove(0);
+        assert_eq!(told.text, "shop was applied; changed: route api, route old (removed)");
     }
 
     #[test]
