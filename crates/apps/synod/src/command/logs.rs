@@ -1,13 +1,16 @@
 //! `synod logs`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use clap::Args;
 use synod_agent::log::{Level, LogFilter, LogLine, LogQuery, LogReader, trace_id};
 use synod_agent::offline;
+use synod_telemetry::Log;
 
+use super::trace::named_lines::NamedLines;
+use super::trace::records::{self, Records};
 use super::{Output, Session, named};
 use crate::client::Client;
 use crate::follow::Interrupts;
@@ -17,10 +20,16 @@ use crate::outcome::{Exit, Failure, exit_of};
 use crate::terminal::Terminal;
 use crate::{log_lines, manifest_file};
 
+const UNREADABLE: &str = "the logs cannot be read";
+
+/// After so long without a line, the reader has reached the present.
+const CAUGHT_UP: Duration = Duration::from_millis(300);
+
 /// Show what services printed.
 ///
 /// A line shows your local time, the service and its slot, and what was printed. Of a line that is not ended, what is
-/// there appears after a second; the rest follows with a … before it.
+/// there appears after a second; the rest follows with a … before it. Between the lines stands what SDKs of
+/// OpenTelemetry logged and nobody printed.
 #[derive(Debug, Args)]
 pub(crate) struct LogsArgs {
     /// The services [default: all of the app]
@@ -47,11 +56,11 @@ pub(crate) struct LogsArgs {
     #[arg(long, value_name = "LEVEL", value_parser = level)]
     level: Option<Level>,
 
-    /// Only lines with this text in them, in either case
+    /// Only lines with this text in them, in either case; records of SDKs in this case
     #[arg(long, value_name = "TEXT")]
     text: Option<String>,
 
-    /// Only lines that name this trace, by its id or a traceparent
+    /// Only lines that name this trace, by its id or a traceparent, and the stacks below them
     #[arg(long, value_name = "ID", value_parser = trace)]
     trace: Option<String>,
 
@@ -72,7 +81,9 @@ pub(crate) async fn run(session: &Session, args: &LogsArgs) -> Result<Exit> {
     let kept = reader.services()?;
     let client = Client::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
-    let found = match launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await {
+    let looked = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
+    let is_there = matches!(looked, Ok(true));
+    let found = match looked {
         Ok(_) => which(&client, args).await,
         Err(error) => Err(error),
     };
@@ -93,32 +104,114 @@ pub(crate) async fn run(session: &Session, args: &LogsArgs) -> Result<Exit> {
     let LogsArgs { level, text, trace, .. } = args;
     let filter = LogFilter { level: *level, text: text.clone(), trace: trace.clone() };
     let query = LogQuery { services, since_ms, filter, tail, follow, ..LogQuery::new(app) };
-    let mut lines = reader.query(query).context("the logs cannot be read")?;
     let mut interrupts = Interrupts::new()?;
-    let unread = session.terminal.data_is_unread();
-    tokio::pin!(unread);
-    let mut is_any = false;
-    loop {
-        tokio::select! {
-            biased;
-            () = interrupts.next() => return Ok(Exit::Interrupted),
-            // Else `synod logs -f | grep -m1 ready` would end with the line after that only.
-            () = &mut unread => return Ok(Exit::Done),
-            line = lines.next() => match line.context("the logs cannot be read")? {
-                Some(line) => {
-                    is_any = true;
-                    print(&line, args.output, &session.terminal)?;
-                }
-                None => {
-                    if let Some(trace) = trace.as_ref().filter(|_| !is_any) {
-                        let message = format!("no such line names it; `synod trace show {trace}` has what SDKs logged");
-                        session.terminal.say(&message);
-                    }
-                    return Ok(Exit::Done);
-                }
-            },
+    tokio::select! {
+        biased;
+        () = interrupts.next() => Ok(Exit::Interrupted),
+        // Else `synod logs -f | grep -m1 ready` would end with the line after that only.
+        () = terminal.data_is_unread() => Ok(Exit::Done),
+        shown = show(reader, is_there.then_some(client), query, args.output, terminal) => {
+            shown.map(|()| Exit::Done)
         }
     }
+}
+
+/// Shows the printed lines, and between them what a daemon has of SDKs.
+async fn show(
+    reader: LogReader,
+    client: Option<Client>,
+    mut query: LogQuery,
+    output: Output,
+    terminal: &Terminal,
+) -> Result<()> {
+    let mut records = client.map(|client| Records::new(client, reader.clone(), query.clone()));
+    let mut waiting = VecDeque::new();
+    if let Some(records) = &mut records {
+        waiting = records.so_far().await?.into();
+        if records.is_cut && query.tail.is_none() {
+            terminal
+                .say("of what SDKs logged only the newest is shown; conditions find older records");
+        }
+    }
+    let LogFilter { text, trace, .. } = query.filter.clone();
+    let mut named = trace.as_ref().map(|trace| NamedLines::new(trace, text.as_deref()));
+    let mut from_us = 0;
+    if query.tail.is_some() && (named.is_some() || !waiting.is_empty()) {
+        from_us = tail_us(&reader, &query, &waiting).await?;
+        waiting.retain(|log| log.at_us >= from_us);
+    }
+    if named.is_some() {
+        // The reader would leave out what goes on below a line.
+        (query.filter.text, query.filter.trace, query.tail) = (None, None, None);
+        query.since_ms = query.since_ms.max(Some(from_us / 1000));
+    }
+    let mut is_any = !waiting.is_empty();
+    let follow = query.follow;
+    let mut lines = reader.query(query).context(UNREADABLE)?;
+    loop {
+        // While following, nothing tells where the lines end that were there before.
+        let line = match tokio::time::timeout(CAUGHT_UP, lines.next()).await {
+            Ok(line) => line.context(UNREADABLE)?,
+            Err(_) if follow => None,
+            Err(_) => continue,
+        };
+        let until_us = line.as_ref().map_or(u64::MAX, |line| line.at_us);
+        let due = waiting.partition_point(|log| log.at_us <= until_us);
+        waiting.drain(..due).try_for_each(|log| print_record(&log, output, terminal))?;
+        let Some(line) = line else { break };
+        if line.at_us >= from_us && named.as_mut().is_none_or(|named| named.picks(&line)) {
+            is_any = true;
+            print(&line, output, terminal)?;
+        }
+        if follow && waiting.is_empty() {
+            break;
+        }
+    }
+    if !follow {
+        if let Some(trace) = trace.filter(|_| !is_any) {
+            terminal
+                .say(&format!("no such line names it; `synod trace show {trace}` has its spans"));
+        }
+        return Ok(());
+    }
+    let printed = async {
+        while let Some(line) = lines.next().await.context(UNREADABLE)? {
+            if line.at_us >= from_us && named.as_mut().is_none_or(|named| named.picks(&line)) {
+                print(&line, output, terminal)?;
+            }
+        }
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        ended = follow_records(records, output, terminal) => ended,
+        ended = printed => ended,
+    }
+}
+
+async fn follow_records(
+    records: Option<Records>,
+    output: Output,
+    terminal: &Terminal,
+) -> Result<()> {
+    let Some(mut records) = records else { return std::future::pending().await };
+    loop {
+        records.next().await?.iter().try_for_each(|log| print_record(log, output, terminal))?;
+    }
+}
+
+/// When the tail of lines and records together begins; without any, the present.
+async fn tail_us(reader: &LogReader, query: &LogQuery, records: &VecDeque<Log>) -> Result<u64> {
+    let now_us = ago_ms(Duration::ZERO)? * 1000;
+    let mut times: Vec<u64> = records.iter().map(|log| log.at_us).collect();
+    let mut lines =
+        reader.query(LogQuery { follow: false, ..query.clone() }).context(UNREADABLE)?;
+    while let Some(line) = lines.next().await.context(UNREADABLE)? {
+        times.push(line.at_us);
+    }
+    times.sort_unstable();
+    let first = times.len().saturating_sub(query.tail.unwrap_or(usize::MAX));
+    Ok(times.get(first).copied().unwrap_or(now_us))
 }
 
 /// What is meant among the apps that run.
@@ -204,4 +297,13 @@ fn print(line: &LogLine, output: Output, terminal: &Terminal) -> Result<()> {
         Output::Table => log_lines::shown(line, &terminal.for_data()),
     };
     Ok(text.map_or(Ok(()), |text| terminal.data(&text))?)
+}
+
+fn print_record(log: &Log, output: Output, terminal: &Terminal) -> Result<()> {
+    match output {
+        Output::Json => Ok(terminal.data(&records::as_json(log)?)?),
+        Output::Table => {
+            records::as_lines(log).iter().try_for_each(|line| print(line, output, terminal))
+        }
+    }
 }

@@ -1,6 +1,10 @@
 //! `synod trace …`: requests on their way through the services.
 
+mod details;
+pub(super) mod named_lines;
+pub(super) mod records;
 pub(super) mod waterfall;
+mod whose;
 
 use std::collections::{HashSet, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,12 +15,12 @@ use serde::Deserialize;
 use serde_json::Value;
 use synod_telemetry::{TraceId, TracePage, TraceSummary};
 
+use self::whose::Whose;
 use super::{Output, Session};
 use crate::client::{Client, escaped};
 use crate::follow::Interrupts;
 use crate::launch;
 use crate::log_lines::moment_us;
-use crate::manifest_file::{self, Own};
 use crate::outcome::Exit;
 use crate::terminal::{Terminal, Tone};
 use crate::view::{Cell, Table};
@@ -62,7 +66,7 @@ struct LsArgs {
     /// The app [default: that of the manifest here, else all]
     #[arg(long, value_name = "APP")]
     app: Option<String>,
-    /// The span's service
+    /// The span's service, also as APP/SERVICE
     #[arg(long, value_name = "SERVICE")]
     service: Option<String>,
     /// The span's name, such as "GET /orders"
@@ -118,7 +122,10 @@ pub(crate) async fn run(session: &Session, args: &TraceArgs) -> Result<Exit> {
             let trace: Value = client.get(&format!("/v1/traces/{id}")).await?;
             match args.output {
                 Output::Json => terminal.data(&serde_json::to_string_pretty(&trace)?)?,
-                Output::Table => terminal.data(&waterfall::of(trace, terminal)?)?,
+                Output::Table => {
+                    terminal.data(&waterfall::of(trace, terminal)?)?;
+                    terminal.say("`--output json` has all attributes, and stacks in full");
+                }
             }
             Ok(Exit::Done)
         }
@@ -132,7 +139,11 @@ async fn list(
     output: Output,
 ) -> Result<Exit> {
     let since = asked.since.map(ago_us);
-    let answer: Value = client.get(&asked.path(since, asked.limit)).await?;
+    let whose = asked.whose()?;
+    let answer: Value = client.get(&asked.path(&whose, since, asked.limit)).await?;
+    if answer["traces"].as_array().is_some_and(Vec::is_empty) {
+        whose.expect_known(client).await?;
+    }
     if output == Output::Json {
         terminal.data(&serde_json::to_string_pretty(&answer)?)?;
         return Ok(Exit::Done);
@@ -172,9 +183,14 @@ async fn follow(
     let unread = terminal.data_is_unread();
     tokio::pin!(unread);
     let began_us = ago_us(Duration::ZERO);
+    let whose = asked.whose()?;
+    // It may be started later.
+    if let Err(unknown) = whose.expect_known(client).await {
+        terminal.say(&unknown.to_string());
+    }
     let mut shown = Shown::default();
     loop {
-        let path = asked.path(Some(began_us.max(ago_us(FOLLOWED))), FOLLOWED_MAX);
+        let path = asked.path(&whose, Some(began_us.max(ago_us(FOLLOWED))), FOLLOWED_MAX);
         let Listed { mut page, .. } = client.get(&path).await?;
         page.traces.reverse();
         for trace in page.traces {
@@ -218,19 +234,17 @@ impl Shown {
 }
 
 impl LsArgs {
-    fn path(&self, since_us: Option<u64>, limit: usize) -> String {
-        let app = match &self.app {
-            Some(word) => Some(manifest_file::app_name(word).unwrap_or_else(|| word.clone())),
-            None => Own::find().and_then(|own| own.app),
-        };
+    fn whose(&self) -> Result<Whose> {
+        Whose::new(self.app.as_deref(), self.service.as_deref())
+    }
+
+    fn path(&self, whose: &Whose, since_us: Option<u64>, limit: usize) -> String {
         let status = self.status.map(|status| match status {
             Status::Error => "error".to_owned(),
             Status::Ok => "ok".to_owned(),
         });
         let micros = |duration: Duration| duration.as_micros().to_string();
         let conditions = [
-            ("app", app),
-            ("service", self.service.clone()),
             ("operation", self.operation.clone()),
             ("status", status),
             ("min_us", self.min.map(micros)),
@@ -240,7 +254,7 @@ impl LsArgs {
             ("since_us", since_us.map(|since| since.to_string())),
         ];
         let given = conditions.into_iter().filter_map(|(name, value)| Some((name, value?)));
-        given.fold(format!("/v1/traces?limit={limit}"), |path, (name, value)| {
+        given.fold(whose.path(limit), |path, (name, value)| {
             format!("{path}&{name}={}", escaped(&value))
         })
     }

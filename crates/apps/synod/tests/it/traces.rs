@@ -90,3 +90,116 @@ fn slow_and_failed_requests_are_found_and_shown() {
         assert!(Instant::now() < give_up, "{events:?}");
     }
 }
+
+#[test]
+fn a_name_that_nothing_has_is_refused_and_one_that_only_traces_have_is_not() {
+    let home = Home::new();
+    fill(&home);
+    home.up(&home.manifest("app.toml", APP));
+    let list = |conditions: &[&str]| home.run([&["trace", "ls"][..], conditions].concat());
+    assert!(list(&["--service", "shop/web"]).stdout().contains(TRACE));
+    for (conditions, code, said) in [
+        (&["--app", "nope"][..], 3, "there is no app nope"),
+        (&["--service", "nope/web"], 3, "there is no app nope"),
+        (&["--service", "shop/wbe"], 3, "shop has no service wbe; it has web"),
+        (&["--service", "wbe"], 3, "service wbe"),
+        (&["--app", "shop", "--service", "store"], 3, "write --app ''"),
+        (&["--app", "other", "--service", "shop/web"], 2, "no service of the app other"),
+        (&["--app", "", "--service", "store", "--min", "1h"], 0, "no trace is like that"),
+        (&["--service", "shop/stock", "--min", "1h"], 0, "no trace is like that"),
+    ] {
+        let listed = list(conditions);
+        listed.expect_code(code);
+        listed.expect_stderr(said);
+    }
+}
+
+#[test]
+fn the_lines_of_a_trace_come_with_their_stacks() {
+    let home = Home::new();
+    let printed = format!("ERROR one {TRACE}\n  at first\nERROR other\n  at second\nend\n");
+    let printed = home.manifest("printed.txt", &printed);
+    let app = format!(
+        "app = 'shop'\n[service.job]\nkind = 'task'\nrun = ['cat', '{}']",
+        printed.display()
+    );
+    home.up(&home.manifest("app.toml", &app));
+    let logs = |more: &[&str]| home.run([&["logs", "--app", "shop"][..], more].concat()).stdout();
+    let give_up = Instant::now() + PATIENCE;
+    while !logs(&[]).contains("job/0 end") {
+        assert!(Instant::now() < give_up, "{}", logs(&[]));
+    }
+    for more in [&[][..], &["--tail", "1"], &["--level", "error"], &["--text", "ONE"]] {
+        let shown = logs(&[&["--trace", TRACE][..], more].concat());
+        let texts: Vec<_> = shown.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
+        assert_eq!(texts, [&*format!("ERROR one {TRACE}"), "  at first"], "{more:?}");
+    }
+    assert_eq!(logs(&["--trace", TRACE, "--text", "other"]), "");
+}
+
+#[test]
+fn what_sdks_logged_is_among_the_printed_lines_and_nothing_twice() {
+    let home = Home::new();
+    let job = "[service.job]\nkind = 'task'\nrun = 'echo INFO printed too'";
+    let manifest = home.manifest("app.toml", &format!("{APP}{job}"));
+    home.up(&manifest);
+    let logs = |more: &[&str]| home.run([&["logs", "job"][..], more].concat()).stdout();
+    let give_up = Instant::now() + PATIENCE;
+    while !logs(&[]).contains("printed too") {
+        assert!(Instant::now() < give_up, "{}", logs(&[]));
+    }
+    let printed = logs(&["--output", "json", "--text", "printed too"]);
+    let printed: Value = serde_json::from_str(&printed).expect("one line");
+    let at_us = printed["at_us"].as_u64().expect("a time");
+
+    home.run(["daemon", "stop"]).expect_code(0);
+    let record = |at_us: u64, severity: u8, text: &str| {
+        json!({
+            "timeUnixNano": (at_us * 1000).to_string(), "severityNumber": severity,
+            "body": { "stringValue": text },
+        })
+    };
+    let mut failed = record(at_us + 1, 17, "no price");
+    failed["traceId"] = TRACE.into();
+    failed["attributes"] = json!([
+        { "key": "exception.type", "value": { "stringValue": "FileNotFoundError" } },
+        { "key": "exception.stacktrace", "value": { "stringValue": "  open prices.csv" } },
+    ]);
+    let records = [record(at_us - 2, 9, "before"), record(at_us - 1, 9, "printed too"), failed];
+    let records = serde_json::from_value(json!([{ "scopeLogs": [{ "logRecords": records }] }]));
+    let from = Source { app: "shop".into(), service: "job".into(), instance: "job-0-1".into() };
+    let telemetry = Telemetry::open(&home.data_dir().join("telemetry"), Options::default());
+    let taken =
+        telemetry.expect("a directory").take(Some(&from), Batch::Logs(records.expect("OTLP")));
+    assert_eq!(taken.rejected, 0);
+    home.up(&manifest);
+
+    let failure = format!("ERROR no price: FileNotFoundError trace_id=\"{TRACE}\"");
+    let all = ["before", "INFO printed too", &failure, "  open prices.csv"];
+    for (more, first) in [
+        (&[][..], 0),
+        (&["--tail", "2"], 1),
+        (&["--level", "error"], 2),
+        (&["--text", "prices.csv"], 2),
+        (&["--trace", TRACE], 2),
+    ] {
+        let shown = logs(more);
+        let texts: Vec<_> = shown.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
+        assert_eq!(texts, all[first..], "{more:?}");
+    }
+}
+
+#[test]
+fn the_removal_of_the_last_app_is_on_the_timeline() {
+    let home = Home::new();
+    let manifest = home.manifest("app.toml", APP);
+    home.up(&manifest);
+    let give_up = Instant::now() + PATIENCE;
+    while !timeline(&home).iter().any(|event| event["kind"] == "ready") {
+        assert!(Instant::now() < give_up, "{:?}", timeline(&home));
+    }
+    home.run(["down", "--all"]).expect_code(0);
+    home.up(&manifest);
+    let events = timeline(&home);
+    assert!(events.iter().any(|event| event["kind"] == "removed"), "{events:?}");
+}

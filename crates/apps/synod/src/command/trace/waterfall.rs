@@ -3,15 +3,16 @@
 //!
 //! All of it is what services say, so nothing is taken for granted: parents may be missing, or in a circle.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use synod_agent::log::{Level, LogLine};
 use synod_telemetry::{Log, Span, SpanId, Trace};
 
-use super::took;
+use super::records::is_printed_as;
+use super::{details, took};
 use crate::log_lines::moment_us;
 use crate::terminal::{Terminal, Tone, printable};
 use crate::view::{Cell, Table};
@@ -38,6 +39,8 @@ struct Said {
     service: String,
     text: String,
     tone: Option<Tone>,
+    /// Where an exception was thrown.
+    frame: Option<String>,
 }
 
 /// A trace for a terminal.
@@ -64,8 +67,7 @@ impl Told {
         if is_cut {
             head += "; it has more spans than are shown";
         }
-        let said = logs.into_iter().map(Said::logged).chain(printed.into_iter().map(Said::printed));
-        let mut said_in = assigned(&spans, said.collect());
+        let mut said_in = assigned(&spans, said_once(&spans, logs, printed));
         let mut table = Table::new(["AT", "TOOK", "", "SERVICE", "SPAN"]);
         for (depth, number) in in_order(&spans) {
             let span = &spans[number];
@@ -77,8 +79,15 @@ impl Told {
                 took(span.duration_us).into(),
                 bar(span.start_us - start_us, span.duration_us, length_us).into(),
                 (&*span.service).into(),
-                Cell::toned(format!("{indent}{}{}", span.name, failure(span)), tone),
+                Cell::toned(format!("{indent}{}", title(span)), tone),
             ]);
+            let below = |text: String| {
+                ["".into(), "".into(), "".into(), "".into(), format!("{indent}  {text}").into()]
+            };
+            // Behind the reason of a failure there is seldom room.
+            if let Some(subject) = details::subject(span).filter(|_| span.is_error) {
+                table.row(below(subject));
+            }
             for said in said_in.remove(&number).unwrap_or_default() {
                 let text = format!("{indent}  {}", said.text.trim_end());
                 let cell =
@@ -86,6 +95,9 @@ impl Told {
                 let service =
                     if said.service == span.service { String::new() } else { said.service };
                 table.row([at(said.at_us).into(), "".into(), "".into(), service.into(), cell]);
+                if let Some(frame) = said.frame {
+                    table.row(below(format!("  {frame}")));
+                }
             }
         }
         let mut lines = vec![printable(&head, false), String::new()];
@@ -95,14 +107,19 @@ impl Told {
 }
 
 impl Said {
-    fn logged(log: Log) -> Self {
+    /// `known` are the exceptions that spans tell of.
+    fn logged(log: Log, known: &HashSet<String>) -> Self {
         let (word, tone) = match log.severity {
             17.. => ("ERROR ", Some(Tone::Bad)),
             13..17 => ("WARN ", Some(Tone::Busy)),
             _ => ("", None),
         };
-        let text = format!("{word}{}", log.text);
-        Self { at_us: log.at_us, span: log.span_id, service: log.service, text, tone }
+        let is_known = details::identity(&log.attributes).is_some_and(|it| known.contains(&it));
+        let thrown = details::thrown(&log.attributes).filter(|_| !is_known);
+        let frame = thrown.as_ref().and_then(|_| details::frame(&log.attributes));
+        let thrown = thrown.map_or_else(String::new, |thrown| format!(": {thrown}"));
+        let text = format!("{word}{}{thrown}{}", log.text, details::fields(&log.attributes));
+        Self { at_us: log.at_us, span: log.span_id, service: log.service, text, tone, frame }
     }
 
     fn printed(line: LogLine) -> Self {
@@ -118,22 +135,33 @@ impl Said {
             at_us: line.at_us,
             span,
             service: line.service,
-            text: format!("{word}{}", line.text),
+            text: format!("{word}{}{}", line.text, details::fields(&line.fields)),
             tone,
+            frame: None,
         }
     }
 
     fn happened(service: &str, event: &synod_telemetry::view::SpanEvent) -> Self {
         let is_exception = event.name == "exception";
-        let text =
-            |name: &str| event.attributes.get(name).and_then(Value::as_str).unwrap_or_default();
-        let text = match (text("exception.type"), text("exception.message")) {
-            ("", "") => format!("{}{}", event.name, attributes(&event.attributes)),
-            (kind, message) => format!("{kind}: {message}"),
-        };
+        let text = details::thrown(&event.attributes)
+            .unwrap_or_else(|| format!("{}{}", event.name, details::fields(&event.attributes)));
+        let frame = details::frame(&event.attributes);
         let tone = is_exception.then_some(Tone::Bad);
-        Self { at_us: event.at_us, span: None, service: service.to_owned(), text, tone }
+        Self { at_us: event.at_us, span: None, service: service.to_owned(), text, tone, frame }
     }
+}
+
+/// What was logged and printed. Many loggers do both with each line, and then it is told once.
+fn said_once(spans: &[Span], logs: Vec<Log>, mut printed: Vec<LogLine>) -> Vec<Said> {
+    for log in &logs {
+        if let Some(same) = printed.iter().position(|line| is_printed_as(log, line)) {
+            printed.remove(same);
+        }
+    }
+    let events = spans.iter().flat_map(|span| &span.events);
+    let known = events.filter_map(|event| details::identity(&event.attributes)).collect();
+    let logged = logs.into_iter().map(|log| Said::logged(log, &known));
+    logged.chain(printed.into_iter().map(Said::printed)).collect()
 }
 
 /// What was said in each span, by its number. A line that names no span belongs to the last one of its service that had
@@ -189,23 +217,22 @@ fn end_of(span: &Span) -> u64 {
     span.start_us.saturating_add(span.duration_us)
 }
 
-/// Why a span failed, as far as it says.
-fn failure(span: &Span) -> String {
-    if !span.is_error {
-        return String::new();
+/// A span's name, with why it failed or else what it worked on.
+fn title(span: &Span) -> String {
+    if span.is_error {
+        let why = details::failure(span).map_or_else(String::new, |why| format!(": {why}"));
+        return format!("{} failed{why}", span.name);
     }
-    let attribute = |name: &str| match span.attributes.get(name)? {
-        Value::String(text) => Some(text.clone()),
-        other => Some(other.to_string()),
+    let title = match details::subject(span) {
+        // Statements are named by their first word.
+        Some(subject) if subject.to_lowercase().starts_with(&span.name.to_lowercase()) => subject,
+        Some(subject) => format!("{} {subject}", span.name),
+        None => span.name.clone(),
     };
-    let said = Some(span.status_message.clone()).filter(|message| !message.is_empty());
-    let why =
-        said.or_else(|| attribute("http.response.status_code")).or_else(|| attribute("error.type"));
-    format!(" failed{}", why.map_or_else(String::new, |why| format!(": {why}")))
-}
-
-fn attributes(attributes: &Map<String, Value>) -> String {
-    attributes.iter().map(|(name, value)| format!(" {name}={value}")).collect()
+    match details::status(span) {
+        Some(status @ 400..) => format!("{title} answered {status}"),
+        _ => title,
+    }
 }
 
 /// When a span was, in the whole trace.
@@ -284,6 +311,74 @@ mod tests {
             lines[1].contains("  ━━━━━━━━  ") && lines[1].ends_with("    render"),
             "{lines:#?}"
         );
+    }
+
+    /// The last column, where spans are of the service `web`.
+    fn texts(spans: &[Value], logs: &Value, printed: &Value) -> Vec<String> {
+        let last = |line: &String| line.rsplit("  ").next().unwrap_or_default().to_owned();
+        lines(spans, logs, printed).iter().map(last).collect()
+    }
+
+    #[test]
+    fn spans_tell_their_statement_url_status_and_frame() {
+        let a = "000000000000000a";
+        let client = |id, start_us, name, attributes| {
+            let mut span = span(id, Some(a), start_us, 1, name);
+            (span["kind"], span["attributes"]) = ("client".into(), attributes);
+            span
+        };
+        let mut root = span(a, None, 0, 9, "GET /order/<id>");
+        root["is_error"] = true.into();
+        root["attributes"] = json!({ "http.target": "/order/7", "http.status_code": 500 });
+        root["events"] = json!([{ "at_us": 8, "name": "exception", "attributes": {
+            "exception.type": "KeyError", "exception.message": "'id'",
+            "exception.stacktrace": "Traceback:\n  File \"/app/a.py\", line 7, in order\nKeyError",
+        } }]);
+        let asked = json!({ "url.full": "http://stock/7", "http.response.status_code": 404 });
+        let spans = [
+            root,
+            client(
+                "000000000000000b",
+                1,
+                "SELECT",
+                json!({ "db.statement": "select *\n  from t" }),
+            ),
+            client("000000000000000c", 2, "GET", asked),
+        ];
+        let expected = [
+            "GET /order/<id> failed: 500",
+            "/order/7",
+            "KeyError: 'id'",
+            "File \"/app/a.py\", line 7, in order",
+            "select * from t",
+            "GET http://stock/7 answered 404",
+        ];
+        assert_eq!(texts(&spans, &json!([]), &json!([])), expected);
+    }
+
+    #[test]
+    fn a_line_that_was_logged_and_printed_is_shown_once_with_its_fields() {
+        let log = |at_us: u64, text: &str| {
+            json!({
+                "at_us": at_us, "app": "shop", "service": "web", "instance": "web-0-1", "severity": 9,
+                "level": "info", "text": text, "attributes": { "id": 7, "code.line.number": 3 },
+            })
+        };
+        let line = |at_us: u64, text: &str, fields: Value| {
+            json!({
+                "at_us": at_us, "service": "web", "slot": 0, "instance": "web-0-1", "stream": "stdout",
+                "text": text, "fields": fields,
+            })
+        };
+        let logs = json!([log(1, "lookup"), log(3, "paid")]);
+        let printed = json!([
+            line(2, "lookup", json!({ "id": 7, "pid": 1 })),
+            line(4, "12:00 INFO [trace_id=4bf9] paid", json!({})),
+            line(5, "lookup", json!({ "id": 8, "pid": 1 })),
+        ]);
+        let spans = [span("000000000000000a", None, 0, 9, "GET /")];
+        let expected = ["GET /", "lookup id=7", "paid id=7", "lookup id=8"];
+        assert_eq!(texts(&spans, &logs, &printed), expected);
     }
 
     #[test]

@@ -1,0 +1,149 @@
+//! What attributes say of a span, an exception or a log record, in a line.
+//!
+//! SDKs write the present names of OpenTelemetry's conventions or the earlier ones, so both are read.
+
+use serde_json::{Map, Value};
+use synod_telemetry::Span;
+
+/// Characters of a statement or URL, and of a field's value.
+const SUBJECT_MAX: usize = 200;
+const VALUE_MAX: usize = 80;
+
+/// So many fields of a log line are shown.
+const FIELDS_MAX: usize = 8;
+
+/// From when on the path that a server was asked for is of interest, in microseconds.
+const SLOW_US: u64 = 1_000_000;
+
+/// Fields that every line of a logger has, or that say what the line's place in the trace says already.
+const USUAL: [&str; 16] = [
+    "@timestamp",
+    "hostname",
+    "pid",
+    "spanId",
+    "span_id",
+    "spanid",
+    "time",
+    "timestamp",
+    "traceId",
+    "trace_flags",
+    "trace_id",
+    "traceid",
+    "traceparent",
+    "ts",
+    "v",
+    "log.record.uid",
+];
+const USUAL_PREFIXES: [&str; 3] = ["code.", "exception.", "otel"];
+
+/// What the frames of libraries and runtimes have in them.
+const FOREIGN: [&str; 7] = [
+    "/site-packages/",
+    "/dist-packages/",
+    "/lib/python",
+    "<frozen ",
+    "/node_modules/",
+    "node:",
+    "at java.",
+];
+
+type Attributes = Map<String, Value>;
+
+/// What a span worked on, unless its name says so: a statement, a URL or a path.
+pub(super) fn subject(span: &Span) -> Option<String> {
+    let said = |names: &[&str]| first(&span.attributes, names);
+    let subject = match &*span.kind {
+        "server" if !span.is_error && span.duration_us < SLOW_US => None,
+        "server" => said(&["url.path", "http.target"]),
+        _ => said(&["db.query.text", "db.statement", "url.full", "http.url"]),
+    };
+    subject.filter(|subject| !span.name.ends_with(subject)).map(|text| brief(&text, SUBJECT_MAX))
+}
+
+/// The status of its answer by HTTP.
+pub(super) fn status(span: &Span) -> Option<u16> {
+    first(&span.attributes, &["http.response.status_code", "http.status_code"])?.parse().ok()
+}
+
+/// Why a span failed, as far as it says.
+pub(super) fn failure(span: &Span) -> Option<String> {
+    let said = Some(span.status_message.clone()).filter(|message| !message.is_empty());
+    said.or_else(|| status(span).map(|status| status.to_string()))
+        .or_else(|| first(&span.attributes, &["error.type"]))
+}
+
+/// The kind and message of an exception, if the attributes tell of one.
+pub(super) fn thrown(attributes: &Attributes) -> Option<String> {
+    let parts = ["exception.type", "exception.message"].map(|name| first(attributes, &[name]));
+    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    (!parts.is_empty()).then(|| parts.join(": "))
+}
+
+/// Where it was thrown: the innermost frame of the program's own, or else of any.
+pub(super) fn frame(attributes: &Attributes) -> Option<String> {
+    let lines = attributes.get("exception.stacktrace")?.as_str()?.lines().map(str::trim);
+    // Python writes the innermost last, the others first.
+    let python = lines.clone().rev().filter(|line| line.starts_with("File \""));
+    let mut frames = python.chain(lines.filter(|line| line.starts_with("at ")));
+    let own = frames.clone().find(|line| !FOREIGN.iter().any(|part| line.contains(part)));
+    own.or_else(|| frames.next()).map(|line| brief(line, SUBJECT_MAX))
+}
+
+/// What tells an exception from others. Logs and spans word its kind and message differently.
+pub(super) fn identity(attributes: &Attributes) -> Option<String> {
+    frame(attributes).or_else(|| thrown(attributes))
+}
+
+/// The fields of a log line that say something, each behind a space.
+pub(super) fn fields<'a>(all: impl IntoIterator<Item = (&'a String, &'a Value)>) -> String {
+    let is_usual = |name: &str| {
+        USUAL.contains(&name) || USUAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    };
+    let telling = all.into_iter().filter(|(name, _)| !is_usual(name)).take(FIELDS_MAX);
+    let field = |(name, value): (&String, &Value)| {
+        format!(" {name}={}", brief(&value.to_string(), VALUE_MAX))
+    };
+    telling.map(field).collect()
+}
+
+/// The first of these attributes that says anything.
+fn first(attributes: &Attributes, names: &[&str]) -> Option<String> {
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    names.iter().filter_map(|name| attributes.get(*name)).map(text).find(|text| !text.is_empty())
+}
+
+/// In one line of at most so many characters.
+fn brief(text: &str, max: usize) -> String {
+    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    match line.char_indices().nth(max) {
+        Some((end, _)) => format!("{}…", &line[..end]),
+        None => line,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_innermost_frame_of_the_program_itself_is_found() {
+        let check = |stack: &str, expect: Option<&str>| {
+            let attributes = Map::from_iter([("exception.stacktrace".to_owned(), stack.into())]);
+            assert_eq!(frame(&attributes).as_deref(), expect);
+        };
+        let python = r#"Traceback (most recent call last):
+  File "/app/main.py", line 30, in order
+    return ask()
+  File "/app/main.py", line 9, in ask
+    answer.raise_for_status()
+  File "/app/.venv/lib/python3.13/site-packages/requests/models.py", line 1026, in raise_for_status
+  File "<frozen os>", line 679, in __getitem__
+HTTPError: 500"#;
+        check(python, Some(r#"File "/app/main.py", line 9, in ask"#));
+        let node =
+            "SyntaxError: no\n    at parse (/app/node_modules/a/b.js:1:2)\n    at /app/s.js:7:45";
+        check(node, Some("at /app/s.js:7:45"));
+        check("Error: no\n    at connect (node:net:1:2)", Some("at connect (node:net:1:2)"));
+        check("nothing like a stack", None);
+    }
+}

@@ -1,0 +1,177 @@
+//! What SDKs logged and nobody printed, for `synod logs`: an SDK's handler often takes the place of the
+//! one that prints.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+use synod_agent::log::{Level, LogLine, LogQuery, LogReader, Stream};
+use synod_telemetry::{Log, LogPage};
+
+use super::{LOOK_EVERY, ago_us, details};
+use crate::client::{Client, escaped};
+
+/// So many are asked for at once, of the app or of each service that is named.
+const PAGE: usize = 5000;
+
+/// What was printed is shown without them when the daemon takes longer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// A record and the line that was printed of it are at most so far apart, in microseconds.
+const APART_MAX_US: u64 = 2_000_000;
+
+/// New records are looked for among those that were logged so recently. SDKs send them within seconds.
+const FOLLOWED: Duration = Duration::from_secs(30);
+
+/// Finds the records that a query means, each once.
+pub(in crate::command) struct Records {
+    client: Client,
+    reader: LogReader,
+    query: LogQuery,
+    /// What the last look found, by time, instance and text.
+    seen: HashSet<(u64, String, String)>,
+    /// Whether there are older ones than were found.
+    pub(in crate::command) is_cut: bool,
+}
+
+impl Records {
+    pub(in crate::command) fn new(client: Client, reader: LogReader, query: LogQuery) -> Self {
+        Self { client, reader, query, seen: HashSet::new(), is_cut: false }
+    }
+
+    /// Those that are there now, the oldest first.
+    pub(in crate::command) async fn so_far(&mut self) -> Result<Vec<Log>> {
+        self.look(0).await
+    }
+
+    /// Waits for new ones.
+    pub(in crate::command) async fn next(&mut self) -> Result<Vec<Log>> {
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let found = self.look(ago_us(FOLLOWED)).await?;
+            if !found.is_empty() {
+                return Ok(found);
+            }
+        }
+    }
+
+    async fn look(&mut self, since_us: u64) -> Result<Vec<Log>> {
+        let since_us = since_us.max(self.query.since_ms.unwrap_or(0) * 1000);
+        // What was printed needs no daemon.
+        let Ok(Ok(mut logs)) = tokio::time::timeout(ANSWER_MAX, self.ask(since_us)).await else {
+            return Ok(Vec::new());
+        };
+        let key = |log: &Log| (log.at_us, log.instance.clone(), log.text.clone());
+        let seen = std::mem::replace(&mut self.seen, logs.iter().map(key).collect());
+        logs.retain(|log| !seen.contains(&key(log)));
+        logs.sort_by_key(|log| log.at_us);
+        self.unprinted(logs).await.context("the logs cannot be read")
+    }
+
+    async fn ask(&mut self, since_us: u64) -> Result<Vec<Log>> {
+        let LogQuery { app, services, filter, .. } = &self.query;
+        let mut path = format!("/v1/logs?app={}&since_us={since_us}&limit={PAGE}", escaped(app));
+        let severity = filter.level.map(|level| severity(level).to_string());
+        for (name, value) in
+            [("severity", &severity), ("text", &filter.text), ("trace", &filter.trace)]
+        {
+            path.extend(value.iter().map(|value| format!("&{name}={}", escaped(value))));
+        }
+        let of_service = |service: &String| format!("{path}&service={}", escaped(service));
+        let paths: Vec<String> = if services.is_empty() {
+            vec![path.clone()]
+        } else {
+            services.iter().map(of_service).collect()
+        };
+        let mut logs = Vec::new();
+        for path in paths {
+            let page: LogPage = self.client.get(&path).await?;
+            self.is_cut |= page.next_until_us.is_some() || page.searched_since_us.is_some();
+            logs.extend(page.logs);
+        }
+        Ok(logs)
+    }
+
+    /// Leaves out those that the query finds among the printed lines, too.
+    async fn unprinted(&self, mut logs: Vec<Log>) -> std::io::Result<Vec<Log>> {
+        let Some(first) = logs.first() else { return Ok(logs) };
+        let since_ms = Some(first.at_us.saturating_sub(APART_MAX_US) / 1000);
+        let query = LogQuery { since_ms, tail: None, follow: false, ..self.query.clone() };
+        let mut lines = self.reader.query(query)?;
+        while !logs.is_empty()
+            && let Some(line) = lines.next().await?
+        {
+            let from =
+                logs.partition_point(|log| log.at_us.saturating_add(APART_MAX_US) < line.at_us);
+            let is_near = |log: &&Log| log.at_us <= line.at_us + APART_MAX_US;
+            let mut near = logs[from..].iter().take_while(is_near);
+            if let Some(same) = near.position(|log| is_printed_as(log, &line)) {
+                logs.remove(from + same);
+            }
+        }
+        Ok(logs)
+    }
+}
+
+/// Whether the line says what the record says. A plain one has the time and the level before its message.
+pub(super) fn is_printed_as(log: &Log, line: &LogLine) -> bool {
+    let is_plain = line.fields.is_empty() && line.level.is_none();
+    let first = log.text.lines().next().filter(|first| !first.is_empty());
+    line.service == log.service
+        && (line.text == log.text || is_plain && first.is_some_and(|it| line.text.ends_with(it)))
+}
+
+/// A record as a printed line, with all of its attributes.
+pub(in crate::command) fn as_json(log: &Log) -> Result<String> {
+    let mut line = line(log, log.text.clone());
+    line.fields.extend(log.attributes.clone());
+    let mut line = serde_json::to_value(line)?;
+    line["stream"] = "otlp".into();
+    Ok(line.to_string())
+}
+
+/// A record as a logger would have printed it, with an exception's stack below.
+pub(in crate::command) fn as_lines(log: &Log) -> Vec<LogLine> {
+    let thrown = details::thrown(&log.attributes).map(|thrown| format!(": {thrown}"));
+    let fields = details::fields(&log.attributes);
+    let head = line(log, format!("{}{}{fields}", log.text, thrown.unwrap_or_default()));
+    let stack = log.attributes.get("exception.stacktrace").and_then(Value::as_str);
+    let below = |text: &str| LogLine {
+        level: None,
+        fields: Default::default(),
+        ..line(log, text.to_owned())
+    };
+    std::iter::once(head).chain(stack.unwrap_or_default().lines().map(below)).collect()
+}
+
+fn line(log: &Log, text: String) -> LogLine {
+    const LEVELS: [Level; 5] = [Level::Error, Level::Warn, Level::Info, Level::Debug, Level::Trace];
+    // Instances are called SERVICE-SLOT-NUMBER.
+    let slot = log.instance.rsplit('-').nth(1).and_then(|slot| slot.parse().ok());
+    let trace = log.trace_id.map(|id| ("trace_id".to_owned(), id.to_string().into()));
+    LogLine {
+        at_us: log.at_us,
+        service: log.service.clone(),
+        slot: slot.unwrap_or_default(),
+        instance: log.instance.clone(),
+        stream: Stream::Stdout,
+        text,
+        level: LEVELS.into_iter().find(|level| severity(*level) <= log.severity),
+        fields: trace.into_iter().collect(),
+        continues: false,
+        continued: false,
+        printed: None,
+    }
+}
+
+/// Where a level begins among OTLP's numbers.
+fn severity(level: Level) -> u8 {
+    match level {
+        Level::Trace => 1,
+        Level::Debug => 5,
+        Level::Info => 9,
+        Level::Warn => 13,
+        Level::Error => 17,
+    }
+}
