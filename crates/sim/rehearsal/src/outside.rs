@@ -22,6 +22,16 @@ const LOCAL_SCHEMES: [&str; 6] = ["data", "file", "sqlite", "sqlite3", "unix", "
 /// A word like `redis:6379` is an address from this port on; before it, `postgres:16` is something else.
 const PORT_OF_BARE_NAME_MIN: u16 = 1000;
 
+/// Keys of connection strings that name a host, beside those that end as one of `HOST_ENDS`.
+const HOST_KEYS: [&str; 3] = ["datasource", "server", "servername"];
+const HOST_ENDS: [&str; 3] = ["host", "hostaddr", "hostname"];
+/// With an address of this machine these say where a program listens.
+const LISTEN_KEYS: [&str; 3] = ["--host", "--hostname", "HOST"];
+/// `Data Source=shop.db` names a file.
+const FILE_ENDS: [&str; 4] = [".db", ".sqlite", ".sqlite3", ":memory:"];
+/// Variables that end so hold hosts, or something else, such as a path or a mail address.
+const MAYBE_HOST_ENDS: [&str; 5] = ["_ADDR", "_ADDRESS", "_BROKERS", "_ENDPOINT", "_SERVERS"];
+
 /// Every address outside the app that a service is told. `files` are the variables of its `env_file`, by service.
 #[must_use]
 pub fn outside(app: &App, files: &BTreeMap<String, BTreeMap<String, String>>) -> Vec<Outside> {
@@ -40,7 +50,15 @@ pub fn outside(app: &App, files: &BTreeMap<String, BTreeMap<String, String>>) ->
         }
         service.env.iter().for_each(|(name, value)| look(name, &text_of(value)));
         let run = format!("{}.run", service.name);
-        service.run.iter().for_each(|word| look(&run, &text_of(word)));
+        let words: Vec<String> = service.run.iter().map(text_of).collect();
+        words.iter().for_each(|word| look(&run, word));
+        // `--db-host db` says what `--db-host=db` does, also in a line for a shell.
+        let words: Vec<&str> = words.iter().flat_map(|word| word.split_whitespace()).collect();
+        for (option, value) in words.iter().zip(words.iter().skip(1)) {
+            if option.starts_with("--") && !option.contains('=') && !value.starts_with('-') {
+                look(&run, &format!("{option}={value}"));
+            }
+        }
     }
     found.into_iter().collect()
 }
@@ -62,12 +80,16 @@ fn is_own(address: &str, own: &BTreeSet<u16>) -> bool {
         return true;
     }
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
-    let is_loopback = host == "localhost" || host == "[::1]" || host.starts_with("127.");
-    ["0.0.0.0", "[::]", "::"].contains(&host)
-        || is_loopback && port.parse().is_ok_and(|port| own.contains(&port))
+    [host, address].iter().any(|host| ["0.0.0.0", "[::]", "::"].contains(host))
+        || is_loopback(host) && port.parse().is_ok_and(|port| own.contains(&port))
 }
 
-/// The addresses that a value names: URLs, hosts with a port, and the host in a variable such as `DB_HOST`.
+fn is_loopback(host: &str) -> bool {
+    ["localhost", "[::1]", "::1"].contains(&host) || host.starts_with("127.")
+}
+
+/// The addresses that a value names: URLs, hosts with a port, those of a connection string, and the host in a variable
+/// such as `DB_HOST`.
 fn addresses(name: &str, text: &str) -> Vec<String> {
     let mut found = Vec::new();
     for word in text.split(|c: char| c.is_whitespace() || "\"'<>()".contains(c)) {
@@ -81,6 +103,11 @@ fn addresses(name: &str, text: &str) -> Vec<String> {
             }
         }
     }
+    found.extend(of_settings(text));
+    if found.is_empty() && MAYBE_HOST_ENDS.iter().any(|end| name.ends_with(end)) {
+        let is_far = |host: &&str| is_name(host) && host.contains('.') && !is_loopback(host);
+        found.extend(text.split(',').map(str::trim).filter(is_far).map(str::to_owned));
+    }
     if found.is_empty()
         && names_host(name)
         && !text.is_empty()
@@ -89,6 +116,58 @@ fn addresses(name: &str, text: &str) -> Vec<String> {
         found.push(text.to_owned());
     }
     found
+}
+
+/// The hosts of a connection string, such as `host=db port=5432` or `Server=tcp:db,1433;Database=shop`.
+fn of_settings(text: &str) -> Vec<String> {
+    let settings = settings(text);
+    let port = settings.iter().find(|(key, _)| key.eq_ignore_ascii_case("port"));
+    let mut found = Vec::new();
+    for (key, value) in settings.iter().filter(|(key, value)| is_host_setting(key, value)) {
+        let is_port = |part: &&str| part.parse::<u16>().is_ok() || part.starts_with(INSIDE);
+        let parts = value.trim_start_matches("tcp:").split(',').filter(|part| !part.is_empty());
+        let (ports, hosts): (Vec<&str>, Vec<&str>) = parts.partition(is_port);
+        let port = ports.first().copied().or(port.map(|(_, port)| *port)).filter(is_port);
+        for host in hosts {
+            let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
+            let listens = LISTEN_KEYS.contains(&key.as_str()) && is_loopback(host);
+            // A port of the app makes no other machine a part of it.
+            let port = port.filter(|port| is_loopback(host) || !port.contains(INSIDE));
+            match port {
+                _ if listens => {}
+                Some(port) if !host.contains(':') => found.push(format!("{host}:{port}")),
+                _ => found.push(host.to_owned()),
+            }
+        }
+    }
+    found
+}
+
+/// Each `key=value` of a text, and each `"key": "value"` of JSON. `Data Source` is `datasource`.
+fn settings(text: &str) -> Vec<(String, &str)> {
+    let is_of_key = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let ends_value = |c: char| c.is_whitespace() || ";&)}\"'".contains(c);
+    let mut settings = Vec::new();
+    for (at, sign) in text.match_indices('=').chain(text.match_indices("\":")) {
+        let before = text[..at].trim_end();
+        let key = before.rsplit(|c| !is_of_key(c)).next().unwrap_or_default();
+        let is_source = before.to_ascii_lowercase().ends_with("data source");
+        let after = text[at + sign.len()..].trim_start().trim_start_matches(['"', '\'']);
+        let value = after.split(ends_value).next().unwrap_or_default().trim_end_matches(',');
+        settings.push((if is_source { "datasource" } else { key }.to_owned(), value));
+    }
+    settings
+}
+
+fn is_host_setting(key: &str, value: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    let is_file = key == "datasource"
+        && (value.contains('/') || FILE_ENDS.iter().any(|end| value.ends_with(end)));
+    let is_key =
+        HOST_KEYS.contains(&key.as_str()) || HOST_ENDS.iter().any(|end| key.ends_with(end));
+    // A URL is found as one, and after an empty value comes the next setting, which may be a password. What `$DB_HOST`
+    // holds is looked at by that name.
+    is_key && !is_file && !value.contains("://") && !value.contains(['=', '$'])
 }
 
 fn of_url(before: &str, after: &str) -> Vec<String> {
@@ -107,18 +186,20 @@ fn is_host_and_port(word: &str) -> bool {
     let word = word.rsplit_once('@').map_or(word, |(_, word)| word);
     let Some((host, port)) = word.rsplit_once(':') else { return false };
     let Ok(port) = port.parse::<u16>() else { return false };
-    let is_name = host.split('.').all(|label| {
-        !label.is_empty()
-            && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
-    });
     let has_letter = host.contains(|c: char| c.is_ascii_alphabetic());
-    let is_ip = host.parse::<std::net::Ipv4Addr>().is_ok();
-    is_ip || is_name && has_letter && (host.contains('.') || port >= PORT_OF_BARE_NAME_MIN)
+    let is_ip = word.parse::<std::net::SocketAddr>().is_ok();
+    is_ip || is_name(host) && has_letter && (host.contains('.') || port >= PORT_OF_BARE_NAME_MIN)
+}
+
+fn is_name(host: &str) -> bool {
+    let is_of_label = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    host.split('.').all(|label| !label.is_empty() && label.chars().all(is_of_label))
 }
 
 /// Whether a variable with this name holds a host that is called; `HOST` alone is one to listen on.
 fn names_host(name: &str) -> bool {
-    name != "HOST" && ["HOST", "HOSTNAME", "_SERVER"].iter().any(|end| name.ends_with(end))
+    name != "HOST"
+        && ["HOST", "HOSTADDR", "HOSTNAME", "_SERVER"].iter().any(|end| name.ends_with(end))
 }
 
 #[cfg(test)]
@@ -158,6 +239,34 @@ mod tests {
     }
 
     #[test]
+    fn hosts_of_connection_strings_are_found() {
+        check("host=db.test port=5432 dbname=shop password=secret", &["db.test:5432"]);
+        check("dbname=shop hostaddr = 192.0.2.1", &["192.0.2.1"]);
+        check("host=a,b", &["a", "b"]);
+        check("host=localhost dbname=shop", &["localhost"]);
+        check("host=db.test port=${service.t.port}", &["db.test"]);
+        check("Server=db.test;Database=shop", &["db.test"]);
+        check("Data Source=tcp:db.test,1433;User Id=a", &["db.test:1433"]);
+        check("mysql:host=db;dbname=shop", &["db"]);
+        check("postgres:///shop?host=/run/postgresql&user=a", &["/run/postgresql"]);
+        check("(ADDRESS=(PROTOCOL=TCP)(HOST=db.test)(PORT=1521))", &["db.test:1521"]);
+        check(r#"{"host": "db.test", "port": 5432, "user": "a"}"#, &["db.test:5432"]);
+        check("[2001:db8::1]:5432", &["[2001:db8::1]:5432"]);
+        check_named("PGHOSTADDR", "192.0.2.1", &["192.0.2.1"]);
+        check_named("KAFKA_BROKERS", "a.test, b.test", &["a.test", "b.test"]);
+    }
+
+    #[test]
+    fn hosts_of_options_are_found_but_where_a_program_listens() {
+        let manifest = "app = \"a\"\n[service.s]\n\
+            run = \"s --host 127.0.0.1 --hostname=localhost --db-host db --smtp-host=mail.test\"";
+        let app = synod_manifest::parse(manifest, Path::new("/a/app.toml"), &Options::default());
+        let found = outside(&app.expect("a good manifest"), &BTreeMap::new());
+        let found: Vec<_> = found.iter().map(|found| found.address.as_str()).collect();
+        assert_eq!(found, ["db", "mail.test"]);
+    }
+
+    #[test]
     fn what_is_inside_or_no_address_is_not() {
         for value in [
             "${service.t.url}/x",
@@ -170,10 +279,18 @@ mod tests {
             "info",
             "app:app",
             "a@example.com",
+            "host=${service.t.host} port=${service.t.port}",
+            "host=localhost port=${service.t.port}",
+            "Server=127.0.0.1,4000;Database=shop",
+            "Data Source=shop.db",
+            "host= password=secret",
+            "--host=::",
         ] {
             check(value, &[]);
         }
         check_named("HOST", "localhost", &[]);
+        check_named("MAIL_ADDRESS", "a@example.com", &[]);
+        check_named("LISTEN_ADDR", "127.0.0.1", &[]);
         check_named("DB_HOST", "${service.t.host}", &[]);
     }
 }
