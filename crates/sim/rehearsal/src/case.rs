@@ -42,6 +42,24 @@ pub enum Finding {
         /// Its last lines.
         output: Vec<String>,
     },
+    /// Sagas that are neither done nor undone, and need somebody or fail on.
+    Stuck {
+        /// Their name.
+        saga: String,
+        /// How many they are.
+        count: usize,
+        /// The id of one of them.
+        id: String,
+        /// Why that one does not go on.
+        why: String,
+    },
+    /// A subscription with dead letters, or with an event that fails on.
+    Undelivered {
+        /// The subscription.
+        subscription: String,
+        /// Which events, and why.
+        why: String,
+    },
 }
 
 /// What a seed brought to light.
@@ -80,10 +98,26 @@ impl Case {
         Self { seed, only: None, findings, calls }
     }
 
-    /// The place of the call that tells most: the one that did something twice, or else the last one that met something.
+    /// The place of the call that tells most: the one that did something twice, the last one of a stuck saga, or else the
+    /// last one that met something.
     #[must_use]
     pub fn telling(&self) -> Option<usize> {
-        self.doubled().or_else(|| self.calls.iter().rposition(|call| call.fault.is_some()))
+        let last_met = || self.calls.iter().rposition(|call| call.fault.is_some());
+        self.doubled().or_else(|| self.stuck()?.1.pop()).or_else(last_met)
+    }
+
+    /// The first stuck saga and the places of its calls, if it made some and nothing was done twice.
+    fn stuck(&self) -> Option<(&str, Vec<usize>)> {
+        let id = self.findings.iter().find_map(|finding| match finding {
+            Finding::Stuck { id, .. } => Some(id.as_str()),
+            _ => None,
+        })?;
+        let prefix = format!("{id}/");
+        let is_own = |index: &usize| {
+            self.calls[*index].key.as_ref().is_some_and(|key| key.starts_with(&prefix))
+        };
+        let calls: Vec<usize> = (0..self.calls.len()).filter(is_own).collect();
+        (!calls.is_empty() && self.doubled().is_none()).then_some((id, calls))
     }
 
     fn doubled(&self) -> Option<usize> {
@@ -135,9 +169,15 @@ impl fmt::Display for Case {
         if let Some(service) = &self.only {
             writeln!(f, "it takes no more than what the calls to {service} met")?;
         }
-        let told = self.told();
+        let (which, told) = match self.stuck() {
+            Some((id, calls)) => (format!("of {id}"), calls),
+            None => ("that met something, with their neighbours".to_owned(), self.told()),
+        };
+        if told.is_empty() {
+            return Ok(());
+        }
         let left_out = told.len().saturating_sub(CALLS_MAX);
-        writeln!(f, "\nCalls that met something, with their neighbours, in order:")?;
+        writeln!(f, "\nCalls {which}, in order:")?;
         if left_out > 0 {
             writeln!(f, "  ({left_out} earlier ones are in --output json)")?;
         }
@@ -180,6 +220,13 @@ impl Case {
             Finding::Load { reason, output } => {
                 writeln!(f, "the load says that something is wrong: it {reason}")?;
                 write_output(f, output)
+            }
+            Finding::Stuck { count: 1, id, why, .. } => writeln!(f, "saga {id} is stuck: {why}"),
+            Finding::Stuck { saga, count, id, why } => {
+                writeln!(f, "{count} sagas {saga} are stuck, such as {id}: {why}")
+            }
+            Finding::Undelivered { subscription, why } => {
+                writeln!(f, "subscription {subscription} {why}")
             }
         }
     }

@@ -116,6 +116,13 @@ impl Intermediary {
         *self.state() = State { storm: Some(storm), ..State::default() };
     }
 
+    /// Does nothing more to calls, and goes on writing them down.
+    pub fn calm(&self) {
+        if let Some(storm) = &mut self.state().storm {
+            storm.calm();
+        }
+    }
+
     /// Lets calls pass again, and returns those of the storm. What one of them still waits for is not in it.
     #[must_use]
     pub fn end(&self) -> Vec<Call> {

@@ -68,6 +68,11 @@ impl Storm {
         (nth, fault.filter(|fault| self.may(*fault, request)))
     }
 
+    /// From now on calls are counted and meet nothing.
+    pub(crate) fn calm(&mut self) {
+        self.plan = Plan::new(0, &[]);
+    }
+
     fn may(&mut self, fault: Fault, request: &Request<'_>) -> bool {
         let is_load = request.caller == Caller::Load;
         match fault {

@@ -1,8 +1,10 @@
 //! `synod rehearse`: the worst day, on a copy of the user's own app.
 
+mod aftermath;
 mod command_line;
 mod detours;
 mod exits;
+mod files;
 mod load;
 mod performance;
 mod relay;
@@ -12,6 +14,7 @@ mod victims;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -28,6 +31,7 @@ use crate::outcome::{Exit, Failure};
 use crate::patience::Patience;
 use crate::store_choice::StoreChoice;
 use crate::{manifest_file, surroundings};
+use files::Files;
 use load::Load;
 use performance::Performance;
 pub(crate) use relay::{RelayArgs, run as relay};
@@ -43,7 +47,8 @@ pub(crate) struct RehearseArgs {
     #[command(flatten)]
     manifest: ManifestArgs,
 
-    /// Let the app use the address outside of it that this value names, or write this file of yours
+    /// Let the app use the address outside of it that this value names, or change this file or directory of yours; or
+    /// let saga.NAME be stuck, or subscription.NAME have dead letters
     #[arg(long, value_name = "NAME")]
     allow: Vec<String>,
 
@@ -76,7 +81,7 @@ pub(crate) struct RehearseArgs {
     #[arg(long, value_name = "M")]
     minutes: Option<u32>,
 
-    /// How long to wait until everything is ready
+    /// How long to wait until everything is ready, and after the load for sagas and deliveries
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = humantime::parse_duration)]
     wait: Duration,
 
@@ -111,12 +116,14 @@ pub(crate) async fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> 
     let (terminal, changed) = (&session.terminal, When::Changed);
     // As `synod up` would: its builds are up to date then, too.
     drop(builds::build_all(&app, &session.data_dir, changed, terminal, &mut interrupts).await?);
-    copy_data(session, args, &stage, &mut app).await?;
+    let mut others = copy_data(session, args, &stage, &mut app).await?;
+    others.extend([session.data_dir.path().to_owned(), stage.path().to_owned()]);
     let performance = Performance {
         stage: &stage,
         app: &app,
         surroundings: &surroundings,
         allowed: &args.allow,
+        files: &Files::new(&app, &others, &args.allow),
         load: &load,
         spared: &spared,
         wait: args.wait,
@@ -138,17 +145,17 @@ fn faults(args: &RehearseArgs) -> Result<Vec<Fault>> {
     Ok(args.faults.clone())
 }
 
-/// Copies what the services own, and gives the app the copies.
+/// Copies what the services own, and gives the app the copies. Returns the directories on which the running app works.
 async fn copy_data(
     session: &Session,
     args: &RehearseArgs,
     stage: &Stage,
     app: &mut App,
-) -> Result<()> {
+) -> Result<Vec<PathBuf>> {
     let owned = stage.give_copies(app)?;
     let running = stage.copy(&owned)?;
     if running.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let names = running.join(", ");
     if !args.stop {
@@ -167,7 +174,7 @@ async fn copy_data(
     let started = reach(session, &words, Goal::Replaced, patience()).await;
     let (left, _, _) = (copied?, stopped?, started?);
     if left.is_empty() {
-        return Ok(());
+        return Ok(running.iter().flat_map(|service| &owned[service]).cloned().collect());
     }
     let message =
         format!("{}: somebody else works on the data; nothing was started", left.join(", "));

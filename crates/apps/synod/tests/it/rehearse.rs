@@ -106,3 +106,114 @@ fn an_app_is_not_used_that_writes_files_of_its_user() {
     let allowed = ["--faults", "cut", "--seed", "1", "--allow", "own.db"];
     rehearse(&home, &[&allowed, &LOAD[..]].concat()).expect_code(0);
 }
+
+/// `sale` pays and can't ship, and `mail` is told of each sale that ends. The service answers a path by its last part.
+const ANSWERS: &str = r#"
+app = "answers"
+[vars]
+refund = "200"
+mail = "200"
+[service.desk]
+run = "python3 desk.py"
+ports.http = "auto"
+[saga.sale]
+steps = [
+  { name = "pause", sleep = "200ms" },
+  { name = "pay", call = "desk:/charges/200", undo = "desk:/refunds/${vars.refund}", retry = "10ms..10ms" },
+  { name = "ship", call = "desk:/parcels/409", pivot = true },
+]
+[subscription.mail]
+on = "synod.saga.undone"
+to = "desk:/mail/${vars.mail}"
+"#;
+
+/// As the load it begins sagas and waits for none.
+const DESK: &str = r#"
+import os, sys
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from urllib.request import Request, urlopen
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        # WRITES
+        self.send_response(int(self.path[-3:]))
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+if sys.argv[1:]:
+    for number in range(12):
+        headers = {"Authorization": "Bearer " + os.environ["SYNOD_TOKEN"], "Idempotency-Key": str(number)}
+        urlopen(Request(os.environ["SYNOD_URL"] + "/v1/sagas/sale", b"{}", headers))
+else:
+    HTTPServer.request_queue_size = 64
+    HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+"#;
+
+fn desk(program: &str) -> Home {
+    let home = Home::new();
+    home.manifest("app.toml", ANSWERS);
+    fs::write(home.path("desk.py"), program).expect("a script");
+    home
+}
+
+fn sell(home: &Home, args: &[&str]) -> Ran {
+    let rest = ["--faults", "send-twice", "--seed", "2", "--", "python3", "desk.py", "load"];
+    rehearse(home, &[args, &rest[..]].concat())
+}
+
+#[test]
+fn sagas_that_outlast_the_load_meet_faults_and_may_be_undone() {
+    let ran = sell(&desk(DESK), &[]);
+    ran.expect_code(0);
+    // Three calls of each saga, and its mail.
+    ran.expect_stderr("seed 2: 48 calls");
+    assert_ne!(report(&ran)["faults"], 0);
+}
+
+#[test]
+fn stuck_sagas_do_not_pass_unless_they_are_allowed() {
+    let home = desk(DESK);
+    let ran = sell(&home, &["--var", "refund=404"]);
+    ran.expect_code(2);
+    for part in ["12 sagas sale are stuck", "does desk take POST /refunds/404?", "Calls of sale."] {
+        ran.expect_stderr(part);
+    }
+    ran.expect_stderr("--allow saga.sale");
+    sell(&home, &["--var", "refund=404", "--allow", "saga.sale"]).expect_code(0);
+}
+
+#[test]
+fn a_saga_does_not_pass_whose_undo_fails_on() {
+    let ran = sell(&desk(DESK), &["--var", "refund=500"]);
+    ran.expect_code(2);
+    ran.expect_stderr("12 sagas sale are stuck");
+}
+
+#[test]
+fn dead_letters_do_not_pass() {
+    let ran = sell(&desk(DESK), &["--var", "mail=422"]);
+    ran.expect_code(2);
+    ran.expect_stderr("subscription mail has 12 dead letters");
+}
+
+#[test]
+fn a_rehearsal_does_not_pass_that_disturbed_nothing() {
+    let home = desk(DESK);
+    let ran = rehearse(&home, &["--", "true"]);
+    ran.expect_code(2);
+    ran.expect_stderr("no call was seen");
+    let spared = ["--faults", "kill-caller", "--seed", "1", "--", "python3", "desk.py", "load"];
+    let ran = rehearse(&home, &spared);
+    ran.expect_code(2);
+    ran.expect_stderr("no call was disturbed");
+}
+
+#[test]
+fn a_rehearsal_ends_that_has_changed_a_file_of_its_user() {
+    let home = desk(&DESK.replace("# WRITES", "with open('ledger.txt', 'a') as f: f.write('x')"));
+    fs::write(home.path("ledger.txt"), "").expect("a file");
+    let ran = sell(&home, &[]);
+    ran.expect_code(6);
+    ran.expect_stderr("--allow ledger.txt");
+}

@@ -1,6 +1,7 @@
 //! One seed: the app is started, used and disturbed, judged and ended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -13,8 +14,10 @@ use synod_rehearsal::{Call as Disturbed, Case, Finding, Intermediary, Plan, Stor
 use synod_task::Tasks;
 use tokio::time::{Instant, sleep};
 
+use super::aftermath::Aftermath;
 use super::detours::{Detours, upstreams};
 use super::exits::Exits;
+use super::files::{Files, Stamps};
 use super::load::{Ended, LOAD, Load};
 use super::stage::Stage;
 use super::victims::Victims;
@@ -36,6 +39,8 @@ const NEXT_DAEMON_MAX: Duration = Duration::from_secs(10);
 const APPLY_AGAIN: u32 = 3;
 /// How long an app may take to be itself again when nothing is done to it any more.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
+/// How long faults go on after the load, for sagas and deliveries that it has left under way.
+const STORM_AFTER_LOAD_MAX: Duration = Duration::from_secs(5);
 /// How long what is left of connections may take to end.
 const CONNECTIONS_END_MAX: Duration = Duration::from_secs(1);
 /// From one look for a daemon, or for services' ports, to the next: nobody tells of those while no daemon runs.
@@ -52,6 +57,7 @@ pub(super) struct Performance<'a> {
     pub(super) surroundings: &'a CallerEnvironment,
     /// What outside the app it may use.
     pub(super) allowed: &'a [String],
+    pub(super) files: &'a Files,
     pub(super) load: &'a Load,
     pub(super) spared: &'a BTreeSet<String>,
     pub(super) wait: Duration,
@@ -66,15 +72,20 @@ pub(super) struct Scene<'a> {
     pub(super) heir: Heir,
     intermediary: Intermediary,
     exits: Exits,
+    /// The user's files before the app started.
+    stamps: Stamps,
 }
 
-type Seen = (Vec<Disturbed>, Vec<Finding>);
+/// The calls, what is wrong, and what is still under way.
+type Seen = (Vec<Disturbed>, Vec<Finding>, Option<String>);
 
 /// What a seed brought to light.
 pub(super) struct Played {
     pub(super) case: Case,
     /// The trace of the call that tells most, as the API has it, if something is wrong.
     pub(super) trace: Option<Value>,
+    /// The sagas and deliveries that had not ended and were not judged, in words.
+    pub(super) open: Option<String>,
 }
 
 impl Performance<'_> {
@@ -86,6 +97,7 @@ impl Performance<'_> {
         interrupts: &mut Interrupts,
     ) -> Result<Option<Played>> {
         self.stage.set()?;
+        let stamps = self.files.stamps();
         let (session, tasks) = (self.stage.session(), Tasks::new());
         self.store.choose(&session.data_dir).await?;
         let (intermediary, kills) = Intermediary::new(&tasks);
@@ -97,7 +109,7 @@ impl Performance<'_> {
         }
         let client = Client::new(&session.data_dir.socket());
         let exits = Exits::default();
-        let scene = Scene { performance: self, client, intermediary, detours, exits, heir };
+        let scene = Scene { performance: self, client, intermediary, detours, exits, heir, stamps };
         let victims = Victims::new(self.app, &scene.client, &session.data_dir);
         let seen = tokio::select! {
             biased;
@@ -105,8 +117,10 @@ impl Performance<'_> {
             never = scene.exits.follow(&scene.client, &self.app.name) => match never {},
             seen = scene.play(plan, &victims, interrupts) => seen,
         };
-        let case = seen.map(|seen| seen.map(|(calls, findings)| Case::new(seed, calls, findings)));
-        let telling = case.as_ref().ok().and_then(Option::as_ref).and_then(telling_trace);
+        let judge = |(calls, findings, open): Seen| (Case::new(seed, calls, findings), open);
+        let case = seen.map(|seen| seen.map(judge));
+        let judged = case.as_ref().ok().and_then(Option::as_ref);
+        let telling = judged.and_then(|(case, _)| telling_trace(case));
         // Whatever came of it, nothing stays running.
         let ended = scene.end(telling, interrupts).await;
         scene.heir.dismiss();
@@ -114,7 +128,10 @@ impl Performance<'_> {
         let _ = tasks.shutdown(CONNECTIONS_END_MAX).await;
         let case = case?;
         let trace = ended?;
-        Ok(case.map(|case| Played { case, trace }))
+        let Some((case, open)) = case else { return Ok(None) };
+        // Some write when they end.
+        self.files.refuse_changed(&scene.stamps)?;
+        Ok(Some(Played { case, trace, open }))
     }
 }
 
@@ -131,23 +148,33 @@ impl Scene<'_> {
         self.refuse_own_files().await?;
         self.exits.begin();
         self.intermediary.begin(Storm::new(plan, self.performance.spared.clone()));
-        let ended = self.use_app(interrupts).await?;
-        let calls = self.intermediary.end();
-        // Some open their files when they are used.
-        self.wait_for_daemon().await?;
-        self.refuse_own_files().await?;
-        let mut findings = match ended {
+        let mut findings = match self.use_app(interrupts).await? {
             Ended::Interrupted => return Ok(None),
             Ended::Well => Vec::new(),
             Ended::Wrong(finding) => vec![finding],
         };
+        // What can't be asked in the storm is asked again after it.
+        if let Ok(None) = Aftermath::wait(self, STORM_AFTER_LOAD_MAX, interrupts).await {
+            return Ok(None);
+        }
+        self.intermediary.calm();
+        victims.calm();
+        // Some open their files when they are used.
+        self.wait_for_daemon().await?;
+        self.refuse_own_files().await?;
+        let mut open = None;
         match self.settle(RECOVERY_MAX, interrupts).await {
-            Ok(true) => {}
+            Ok(true) => {
+                let left = Aftermath::wait(self, self.performance.wait, interrupts).await?;
+                let Some(left) = left else { return Ok(None) };
+                open = left.open();
+                findings.extend(left.findings);
+            }
             Ok(false) => return Ok(None),
             Err(error) => findings.push(Finding::Away { message: format!("{error:#}") }),
         }
         findings.extend(self.exits.findings(&victims.killed()));
-        Ok(Some((calls, findings)))
+        Ok(Some((self.intermediary.end(), findings, open)))
     }
 
     /// Starts the app and waits until it is ready; false when the user ends it.
@@ -166,8 +193,9 @@ impl Scene<'_> {
     }
 
     async fn refuse_own_files(&self) -> Result<()> {
-        let Performance { stage, app, allowed, .. } = self.performance;
-        refuse_own_files(&self.client, &app.name, stage.path(), allowed).await
+        let Performance { stage, app, allowed, files, .. } = self.performance;
+        refuse_own_files(&self.client, &app.name, stage.path(), allowed).await?;
+        files.refuse_changed(&self.stamps)
     }
 
     /// Has the app run, with the task that uses it or without.
@@ -240,6 +268,8 @@ impl Scene<'_> {
         match stop_app(session, &self.client, app, interrupts, first, None, None).await {
             // It was never applied.
             Err(error) if exit_of(&error) == Exit::NotFound => {}
+            // It is down, and the daemon still writes among its records, which go with the stage.
+            Err(error) if is_not_empty(&error) => {}
             stopped => stopped?,
         }
         // Services that tell of traces have told all when they end.
@@ -262,6 +292,10 @@ impl Scene<'_> {
             }
         }
     }
+}
+
+fn is_not_empty(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == ErrorKind::DirectoryNotEmpty)
 }
 
 /// The trace that shows what is wrong, if something is.

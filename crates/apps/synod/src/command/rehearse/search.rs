@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 use synod_rehearsal::{Case, Fault, Finding, Plan};
 
+use super::aftermath::allowance;
 use super::performance::{Performance, Played};
 use super::{RehearseArgs, command_line};
 use crate::command::trace::waterfall;
@@ -14,6 +15,11 @@ use crate::command::{Output, Session};
 use crate::follow::Interrupts;
 use crate::outcome::{Exit, Failure};
 use crate::terminal::Tone;
+
+const NO_CALLS: &str = "nothing was rehearsed: no call was seen. The load has to use the app, by the NAME_URL of a \
+    service, by events, or by sagas of the manifest";
+const NO_FAULTS: &str = "nothing was rehearsed: no call was disturbed. Have the load make more calls, or try more seeds \
+    with --minutes, and without --faults, --only or --spare";
 
 pub(super) struct Search<'a> {
     pub(super) session: &'a Session,
@@ -54,14 +60,21 @@ impl Search<'_> {
             let Some(played) = self.performance.of(seed, plan, interrupts).await? else {
                 return Ok(Exit::Interrupted);
             };
-            let Played { mut case, mut trace } = played;
+            let Played { mut case, mut trace, open } = played;
             seeds += 1;
             faults += case.faults();
             let (calls, met) = (case.calls.len(), case.faults());
             let how = if case.findings.is_empty() { "well" } else { "something is wrong" };
             let said = format!("seed {seed}: {calls} calls, {met} of them disturbed: {how}");
             session.terminal.say(&said);
+            if let Some(open) = open {
+                session.terminal.say(&format!("  not judged: {open}"));
+            }
             if case.findings.is_empty() {
+                // No other seed would have more.
+                if calls == 0 && faults == 0 {
+                    return Err(Failure::new(Exit::Usage, NO_CALLS).into());
+                }
                 continue;
             }
             let mut only = args.only.clone();
@@ -72,7 +85,7 @@ impl Search<'_> {
                     && let Some((service, narrowed)) = self.narrow(&case, interrupts).await?
                 {
                     only = Some(service);
-                    Played { case, trace } = narrowed;
+                    Played { case, trace, .. } = narrowed;
                 }
             }
             case.only.clone_from(&only);
@@ -80,6 +93,9 @@ impl Search<'_> {
             let report = Report { seeds, faults, case: Some(&case), repeat: Some(repeat), trace };
             self.show(&report)?;
             return Ok(Exit::Failed);
+        }
+        if faults == 0 {
+            return Err(Failure::new(Exit::Usage, NO_FAULTS).into());
         }
         self.show(&Report { seeds, faults, case: None, repeat: None, trace: None })?;
         Ok(Exit::Done)
@@ -102,7 +118,11 @@ impl Search<'_> {
             return Ok(true);
         }
         self.session.terminal.error(&calm.to_string());
-        let message = "this happens without any fault, too, so a rehearsal tells nothing; try it with `synod test`";
+        let mut message =
+            "this happens without any fault, too, so a rehearsal tells nothing; try it with `synod test`".to_owned();
+        if let Some(name) = calm.findings.iter().find_map(allowance) {
+            message += &format!(". If it is meant to be so, write --allow {name}");
+        }
         Err(Failure::new(Exit::Usage, message).into())
     }
 
@@ -137,8 +157,8 @@ impl Search<'_> {
         let Report { seeds, faults, .. } = report;
         let (Some(case), Some(repeat)) = (report.case, &report.repeat) else {
             let text = format!(
-                "{seeds} seeds, {faults} calls disturbed: the load found nothing wrong, no service ended, and none \
-                 answered a call twice as if there were two"
+                "{seeds} seeds, {faults} calls disturbed: the load found nothing wrong, no saga is stuck, no event \
+                 was given up, no service ended, and none answered a call twice as if there were two"
             );
             terminal.data(&terminal.paint(Tone::Good, &text))?;
             return Ok(());

@@ -34,11 +34,18 @@ pub(super) struct Victims<'a> {
     killed: RefCell<BTreeSet<String>>,
     /// How many members were to be killed.
     members: Cell<usize>,
+    is_calm: Cell<bool>,
 }
 
 impl<'a> Victims<'a> {
     pub(super) fn new(app: &'a App, client: &'a Client, data_dir: &'a DataDir) -> Self {
-        Self { app, client, data_dir, killed: RefCell::default(), members: Cell::new(0) }
+        let (killed, members, is_calm) = Default::default();
+        Self { app, client, data_dir, killed, members, is_calm }
+    }
+
+    /// Kills nobody any more, also for calls that wait for it: the app is about to be judged.
+    pub(super) fn calm(&self) {
+        self.is_calm.set(true);
     }
 
     /// The instances that were killed, by id.
@@ -50,7 +57,10 @@ impl<'a> Victims<'a> {
     pub(super) async fn serve(&self, mut kills: mpsc::Receiver<Kill>) -> Infallible {
         while let Some(Kill { victim, done }) = kills.recv().await {
             let give_up = Instant::now() + COMING_MAX;
-            while !self.kill(&victim).await.unwrap_or(false) && Instant::now() < give_up {
+            while !self.is_calm.get()
+                && !self.kill(&victim).await.unwrap_or(false)
+                && Instant::now() < give_up
+            {
                 sleep(LOOK).await;
             }
             // The call may have been given up.

@@ -7,11 +7,12 @@ use anyhow::Result;
 use synod_jobs::AppStatus;
 use synod_sys::process::{descendants, written_files};
 
+use super::files::is_allowed;
 use crate::client::Client;
 use crate::outcome::{Exit, Failure};
 
 /// Where files are that no app keeps anything in.
-const OF_NOBODY: [&str; 3] = ["/dev", "/proc", "/sys"];
+pub(super) const OF_NOBODY: [&str; 3] = ["/dev", "/proc", "/sys"];
 
 /// Refuses an app with a service that has a file open for writing which is no copy, unless that was allowed.
 pub(super) async fn refuse_own_files(
@@ -24,7 +25,7 @@ pub(super) async fn refuse_own_files(
     let is_own = |file: &PathBuf| {
         let is_elsewhere =
             !file.starts_with(stage) && !OF_NOBODY.iter().any(|dir| file.starts_with(dir));
-        is_elsewhere && !allowed.iter().any(|name| file.ends_with(name))
+        is_elsewhere && !is_allowed(file, allowed)
     };
     for service in &status.services {
         let pids = service.instances.iter().filter_map(|one| one.status.as_ref()?.pid);
@@ -35,7 +36,7 @@ pub(super) async fn refuse_own_files(
         let (name, shown) = (&service.name, file.display());
         let short = file.file_name().unwrap_or_default().to_string_lossy();
         let message = format!(
-            "{name} writes {shown}, which is no copy, so nothing was rehearsed. Keep what it needs in a directory that \
+            "{name} writes {shown}, which is no copy, so the rehearsal ends. Keep what it needs in a directory that \
              it owns (data = \"...\" in [service.{name}], and $SYNOD_DATA in the program), or let it write there with \
              --allow {short}"
         );
