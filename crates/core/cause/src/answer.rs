@@ -1,9 +1,8 @@
 //! What is wrong with a request, from what the gateway answered to it.
 
-use crate::printed::{explained, meaning, telling};
-use crate::{Answer, Cause, Facts, Reason, causes};
-
-const SLOW_QUERY: &str = "slow-query";
+use crate::printed::{explained, last_error, meaning, telling};
+use crate::rules::{NOBODY_LISTENS, SLOW_QUERY};
+use crate::{Answer, Cause, Facts, Reason, SLOW_MS, Service, causes};
 
 /// What is wrong with a request; nothing if it was answered well.
 #[must_use]
@@ -13,7 +12,11 @@ pub fn of_answer(answer: &Answer, facts: &Facts) -> Vec<Cause> {
         return vec![cause];
     }
     let Some(cause) = cause else {
-        return if *status < 400 { Vec::new() } else { vec![answer.by_service()] };
+        return match *status {
+            400.. => vec![answer.by_service(facts)],
+            _ if answer.took_ms >= SLOW_MS => vec![answer.late()],
+            _ => Vec::new(),
+        };
     };
     let detail = detail.as_deref().unwrap_or(cause);
     let first = Reason::new(format!("the gateway says: {detail}"), format!("curl -i '{url}'"));
@@ -52,6 +55,12 @@ fn slow(answer: &Answer, app: &str, facts: &Facts) -> Option<Cause> {
 }
 
 impl Answer {
+    /// Whether the service has printed an error meanwhile.
+    #[must_use]
+    pub fn has_error(&self) -> bool {
+        meaning(&self.printed).is_some() || last_error(&self.printed).is_some()
+    }
+
     /// The app and the service that answered, or should have.
     fn names(&self) -> Option<(&str, &str)> {
         self.service.as_deref()?.split_once('/')
@@ -91,8 +100,21 @@ impl Answer {
         Some(self.told(rule, wrong, why(), remedy))
     }
 
+    /// A good answer that took long.
+    fn late(&self) -> Cause {
+        let Self { url, status, took_ms, printed, others, .. } = self;
+        let wrong = format!("{url} gets {status} after {took_ms} ms");
+        let lines = printed.iter().chain(others.iter().map(|(_, line)| line));
+        match lines.map(|line| explained(line)).rfind(|(rule, ..)| *rule == SLOW_QUERY) {
+            Some((rule, text, remedy)) => {
+                self.told(rule, format!("{wrong}, and meanwhile {text}"), Vec::new(), remedy)
+            }
+            None => self.told("slow", wrong, Vec::new(), "its trace shows where the time went"),
+        }
+    }
+
     /// What a service itself has against a request.
-    fn by_service(&self) -> Cause {
+    fn by_service(&self, facts: &Facts) -> Cause {
         let Self { url, status, service, printed, .. } = self;
         let service = service.as_deref().unwrap_or("the service");
         let first =
@@ -104,11 +126,49 @@ impl Answer {
             return self.told("answered", format!("{url} gets {status}"), vec![first], remedy);
         };
         let line = meaning(printed).map_or(line, |known| known.line);
-        let (rule, text, remedy) = explained(line);
         let name = service.rsplit('/').next().unwrap_or(service);
         let printed = Reason::printed(name, line, format!("synod logs {service} --tail 50"));
-        let why = vec![first, printed];
-        self.told(rule, format!("{url} gets {status}: {text}"), why, remedy)
+        self.followed(line, vec![first, printed], facts)
+    }
+
+    /// Goes from the line that the service printed to those that it has called, as long as their addresses lead on.
+    fn followed(&self, line: &str, mut why: Vec<Reason>, facts: &Facts) -> Cause {
+        let gets = format!("{} gets {}", self.url, self.status);
+        let mut way: Vec<_> =
+            self.names().and_then(|name| facts.service(name)).into_iter().collect();
+        let mut line = line.to_owned();
+        while let Some(caller) = way.last() {
+            let missed = facts.missed(caller, &line, |other| !other.is_well());
+            let behind =
+                missed.and_then(|missed| causes(facts, Some(missed.name())).into_iter().next());
+            if let Some(behind) = behind {
+                why.extend(behind.why);
+                return Cause { wrong: format!("{gets}: {}", behind.wrong), why, ..behind };
+            }
+            let is_new = |called: &&Service| way.iter().all(|one| one.name() != called.name());
+            let Some(called) = facts.at(&line).filter(is_new) else { break };
+            let Some(error) = self.error_of(called) else { break };
+            why.push(called.quoted(&error));
+            line = error;
+            way.push(called);
+        }
+        let (rule, text, remedy) = explained(&line);
+        let again = facts.at(&line).filter(|_| rule == NOBODY_LISTENS).map(Service::ask_again);
+        let (text, remedy) = (facts.named(&text), again.as_deref().unwrap_or(remedy));
+        let [_, .., last] = way[..] else {
+            return self.told(rule, format!("{gets}: {text}"), why, remedy);
+        };
+        let (app, name) = last.name();
+        let cause =
+            self.told(rule, format!("{gets}: it failed in {app}/{name}: {text}"), why, remedy);
+        Cause { service: Some(name.into()), ..cause }
+    }
+
+    /// The error that another service printed meanwhile.
+    fn error_of(&self, service: &Service) -> Option<String> {
+        let lines = self.others.iter().filter(|(name, _)| name == service.name().1);
+        let lines: Vec<_> = lines.map(|(_, line)| line.clone()).collect();
+        meaning(&lines).map(|known| known.line).or_else(|| last_error(&lines)).map(str::to_owned)
     }
 }
 

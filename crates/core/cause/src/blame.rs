@@ -1,6 +1,6 @@
 //! Who is to blame for what, and who suffers from it.
 
-use crate::rules::{DISK_FULL, PORT_TAKEN, RULES};
+use crate::rules::{DISK_FULL, FAILED, PORT_TAKEN, RULES};
 use crate::{Cause, Disk, Facts, Reason, Service};
 
 /// The service that is to blame, and for what.
@@ -14,6 +14,8 @@ pub(crate) struct Blame<'a> {
     pub(crate) led: Vec<(&'a Service, Reason)>,
     /// Others of which the same is true.
     pub(crate) same: Vec<&'a Service>,
+    /// Whether a request has failed of it or an instance has ended, where the service is ready all the same.
+    pub(crate) is_felt: bool,
 }
 
 impl<'a> Blame<'a> {
@@ -24,12 +26,24 @@ impl<'a> Blame<'a> {
         remedy: &str,
     ) -> Self {
         let (why, led, same) = Default::default();
-        Self { service, rule, what: what.into(), remedy: remedy.to_owned(), why, led, same }
+        Self {
+            service,
+            rule,
+            what: what.into(),
+            remedy: remedy.to_owned(),
+            why,
+            led,
+            same,
+            is_felt: false,
+        }
     }
 
     /// Whether both say the same.
     pub(crate) fn is_same(&self, other: &Blame<'_>) -> bool {
-        let is_one = self.service.name() == other.service.name();
+        // One that is ready may have several troubles.
+        let is_alike = self.rule == other.rule && (self.rule != FAILED || self.what == other.what);
+        let is_one =
+            self.service.name() == other.service.name() && (is_alike || !self.service.is_well());
         // What a program prints of its own may sound alike and mean something else.
         let is_shared = self.place() < RULES.len() || self.rule == "not-started";
         is_one || is_shared && self.rule == other.rule && self.what == other.what
@@ -40,16 +54,15 @@ impl<'a> Blame<'a> {
         let more = other.led.into_iter().filter(|(service, _)| !known.contains(&service.name()));
         let more: Vec<_> = more.collect();
         self.led.extend(more);
-        if other.service.name() == self.service.name() {
-            return;
-        }
         // What fails is worth more than what only tells of it.
-        if self.service.is_well() && !other.service.is_well() {
-            self.same.push(self.service);
-            (self.service, self.why) = (other.service, other.why);
-        } else {
-            self.same.push(other.service);
+        let mut second = other.service;
+        if (!other.service.is_well(), other.is_felt) > (!self.service.is_well(), self.is_felt) {
+            second = self.service;
+            (self.service, self.why, self.is_felt) = (other.service, other.why, other.is_felt);
         }
+        self.same.retain(|same| same.name() != second.name());
+        self.same.push(second);
+        self.same.retain(|same| same.name() != self.service.name());
     }
 
     /// Its rule's place in the table.
@@ -61,7 +74,7 @@ impl<'a> Blame<'a> {
     pub(crate) fn cause(&self, facts: &Facts, asked: Option<(&str, &str)>) -> Cause {
         let (app, name) = self.service.name();
         let mut wrong = match self.rule {
-            "stopped" => format!("{app}/{name} is stopped"),
+            "stopped" if self.service.is_stopped() => format!("{app}/{name} is stopped"),
             _ => format!("{app}/{name} {}: {}", self.service.verb(), self.what),
         };
         let mut why = Vec::new();

@@ -38,9 +38,14 @@ impl Reason {
 
     /// A line that a service printed. What matters of a long one is told already.
     pub(crate) fn printed(service: &str, line: &str, command: String) -> Self {
-        let line = line.trim();
-        let end = line.char_indices().nth(QUOTE_CHARS_MAX).map_or(line.len(), |(end, _)| end);
-        let more = if end < line.len() { "…" } else { "" };
-        Self::new(format!("{service} printed: {}{more}", &line[..end]), command)
+        Self::new(format!("{service} printed: {}", shortened(line)), command)
     }
+}
+
+/// The beginning of a text, in one line.
+pub(crate) fn shortened(text: &str) -> String {
+    let line = text.trim().lines().map(str::trim).collect::<Vec<_>>().join(" ");
+    let end = line.char_indices().nth(QUOTE_CHARS_MAX).map_or(line.len(), |(end, _)| end);
+    let more = if end < line.len() { "…" } else { "" };
+    format!("{}{more}", &line[..end])
 }

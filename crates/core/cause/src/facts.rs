@@ -1,7 +1,11 @@
 //! What is known: the input.
 
+use std::ops::Range;
+
 use synod_manifest::Need;
 use synod_placement::{Instance, InstanceStatus, JobSummary};
+
+use crate::Trace;
 
 /// What is known of the apps of a machine.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +45,34 @@ pub struct Service {
     pub lately: Vec<String>,
     /// The process that listens on the port that the service says is taken: its id and its name.
     pub port_holder: Option<(u32, String)>,
+    /// What happened before this is over: it is long ago, or the service was changed or restarted since.
+    pub lately_ms: u64,
+    /// The ends of its instances that were failures, oldest first.
+    pub crashes: Vec<Crash>,
+    /// From when to when it was stopped, in milliseconds since the Unix epoch.
+    pub stops: Vec<Range<u64>>,
+    /// The requests that it has failed lately.
+    pub failing: Option<Failing>,
+    /// The last request that it has answered slowly, if that was lately.
+    pub slow: Option<Trace>,
+}
+
+/// An instance has ended although it should not.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Crash {
+    /// When, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// Which one and how, as in `web/0 exited with code 1`.
+    pub text: String,
+}
+
+/// Requests that a service has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failing {
+    /// How many of how many in the last ten minutes, if the gateway has counted them.
+    pub counts: Option<(u64, u64)>,
+    /// The last one.
+    pub trace: Trace,
 }
 
 /// A file system that services write to.
@@ -76,6 +108,8 @@ pub struct Answer {
     pub url: String,
     /// The status of HTTP.
     pub status: u16,
+    /// How long it took for the answer to begin.
+    pub took_ms: u64,
     /// If the gateway answered in the place of a service: which of its causes, such as `no_route`.
     pub cause: Option<String>,
     /// What the gateway said about it.
@@ -86,4 +120,6 @@ pub struct Answer {
     pub redirects: Vec<String>,
     /// What the service printed meanwhile.
     pub printed: Vec<String>,
+    /// What the others of its app printed meanwhile, each line with the name of its service.
+    pub others: Vec<(String, String)>,
 }

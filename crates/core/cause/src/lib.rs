@@ -8,19 +8,21 @@
 //! Why an instance waits, how it ended and how a probe failed is said by `core/placement` and the agent. Their words
 //! are quoted here, not made anew.
 
+mod address;
 mod answer;
 mod blame;
 mod cause;
 mod facts;
 mod printed;
 mod rules;
+mod serving;
 mod standing;
 mod trace;
 mod walk;
 
 pub use answer::of_answer;
 pub use cause::{Cause, Reason};
-pub use facts::{Answer, Change, Disk, Facts, Service};
-pub use printed::{explained, taken_port};
-pub use trace::{Span, of_spans};
+pub use facts::{Answer, Change, Crash, Disk, Facts, Failing, Service};
+pub use printed::{explained, is_known, taken_port};
+pub use trace::{Line, Role, SLOW_MS, Span, Thrown, Trace, of_trace};
 pub use walk::causes;

@@ -1,6 +1,6 @@
 //! Reading what a program printed: which rule its lines meet, and which of them says the most.
 
-use crate::rules::{PORT_TAKEN, RULES, Rule};
+use crate::rules::{FAILED, NOBODY_LISTENS, PORT_TAKEN, RULES, Rule};
 
 /// What a line means.
 pub(crate) struct Meaning<'a> {
@@ -22,13 +22,37 @@ pub(crate) fn meaning(lines: &[String]) -> Option<Meaning<'_>> {
     })
 }
 
+/// The same of a program that has ended, unless it went on after that line and ended of another exception.
+pub(crate) fn fatal(lines: &[String]) -> Option<Meaning<'_>> {
+    // How Python says that one exception has led to the next.
+    const CHAINED: [&str; 2] =
+        ["During handling of the above", "The above exception was the direct"];
+    let known = meaning(lines)?;
+    let at = lines.iter().rposition(|line| line == known.line)?;
+    let after = &lines[at + 1..];
+    let is_chained = after.iter().any(|line| CHAINED.iter().any(|words| line.starts_with(words)));
+    // A bare `Error` is most often the program's own word that it gives up.
+    let is_exception = |line: &String| {
+        let name = line.split_once(": ").map_or("", |(name, _)| name);
+        let kind = name.strip_suffix("Error").or_else(|| name.strip_suffix("Exception"));
+        kind.is_some_and(|kind| !kind.is_empty() && !kind.contains(char::is_whitespace))
+    };
+    (is_chained || !after.iter().any(is_exception)).then_some(known)
+}
+
 /// What a single line means: the name of a rule, what is wrong, and what to do.
 #[must_use]
 pub fn explained(line: &str) -> (&'static str, String, &'static str) {
     match meaning(&[line.to_owned()]) {
         Some(Meaning { rule, text, .. }) => (rule.name, text, rule.remedy),
-        None => ("failed", line.to_owned(), "mend what the line names"),
+        None => (FAILED, line.to_owned(), "mend what the line names"),
     }
+}
+
+/// Whether a rule knows what the line means.
+#[must_use]
+pub fn is_known(line: &str) -> bool {
+    meaning(&[line.to_owned()]).is_some()
 }
 
 /// The port that a program wanted to listen on, and that it says is taken.
@@ -41,15 +65,35 @@ pub fn taken_port(lines: &[String]) -> Option<u16> {
 
 /// Of what a program printed before it ended, the line that most likely says why.
 pub(crate) fn telling(lines: &[String]) -> Option<&str> {
+    let last = || lines.iter().rfind(|line| is_own(line)).map(|line| line.trim_end());
+    last_error(lines).or_else(last)
+}
+
+/// The last line that looks like an error.
+pub(crate) fn last_error(lines: &[String]) -> Option<&str> {
+    lines.iter().rfind(|line| is_error(line)).map(|line| line.trim_end())
+}
+
+pub(crate) fn is_error(line: &str) -> bool {
     const WORDS: [&str; 8] =
         ["Error", "error:", "ERROR", "Exception", "FATAL", "fatal:", "panic", "CRITICAL"];
-    // Lines that are indented belong to a trace.
-    let own = || {
-        let lines = lines.iter().map(String::as_str);
-        lines.filter(|line| line.starts_with(|first: char| !first.is_whitespace() && first != '}'))
-    };
-    let is_error = |line: &&str| WORDS.iter().any(|word| line.contains(word));
-    own().rfind(is_error).or_else(|| own().next_back()).map(str::trim_end)
+    is_own(line) && WORDS.iter().any(|word| line.contains(word))
+}
+
+/// Lines that are indented belong to a trace.
+fn is_own(line: &str) -> bool {
+    line.starts_with(|first: char| !first.is_whitespace() && first != '}')
+}
+
+/// Whether an error says that somebody could not be reached. Few words are needed, since it only counts while a
+/// service that is called is down.
+pub(crate) fn is_about_connection(line: &str) -> bool {
+    const WORDS: [&str; 7] =
+        ["conn", "EPIPE", "broken pipe", "socket", "max retries", "bad gateway", "unavailable"];
+    match explained(line).0 {
+        FAILED => WORDS.iter().any(|word| find(line, word).is_some()),
+        rule => rule == NOBODY_LISTENS,
+    }
 }
 
 /// What the places of the pattern stand for in the line, if it is there.

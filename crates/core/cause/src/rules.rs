@@ -15,10 +15,16 @@ pub(crate) struct Rule {
     pub(crate) remedy: &'static str,
 }
 
+/// No rule of the table knows why an instance ended that was started again.
+pub(crate) const CRASHED: &str = "crashed";
+/// No rule of the table knows the error.
+pub(crate) const FAILED: &str = "failed";
+
 pub(crate) const DISK_FULL: &str = "disk-full";
 pub(crate) const NOBODY_LISTENS: &str = "nobody-listens";
 pub(crate) const PORT_TAKEN: &str = "port-taken";
 pub(crate) const OUT_OF_MEMORY: &str = "out-of-memory";
+pub(crate) const SLOW_QUERY: &str = "slow-query";
 
 pub(crate) const RULES: &[Rule] = &[
     Rule {
@@ -155,7 +161,7 @@ pub(crate) const RULES: &[Rule] = &[
         remedy: "run the migrations, best in a task that the service needs",
     },
     Rule {
-        name: "slow-query",
+        name: SLOW_QUERY,
         says: &[
             (
                 "PostgreSQL",

@@ -5,6 +5,9 @@ use synod_placement::{Exit, InstanceStatus, ServiceState};
 use crate::rules::{DISK_FULL, remedy};
 use crate::{Cause, Disk, Reason, Service};
 
+/// How much later than its effect an exit or a stop may be noticed.
+pub(crate) const LAG_MS: u64 = 2000;
+
 impl Service {
     /// The app and the service.
     pub(crate) fn name(&self) -> (&str, &str) {
@@ -24,6 +27,22 @@ impl Service {
     pub(crate) fn is_stopped(&self) -> bool {
         self.is_known
             && matches!(self.summary.state, ServiceState::Stopped | ServiceState::Stopping)
+    }
+
+    /// Whether it was stopped at that time, or failed as it still does.
+    pub(crate) fn was_down(&self, at_ms: u64) -> bool {
+        let noticed_ms = at_ms.saturating_add(LAG_MS);
+        let is_failing = !self.is_well() && !self.is_stopped();
+        self.stops.iter().any(|stop| stop.start <= noticed_ms && at_ms < stop.end)
+            || is_failing && self.failing_since_ms.is_none_or(|since_ms| since_ms <= noticed_ms)
+    }
+
+    /// What to do about a call that did not reach it, when nothing of now explains that.
+    pub(crate) fn ask_again(&self) -> String {
+        let (app, name) = self.name();
+        format!(
+            "try again: `synod ps {app}` shows how {name} stands now, and `synod logs {app}/{name}` what it did then"
+        )
     }
 
     /// How its last run that failed ended, unless it is well again.

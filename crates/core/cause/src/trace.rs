@@ -1,7 +1,28 @@
-//! What is wrong with a request, from the spans of its trace.
+//! What is wrong with a request, from its trace: what made it fail, or else where its time went.
 
-use crate::printed::explained;
-use crate::{Cause, Reason};
+mod failure;
+mod time;
+mod tree;
+
+pub(crate) use failure::Finding;
+pub(crate) use tree::Tree;
+
+use crate::cause::shortened;
+use crate::{Cause, Facts, Reason, causes};
+
+/// From how many milliseconds on an answer is slow. The gateway keeps spans of those.
+pub const SLOW_MS: u64 = 1000;
+
+/// What is known of a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Trace {
+    /// Its id.
+    pub id: String,
+    /// What services did for it.
+    pub spans: Vec<Span>,
+    /// What they logged about it, and what those in which something failed printed meanwhile; oldest first.
+    pub lines: Vec<Line>,
+}
 
 /// What a service did for a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +37,8 @@ pub struct Span {
     pub service: String,
     /// What was done.
     pub name: String,
+    /// Which side of a call it is.
+    pub role: Role,
     /// When it began, in microseconds since the Unix epoch.
     pub start_us: u64,
     /// How long it took, in microseconds.
@@ -24,126 +47,168 @@ pub struct Span {
     pub is_error: bool,
     /// What was said of that error.
     pub message: String,
+    /// The status of HTTP that it gave or got.
+    pub status: Option<u16>,
+    /// Of a call: the URL or the statement.
+    pub subject: Option<String>,
+    /// Of a call: where it went, as `127.0.0.1:20001`.
+    pub address: Option<String>,
+    /// The last exception in it. It may have been caught.
+    pub thrown: Option<Thrown>,
 }
 
-/// Who is to blame for how a request went: the span that failed by itself, else the one that took the most time.
-/// Nothing without spans.
+/// Which side of a call a span is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Role {
+    /// The service answers a request, or works on a message.
+    Answers,
+    /// It calls somebody.
+    Calls,
+    /// Neither.
+    #[default]
+    Internal,
+    /// The gateway has answered in its place.
+    StandsIn,
+}
+
+/// An exception.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Thrown {
+    /// Its type; may be empty.
+    pub kind: String,
+    /// What it says; may be empty.
+    pub message: String,
+    /// Its stack as the language prints it; may be empty.
+    pub stack: String,
+}
+
+/// A line that a service printed or logged.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Line {
+    /// The app.
+    pub app: String,
+    /// The service.
+    pub service: String,
+    /// When, in microseconds since the Unix epoch.
+    pub at_us: u64,
+    /// What it says.
+    pub text: String,
+    /// Whether its level says that it is an error. Plain lines have none, and are judged by their words.
+    pub is_error: bool,
+    /// Whether it names the trace. Another one may be about another request.
+    pub is_named: bool,
+}
+
+/// Who is to blame for how a request went: what made it fail, else what took the most time. Nothing without spans.
 #[must_use]
-pub fn of_spans(trace: &str, spans: &[Span]) -> Option<Cause> {
-    let errors = || spans.iter().filter(|span| span.is_error);
-    let has_cause = |span: &Span| errors().any(|part| part.parent.as_ref() == Some(&span.id));
-    let first = errors().filter(|span| !has_cause(span)).min_by_key(|span| span.start_us);
-    let Some(failed) = first else {
-        return spans
-            .iter()
-            .max_by_key(|span| own_us(span, spans))
-            .map(|slow| slowest(trace, slow, spans));
-    };
-    let (rule, text, remedy) = match failed.message.as_str() {
-        "" => (
-            "failed",
-            format!("{} ended with an error", failed.name),
-            "look at what it printed then",
-        ),
-        message => explained(message),
-    };
-    let why = errors()
-        .map(|span| span.reason(trace, &format!("failed after {}", millis(span.duration_us))));
-    Some(failed.cause(
-        rule,
-        format!("{trace} failed in {}/{}: {text}", failed.app, failed.service),
-        why.collect(),
-        remedy,
-    ))
+pub fn of_trace(trace: &Trace, facts: &Facts) -> Option<Cause> {
+    let tree = Tree::new(trace);
+    let Some(failed) = tree.failed() else { return time::slowest(&tree, facts) };
+    let Finding { app, service, rule, what, remedy, mut why, missed } =
+        Finding::new(&tree, failed, facts);
+    let failed = format!("{} failed in {app}/{service}", trace.id);
+    let behind = missed.and_then(|missed| causes(facts, Some(missed.name())).into_iter().next());
+    if let Some(behind) = behind {
+        why.extend(behind.why);
+        return Some(Cause { wrong: format!("{failed}, because {}", behind.wrong), why, ..behind });
+    }
+    let [app, service] = [app, service].map(|name| Some(name.to_owned()));
+    Some(Cause { app, service, rule, wrong: format!("{failed}: {what}"), why, remedy })
 }
 
-fn slowest(trace: &str, slow: &Span, spans: &[Span]) -> Cause {
-    let own = own_us(slow, spans);
-    let begin = spans.iter().map(|span| span.start_us).min().unwrap_or_default();
-    let end = spans.iter().map(|span| span.start_us + span.duration_us).max().unwrap_or_default();
-    let Span { app, service, name, .. } = slow;
-    let wrong = format!(
-        "{trace} took {}, most of it in {app}/{service}: {name}",
-        millis(end.saturating_sub(begin))
-    );
-    let why = vec![slow.reason(trace, &format!("took {} by itself", millis(own)))];
-    slow.cause(
-        "slow-span",
-        wrong,
-        why,
-        "see what it does in that time, or whom it waits for without a span",
-    )
+impl Trace {
+    /// Whether a request to this service has failed in it. A call of its own that failed is not enough.
+    #[must_use]
+    pub fn has_failed_in(&self, app: &str, service: &str) -> bool {
+        Tree::new(self).failed_in((app, service)).is_some()
+    }
+
+    /// Whether this service has taken long over a request of HTTP in it, and all went well.
+    #[must_use]
+    pub fn is_slow_in(&self, app: &str, service: &str) -> bool {
+        let mut own =
+            self.spans.iter().filter(|span| span.owner() == (app, service) && span.is_request());
+        own.any(|span| span.status.is_some() && span.duration_us >= SLOW_MS * 1000)
+            && Tree::new(self).failed().is_none()
+    }
 }
 
-/// How long a span took without its parts. Those that went on side by side count each.
-fn own_us(span: &Span, spans: &[Span]) -> u64 {
-    let parts = spans.iter().filter(|part| part.parent.as_ref() == Some(&span.id));
-    span.duration_us.saturating_sub(parts.map(|part| part.duration_us).sum())
+impl Span {
+    fn owner(&self) -> (&str, &str) {
+        (&self.app, &self.service)
+    }
+
+    fn end_us(&self) -> u64 {
+        self.start_us.saturating_add(self.duration_us)
+    }
+
+    fn is_request(&self) -> bool {
+        matches!(self.role, Role::Answers | Role::StandsIn)
+    }
+
+    /// Its name, with what it asked for: SDKs name a call by its method or its verb alone.
+    fn title(&self) -> String {
+        let Some(subject) = &self.subject else { return shortened(&self.name) };
+        let is_url = subject.starts_with("http://") || subject.starts_with("https://");
+        match self.name.split(' ').next().filter(|_| is_url) {
+            Some(method) => shortened(&format!("{method} {subject}")),
+            None => shortened(subject),
+        }
+    }
+
+    /// What it says itself of its error, beyond a status.
+    fn words(&self) -> Option<String> {
+        let said = || Some(self.message.clone()).filter(|message| !message.is_empty());
+        self.thrown.as_ref().map(Thrown::text).or_else(said)
+    }
+
+    /// How it ended, in a line.
+    fn outcome(&self) -> String {
+        let title = self.title();
+        match (self.words(), self.status) {
+            (Some(words), _) => format!("{title} failed: {}", shortened(&words)),
+            (None, Some(status)) if self.role == Role::Calls => format!("{title} got {status}"),
+            (None, Some(status)) => format!("{title} answered {status}"),
+            (None, None) => format!("{title} ended with an error"),
+        }
+    }
+
+    /// Something about it, as a reason.
+    fn reason(&self, text: &str) -> Reason {
+        let text = format!("{}: {text}", self.service);
+        Reason { text, at_ms: Some(self.start_us / 1000), command: None }
+    }
+}
+
+impl Thrown {
+    fn text(&self) -> String {
+        let parts = [self.kind.as_str(), self.message.trim()];
+        parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
+    }
+
+    /// The innermost frame that is not a library's.
+    fn place(&self) -> Option<&str> {
+        const LIBRARIES: [&str; 7] = [
+            "-packages/",
+            "/lib/python",
+            "<frozen",
+            "node_modules/",
+            "node:",
+            "java.base/",
+            "<anonymous>)",
+        ];
+        let is_own = |frame: &&str| !LIBRARIES.iter().any(|library| frame.contains(library));
+        let frames = |sign: &'static str| {
+            self.stack.lines().filter_map(move |line| line.trim().strip_prefix(sign))
+        };
+        // Python prints it last, the others first.
+        frames("File ").rfind(is_own).or_else(|| frames("at ").find(is_own))
+    }
 }
 
 fn millis(us: u64) -> String {
     format!("{} ms", us.div_ceil(1000))
 }
 
-impl Span {
-    fn reason(&self, trace: &str, text: &str) -> Reason {
-        let Self { service, name, start_us, .. } = self;
-        let more = format!("synod trace show {trace}");
-        Reason {
-            at_ms: Some(start_us / 1000),
-            ..Reason::new(format!("{service}: {name} {text}"), more)
-        }
-    }
-
-    fn cause(&self, rule: &'static str, wrong: String, why: Vec<Reason>, remedy: &str) -> Cause {
-        let [app, service] = [&self.app, &self.service].map(|name| Some(name.clone()));
-        Cause { app, service, rule, wrong, why, remedy: remedy.into() }
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn span(id: &str, parent: Option<&str>, service: &str, duration_us: u64) -> Span {
-        Span {
-            id: id.into(),
-            parent: parent.map(str::to_owned),
-            app: "shop".into(),
-            service: service.into(),
-            name: format!("do {id}"),
-            start_us: 1_000_000,
-            duration_us,
-            ..Span::default()
-        }
-    }
-
-    #[test]
-    fn the_error_that_made_the_others_is_to_blame() {
-        let mut spans = [
-            span("a", None, "web", 90_000),
-            span("b", Some("a"), "api", 80_000),
-            span("c", Some("b"), "db", 1_000),
-        ];
-        spans[0].is_error = true;
-        spans[1].is_error = true;
-        spans[1].message = "connect ECONNREFUSED 127.0.0.1:5432".into();
-        let cause = of_spans("7f", &spans).expect("there are spans");
-        let refused = "7f failed in shop/api: nobody listens at 127.0.0.1:5432, which it calls";
-        assert_eq!((cause.rule, cause.wrong.as_str()), ("nobody-listens", refused));
-        assert_eq!(cause.why.len(), 2);
-    }
-
-    #[test]
-    fn without_an_error_it_is_the_span_that_took_the_time_itself() {
-        let spans = [
-            span("a", None, "web", 900_000),
-            span("b", Some("a"), "api", 890_000),
-            span("c", Some("b"), "db", 800_000),
-        ];
-        let cause = of_spans("7f", &spans).expect("there are spans");
-        assert_eq!(cause.wrong, "7f took 900 ms, most of it in shop/db: do c");
-        assert_eq!(cause.why[0].text, "db: do c took 800 ms by itself");
-        assert_eq!(of_spans("7f", &[]), None);
-    }
-}
+mod tests;

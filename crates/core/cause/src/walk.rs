@@ -5,8 +5,9 @@ use std::cmp::Reverse;
 use synod_placement::{Accepted, Exit, ExitCause, unmet};
 
 use crate::blame::Blame;
-use crate::printed::{Meaning, meaning, telling};
+use crate::printed::{Meaning, fatal, last_error, meaning, telling};
 use crate::rules::{DISK_FULL, NOBODY_LISTENS, OUT_OF_MEMORY};
+use crate::serving::{slow, troubles};
 use crate::{Cause, Disk, Facts, Reason, Service};
 
 /// What is wrong with the services, or with the one that was asked about by app and name; the most likely first.
@@ -16,14 +17,21 @@ pub fn causes(facts: &Facts, asked: Option<(&str, &str)>) -> Vec<Cause> {
     let mut found: Vec<Blame<'_>> = Vec::new();
     for service in facts.services.iter().filter(is_meant) {
         let mut walk = Walk { facts, seen: Vec::new() };
-        let Some(blame) = walk.go(service, asked.is_some()) else { continue };
-        match found.iter_mut().find(|other| other.is_same(&blame)) {
-            Some(other) => other.join(blame),
-            None => found.push(blame),
+        for blame in troubles(facts, service).into_iter().chain(walk.go(service, asked.is_some())) {
+            match found.iter_mut().find(|other| other.is_same(&blame)) {
+                Some(other) => other.join(blame),
+                None => found.push(blame),
+            }
         }
     }
     found.sort_by_key(|blame| {
-        (blame.service.is_well(), Reverse(blame.led.len() + blame.same.len()), blame.place())
+        let is_well = blame.service.is_well();
+        (
+            is_well,
+            is_well && !blame.is_felt,
+            Reverse(blame.led.len() + blame.same.len()),
+            blame.place(),
+        )
     });
     let is_told = found.iter().any(|blame| blame.rule == DISK_FULL);
     let is_asked = |disk: &Disk| {
@@ -32,10 +40,17 @@ pub fn causes(facts: &Facts, asked: Option<(&str, &str)>) -> Vec<Cause> {
     let full = facts.disks.iter().filter(|disk| !is_told && disk.is_full() && is_asked(disk));
     let mut causes: Vec<_> = full.map(Disk::cause).collect();
     causes.extend(found.iter().map(|blame| blame.cause(facts, asked)));
+    causes
+        .extend(facts.services.iter().filter(is_meant).filter_map(|service| slow(facts, service)));
     if asked.is_none() {
         causes.extend(facts.rejected.iter().map(rejected));
     }
     causes
+}
+
+/// Who is to blame that a service which somebody misses is not well.
+pub(crate) fn blamed<'a>(facts: &'a Facts, missed: &'a Service) -> Option<Blame<'a>> {
+    Walk { facts, seen: Vec::new() }.go(missed, true)
 }
 
 fn rejected((object, reason): &(String, String)) -> Cause {
@@ -72,7 +87,11 @@ impl<'a> Walk<'a> {
         if let Some(blame) = self.needed(service).or_else(|| self.called(service)) {
             return Some(blame);
         }
-        own(service)
+        let mut blame = own(service)?;
+        if let Some(other) = self.facts.at(&blame.what).filter(|_| blame.rule == NOBODY_LISTENS) {
+            (blame.what, blame.remedy) = (self.facts.named(&blame.what), other.ask_again());
+        }
+        Some(blame)
     }
 
     /// Who is to blame for what the service waits for.
@@ -96,16 +115,12 @@ impl<'a> Walk<'a> {
 
     /// Who is to blame that the service can't reach another one.
     fn called(&mut self, service: &'a Service) -> Option<Blame<'a>> {
-        let Meaning { line, .. } =
-            meaning(service.printed()).filter(|known| known.rule.name == NOBODY_LISTENS)?;
-        let mut unwell = self.facts.services.iter().filter(|other| !other.is_well());
-        // Some programs do not say whom they have called.
-        let is_called = |other: &&Service| {
-            other.name().0 == service.name().0
-                && service.calls.iter().any(|it| it == other.name().1)
-        };
-        let named = unwell.clone().find(|other| other.is_named(line));
-        let other = named.or_else(|| unwell.find(is_called))?;
+        let known = meaning(service.printed()).map(|known| known.line);
+        // One that goes on prints more than one error.
+        let last = last_error(service.printed()).filter(|_| service.is_well() || known.is_none());
+        let (line, other) = last.into_iter().chain(known).find_map(|line| {
+            Some((line, self.facts.missed(service, line, |other| !other.is_well())?))
+        })?;
         let mut blame = self.go(other, true)?;
         blame.led.push((service, service.quoted(line)));
         Some(blame)
@@ -125,14 +140,23 @@ fn own(service: &Service) -> Option<Blame<'_>> {
             "the system killed it for want of memory",
             "have it, or what runs beside it, take less memory, or give the machine more",
         ),
-        cause => match meaning(service.printed()) {
-            Some(Meaning { rule, text, line }) => {
-                let mut blame = Blame::new(service, rule.name, text, rule.remedy);
-                blame.why.push(service.quoted(line));
-                blame
+        cause => {
+            match cause.map_or_else(|| meaning(service.printed()), |_| fatal(service.printed())) {
+                Some(Meaning { rule, text, line }) => {
+                    let mut blame = Blame::new(service, rule.name, text, rule.remedy);
+                    blame.why.push(service.quoted(line));
+                    blame
+                }
+                None => {
+                    let mut blame = unknown(service, cause, complaint)?;
+                    // It went on after that, and it may have played a part.
+                    blame
+                        .why
+                        .extend(meaning(service.printed()).map(|known| service.quoted(known.line)));
+                    blame
+                }
             }
-            None => unknown(service, cause, complaint)?,
-        },
+        }
     };
     blame.why.extend(failure.map(|exit| ended(service, exit)));
     let complaint = complaint.filter(|complaint| blame.what != **complaint);
@@ -189,4 +213,4 @@ fn ended(service: &Service, exit: &Exit) -> Reason {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -1,13 +1,17 @@
 //! `synod why`.
 
 mod facts;
+mod failing;
+mod logged;
+mod past;
 mod request;
+mod trace;
 
 use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 use synod_agent::log::{LogReader, trace_id};
-use synod_cause::{Cause, Reason, causes, of_answer};
+use synod_cause::{Cause, Reason, SLOW_MS, causes, of_answer};
 
 use super::{Output, Session, ps};
 use crate::client::Client;
@@ -37,7 +41,7 @@ pub(crate) async fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
     let reader = LogReader::new(data_dir.path());
     let what = args.what.as_deref();
     if let Some(trace) = what.and_then(trace_id) {
-        let found = request::of_trace(&client, &reader, &trace).await?;
+        let found = trace::why(&client, &reader, &trace).await?;
         return show(terminal, args.output, &found, &trace);
     }
     let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
@@ -57,14 +61,18 @@ pub(crate) async fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
             let facts = facts::of_apps(&client, &reader, &apps.collect::<Vec<_>>()).await?;
             let mut found = of_answer(&answer, &facts);
             // Services send their spans some seconds later.
-            if let Some(first) = found.first_mut().filter(|_| answer.status >= 500) {
+            if let Some(first) =
+                found.first_mut().filter(|_| answer.status >= 500 || answer.took_ms >= SLOW_MS)
+            {
                 first.why.push(of_its_trace(&trace));
             }
             found
         }
         Some(word) => {
             let (app, service) = ps::find(&client, word).await?;
-            let facts = facts::of_apps(&client, &reader, &client.apps(Some(&app)).await?).await?;
+            let mut facts =
+                facts::of_apps(&client, &reader, &client.apps(Some(&app)).await?).await?;
+            failing::add(&client, &reader, &mut facts, service.as_deref()).await?;
             causes(&facts, service.as_deref().map(|service| (app.as_str(), service)))
         }
         None => {
@@ -72,7 +80,9 @@ pub(crate) async fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
             if apps.is_empty() {
                 terminal.say("nothing runs; `synod up FILE` starts an app");
             }
-            causes(&facts::of_apps(&client, &reader, &apps).await?, None)
+            let mut facts = facts::of_apps(&client, &reader, &apps).await?;
+            failing::add(&client, &reader, &mut facts, None).await?;
+            causes(&facts, None)
         }
     };
     show(terminal, args.output, &found, what.unwrap_or("everything that runs"))

@@ -1,8 +1,10 @@
 //! `synod why`: from what a person sees to what is to blame.
 
+use std::time::Instant;
+
 use serde_json::Value;
 
-use crate::home::Home;
+use crate::home::{Home, PATIENCE};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
@@ -100,4 +102,128 @@ fn what_people_see_leads_to_what_is_to_blame() {
     let alone = why(&home, &[]);
     assert_eq!(alone[0]["rule"], "no-daemon");
     assert!(alone.iter().any(|one| one["rule"] == "file-missing"), "{alone:#?}");
+}
+
+/// Two services without an SDK, of which `web` passes requests on to `stock`.
+const PAIR: &str = r#"
+app = "pair"
+
+[service.stock]
+run = ["python3", "serve.py"]
+ports.http = "auto"
+health.ready = "http:/"
+
+[service.web]
+run = ["python3", "serve.py", "${service.stock.url}"]
+ports.http = "auto"
+health.ready = "http:/"
+"#;
+
+const SERVE: &str = r#"
+import http.server, json, os, sys, time, urllib.request
+call = urllib.request.build_opener(urllib.request.ProxyHandler({})).open
+class Site(http.server.BaseHTTPRequestHandler):
+    def log_message(self, *words): pass
+    def do_GET(self):
+        status = 200
+        if self.path != "/" and sys.argv[1:]:
+            url = sys.argv[1] + self.path
+            try: call(url)
+            except Exception as error:
+                print(f"{type(error).__name__}: {error} for url: {url}", flush=True)
+                status = 500
+        elif self.path == "/boom":
+            print("IndexError: list index out of range", flush=True)
+            status = 500
+        elif self.path == "/logged":
+            said = {"exception.type": "FileNotFoundError", "exception.message": "No such file or directory: 'prices.csv'"}
+            record = {"timeUnixNano": str(time.time_ns()), "severityNumber": 17, "body": {"stringValue": "Exception"},
+                      "traceId": self.headers["traceparent"].split("-")[1],
+                      "attributes": [{"key": key, "value": {"stringValue": text}} for key, text in said.items()]}
+            logs = json.dumps({"resourceLogs": [{"scopeLogs": [{"logRecords": [record]}]}]}).encode()
+            headers = {"content-type": "application/json", "authorization": "Bearer " + os.environ["SYNOD_TOKEN"]}
+            call(urllib.request.Request(os.environ["SYNOD_URL"] + "/v1/logs", logs, headers))
+            status = 500
+        elif self.path == "/crash":
+            print("SyntaxError: no JSON", flush=True)
+            os._exit(1)
+        self.send_response(status)
+        self.send_header("content-length", "0")
+        self.end_headers()
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Site).serve_forever()
+"#;
+
+fn pair() -> Home {
+    let home = Home::new();
+    std::fs::write(home.path("serve.py"), SERVE).expect("written");
+    home.up(&home.manifest("app.toml", PAIR));
+    home
+}
+
+/// The first cause in which these words stand. Spans and counts reach the daemon a second late.
+fn told(home: &Home, what: &str, words: &str) -> Value {
+    let give_up = Instant::now() + PATIENCE;
+    loop {
+        let found = why(home, &[what]);
+        if let Some(cause) = found.iter().find(|cause| cause.to_string().contains(words)) {
+            return cause.clone();
+        }
+        assert!(Instant::now() < give_up, "{words} is not told of {what}: {found:#?}");
+    }
+}
+
+#[test]
+fn a_ready_service_that_fails_requests_is_not_well() {
+    let home = pair();
+    assert_eq!(home.get("stock.pair.localhost", "/boom").0, 500);
+    let cause = told(&home, "stock", "has failed 1 of 1 requests");
+    let error = "IndexError: list index out of range";
+    assert_eq!(cause["wrong"], format!("pair/stock runs, and has trouble: {error}"));
+    let command = cause["why"][0]["command"].as_str().expect("it names the trace");
+    let trace = command.strip_prefix("synod why ").expect("by the command that asks for it");
+    assert_eq!(why(&home, &[trace])[0]["wrong"], format!("{trace} failed in pair/stock: {error}"));
+    assert_eq!(why(&home, &["web"]), Vec::<Value>::new());
+}
+
+#[test]
+fn a_service_that_has_just_crashed_is_not_well() {
+    let home = pair();
+    let (before, _) = home.instance("stock");
+    assert!(home.get("stock.pair.localhost", "/crash").0 >= 500);
+    home.wait_for("stock", "another instance", |rows| {
+        rows.iter().any(|row| row["ready"] == true && row["id"] != *before)
+    });
+    told(&home, "stock", "runs, and has trouble: stock/0 exited with code 1: SyntaxError: no JSON");
+}
+
+#[test]
+fn a_url_leads_on_to_the_service_that_was_called() {
+    let home = pair();
+    let url = format!("http://web.pair.localhost:{}/boom", home.gateway_port());
+    told(&home, &url, "gets 500: it failed in pair/stock: IndexError");
+    home.run(["stop", "stock"]).expect_code(0);
+    assert_eq!(told(&home, &url, "gets 500: pair/stock is stopped")["rule"], "stopped");
+}
+
+#[test]
+fn an_error_that_only_an_sdk_has_logged_is_told() {
+    let home = pair();
+    let url = format!("http://stock.pair.localhost:{}/logged", home.gateway_port());
+    told(&home, &url, "gets 500: the file prices.csv is missing");
+    told(&home, "stock", "has trouble: the file prices.csv is missing");
+}
+
+#[test]
+fn what_an_earlier_version_printed_is_not_the_cause() {
+    let home = Home::new();
+    let up = |run: &str| {
+        let service =
+            format!("run = ['sh', '-c', '{run}']\nports.http = 'auto'\nhealth.ready = 'http:/'");
+        let manifest = home.manifest("app.toml", &format!("app = 'old'\n[service.api]\n{service}"));
+        home.run(["up", &manifest.display().to_string(), "--detach"]).expect_code(1);
+    };
+    up("echo no space left on device; exit 1");
+    told(&home, "api", "the disk is full");
+    up("exit 7");
+    told(&home, "api", "exited with code 7, and printed nothing");
 }

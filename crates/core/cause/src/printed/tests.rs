@@ -23,6 +23,16 @@ fn what_real_programs_print_is_understood() {
 }
 
 #[test]
+fn what_a_program_went_on_after_is_not_what_it_ended_of() {
+    let lines = ["connect ECONNREFUSED 127.0.0.1:1, retrying", "connected", "KeyError: 'PRICE'"]
+        .map(str::to_owned);
+    assert!(fatal(&lines).is_none() && fatal(&lines[..2]).is_some());
+    for (title, _, lines) in failures() {
+        assert_eq!(fatal(&lines).is_some(), meaning(&lines).is_some(), "{title}");
+    }
+}
+
+#[test]
 fn each_pattern_is_one_that_a_program_has_printed() {
     let failures = failures();
     for (program, pattern, text) in RULES.iter().flat_map(|rule| rule.says) {

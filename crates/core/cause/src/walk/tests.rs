@@ -4,7 +4,7 @@ use synod_placement::{Desired, Instance, InstanceStatus, JobSummary, Phase, Serv
 use super::*;
 use crate::{Answer, Change, of_answer};
 
-fn service(name: &str, state: ServiceState) -> Service {
+pub(crate) fn service(name: &str, state: ServiceState) -> Service {
     let summary = JobSummary {
         app: "shop".into(),
         service: name.into(),
@@ -27,6 +27,11 @@ fn service(name: &str, state: ServiceState) -> Service {
         failed: Vec::new(),
         lately: Vec::new(),
         port_holder: None,
+        lately_ms: 0,
+        crashes: Vec::new(),
+        stops: Vec::new(),
+        failing: None,
+        slow: None,
     }
 }
 
@@ -58,12 +63,12 @@ fn failed(name: &str, cause: ExitCause, printed: &[&str]) -> Service {
     }
 }
 
-fn needing(mut service: Service, other: &str) -> Service {
+pub(crate) fn needing(mut service: Service, other: &str) -> Service {
     service.needs.push(Need { service: other.into(), condition: NeedCondition::Ready });
     service
 }
 
-fn of(services: Vec<Service>) -> Facts {
+pub(crate) fn of(services: Vec<Service>) -> Facts {
     Facts { services, ..Facts::default() }
 }
 
@@ -191,6 +196,8 @@ fn each_way_to_end_has_its_words() {
         "shop/api fails: it died of signal 11, and printed nothing",
     );
     check(ExitCause::Code(1), &["KeyError: 'A'"], "failed", "shop/api fails: KeyError: 'A'");
+    let went_on = ["connect ECONNREFUSED 127.0.0.1:1, retrying", "connected", "KeyError: 'A'"];
+    check(ExitCause::Code(1), &went_on, "failed", "shop/api fails: KeyError: 'A'");
 }
 
 #[test]
@@ -284,4 +291,6 @@ fn an_answer_leads_to_the_service_behind_it() {
     assert_eq!(of_answer(&lost, &facts)[0].rule, "no-route");
     let well = Answer { status: 200, cause: None, ..answer };
     assert_eq!(of_answer(&well, &facts), []);
+    let slow = of_answer(&Answer { took_ms: 5000, ..well }, &facts).remove(0);
+    assert_eq!((slow.rule, slow.wrong), ("slow", format!("{url} gets 200 after 5000 ms")));
 }

@@ -5,28 +5,27 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
-use serde::Deserialize;
 use synod_agent::log::{LogLine, LogQuery, LogReader};
 use synod_agent::{offline, variable_name};
-use synod_cause::{Cause, Change, Facts, Service, causes, taken_port};
+use synod_cause::{Cause, Facts, Service, causes, taken_port};
 use synod_jobs::{AppStatus, ServiceStatus};
 use synod_manifest::{Kind, Segment, Service as Applied};
 use synod_placement::{JobSummary, Phase, ServiceState};
-use synod_telemetry::Event;
 
+use super::logged::{self, text};
+use super::past::Past;
 use crate::client::{Addresses, Client, Health};
 use crate::command::Session;
 use crate::command::restart::applied;
 use crate::disks;
 use crate::outcome::{Exit, Failure};
-use crate::terminal::printable;
 
 /// Among how many lines of a service those of its last run are looked for.
 const LINES_TO_SEARCH: usize = 1000;
 /// How many lines of a run are read: more than the longest trace.
 const LINES_OF_RUN: usize = 200;
 /// What running instances printed before that is over.
-const LATELY: Duration = Duration::from_secs(600);
+pub(super) const LATELY: Duration = Duration::from_secs(600);
 
 /// What is known of these apps.
 pub(super) async fn of_apps(
@@ -39,16 +38,15 @@ pub(super) async fn of_apps(
     let mut facts = Facts { rejected, ..Facts::default() };
     let mut writes: Vec<(PathBuf, String)> = Vec::new();
     for app in apps {
-        // Apart, since one that fails again and again has many ends for each deployment.
-        let deployed = timeline(client, &app.app, "deployed").await;
-        facts.changes.extend(deployed.into_iter().map(change));
-        let exits = timeline(client, &app.app, "exited").await;
+        let past = Past::of(client, &app.app).await;
+        facts.changes.extend(past.changes());
         let addresses = client.addresses(&app.app).await;
         let services = applied(client, &app.app, &app.path).await.map(|app| app.services);
         let services = services.unwrap_or_default();
         for status in &app.services {
-            let mut service = of_service(reader, &app.app, status, &addresses).await?;
-            service.failing_since_ms = failing_since_ms(&service, &exits);
+            let lines = lines_of(client, reader, &app.app, &status.name).await?;
+            let mut service = of_service(status, &addresses, &lines)?;
+            past.tell(&mut service, &lines)?;
             if let Some(applied) = services.get(&status.name) {
                 service.calls = calls(applied, services.keys());
             }
@@ -79,40 +77,24 @@ fn calls<'a>(service: &Applied, others: impl Iterator<Item = &'a String>) -> Vec
     others.filter(|other| **other != service.name).filter(is_named).cloned().collect()
 }
 
-/// What the daemon says about the past.
-#[derive(Default, Deserialize)]
-struct Timeline {
-    events: Vec<Event>,
-}
-
-/// What of a kind happened to an app, oldest first. Nothing where nobody can say.
-async fn timeline(client: &Client, app: &str, kind: &str) -> Vec<Event> {
-    let path = format!("/v1/timeline?app={app}&kind={kind}&limit=5000");
-    client.get::<Timeline>(&path).await.unwrap_or_default().events
-}
-
-fn change(Event { at_us, app, service, text, .. }: Event) -> Change {
-    Change { at_ms: at_us / 1000, app, service, text }
-}
-
-/// When the first of the failures was that the service has had in a row.
-fn failing_since_ms(service: &Service, exits: &[Event]) -> Option<u64> {
-    let failures = service.instances.iter().map(|(instance, status)| {
-        let exit = status.as_ref().and_then(|status| status.exit.as_ref());
-        instance.failures as usize + usize::from(exit.is_some_and(|exit| exit.failure))
-    });
-    let before = failures.max()?.checked_sub(1)?;
-    let name = Some(service.summary.service.as_str());
-    let mut exits = exits.iter().rev().filter(|event| event.service.as_deref() == name);
-    exits.nth(before).map(|event| event.at_us / 1000)
-}
-
-async fn of_service(
+/// The last lines that a service printed, and the errors that its SDK logged in their place.
+async fn lines_of(
+    client: &Client,
     reader: &LogReader,
     app: &str,
-    status: &ServiceStatus,
-    addresses: &Addresses,
-) -> Result<Service> {
+    service: &str,
+) -> Result<Vec<LogLine>> {
+    let query = LogQuery { services: vec![service.to_owned()], ..LogQuery::new(app) };
+    let mut lines = read(reader, LogQuery { tail: Some(LINES_TO_SEARCH), ..query }).await?;
+    let since_us = ago_us(LATELY)?;
+    lines.extend(
+        logged::errors(client, &format!("app={app}&service={service}&since_us={since_us}")).await,
+    );
+    lines.sort_by_key(|line| line.at_us);
+    Ok(lines)
+}
+
+fn of_service(status: &ServiceStatus, addresses: &Addresses, lines: &[LogLine]) -> Result<Service> {
     let stable = addresses.get(&status.name).into_iter().flat_map(BTreeMap::values);
     let stable = stable.map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest));
     let mut addresses: Vec<String> = stable.map(str::to_owned).collect();
@@ -124,13 +106,11 @@ async fn of_service(
         report.status.as_ref().is_some_and(|status| status.phase == Phase::Running)
     });
     let running: BTreeSet<_> = running.map(|report| report.instance.id.as_str()).collect();
-    let query = LogQuery { services: vec![status.name.clone()], ..LogQuery::new(app) };
-    let lines = read(reader, LogQuery { tail: Some(LINES_TO_SEARCH), ..query }).await?;
     let since_us = ago_us(LATELY)?;
     let lately =
         lines.iter().filter(|line| running.contains(&*line.instance) && line.at_us >= since_us);
     let lately: Vec<_> = lately.map(text).collect();
-    let failed = last_run(&lines, |id| !running.contains(id));
+    let failed = last_run(lines, |id| !running.contains(id));
     let unready = status.instances.iter().filter_map(|report| report.status.as_ref());
     let unready = unready.filter(|status| !status.ready && !status.ports.is_empty());
     let others = unready.filter_map(|status| {
@@ -154,6 +134,11 @@ async fn of_service(
         failed,
         lately,
         port_holder: port.and_then(holder),
+        lately_ms: since_us / 1000,
+        crashes: Vec::new(),
+        stops: Vec::new(),
+        failing: None,
+        slow: None,
     })
 }
 
@@ -201,6 +186,11 @@ pub(super) async fn without_daemon(session: &Session, what: Option<&str>) -> Res
                 failed,
                 lately,
                 port_holder: None,
+                lately_ms: 0,
+                crashes: Vec::new(),
+                stops: Vec::new(),
+                failing: None,
+                slow: None,
             });
         }
     }
@@ -229,11 +219,6 @@ fn last_run(lines: &[LogLine], is_meant: impl Fn(&str) -> bool) -> Vec<String> {
     let run: Vec<_> =
         lines.iter().filter(|line| line.instance == last.instance).map(text).collect();
     run[run.len().saturating_sub(LINES_OF_RUN)..].to_vec()
-}
-
-/// A line without colours.
-pub(super) fn text(line: &LogLine) -> String {
-    printable(&line.text, false)
 }
 
 pub(super) fn ago_us(ago: Duration) -> Result<u64> {

@@ -10,15 +10,15 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
-use serde_json::Value;
-use synod_agent::log::{Level, LogFilter, LogLine, LogQuery, LogReader};
-use synod_cause::{Answer, Cause, Reason, Span, explained, of_spans};
+use synod_agent::log::{LogFilter, LogLine, LogQuery, LogReader};
+use synod_cause::Answer;
 use synod_jobs::AppStatus;
 use synod_manifest::Route;
-use synod_telemetry::{Span as TracedSpan, Trace};
+use synod_telemetry::LogPage;
 use tokio::net::TcpStream;
 
-use super::facts::{ago_us, read, text};
+use super::facts::{ago_us, read};
+use super::logged::{self, text};
 use crate::client::{Client, Health};
 use crate::outcome::{Exit, Failure};
 
@@ -30,6 +30,10 @@ const REDIRECTS_MAX: usize = 20;
 const QUIET: Duration = Duration::from_millis(200);
 /// How long it may go on about it, since it may have much to do besides.
 const PRINTED_MAX: Duration = Duration::from_secs(1);
+/// How many lines are read of those that the whole app printed meanwhile.
+const OTHERS_MAX: usize = 2000;
+/// How long SDKs take to send what is logged: five seconds at most, unless they are told otherwise.
+const LOGGED_MAX: Duration = Duration::from_secs(6);
 /// How much of an answer is read.
 const BODY_MAX: usize = 64 << 10;
 
@@ -54,13 +58,19 @@ pub(super) async fn ask(
     let mut answer = Answer { url: url.to_owned(), ..Answer::default() };
     let mut next = checked(url, gateway_port)?;
     loop {
+        let begun = Instant::now();
         let asked = tokio::time::timeout(ANSWER_MAX, get(&next, gateway_port, trace)).await;
         let Ok(asked) = asked else {
-            let message = format!("{next} has not been answered for {} s", ANSWER_MAX.as_secs());
+            let who = behind(apps, &next).unwrap_or_else(|| "the gateway".to_owned());
+            let message = format!(
+                "{who} has not answered {next} for {} s; `synod why {trace}` soon tells more",
+                ANSWER_MAX.as_secs()
+            );
             return Err(Failure::new(Exit::TimedOut, message).into());
         };
         let Got { status, location, problem } = asked?;
         answer.status = status;
+        answer.took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
         (answer.cause, answer.detail) = (problem.cause, problem.detail);
         answer.service = problem.service.or_else(|| behind(apps, &next));
         let Some(to) = location.filter(|_| (300..400).contains(&status)) else { break };
@@ -87,8 +97,35 @@ pub(super) async fn ask(
         let since_ms = Some(begun_us / 1000);
         let named = read(reader, LogQuery { since_ms, filter, ..LogQuery::new(app) }).await?;
         answer.printed.extend(named.iter().map(text));
+        let query = LogQuery { since_ms, tail: Some(OTHERS_MAX), ..LogQuery::new(app) };
+        let others = read(reader, query).await?.into_iter().filter(|line| line.service != service);
+        answer.others = others.map(|line| (line.service.clone(), text(&line))).collect();
+        if answer.status >= 500 && answer.cause.is_none() && !answer.has_error() {
+            for line in logged_about(client, app, service, trace).await {
+                if line.service == service {
+                    answer.printed.push(text(&line));
+                } else {
+                    answer.others.push((line.service.clone(), text(&line)));
+                }
+            }
+        }
     }
     Ok(answer)
+}
+
+/// The errors that SDKs log about a request, once that of the service has sent one. Only one that logs is waited for.
+async fn logged_about(client: &Client, app: &str, service: &str, trace: &str) -> Vec<LogLine> {
+    let any = client.get::<LogPage>(&format!("/v1/logs?app={app}&service={service}&limit=1")).await;
+    let wait =
+        if any.is_ok_and(|page| !page.logs.is_empty()) { LOGGED_MAX } else { Duration::ZERO };
+    let end = Instant::now() + wait;
+    loop {
+        let lines = logged::errors(client, &format!("app={app}&trace={trace}")).await;
+        if lines.iter().any(|line| line.service == service) || Instant::now() >= end {
+            return lines;
+        }
+        tokio::time::sleep(QUIET).await;
+    }
 }
 
 /// What a service prints until it is quiet: its answer may come before the lines about it are in the log.
@@ -192,92 +229,6 @@ fn behind(apps: &[AppStatus], uri: &Uri) -> Option<String> {
         let service = app.services.iter().find(|known| known.name == service)?;
         Some(format!("{}/{}", app.app, service.name))
     })
-}
-
-/// A span as the rules want it, with what says most of its end.
-fn span(span: TracedSpan) -> Span {
-    let mut attributes = span.events.iter().map(|event| &event.attributes);
-    let thrown = attributes.find_map(|all| {
-        let text = |name| all.get(name).and_then(Value::as_str);
-        let message = text("exception.message")?;
-        Some(
-            text("exception.type")
-                .map_or_else(|| message.into(), |kind| format!("{kind}: {message}")),
-        )
-    });
-    let answered = span.attributes.get("http.response.status_code");
-    let answered = || answered.map(|status| format!("{} answered {status}", span.name));
-    let said = Some(span.status_message).filter(|message| !message.is_empty());
-    Span {
-        message: thrown.or(said).or_else(answered).unwrap_or_default(),
-        id: span.span_id.to_string(),
-        parent: span.parent_id.map(|parent| parent.to_string()),
-        app: span.app,
-        service: span.service,
-        name: span.name,
-        start_us: span.start_us,
-        duration_us: span.duration_us,
-        is_error: span.is_error,
-    }
-}
-
-/// What went wrong with the request of this trace: by its spans, or else by the lines that name it.
-pub(super) async fn of_trace(
-    client: &Client,
-    reader: &LogReader,
-    trace: &str,
-) -> Result<Vec<Cause>> {
-    if let Ok(Trace { spans, .. }) = client.get(&format!("/v1/traces/{trace}")).await {
-        let spans: Vec<_> = spans.into_iter().map(span).collect();
-        if let Some(cause) = of_spans(trace, &spans) {
-            return Ok(vec![cause]);
-        }
-    }
-    let mut lines: Vec<(String, LogLine)> = Vec::new();
-    for app in reader.services()?.into_keys() {
-        let filter = LogFilter { trace: Some(trace.to_owned()), ..LogFilter::default() };
-        let found = read(reader, LogQuery { filter, ..LogQuery::new(&*app) }).await?;
-        lines.extend(found.into_iter().map(|line| (app.clone(), line)));
-    }
-    lines.sort_by_key(|(_, line)| line.at_us);
-    let command = |app: &str| Some(format!("synod logs --app {app} --trace {trace}"));
-    let Some((first, _)) = lines.first() else {
-        let message = format!(
-            "no service has printed the trace {trace}; log its id as `trace_id` with each line about a request"
-        );
-        return Err(Failure::new(Exit::NotFound, message).into());
-    };
-    // What failed first has most likely made the others fail.
-    let is_bad = |line: &LogLine| line.level >= Some(Level::Error);
-    let Some((app, bad)) = lines.iter().find(|(_, line)| is_bad(line)) else {
-        let why = Reason {
-            text: format!("{} lines name it, and none is an error", lines.len()),
-            at_ms: None,
-            command: command(first),
-        };
-        return Ok(vec![Cause {
-            app: Some(first.clone()),
-            service: None,
-            rule: "no-error",
-            wrong: format!("nothing that was printed about {trace} is an error"),
-            why: vec![why],
-            remedy: "read what was printed about it".into(),
-        }]);
-    };
-    let (rule, meaning, remedy) = explained(&text(bad));
-    let why = lines.iter().filter(|(_, line)| is_bad(line)).map(|(app, line)| Reason {
-        text: format!("{app}/{} printed: {}", line.service, text(line)),
-        at_ms: Some(line.at_us / 1000),
-        command: command(app),
-    });
-    Ok(vec![Cause {
-        app: Some(app.clone()),
-        service: Some(bad.service.clone()),
-        rule,
-        wrong: format!("{trace} failed in {app}/{}: {meaning}", bad.service),
-        why: why.take(10).collect(),
-        remedy: remedy.to_owned(),
-    }])
 }
 
 #[cfg(test)]
