@@ -46,6 +46,8 @@ pub enum Way {
 /// What came of asking somebody.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
+    /// They left it half done, and only a person can say how it goes on.
+    Abandoned,
     /// Nobody was there. So nothing was done.
     Away,
     /// They are at it, and want to be asked again.
@@ -163,6 +165,17 @@ impl Saga {
         self.calls.iter_mut().for_each(|call| call.looks_ms = 0);
     }
 
+    /// Takes note again of an answer that the journal which is [followed](Self::follow) lacks. Whoever was asked since
+    /// that answer is still waited for.
+    pub fn recall(&mut self, now_ms: u64, step: usize, way: Way, outcome: Outcome) {
+        let call = self.calls[step];
+        // Somebody may be there by now.
+        if outcome != Outcome::Away || call.asked.is_none() {
+            self.on_answer(now_ms, step, way, outcome);
+            self.calls[step] = call;
+        }
+    }
+
     /// Looks whether somebody is there for a step no sooner than then: many sagas may wait for the same service.
     pub fn look_later(&mut self, step: usize, at_ms: u64) {
         let call = &mut self.calls[step];
@@ -198,9 +211,7 @@ impl Saga {
             Input::Decided(Decision::GiveUp) => self.on_give_up(now_ms),
             Input::Decided(Decision::Retry(step)) => self.on_retry(now_ms, step),
             Input::Decided(Decision::Skip(step)) => self.on_skip(now_ms, step),
-            Input::Decided(Decision::Undo) if self.can_return() => {
-                self.journal.turned = Some(Turn::Wanted);
-            }
+            Input::Decided(Decision::Undo) if self.can_be_undone() => self.on_undo(),
             Input::Decided(Decision::Undo) | Input::Timeout => {}
         }
     }
@@ -208,11 +219,15 @@ impl Saga {
     /// When something is due that waits for nothing but time, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn next_timeout(&self) -> Option<u64> {
-        let is_open = self.can_return() && self.state() != State::Done;
-        let deadline = self.deadline_ms().filter(|_| is_open);
         let wakes = (0..self.plan.steps.len()).filter_map(|step| self.wakes_ms(step));
         let asks = self.askable().map(|(step, _)| self.due_ms(step));
-        deadline.into_iter().chain(wakes).chain(asks).min()
+        self.turns_ms().into_iter().chain(wakes).chain(asks).min()
+    }
+
+    /// When its deadline has it undone, while that can happen.
+    #[must_use]
+    pub fn turns_ms(&self) -> Option<u64> {
+        self.deadline_ms().filter(|_| self.can_return() && self.state() != State::Done)
     }
 
     /// How it stands.
@@ -232,12 +247,18 @@ impl Saga {
         }
     }
 
-    /// Whether all can still be undone.
+    /// Whether it goes forward, and all can still be undone.
     #[must_use]
     pub fn can_return(&self) -> bool {
+        self.journal.turned.is_none() && self.can_be_undone()
+    }
+
+    /// Whether a person can have it undone: it is not being undone, and its pivot is known not to be done.
+    #[must_use]
+    pub fn can_be_undone(&self) -> bool {
         let pivot = self.plan.pivot().map(|step| self.journal.steps[step].stage);
-        self.journal.turned.is_none()
-            && pivot.is_none_or(|stage| matches!(stage, Stage::Ready | Stage::Waiting))
+        matches!(self.journal.turned, None | Some(Turn::GivenUp))
+            && matches!(pivot, None | Some(Stage::Ready | Stage::Refused | Stage::Waiting))
     }
 
     /// Whether nothing of a step is left to undo.
@@ -326,6 +347,7 @@ impl Saga {
         let (spec, entry) = (&self.plan.steps[step], &mut self.journal.steps[step]);
         let (call, seed) = (&mut self.calls[step], self.journal.begun_ms);
         match outcome {
+            Outcome::Abandoned => entry.is_held = true,
             Outcome::Away => {
                 call.looks_ms = now_ms + (AWAY_MIN_MS << call.aways.min(6)).min(AWAY_MAX_MS);
                 call.aways += 1;
@@ -357,6 +379,15 @@ impl Saga {
             }
         }
         self.journal.turned = Some(Turn::GivenUp);
+    }
+
+    fn on_undo(&mut self) {
+        // Giving up has skipped what was being undone, too.
+        if self.journal.turned == Some(Turn::GivenUp) {
+            let skipped = self.journal.steps.iter_mut().filter(|one| one.stage == Stage::Skipped);
+            skipped.for_each(|entry| entry.may_be_done = true);
+        }
+        self.journal.turned = Some(Turn::Wanted);
     }
 
     fn on_retry(&mut self, now_ms: u64, step: usize) {

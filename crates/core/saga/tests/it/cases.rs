@@ -1,4 +1,7 @@
 //! What has gone wrong in engines of this kind, each by itself.
+//!
+//! `s1` to `s24` in names, here and in the tests of `services/sagas`, number the known failures of other engines. Those of
+//! replayed code (13), two-phase messages (16) and try, confirm, cancel (19) are about models that are not offered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +30,7 @@ fn steps_are_done_in_their_order() {
 }
 
 #[test]
-fn a_request_that_was_lost_is_undone_all_the_same() {
+fn s1_s2_a_request_that_was_lost_is_undone_all_the_same() {
     let mut world = chain();
     world.serve();
     let lost = world.only();
@@ -44,7 +47,7 @@ fn a_request_that_was_lost_is_undone_all_the_same() {
 }
 
 #[test]
-fn undoing_goes_on_after_a_crash_between_the_decision_and_the_request() {
+fn s4_undoing_goes_on_after_a_crash_between_the_decision_and_the_request() {
     let mut world = chain();
     world.serve();
     let refused = world.only();
@@ -58,7 +61,7 @@ fn undoing_goes_on_after_a_crash_between_the_decision_and_the_request() {
 }
 
 #[test]
-fn an_undo_that_fails_is_tried_on_and_shown() {
+fn s5_an_undo_that_fails_is_tried_on_and_shown() {
     let mut world = chain();
     world.serve();
     world.decide(Decision::Undo);
@@ -104,7 +107,7 @@ fn an_undo_that_is_refused_waits_for_a_person() {
 }
 
 #[test]
-fn the_refused_step_itself_is_not_undone() {
+fn s6_the_refused_step_itself_is_not_undone() {
     let mut world = chain();
     let first = world.only();
     world.answer(first, Outcome::Refused);
@@ -112,7 +115,7 @@ fn the_refused_step_itself_is_not_undone() {
 }
 
 #[test]
-fn a_step_is_undone_that_is_refused_after_an_attempt_of_which_nobody_knows() {
+fn s6_a_step_is_undone_that_is_refused_after_an_attempt_of_which_nobody_knows() {
     let refused_now = |mut world: World| {
         let again = world.only();
         assert_eq!((again.step, again.way), (1, Way::Do));
@@ -141,7 +144,7 @@ fn a_step_is_undone_that_is_refused_after_an_attempt_of_which_nobody_knows() {
 }
 
 #[test]
-fn what_runs_beside_a_refused_step_is_heard_out_and_undone_in_reverse() {
+fn s7_what_runs_beside_a_refused_step_is_heard_out_and_undone_in_reverse() {
     // 0 before 1 and 2; 3 after 1; 4 after 0 alone.
     let steps = [step(&[]), step(&[0]), step(&[0]), step(&[1]), step(&[0])];
     let mut world = World::new(steps.into());
@@ -171,7 +174,7 @@ fn what_runs_beside_a_refused_step_is_heard_out_and_undone_in_reverse() {
 }
 
 #[test]
-fn who_is_at_work_is_asked_at_a_constant_rate() {
+fn s8_who_is_at_work_is_asked_at_a_constant_rate() {
     let mut world = chain();
     for _ in 0..20 {
         let (ask, before) = (world.only(), world.now_ms);
@@ -183,7 +186,7 @@ fn who_is_at_work_is_asked_at_a_constant_rate() {
 }
 
 #[test]
-fn at_the_deadline_a_step_on_its_way_is_heard_out_and_undone() {
+fn s9_at_the_deadline_a_step_on_its_way_is_heard_out_and_undone() {
     let mut world = chain();
     world.serve();
     let late = world.only();
