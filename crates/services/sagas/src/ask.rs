@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde_json::value::{RawValue, to_raw_value};
-use synod_caller::{Answer, Body, Call, Caller};
+use synod_caller::{Answer, Body, Call, Caller, HOLD_MS};
 use synod_manifest::Listener;
-use synod_saga::{Ask, Outcome, Way};
+use synod_saga::{Ask, Outcome, Plan, Way};
 use synod_store::{BoxFuture, Revision};
 
 use crate::record::Record;
@@ -79,21 +79,48 @@ pub(crate) fn call(id: &str, record: &Record, ask: Ask, fence: Revision) -> Call
     headers.insert("synod-step", text(step.name.clone()));
     headers.insert("synod-attempt", HeaderValue::from(ask.attempt));
     headers.insert("synod-fence", HeaderValue::from(fence.get()));
-    let (body, timeout, answer_max) = (body(record), step.timeout, ANSWER_BYTES);
+    // The conductor waits for a service itself, and meanwhile knows that nothing was done.
+    headers.insert(HOLD_MS, HeaderValue::from(0_u32));
+    let is_told = related(&record.definition.plan, ask);
+    let (body, timeout, answer_max) =
+        (body(record, |step| is_told[step]), step.timeout, ANSWER_BYTES);
     Call { headers, body: body.into(), timeout, answer_max }
 }
 
-/// `{"input":…,"steps":{"reserve":…}}`: what the saga was given, and what was answered so far.
-pub(crate) fn body(record: &Record) -> Vec<u8> {
-    [br#"{"input":"#, record.input.get().as_bytes(), br#","steps":"#, &answers(record), b"}"]
-        .concat()
+/// Whose answers a request has: of the steps that it waits for, and an undo also of its own and of those that waited
+/// for that. Steps beside it may answer between two attempts, which have one idempotency key and so must have one body.
+fn related(plan: &Plan, Ask { step, way, .. }: Ask) -> Vec<bool> {
+    let mut related = vec![false; plan.steps.len()];
+    related[step] = true;
+    if way == Way::Undo {
+        for later in step + 1..plan.steps.len() {
+            related[later] = plan.steps[later].after.iter().any(|before| related[*before]);
+        }
+    }
+    for earlier in (0..=step).rev() {
+        if related[earlier] {
+            plan.steps[earlier].after.iter().for_each(|before| related[*before] = true);
+        }
+    }
+    related[step] = way == Way::Undo;
+    related
 }
 
-/// What was answered so far, an object by the names of steps. Those of a saga come after those of the one that began it.
-pub(crate) fn answers(Record { definition, above, told, .. }: &Record) -> Vec<u8> {
+/// `{"input":…,"steps":{"reserve":…}}`: what the saga was given, and what these steps answered.
+pub(crate) fn body(record: &Record, is_told: impl Fn(usize) -> bool) -> Vec<u8> {
+    let answers = answers(record, is_told);
+    [br#"{"input":"#, record.input.get().as_bytes(), br#","steps":"#, &answers, b"}"].concat()
+}
+
+/// What these steps answered, an object by their names. Those of a saga come after those of the one that began it.
+pub(crate) fn answers(
+    Record { definition, above, told, .. }: &Record,
+    is_told: impl Fn(usize) -> bool,
+) -> Vec<u8> {
     let mut answers = above.as_ref().map_or_else(|| b"{}".to_vec(), |above| above.get().into());
     answers.pop();
-    let steps = definition.spec.steps.iter().zip(told);
+    let steps = definition.spec.steps.iter().zip(told).enumerate();
+    let steps = steps.filter_map(|(number, step)| is_told(number).then_some(step));
     for (step, answer) in steps.filter_map(|(step, told)| Some((step, told.answer.as_ref()?))) {
         answers.extend_from_slice(if answers.len() == 1 { b"\"" } else { b",\"" });
         answers.extend_from_slice(step.name.as_bytes());
@@ -108,12 +135,14 @@ pub(crate) fn answers(Record { definition, above, told, .. }: &Record) -> Vec<u8
 pub(crate) fn heard(ask: Ask, to: &Listener, answer: Answer) -> Heard {
     let Ask { step, way, .. } = ask;
     let unknown = |retry_after| Outcome::Unknown { retry_after };
-    let (status, retry_after, body) = match answer {
+    let (status, retry_after, location, body) = match answer {
         Answer::Absent { reason } => return Heard::not_done(step, way, Outcome::Away, &reason),
         Answer::Broken { reason } | Answer::Late { reason } => {
             return Heard::not_done(step, way, unknown(None), &reason);
         }
-        Answer::Answered { status, retry_after, body, .. } => (status, retry_after, body),
+        Answer::Answered { status, retry_after, location, body } => {
+            (status, retry_after, location, body)
+        }
     };
     match (status, &body) {
         (200..=299, Body::Whole(bytes)) => return Heard::done(step, way, value(bytes)),
@@ -121,7 +150,9 @@ pub(crate) fn heard(ask: Ask, to: &Listener, answer: Answer) -> Heard {
         _ => {}
     }
     let outcome = outcome(status, retry_after);
-    let text = match body.text(status, to) {
+    let moved = location.filter(|_| (300..400).contains(&status));
+    let moved = moved.map(|place| format!("sagas follow no redirect, and this one is to {place}"));
+    let text = match moved.unwrap_or_else(|| body.text(status, to)) {
         text if text.is_empty() => format!("answered {status}"),
         text => format!("answered {status}: {text}"),
     };
@@ -188,6 +219,9 @@ mod tests {
         assert_eq!((answer(b"ok").unwrap().as_str(), answer(b" ")), ("\"ok\"", None));
         let reason = of(404, b"").reason.unwrap();
         assert_eq!(reason, "answered 404: does pay take POST /charges?");
+        let (location, body) = (Some("/charges/".to_owned()), Body::Broken);
+        let moved = heard(ask, &to, Answer::Answered { status: 308, retry_after, location, body });
+        assert!(moved.reason.unwrap().ends_with("this one is to /charges/"));
         let answered = |body| Answer::Answered { status: 200, retry_after, location: None, body };
         // Done it is, though nobody can tell later steps what it said.
         let long = answered(Body::TooLong);

@@ -88,7 +88,8 @@ pub(crate) struct Conductor {
     now_ms: Clock,
     ends: Tasks,
     definitions: Definitions,
-    running: BTreeMap<Arc<str>, Running>,
+    /// Boxed, since the nodes of a map are half empty.
+    running: BTreeMap<Arc<str>, Box<Running>>,
     /// Those that have ended here, until the store's news say so too.
     ended: BTreeMap<Arc<str>, Revision>,
     /// Tells of them who waits in this process.
@@ -238,10 +239,8 @@ impl Conductor {
         match self.running.get_mut(id) {
             Some(running) => running.follow(now_ms, id, record, version),
             None => {
-                if record.definition.expects() {
-                    self.expected.add(&record.definition);
-                }
-                let mut running = Running::new(record, version);
+                self.expected.add(id, &record);
+                let mut running = Box::new(Running::new(record, version));
                 if running.listens {
                     self.listeners += 1;
                     self.ear.listen(running.record.from);
@@ -258,6 +257,7 @@ impl Conductor {
     fn go_on(&mut self, id: &Arc<str>) {
         let now_ms = (self.now_ms)();
         let Some(running) = self.running.get_mut(id) else { return };
+        running.publish(now_ms, id);
         let mut asks = running.stored_asks();
         if let Some(Write { txn, end }) = running.write(now_ms, id, self.keyspace) {
             let (store, id, keyspace) = (Arc::clone(&self.store), Arc::clone(id), self.keyspace);
@@ -281,7 +281,7 @@ impl Conductor {
     }
 
     fn ask(&mut self, id: &Arc<str>, ask: Ask) {
-        let Running { record, version, .. } = &self.running[id];
+        let Running { record, version, .. } = &*self.running[id];
         let step = &record.definition.spec.steps[ask.step];
         let to = match (&step.action, ask.way) {
             (Action::Call(to), Way::Do) => Some(to),
@@ -302,14 +302,19 @@ impl Conductor {
                 let heard = ask::heard(ask, &to, answer);
                 Done::Answered { id, service: to.service, heard }
             }));
-        } else if let Action::Saga(name) = &step.action {
-            let child = id::of_step(&id, &step.name);
-            let above = String::from_utf8(ask::answers(record)).expect("it is JSON");
-            let above = RawValue::from_string(above).expect("it is JSON");
-            let given = Given { input: record.input.clone(), above: Some(above) };
-            let spec = self.app.borrow().sagas.get(name).cloned();
-            let spec = spec.ok_or_else(|| format!("the manifest has no saga {name:?} any more"));
-            self.nest(id, ask, name.clone(), spec, child, given);
+        } else if let (Action::Saga(name), Some(child)) =
+            (&step.action, record.child(&id, ask.step))
+        {
+            let above = String::from_utf8(ask::answers(record, |_| true)).expect("it is JSON");
+            let above = Some(RawValue::from_string(above).expect("it is JSON"));
+            let subject = Some(record.subject(&id).to_owned());
+            let given = Given { input: record.input.clone(), above, subject };
+            let define = |sagas: &BTreeMap<String, Saga>| {
+                Some(Arc::new(Definition::new(sagas.get(name)?.clone(), sagas)))
+            };
+            let definition =
+                define(&record.definition.nested).or_else(|| define(&self.app.borrow().sagas));
+            self.nest(id, ask, name.clone(), definition, child, given);
         }
     }
 
@@ -319,7 +324,7 @@ impl Conductor {
         id: Arc<str>,
         ask: Ask,
         name: String,
-        spec: Result<Saga, String>,
+        definition: Option<Arc<Definition>>,
         child: String,
         given: Given,
     ) {
@@ -327,13 +332,13 @@ impl Conductor {
         self.calls += 1;
         self.work.push(Box::pin(async move {
             let Ask { step, way, .. } = ask;
-            let found = match (way, spec) {
+            let found = match (way, definition) {
                 (Way::Undo, _) => take_back_step(&*store, keyspace, &child, &name, now_ms).await,
-                (Way::Do, Ok(spec)) => {
-                    let definition = Arc::new(Definition::new(spec));
+                (Way::Do, Some(definition)) => {
                     begin(&*store, keyspace, &child, definition, given, now_ms).await
                 }
-                (Way::Do, Err(reason)) => {
+                (Way::Do, None) => {
+                    let reason = format!("the manifest has no saga {name:?} any more");
                     let unknown = Outcome::Unknown { retry_after: None };
                     return Done::Heard { id, heard: Heard::not_done(step, way, unknown, &reason) };
                 }
@@ -345,7 +350,7 @@ impl Conductor {
                     Done::Heard { id, heard: Heard::not_done(step, way, Outcome::Refused, &reason) }
                 }
                 Ok(Found::Ended(ended)) => {
-                    Done::Heard { id, heard: of_child(step, way, &ended.outline()) }
+                    Done::Heard { id, heard: of_child(step, way, &child, &ended.outline()) }
                 }
                 Err(error) => {
                     let unknown = Outcome::Unknown { retry_after: None };
@@ -378,8 +383,11 @@ impl Conductor {
     }
 
     /// A service that is away is looked for by few of those who wait for it. Once it answers, each answer calls two more.
-    fn on_answer(&mut self, now_ms: u64, id: &Arc<str>, service: String, heard: Heard) {
+    fn on_answer(&mut self, now_ms: u64, id: &Arc<str>, service: String, mut heard: Heard) {
         let (step, is_away) = (heard.step, heard.outcome == Outcome::Away);
+        if is_away && !self.app.borrow().services.contains_key(&service) {
+            heard.reason = Some(format!("the app has no service {service} any more"));
+        }
         if let Some(running) = self.running.get_mut(id) {
             running.hear(now_ms, id, heard);
             if is_away {
@@ -454,9 +462,10 @@ impl Conductor {
         self.go_on(id);
     }
 
-    fn remove(&mut self, id: &Arc<str>) -> Option<Running> {
+    fn remove(&mut self, id: &Arc<str>) -> Option<Box<Running>> {
         let running = self.running.remove(id)?;
         running.wakes_ms.map(|at_ms| self.timers.remove(&(at_ms, Arc::clone(id))));
+        self.expected.remove(id, &running.record);
         self.listeners -= usize::from(running.listens);
         self.listen();
         Some(running)
@@ -482,9 +491,10 @@ impl Conductor {
 
     /// The saga that began this one, if it runs, with the step and what is wanted of it.
     fn parent(&self, id: &str) -> Option<(Arc<str>, usize, Way)> {
-        let (parent, step) = id::parent(id)?;
-        let (parent, Running { record, .. }) = self.running.get_key_value(parent)?;
-        let step = record.definition.spec.steps.iter().position(|one| one.name == step)?;
+        let (parent, running) = self.running.get_key_value(id::parent(id)?)?;
+        let record = &running.record;
+        let is_it = |step: &usize| record.child(parent, *step).is_some_and(|child| child == id);
+        let step = (0..record.told.len()).find(is_it)?;
         let way = match record.saga.journal().steps[step].stage {
             Stage::Undoing => Way::Undo,
             _ => Way::Do,
@@ -494,18 +504,20 @@ impl Conductor {
 
     /// A saga has ended. Whoever began it hears of it.
     fn on_end(&mut self, now_ms: u64, id: &Arc<str>, end: State) {
-        let Some(running) = self.remove(id) else { return };
+        let Some(mut running) = self.remove(id) else { return };
         if !running.is_gone {
             self.ended.insert(Arc::clone(id), running.version);
         }
         // Somebody has it undone already.
-        if let Some(newer) = running.newer.filter(|newer| newer.mod_revision > running.version) {
+        if let Some(newer) =
+            running.newer.take().filter(|newer| newer.mod_revision > running.version)
+        {
             self.ended.remove(id);
             self.meet(id, &newer);
         }
         let Some((parent, step, way)) = self.parent(id) else { return };
         let view = View::new(id, &running.record, Some(now_ms)).to_json();
-        let heard = of_child(step, way, &ended::outline(&view));
+        let heard = of_child(step, way, id, &ended::outline(&view));
         // It was done while somebody wanted it undone: that request finds it so.
         if (way, end) != (Way::Undo, State::Done) {
             self.hear(&parent, heard);
@@ -553,9 +565,13 @@ impl Conductor {
 }
 
 /// What the end of a saga means for the step that it was.
-fn of_child(step: usize, way: Way, outline: &Outline) -> Heard {
+fn of_child(step: usize, way: Way, child: &str, outline: &Outline) -> Heard {
     match (way, &*outline.state) {
         (Way::Do, "done") => Heard::done(step, way, Some(outline.answers())),
+        (_, "given-up") => {
+            let reason = format!("saga {child} was given up, and what it did stands");
+            Heard::not_done(step, way, Outcome::Abandoned, &reason)
+        }
         (Way::Undo, _) => Heard::done(step, way, None),
         _ => {
             let reason = outline.why.as_deref().unwrap_or("it was undone");

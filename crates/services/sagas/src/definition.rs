@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
-use synod_jobs::format::Record as _;
+use synod_jobs::format::Record;
 use synod_manifest::{Action, Saga, SagaStep};
 use synod_saga::{Kind, Plan, Step};
 
@@ -13,19 +14,42 @@ use synod_saga::{Kind, Plan, Step};
 pub(crate) struct Definition {
     pub(crate) spec: Saga,
     pub(crate) plan: Arc<Plan>,
+    /// The sagas that it begins, and those that they do. One that is missing is taken from the manifest.
+    pub(crate) nested: BTreeMap<String, Saga>,
     /// As it is stored.
     pub(crate) text: Box<RawValue>,
 }
 
+#[derive(Serialize, Deserialize)]
+struct Form {
+    #[serde(flatten)]
+    saga: <Saga as Record>::Form,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    nested: Vec<<Saga as Record>::Form>,
+}
+
 impl Definition {
-    pub(crate) fn new(spec: Saga) -> Self {
-        let text = to_raw_value(&spec.to_form()).expect("text and numbers have a JSON form");
-        Self { plan: Arc::new(plan(&spec)), spec, text }
+    /// One that keeps those of `others` that it begins.
+    pub(crate) fn new(spec: Saga, others: &BTreeMap<String, Saga>) -> Self {
+        let nested = nested(&spec, others);
+        let form =
+            Form { saga: spec.to_form(), nested: nested.values().map(Saga::to_form).collect() };
+        let text = to_raw_value(&form).expect("text and numbers have a JSON form");
+        Self { plan: Arc::new(plan(&spec)), spec, nested, text }
     }
 
     fn read(text: Box<RawValue>) -> serde_json::Result<Self> {
-        let spec = Saga::from_form(serde_json::from_str(text.get())?);
-        Ok(Self { plan: Arc::new(plan(&spec)), spec, text })
+        let Form { saga, nested } = serde_json::from_str(text.get())?;
+        let spec = Saga::from_form(saga);
+        let nested = nested.into_iter().map(Saga::from_form);
+        let nested = nested.map(|saga| (saga.name.clone(), saga)).collect();
+        Ok(Self { plan: Arc::new(plan(&spec)), spec, nested, text })
+    }
+
+    /// Whether both have the same steps, whatever the sagas do that those begin.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        let form = |one: &Self| serde_json::to_string(&one.spec.to_form()).ok();
+        form(self) == form(other)
     }
 
     /// The types of events that its steps wait for.
@@ -62,6 +86,21 @@ impl Definitions {
         self.0.insert(key, Arc::clone(&definition));
         Ok(definition)
     }
+}
+
+fn nested(spec: &Saga, others: &BTreeMap<String, Saga>) -> BTreeMap<String, Saga> {
+    let (mut nested, mut left) = (BTreeMap::new(), vec![spec]);
+    while let Some(saga) = left.pop() {
+        for step in &saga.steps {
+            if let Action::Saga(name) = &step.action
+                && let Some(begun) = others.get(name)
+                && nested.insert(name.clone(), begun.clone()).is_none()
+            {
+                left.push(begun);
+            }
+        }
+    }
+    nested
 }
 
 fn plan(spec: &Saga) -> Plan {

@@ -15,8 +15,8 @@ use synod_store::{
     Store,
 };
 
-use crate::definition::Definition;
 use crate::id;
+use crate::record::Record;
 
 const PAGE_BYTES: usize = 256 << 10;
 /// How long the store is asked to wait for news.
@@ -86,21 +86,44 @@ pub(crate) async fn read(
 
 /// Which sagas expect events that need not name them.
 #[derive(Debug, Default)]
-pub(crate) struct Expected(BTreeMap<String, BTreeSet<String>>);
+pub(crate) struct Expected {
+    /// The names of sagas, by the types that they expect.
+    names: BTreeMap<String, BTreeSet<String>>,
+    /// Those that are called after a correlation: the id that their subject would make, and the one that they have.
+    aliases: BTreeSet<(String, Arc<str>)>,
+}
 
 impl Expected {
-    /// A saga of this kind runs.
-    pub(crate) fn add(&mut self, definition: &Definition) {
-        for (_, kind) in definition.awaits() {
-            self.0.entry(kind.to_owned()).or_default().insert(definition.spec.name.clone());
+    /// A saga runs.
+    pub(crate) fn add(&mut self, id: &Arc<str>, record: &Record) {
+        let definition = &record.definition;
+        for (_, kind) in definition.awaits().filter(|_| definition.expects()) {
+            self.names.entry(kind.to_owned()).or_default().insert(definition.spec.name.clone());
         }
+        self.aliases.extend(alias(id, record));
+    }
+
+    /// It runs no more.
+    pub(crate) fn remove(&mut self, id: &Arc<str>, record: &Record) {
+        if let Some(alias) = alias(id, record) {
+            self.aliases.remove(&alias);
+        }
+    }
+
+    /// An id, and those of the sagas that it is an alias of.
+    fn with_aliased(&self, id: String) -> Vec<String> {
+        let from = self.aliases.range((id.clone(), Arc::<str>::from(""))..);
+        let aliased = from.take_while(|(alias, _)| *alias == id);
+        let mut ids: Vec<_> = aliased.map(|(_, id)| id.to_string()).collect();
+        ids.push(id);
+        ids
     }
 
     /// The sagas that an event may be for: the one that its attribute `correlationid` names, and those that expect such an
     /// event of the same correlation or subject.
     pub(crate) fn sagas(&self, record: &Appended) -> Vec<(String, Event)> {
         const ATTRIBUTE: &[u8] = b"correlationid";
-        let names = self.0.get(&*record.record.kind.to_text_lossy());
+        let names = self.names.get(&*record.record.kind.to_text_lossy());
         // Most are for none, and need not be read.
         if names.is_none()
             && !record.record.body.windows(ATTRIBUTE.len()).any(|part| part == ATTRIBUTE)
@@ -112,9 +135,15 @@ impl Expected {
         let keys = BTreeSet::from_iter(correlation.as_deref().into_iter().chain(event.subject()));
         let names = names.into_iter().flatten();
         let expecting = names.flat_map(|name| keys.iter().map(|key| id::of_key(name, key)));
+        let expecting = expecting.flat_map(|id| self.with_aliased(id));
         let ids: Vec<_> = correlation.iter().cloned().chain(expecting).collect();
         ids.into_iter().map(|id| (id, event.clone())).collect()
     }
+}
+
+fn alias(id: &Arc<str>, record: &Record) -> Option<(String, Arc<str>)> {
+    let subject = record.subject.as_deref().filter(|_| record.definition.expects())?;
+    Some((id::of_key(&record.definition.spec.name, subject), Arc::clone(id)))
 }
 
 /// What an event has in common with those that belong to it.

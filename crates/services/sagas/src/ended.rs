@@ -42,8 +42,10 @@ pub(crate) fn at(keyspace: KeyspaceId, id: &str, times: Revision) -> Op {
 pub(crate) fn event(view: &View, state: State, at_ms: u64) -> Event {
     let kind = format!("{KINDS}{}", crate::view::state(state));
     let (source, id) = (id::source(&view.saga), format!("{}/{kind}/{at_ms}", view.id));
+    // The end of a nested saga must not be taken for the end of the whole.
+    let subject = view.subject.as_deref().filter(|_| id::parent(&view.id).is_none());
     let event = Event::new(&id, &source, &kind)
-        .and_then(|event| event.with("subject", id::subject(&view.id)))
+        .and_then(|event| event.with("subject", subject.unwrap_or_else(|| id::subject(&view.id))))
         .and_then(|event| event.with("correlationid", view.id.as_str()))
         .and_then(|event| event.with_data("application/json", view.to_json().get().as_bytes()));
     event.expect("ids and names of sagas are what events may have")
@@ -52,6 +54,11 @@ pub(crate) fn event(view: &View, state: State, at_ms: u64) -> Event {
 /// Appends the end of a saga.
 pub(crate) fn end(keyspace: KeyspaceId, id: &str, event: &Event) -> Op {
     Op::Append(Append::new(keyspace, stream(id), vec![event.to_record()]))
+}
+
+/// Appends that a saga is stuck. The stream of its subject is the app's, and that of its ends counts them.
+pub(crate) fn stuck(keyspace: KeyspaceId, id: &str, event: &Event) -> Op {
+    Op::Append(Append::new(keyspace, format!("\0stuck/{id}"), vec![event.to_record()]))
 }
 
 /// A saga that has ended, as it was shown then, and how many times it has.
@@ -66,9 +73,6 @@ pub(crate) struct Outline {
     pub(crate) state: String,
     #[serde(default)]
     pub(crate) why: Option<String>,
-    pub(crate) input: Box<RawValue>,
-    #[serde(default)]
-    pub(crate) given: Option<Box<RawValue>>,
     steps: Vec<Answered>,
 }
 
@@ -98,6 +102,8 @@ struct Kept {
     given: Option<Box<RawValue>>,
     #[serde(default)]
     above: Option<Box<RawValue>>,
+    #[serde(default)]
+    subject: Option<Box<str>>,
     steps: Vec<KeptStep>,
     definition: Box<RawValue>,
 }
@@ -105,6 +111,7 @@ struct Kept {
 #[derive(Deserialize)]
 struct KeptStep {
     state: StageForm,
+    saga: Option<String>,
     since_ms: u64,
     attempts: u32,
     begun_ms: Option<u64>,
@@ -121,17 +128,36 @@ impl Ended {
             .steps
             .into_iter()
             .map(|step| {
-                let KeptStep { state: StageForm(stage), since_ms, attempts, begun_ms, answer } =
-                    step;
+                let KeptStep {
+                    state: StageForm(stage),
+                    since_ms,
+                    attempts,
+                    begun_ms,
+                    answer,
+                    saga,
+                } = step;
                 let may_be_done = stage == Stage::Skipped && begun_ms.is_some();
-                let told = Told { begun_ms, attempts, answer, ..Told::default() };
+                let restarts = saga.as_deref().map_or(0, id::restarts);
+                let told = Told { begun_ms, attempts, restarts, answer, ..Told::default() };
                 (Entry { stage, since_ms, may_be_done, ..Entry::default() }, told)
             })
             .unzip();
         let journal = Journal { begun_ms: kept.begun_ms, turned: None, steps };
         let saga = Saga::resume(Arc::clone(&definition.plan), journal);
-        let (input, given, above, from) = (kept.input, kept.given, kept.above, Position::ZERO);
-        Ok(Record { definition, input, given, above, from, is_marked: false, saga, told })
+        let Kept { input, given, above, subject, .. } = kept;
+        let (refusal, from, is_marked) = (None, Position::ZERO, false);
+        Ok(Record {
+            definition,
+            input,
+            given,
+            above,
+            subject,
+            refusal,
+            from,
+            is_marked,
+            saga,
+            told,
+        })
     }
 
     pub(crate) fn outline(&self) -> Outline {

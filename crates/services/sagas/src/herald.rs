@@ -33,6 +33,9 @@ struct Heard {
     to: u64,
     /// What was the last one when each of these sagas was declared: it begins with later ones.
     from: BTreeMap<String, u64>,
+    /// The type of events that each was declared with. With another type it is declared anew.
+    #[serde(default)]
+    on: BTreeMap<String, String>,
 }
 
 /// Begins the sagas of one app that events begin.
@@ -56,7 +59,8 @@ impl Herald {
         loop {
             let app = Arc::clone(&apps.borrow_and_update());
             let begun = app.sagas.values().filter(|saga| saga.on.is_some());
-            let sagas: Vec<_> = begun.map(|saga| Arc::new(Definition::new(saga.clone()))).collect();
+            let begun = begun.map(|saga| Definition::new(saga.clone(), &app.sagas));
+            let sagas: Vec<_> = begun.map(Arc::new).collect();
             tokio::select! {
                 biased;
                 () = self.ends.cancelled() => return,
@@ -80,7 +84,10 @@ impl Herald {
         let mut stored = self.heard().await?;
         let mut heard = self.meet(sagas, stored.clone()).await?;
         loop {
-            if heard.from != stored.from || heard.to > stored.to + AGAIN_MAX {
+            if heard.from != stored.from
+                || heard.on != stored.on
+                || heard.to > stored.to + AGAIN_MAX
+            {
                 self.store(&heard).await?;
                 stored = heard.clone();
             }
@@ -104,10 +111,14 @@ impl Herald {
         }
     }
 
-    /// Sagas that are new here begin with events that are yet to come.
+    /// Sagas that are new here, or have another type, begin with events that are yet to come.
     async fn meet(&self, sagas: &[Arc<Definition>], mut heard: Heard) -> Result<Heard, SagaError> {
-        let is_there = |name: &String| sagas.iter().any(|saga| saga.spec.name == *name);
-        heard.from.retain(|name, _| is_there(name));
+        let on =
+            sagas.iter().filter_map(|saga| Some((saga.spec.name.clone(), saga.spec.on.clone()?)));
+        let before = std::mem::replace(&mut heard.on, on.collect());
+        heard.from.retain(|name, _| {
+            heard.on.get(name).is_some_and(|on| before.get(name).is_none_or(|before| before == on))
+        });
         if sagas.iter().all(|saga| heard.from.contains_key(&saga.spec.name)) {
             return Ok(heard);
         }
@@ -156,6 +167,7 @@ impl Herald {
         };
         let (input, now_ms) = (input(record), (self.now_ms)());
         let record = Record::new(Arc::clone(saga), input, record.position, now_ms);
+        let record = record.about(&id, event.subject());
         match begin_from(&*self.store, self.keyspace, &id, record).await {
             // It has begun before, and is forgotten.
             Ok(_) | Err(SagaError::Gone { .. }) => Ok(()),

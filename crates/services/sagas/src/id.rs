@@ -22,14 +22,28 @@ pub(crate) fn new(saga: &str, now_ms: u64) -> String {
     format!("{saga}.{now_ms:011x}{random}")
 }
 
-/// The id of the saga that a step begins.
-pub(crate) fn of_step(parent: &str, step: &str) -> String {
-    format!("{parent},{step}")
+/// The id of the saga that a step begins, after it has begun so many that were undone.
+pub(crate) fn of_step(parent: &str, step: &str, restarts: u32) -> String {
+    match restarts {
+        0 => format!("{parent},{step}"),
+        _ => format!("{parent},{step}~{}", u64::from(restarts) + 1),
+    }
 }
 
-/// The saga and the step that began this one, if one did.
-pub(crate) fn parent(id: &str) -> Option<(&str, &str)> {
-    id.rsplit_once(',')
+/// How many were begun by the same step before this one.
+pub(crate) fn restarts(id: &str) -> u32 {
+    let number = id.rsplit_once('~').and_then(|(_, number)| number.parse::<u32>().ok());
+    number.map_or(0, |number| number.saturating_sub(1))
+}
+
+/// The beginning of the ids of all sagas that this one began, and of those that they did.
+pub(crate) fn below(parent: &str) -> String {
+    format!("{parent},")
+}
+
+/// The saga that began this one, if one did.
+pub(crate) fn parent(id: &str) -> Option<&str> {
+    id.rsplit_once(',').map(|(parent, _)| parent)
 }
 
 /// The id of the saga that an event begins. Events of one subject begin one each.
@@ -43,7 +57,7 @@ pub(crate) fn source(saga: &str) -> String {
     format!("/sagas/{saga}")
 }
 
-/// What a saga is about: what it was begun with, without its name.
+/// What a saga is about, as far as its id tells: what it was begun with, without its name.
 pub(crate) fn subject(id: &str) -> &str {
     let key = id.split_once('.').map_or(id, |(_, key)| key);
     match key.rsplit_once('~') {
@@ -66,7 +80,8 @@ mod tests {
         assert_eq!((odd.len(), odd.starts_with("checkout.~")), (42, true), "{odd}");
         assert_ne!(odd, of_key("checkout", "order/18 ä"));
         assert_ne!(new("a", 1), new("a", 1));
-        assert_eq!(parent(&of_step("a.1", "refund")), Some(("a.1", "refund")));
+        assert_eq!(parent(&of_step("a.1", "refund", 1)), Some("a.1"));
         assert_eq!(parent("a.1"), None);
+        assert_eq!([0, 1, 7].map(|count| restarts(&of_step("a.1~9", "refund", count))), [0, 1, 7]);
     }
 }

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_layer::{Corrupt, FIRST, decode, encode};
+use synod_manifest::Action;
 use synod_saga::{Entry, Journal, Saga};
 use synod_store::{KeyValue, Position};
 
 use crate::definition::{Definition, Definitions};
+use crate::id;
 use crate::words::{StageForm, TurnForm};
 
 /// The beginning of the keys of sagas that run.
@@ -27,6 +29,10 @@ pub(crate) struct Record {
     pub(crate) given: Option<Box<RawValue>>,
     /// What the steps of the saga had answered that began it, if one did: an object by their names.
     pub(crate) above: Option<Box<RawValue>>,
+    /// What it is about, where its id does not tell.
+    pub(crate) subject: Option<Box<str>>,
+    /// What was said when the step was refused for which it is undone.
+    pub(crate) refusal: Option<Box<str>>,
     /// The last event of the app when it began: what it waits for comes after that.
     pub(crate) from: Position,
     /// Whether the store says that it is stuck.
@@ -44,6 +50,9 @@ pub(crate) struct Told {
     /// How often somebody was asked to do or undo it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) attempts: u32,
+    /// How often a person had its saga begun anew.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) restarts: u32,
     /// What was answered when it was done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) answer: Option<Box<RawValue>>,
@@ -63,6 +72,10 @@ struct Form {
     given: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     above: Option<Box<RawValue>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    subject: Option<Box<str>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    refusal: Option<Box<str>>,
     begun_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     turned: Option<TurnForm>,
@@ -112,8 +125,26 @@ impl Record {
     ) -> Self {
         let saga = Saga::new(Arc::clone(&definition.plan), now_ms);
         let told = vec![Told::default(); definition.spec.steps.len()];
-        let (given, above, is_marked) = (None, None, false);
-        Self { definition, input, given, above, from, is_marked, saga, told }
+        let (given, above, subject, refusal, is_marked) = (None, None, None, None, false);
+        Self { definition, input, given, above, subject, refusal, from, is_marked, saga, told }
+    }
+
+    /// The same about this subject.
+    pub(crate) fn about(self, id: &str, subject: Option<&str>) -> Self {
+        let subject = subject.filter(|subject| *subject != id::subject(id)).map(Into::into);
+        Self { subject, ..self }
+    }
+
+    /// The subject of what its steps publish.
+    pub(crate) fn subject<'a>(&'a self, id: &'a str) -> &'a str {
+        self.subject.as_deref().unwrap_or_else(|| id::subject(id))
+    }
+
+    /// The id of the saga that a step begins, if it begins one.
+    pub(crate) fn child(&self, id: &str, step: usize) -> Option<String> {
+        let spec = &self.definition.spec.steps[step];
+        let is_nested = matches!(spec.action, Action::Saga(_));
+        is_nested.then(|| id::of_step(id, &spec.name, self.told[step].restarts))
     }
 
     pub(crate) fn write(&self) -> Vec<u8> {
@@ -129,6 +160,8 @@ impl Record {
             input: self.input.clone(),
             given: self.given.clone(),
             above: self.above.clone(),
+            subject: self.subject.clone(),
+            refusal: self.refusal.clone(),
             begun_ms: *begun_ms,
             turned: turned.map(TurnForm::from),
             from: self.from.get(),
@@ -146,7 +179,8 @@ impl Record {
         if form.steps.len() != definition.plan.steps.len() {
             return Err(corrupt(&"it has other steps than its definition"));
         }
-        let (mut steps, mut told) = (Vec::new(), Vec::new());
+        let count = form.steps.len();
+        let (mut steps, mut told) = (Vec::with_capacity(count), Vec::with_capacity(count));
         for entry in form.steps {
             let EntryForm { stage: StageForm(stage), since_ms, failures, next_ms, .. } = entry;
             let (is_away, is_held, may_be_done) = (entry.away, entry.held, entry.open);
@@ -158,6 +192,7 @@ impl Record {
         let saga = Saga::resume(Arc::clone(&definition.plan), journal);
         let (input, given, from) = (form.input, form.given, Position::new(form.from));
         let (above, is_marked) = (form.above, form.marked);
-        Ok(Self { definition, input, given, above, from, is_marked, saga, told })
+        let (subject, refusal) = (form.subject, form.refusal);
+        Ok(Self { definition, input, given, above, subject, refusal, from, is_marked, saga, told })
     }
 }

@@ -5,13 +5,14 @@
 mod changes;
 mod lists;
 mod manifests;
+mod renewal;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use synod_events::{Clock, Companion, last_position};
+use synod_events::{Clock, Companion, Event, last_position};
 use synod_jobs::{Jobs, ReadError};
 use synod_keyspace::Error as Refused;
 use synod_layer::{Corrupt, Follow};
@@ -26,7 +27,7 @@ use tokio::time::timeout;
 use crate::ask::Post;
 use crate::conductor::Conductor;
 use crate::definition::{Definition, Definitions};
-use crate::ended::{self, Ended, Outline};
+use crate::ended::{self, Ended};
 use crate::ends::Ends;
 use crate::herald::Herald;
 use crate::id;
@@ -107,8 +108,8 @@ pub enum SagaError {
         /// A similar name, if that is known.
         near: String,
     },
-    /// The key was used with another input.
-    #[error("saga {id} was begun with this key and another input")]
+    /// The key was used with another input, or other steps.
+    #[error("saga {id} was begun with this key and another input, or other steps")]
     Reused {
         /// The saga.
         id: String,
@@ -193,6 +194,8 @@ impl Sagas {
         Begin { what, key, input }: Begin,
     ) -> Result<String, SagaError> {
         check_len("input", &input, INPUT_BYTES)?;
+        // The steps of the manifest may change between a request and its repetition.
+        let has_steps = matches!(what, What::Given { .. });
         let definition = self.definition(app, what).await?;
         let (name, now_ms) = (&definition.spec.name, (self.now_ms)());
         let id = match &key {
@@ -200,22 +203,24 @@ impl Sagas {
             None => id::new(name, now_ms),
         };
         let text = input.get().to_owned();
-        let given = Given { input, above: None };
-        let found = begin(&*self.store, keyspace, &id, definition, given, now_ms).await?;
-        let known = match found {
+        let given = Given { input, above: None, subject: key.filter(|key| is_subject(key)) };
+        let found = begin(&*self.store, keyspace, &id, Arc::clone(&definition), given, now_ms);
+        let known = match found.await? {
             Found::Runs { is_new: true } | Found::Past => return Ok(id),
             Found::Runs { is_new: false } => match self.read(keyspace, &id).await? {
-                Some((_, record)) => record.given.unwrap_or(record.input),
+                Some((_, record)) => record,
                 // It has ended meanwhile.
-                None => return Ok(id),
+                None => match ended::read(&*self.store, keyspace, &id).await? {
+                    Some(ended) => ended.record(&id)?,
+                    None => return Ok(id),
+                },
             },
-            Found::Ended(ended) => {
-                let Outline { input, given, .. } = ended.outline();
-                given.unwrap_or(input)
-            }
+            Found::Ended(ended) => ended.record(&id)?,
         };
+        let input = known.given.as_ref().unwrap_or(&known.input).get();
         let value = |text: &str| serde_json::from_str::<Value>(text).ok();
-        if known.get() == text || value(known.get()) == value(&text) {
+        let is_same = input == text || value(input) == value(&text);
+        if is_same && (!has_steps || known.definition.is_like(&definition)) {
             return Ok(id);
         }
         Err(SagaError::Reused { id })
@@ -234,7 +239,7 @@ impl Sagas {
             }
         };
         let saga: Result<Saga, _> = saga_of(&app.app, &name, &saga);
-        saga.map(|saga| Arc::new(Definition::new(saga))).map_err(|problems| {
+        saga.map(|saga| Arc::new(Definition::new(saga, &app.app.sagas))).map_err(|problems| {
             let told = problems.iter().map(|problem| {
                 let help =
                     problem.help.as_ref().map_or_else(String::new, |help| format!(" ({help})"));
@@ -313,6 +318,11 @@ impl Sagas {
     }
 }
 
+/// Whether events can have a key as their subject.
+fn is_subject(key: &str) -> bool {
+    Event::new("1", "/sagas", "key").and_then(|event| event.with("subject", key)).is_ok()
+}
+
 pub(crate) fn check_len(what: &'static str, json: &RawValue, max: usize) -> Result<(), SagaError> {
     let len = json.get().len();
     if len > max { Err(SagaError::TooLong { what, len, max }) } else { Ok(()) }
@@ -323,6 +333,8 @@ pub(crate) struct Given {
     pub(crate) input: Box<RawValue>,
     /// What the steps of the saga have answered that begins it, if one does.
     pub(crate) above: Option<Box<RawValue>>,
+    /// What it is about.
+    pub(crate) subject: Option<String>,
 }
 
 /// Begins a saga, unless it runs or has ended.
@@ -331,7 +343,7 @@ pub(crate) async fn begin(
     keyspace: KeyspaceId,
     id: &str,
     definition: Arc<Definition>,
-    Given { input, above }: Given,
+    Given { input, above, subject }: Given,
     now_ms: u64,
 ) -> Result<Found, SagaError> {
     let from = match definition.awaits().next() {
@@ -339,7 +351,7 @@ pub(crate) async fn begin(
         None => Position::ZERO,
     };
     let record = Record { above, ..Record::new(definition, input, from, now_ms) };
-    begin_from(store, keyspace, id, record).await
+    begin_from(store, keyspace, id, record.about(id, subject.as_deref())).await
 }
 
 /// The same for one that hears events from its own position on.

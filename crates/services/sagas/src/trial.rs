@@ -4,6 +4,7 @@
 //! All that happens to sagas after a lost answer. A service that does harm then does it seldom, and so nobody finds it by
 //! running sagas. Answers tell of it: where two of them name two things, there are two.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -44,6 +45,8 @@ pub struct Names {
 pub struct Tried {
     /// Steps that did harm, and how.
     pub harms: Vec<(String, String)>,
+    /// Steps whose answers name nothing, so that nobody sees whether they were done twice.
+    pub unseen: Vec<String>,
     /// The first step that could not be done even once, and why. Those after it were not tried.
     pub failed: Option<(String, String)>,
 }
@@ -59,7 +62,8 @@ pub async fn try_out(
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
     let id = id::new(&saga.name, now_ms);
-    let record = Record::new(Arc::new(Definition::new(saga)), input, Position::ZERO, now_ms);
+    let definition = Arc::new(Definition::new(saga, &BTreeMap::new()));
+    let record = Record::new(definition, input, Position::ZERO, now_ms);
     let (app, asked, tried) = (app.into(), 0, Tried::default());
     let mut trial = Trial { app, post, differ, id, record, asked, tried };
     trial.run().await;
@@ -95,11 +99,38 @@ impl Said {
 }
 
 impl Trial {
+    /// No saga undoes a step past its pivot. So one stops there and is undone, and another one goes on to the end.
     async fn run(&mut self) {
         let definition = Arc::clone(&self.record.definition);
-        let steps = definition.spec.steps.iter().enumerate();
+        let steps = &definition.spec.steps;
+        let pivot = definition.plan.pivot().unwrap_or(steps.len());
+        self.there_and_back(&steps[..pivot]).await;
+        let calls_past = steps[pivot..].iter().any(|step| matches!(step.action, Action::Call(_)));
+        if calls_past && self.tried.failed.is_none() {
+            self.id.push_str("-whole");
+            self.record.told.iter_mut().for_each(|told| told.answer = None);
+            self.go_through(steps, pivot).await;
+        }
+    }
+
+    async fn go_through(&mut self, steps: &[SagaStep], pivot: usize) {
+        for (number, step) in steps.iter().enumerate() {
+            let Action::Call(to) = &step.action else { continue };
+            let first = self.ask(&self.id.clone(), number, Way::Do, to).await;
+            if !first.is_done() {
+                self.tried.failed = Some((step.name.clone(), first.reason()));
+                return;
+            }
+            if number >= pivot {
+                self.repeat(number, step, to, &first).await;
+            }
+            self.record.told[number].answer = first.heard.answer;
+        }
+    }
+
+    async fn there_and_back(&mut self, steps: &[SagaStep]) {
         let mut done = Vec::new();
-        for (number, step) in steps {
+        for (number, step) in steps.iter().enumerate() {
             let Action::Call(to) = &step.action else { continue };
             let first = self.ask(&self.id.clone(), number, Way::Do, to).await;
             if !first.is_done() {
@@ -122,6 +153,9 @@ impl Trial {
 
     /// A step whose answer was lost is asked for again.
     async fn repeat(&mut self, number: usize, step: &SagaStep, to: &Listener, first: &Said) {
+        if !self.names_something(first) {
+            self.tried.unseen.push(step.name.clone());
+        }
         let again = self.ask(&self.id.clone(), number, Way::Do, to).await;
         if !again.is_done() {
             let reason = again.reason();
@@ -147,8 +181,10 @@ impl Trial {
         }
         let late = self.ask(&id, number, Way::Do, to).await;
         if let Some(Names { field, second, .. }) = self.differ_late(first, &late) {
-            let what =
-                format!("is done although it was undone before it came: `{field}` is {second}");
+            let what = format!(
+                "is done although it was undone before it came: `{field}` is {second}; if it was not done, \
+                 answer 409, or say so in another field"
+            );
             self.harm(step, what);
         }
     }
@@ -174,6 +210,14 @@ impl Trial {
                 format!("is done again after its undo: `{field}` was {first}, then {second}");
             self.harm(step, what);
         }
+    }
+
+    /// Whether an answer with other digits would be taken for another thing.
+    fn names_something(&self, said: &Said) -> bool {
+        let other =
+            |byte: &u8| if byte.is_ascii_digit() { b'1' + (byte - b'0') % 9 } else { *byte };
+        let other: Vec<u8> = said.body.iter().map(other).collect();
+        said.location.is_some() || (self.differ)(&said.body, &other).is_some()
     }
 
     /// How two answers, both of which say that it was done, name two things.

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
-use synod_manifest::{Action, SagaStep};
+use synod_manifest::Action;
 use synod_saga::{Entry, Stage, State, Turn};
 
 use crate::record::{Record, Told};
@@ -17,11 +17,17 @@ pub struct View {
     pub state: &'static str,
     /// Its name in the manifest, or in the request that brought it.
     pub saga: String,
-    /// Why it is undone, given up or stuck, what was left out of it, or what it asks people.
+    /// The key or the subject with which it began, where its id does not tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<Box<str>>,
+    /// Why it is undone, given up or stuck, what was left out of it, or whom it waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
     /// When it began.
     pub begun_ms: u64,
+    /// When it is undone, unless it has reached its pivot or its end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline_ms: Option<u64>,
     /// When it ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_ms: Option<u64>,
@@ -49,6 +55,9 @@ pub struct StepView {
     pub state: &'static str,
     /// What it does, as the manifest says it.
     pub action: String,
+    /// The id of the saga that it has begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saga: Option<String>,
     /// How often somebody was asked to do or undo it.
     pub attempts: u32,
     /// When it began.
@@ -69,20 +78,21 @@ pub struct StepView {
 
 impl View {
     pub(crate) fn new(id: &str, record: &Record, ended_ms: Option<u64>) -> Self {
-        let Record { definition, input, given, above, saga, told, .. } = record;
+        let Record { definition, input, given, above, saga, .. } = record;
         let journal = saga.journal();
-        let parts = definition.spec.steps.iter().zip(&journal.steps).zip(told);
         Self {
             id: id.to_owned(),
             state: state(saga.state()),
             saga: definition.spec.name.clone(),
-            why: why(record),
+            subject: record.subject.clone(),
+            why: why(id, record),
             begun_ms: journal.begun_ms,
+            deadline_ms: saga.turns_ms(),
             ended_ms,
             input: input.clone(),
             given: given.clone(),
             above: above.clone(),
-            steps: parts.map(|((step, entry), told)| StepView::new(step, entry, told)).collect(),
+            steps: (0..journal.steps.len()).map(|step| StepView::new(id, record, step)).collect(),
             definition: definition.text.clone(),
         }
     }
@@ -93,13 +103,16 @@ impl View {
 }
 
 impl StepView {
-    fn new(step: &SagaStep, entry: &Entry, told: &Told) -> Self {
+    fn new(id: &str, record: &Record, number: usize) -> Self {
+        let step = &record.definition.spec.steps[number];
+        let (entry, told) = (&record.saga.journal().steps[number], &record.told[number]);
         let Entry { stage, since_ms, next_ms, failures, .. } = *entry;
         let Told { begun_ms, attempts, answer, reason, .. } = told.clone();
         Self {
             name: step.name.clone(),
             state: word(stage),
             action: action(&step.action),
+            saga: begun_ms.and_then(|_| record.child(id, number)),
             attempts,
             begun_ms,
             since_ms,
@@ -132,8 +145,8 @@ fn action(action: &Action) -> String {
     }
 }
 
-/// Why it is undone, given up or stuck, what was left out of it, or what it asks people.
-fn why(record: &Record) -> Option<String> {
+/// Why it is undone, given up or stuck, what was left out of it, or whom it waits for.
+fn why(id: &str, record: &Record) -> Option<String> {
     let Record { definition, saga, told, .. } = record;
     let name = |step: usize| definition.spec.steps[step].name.as_str();
     let said = |step: usize| match &told[step].reason {
@@ -152,6 +165,7 @@ fn why(record: &Record) -> Option<String> {
         let Entry { stage, failures, is_held, .. } = entries[step];
         let what = if stage == Stage::Undoing { "undoing " } else { "" };
         let how = match (is_held, failures) {
+            (true, _) if record.child(id, step).is_some() => "waits for a decision".to_owned(),
             (true, _) => "was refused, and waits for a decision".to_owned(),
             (false, 0) => "finds nobody".to_owned(),
             (false, failures) => format!("has failed {failures} times"),
@@ -159,15 +173,13 @@ fn why(record: &Record) -> Option<String> {
         return Some(format!("{what}{} {how}{}", name(step), said(step)));
     }
     if saga.state() == State::Running && saga.journal().turned.is_none() {
-        let steps = definition.spec.steps.iter().zip(&saga.journal().steps);
-        let asks = steps.filter_map(|(step, entry)| match &step.action {
-            Action::Approval(question) if entry.stage == Stage::Open => {
-                Some(format!("{} asks: {question}", step.name))
-            }
-            _ => None,
+        let open = (0..told.len()).filter(|step| saga.journal().steps[*step].stage == Stage::Open);
+        let waits = open.filter_map(|step| match &definition.spec.steps[step].action {
+            Action::Approval(question) => Some(format!("{} asks: {question}", name(step))),
+            _ => Some(format!("{} waits for saga {}", name(step), record.child(id, step)?)),
         });
-        let asks = asks.collect::<Vec<_>>().join("; ");
-        return (!asks.is_empty()).then_some(asks);
+        let waits = waits.collect::<Vec<_>>().join("; ");
+        return (!waits.is_empty()).then_some(waits);
     }
     if saga.state() == State::Done {
         let entries = saga.journal().steps.iter().enumerate();
@@ -181,7 +193,10 @@ fn why(record: &Record) -> Option<String> {
             let deadline = humantime::format_duration(definition.spec.deadline);
             format!("it was not done within {deadline}")
         }
-        Turn::Refused(step) => format!("{} was refused{}", name(step), said(step)),
+        Turn::Refused(step) => match &record.refusal {
+            Some(refusal) => format!("{} was refused: {refusal}", name(step)),
+            None => format!("{} was refused{}", name(step), said(step)),
+        },
         Turn::Wanted => "somebody had it undone".to_owned(),
     })
 }

@@ -20,6 +20,8 @@ use crate::view::View;
 
 /// So much of answers is kept, so that a saga fits into one value and its events into one write.
 const ANSWERS_BYTES: usize = 1 << 20;
+/// When the events that are not stored yet have so much, further steps publish with a later write.
+const EVENTS_BYTES: usize = 2 << 20;
 
 /// One saga that runs.
 pub(super) struct Running {
@@ -37,15 +39,17 @@ pub(super) struct Running {
     pub(super) is_gone: bool,
     is_dirty: bool,
     /// What is being written.
-    sent: Option<Sent>,
+    sent: Option<Box<Sent>>,
     /// The same for a write of which nobody knows whether it was done.
-    unsure: Option<Sent>,
+    unsure: Option<Box<Sent>>,
     /// Whom to ask once what has changed is stored.
     asks: Vec<Ask>,
     /// The same for what is being stored.
     asks_next: Vec<Ask>,
     /// What is published with the next write.
     events: Vec<Event>,
+    /// Steps whose events have no room in it.
+    unpublished: Vec<Ask>,
     /// What was heard and is not stored.
     heard: Vec<Heard>,
     /// Events that came before their step did.
@@ -94,32 +98,63 @@ impl Running {
             asks: Vec::new(),
             asks_next: Vec::new(),
             events: Vec::new(),
+            unpublished: Vec::new(),
             heard: Vec::new(),
             early: BTreeMap::new(),
             wakes_ms: None,
         }
     }
 
-    /// Goes on from what others have written. What was heard since is told again.
+    /// Goes on from what others have written. What was heard since is told again, all of it before anything is
+    /// decided: the journal alone would have somebody asked who has answered.
     pub(super) fn follow(&mut self, now_ms: u64, id: &str, record: Record, version: Revision) {
         self.record.saga.follow(record.saga.journal().clone());
         self.record = Record { saga: self.record.saga.clone(), ..record };
         (self.version, self.is_halted, self.is_dirty) = (version, false, false);
-        self.unsure = None;
-        self.events.clear();
-        let unsent = std::mem::take(&mut self.asks).into_iter().chain(self.asks_next.drain(..));
-        for Ask { step, way, .. } in unsent.collect::<Vec<_>>() {
-            // Nobody was asked.
-            self.step(now_ms, id, Input::Answered { step, way, outcome: Outcome::Away });
-        }
+        (self.unsure, self.events) = (None, Vec::new());
+        let before = self.record.saga.journal().clone();
         for heard in std::mem::take(&mut self.heard) {
-            self.hear(now_ms, id, heard);
+            self.recall(now_ms, heard);
         }
+        let unsent = [&mut self.asks, &mut self.asks_next, &mut self.unpublished];
+        for Ask { step, way, .. } in unsent.map(std::mem::take).into_iter().flatten() {
+            // Nobody was asked.
+            self.record.saga.note(now_ms, Input::Answered { step, way, outcome: Outcome::Away });
+        }
+        self.is_dirty = *self.record.saga.journal() != before;
         self.step(now_ms, id, Input::Timeout);
+    }
+
+    /// Takes note again of what was heard and not stored.
+    fn recall(&mut self, now_ms: u64, heard: Heard) {
+        let Heard { step, way, outcome, event, .. } = heard;
+        let stage = self.record.saga.journal().steps[step].stage;
+        match (&self.record.definition.spec.steps[step].action, way, event) {
+            // The event went with the write that was lost, and is published anew.
+            (Action::Publish(_), Way::Do, _) => {}
+            (Action::Expect(kind) | Action::WaitFor(kind), _, Some(position))
+                if stage == Stage::Waiting =>
+            {
+                let data = heard.answer.unwrap_or_else(|| RawValue::NULL.to_owned());
+                let (position, kind) = (Position::new(position), kind.clone());
+                self.early.insert(step, Came { position, kind, data });
+            }
+            _ => {
+                self.keep(heard);
+                self.record.saga.recall(now_ms, step, way, outcome);
+            }
+        }
     }
 
     /// Takes note of what was heard of a step.
     pub(super) fn hear(&mut self, now_ms: u64, id: &str, heard: Heard) {
+        let Heard { step, way, outcome, .. } = heard;
+        self.keep(heard);
+        self.step(now_ms, id, Input::Answered { step, way, outcome });
+    }
+
+    /// Keeps what an answer tells beside its outcome.
+    fn keep(&mut self, heard: Heard) {
         let len = |answer: &Option<Box<RawValue>>| answer.as_ref().map_or(0, |one| one.get().len());
         let told = self.record.told.iter().map(|told| len(&told.answer)).sum::<usize>();
         let is_full = len(&heard.answer) + told + len(&self.record.above) > ANSWERS_BYTES;
@@ -129,25 +164,28 @@ impl Running {
             heard
         };
         let Heard { step, way, outcome, ref answer, ref reason, event } = heard;
-        // That it was refused is why all is undone, also when it is undone itself, for good measure.
-        let is_why = (way, outcome) == (Way::Undo, Outcome::Done)
-            && self.record.saga.journal().turned == Some(Turn::Refused(step));
+        let turned = self.record.saga.journal().turned;
         let told = &mut self.record.told[step];
         if outcome != Outcome::Away {
             told.attempts += 1;
         }
         let is_news = told.reason != *reason;
-        if !is_why {
-            told.reason.clone_from(reason);
-        }
-        if let (Way::Do, Outcome::Done) = (way, outcome) {
-            told.answer.clone_from(answer);
-            told.event = event;
+        let before = std::mem::replace(&mut told.reason, reason.clone());
+        match (way, outcome) {
+            (Way::Do, Outcome::Done) => (told.answer, told.event) = (answer.clone(), event),
+            // That it was refused is why all is undone, also when it is undone itself, for good measure.
+            (Way::Undo, _) if turned == Some(Turn::Refused(step)) => {
+                let refusal = self.record.refusal.take().or_else(|| before.map(Into::into));
+                if outcome == Outcome::Done {
+                    told.reason = refusal.as_deref().map(str::to_owned);
+                }
+                self.record.refusal = refusal;
+            }
+            _ => {}
         }
         if outcome != Outcome::Away || is_news {
             self.heard.push(heard);
         }
-        self.step(now_ms, id, Input::Answered { step, way, outcome });
     }
 
     /// An event that some of its steps wait for, or will. The first that has none takes it.
@@ -182,29 +220,42 @@ impl Running {
         for ask in ask {
             let told = &mut self.record.told[ask.step];
             told.begun_ms.get_or_insert(now_ms);
-            let step = &self.record.definition.spec.steps[ask.step];
-            match (&step.action, ask.way) {
-                // It is published by the write that says so.
-                (Action::Publish(kind), Way::Do) => {
-                    let event = self.event(id, &step.name, kind);
-                    self.events.push(event);
-                    self.hear(now_ms, id, Heard::done(ask.step, Way::Do, None));
+            match (&self.record.definition.spec.steps[ask.step].action, ask.way) {
+                (Action::Publish(_), Way::Do) => self.unpublished.push(ask),
+                (Action::Expect(_) | Action::WaitFor(_), Way::Do) => {
+                    match self.early.remove(&ask.step) {
+                        Some(came) => self.take(now_ms, id, ask.step, came),
+                        None => self.asks_next.push(ask),
+                    }
                 }
-                (Action::WaitFor(_), Way::Do) => match self.early.remove(&ask.step) {
-                    Some(came) => self.take(now_ms, id, ask.step, came),
-                    None => self.asks_next.push(ask),
-                },
                 _ => self.asks_next.push(ask),
             }
+        }
+        self.publish(now_ms, id);
+    }
+
+    /// Does the steps that publish, as far as the next write has room: an event is published by the write that says so.
+    pub(super) fn publish(&mut self, now_ms: u64, id: &str) {
+        let len = |event: &Event| event.body().len();
+        while !self.unpublished.is_empty()
+            && self.events.iter().map(len).sum::<usize>() < EVENTS_BYTES
+        {
+            let Ask { step, way, .. } = self.unpublished.remove(0);
+            self.unpublished.shrink_to_fit();
+            let spec = &self.record.definition.spec.steps[step];
+            let Action::Publish(kind) = &spec.action else { continue };
+            let event = self.event(id, &spec.name, kind);
+            self.events.push(event);
+            self.hear(now_ms, id, Heard::done(step, way, None));
         }
     }
 
     fn event(&self, id: &str, step: &str, kind: &str) -> Event {
         let source = id::source(&self.record.definition.spec.name);
         let event = Event::new(&format!("{id}/{step}"), &source, kind)
-            .and_then(|event| event.with("subject", id::subject(id)))
+            .and_then(|event| event.with("subject", self.record.subject(id)))
             .and_then(|event| event.with("correlationid", id))
-            .and_then(|event| event.with_data("application/json", &body(&self.record)));
+            .and_then(|event| event.with_data("application/json", &body(&self.record, |_| true)));
         event.expect("the manifest's types and ids of sagas are what events may have")
     }
 
@@ -215,15 +266,16 @@ impl Running {
 
     /// What is to be stored now, if something is.
     pub(super) fn write(&mut self, now_ms: u64, id: &str, keyspace: KeyspaceId) -> Option<Write> {
-        let is_due = self.is_dirty || self.is_over();
+        let state = self.record.saga.state();
+        let is_stuck = state == State::Stuck;
+        // A person's decision changes the state, and not the mark.
+        let is_due = self.is_dirty || self.is_over() || is_stuck != self.record.is_marked;
         if self.is_writing || self.is_halted || !is_due {
             return None;
         }
-        let state = self.record.saga.state();
         let (key, mark) = (key(id), format!("{STUCK}{id}"));
         let delete = |key: &str| Op::Delete(DeleteRange::new(keyspace, KeyRange::key(key)));
         let mut ops = Vec::new();
-        let is_stuck = state == State::Stuck;
         let was_marked = std::mem::replace(&mut self.record.is_marked, is_stuck);
         if is_stuck != was_marked {
             ops.push(match is_stuck {
@@ -243,18 +295,14 @@ impl Running {
         } else {
             if is_stuck && !was_marked {
                 let event = ended::event(&view(None), state, now_ms);
-                ops.push(Op::Append(Append::new(
-                    keyspace,
-                    event.stream(),
-                    vec![event.to_record()],
-                )));
+                ops.push(ended::stuck(keyspace, id, &event));
             }
             let value = Bytes::from(self.record.write());
             ops.push(Op::Put(Put::new(keyspace, &*key, value.clone())));
             Some(value)
         };
         let (heard, events) = (self.heard.len(), self.events.len());
-        self.sent = Some(Sent { value, heard, events, is_marked: is_stuck });
+        self.sent = Some(Box::new(Sent { value, heard, events, is_marked: is_stuck }));
         // Until it is stored.
         self.record.is_marked = was_marked;
         let check = Check::ModRevision(Ordering::Equal, self.version);
@@ -276,6 +324,9 @@ impl Running {
         (self.version, self.record.is_marked, self.unsure) = (version, sent.is_marked, None);
         self.heard.drain(..sent.heard);
         self.events.drain(..sent.events);
+        // It may wait for days now.
+        self.heard.shrink_to_fit();
+        self.events.shrink_to_fit();
     }
 
     /// Whether the store has what was written when no answer came. Then nothing of it is told again.

@@ -1,15 +1,16 @@
 //! What people decide about a saga.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::value::RawValue;
 use synod_keyspace::Error as Refused;
 use synod_manifest::{Action, Saga, SagaStep};
-use synod_saga::{self as core, Input, Outcome, Stage, State, Way};
+use synod_saga::{self as core, Input, Outcome, Stage, State, Turn, Way};
 use synod_store::{
-    Check, Compare, Error as StoreError, KeyRange, KeyspaceId, Op, Ordering, Position, Put, Store,
-    Txn,
+    Check, Compare, Error as StoreError, KeyRange, KeyspaceId, Op, Ordering, Position, Put,
+    Revision, Store, Txn,
 };
 
 use super::{Found, INPUT_BYTES, SagaError, Sagas, begin_from, check_len};
@@ -19,7 +20,9 @@ use crate::record::{Record, SAGAS, key};
 use crate::{ended, id};
 
 /// How often a change starts again when others change the same meanwhile.
-const ATTEMPTS: usize = 32;
+pub(super) const ATTEMPTS: usize = 32;
+/// What is said of a step that a retry fits.
+const RETRIED: &str = "can be tried again";
 
 /// What somebody decides. Without a `step`, the one is meant that it fits.
 #[derive(Clone, Debug)]
@@ -72,12 +75,12 @@ impl Sagas {
             let Some((kv, mut record)) = self.read(keyspace, id).await? else {
                 return self.decide_late(keyspace, id, decision, now_ms).await;
             };
-            apply(&mut record, now_ms, decision)?;
-            let key = key(id);
-            let check = Check::ModRevision(Ordering::Equal, kv.mod_revision);
-            let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
-            let put = Op::Put(Put::new(keyspace, key, record.write()));
-            if self.store.txn(Txn::new(vec![put]).when(is_same)).await?.succeeded {
+            if let Decision::Retry { step, input } = decision {
+                let step = find(&record, step.as_deref(), RETRIED, is_open)?;
+                self.retry_below(keyspace, id, &mut record, step, input.as_deref()).await?;
+            }
+            apply(id, &mut record, now_ms, decision)?;
+            if self.replace(keyspace, id, kv.mod_revision, &record).await? {
                 return match decision {
                     Decision::GiveUp => self.give_up_below(keyspace, id).await,
                     _ => Ok(()),
@@ -87,9 +90,61 @@ impl Sagas {
         Err(SagaError::Conflict { id: id.to_owned() })
     }
 
+    /// Stores a saga, unless others have changed it since this version.
+    pub(super) async fn replace(
+        &self,
+        keyspace: KeyspaceId,
+        id: &str,
+        version: Revision,
+        record: &Record,
+    ) -> Result<bool, SagaError> {
+        let (key, check) = (key(id), Check::ModRevision(Ordering::Equal, version));
+        let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
+        let put = Op::Put(Put::new(keyspace, key, record.write()));
+        Ok(self.store.txn(Txn::new(vec![put]).when(is_same)).await?.succeeded)
+    }
+
+    /// Has the saga of a step tried again: one that runs goes on, and one that was undone is followed by a new one.
+    async fn retry_below(
+        &self,
+        keyspace: KeyspaceId,
+        id: &str,
+        record: &mut Record,
+        step: usize,
+        input: Option<&RawValue>,
+    ) -> Result<(), SagaError> {
+        let Some(child) = record.child(id, step) else { return Ok(()) };
+        let entry = record.saga.journal().steps[step];
+        if self.read(keyspace, &child).await?.is_some() {
+            let retry = Decision::Retry { step: None, input: input.map(RawValue::to_owned) };
+            return match Box::pin(self.decide(keyspace, &child, &retry)).await {
+                Err(SagaError::Misfit { reason }) if !entry.is_stuck() => {
+                    let reason = format!("it waits for saga {child}, so retry that one: {reason}");
+                    Err(SagaError::Misfit { reason })
+                }
+                Err(SagaError::Misfit { .. }) => Ok(()),
+                retried => retried,
+            };
+        }
+        if entry.stage != Stage::Open || !entry.is_held {
+            return Ok(());
+        }
+        match ended::read(&*self.store, keyspace, &child).await? {
+            Some(ended) if ended.outline().state == "given-up" => {
+                let reason = format!(
+                    "saga {child} was given up, and what it did stands: undo that saga, or skip the step"
+                );
+                return Err(SagaError::Misfit { reason });
+            }
+            Some(ended) if ended.outline().state == "undone" => record.told[step].restarts += 1,
+            _ => {}
+        }
+        Ok(())
+    }
+
     /// Gives up the sagas that this one began, and those that they did.
     async fn give_up_below(&self, keyspace: KeyspaceId, id: &str) -> Result<(), SagaError> {
-        let below = KeyRange::prefix(key(&id::of_step(id, "")));
+        let below = KeyRange::prefix(key(&id::below(id)));
         let found = synod_layer::list(&*self.store, keyspace, &[below]).await?;
         for kv in found.kvs {
             let key = kv.key.to_text_lossy();
@@ -119,6 +174,12 @@ impl Sagas {
             let reason = format!("saga {id} has ended: it is {}", ended.outline().state);
             return Err(SagaError::Misfit { reason });
         };
+        if let Some(parent) = id::parent(id)
+            && ended.outline().state == "done"
+        {
+            let reason = format!("saga {parent} stands on what saga {id} did: undo that one");
+            return Err(SagaError::Misfit { reason });
+        }
         match take_back(&*self.store, keyspace, id, now_ms).await? {
             Found::Ended(_) | Found::Runs { .. } => Ok(()),
             Found::Past => Err(past(id)),
@@ -158,10 +219,10 @@ async fn take_back(
                 (Check::Absent, ended.record(id)?)
             }
         };
-        if record.saga.journal().turned.is_some() {
+        if is_turned_back(&record) {
             return Ok(Found::Runs { is_new: false });
         }
-        if !record.saga.can_return() {
+        if !record.saga.can_be_undone() {
             return Ok(Found::Past);
         }
         record.saga.note(now_ms, Input::Decided(core::Decision::Undo));
@@ -185,7 +246,7 @@ pub(crate) async fn take_back_step(
     now_ms: u64,
 ) -> Result<Found, SagaError> {
     let saga = Saga { name: name.to_owned(), on: None, deadline: Duration::ZERO, steps: vec![] };
-    let nothing = Arc::new(Definition::new(saga));
+    let nothing = Arc::new(Definition::new(saga, &BTreeMap::new()));
     for _ in 0..ATTEMPTS {
         match take_back(store, keyspace, id, now_ms).await {
             Err(SagaError::NotFound { .. }) => {}
@@ -205,17 +266,17 @@ pub(crate) async fn take_back_step(
     Err(SagaError::Conflict { id: id.to_owned() })
 }
 
-fn apply(record: &mut Record, now_ms: u64, decision: &Decision) -> Result<(), SagaError> {
+fn apply(id: &str, record: &mut Record, now_ms: u64, decision: &Decision) -> Result<(), SagaError> {
     let core = match decision {
         Decision::Approve { step, answer } => {
-            let step = find(record, step.as_deref(), "waits for somebody", waits)?;
+            let step = find_waiting(id, record, step.as_deref())?;
             answer.iter().try_for_each(|answer| check_len("answer", answer, ANSWER_BYTES))?;
             record.told[step].answer.clone_from(answer);
             answered(record, now_ms, step, Outcome::Done);
             return Ok(());
         }
         Decision::Refuse { step, reason } => {
-            let step = find(record, step.as_deref(), "waits for somebody", waits)?;
+            let step = find_waiting(id, record, step.as_deref())?;
             record.told[step].reason =
                 reason.clone().or_else(|| Some("somebody said no".to_owned()));
             answered(record, now_ms, step, Outcome::Refused);
@@ -223,7 +284,7 @@ fn apply(record: &mut Record, now_ms: u64, decision: &Decision) -> Result<(), Sa
         }
         Decision::GiveUp => core::Decision::GiveUp,
         Decision::Retry { step, input } => {
-            let step = find(record, step.as_deref(), "can be tried again", is_open)?;
+            let step = find(record, step.as_deref(), RETRIED, is_open)?;
             if let Some(input) = input {
                 check_len("input", input, INPUT_BYTES)?;
                 let before = std::mem::replace(&mut record.input, input.clone());
@@ -234,8 +295,8 @@ fn apply(record: &mut Record, now_ms: u64, decision: &Decision) -> Result<(), Sa
         Decision::Skip { step } => {
             core::Decision::Skip(find(record, step.as_deref(), "can be skipped", is_open)?)
         }
-        Decision::Undo if record.saga.journal().turned.is_some() => return Ok(()),
-        Decision::Undo if record.saga.can_return() => core::Decision::Undo,
+        Decision::Undo if is_turned_back(record) => return Ok(()),
+        Decision::Undo if record.saga.can_be_undone() => core::Decision::Undo,
         Decision::Undo => {
             let reason = "its pivot was done, or may have been: it can only go forward".to_owned();
             return Err(SagaError::Misfit { reason });
@@ -245,8 +306,26 @@ fn apply(record: &mut Record, now_ms: u64, decision: &Decision) -> Result<(), Sa
     Ok(())
 }
 
+fn is_turned_back(record: &Record) -> bool {
+    !matches!(record.saga.journal().turned, None | Some(Turn::GivenUp))
+}
+
 fn answered(record: &mut Record, now_ms: u64, step: usize, outcome: Outcome) {
     record.saga.note(now_ms, Input::Answered { step, way: Way::Do, outcome });
+}
+
+/// The step that waits for somebody. When none does, a nested saga may.
+fn find_waiting(id: &str, record: &Record, name: Option<&str>) -> Result<usize, SagaError> {
+    find(record, name, "waits for somebody", waits).map_err(|error| {
+        let entries = &record.saga.journal().steps;
+        let mut open = (0..entries.len()).filter(|step| entries[*step].stage == Stage::Open);
+        match open.find_map(|step| record.child(id, step)) {
+            Some(child) => {
+                SagaError::Misfit { reason: format!("{error}; it waits for saga {child}") }
+            }
+            None => error,
+        }
+    })
 }
 
 fn waits(step: &SagaStep, stage: Stage) -> bool {

@@ -1,5 +1,6 @@
 //! Which sagas there are: the stuck ones first, then those that run, and then the newest that have ended.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use synod_store::{
 use super::{SagaError, Sagas};
 use crate::definition::Definitions;
 use crate::ended::KINDS;
-use crate::record::{Record, SAGAS, STUCK};
+use crate::record::{Record, SAGAS, STUCK, key};
 use crate::view::View;
 
 const PAGE_BYTES: usize = 256 << 10;
@@ -149,7 +150,12 @@ impl Sagas {
         found: &mut Vec<Box<RawValue>>,
     ) -> Result<(), SagaError> {
         let mut end = last_position(&*self.store, keyspace).await?.get();
+        // A saga that is taken back runs again, and ends again. Its last end counts.
+        let mut seen = BTreeSet::new();
         for _ in 0..WINDOWS_MAX {
+            if found.len() >= which.limit {
+                break;
+            }
             let begin = end.saturating_sub(WINDOW);
             let events = self.events(keyspace, begin, end).await?;
             for record in events.iter().rev() {
@@ -159,8 +165,11 @@ impl Sagas {
                 };
                 let Ok(event) = Event::from_record(record) else { continue };
                 let saga = event.source().rsplit('/').next().unwrap_or_default();
+                let Some(id) = event.attribute("correlationid") else { continue };
                 if let Data::Json(view) = event.data()
+                    && seen.insert(id.to_string())
                     && which.wants(state, saga)
+                    && self.range(keyspace, KeyRange::key(key(&id)), 1).await?.is_empty()
                 {
                     found.push(view.clone());
                 }

@@ -41,7 +41,7 @@ impl Manifests {
         }
         let read = self.jobs.app(app).await?;
         let define = |(name, saga): (&String, &synod_manifest::Saga)| {
-            (name.clone(), Arc::new(Definition::new(saga.clone())))
+            (name.clone(), Arc::new(Definition::new(saga.clone(), &read.sagas)))
         };
         let sagas = read.sagas.iter().map(define).collect();
         let manifest = Arc::new(Manifest { app: read, sagas });

@@ -1,12 +1,15 @@
 //! What people decide.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
 use serde_json::value::RawValue;
+use synod_caller::Answer;
 use synod_sagas::{Decision, Which};
 use tokio::time::sleep;
 
+use crate::flaky::{Flaky, Moment};
 use crate::world::{CHECKOUT, World, outline};
 
 #[tokio::test(start_paused = true)]
@@ -201,4 +204,124 @@ async fn stuck_sagas_are_found_by_name_and_listed_once() {
     // Nobody has told the store yet that it is not stuck any more.
     assert_eq!(world.keys().await[2..], ["stuck/a.1", "stuck/b.1"]);
     assert_eq!(world.list(None).await, ["b.1 stuck", "a.1 running"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_does_not_make_a_request_on_its_way_forgotten() {
+    let mut world = World::new(CHECKOUT).await;
+    let id = world.begin("checkout", "7", json!(1)).await.unwrap();
+    world.asks("/reservations").await.reply(Answer::Absent { reason: "it is away".into() });
+    let reserve = world.asks("/reservations").await;
+    world.decide(&id, Decision::Undo).await.unwrap();
+    world.is_quiet().await;
+    reserve.answer(200, "");
+    world.serve(&["/reservations/undo"]).await;
+    assert_eq!(outline(&world.end(&id).await), "undone: reserve=undone pay=waiting ship=waiting");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_that_overtakes_a_write_loses_no_event_and_doubles_none() {
+    let lines = "[saga.rent]\nsteps = [{ name = 'boss', approval = 'May we?' },\n\
+        { name = 'ask', call = 'payment:/ask', after = [] }, { name = 'tell', publish = 'rent.due' },\n\
+        { name = 'paid', wait_for = 'rent.paid' }]";
+    let store = Arc::new(Flaky::default());
+    let mut world = World::on(Arc::clone(&store) as _, lines).await;
+    let id = world.begin("rent", "1", json!(1)).await.unwrap();
+    let ask = world.asks("/ask").await;
+    world.publish("rent.paid", &id, json!(5)).await;
+    world.is_quiet().await;
+    let trap = store.trap(0, Moment::Before);
+    ask.answer(200, "");
+    let held = trap.await.unwrap();
+    world.decide(&id, Decision::Approve { step: None, answer: None }).await.unwrap();
+    held.send(()).unwrap();
+    let end = world.end(&id).await;
+    assert_eq!(outline(&end), "done: boss=done ask=done tell=done paid=done");
+    assert_eq!((&end["steps"][2]["attempts"], &end["steps"][3]["answer"]), (&json!(1), &json!(5)));
+    assert_eq!(world.kinds().await, ["rent.paid", "rent.due", "synod.saga.done"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_saga_that_was_given_up_after_a_refused_pivot_can_be_undone() {
+    let mut world = World::new(CHECKOUT).await;
+    let id = world.begin("checkout", "7", json!(1)).await.unwrap();
+    world.serve(&["/reservations", "/charges"]).await;
+    world.asks("/parcels").await.answer(400, "");
+    world.asks("/refunds").await.answer(409, "");
+    world.is_quiet().await;
+    world.decide(&id, Decision::GiveUp).await.unwrap();
+    assert_eq!(world.end(&id).await["state"], "given-up");
+    world.decide(&id, Decision::Undo).await.unwrap();
+    world.serve(&["/refunds", "/reservations/undo"]).await;
+    assert_eq!(outline(&world.end(&id).await), "undone: reserve=undone pay=undone ship=refused");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_saga_is_given_up_and_undone_while_nobody_drives_it() {
+    let mut world = World::new(CHECKOUT).await;
+    let id = world.begin("checkout", "7", json!(1)).await.unwrap();
+    world.serve(&["/reservations"]).await;
+    let _charge = world.asks("/charges").await;
+    let (sagas, keyspace) = (world.sagas.clone(), world.keyspace().await);
+    let rest = world.crash().await;
+    for decision in [Decision::GiveUp, Decision::Undo] {
+        sagas.decide(keyspace, &id, &decision).await.unwrap();
+    }
+    let mut world = World::over(rest, CHECKOUT).await;
+    world.serve(&["/refunds", "/reservations/undo"]).await;
+    assert_eq!(world.end(&id).await["state"], "undone");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_saga_that_has_ended_twice_is_listed_once_as_it_stands() {
+    let lines =
+        "[saga.hold]\nsteps = [{ name = 'take', call = 'stock:/take', undo = 'stock:/put' }]";
+    let mut world = World::new(lines).await;
+    let id = world.begin("hold", "1", json!(1)).await.unwrap();
+    world.serve(&["/take"]).await;
+    world.end(&id).await;
+    world.decide(&id, Decision::Undo).await.unwrap();
+    let put = world.asks("/put").await;
+    assert_eq!(world.list(None).await, ["hold.1 running"]);
+    assert_eq!(world.list(Some("done")).await, Vec::<String>::new());
+    put.answer(200, "");
+    world.end(&id).await;
+    assert_eq!(world.list(None).await, ["hold.1 undone"]);
+    assert_eq!(world.list(Some("done")).await, Vec::<String>::new());
+    world.begin("hold", "2", json!(1)).await.unwrap();
+    let which = Which { state: None, saga: None, limit: 1 };
+    assert_eq!(world.sagas.list(world.keyspace().await, &which).await.unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_saga_that_a_refusal_of_a_person_makes_stuck_raises_the_alarm() {
+    let lines = "[saga.send]\nsteps = [{ name = 'ship', call = 'shipping:/ship', pivot = true },\n\
+        { name = 'boss', approval = 'Is it there?' }]";
+    let mut world = World::new(lines).await;
+    let id = world.begin("send", "1", json!(1)).await.unwrap();
+    world.serve(&["/ship"]).await;
+    for alarms in 1..=2 {
+        world.is_quiet().await;
+        world.decide(&id, Decision::Refuse { step: None, reason: None }).await.unwrap();
+        world.is_quiet().await;
+        assert_eq!(world.list(Some("stuck")).await, ["send.1 stuck"]);
+        assert_eq!(world.kinds().await, vec!["synod.saga.stuck"; alarms]);
+        world.decide(&id, Decision::Retry { step: None, input: None }).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_saga_that_is_renewed_asks_where_the_mended_manifest_says() {
+    let mut world = World::new(&CHECKOUT.replace("/refunds", "/typo")).await;
+    let id = world.begin("checkout", "7", json!(1)).await.unwrap();
+    world.serve(&["/reservations", "/charges"]).await;
+    world.asks("/parcels").await.answer(400, "");
+    world.asks("/typo").await.answer(404, "");
+    world.is_quiet().await;
+    let mut world = World::over(world.crash().await, CHECKOUT).await;
+    world.is_quiet().await;
+    world.sagas.renew("shop", world.keyspace().await, &id).await.unwrap();
+    world.decide(&id, Decision::Retry { step: None, input: None }).await.unwrap();
+    world.serve(&["/refunds", "/reservations/undo"]).await;
+    assert_eq!(world.end(&id).await["state"], "undone");
 }

@@ -1,8 +1,10 @@
 //! Sagas that events begin, and events that belong together.
 
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
+use synod_manifest::{Options, parse};
 use tokio::time::sleep;
 
 use crate::world::{World, outline};
@@ -78,7 +80,7 @@ async fn a_saga_is_not_begun_by_what_was_before_it_nor_by_its_own_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_listener_that_does_not_answer_keeps_no_other_from_hearing_of_sagas() {
+async fn s18_a_listener_that_does_not_answer_keeps_no_other_from_hearing_of_sagas() {
     let lines = "[saga.tip]\nsteps = [{ name = 'tip', call = 'payment:/tip' }]\n\
         [subscription.silent]\non = 'synod.saga.*'\nto = 'stock:/sagas'\n\
         [subscription.quick]\non = 'synod.saga.*'\nto = 'stock:/sagas'";
@@ -90,4 +92,63 @@ async fn a_listener_that_does_not_answer_keeps_no_other_from_hearing_of_sagas() 
         assert_eq!(world.end(&id).await["state"], "done");
         assert_eq!(world.told.recv().await.unwrap(), "quick synod.saga.done");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_saga_whose_type_of_events_changes_is_not_begun_by_old_ones() {
+    let lines =
+        "[saga.mail]\non = 'order.placed'\nsteps = [{ name = 'mail', call = 'shipping:/mail' }]";
+    let world = World::new(lines).await;
+    world.is_heard().await;
+    world.tell("order.paid", "order-1", json!(1)).await;
+    let mut world = World::over(world.crash().await, &lines.replace("placed", "paid")).await;
+    world.is_quiet().await;
+    world.tell("order.paid", "order-2", json!(2)).await;
+    assert_eq!(world.asks("/mail").await.body()["input"]["subject"], "order-2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expected_event_has_the_correlation_or_the_subject_of_the_first() {
+    let lines = "[saga.order]\non = 'order.placed'\nexpect = ['order.paid', 'order.shipped']";
+    let world = World::new(lines).await;
+    world.is_heard().await;
+    world.tell_of("order.placed", "orders/5", "request-1").await;
+    world.is_there("order.request-1").await;
+    world.tell_of("order.paid", "payments/9", "request-1").await;
+    let world = World::over(world.crash().await, lines).await;
+    world.tell_of("order.shipped", "orders/5", "request-2").await;
+    assert_eq!(world.end("order.request-1").await["state"], "done");
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_saga_publishes_has_the_subject_that_it_began_with() {
+    let lines = "[saga.kid]\nsteps = [{ name = 'tell', publish = 'order.packed' }]\n\
+        [saga.pay]\non = 'order.placed'\n\
+        steps = [{ name = 'tell', publish = 'order.paid' }, { name = 'kid', saga = 'kid' }]";
+    let mut world = World::new(lines).await;
+    world.is_heard().await;
+    world.tell("order.placed", "orders/8", json!(1)).await;
+    world.begin("pay", "ann@example.com", json!(1)).await.unwrap();
+    world.is_quiet().await;
+    assert_eq!(world.stream("orders/8").await, ["order.placed", "order.paid", "order.packed"]);
+    assert_eq!(world.stream("ann@example.com").await, ["order.paid", "order.packed"]);
+}
+
+#[test]
+fn a_saga_that_events_would_begin_without_end_is_refused() {
+    let is_refused = |lines: &str| {
+        let text = format!("app = 'shop'\nservice.stock = {{ run = 'x' }}\n{lines}");
+        let problems = parse(&text, Path::new("/app.toml"), &Options::default()).err();
+        problems.inspect(|all| assert!(all[0].message.contains("without end"), "{all:?}")).is_some()
+    };
+    let saga = |name: &str, on: &str, step: &str| {
+        format!("[saga.{name}]\non = '{on}'\nsteps = [{{ name = 's', {step} }}]\n")
+    };
+    let ping = saga("a", "ping", "publish = 'pong'");
+    assert!(is_refused(&(ping.clone() + &saga("b", "pong", "publish = 'ping'"))));
+    assert!(is_refused(&(ping.clone() + &saga("b", "pong", "saga = 'a'"))));
+    assert!(is_refused(&(ping.clone() + &saga("b", "synod.saga.done", "publish = 'ping'"))));
+    assert!(!is_refused(&(ping.clone() + &saga("b", "pong", "publish = 'pong'"))));
+    let slow = saga("b", "pong", "sleep = '1s' }, { name = 't', publish = 'ping'");
+    assert!(!is_refused(&(ping + &slow)));
 }

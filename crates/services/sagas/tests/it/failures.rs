@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use serde_json::json;
 use synod_caller::{Answer, Body};
-use synod_sagas::Decision;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::world::{CHECKOUT, World, outline};
 
 #[tokio::test(start_paused = true)]
-async fn what_was_asked_is_asked_again_by_the_next_daemon_with_the_same_inputs() {
+async fn s21_what_was_asked_is_asked_again_by_the_next_daemon_with_the_same_inputs() {
     let mut world = World::new(CHECKOUT).await;
     let id = world.begin("checkout", "7", json!({ "total": 9 })).await.unwrap();
     world.serve(&["/reservations"]).await;
@@ -28,7 +27,7 @@ async fn what_was_asked_is_asked_again_by_the_next_daemon_with_the_same_inputs()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_saga_goes_on_as_it_began_when_the_manifest_changes() {
+async fn s14_a_saga_goes_on_as_it_began_when_the_manifest_changes() {
     let mut world = World::new(CHECKOUT).await;
     let id = world.begin("checkout", "7", json!(1)).await.unwrap();
     world.serve(&["/reservations"]).await;
@@ -45,7 +44,7 @@ async fn a_saga_goes_on_as_it_began_when_the_manifest_changes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_not_let_in_is_asked_less_and_less_often() {
+async fn s20_who_is_not_let_in_is_asked_less_and_less_often() {
     let mut world = World::new(CHECKOUT).await;
     let id = world.begin("checkout", "7", json!(1)).await.unwrap();
     let (began, mut attempts) = (Instant::now(), 0);
@@ -84,7 +83,7 @@ async fn a_service_that_is_away_is_waited_for_and_not_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_saga_with_a_long_answer_holds_up_no_other() {
+async fn s15_one_saga_with_a_long_answer_holds_up_no_other() {
     let mut world = World::new(CHECKOUT).await;
     let id = world.begin("checkout", "7", json!(1)).await.unwrap();
     let answer =
@@ -180,31 +179,6 @@ async fn answers_that_are_too_long_together_are_left_out_and_the_saga_goes_on() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_nested_saga_that_never_began_is_undone_and_does_not_begin() {
-    let lines = "[saga.hold]\nsteps = [{ name = 'take', call = 'stock:/take', undo = 'stock:/put' }]\n\
-        [saga.buy]\nsteps = [{ name = 'ask', call = 'payment:/ask', undo = 'payment:/drop' },\n\
-        { name = 'hold', saga = 'hold' }]";
-    let mut world = World::new(lines).await;
-    let id = world.begin("buy", "1", json!(1)).await.unwrap();
-    let ask = world.asks("/ask").await;
-    let app = world.app.clone();
-    let mut without = app.clone();
-    without.sagas.clear();
-    world.apply(without).await;
-    sleep(Duration::from_secs(1)).await;
-    ask.answer(200, "");
-    world.is_quiet().await;
-    let reason = world.show(&id).await["steps"][1]["reason"].to_string();
-    assert!(reason.contains("has no saga"), "{reason}");
-    world.decide(&id, Decision::Undo).await.unwrap();
-    world.serve(&["/drop"]).await;
-    assert_eq!(outline(&world.end(&id).await), "undone: ask=undone hold=undone");
-    world.apply(app).await;
-    world.is_quiet().await;
-    assert_eq!(world.stands("buy.1,hold").await, "undone:");
-}
-
-#[tokio::test(start_paused = true)]
 async fn many_that_wait_for_a_service_look_seldom_and_go_on_at_once() {
     let mut world =
         World::new("[saga.tip]\nsteps = [{ name = 'tip', call = 'payment:/tip' }]").await;
@@ -228,4 +202,63 @@ async fn many_that_wait_for_a_service_look_seldom_and_go_on_at_once() {
         world.serve(&["/tip"]).await;
     }
     assert!(back.elapsed() < Duration::from_secs(1), "{:?}", back.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_undo_that_fails_does_not_hide_why_the_step_was_refused() {
+    let mut world = World::new(CHECKOUT).await;
+    let id = world.begin("checkout", "7", json!(1)).await.unwrap();
+    world.asks("/reservations").await.answer(500, "");
+    world.asks("/reservations").await.answer(409, "sold out");
+    world.asks("/reservations/undo").await.answer(503, "busy");
+    world.serve(&["/reservations/undo"]).await;
+    let ended = world.end(&id).await;
+    assert_eq!(ended["why"], "reserve was refused: answered 409: sold out");
+    assert_eq!(ended["steps"][0]["reason"], "answered 409: sold out");
+}
+
+#[tokio::test(start_paused = true)]
+async fn s10_the_next_daemon_counts_attempts_on_and_keeps_the_pause() {
+    let mut world = World::new(CHECKOUT).await;
+    world.begin("checkout", "7", json!(1)).await.unwrap();
+    for _ in 0..8 {
+        world.asks("/reservations").await.answer(500, "");
+    }
+    let failed = Instant::now();
+    world.is_quiet().await;
+    let mut world = World::over(world.crash().await, CHECKOUT).await;
+    assert_eq!(world.asks("/reservations").await.header("synod-attempt"), "9");
+    assert!(failed.elapsed() > Duration::from_secs(25), "{:?}", failed.elapsed());
+}
+
+/// With fewer sagas than the case has: the bound does not depend on their number.
+#[tokio::test(start_paused = true)]
+async fn s23_a_new_daemon_asks_for_many_sagas_only_so_many_at_once() {
+    let lines = "[saga.tip]\nsteps = [{ name = 'tip', call = 'payment:/tip' }]";
+    let world = World::new(lines).await;
+    for key in 0..1024 {
+        world.begin("tip", &key.to_string(), json!(1)).await.unwrap();
+    }
+    let mut world = World::over(world.crash().await, lines).await;
+    for _ in 0..4 {
+        let mut asked = Vec::new();
+        while let Some(one) = world.soon().await {
+            asked.push(one);
+        }
+        assert_eq!(asked.len(), 256);
+        asked.into_iter().for_each(|one| one.answer(200, ""));
+    }
+    world.is_quiet().await;
+    assert_eq!(world.keys().await, Vec::<String>::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_attempt_has_the_same_body_whatever_is_answered_beside_it() {
+    let lines = "[saga.trip]\nsteps = [{ name = 'ask', call = 'payment:/ask' },\n\
+        { name = 'hotel', call = 'stock:/hotel' }, { name = 'car', call = 'stock:/car', after = ['ask'] }]";
+    let mut world = World::new(lines).await;
+    world.begin("trip", "1", json!(1)).await.unwrap();
+    world.serve(&["/ask", "/hotel"]).await;
+    world.asks("/car").await.answer(500, "");
+    assert_eq!(world.asks("/car").await.body()["steps"], json!({ "ask": { "did": "/ask" } }));
 }

@@ -1,14 +1,15 @@
-//! A store that fails for a while.
+//! A store that fails for a while, or at one write.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use synod_store::testing::MemoryStore;
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, LeaseId, LeaseStatus,
+    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, LeaseId, LeaseStatus, Op,
     RangeRequest, RangeResponse, RecordsRequest, RecordsResponse, Revision, Stats, Store, Txn,
     TxnResponse, Watch, WatchRequest,
 };
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mood {
@@ -24,9 +25,53 @@ pub(crate) enum Mood {
 pub(crate) struct Flaky {
     inner: MemoryStore,
     mood: watch::Sender<Mood>,
+    trap: Mutex<Option<Trap>>,
+}
+
+/// What a member takes in one write.
+const WRITE_BYTES: usize = 8 << 20;
+
+/// When a write is held.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Moment {
+    After,
+    Before,
+}
+
+/// A write that is held. It goes on when this is sent, and fails when this is dropped.
+pub(crate) type Held = oneshot::Sender<()>;
+
+struct Trap {
+    /// How many writes pass first.
+    left: usize,
+    moment: Moment,
+    sprung: oneshot::Sender<Held>,
+}
+
+impl Trap {
+    /// Whether the write goes on.
+    async fn hold(self) -> bool {
+        let (held, released) = oneshot::channel();
+        self.sprung.send(held).is_ok() && released.await.is_ok()
+    }
 }
 
 impl Flaky {
+    /// Holds a write of a saga, after so many others.
+    pub(crate) fn trap(&self, left: usize, moment: Moment) -> oneshot::Receiver<Held> {
+        let (sprung, held) = oneshot::channel();
+        *self.trap.lock().unwrap() = Some(Trap { left, moment, sprung });
+        held
+    }
+
+    fn trap_of(&self, txn: &Txn) -> Option<Trap> {
+        txn.compares.iter().find(|compare| format!("{:?}", compare.range).contains("sagas/"))?;
+        let mut trap = self.trap.lock().unwrap();
+        let sprung = trap.take_if(|trap| trap.left == 0);
+        trap.iter_mut().for_each(|trap| trap.left -= 1);
+        sprung
+    }
+
     pub(crate) fn be(&self, mood: Mood) {
         self.mood.send_replace(mood);
     }
@@ -37,6 +82,11 @@ impl Flaky {
             Mood::Mute | Mood::Well => Ok(()),
         }
     }
+}
+
+fn appended_len(op: &Op) -> usize {
+    let Op::Append(append) = op else { return 0 };
+    append.records.iter().map(|record| record.body.len()).sum()
 }
 
 fn away() -> Error {
@@ -59,7 +109,22 @@ impl Store for Flaky {
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<TxnResponse, Error>> {
         Box::pin(async move {
             self.reach()?;
+            let len = txn.then.iter().map(appended_len).sum();
+            if len > WRITE_BYTES {
+                return Err(Error::TooLarge { len, max: WRITE_BYTES });
+            }
+            let mut trap = self.trap_of(&txn);
+            if let Some(trap) = trap.take_if(|trap| trap.moment == Moment::Before)
+                && !trap.hold().await
+            {
+                return Err(away());
+            }
             let done = self.inner.txn(txn).await;
+            if let Some(trap) = trap
+                && !trap.hold().await
+            {
+                return Err(Error::Unknown { reason: "its answer was lost".into() });
+            }
             match *self.mood.borrow() {
                 Mood::Mute => Err(Error::Unknown { reason: "it says nothing".into() }),
                 Mood::Away | Mood::Well => done,

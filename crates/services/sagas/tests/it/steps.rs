@@ -50,7 +50,7 @@ async fn a_refused_step_has_the_others_undone_in_reverse() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_request_again_begins_nothing() {
+async fn s11_the_same_request_again_begins_nothing() {
     let mut world = World::new(CHECKOUT).await;
     let id = world.begin("checkout", "7", json!({ "a": 1, "b": 2 })).await.unwrap();
     let (again, other) = tokio::join!(
@@ -129,7 +129,7 @@ async fn one_event_is_for_one_step_also_in_the_next_daemon() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn steps_sleep_publish_and_wait_for_events() {
+async fn s17_steps_sleep_publish_and_wait_for_events() {
     let lines = "[saga.parcel]\ndeadline = '100h'\nsteps = [\n{ name = 'rest', sleep = '1h' },\n\
         { name = 'tell', publish = 'parcel.sent' },\n\
         { name = 'there', wait_for = 'parcel.delivered' },\n\
@@ -155,4 +155,23 @@ async fn steps_sleep_publish_and_wait_for_events() {
     let sent = Event::from_record(&found[2]).unwrap();
     assert_eq!(sent.subject(), Some("9"));
     assert_eq!(sent.attribute("correlationid").as_deref(), Some("parcel.9"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn s11_the_same_key_with_other_steps_is_refused() {
+    let mut world = World::new("").await;
+    let given = |call: &str| {
+        let saga = json!({ "steps": [{ "name": "pack", "call": call }] });
+        What::Given { name: "gift".into(), saga }
+    };
+    let id = world.begin_what(given("stock:/gifts"), "1", json!(1)).await.unwrap();
+    for has_ended in [false, true] {
+        if has_ended {
+            world.serve(&["/gifts"]).await;
+            world.end(&id).await;
+        }
+        assert_eq!(world.begin_what(given("stock:/gifts"), "1", json!(1)).await.unwrap(), id);
+        let other = world.begin_what(given("stock:/other"), "1", json!(1)).await;
+        assert!(matches!(other, Err(SagaError::Reused { .. })), "{other:?}");
+    }
 }

@@ -16,7 +16,7 @@ const NESTED: &str = "[saga.hold]\nsteps = [{ name = 'take', call = 'stock:/take
     [saga.buy]\nsteps = [{ name = 'hold', saga = 'hold' }, { name = 'pay', call = 'payment:/pay' }]";
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_fails_for_a_while_stops_no_saga() {
+async fn s22_a_store_that_fails_for_a_while_stops_no_saga() {
     for mood in [Mood::Away, Mood::Mute] {
         let store = Arc::new(Flaky::default());
         let lines = format!("{CHECKOUT}\n{NESTED}");
@@ -69,6 +69,7 @@ async fn a_saga_that_gets_stuck_while_the_store_fails_is_shown_and_told_of_once(
         sleep(Duration::from_secs(5)).await;
         assert_eq!(world.list(Some("stuck")).await, ["checkout.7 stuck"], "{mood:?}");
         assert_eq!(world.kinds().await, ["synod.saga.stuck"], "{mood:?}");
+        assert_eq!(world.stream("7").await, Vec::<String>::new(), "that one is the app's");
         world.decide(&id, Decision::Skip { step: None }).await.unwrap();
         world.serve(&["/reservations/undo"]).await;
         assert_eq!(world.end(&id).await["state"], "undone");
@@ -77,7 +78,7 @@ async fn a_saga_that_gets_stuck_while_the_store_fails_is_shown_and_told_of_once(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_saga_that_has_ended_leaves_no_key() {
+async fn s24_a_saga_that_has_ended_leaves_no_key() {
     let mut world = World::new(&format!("{CHECKOUT}\n{NESTED}")).await;
     let done = world.begin("checkout", "done", json!(1)).await.unwrap();
     world.serve(&["/reservations", "/charges", "/parcels"]).await;
@@ -149,4 +150,49 @@ async fn an_app_without_room_goes_on_with_its_sagas_when_there_is_some() {
     world.store.txn(Txn::new(vec![delete])).await.unwrap();
     world.serve(&["/charges", "/parcels"]).await;
     assert_eq!(world.end(&first).await["state"], "done");
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_that_do_not_fit_into_one_write_are_published_by_several() {
+    let step = |nth: u32| format!("{{ name = 's{nth}', publish = 'part.{nth}' }}");
+    let steps = (0..20).map(step).collect::<Vec<_>>().join(", ");
+    let lines = format!("[saga.long]\nsteps = [{steps}]");
+    let mut world = World::on(Arc::new(Flaky::default()), &lines).await;
+    let id = world.begin("long", "1", json!("a".repeat(450_000))).await.unwrap();
+    world.is_quiet().await;
+    assert_eq!(world.show(&id).await["state"], "done");
+    assert_eq!(world.stream("1").await, Vec::from_iter((0..20).map(|nth| format!("part.{nth}"))));
+}
+
+/// One that has no definitions of the sagas that it begins.
+const BARE: &str = r#"{"saga":{"name":"buy","deadline_ms":600000,"steps":[
+    {"name":"hold","action":{"saga":"hold"},"retry_ms":[200,30000],"timeout_ms":30000}]},
+    "input":1,"begun_ms":1700000000000,"from":0,
+    "steps":[{"stage":"running","since_ms":1700000000000,"told":{"begun_ms":1700000000000}}]}"#;
+
+async fn with_bare(lines: &str) -> World {
+    let world = World::new(lines).await;
+    let put = Put::new(world.keyspace().await, "sagas/buy.1", BARE);
+    world.store.txn(Txn::new(vec![Op::Put(put)])).await.unwrap();
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_without_nested_definitions_takes_them_from_the_manifest() {
+    let mut world = with_bare(NESTED).await;
+    world.serve(&["/take"]).await;
+    assert_eq!(outline(&world.end("buy.1").await), "done: hold=done");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_saga_that_never_began_is_undone_and_does_not_begin() {
+    let mut world = with_bare("").await;
+    world.is_quiet().await;
+    let reason = world.show("buy.1").await["steps"][0]["reason"].to_string();
+    assert!(reason.contains("has no saga"), "{reason}");
+    world.decide("buy.1", Decision::Undo).await.unwrap();
+    assert_eq!(outline(&world.end("buy.1").await), "undone: hold=undone");
+    let mut world = World::over(world.crash().await, NESTED).await;
+    world.is_quiet().await;
+    assert_eq!(world.stands("buy.1,hold").await, "undone:");
 }

@@ -31,13 +31,23 @@ struct Service {
     flaw: Flaw,
     made: u64,
     done: BTreeMap<String, Option<u64>>,
+    /// The sagas that have passed their pivot.
+    told: Vec<String>,
 }
 
 impl Service {
     fn answer(&mut self, to: &Listener, call: &Call) -> (u16, Option<String>, Value) {
         let saga = call.headers["synod-saga"].to_str().unwrap().to_owned();
         let known = self.done.get(&saga).copied();
+        if to.path == "/tell" {
+            self.told.push(saga);
+            return (204, None, Value::Null);
+        }
         if to.path == "/undo" {
+            // What is confirmed can't be cancelled.
+            if self.told.contains(&saga) {
+                return (409, None, json!("it is too late"));
+            }
             if self.flaw == Flaw::Strict && known.flatten().is_none() {
                 return (404, None, json!("there is none"));
             }
@@ -76,12 +86,9 @@ async fn tried(flaw: Flaw) -> Tried {
         { name = 'pay', call = 'bank:/do', undo = 'bank:/undo' }, { name = 'wait', sleep = '1h' },\n\
         { name = 'tell', call = 'bank:/tell', pivot = true } ]";
     let app = parse(text, Path::new("/app.toml"), &Options::default()).expect("a manifest");
-    let service = Mutex::new(Service { flaw, made: 0, done: BTreeMap::new() });
+    let service = Mutex::new(Service { flaw, made: 0, done: BTreeMap::new(), told: Vec::new() });
     let post: Post = Arc::new(move |_, to, call| {
-        let (status, location, body) = match &*to.path {
-            "/tell" => (204, None, Value::Null),
-            _ => service.lock().unwrap().answer(&to, &call),
-        };
+        let (status, location, body) = service.lock().unwrap().answer(&to, &call);
         let text = if body.is_null() { String::new() } else { body.to_string() };
         let body = Body::Whole(text.into());
         Box::pin(async move { Answer::Answered { status, retry_after: None, location, body } })
@@ -91,7 +98,7 @@ async fn tried(flaw: Flaw) -> Tried {
 
 #[tokio::test]
 async fn steps_that_do_harm_are_named() {
-    assert_eq!(tried(Flaw::None).await, Tried::default());
+    assert_eq!(tried(Flaw::None).await, Tried { unseen: vec!["tell".into()], ..Tried::default() });
     for (flaw, expect) in [
         (
             Flaw::Doubles,
@@ -109,7 +116,7 @@ async fn steps_that_do_harm_are_named() {
         (Flaw::Refuses, &["asked for again: answered 409: \"it is there already\""]),
         (Flaw::Strict, &["never done: answered 404", "undone twice: answered 404"]),
     ] {
-        let Tried { harms, failed } = tried(flaw).await;
+        let Tried { harms, failed, .. } = tried(flaw).await;
         assert_eq!((harms.len(), failed), (expect.len(), None), "{harms:?}");
         for ((step, how), expect) in harms.iter().zip(expect) {
             assert!(step == "pay" && how.contains(expect), "{how:?} has no {expect:?}");

@@ -13,8 +13,8 @@ use synod_manifest::{App, Listener, Options, parse};
 use synod_sagas::{Begin, Decision, SagaError, Sagas, What, Which};
 use synod_store::testing::MemoryStore;
 use synod_store::{
-    Append, BoxFuture, Consistency, KeyRange, KeyspaceId, Op, Pick, Position, RangeRequest,
-    RecordsRequest, Store, Txn,
+    Append, Appended, BoxFuture, Consistency, KeyRange, KeyspaceId, Op, Pick, Position,
+    RangeRequest, RecordsRequest, Store, Txn,
 };
 use synod_task::Tasks;
 use tokio::sync::{mpsc, oneshot};
@@ -201,6 +201,22 @@ impl World {
         self.store.txn(Txn::new(vec![Op::Append(append)])).await.unwrap();
     }
 
+    /// Publishes an event with a subject and a `correlationid`.
+    pub(crate) async fn tell_of(&self, kind: &str, subject: &str, correlation: &str) {
+        let event = Event::new(&format!("{kind}/{subject}"), "/test", kind).unwrap();
+        let event = event.with("subject", subject).unwrap();
+        let event = event.with("correlationid", correlation).unwrap();
+        let append = Append::new(self.keyspace().await, event.stream(), vec![event.to_record()]);
+        self.store.txn(Txn::new(vec![Op::Append(append)])).await.unwrap();
+    }
+
+    /// The types of the events in a stream.
+    pub(crate) async fn stream(&self, name: &str) -> Vec<String> {
+        let records = self.records().await.into_iter();
+        let records = records.filter(|one| *one.stream == *name.as_bytes());
+        records.map(|one| one.record.kind.to_text_lossy()).collect()
+    }
+
     /// All keys that the app has.
     pub(crate) async fn keys(&self) -> Vec<String> {
         let request = RangeRequest::new(self.keyspace().await, KeyRange::all());
@@ -210,10 +226,13 @@ impl World {
 
     /// The types of all events that the app has.
     pub(crate) async fn kinds(&self) -> Vec<String> {
+        self.records().await.iter().map(|one| one.record.kind.to_text_lossy()).collect()
+    }
+
+    async fn records(&self) -> Vec<Arc<Appended>> {
         let (keyspace, pick) = (self.keyspace().await, Pick::After(Position::ZERO));
-        let request = RecordsRequest { keyspace, pick, bytes_max: 1 << 20, wait: Duration::ZERO };
-        let found = self.store.records(request, Consistency::Linearizable).await.unwrap();
-        found.records.iter().map(|one| one.record.kind.to_text_lossy()).collect()
+        let request = RecordsRequest { keyspace, pick, bytes_max: 64 << 20, wait: Duration::ZERO };
+        self.store.records(request, Consistency::Linearizable).await.unwrap().records
     }
 
     /// Waits until there is a saga.
@@ -274,6 +293,11 @@ impl World {
     pub(crate) async fn is_quiet(&mut self) {
         let more = timeout(Duration::from_secs(20), self.asked.recv()).await;
         assert_eq!(more.ok().flatten().map(|asked| asked.to.path), None);
+    }
+
+    /// The next request, if one comes soon.
+    pub(crate) async fn soon(&mut self) -> Option<Asked> {
+        timeout(Duration::from_secs(40), self.asked.recv()).await.ok().flatten()
     }
 
     /// The daemon dies.

@@ -73,7 +73,8 @@ pub(super) async fn are_safe(
             terminal.data(&format!("{name}: no step calls a service, so nothing was tried"))?;
             continue;
         }
-        let Tried { harms, failed } = try_out(app, saga, input, Arc::clone(&post), differ).await;
+        let Tried { harms, unseen, failed } =
+            try_out(app, saga, input, Arc::clone(&post), differ).await;
         for (step, how) in &harms {
             terminal.data(&format!("{name}: {step} {how}"))?;
         }
@@ -84,6 +85,13 @@ pub(super) async fn are_safe(
         if harms.is_empty() && failed.is_none() {
             let text = "asked twice, too late and after its undo, each service answered as if once";
             terminal.data(&format!("{name}: {text}"))?;
+        }
+        if !unseen.is_empty() {
+            let steps = unseen.join(" and ");
+            terminal.data(&format!(
+                "{name}: the answers of {steps} name nothing, so only their status was compared, and \
+                 work that is done twice is not seen; answer with the id of what was made"
+            ))?;
         }
         are_safe &= harms.is_empty() && failed.is_none();
     }
