@@ -224,6 +224,9 @@ struct Details {
     answer: Option<Box<RawValue>>,
     input: Option<Box<RawValue>>,
     reason: Option<String>,
+    /// Whether a retry asks where the present manifest says.
+    #[serde(default)]
+    renew: bool,
 }
 
 async fn decide(
@@ -232,7 +235,7 @@ async fn decide(
     Path(Deciding { saga, decision }): Path<Deciding>,
     Body(details): Body<Details>,
 ) -> Result<Response, Problem> {
-    let Details { step, answer: given, input, reason } = details;
+    let Details { step, answer: given, input, reason, renew } = details;
     let extra = match decision {
         Verb::Approve => input.is_some() || reason.is_some(),
         Verb::Refuse => input.is_some() || given.is_some(),
@@ -242,9 +245,9 @@ async fn decide(
             step.is_some() || input.is_some() || given.is_some() || reason.is_some()
         }
     };
-    if extra {
-        let detail = "approve takes `step` and `answer`, refuse `step` and `reason`, retry `step` and `input`, skip \
-             `step`, and the others take nothing";
+    if extra || (renew && !matches!(decision, Verb::Retry)) {
+        let detail = "approve takes `step` and `answer`, refuse `step` and `reason`, retry `step`, `input` and \
+             `renew`, skip `step`, and the others take nothing";
         return Err(Problem::new(Kind::InvalidBody, detail));
     }
     let decision = match decision {
@@ -255,6 +258,9 @@ async fn decide(
         Verb::Skip => Decision::Skip { step },
         Verb::Undo => Decision::Undo,
     };
+    if renew {
+        api.sagas().renew(&whose.app, whose.keyspace, &saga).await?;
+    }
     api.sagas().decide(whose.keyspace, &saga, &decision).await?;
     answer(&api, &whose, &saga, Duration::ZERO).await
 }

@@ -1,5 +1,6 @@
 //! `synod saga …`: what several services do together, how it stands, and what people decide about it.
 
+mod json;
 mod shown;
 
 use std::time::{Duration, Instant};
@@ -7,14 +8,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
 use http::Method;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::event::Asked;
 use super::{Output, Session};
 use crate::client::escaped;
 use crate::outcome::{Exit, Failure, exit_of};
+use json::indented;
 use shown::Saga;
 
 /// From one look at a saga that is waited for to the next.
@@ -102,6 +104,9 @@ enum SagaVerb {
         /// What services are given from now on, as JSON
         #[arg(long, value_name = "JSON", value_parser = json_value)]
         input: Option<Box<RawValue>>,
+        /// Take `call` and `undo` of its steps from the manifest as it is now
+        #[arg(long)]
+        renew: bool,
     },
     /// Go on without a step, or without its undoing
     Skip {
@@ -128,6 +133,22 @@ struct Which {
     /// The step [default: the one that it can be]
     #[arg(long, value_name = "NAME")]
     step: Option<String>,
+}
+
+/// What goes with a decision. JSON stays as it was typed, since numbers may have more digits than a float.
+#[derive(Default, Serialize)]
+struct Details<'a> {
+    step: Option<&'a str>,
+    answer: Option<&'a RawValue>,
+    input: Option<&'a RawValue>,
+    reason: Option<&'a str>,
+    renew: bool,
+}
+
+impl Which {
+    fn details(&self) -> Details<'_> {
+        Details { step: self.step.as_deref(), ..Details::default() }
+    }
 }
 
 fn json_value(text: &str) -> Result<Box<RawValue>, Failure> {
@@ -161,42 +182,48 @@ async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit>
             return list(session, asked, &path, args.output).await;
         }
         SagaVerb::Show { id } => {
-            let saga: Value = asked.get(&format!("/sagas/{}", escaped(id))).await?;
-            return print(session, asked, saga, args.output).await;
+            let saga: Box<RawValue> = asked.get(&format!("/sagas/{}", escaped(id))).await?;
+            return print(session, asked, &saga, args.output).await;
         }
         SagaVerb::Start { saga, input, key, wait } => {
             let saga = start(asked, saga, key.as_deref(), input, *wait).await?;
-            if saga["ended_ms"].is_null() {
-                let id = saga["id"].as_str().unwrap_or_default();
+            if let Saga { id, ended_ms: None, .. } = Saga::read(&saga)? {
                 let message = format!("it goes on; `synod saga show {id}` shows how it stands");
                 session.terminal.say(&message);
             }
-            return print(session, asked, saga, args.output).await;
+            return print(session, asked, &saga, args.output).await;
         }
         SagaVerb::Approve { which, answer } => {
-            (&which.id, "approve", json!({ "step": which.step, "answer": answer }))
+            (&which.id, "approve", Details { answer: answer.as_deref(), ..which.details() })
         }
         SagaVerb::Refuse { which, reason } => {
-            (&which.id, "refuse", json!({ "step": which.step, "reason": reason }))
+            (&which.id, "refuse", Details { reason: reason.as_deref(), ..which.details() })
         }
-        SagaVerb::Retry { which, input } => {
-            (&which.id, "retry", json!({ "step": which.step, "input": input }))
-        }
-        SagaVerb::Skip { which } => (&which.id, "skip", json!({ "step": which.step })),
-        SagaVerb::Undo { id } => (id, "undo", json!({})),
-        SagaVerb::GiveUp { id } => (id, "give-up", json!({})),
+        SagaVerb::Retry { which, input, renew } => (
+            &which.id,
+            "retry",
+            Details { input: input.as_deref(), renew: *renew, ..which.details() },
+        ),
+        SagaVerb::Skip { which } => (&which.id, "skip", which.details()),
+        SagaVerb::Undo { id } => (id, "undo", Details::default()),
+        SagaVerb::GiveUp { id } => (id, "give-up", Details::default()),
     };
     let path = format!("/sagas/{}/{verb}", escaped(id));
-    let saga: Value = asked.call(Method::POST, &path, Some(&details)).await?;
+    let saga: Box<RawValue> = asked.call(Method::POST, &path, Some(&details)).await?;
     if !asked.is_there {
         let message = format!("{} does not run; its sagas go on when it does", asked.app);
         session.terminal.say(&message);
     }
+    let what = if matches!(args.verb, SagaVerb::GiveUp { .. }) {
+        "ends as it is"
+    } else {
+        "goes on by that"
+    };
     match args.output {
-        Output::Json => session.terminal.data(&serde_json::to_string_pretty(&saga)?)?,
-        Output::Table => session
-            .terminal
-            .say(&format!("saga {id} goes on by that; `synod saga show {id}` shows it")),
+        Output::Json => session.terminal.data(&indented(&saga))?,
+        Output::Table => {
+            session.terminal.say(&format!("saga {id} {what}; `synod saga show {id}` shows it"))
+        }
     }
     Ok(Exit::Done)
 }
@@ -208,13 +235,13 @@ async fn start(
     key: Option<&str>,
     input: &RawValue,
     wait: Duration,
-) -> Result<Value> {
+) -> Result<Box<RawValue>> {
     let path = format!("/sagas/{}", escaped(saga));
     let until = Instant::now() + wait;
     // With a key the request can be sent again when nobody knows what became of it.
     let key = key.map_or_else(new_key, |key| Ok(key.to_owned()))?;
     let keyed = asked.keyed(&key);
-    let mut begun: Value = loop {
+    let mut begun: Box<RawValue> = loop {
         match keyed.call(Method::POST, &path, Some(&input)).await {
             Err(error) if exit_of(&error) == Exit::Unreachable && Instant::now() < until => {
                 sleep(PAUSE).await;
@@ -227,8 +254,8 @@ async fn start(
             begun => break begun?,
         }
     };
-    let id = begun["id"].as_str().unwrap_or_default().to_owned();
-    while begun["ended_ms"].is_null() && Instant::now() < until {
+    let id = Saga::read(&begun)?.id;
+    while Saga::read(&begun)?.ended_ms.is_none() && Instant::now() < until {
         let left = until.saturating_duration_since(Instant::now()).min(WAIT_MAX);
         let left = humantime::format_duration(Duration::from_millis(left.as_millis() as u64 + 1));
         let left = left.to_string().replace(' ', "");
@@ -247,14 +274,18 @@ fn new_key() -> Result<String> {
 }
 
 async fn list(session: &Session, asked: &Asked, path: &str, output: Output) -> Result<Exit> {
-    let answer: Value = asked.get(path).await?;
+    #[derive(Deserialize)]
+    struct Listed {
+        sagas: Box<RawValue>,
+    }
+    let Listed { sagas } = asked.get(path).await?;
     let terminal = &session.terminal;
     if output == Output::Json {
-        terminal.data(&serde_json::to_string_pretty(&answer["sagas"])?)?;
+        terminal.data(&indented(&sagas))?;
         return Ok(Exit::Done);
     }
     let sagas: Vec<Saga> =
-        serde_json::from_value(answer["sagas"].clone()).context("the list is not understood")?;
+        serde_json::from_str(sagas.get()).context("the list is not understood")?;
     match sagas.is_empty() {
         true => terminal.say(&format!("{} has no such sagas", asked.app)),
         false => terminal.data(&shown::table(sagas, terminal))?,
@@ -263,19 +294,21 @@ async fn list(session: &Session, asked: &Asked, path: &str, output: Output) -> R
 }
 
 /// Prints a saga. Who waits for the end of one learns from the exit code whether it was done.
-async fn print(session: &Session, asked: &Asked, saga: Value, output: Output) -> Result<Exit> {
+async fn print(session: &Session, asked: &Asked, json: &RawValue, output: Output) -> Result<Exit> {
     let terminal = &session.terminal;
-    let exit = match saga["state"].as_str() {
-        Some("given-up" | "undone") => Exit::Failed,
-        Some("done") => Exit::Done,
+    let saga = Saga::read(json)?;
+    let exit = match &*saga.state {
+        "given-up" | "undone" => Exit::Failed,
+        "done" => Exit::Done,
         _ => Exit::TimedOut,
     };
     match output {
-        Output::Json => terminal.data(&serde_json::to_string_pretty(&saga)?)?,
-        Output::Table => {
-            let saga: Saga = serde_json::from_value(saga).context("the saga is not understood")?;
-            terminal.data(&saga.told(session, &asked.app).await?)?;
-        }
+        Output::Json => terminal.data(&indented(json))?,
+        Output::Table => terminal.data(&saga.told(session, &asked.app).await?)?,
+    }
+    if saga.state == "stuck" && output == Output::Table {
+        let id = &saga.id;
+        terminal.say(&format!("decide by `synod saga retry {id}`, or `skip`, `undo` or `give-up`"));
     }
     Ok(exit)
 }

@@ -168,6 +168,7 @@ fn steps_that_are_not_safe_to_repeat_are_named() {
     let safe = test(BANK, r#"checkout={"total":9}"#);
     safe.expect_code(0);
     assert!(safe.stdout().contains("each service answered as if once"), "{}", safe.stdout());
+    assert!(safe.stdout().contains("reserve and pay name nothing"), "{}", safe.stdout());
     let refused = test(BANK, r#"checkout={"total":900}"#);
     refused.expect_code(1);
     assert!(refused.stdout().contains("pay can't be tried: answered 402"), "{}", refused.stdout());
@@ -180,4 +181,34 @@ fn steps_that_are_not_safe_to_repeat_are_named() {
     harmful.expect_code(1);
     assert!(harmful.stdout().contains("reserve was done twice: `box` was"), "{}", harmful.stdout());
     home.run(["test", &manifest, "--saga", "checkot"]).expect_code(3);
+}
+
+#[test]
+fn a_pivot_is_not_held_for_a_service_that_does_not_listen() {
+    let app = r#"
+app = "shop"
+service.post = { run = "sleep 600", ports.http = "auto", health.ready = "exec:true" }
+saga.send = { deadline = "1s", steps = [{ name = "ship", call = "post:/", pivot = true, timeout = "500ms" }] }
+"#;
+    let home = Home::new();
+    home.up(&home.manifest("app.toml", app));
+    let undone = json_of(&home, &["saga", "start", "send", "--wait", "8s"], 1);
+    assert_eq!(undone["why"], "it was not done within 1s");
+    assert_eq!(undone["steps"][0]["attempts"], 0);
+}
+
+#[test]
+fn numbers_keep_all_their_digits() {
+    const LONG: &str = "123456789012345678901234";
+    let home = shop();
+    let start = ["saga", "start", "refund", "--key", "1", "--input", "0.1234567890123456789012"];
+    home.run(start.iter().chain(&["--wait", "0s"])).expect_code(5);
+    // It is refused until the step has begun.
+    let approve = ["saga", "approve", "refund.1", "--answer", LONG, "--output", "json"];
+    let approved = (0..100).map(|_| home.run(approve).stdout()).find(|out| !out.is_empty());
+    assert!(approved.expect("it is approved").contains(LONG));
+    for args in [&start[..], &["saga", "show", "refund.1"], &["saga", "ls", "--output", "json"]] {
+        let out = home.run(args).stdout();
+        assert!(out.contains(LONG) && out.contains(start[6]), "{args:?}: {out}");
+    }
 }

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use synod_agent::log::{LogLine, LogQuery, LogReader};
 
+use super::json::compact;
 use crate::command::Session;
 use crate::log_lines::{moment_ms, shown};
 use crate::terminal::{Terminal, Tone, printable};
@@ -20,11 +21,12 @@ const LINES_AFTER_MS: u64 = 1000;
 /// What the API says of a saga.
 #[derive(Debug, Deserialize)]
 pub(super) struct Saga {
-    id: String,
-    state: String,
+    pub(super) id: String,
+    pub(super) state: String,
     why: Option<String>,
     begun_ms: u64,
-    ended_ms: Option<u64>,
+    deadline_ms: Option<u64>,
+    pub(super) ended_ms: Option<u64>,
     input: Box<RawValue>,
     steps: Vec<Step>,
 }
@@ -85,6 +87,10 @@ fn is_over(state: &str) -> bool {
 }
 
 impl Saga {
+    pub(super) fn read(json: &RawValue) -> Result<Self> {
+        serde_json::from_str(json.get()).context("the saga is not understood")
+    }
+
     /// All of it, with what services printed that names it.
     pub(super) async fn told(&self, session: &Session, app: &str) -> Result<String> {
         let terminal = &session.terminal;
@@ -97,7 +103,11 @@ impl Saga {
         let ended =
             self.ended_ms.map(|ended_ms| format!(", took {}", took(self.begun_ms, ended_ms)));
         row("began", (moment_ms(self.begun_ms) + &ended.unwrap_or_default()).into());
-        row("input", printable(self.input.get(), false).into());
+        if let Some(deadline_ms) = self.deadline_ms {
+            let after = took(self.begun_ms, deadline_ms);
+            row("deadline", format!("{}, after {after}", moment_ms(deadline_ms)).into());
+        }
+        row("input", printable(&compact(&self.input), false).into());
         let width = painted.data_width();
         let mut lines = head.lines(&painted, width).split_off(1);
         lines.push(String::new());
@@ -118,8 +128,7 @@ impl Saga {
                 said += &format!("; again at {}", moment_ms(next_ms));
             }
             if said.is_empty() {
-                said =
-                    step.answer.as_ref().map_or_else(String::new, |answer| answer.get().to_owned());
+                said = step.answer.as_deref().map_or_else(String::new, compact);
             }
             table.row([
                 Cell::whole(&*step.name),
