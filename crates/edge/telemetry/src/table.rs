@@ -91,15 +91,20 @@ impl Table {
         self.state.lock().full.front().cloned()
     }
 
-    /// The oldest full rows are on disk now, or lost when there is no block.
+    /// The oldest full rows are on disk now. Without a block they are lost, unless they were sealed early: then
+    /// they are open again.
     pub(crate) fn written(&self, block: Option<Block>) {
         let mut state = self.state.lock();
         let rows = state.full.pop_front().expect("the writer alone takes them away");
         state.waiting_bytes -= bytes(&rows);
         match block {
             Some(block) => state.blocks.push(Arc::new(block)),
-            None => {
+            None if rows.is_full() => {
                 self.dropped.fetch_add(rows.len() as u64, Relaxed);
+            }
+            None => {
+                drop(state);
+                self.add(&rows);
             }
         }
     }
@@ -146,9 +151,12 @@ impl Table {
         sources
     }
 
-    /// When the oldest rows on disk were written.
+    /// The time of the oldest row.
     pub(crate) fn oldest_us(&self) -> Option<u64> {
-        self.state.lock().blocks.first().map(|block| block.head.written_us)
+        let state = self.state.lock();
+        let on_disk = state.blocks.iter().map(|block| block.head.at_us_min);
+        let in_memory = state.full.iter().map(|rows| &**rows).chain([&state.open]);
+        on_disk.chain(in_memory.flat_map(|rows| rows.columns.at_us.iter().copied())).min()
     }
 }
 

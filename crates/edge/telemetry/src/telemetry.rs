@@ -10,7 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::{self, Plotting, Summing};
-use crate::files::Files;
+use crate::doubles::Doubles;
+use crate::files::{Bounds, Files};
 use crate::intake::Intake;
 use crate::names::{self, Names};
 use crate::rows::Rows;
@@ -29,7 +30,10 @@ const LOGS: (usize, usize) = (200, 5_000);
 const METRICS: (usize, usize) = (2_000, 20_000);
 const EVENTS: (usize, usize) = (200, 5_000);
 
-/// A trace is given back with so many of its spans.
+/// A page has so many more than its limit when they are of its last microsecond.
+const TIES_MAX: usize = 5_000;
+
+/// A trace is given back with so many of its spans, the first ones.
 const SPANS_MAX: usize = 10_000;
 
 /// What happened on a node. Clones are the same; what came is written when the last one goes.
@@ -59,11 +63,17 @@ pub struct Options {
     pub bytes_max: u64,
     /// For how long.
     pub age_max: Duration,
+    /// What is left to others on the disk. The timeline takes from it: it is small, and tells that the disk is full.
+    pub free_bytes_min: u64,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { bytes_max: 1 << 30, age_max: Duration::from_secs(7 * 24 * 60 * 60) }
+        Self {
+            bytes_max: 1 << 30,
+            age_max: Duration::from_secs(7 * 24 * 60 * 60),
+            free_bytes_min: 512 << 20,
+        }
     }
 }
 
@@ -81,12 +91,25 @@ pub enum OpenError {
     },
 }
 
+/// One of the things that are kept, each in its share of the space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    /// The timeline.
+    Events,
+    /// Log records of SDKs.
+    Logs,
+    /// Metrics.
+    Metrics,
+    /// Traces.
+    Spans,
+}
+
 /// What is kept, and what is not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Usage {
     /// Bytes on disk.
     pub bytes: u64,
-    /// When the oldest of what is kept came.
+    /// The time of the oldest that is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_us: Option<u64>,
     /// How much was dropped for want of room in memory or on disk since the start.
@@ -103,21 +126,26 @@ impl Telemetry {
         let age_us_max = u64::try_from(options.age_max.as_micros()).unwrap_or(u64::MAX);
         let mut parts = Vec::new();
         // Each signal has its share, so that many spans drive no event away.
-        let mut signal = |name: &str, sixteenths: u64| -> Result<Signal, OpenError> {
-            let directory = directory.join(name);
-            Files::prepare(&directory)?;
-            let signal = Signal { table: Arc::default(), bytes: Arc::default() };
-            parts.push(Part {
-                table: Arc::clone(&signal.table),
-                directory,
-                bytes_max: options.bytes_max / 16 * sixteenths,
-                age_us_max,
-                bytes: Arc::clone(&signal.bytes),
-            });
-            Ok(signal)
-        };
-        let (spans, logs) = (signal("spans", 9)?, signal("logs", 4)?);
-        let (metrics, events) = (signal("metrics", 2)?, signal("events", 1)?);
+        let mut signal =
+            |name: &str, sixteenths: u64, free_bytes_min: u64| -> Result<Signal, OpenError> {
+                let directory = directory.join(name);
+                Files::prepare(&directory)?;
+                let signal = Signal { table: Arc::default(), bytes: Arc::default() };
+                parts.push(Part {
+                    table: Arc::clone(&signal.table),
+                    directory,
+                    bounds: Bounds {
+                        bytes_max: options.bytes_max / 16 * sixteenths,
+                        age_us_max,
+                        free_bytes_min,
+                    },
+                    bytes: Arc::clone(&signal.bytes),
+                });
+                Ok(signal)
+            };
+        let free = options.free_bytes_min;
+        let (spans, logs) = (signal("spans", 9, free)?, signal("logs", 4, free)?);
+        let (metrics, events) = (signal("metrics", 2, free)?, signal("events", 1, 0)?);
         let pace = Arc::new(Pace::default());
         let paced = Arc::clone(&pace);
         let writer = thread::Builder::new()
@@ -193,12 +221,17 @@ impl Telemetry {
             ..Want::default()
         };
         let sources = self.sources(&self.shared.spans);
-        let enough = Enough { hits: limit(query.limit, TRACES), by_trace: true };
+        let enough = Enough { hits: limit(query.limit, TRACES), ties: TIES_MAX, by_trace: true };
         let Found { hits, is_cut, searched_since_us } = search::search(&sources, &want, enough)?;
         let wanted: HashSet<_> = hits.iter().map(|hit| hit.trace).collect();
         let mut summaries: HashMap<[u8; 16], Summing> = HashMap::new();
-        search::traces(&sources, &wanted, |columns, row| {
-            summaries.entry(columns.trace[row]).or_insert_with(Summing::new).add(columns, row);
+        let mut doubles = Doubles::default();
+        search::traces(&sources, &wanted, |columns, hit| {
+            summaries.entry(hit.trace).or_insert_with(Summing::new).add(columns, hit.row);
+            doubles.add(columns, hit);
+        })?;
+        doubles.find(&sources, |columns, hit| {
+            summaries.entry(hit.trace).and_modify(|summing| summing.uncount(columns, hit.row));
         })?;
         let summary = |hit: &Hit| Some(summaries.remove(&hit.trace)?.summary(hit.trace));
         let next_until_us = hits.last().filter(|_| is_cut).map(|hit| hit.at_us);
@@ -214,9 +247,8 @@ impl Telemetry {
     /// # Errors
     /// When a file can't be read.
     pub fn trace(&self, id: TraceId) -> Result<Option<Trace>, QueryError> {
-        let want = Want { trace: Some(id.0), ..Want::default() };
         let sources = self.sources(&self.shared.spans);
-        let found = search::search(&sources, &want, Enough { hits: SPANS_MAX, by_trace: false })?;
+        let found = search::first_of_trace(&sources, id.0, SPANS_MAX)?;
         let mut spans = Vec::new();
         search::read(&sources, &found.hits, |_, columns, hit, message| {
             spans.extend(answer::span(columns, hit, message));
@@ -260,7 +292,7 @@ impl Telemetry {
             ..Want::default()
         };
         let sources = self.sources(&self.shared.logs);
-        let enough = Enough { hits: limit(query.limit, LOGS), by_trace: false };
+        let enough = Enough { hits: limit(query.limit, LOGS), ties: TIES_MAX, by_trace: false };
         let Found { hits, is_cut, searched_since_us } = search::search(&sources, &want, enough)?;
         let mut logs = Vec::new();
         search::read(&sources, &hits, |_, columns, hit, message| {
@@ -284,7 +316,7 @@ impl Telemetry {
             ..Want::default()
         };
         let sources = self.sources(&self.shared.metrics);
-        let enough = Enough { hits: limit(query.limit, METRICS), by_trace: false };
+        let enough = Enough { hits: limit(query.limit, METRICS), ties: 0, by_trace: false };
         let hits = search::search(&sources, &want, enough)?.hits;
         let mut plotting = Plotting::default();
         search::read(&sources, &hits, |_, columns, hit, message| {
@@ -307,7 +339,7 @@ impl Telemetry {
             ..Want::default()
         };
         let sources = self.sources(&self.shared.events);
-        let enough = Enough { hits: limit(query.limit, EVENTS), by_trace: false };
+        let enough = Enough { hits: limit(query.limit, EVENTS), ties: 0, by_trace: false };
         let hits = search::search(&sources, &want, enough)?.hits;
         let mut events = Vec::new();
         search::read(&sources, &hits, |_, _, _, message| {
@@ -326,6 +358,18 @@ impl Telemetry {
             oldest_us: signals.iter().filter_map(|signal| signal.table.oldest_us()).min(),
             dropped: signals.iter().map(|signal| signal.table.dropped.load(Relaxed)).sum(),
         }
+    }
+
+    /// The same with the oldest of one share: events outlast spans by days.
+    #[must_use]
+    pub fn usage_with_oldest_of(&self, share: Share) -> Usage {
+        let signal = match share {
+            Share::Events => &self.shared.events,
+            Share::Logs => &self.shared.logs,
+            Share::Metrics => &self.shared.metrics,
+            Share::Spans => &self.shared.spans,
+        };
+        Usage { oldest_us: signal.table.oldest_us(), ..self.usage() }
     }
 
     fn sources(&self, signal: &Signal) -> Vec<crate::table::Source> {

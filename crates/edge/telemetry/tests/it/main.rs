@@ -3,4 +3,6 @@
 mod bounds;
 mod directory;
 mod finding;
+mod paging;
+mod showing;
 mod world;
