@@ -5,6 +5,7 @@ mod failing;
 mod logged;
 mod past;
 mod request;
+mod sagas;
 mod trace;
 
 use anyhow::Result;
@@ -70,10 +71,13 @@ pub(crate) async fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
         }
         Some(word) => {
             let (app, service) = ps::find(&client, word).await?;
-            let mut facts =
-                facts::of_apps(&client, &reader, &client.apps(Some(&app)).await?).await?;
+            let apps = client.apps(Some(&app)).await?;
+            let mut facts = facts::of_apps(&client, &reader, &apps).await?;
             failing::add(&client, &reader, &mut facts, service.as_deref()).await?;
-            causes(&facts, service.as_deref().map(|service| (app.as_str(), service)))
+            match &service {
+                Some(service) => causes(&facts, Some((&app, service))),
+                None => [causes(&facts, None), sagas::stuck(&client, &apps).await].concat(),
+            }
         }
         None => {
             let apps = client.apps(None).await?;
@@ -82,7 +86,7 @@ pub(crate) async fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
             }
             let mut facts = facts::of_apps(&client, &reader, &apps).await?;
             failing::add(&client, &reader, &mut facts, None).await?;
-            causes(&facts, None)
+            [causes(&facts, None), sagas::stuck(&client, &apps).await].concat()
         }
     };
     show(terminal, args.output, &found, what.unwrap_or("everything that runs"))

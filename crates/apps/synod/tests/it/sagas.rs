@@ -212,3 +212,18 @@ fn numbers_keep_all_their_digits() {
         assert!(out.contains(LONG) && out.contains(start[6]), "{args:?}: {out}");
     }
 }
+
+#[test]
+fn why_names_a_saga_that_is_stuck_while_all_services_are_well() {
+    let steps = r#"{ name = "ship", call = "bank:/do", pivot = true }, { name = "pay", call = "bank:/do" }"#;
+    let home = Home::new();
+    fs::write(home.path("bank.py"), BANK).expect("a script");
+    home.up(&home.manifest("app.toml", &format!("{APP}[saga.late]\nsteps = [{steps}]\n")));
+    assert_eq!(json_of(&home, &["why"], 0), json!([]));
+    let start = ["saga", "start", "late", "--key", "1", "--input", r#"{"total":900}"#];
+    assert!(home.run(start).stdout().contains("stuck"));
+    let told = json_of(&home, &["why", "shop"], 0);
+    let cause = told.as_array().unwrap().last().expect("a cause");
+    assert_eq!(cause["wrong"], "shop has a saga that is stuck");
+    assert_eq!(cause["why"][0]["command"], "synod saga --app shop show late.1");
+}
