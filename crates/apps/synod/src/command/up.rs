@@ -212,14 +212,7 @@ async fn apply(
         redone => redone?,
     };
     taken_down::forget(data_dir, &seen.name)?;
-    // The daemon reads every instance for the list of apps, which takes as long as an apply that changes nothing.
-    let list = async || client.get::<Vec<AppOverview>>("/v1/apps").await;
-    let mut apps = None;
-    let applied = async {
-        let (plan, listed) = tokio::join!(ask(session, &client, "/v1/apply", &mut call), list());
-        apps = listed.ok();
-        plan
-    };
+    let applied = ask(session, &client, "/v1/apply", &mut call);
     let applied = interrupts.beside(terminal, applied).await;
     let mut plan = match applied {
         // Another command took the last app down just now, and the daemon went with it.
@@ -234,11 +227,11 @@ async fn apply(
     let named = surroundings::named(&call.apply.app);
     plan.passed_over.retain(|name| !named.contains(name));
     terminal.say(&plan.to_string());
-    let apps = match apps {
-        Some(apps) => apps,
-        None => steadily(session, &client, list).await?,
-    };
-    warn_of_renamed(session, &apps, &call.apply.app);
+    // A new name is a change, and the daemon reads every instance for the list of apps.
+    if !plan.is_empty() {
+        let warn = async || warn_of_renamed(session, &client, &call.apply.app).await;
+        steadily(session, &client, warn).await?;
+    }
     Ok(Started { client, sources: found.sources, was_there: plan.is_empty() })
 }
 
@@ -287,11 +280,13 @@ async fn steadily<T>(
 }
 
 /// The app of this file may have had another name before; that one runs on.
-fn warn_of_renamed(session: &Session, apps: &[AppOverview], app: &App) {
+async fn warn_of_renamed(session: &Session, client: &Client, app: &App) -> Result<()> {
+    let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
     for other in apps.iter().filter(|other| other.path == app.path && other.app != app.name) {
         let name = &other.app;
         session.terminal.say(&format!(
             "warning: {name}, an earlier name of this app, still runs; `synod down {name}` ends it"
         ));
     }
+    Ok(())
 }
