@@ -1,9 +1,9 @@
-//! A Bloom filter of the traces of a block: it never misses one, and takes one in three hundred for there that
+//! A Bloom filter of the traces of a block: it never misses one, and takes one in three thousand for there that
 //! is not.
 
 use xxhash_rust::xxh3::xxh3_64;
 
-const BITS_PER_TRACE: usize = 12;
+const BITS_PER_TRACE: usize = 20;
 const PROBES: u32 = 6;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,7 +68,7 @@ mod tests {
         let filter = Filter::of(&traces);
         assert!(traces.iter().all(|trace| filter.may_have(trace)));
         let invented = (1000..101_000).filter(|number| filter.may_have(&trace(*number))).count();
-        assert!(invented < 1000, "{invented} of 100,000");
+        assert!(invented < 100, "{invented} of 100,000");
         assert!(!Filter::of(&[]).may_have(&trace(1)));
     }
 }
