@@ -16,6 +16,7 @@ use synod_store::{
 use super::{Found, INPUT_BYTES, SagaError, Sagas, begin_from, check_len};
 use crate::ask::ANSWER_BYTES;
 use crate::definition::{Definition, Definitions};
+use crate::ended::Ended;
 use crate::record::{Record, SAGAS, key};
 use crate::{ended, id};
 
@@ -136,10 +137,44 @@ impl Sagas {
                 );
                 return Err(SagaError::Misfit { reason });
             }
-            Some(ended) if ended.outline().state == "undone" => record.told[step].restarts += 1,
+            Some(ended) if ended.outline().state == "undone" => {
+                if let Some(standing) = self.standing(keyspace, &child, &ended).await? {
+                    let name = &record.definition.spec.steps[step].name;
+                    let reason = format!(
+                        "{standing} has no undo, and a retry would do it twice: do the rest of saga {child} by hand, and skip the step {name}"
+                    );
+                    return Err(SagaError::Misfit { reason });
+                }
+                record.told[step].restarts += 1;
+            }
             _ => {}
         }
         Ok(())
+    }
+
+    /// Names the first call or event that outlasts an undone saga, or may, also among the sagas that it began.
+    async fn standing(
+        &self,
+        keyspace: KeyspaceId,
+        id: &str,
+        ended: &Ended,
+    ) -> Result<Option<String>, SagaError> {
+        let record = ended.record(id)?;
+        for (step, spec) in record.definition.spec.steps.iter().enumerate() {
+            let stage = record.saga.journal().steps[step].stage;
+            let has_effect = matches!(spec.action, Action::Call(_) | Action::Publish(_));
+            if has_effect && matches!(stage, Stage::Done | Stage::Dropped) {
+                return Ok(Some(format!("step {} of saga {id}", spec.name)));
+            }
+            if matches!(stage, Stage::Refused | Stage::Undone)
+                && let Some(child) = record.child(id, step)
+                && let Some(ended) = ended::read(&*self.store, keyspace, &child).await?
+                && let Some(standing) = Box::pin(self.standing(keyspace, &child, &ended)).await?
+            {
+                return Ok(Some(standing));
+            }
+        }
+        Ok(None)
     }
 
     /// Gives up the sagas that this one began, and those that they did.

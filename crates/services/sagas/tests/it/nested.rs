@@ -112,3 +112,27 @@ async fn a_nested_saga_that_is_done_is_not_undone_below_its_parent() {
     let error = world.decide("top.1,kid", Decision::Undo).await.unwrap_err().to_string();
     assert_eq!(error, "saga top.1 stands on what saga top.1,kid did: undo that one");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_saga_does_not_begin_anew_while_a_step_of_it_stands() {
+    let leaf = "[saga.leaf]\nsteps = [{ name = 'charge', call = 'payment:/charge' }]";
+    for (first, paths, standing) in [
+        ("call = 'payment:/charge'", &["/ship", "/charge"][..], "first of saga top.1,kid"),
+        ("publish = 'order.paid'", &["/ship"], "first of saga top.1,kid"),
+        ("saga = 'leaf'", &["/ship", "/charge"], "charge of saga top.1,kid,first"),
+    ] {
+        let steps = format!("{{ name = 'first', {first} }}, {{ name = 'bill',");
+        let lines = format!("{leaf}\n{}", PAST.replace("{ name = 'bill',", &steps));
+        let mut world = World::new(&lines).await;
+        let id = world.begin("top", "1", json!(1)).await.unwrap();
+        world.serve(paths).await;
+        world.asks("/bill").await.answer(409, "");
+        world.is_quiet().await;
+        let error = world.decide(&id, retry("2")).await.unwrap_err().to_string();
+        assert!(error.starts_with(&format!("step {standing} has no undo")), "{error}");
+        assert!(error.ends_with("skip the step kid"), "{error}");
+        world.is_quiet().await;
+        world.decide(&id, Decision::Skip { step: None }).await.unwrap();
+        assert_eq!(outline(&world.end(&id).await), "done: ship=done kid=skipped");
+    }
+}
