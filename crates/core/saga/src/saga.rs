@@ -374,7 +374,11 @@ impl Saga {
             match self.journal.steps[step].stage {
                 // Nobody was asked.
                 Stage::Ready => self.enter(now_ms, step, Stage::Waiting),
-                Stage::Open | Stage::Undoing => self.skip(now_ms, step),
+                // Unlike an undo that a person skips, nobody has seen to this one.
+                Stage::Open | Stage::Undoing => {
+                    self.skip(now_ms, step);
+                    self.journal.steps[step].may_be_done = true;
+                }
                 _ => {}
             }
         }
@@ -382,11 +386,6 @@ impl Saga {
     }
 
     fn on_undo(&mut self) {
-        // Giving up has skipped what was being undone, too.
-        if self.journal.turned == Some(Turn::GivenUp) {
-            let skipped = self.journal.steps.iter_mut().filter(|one| one.stage == Stage::Skipped);
-            skipped.for_each(|entry| entry.may_be_done = true);
-        }
         self.journal.turned = Some(Turn::Wanted);
     }
 

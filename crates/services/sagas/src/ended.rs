@@ -111,6 +111,7 @@ struct Kept {
 #[derive(Deserialize)]
 struct KeptStep {
     state: StageForm,
+    may_be_done: Option<bool>,
     saga: Option<String>,
     since_ms: u64,
     attempts: u32,
@@ -130,13 +131,16 @@ impl Ended {
             .map(|step| {
                 let KeptStep {
                     state: StageForm(stage),
+                    may_be_done,
                     since_ms,
                     attempts,
                     begun_ms,
                     answer,
                     saga,
                 } = step;
-                let may_be_done = stage == Stage::Skipped && begun_ms.is_some();
+                // Older ends lack the mark.
+                let may_be_done =
+                    may_be_done.unwrap_or(stage == Stage::Skipped && begun_ms.is_some());
                 let restarts = saga.as_deref().map_or(0, id::restarts);
                 let told = Told { begun_ms, attempts, restarts, answer, ..Told::default() };
                 (Entry { stage, since_ms, may_be_done, ..Entry::default() }, told)

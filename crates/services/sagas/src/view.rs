@@ -53,6 +53,9 @@ pub struct StepView {
     /// `waiting`, `ready`, `running`, `done`, `refused`, `undoing`, `undone`, `skipped`, or `unknown` when it may have
     /// been done and nobody undoes it.
     pub state: &'static str,
+    /// Of a skipped step, whether it may be done, so that undoing the saga is about it too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub may_be_done: Option<bool>,
     /// What it does, as the manifest says it.
     pub action: String,
     /// The id of the saga that it has begun.
@@ -111,6 +114,7 @@ impl StepView {
         Self {
             name: step.name.clone(),
             state: word(stage),
+            may_be_done: (stage == Stage::Skipped).then_some(entry.may_be_done),
             action: action(&step.action),
             saga: begun_ms.and_then(|_| record.child(id, number)),
             attempts,

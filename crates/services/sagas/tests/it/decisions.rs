@@ -325,3 +325,32 @@ async fn a_saga_that_is_renewed_asks_where_the_mended_manifest_says() {
     world.serve(&["/refunds", "/reservations/undo"]).await;
     assert_eq!(world.end(&id).await["state"], "undone");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_undo_that_somebody_skipped_is_not_sent_after_giving_up() {
+    for has_ended in [true, false] {
+        let mut world = World::new(CHECKOUT).await;
+        let id = world.begin("checkout", "7", json!(1)).await.unwrap();
+        world.serve(&["/reservations", "/charges"]).await;
+        world.asks("/parcels").await.answer(400, "");
+        world.asks("/refunds").await.answer(409, "");
+        world.is_quiet().await;
+        world.decide(&id, Decision::Skip { step: Some("pay".into()) }).await.unwrap();
+        world.asks("/reservations/undo").await.answer(409, "");
+        world.is_quiet().await;
+        if has_ended {
+            world.decide(&id, Decision::GiveUp).await.unwrap();
+            world.end(&id).await;
+        }
+        let (sagas, keyspace) = (world.sagas.clone(), world.keyspace().await);
+        let rest = world.crash().await;
+        if !has_ended {
+            sagas.decide(keyspace, &id, &Decision::GiveUp).await.unwrap();
+        }
+        sagas.decide(keyspace, &id, &Decision::Undo).await.unwrap();
+        let mut world = World::over(rest, CHECKOUT).await;
+        world.serve(&["/reservations/undo"]).await;
+        let end = outline(&world.end(&id).await);
+        assert_eq!(end, "undone: reserve=undone pay=skipped ship=refused");
+    }
+}
