@@ -168,8 +168,15 @@ impl<'a> Aftermath<'a> {
         let is_tried = steps.iter().any(|step| step.next_ms.is_some())
             || saga.why.as_ref().is_some_and(|why| why.contains("finds nobody"));
         let is_stuck = saga.state == "stuck" && (!is_tried || !failing.is_empty());
-        left.is_busy |=
-            !is_stuck && (steps.is_empty() || steps.iter().any(|step| self.goes_on(saga, step)));
+        // Undos that have not failed wait for that of a later nested saga, which is listed itself.
+        let nested = steps
+            .iter()
+            .rposition(|step| step.state == "undoing" && step.action.starts_with("saga "));
+        let goes_on = steps.iter().enumerate().any(|(place, step)| {
+            let is_queued = step.next_ms.is_none() && nested.is_some_and(|nested| place < nested);
+            !is_queued && self.goes_on(saga, step)
+        });
+        left.is_busy |= !is_stuck && (steps.is_empty() || goes_on);
         if !is_stuck && failing.is_empty() {
             left.open_sagas += 1;
             return;
@@ -350,6 +357,18 @@ mod tests {
         for action in ["approval: ok?", "wait for a.b", "sleep 1h", "saga y"] {
             assert_eq!(judged(&[saga("running", action, 0, None)]), (false, false), "{action}");
         }
+    }
+
+    #[test]
+    fn undos_that_wait_for_a_nested_saga_are_not_waited_for() {
+        let undoing = |actions: [&str; 2]| {
+            let steps = actions.map(|action| {
+                json!({ "name": action, "state": "undoing", "action": action, "attempts": 1, "since_ms": 0 })
+            });
+            json!({ "id": "x.1", "saga": "x", "state": "running", "begun_ms": 0, "steps": steps })
+        };
+        assert_eq!(judged(&[undoing(["call s:/", "saga y"])]), (false, false));
+        assert_eq!(judged(&[undoing(["saga y", "call s:/"])]), (true, false));
     }
 
     #[test]
