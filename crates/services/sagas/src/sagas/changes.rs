@@ -211,6 +211,7 @@ impl Sagas {
         };
         if let Some(parent) = id::parent(id)
             && ended.outline().state == "done"
+            && self.undoes_its_steps(keyspace, parent).await?
         {
             let reason = format!("saga {parent} stands on what saga {id} did: undo that one");
             return Err(SagaError::Misfit { reason });
@@ -218,6 +219,19 @@ impl Sagas {
         match take_back(&*self.store, keyspace, id, now_ms).await? {
             Found::Ended(_) | Found::Runs { .. } => Ok(()),
             Found::Past => Err(past(id)),
+        }
+    }
+
+    /// Whether a saga can be undone, or is being undone.
+    async fn undoes_its_steps(&self, keyspace: KeyspaceId, id: &str) -> Result<bool, SagaError> {
+        if let Some((_, record)) = self.read(keyspace, id).await? {
+            return Ok(record.saga.can_be_undone() || is_turned_back(&record));
+        }
+        match ended::read(&*self.store, keyspace, id).await? {
+            Some(ended) if ended.outline().state != "undone" => {
+                Ok(ended.record(id)?.saga.can_be_undone())
+            }
+            _ => Ok(false),
         }
     }
 }

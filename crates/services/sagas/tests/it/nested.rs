@@ -136,3 +136,17 @@ async fn a_nested_saga_does_not_begin_anew_while_a_step_of_it_stands() {
         assert_eq!(outline(&world.end(&id).await), "done: ship=done kid=skipped");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_saga_is_undone_alone_when_its_parent_cannot_be() {
+    let lines = PAST.replace("'payment:/bill'", "'payment:/bill', undo = 'payment:/void'");
+    let mut world = World::new(&lines).await;
+    let id = world.begin("top", "1", json!(1)).await.unwrap();
+    world.serve(&["/ship", "/bill"]).await;
+    world.end(&id).await;
+    world.decide(&id, Decision::Undo).await.unwrap_err();
+    world.decide("top.1,kid", Decision::Undo).await.unwrap();
+    world.serve(&["/void"]).await;
+    assert_eq!(outline(&world.end("top.1,kid").await), "undone: bill=undone");
+    assert_eq!(world.stands(&id).await, "done: ship=done kid=done");
+}
