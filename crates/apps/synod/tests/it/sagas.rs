@@ -188,7 +188,7 @@ fn a_pivot_is_not_held_for_a_service_that_does_not_listen() {
     let app = r#"
 app = "shop"
 service.post = { run = "sleep 600", ports.http = "auto", health.ready = "exec:true" }
-saga.send = { deadline = "1s", steps = [{ name = "ship", call = "post:/", pivot = true, timeout = "500ms" }] }
+saga.send = { deadline = "1s", steps = [{ name = "ship", call = "post:/", pivot = true }] }
 "#;
     let home = Home::new();
     home.up(&home.manifest("app.toml", app));
