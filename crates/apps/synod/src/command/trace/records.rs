@@ -11,6 +11,7 @@ use synod_telemetry::{Log, LogPage};
 
 use super::{LOOK_EVERY, ago_us, details};
 use crate::client::{Client, escaped};
+use crate::terminal::printable;
 
 /// So many are asked for at once, of the app or of each service that is named.
 const PAGE: usize = 5000;
@@ -105,21 +106,41 @@ impl Records {
             let from =
                 logs.partition_point(|log| log.at_us.saturating_add(APART_MAX_US) < line.at_us);
             let is_near = |log: &&Log| log.at_us <= line.at_us + APART_MAX_US;
-            let mut near = logs[from..].iter().take_while(is_near);
-            if let Some(same) = near.position(|log| is_printed_as(log, &line)) {
-                logs.remove(from + same);
+            // `INFO order paid` has the records `order` and `order paid` in it, and is the longer one.
+            let mut same: Option<(usize, usize)> = None;
+            for (place, log) in logs[from..].iter().take_while(is_near).enumerate() {
+                if same.is_none_or(|(_, len)| len < log.text.len()) && is_printed_as(log, &line) {
+                    same = Some((place, log.text.len()));
+                }
+            }
+            if let Some((place, _)) = same {
+                logs.remove(from + place);
             }
         }
         Ok(logs)
     }
 }
 
-/// Whether the line says what the record says. A plain one has the time and the level before its message.
+/// Whether the line says what the record says. A plain one has a time, a level or more around its message.
 pub(super) fn is_printed_as(log: &Log, line: &LogLine) -> bool {
     let is_plain = line.fields.is_empty() && line.level.is_none();
     let first = log.text.lines().next().filter(|first| !first.is_empty());
     line.service == log.service
-        && (line.text == log.text || is_plain && first.is_some_and(|it| line.text.ends_with(it)))
+        && (line.text == log.text || is_plain && first.is_some_and(|it| has_words(&line.text, it)))
+}
+
+/// Whether `words` stand in `text`, colours aside, and not as a part of longer words.
+fn has_words(text: &str, words: &str) -> bool {
+    if text.contains('\x1b') || words.contains('\x1b') {
+        return has_words(&printable(text, false), &printable(words, false));
+    }
+    let is_letter = |one: char| one.is_alphanumeric() || one == '_';
+    let is_joined =
+        |left: &str, right: &str| left.ends_with(is_letter) && right.starts_with(is_letter);
+    !words.is_empty()
+        && text.match_indices(words).any(|(at, _)| {
+            !is_joined(&text[..at], words) && !is_joined(words, &text[at + words.len()..])
+        })
 }
 
 /// A record as a printed line, with all of its attributes.
@@ -173,5 +194,39 @@ fn severity(level: Level) -> u8 {
         Level::Info => 9,
         Level::Warn => 13,
         Level::Error => 17,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn record(text: &str) -> Log {
+        let log = json!({
+            "at_us": 1, "app": "shop", "service": "web", "instance": "web-0-1", "severity": 9,
+            "level": "INFO", "text": text, "attributes": {},
+        });
+        serde_json::from_value(log).expect("a record")
+    }
+
+    #[test]
+    fn a_record_is_found_anywhere_in_a_line_as_whole_words() {
+        for (text, printed, expect) in [
+            ("order paid", "INFO order paid", true),
+            ("order paid", "level=info msg=\"order paid\" order=7", true),
+            ("order paid", "INFO order paid (main.py:7)", true),
+            ("order paid", "\x1b[32morder \x1b[1mpaid\x1b[0m", true),
+            ("[7] paid", "INFO[7] paid", true),
+            ("ok", "GET /book ok", true),
+            ("ok", "GET /book", false),
+            ("order 1", "INFO order 12", false),
+            ("\x1b[0m", "INFO", false),
+        ] {
+            let log = record(text);
+            let printed = LogLine { level: None, ..line(&log, printed.to_owned()) };
+            assert_eq!(is_printed_as(&log, &printed), expect, "{text:?} in {:?}", printed.text);
+        }
     }
 }
