@@ -152,18 +152,28 @@ pub(in crate::command) fn as_json(log: &Log) -> Result<String> {
     Ok(line.to_string())
 }
 
-/// A record as a logger would have printed it, with an exception's stack below.
+/// A record as a logger would have printed it, with its further lines and an exception's stack below.
 pub(in crate::command) fn as_lines(log: &Log) -> Vec<LogLine> {
     let thrown = details::thrown(&log.attributes).map(|thrown| format!(": {thrown}"));
     let fields = details::fields(&log.attributes);
-    let head = line(log, format!("{}{}{fields}", log.text, thrown.unwrap_or_default()));
+    let first = split(&log.text).next().unwrap_or_default();
+    // An exception's message may have several lines too.
+    let said = format!("{first}{}", thrown.unwrap_or_default());
+    let mut said = split(&said);
+    let head = line(log, format!("{}{fields}", said.next().unwrap_or_default()));
     let stack = log.attributes.get("exception.stacktrace").and_then(Value::as_str);
     let below = |text: &str| LogLine {
         level: None,
         fields: Default::default(),
         ..line(log, text.to_owned())
     };
-    std::iter::once(head).chain(stack.unwrap_or_default().lines().map(below)).collect()
+    let rest = said.chain(split(&log.text).skip(1)).chain(split(stack.unwrap_or_default()));
+    std::iter::once(head).chain(rest.map(below)).collect()
+}
+
+/// The lines of a text. A carriage return ends one too: what stands before it in a line is not shown.
+fn split(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.trim_end_matches('\r').split('\r'))
 }
 
 fn line(log: &Log, text: String) -> LogLine {
@@ -228,5 +238,17 @@ mod tests {
             let printed = LogLine { level: None, ..line(&log, printed.to_owned()) };
             assert_eq!(is_printed_as(&log, &printed), expect, "{text:?} in {:?}", printed.text);
         }
+    }
+
+    #[test]
+    fn a_record_of_several_lines_is_shown_as_those() {
+        let lines = as_lines(&record("bad answer\r\nHTTP/1.1 502\n\none\rtwo\r\n"));
+        let texts: Vec<_> = lines.iter().map(|line| &*line.text).collect();
+        assert_eq!(texts, ["bad answer", "HTTP/1.1 502", "", "one", "two"]);
+        assert_eq!(as_lines(&record("")).len(), 1);
+        let mut failed = record("failed");
+        failed.attributes.insert("exception.message".into(), "502\r\nbusy".into());
+        let texts: Vec<_> = as_lines(&failed).into_iter().map(|line| line.text).collect();
+        assert_eq!(texts, ["failed: 502", "busy"]);
     }
 }
