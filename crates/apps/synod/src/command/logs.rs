@@ -1,5 +1,7 @@
 //! `synod logs`.
 
+mod tail;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,6 +11,7 @@ use synod_agent::log::{Level, LogFilter, LogLine, LogQuery, LogReader, trace_id}
 use synod_agent::offline;
 use synod_telemetry::Log;
 
+use self::tail::Tail;
 use super::trace::named_lines::NamedLines;
 use super::trace::records::{self, Records};
 use super::{Output, Session, named};
@@ -125,25 +128,32 @@ async fn show(
     terminal: &Terminal,
 ) -> Result<()> {
     let mut records = client.map(|client| Records::new(client, reader.clone(), query.clone()));
+    let LogFilter { text, trace, .. } = query.filter.clone();
+    let mut named = trace.as_ref().map(|trace| NamedLines::new(trace, text.as_deref()));
+    // Without records, the reader finds the tail by itself.
+    let has_records = match &mut records {
+        Some(records) => query.tail.is_none() || records.is_any().await,
+        None => false,
+    };
+    let tail = match query.tail.filter(|_| has_records || named.is_some()) {
+        Some(len) => Some(Tail::read(&reader, &query, len).await.context(UNREADABLE)?),
+        None => None,
+    };
     let mut waiting = VecDeque::new();
-    if let Some(records) = &mut records {
+    if let Some(records) = records.as_mut().filter(|_| has_records) {
+        records.begin_at(tail.as_ref().map_or(0, Tail::since_us) / 1000);
         waiting = records.so_far().await?.into();
         if records.is_cut && query.tail.is_none() {
             terminal
                 .say("of what SDKs logged only the newest is shown; conditions find older records");
         }
     }
-    let LogFilter { text, trace, .. } = query.filter.clone();
-    let mut named = trace.as_ref().map(|trace| NamedLines::new(trace, text.as_deref()));
-    let mut from_us = 0;
-    if query.tail.is_some() && (named.is_some() || !waiting.is_empty()) {
-        from_us = tail_us(&reader, &query, &waiting).await?;
-        waiting.retain(|log| log.at_us >= from_us);
-    }
+    let tail = tail.filter(|_| named.is_some() || !waiting.is_empty());
+    let mut start = tail.map(|tail| tail.cut(&mut waiting)).unwrap_or_default();
     if named.is_some() {
         // The reader would leave out what goes on below a line.
         (query.filter.text, query.filter.trace, query.tail) = (None, None, None);
-        query.since_ms = query.since_ms.max(Some(from_us / 1000));
+        query.since_ms = query.since_ms.max(Some(start.at_us / 1000));
     }
     let mut is_any = !waiting.is_empty();
     let follow = query.follow;
@@ -159,7 +169,7 @@ async fn show(
         let due = waiting.partition_point(|log| log.at_us <= until_us);
         waiting.drain(..due).try_for_each(|log| print_record(&log, output, terminal))?;
         let Some(line) = line else { break };
-        if line.at_us >= from_us && named.as_mut().is_none_or(|named| named.picks(&line)) {
+        if start.picks(&line, named.as_mut()) {
             is_any = true;
             print(&line, output, terminal)?;
         }
@@ -176,7 +186,7 @@ async fn show(
     }
     let printed = async {
         while let Some(line) = lines.next().await.context(UNREADABLE)? {
-            if line.at_us >= from_us && named.as_mut().is_none_or(|named| named.picks(&line)) {
+            if start.picks(&line, named.as_mut()) {
                 print(&line, output, terminal)?;
             }
         }
@@ -198,20 +208,6 @@ async fn follow_records(
     loop {
         records.next().await?.iter().try_for_each(|log| print_record(log, output, terminal))?;
     }
-}
-
-/// When the tail of lines and records together begins; without any, the present.
-async fn tail_us(reader: &LogReader, query: &LogQuery, records: &VecDeque<Log>) -> Result<u64> {
-    let now_us = ago_ms(Duration::ZERO)? * 1000;
-    let mut times: Vec<u64> = records.iter().map(|log| log.at_us).collect();
-    let mut lines =
-        reader.query(LogQuery { follow: false, ..query.clone() }).context(UNREADABLE)?;
-    while let Some(line) = lines.next().await.context(UNREADABLE)? {
-        times.push(line.at_us);
-    }
-    times.sort_unstable();
-    let first = times.len().saturating_sub(query.tail.unwrap_or(usize::MAX));
-    Ok(times.get(first).copied().unwrap_or(now_us))
 }
 
 /// What is meant among the apps that run.

@@ -138,6 +138,29 @@ fn the_lines_of_a_trace_come_with_their_stacks() {
 }
 
 #[test]
+fn the_tail_of_a_trace_counts_lines_that_share_a_time() {
+    let home = Home::new();
+    let lines: Vec<_> =
+        (1..=5).flat_map(|n| [format!("step {n} {TRACE}"), format!("  at {n}")]).collect();
+    let printed = home.manifest("printed.txt", &format!("{}\nend\n", lines.join("\n")));
+    let app = format!(
+        "app = 'shop'\n[service.job]\nkind = 'task'\nrun = ['cat', '{}']",
+        printed.display()
+    );
+    home.up(&home.manifest("app.toml", &app));
+    let logs = |more: &[&str]| home.run([&["logs", "--app", "shop"][..], more].concat()).stdout();
+    let give_up = Instant::now() + PATIENCE;
+    while !logs(&[]).contains("job/0 end") {
+        assert!(Instant::now() < give_up, "{}", logs(&[]));
+    }
+    for (tail, first) in [("1", 8), ("2", 6), ("9", 0)] {
+        let shown = logs(&["--trace", TRACE, "--tail", tail]);
+        let texts: Vec<_> = shown.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
+        assert_eq!(texts, lines[first..], "{tail}");
+    }
+}
+
+#[test]
 fn what_sdks_logged_is_among_the_printed_lines_and_nothing_twice() {
     let home = Home::new();
     let job = "[service.job]\nkind = 'task'\nrun = 'echo INFO printed too'";
@@ -178,7 +201,9 @@ fn what_sdks_logged_is_among_the_printed_lines_and_nothing_twice() {
     let all = ["before", "INFO printed too", &failure, "  open prices.csv"];
     for (more, first) in [
         (&[][..], 0),
+        (&["--tail", "1"], 2),
         (&["--tail", "2"], 1),
+        (&["--tail", "3"], 0),
         (&["--level", "error"], 2),
         (&["--text", "prices.csv"], 2),
         (&["--trace", TRACE], 2),

@@ -37,12 +37,17 @@ impl NamedLines {
         Self { words: words.collect(), last: HashMap::new() }
     }
 
+    /// Whether a line names the trace itself.
+    pub(in crate::command) fn is_named(&self, line: &LogLine) -> bool {
+        let printed = line.printed.as_ref().unwrap_or(&line.text).to_ascii_lowercase();
+        self.words.iter().all(|word| printed.contains(word))
+    }
+
     pub(in crate::command) fn picks(&mut self, line: &LogLine) -> bool {
         let key = (line.instance.clone(), line.stream == Stream::Stderr);
         let last = self.last.remove(&key);
         let last = last.filter(|last| last.goes_on_with(line));
-        let printed = line.printed.as_ref().unwrap_or(&line.text).to_ascii_lowercase();
-        if last.is_none() && !self.words.iter().all(|word| printed.contains(word)) {
+        if last.is_none() && !self.is_named(line) {
             return false;
         }
         let is_in_traceback = line.text.starts_with(TRACEBACK)

@@ -46,6 +46,17 @@ impl Records {
         self.look(0).await
     }
 
+    /// Whether there is one at all, printed or not.
+    pub(in crate::command) async fn is_any(&mut self) -> bool {
+        let asked = tokio::time::timeout(ANSWER_MAX, self.ask(0, 1)).await;
+        matches!(asked, Ok(Ok(logs)) if !logs.is_empty())
+    }
+
+    /// Leaves out those before this millisecond, also when following.
+    pub(in crate::command) fn begin_at(&mut self, since_ms: u64) {
+        self.query.since_ms = self.query.since_ms.max(Some(since_ms));
+    }
+
     /// Waits for new ones.
     pub(in crate::command) async fn next(&mut self) -> Result<Vec<Log>> {
         loop {
@@ -58,9 +69,9 @@ impl Records {
     }
 
     async fn look(&mut self, since_us: u64) -> Result<Vec<Log>> {
-        let since_us = since_us.max(self.query.since_ms.unwrap_or(0) * 1000);
         // What was printed needs no daemon.
-        let Ok(Ok(mut logs)) = tokio::time::timeout(ANSWER_MAX, self.ask(since_us)).await else {
+        let Ok(Ok(mut logs)) = tokio::time::timeout(ANSWER_MAX, self.ask(since_us, PAGE)).await
+        else {
             return Ok(Vec::new());
         };
         let key = |log: &Log| (log.at_us, log.instance.clone(), log.text.clone());
@@ -70,9 +81,10 @@ impl Records {
         self.unprinted(logs).await.context("the logs cannot be read")
     }
 
-    async fn ask(&mut self, since_us: u64) -> Result<Vec<Log>> {
+    async fn ask(&mut self, since_us: u64, limit: usize) -> Result<Vec<Log>> {
+        let since_us = since_us.max(self.query.since_ms.unwrap_or(0) * 1000);
         let LogQuery { app, services, filter, .. } = &self.query;
-        let mut path = format!("/v1/logs?app={}&since_us={since_us}&limit={PAGE}", escaped(app));
+        let mut path = format!("/v1/logs?app={}&since_us={since_us}&limit={limit}", escaped(app));
         let severity = filter.level.map(|level| severity(level).to_string());
         for (name, value) in
             [("severity", &severity), ("text", &filter.text), ("trace", &filter.trace)]
@@ -100,8 +112,9 @@ impl Records {
         let since_ms = Some(first.at_us.saturating_sub(APART_MAX_US) / 1000);
         let query = LogQuery { since_ms, tail: None, follow: false, ..self.query.clone() };
         let mut lines = self.reader.query(query)?;
-        while !logs.is_empty()
+        while let Some(until_us) = logs.last().map(|log| log.at_us.saturating_add(APART_MAX_US))
             && let Some(line) = lines.next().await?
+            && line.at_us <= until_us
         {
             let from =
                 logs.partition_point(|log| log.at_us.saturating_add(APART_MAX_US) < line.at_us);
