@@ -222,7 +222,7 @@ async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit>
     match args.output {
         Output::Json => session.terminal.data(&indented(&saga))?,
         Output::Table => {
-            session.terminal.say(&format!("saga {id} {what}; `synod saga show {id}` shows it"))
+            session.terminal.say(&format!("saga {id} {what}; `synod saga show {id}` shows it"));
         }
     }
     Ok(Exit::Done)

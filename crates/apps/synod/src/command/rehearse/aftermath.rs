@@ -336,7 +336,7 @@ mod tests {
             match from_value(look.clone()) {
                 Ok(saga) => aftermath.judge_saga(&saga, &mut left),
                 Err(_) => {
-                    aftermath.judge_subscription(&from_value(look.clone()).unwrap(), &mut left)
+                    aftermath.judge_subscription(&from_value(look.clone()).unwrap(), &mut left);
                 }
             }
         }
