@@ -4,6 +4,8 @@
 //! first request that brings an event lets the others that are ready have their turn, and appends all of theirs with its
 //! own. A transaction is refused as a whole, as when one of its events is there already. Each request then tries alone,
 //! and learns why.
+//!
+//! All of them run on the one thread of programs, so nobody joins a group while it is closed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
