@@ -8,7 +8,9 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use synod_manifest::{Kind, Need, Port, Route};
-use synod_placement::{Directories, Instance, InstanceStatus, JobState, JobSummary};
+use synod_placement::{
+    Desired, Directories, Instance, InstanceStatus, JobState, JobSummary, Phase,
+};
 
 use crate::AppState;
 
@@ -90,6 +92,38 @@ pub struct InstanceReport {
     /// What is; `None` until its agent has said something.
     #[serde(default, with = "crate::format")]
     pub status: Option<InstanceStatus>,
+}
+
+impl InstanceReport {
+    /// How it stands in a word, and why, as an instance of a service of this kind.
+    #[must_use]
+    pub fn stand(&self, kind: Kind) -> (&'static str, Option<String>) {
+        let InstanceReport { instance, status } = self;
+        let Some(status) = status else {
+            return match instance.desired {
+                Desired::Hold => ("waiting", Some(instance.waits.join("; "))),
+                Desired::Run => ("starting", None),
+                Desired::Stop => ("stopping", None),
+            };
+        };
+        let exit = status.exit.as_ref();
+        let cause = exit.map(|exit| exit.cause.to_string());
+        match status.phase {
+            Phase::Starting => ("starting", status.reason.clone()),
+            Phase::Running if status.ready => ("ready", None),
+            Phase::Running if kind == Kind::Task => ("running", None),
+            Phase::Running if status.standby.is_some() => ("standby", status.reason.clone()),
+            Phase::Running if status.ready_ms.is_none() => ("starting", status.reason.clone()),
+            Phase::Running => ("unready", status.reason.clone()),
+            Phase::Draining => ("draining", status.reason.clone()),
+            Phase::Stopping => ("stopping", status.reason.clone()),
+            Phase::Exited if exit.is_some_and(|exit| exit.failure) => ("failed", cause),
+            Phase::Exited if kind == Kind::Task && instance.desired == Desired::Run => {
+                ("done", None)
+            }
+            Phase::Exited => ("exited", cause),
+        }
+    }
 }
 
 impl ServiceStatus {

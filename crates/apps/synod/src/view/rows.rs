@@ -8,7 +8,7 @@ use serde::Serialize;
 use synod_agent::offline::Running;
 use synod_jobs::{AppState, AppStatus, InstanceReport, ServiceStatus};
 use synod_manifest::Kind;
-use synod_placement::{Desired, JobSummary, Phase, ServiceState};
+use synod_placement::{Desired, JobSummary, ServiceState};
 
 use crate::client::{Health, Rejected};
 
@@ -157,7 +157,7 @@ impl InstanceRow {
 
     fn new(app: &str, service: &ServiceStatus, report: &InstanceReport, gateway_port: u16) -> Self {
         let InstanceReport { instance, status } = report;
-        let (state, reason) = stand(service.kind, report);
+        let (state, reason) = report.stand(service.kind);
         let offered =
             service.ports.iter().any(|port| port.protocol != synod_manifest::Protocol::Tcp);
         let name = &service.name;
@@ -190,33 +190,6 @@ impl InstanceRow {
 fn age_ms(since_ms: u64) -> u64 {
     let now_ms = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0);
     now_ms.saturating_sub(since_ms)
-}
-
-/// How an instance stands, in one word, and why it is not further.
-fn stand(kind: Kind, report: &InstanceReport) -> (&'static str, Option<String>) {
-    let InstanceReport { instance, status } = report;
-    let Some(status) = status else {
-        return match instance.desired {
-            Desired::Hold => ("waiting", Some(instance.waits.join("; "))),
-            Desired::Run => ("starting", None),
-            Desired::Stop => ("stopping", None),
-        };
-    };
-    let exit = status.exit.as_ref();
-    let cause = exit.map(|exit| exit.cause.to_string());
-    match status.phase {
-        Phase::Starting => ("starting", status.reason.clone()),
-        Phase::Running if status.ready => ("ready", None),
-        Phase::Running if kind == Kind::Task => ("running", None),
-        Phase::Running if status.standby.is_some() => ("standby", status.reason.clone()),
-        Phase::Running if status.ready_ms.is_none() => ("starting", status.reason.clone()),
-        Phase::Running => ("unready", status.reason.clone()),
-        Phase::Draining => ("draining", status.reason.clone()),
-        Phase::Stopping => ("stopping", status.reason.clone()),
-        Phase::Exited if exit.is_some_and(|exit| exit.failure) => ("failed", cause),
-        Phase::Exited if kind == Kind::Task && instance.desired == Desired::Run => ("done", None),
-        Phase::Exited => ("exited", cause),
-    }
 }
 
 impl Tally {
