@@ -12,7 +12,7 @@ use std::time::Duration;
 use synod_base::{LogIndex, MemberId};
 use synod_store::{
     BoxFuture, Bytes, ChangeError, Cluster, Consistency, Error, Measured, MemberInfo, MemberStatus,
-    NewMember, SnapshotStream,
+    NewMember, SnapshotStream, Watched,
 };
 use synod_task::TaskKind;
 use synod_wal::FileName;
@@ -114,6 +114,10 @@ impl Cluster for MemberCluster {
 
     fn measured(&self) -> Option<Measured> {
         Some(self.gauges.read())
+    }
+
+    fn watched(&self) -> Option<Vec<Watched>> {
+        Some(self.leader.watchers.read())
     }
 
     fn members(&self, consistency: Consistency) -> BoxFuture<'_, Result<Vec<MemberInfo>, Error>> {

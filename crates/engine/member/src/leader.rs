@@ -15,6 +15,7 @@ use crate::mailbox::{Mailbox, Message};
 use crate::question::{Question, Reply, decode_answer, encode_answer};
 use crate::store::store_error;
 use crate::view::View;
+use crate::watchers::Watchers;
 
 /// How long a leader is looked for: some elections, each of which takes a few seconds at worst.
 const PATIENCE: Duration = Duration::from_secs(7);
@@ -31,6 +32,7 @@ pub(crate) struct Leader {
     peers: Option<Handle>,
     /// Where watches run.
     pub(crate) tasks: Tasks,
+    pub(crate) watchers: Watchers,
     /// Held while this member, as the leader, changes who belongs to the cluster.
     pub(crate) changing: Arc<Mutex<()>>,
 }
@@ -43,7 +45,7 @@ impl std::fmt::Debug for Leader {
 
 impl Leader {
     pub(crate) fn new(mailbox: Mailbox, peers: Option<Handle>, tasks: Tasks) -> Self {
-        Self { mailbox, peers, tasks, changing: Arc::default() }
+        Self { mailbox, peers, tasks, watchers: Watchers::default(), changing: Arc::default() }
     }
 
     /// The way to the others.

@@ -51,6 +51,7 @@ mod store;
 mod sync;
 mod url;
 mod view;
+mod watchers;
 mod writer;
 
 pub use beginning::{Addresses, Beginning, InitialCluster, InitialClusterError};

@@ -4,9 +4,14 @@ use synod_store::{Error, WatchBatch};
 use tokio::sync::mpsc;
 
 use crate::mailbox::{Message, OpenedWatch};
+use crate::watchers::Listed;
 
 /// Moves batches until either end is gone. Dropping the future closes the watch.
-pub(crate) async fn run(mut watch: OpenedWatch, watcher: mpsc::Sender<Result<WatchBatch, Error>>) {
+pub(crate) async fn run(
+    mut watch: OpenedWatch,
+    watcher: mpsc::Sender<Result<WatchBatch, Error>>,
+    _listed: Listed,
+) {
     while let Ok(place) = watcher.reserve().await {
         watch.mailbox.carry_on(Message::WatchCredit(watch.id));
         let batch = tokio::select! {

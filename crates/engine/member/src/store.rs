@@ -137,11 +137,12 @@ impl Store for MemberStore {
 
     fn watch(&self, request: WatchRequest) -> BoxFuture<'_, Result<Watch, Error>> {
         Box::pin(async move {
-            let ask = |answer, place| Message::WatchOpen(request, answer, place);
+            let ask = |answer, place| Message::WatchOpen(request.clone(), answer, place);
             let opened = self.ask(ask).await?;
             let start = opened.start;
             let (watcher, batches) = mpsc::channel(WATCH_BATCHES);
-            self.leader.tasks.spawn(PUMP, pump::run(opened, watcher));
+            let listed = self.leader.watchers.list(request, &watcher);
+            self.leader.tasks.spawn(PUMP, pump::run(opened, watcher, listed));
             Ok(Watch::new(batches, start))
         })
     }

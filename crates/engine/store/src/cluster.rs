@@ -9,7 +9,7 @@ use synod_base::{ClusterId, Digest, LogIndex, MemberId, Term};
 use thiserror::Error as ThisError;
 use tokio::sync::mpsc;
 
-use crate::{BoxFuture, Bytes, Consistency, Error, Measured};
+use crate::{BoxFuture, Bytes, Consistency, Error, Measured, Watched};
 
 /// The members behind a store, spoken to through one of them. Changes may be asked of any: the
 /// leader makes them.
@@ -22,6 +22,11 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// What the member that was asked has measured; `None` where only it can tell.
     fn measured(&self) -> Option<Measured> {
+        None
+    }
+
+    /// The watches that are open on the member that was asked; `None` where only it can tell.
+    fn watched(&self) -> Option<Vec<Watched>> {
         None
     }
 

@@ -16,7 +16,7 @@ mod together;
 
 pub use cluster::{ChangeError, Cluster, MemberInfo, MemberStatus, NewMember, SnapshotStream};
 pub use error::Error;
-pub use measured::{Durations, Measured, PeerTraffic, SlowWrite};
+pub use measured::{Durations, Measured, PeerTraffic, SlowWrite, Watched};
 pub use port::{
     BoxFuture, Capabilities, Consistency, LeaseStatus, RecordsRequest, RecordsResponse, Store,
     Watch, WatchBatch, WatchRequest,

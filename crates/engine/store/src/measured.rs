@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use synod_base::MemberId;
+use synod_base::{KeyspaceId, MemberId};
+use synod_keyspace::KeyRange;
 
 /// What a member has measured since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,6 +14,19 @@ pub struct Measured {
     pub peers: Vec<PeerTraffic>,
     /// The newest slow writes that it was asked for, the oldest first.
     pub slow_writes: Vec<SlowWrite>,
+}
+
+/// Keys that are watched on a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Watched {
+    /// Their keyspace.
+    pub keyspace: KeyspaceId,
+    /// The keys.
+    pub range: KeyRange,
+    /// By how many watchers.
+    pub watchers: usize,
+    /// How many of these have not read what they were sent, and have no room for more.
+    pub slow: usize,
 }
 
 /// A write that took long, and how long it waited for what.

@@ -30,6 +30,7 @@ use crate::guard::{self, Terms};
 use crate::json::Json;
 use crate::problem::{Kind, Problem};
 use crate::revision::Shown;
+use crate::watchers;
 
 /// How long a join token is good: long enough to start a machine.
 const INVITED_FOR: Duration = Duration::from_secs(3600);
@@ -225,6 +226,7 @@ impl ClusterApi {
             .route("/v1/members", get(list).post(add))
             .route("/v1/members/{member}", put(update).delete(remove))
             .route("/v1/members/{member}/promote", post(promote))
+            .route("/v1/watchers", get(watchers::list))
             .route("/v1/leader", post(transfer))
             .route("/v1/invitations", post(invite))
             .route("/v1/snapshot", get(snapshot))

@@ -51,6 +51,7 @@
 //! | `PUT /v1/members/{member}` | `{peer_urls}` in, 204 |
 //! | `DELETE /v1/members/{member}` | 204 |
 //! | `POST /v1/members/{member}/promote` | 204; the learner has a vote |
+//! | `GET /v1/watchers` | [`Watchers`] of the member that is asked |
 //! | `POST /v1/leader` | `{to}` in, `{leader}` out |
 //! | `POST /v1/invitations` | 201 `{token, seconds}`, with which one member can join |
 //! | `GET /v1/snapshot` | the bytes of a snapshot |
@@ -80,6 +81,7 @@ mod targets;
 mod token;
 mod traces;
 mod usage;
+mod watchers;
 
 pub use api::{Api, CONNECTIONS_MAX, Parts};
 pub use cluster::{ClusterApi, Member, SlowWrite, Status};
@@ -88,3 +90,4 @@ pub use front::Front;
 pub use health::{Health, Rejected};
 pub use token::Token;
 pub use usage::{InstanceUse, ServiceUsage, Usage};
+pub use watchers::{Watched, Watchers};
