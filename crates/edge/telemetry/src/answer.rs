@@ -6,7 +6,7 @@ use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
 use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use opentelemetry_proto::tonic::metrics::v1::number_data_point::Value as Number;
-use opentelemetry_proto::tonic::metrics::v1::{Metric, NumberDataPoint};
+use opentelemetry_proto::tonic::metrics::v1::{AggregationTemporality, Metric, NumberDataPoint};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span as OtlpSpan;
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
@@ -167,45 +167,49 @@ impl Plotting {
         let Ok(metric) = Metric::decode(message) else { return };
         let source = source(columns, hit);
         let Metric { name, unit, data, .. } = metric;
-        let mut add = |kind: &str, attributes: &[KeyValue], point: Point| {
-            self.point(&source, (&*name, &*unit, kind), attributes, point);
+        let is_monotonic = matches!(&data, Some(Data::Sum(sum)) if sum.is_monotonic);
+        let temporality = match &data {
+            Some(Data::ExponentialHistogram(data)) => data.aggregation_temporality,
+            Some(Data::Histogram(data)) => data.aggregation_temporality,
+            Some(Data::Sum(data)) => data.aggregation_temporality,
+            Some(Data::Gauge(_) | Data::Summary(_)) | None => 0,
+        };
+        let is_delta = temporality == i32::from(AggregationTemporality::Delta);
+        let mut add = |kind: &str, attributes: &[KeyValue], start_ns: u64, point: Point| {
+            let point = Point { since_us: is_delta.then_some(start_ns / 1000), ..point };
+            self.point(&source, (&*name, &*unit, kind, is_monotonic), attributes, point);
         };
         match data {
             Some(Data::Gauge(data)) => {
                 data.data_points
                     .iter()
-                    .for_each(|point| add("gauge", &point.attributes, number(point)));
+                    .for_each(|one| add("gauge", &one.attributes, 0, number(one)));
             }
             Some(Data::Sum(data)) => {
-                data.data_points
-                    .iter()
-                    .for_each(|point| add("sum", &point.attributes, number(point)));
+                for one in &data.data_points {
+                    add("sum", &one.attributes, one.start_time_unix_nano, number(one));
+                }
             }
             Some(Data::Histogram(data)) => {
                 for one in data.data_points {
                     let point = Point {
-                        at_us: one.time_unix_nano / 1000,
-                        value: one.sum,
-                        count: Some(one.count),
                         bounds: one.explicit_bounds,
                         buckets: one.bucket_counts,
+                        ..counted(one.time_unix_nano, one.count, one.sum)
                     };
-                    add("histogram", &one.attributes, point);
+                    add("histogram", &one.attributes, one.start_time_unix_nano, point);
                 }
             }
             Some(Data::ExponentialHistogram(data)) => {
                 for one in data.data_points {
                     let point = counted(one.time_unix_nano, one.count, one.sum);
-                    add("exponential-histogram", &one.attributes, point);
+                    add("exponential-histogram", &one.attributes, one.start_time_unix_nano, point);
                 }
             }
             Some(Data::Summary(data)) => {
                 for one in data.data_points {
-                    add(
-                        "summary",
-                        &one.attributes,
-                        counted(one.time_unix_nano, one.count, Some(one.sum)),
-                    );
+                    let point = counted(one.time_unix_nano, one.count, Some(one.sum));
+                    add("summary", &one.attributes, 0, point);
                 }
             }
             None => {}
@@ -215,7 +219,7 @@ impl Plotting {
     fn point(
         &mut self,
         source: &Source,
-        (name, unit, kind): (&str, &str, &str),
+        (name, unit, kind, is_monotonic): (&str, &str, &str, bool),
         attributes: &[KeyValue],
         point: Point,
     ) {
@@ -227,6 +231,7 @@ impl Plotting {
                 name: name.to_owned(),
                 unit: unit.to_owned(),
                 kind: kind.to_owned(),
+                is_monotonic,
                 app: app.clone(),
                 service: service.clone(),
                 instance: instance.clone(),
@@ -259,6 +264,7 @@ fn number(point: &NumberDataPoint) -> Point {
     });
     Point {
         at_us: point.time_unix_nano / 1000,
+        since_us: None,
         value,
         count: None,
         bounds: Vec::new(),
@@ -269,6 +275,7 @@ fn number(point: &NumberDataPoint) -> Point {
 fn counted(at_ns: u64, count: u64, sum: Option<f64>) -> Point {
     Point {
         at_us: at_ns / 1000,
+        since_us: None,
         value: sum,
         count: Some(count),
         bounds: Vec::new(),

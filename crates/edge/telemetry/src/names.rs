@@ -1,4 +1,4 @@
-//! The names that spans have.
+//! The names that spans and metrics have.
 //!
 //! Most blocks have the same ones, and their summaries have the hashes of these. So only a block with a hash that was
 //! not met yet is read.
@@ -18,6 +18,8 @@ const NAMES_MAX: usize = 5_000;
 /// Whose names are wanted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Names<'a> {
+    /// The metrics of an app.
+    Instruments(&'a str),
     /// The operations of a service.
     Operations(&'a str),
     Services,
@@ -50,6 +52,7 @@ pub(crate) fn find(sources: &[Source], wanted: Names<'_>) -> Result<Vec<String>,
 impl Names<'_> {
     fn name_in(self, key: &Key) -> Option<&str> {
         let name = match self {
+            Self::Instruments(app) => (key.app == app).then_some(&key.name),
             Self::Operations(service) => (key.service == service).then_some(&key.name),
             Self::Services => Some(&key.service),
         };
@@ -59,6 +62,9 @@ impl Names<'_> {
     /// The name's hash, which is 0 when the group has any; `None` when it has none that is wanted.
     fn hash_in(self, group: &Group) -> Option<u32> {
         match self {
+            Self::Instruments(app) => {
+                (group.app == 0 || group.app == hash(app)).then_some(group.name)
+            }
             Self::Operations(service) => {
                 let may_be = group.service == 0 || group.service == hash(service);
                 may_be.then_some(group.name)

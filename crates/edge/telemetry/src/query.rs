@@ -75,6 +75,8 @@ pub struct MetricQuery {
     pub since_us: Option<u64>,
     /// Before.
     pub until_us: Option<u64>,
+    /// Of each step of time only the newest points; 0 for all.
+    pub step_us: u64,
     /// At most so many points in all; 0 for the default.
     pub limit: usize,
 }

@@ -236,7 +236,7 @@ impl ColumnsOf<'_> {
 }
 
 impl Source {
-    fn may_have(&self, want: &Want<'_>, groups: &GroupFilter) -> bool {
+    pub(crate) fn may_have(&self, want: &Want<'_>, groups: &GroupFilter) -> bool {
         match self {
             Self::Memory(_) => true,
             Self::Disk(block) => {

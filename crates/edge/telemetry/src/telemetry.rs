@@ -20,8 +20,8 @@ use crate::table::Table;
 use crate::want::Want;
 use crate::writer::{self, Pace, Part, now_us};
 use crate::{
-    Batch, Event, EventQuery, LogPage, LogQuery, MetricQuery, QueryError, Series, Source, Status,
-    Taken, Trace, TraceId, TracePage, TraceQuery,
+    Batch, Event, EventQuery, LogPage, LogQuery, MetricQuery, Operation, QueryError, Series,
+    Sighting, Source, Span, Status, Taken, Trace, TraceId, TracePage, TraceQuery, survey,
 };
 
 /// How much is found when a query does not say, and at most.
@@ -35,6 +35,9 @@ const TIES_MAX: usize = 5_000;
 
 /// A trace is given back with so many of its spans, the first ones.
 const SPANS_MAX: usize = 10_000;
+
+/// The same of a trace among many.
+const SAMPLED_SPANS_MAX: usize = 200;
 
 /// What happened on a node. Clones are the same; what came is written when the last one goes.
 #[derive(Clone)]
@@ -203,23 +206,7 @@ impl Telemetry {
     /// # Errors
     /// When a file can't be read.
     pub fn traces(&self, query: &TraceQuery) -> Result<TracePage, QueryError> {
-        let level = match query.status {
-            Some(Status::Error) => 1..=u8::MAX,
-            Some(Status::Ok) => 0..=0,
-            None => 0..=u8::MAX,
-        };
-        let want = Want {
-            app: query.app.as_deref(),
-            service: query.service.as_deref(),
-            name: query.operation.as_deref(),
-            level,
-            duration_us: query.duration_us_min.unwrap_or(0)
-                ..=query.duration_us_max.unwrap_or(u64::MAX),
-            at_us: range(query.since_us, query.until_us),
-            attributes: &query.attributes,
-            text: query.text.as_deref(),
-            ..Want::default()
-        };
+        let want = spans_of(query);
         let sources = self.sources(&self.shared.spans);
         let enough = Enough { hits: limit(query.limit, TRACES), ties: TIES_MAX, by_trace: true };
         let Found { hits, is_cut, searched_since_us } = search::search(&sources, &want, enough)?;
@@ -253,12 +240,59 @@ impl Telemetry {
         search::read(&sources, &found.hits, |_, columns, hit, message| {
             spans.extend(answer::span(columns, hit, message));
         })?;
-        spans.sort_by_key(|span| (span.start_us, span.parent_id.is_some()));
-        // A sender that had no answer sends again.
-        let mut seen = HashSet::new();
-        spans.retain(|span| seen.insert((span.span_id, span.kind.clone())));
-        let trace = Trace { trace_id: id, spans, is_cut: found.is_cut };
-        Ok(Some(trace).filter(|trace| !trace.spans.is_empty()))
+        Ok(Some(whole(id, spans, found.is_cut)).filter(|trace| !trace.spans.is_empty()))
+    }
+
+    /// The traces that any of these queries finds, with their spans and in no order. Long ones are cut short.
+    ///
+    /// # Errors
+    /// When a file can't be read.
+    pub fn sample(&self, queries: &[TraceQuery]) -> Result<Vec<Trace>, QueryError> {
+        let sources = self.sources(&self.shared.spans);
+        let mut wanted = HashSet::new();
+        for query in queries {
+            let enough = Enough { hits: limit(query.limit, TRACES), ties: 0, by_trace: true };
+            let found = search::search(&sources, &spans_of(query), enough)?;
+            wanted.extend(found.hits.iter().map(|hit| hit.trace));
+        }
+        let (mut hits, mut counts) = (Vec::new(), HashMap::<_, usize>::new());
+        search::traces(&sources, &wanted, |_, hit| {
+            let count = counts.entry(hit.trace).or_default();
+            *count += 1;
+            hits.extend((*count <= SAMPLED_SPANS_MAX).then_some(*hit));
+        })?;
+        let mut spans: HashMap<_, Vec<_>> = HashMap::new();
+        search::read(&sources, &hits, |_, columns, hit, message| {
+            spans.entry(hit.trace).or_default().extend(answer::span(columns, hit, message));
+        })?;
+        let trace = |(id, spans)| whole(TraceId(id), spans, counts[&id] > SAMPLED_SPANS_MAX);
+        Ok(spans.into_iter().map(trace).collect())
+    }
+
+    /// Spans that a query finds by app, service, operation, status, duration and time: of each trace the longest, and
+    /// one for all that began within `step_us` and took about as long.
+    ///
+    /// # Errors
+    /// When a file can't be read.
+    pub fn scatter(&self, query: &TraceQuery, step_us: u64) -> Result<Vec<Sighting>, QueryError> {
+        survey::scatter(&self.sources(&self.shared.spans), &spans_of(query), step_us)
+    }
+
+    /// How the spans went that a query finds by app, service, operation, status and time, by service and name. The time
+    /// beside them is set when there were too many to look at older ones.
+    ///
+    /// # Errors
+    /// When a file can't be read.
+    pub fn survey(&self, query: &TraceQuery) -> Result<(Vec<Operation>, Option<u64>), QueryError> {
+        survey::operations(&self.sources(&self.shared.spans), &spans_of(query))
+    }
+
+    /// The names of an app's metrics.
+    ///
+    /// # Errors
+    /// When a file can't be read.
+    pub fn instruments(&self, app: &str) -> Result<Vec<String>, QueryError> {
+        names::find(&self.sources(&self.shared.metrics), Names::Instruments(app))
     }
 
     /// The services that have spans.
@@ -317,7 +351,10 @@ impl Telemetry {
         };
         let sources = self.sources(&self.shared.metrics);
         let enough = Enough { hits: limit(query.limit, METRICS), ties: 0, by_trace: false };
-        let hits = search::search(&sources, &want, enough)?.hits;
+        let hits = match query.step_us {
+            0 => search::search(&sources, &want, enough)?.hits,
+            step_us => survey::thinned(&sources, &want, step_us, enough.hits)?,
+        };
         let mut plotting = Plotting::default();
         search::read(&sources, &hits, |_, columns, hit, message| {
             plotting.add(columns, hit, message);
@@ -403,6 +440,33 @@ impl Drop for Shared {
 
 fn range(since_us: Option<u64>, until_us: Option<u64>) -> std::ops::Range<u64> {
     since_us.unwrap_or(0)..until_us.unwrap_or(u64::MAX)
+}
+
+fn spans_of(query: &TraceQuery) -> Want<'_> {
+    let level = match query.status {
+        Some(Status::Error) => 1..=u8::MAX,
+        Some(Status::Ok) => 0..=0,
+        None => 0..=u8::MAX,
+    };
+    Want {
+        app: query.app.as_deref(),
+        service: query.service.as_deref(),
+        name: query.operation.as_deref(),
+        level,
+        duration_us: query.duration_us_min.unwrap_or(0)..=query.duration_us_max.unwrap_or(u64::MAX),
+        at_us: range(query.since_us, query.until_us),
+        attributes: &query.attributes,
+        text: query.text.as_deref(),
+        ..Want::default()
+    }
+}
+
+fn whole(trace_id: TraceId, mut spans: Vec<Span>, is_cut: bool) -> Trace {
+    spans.sort_by_key(|span| (span.start_us, span.parent_id.is_some()));
+    // A sender that had no answer sends again.
+    let mut seen = HashSet::new();
+    spans.retain(|span| seen.insert((span.span_id, span.kind.clone())));
+    Trace { trace_id, spans, is_cut }
 }
 
 fn limit(asked: usize, (default, max): (usize, usize)) -> usize {

@@ -89,6 +89,42 @@ pub struct Span {
     pub links: Vec<SpanLink>,
 }
 
+impl Span {
+    /// When it ended.
+    #[must_use]
+    pub fn end_us(&self) -> u64 {
+        self.start_us.saturating_add(self.duration_us)
+    }
+}
+
+/// A span among many, for a picture of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sighting {
+    /// Its trace.
+    pub trace_id: TraceId,
+    /// Its name.
+    pub name: String,
+    /// When it began.
+    pub start_us: u64,
+    /// How long it took.
+    pub duration_us: u64,
+    /// Whether it, or another span of the trace that came with it, ended with an error.
+    pub is_error: bool,
+}
+
+/// How the spans of one name went in a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Operation {
+    /// The service.
+    pub service: String,
+    /// The name of the spans.
+    pub name: String,
+    /// How many of them ended with an error.
+    pub errors: usize,
+    /// How long each took, the shortest first.
+    pub durations_us: Vec<u64>,
+}
+
 /// A span that another one refers to, of any trace.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct SpanLink {
@@ -160,6 +196,9 @@ pub struct Series {
     pub unit: String,
     /// `gauge`, `sum`, `histogram`, `exponential-histogram` or `summary`.
     pub kind: String,
+    /// Whether it is a sum that only grows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_monotonic: bool,
     /// The app.
     pub app: String,
     /// The service.
@@ -177,6 +216,9 @@ pub struct Series {
 pub struct Point {
     /// When.
     pub at_us: u64,
+    /// Set when it counts only what came since this time, and not what the points before it have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_us: Option<u64>,
     /// The value; for histograms and summaries the sum of all measurements.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "float::option")]
     pub value: Option<f64>,

@@ -38,9 +38,7 @@ pub(crate) fn find(
     query: &TraceQuery,
 ) -> Result<Vec<Dependency>, QueryError> {
     let mut calls: BTreeMap<(String, String), u64> = BTreeMap::new();
-    let traces = telemetry.traces(query)?.traces;
-    for summary in traces.iter().filter(|trace| trace.services.len() > 1) {
-        let Some(trace) = telemetry.trace(summary.trace_id)? else { continue };
+    for trace in telemetry.sample(std::slice::from_ref(query))? {
         let services: HashMap<_, _> =
             trace.spans.iter().map(|span| (span.span_id, &span.service)).collect();
         for span in &trace.spans {
