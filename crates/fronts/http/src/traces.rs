@@ -1,31 +1,20 @@
 //! What happened: traces, log records and metrics of SDKs, and the timeline.
 
-use std::time::Duration;
-
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
-use synod_agent::log::{LogLine, LogQuery as LinesQuery};
+use synod_agent::log::LogLine;
 use synod_telemetry::{
     Event, EventQuery, Log, LogPage, LogQuery, MetricQuery, QueryError, Series, Share, Status,
     Telemetry, Trace, TraceId, TracePage, TraceQuery, Usage,
 };
 
 use crate::api::Api;
-use crate::extract::{Params, is_name};
+use crate::extract::Params;
 use crate::json::Json;
 use crate::problem::{Kind, Problem};
 
-/// So many log records and printed lines come with a trace.
+/// So many log records come with a trace.
 const LINES_MAX: usize = 1000;
-
-/// What is printed so soon after the end still belongs to a trace.
-const AFTER_US: u64 = 5_000_000;
-
-/// In the logs of so many apps.
-const APPS_MAX: usize = 8;
-
-/// How long printed lines of an app are looked for.
-const PRINTED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Answers say what is kept at all, so that nobody takes what was dropped for what never was.
 #[derive(Serialize)]
@@ -112,52 +101,10 @@ pub(crate) async fn show(
         );
         return Err(Problem::new(Kind::TraceNotFound, detail));
     };
-    let printed = printed(&api, &trace).await?;
+    let printed = synod_story::printed(api.logs(), &trace).await.map_err(|error| {
+        Problem::new(Kind::Internal, format!("the logs cannot be read: {error}"))
+    })?;
     Ok(Json(Kept { answer: Whole { trace, logs, printed }, kept }))
-}
-
-/// What the instances of its apps printed with the trace's id while it went on.
-async fn printed(api: &Api, trace: &Trace) -> Result<Vec<LogLine>, Problem> {
-    let unreadable =
-        |error| Problem::new(Kind::Internal, format!("the logs cannot be read: {error}"));
-    let id = trace.trace_id.to_string();
-    let start_us = trace.spans.iter().map(|span| span.start_us).min().unwrap_or(0);
-    let end_us = trace
-        .spans
-        .iter()
-        .map(|span| span.start_us.saturating_add(span.duration_us))
-        .max()
-        .unwrap_or(0);
-    let mut apps: Vec<&str> = trace.spans.iter().map(|span| &*span.app).collect();
-    apps.sort_unstable();
-    apps.dedup();
-    let mut found = Vec::new();
-    // An app's name becomes a path, and what services say is no name.
-    for app in apps.into_iter().filter(|app| is_name(app)).take(APPS_MAX) {
-        let query = LinesQuery { since_ms: Some(start_us / 1000), ..LinesQuery::new(app) };
-        let mut lines = api.logs().query(query).map_err(unreadable)?;
-        let reading = async {
-            while let Some(line) = lines.next().await? {
-                if line.at_us > end_us.saturating_add(AFTER_US) || found.len() >= LINES_MAX {
-                    break;
-                }
-                if names(&line, &id) {
-                    found.push(line);
-                }
-            }
-            Ok::<_, std::io::Error>(())
-        };
-        // What was found by then is worth more than an error.
-        if let Ok(read) = tokio::time::timeout(PRINTED_WITHIN, reading).await {
-            read.map_err(unreadable)?;
-        }
-    }
-    Ok(found)
-}
-
-fn names(line: &LogLine, id: &str) -> bool {
-    line.text.contains(id)
-        || line.fields.values().any(|value| value.as_str().is_some_and(|text| text.contains(id)))
 }
 
 #[derive(Deserialize)]
@@ -215,7 +162,7 @@ pub(crate) async fn metrics(
     Params(asked): Params<Metrics>,
 ) -> Result<Json<Kept<Found>>, Problem> {
     let Metrics { app, service, name, since_us, until_us, limit } = asked;
-    let query = MetricQuery { app, service, name, since_us, until_us, limit };
+    let query = MetricQuery { app, service, name, since_us, until_us, step_us: 0, limit };
     ask(&api, Share::Metrics, move |telemetry| Ok(Found { series: telemetry.metrics(&query)? }))
         .await
 }

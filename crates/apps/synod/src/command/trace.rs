@@ -1,6 +1,5 @@
 //! `synod trace …`: requests on their way through the services.
 
-mod details;
 pub(super) mod named_lines;
 pub(super) mod records;
 pub(super) mod waterfall;

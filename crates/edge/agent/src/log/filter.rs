@@ -68,6 +68,14 @@ impl Levels {
     }
 }
 
+impl LogLine {
+    /// The level that it tells by itself, in a field or in its first words.
+    #[must_use]
+    pub fn told_level(&self) -> Option<Level> {
+        self.level.or_else(|| of_text(&self.text))
+    }
+}
+
 /// Whether a plain line belongs to the one before it.
 fn goes_on(text: &str) -> bool {
     const MORE: [&str; 5] = [" CONTEXT: ", " DETAIL: ", " HINT: ", " QUERY: ", " STATEMENT: "];

@@ -1,18 +1,14 @@
 //! A trace as people read it: a line for each span below the one that it is a part of, with a bar for its time, and
 //! between them what happened and what was logged.
-//!
-//! All of it is what services say, so nothing is taken for granted: parents may be missing, or in a circle.
-
-use std::collections::{HashMap, HashSet};
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::Value;
 use synod_agent::log::{Level, LogLine};
-use synod_telemetry::{Log, Span, SpanId, Trace};
+use synod_story::{Tree, details, said_in};
+use synod_telemetry::{Log, Span, Trace};
 
-use super::records::is_printed_as;
-use super::{details, took};
+use super::took;
 use crate::log_lines::moment_us;
 use crate::terminal::{Terminal, Tone, printable};
 use crate::view::{Cell, Table};
@@ -32,17 +28,6 @@ struct Told {
     printed: Vec<LogLine>,
 }
 
-/// Something that was said during a trace.
-struct Said {
-    at_us: u64,
-    span: Option<SpanId>,
-    service: String,
-    text: String,
-    tone: Option<Tone>,
-    /// Where an exception was thrown.
-    frame: Option<String>,
-}
-
 /// A trace for a terminal.
 pub(in crate::command) fn of(told: Value, terminal: &Terminal) -> Result<String> {
     let told = Told::deserialize(told).context("the trace is not understood")?;
@@ -54,7 +39,7 @@ impl Told {
     fn lines(self, terminal: &Terminal, width: usize) -> Vec<String> {
         let Self { trace: Trace { trace_id, spans, is_cut }, logs, printed } = self;
         let start_us = spans.iter().map(|span| span.start_us).min().unwrap_or(0);
-        let end_us = spans.iter().map(end_of).max().unwrap_or(0);
+        let end_us = spans.iter().map(Span::end_us).max().unwrap_or(0);
         let length_us = end_us.saturating_sub(start_us);
         let errors = spans.iter().filter(|span| span.is_error).count();
         let noun = if spans.len() == 1 { "span" } else { "spans" };
@@ -67,9 +52,9 @@ impl Told {
         if is_cut {
             head += "; it has more spans than are shown";
         }
-        let mut said_in = assigned(&spans, said_once(&spans, logs, printed));
+        let mut said_in = said_in(&spans, logs, printed);
         let mut table = Table::new(["AT", "TOOK", "", "SERVICE", "SPAN"]);
-        for (depth, number) in in_order(&spans) {
+        for (depth, number) in Tree::new(&spans).in_order() {
             let span = &spans[number];
             let indent = "  ".repeat(depth.min(DEPTH_MAX));
             let at = |at_us: u64| took(at_us.saturating_sub(start_us));
@@ -79,7 +64,7 @@ impl Told {
                 took(span.duration_us).into(),
                 bar(span.start_us - start_us, span.duration_us, length_us).into(),
                 (&*span.service).into(),
-                Cell::toned(format!("{indent}{}", title(span)), tone),
+                Cell::toned(format!("{indent}{}", details::title(span)), tone),
             ]);
             let below = |text: String| {
                 ["".into(), "".into(), "".into(), "".into(), format!("{indent}  {text}").into()]
@@ -90,8 +75,11 @@ impl Told {
             }
             for said in said_in.remove(&number).unwrap_or_default() {
                 let text = format!("{indent}  {}", said.text.trim_end());
-                let cell =
-                    said.tone.map_or_else(|| Cell::from(&*text), |tone| Cell::toned(&*text, tone));
+                let cell = match said.level {
+                    Some(Level::Error) => Cell::toned(&*text, Tone::Bad),
+                    Some(_) => Cell::toned(&*text, Tone::Busy),
+                    None => Cell::from(&*text),
+                };
                 let service =
                     if said.service == span.service { String::new() } else { said.service };
                 table.row([at(said.at_us).into(), "".into(), "".into(), service.into(), cell]);
@@ -103,135 +91,6 @@ impl Told {
         let mut lines = vec![printable(&head, false), String::new()];
         lines.extend(table.lines(terminal, width));
         lines
-    }
-}
-
-impl Said {
-    /// `known` are the exceptions that spans tell of.
-    fn logged(log: Log, known: &HashSet<String>) -> Self {
-        let (word, tone) = match log.severity {
-            17.. => ("ERROR ", Some(Tone::Bad)),
-            13..17 => ("WARN ", Some(Tone::Busy)),
-            _ => ("", None),
-        };
-        let is_known = details::identity(&log.attributes).is_some_and(|it| known.contains(&it));
-        let thrown = details::thrown(&log.attributes).filter(|_| !is_known);
-        let frame = thrown.as_ref().and_then(|_| details::frame(&log.attributes));
-        let thrown = thrown.map_or_else(String::new, |thrown| format!(": {thrown}"));
-        let text = format!("{word}{}{thrown}{}", log.text, details::fields(&log.attributes));
-        Self { at_us: log.at_us, span: log.span_id, service: log.service, text, tone, frame }
-    }
-
-    fn printed(line: LogLine) -> Self {
-        let (word, tone) = match line.level {
-            Some(Level::Error) => ("ERROR ", Some(Tone::Bad)),
-            Some(Level::Warn) => ("WARN ", Some(Tone::Busy)),
-            _ => ("", None),
-        };
-        let span = ["span_id", "spanId", "spanid"]
-            .iter()
-            .find_map(|name| line.fields.get(*name)?.as_str()?.parse().ok());
-        Self {
-            at_us: line.at_us,
-            span,
-            service: line.service,
-            text: format!("{word}{}{}", line.text, details::fields(&line.fields)),
-            tone,
-            frame: None,
-        }
-    }
-
-    fn happened(service: &str, event: &synod_telemetry::view::SpanEvent) -> Self {
-        let is_exception = event.name == "exception";
-        let text = details::thrown(&event.attributes)
-            .unwrap_or_else(|| format!("{}{}", event.name, details::fields(&event.attributes)));
-        let frame = details::frame(&event.attributes);
-        let tone = is_exception.then_some(Tone::Bad);
-        Self { at_us: event.at_us, span: None, service: service.to_owned(), text, tone, frame }
-    }
-}
-
-/// What was logged and printed. Many loggers do both with each line, and then it is told once.
-fn said_once(spans: &[Span], logs: Vec<Log>, mut printed: Vec<LogLine>) -> Vec<Said> {
-    for log in &logs {
-        if let Some(same) = printed.iter().position(|line| is_printed_as(log, line)) {
-            printed.remove(same);
-        }
-    }
-    let events = spans.iter().flat_map(|span| &span.events);
-    let known = events.filter_map(|event| details::identity(&event.attributes)).collect();
-    let logged = logs.into_iter().map(|log| Said::logged(log, &known));
-    logged.chain(printed.into_iter().map(Said::printed)).collect()
-}
-
-/// What was said in each span, by its number. A line that names no span belongs to the last one of its service that had
-/// begun, or to the first of all.
-fn assigned(spans: &[Span], said: Vec<Said>) -> HashMap<usize, Vec<Said>> {
-    let by_id: HashMap<SpanId, usize> =
-        spans.iter().enumerate().map(|(number, span)| (span.span_id, number)).collect();
-    let mut said_in: HashMap<usize, Vec<Said>> = HashMap::new();
-    for one in said {
-        let named = one.span.and_then(|span| by_id.get(&span).copied());
-        let is_during = |span: &Span| span.service == one.service && span.start_us <= one.at_us;
-        let number = named.or_else(|| spans.iter().rposition(is_during)).unwrap_or(0);
-        said_in.entry(number).or_default().push(one);
-    }
-    for (number, span) in spans.iter().enumerate().filter(|(_, span)| !span.events.is_empty()) {
-        let events = span.events.iter().map(|event| Said::happened(&span.service, event));
-        said_in.entry(number).or_default().extend(events);
-    }
-    said_in.values_mut().for_each(|said| said.sort_by_key(|one| one.at_us));
-    said_in
-}
-
-/// All spans, each behind the one that it is a part of, with how deep it is.
-fn in_order(spans: &[Span]) -> Vec<(usize, usize)> {
-    let by_id: HashMap<SpanId, usize> =
-        spans.iter().enumerate().map(|(number, span)| (span.span_id, number)).collect();
-    let mut parts: Vec<Vec<usize>> = vec![Vec::new(); spans.len()];
-    let mut tops = Vec::new();
-    for (number, span) in spans.iter().enumerate() {
-        match span.parent_id.and_then(|parent| by_id.get(&parent)) {
-            Some(parent) if *parent != number => parts[*parent].push(number),
-            _ => tops.push(number),
-        }
-    }
-    // Those of a circle are reached from none of the others.
-    tops.extend(0..spans.len());
-    let mut is_there = vec![false; spans.len()];
-    let mut order = Vec::with_capacity(spans.len());
-    for top in tops {
-        let mut next = vec![(0, top)];
-        while let Some((depth, number)) = next.pop() {
-            if std::mem::replace(&mut is_there[number], true) {
-                continue;
-            }
-            order.push((depth, number));
-            next.extend(parts[number].iter().rev().map(|part| (depth + 1, *part)));
-        }
-    }
-    order
-}
-
-fn end_of(span: &Span) -> u64 {
-    span.start_us.saturating_add(span.duration_us)
-}
-
-/// A span's name, with why it failed or else what it worked on.
-fn title(span: &Span) -> String {
-    if span.is_error {
-        let why = details::failure(span).map_or_else(String::new, |why| format!(": {why}"));
-        return format!("{} failed{why}", span.name);
-    }
-    let title = match details::subject(span) {
-        // Statements are named by their first word.
-        Some(subject) if subject.to_lowercase().starts_with(&span.name.to_lowercase()) => subject,
-        Some(subject) => format!("{} {subject}", span.name),
-        None => span.name.clone(),
-    };
-    match details::status(span) {
-        Some(status @ 400..) => format!("{title} answered {status}"),
-        _ => title,
     }
 }
 

@@ -49,8 +49,28 @@ const FOREIGN: [&str; 7] = [
 
 type Attributes = Map<String, Value>;
 
+/// A span's name, with why it failed or else what it worked on.
+#[must_use]
+pub fn title(span: &Span) -> String {
+    if span.is_error {
+        let why = failure(span).map_or_else(String::new, |why| format!(": {why}"));
+        return format!("{} failed{why}", span.name);
+    }
+    let title = match subject(span) {
+        // Statements are named by their first word.
+        Some(subject) if subject.to_lowercase().starts_with(&span.name.to_lowercase()) => subject,
+        Some(subject) => format!("{} {subject}", span.name),
+        None => span.name.clone(),
+    };
+    match status(span) {
+        Some(status @ 400..) => format!("{title} answered {status}"),
+        _ => title,
+    }
+}
+
 /// What a span worked on, unless its name says so: a statement, a URL or a path.
-pub(super) fn subject(span: &Span) -> Option<String> {
+#[must_use]
+pub fn subject(span: &Span) -> Option<String> {
     let said = |names: &[&str]| first(&span.attributes, names);
     let subject = match &*span.kind {
         "server" if !span.is_error && span.duration_us < SLOW_US => None,
@@ -61,26 +81,29 @@ pub(super) fn subject(span: &Span) -> Option<String> {
 }
 
 /// The status of its answer by HTTP.
-pub(super) fn status(span: &Span) -> Option<u16> {
+#[must_use]
+pub fn status(span: &Span) -> Option<u16> {
     first(&span.attributes, &["http.response.status_code", "http.status_code"])?.parse().ok()
 }
 
 /// Why a span failed, as far as it says.
-pub(super) fn failure(span: &Span) -> Option<String> {
+#[must_use]
+pub fn failure(span: &Span) -> Option<String> {
     let said = Some(span.status_message.clone()).filter(|message| !message.is_empty());
     said.or_else(|| status(span).map(|status| status.to_string()))
         .or_else(|| first(&span.attributes, &["error.type"]))
 }
 
 /// The kind and message of an exception, if the attributes tell of one.
-pub(super) fn thrown(attributes: &Attributes) -> Option<String> {
+#[must_use]
+pub fn thrown(attributes: &Attributes) -> Option<String> {
     let parts = ["exception.type", "exception.message"].map(|name| first(attributes, &[name]));
     let parts: Vec<String> = parts.into_iter().flatten().collect();
     (!parts.is_empty()).then(|| parts.join(": "))
 }
 
 /// Where it was thrown: the innermost frame of the program's own, or else of any.
-pub(super) fn frame(attributes: &Attributes) -> Option<String> {
+pub(crate) fn frame(attributes: &Attributes) -> Option<String> {
     let lines = attributes.get("exception.stacktrace")?.as_str()?.lines().map(str::trim);
     // Python writes the innermost last, the others first.
     let python = lines.clone().rev().filter(|line| line.starts_with("File \""));
@@ -90,12 +113,13 @@ pub(super) fn frame(attributes: &Attributes) -> Option<String> {
 }
 
 /// What tells an exception from others. Logs and spans word its kind and message differently.
-pub(super) fn identity(attributes: &Attributes) -> Option<String> {
+pub(crate) fn identity(attributes: &Attributes) -> Option<String> {
     frame(attributes).or_else(|| thrown(attributes))
 }
 
 /// The fields of a log line that say something, each behind a space.
-pub(super) fn fields<'a>(all: impl IntoIterator<Item = (&'a String, &'a Value)>) -> String {
+#[must_use]
+pub fn fields<'a>(all: impl IntoIterator<Item = (&'a String, &'a Value)>) -> String {
     let is_usual = |name: &str| {
         USUAL.contains(&name) || USUAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
     };
@@ -107,7 +131,8 @@ pub(super) fn fields<'a>(all: impl IntoIterator<Item = (&'a String, &'a Value)>)
 }
 
 /// The first of these attributes that says anything.
-fn first(attributes: &Attributes, names: &[&str]) -> Option<String> {
+#[must_use]
+pub fn first(attributes: &Attributes, names: &[&str]) -> Option<String> {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     names.iter().filter_map(|name| attributes.get(*name)).map(text).find(|text| !text.is_empty())
 }

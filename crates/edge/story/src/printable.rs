@@ -1,0 +1,57 @@
+//! What services print, as text that steers nothing.
+
+/// The line with nothing in it that steers a terminal, but for colours and weights where it is
+/// `colored`; those end with the line. Whatever else does so, or reverses the order of what is
+/// read, is shown escaped.
+#[must_use]
+pub fn printable(line: &str, colored: bool) -> String {
+    let mut shown = String::with_capacity(line.len());
+    let mut rest = line;
+    while let Some(character) = rest.chars().next() {
+        let length = sgr_len(rest).unwrap_or(character.len_utf8());
+        let (part, after) = rest.split_at(length);
+        match character {
+            '\x1b' if length > 1 && !colored => {}
+            '\x1b' if length > 1 => shown.push_str(part),
+            '\t' => shown.push('\t'),
+            '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+                shown.extend(character.escape_unicode());
+            }
+            _ if character.is_control() => shown.extend(character.escape_default()),
+            _ => shown.push(character),
+        }
+        rest = after;
+    }
+    if shown.contains('\x1b') && !shown.ends_with(RESET) {
+        shown.push_str(RESET);
+    }
+    shown
+}
+
+const RESET: &str = "\x1b[0m";
+
+/// The length of the sequence that sets colours and weights at the start of `text`.
+fn sgr_len(text: &str) -> Option<usize> {
+    let parameters = text.strip_prefix("\x1b[")?;
+    let end = parameters.find(|c: char| !c.is_ascii_digit() && c != ';')?;
+    parameters[end..].starts_with('m').then_some("\x1b[".len() + end + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_colours_reach_the_terminal() {
+        assert_eq!(printable("a\x1b[1;31mb\tc", true), "a\x1b[1;31mb\tc\x1b[0m");
+        assert_eq!(printable("a\x1b[1;31mb\x1b[0m", false), "ab");
+        for colored in [false, true] {
+            assert_eq!(printable("\x1b[2Jx", colored), "\\u{1b}[2Jx");
+            assert_eq!(printable("\x1b]0;t\x07", colored), "\\u{1b}]0;t\\u{7}");
+            assert_eq!(printable("\x1b[31", colored), "\\u{1b}[31");
+            assert_eq!(printable("\x1b", colored), "\\u{1b}");
+            assert_eq!(printable("\u{9b}2J \u{202e}x", colored), "\\u{9b}2J \\u{202e}x");
+            assert_eq!(printable("grün\r\n", colored), "grün\\r\\n");
+        }
+    }
+}

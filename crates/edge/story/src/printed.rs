@@ -1,0 +1,78 @@
+//! Finds what instances printed at a time.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use synod_agent::log::{LogLine, LogQuery, LogReader};
+use synod_telemetry::{Span, Trace};
+
+/// So many lines are found.
+const LINES_MAX: usize = 1000;
+
+/// What is printed so soon after the end still belongs to a trace.
+const AFTER_US: u64 = 5_000_000;
+
+/// In the logs of so many apps.
+const APPS_MAX: usize = 8;
+
+/// How long the lines of an app are looked through.
+const WITHIN: Duration = Duration::from_secs(2);
+
+/// What the instances of its apps printed with the trace's id while it went on.
+///
+/// # Errors
+/// When the logs can't be read.
+pub async fn printed(reader: &LogReader, trace: &Trace) -> io::Result<Vec<LogLine>> {
+    let id = trace.trace_id.to_string();
+    let start_us = trace.spans.iter().map(|span| span.start_us).min().unwrap_or(0);
+    let end_us = trace.spans.iter().map(Span::end_us).max().unwrap_or(0);
+    let apps: BTreeSet<&str> = trace.spans.iter().map(|span| &*span.app).collect();
+    let mut found = Vec::new();
+    // An app's name becomes a path, and what services say is no name.
+    let known = reader.services()?;
+    for app in apps.into_iter().filter(|app| known.contains_key(*app)).take(APPS_MAX) {
+        let time = start_us..=end_us.saturating_add(AFTER_US);
+        found.extend(between(reader, LogQuery::new(app), time, |line| names(line, &id)).await?);
+    }
+    found.truncate(LINES_MAX);
+    Ok(found)
+}
+
+/// The first lines of a query that were printed in a time and are wanted, as far as they are found soon.
+///
+/// # Errors
+/// When the logs can't be read.
+pub async fn between(
+    reader: &LogReader,
+    query: LogQuery,
+    time_us: RangeInclusive<u64>,
+    is_wanted: impl Fn(&LogLine) -> bool,
+) -> io::Result<Vec<LogLine>> {
+    let mut lines = reader.query(LogQuery { since_ms: Some(time_us.start() / 1000), ..query })?;
+    let mut found = Vec::new();
+    let reading = async {
+        while let Some(line) = lines.next().await?
+            && line.at_us <= *time_us.end()
+            && found.len() < LINES_MAX
+        {
+            if is_wanted(&line) {
+                found.push(line);
+            }
+        }
+        Ok::<_, io::Error>(())
+    };
+    // What was found by then is worth more than an error.
+    if let Ok(read) = tokio::time::timeout(WITHIN, reading).await {
+        read?;
+    }
+    Ok(found)
+}
+
+/// Whether a line has an id in its text or in one of its fields.
+#[must_use]
+pub fn names(line: &LogLine, id: &str) -> bool {
+    line.text.contains(id)
+        || line.fields.values().any(|value| value.as_str().is_some_and(|text| text.contains(id)))
+}
