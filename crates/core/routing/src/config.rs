@@ -213,6 +213,16 @@ pub enum HostPattern {
     Below(String),
 }
 
+impl std::fmt::Display for HostPattern {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Any => f.write_str("*"),
+            Self::Below(suffix) => write!(f, "*.{suffix}"),
+            Self::Exact(host) => f.write_str(host),
+        }
+    }
+}
+
 impl HostPattern {
     /// Reads `*`, `*.suffix` or a host.
     #[must_use]

@@ -7,8 +7,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::path::is_below;
-use crate::{HostPattern, Route};
+use crate::path::{as_matched, is_below, with_decoded_slashes};
+use crate::{HostPattern, Refusal, Route};
 
 /// Routes, arranged for looking up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,7 +57,19 @@ impl Table {
         groups.find_map(|routes| routes.iter().find(|route| answers(route, path)))
     }
 
-    /// Every route.
+    /// Refuses a normal `path` that was found to lead to `route`, and would lead elsewhere if `%2F` were a slash.
+    ///
+    /// # Errors
+    /// When it would.
+    pub fn check_slashes(&self, host: &str, path: &str, route: &Route) -> Result<(), Refusal> {
+        let Some(other) = with_decoded_slashes(path) else { return Ok(()) };
+        match self.find(host, &as_matched(&other)) {
+            Some(other) if std::ptr::eq(other, route) => Ok(()),
+            _ => Err(Refusal::EscapeForbidden),
+        }
+    }
+
+    /// Every route. Of those that answer to a request, the first one wins.
     pub fn routes(&self) -> impl Iterator<Item = &Route> {
         let below = self.below.iter().flat_map(|(_, routes)| routes);
         self.exact.values().flatten().chain(below).chain(&self.any)

@@ -89,7 +89,7 @@ impl Asked {
         Manner { tells_reasons: self.is_neighbour(peer), closes, grpc: self.grpc }
     }
 
-    fn is_neighbour(&self, peer: IpAddr) -> bool {
+    pub(crate) fn is_neighbour(&self, peer: IpAddr) -> bool {
         let Some((host, is_forwarded)) = &self.target else { return false };
         let host = host.to_str().ok().and_then(|host| Host::parse(host).ok());
         host.is_some_and(|host| is_neighbour(peer, &host, *is_forwarded))

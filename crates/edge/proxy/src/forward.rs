@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use synod_routing::{
     Cause, ClusterId, Host, Listener, Protocol, Refusal, as_matched, has_grpc_trailers, is_endless,
-    is_stream, with_decoded_slashes,
+    is_stream,
 };
 use tokio::time::Instant;
 
@@ -23,6 +23,7 @@ use crate::asked::Asked;
 use crate::body::{Content, InFlight, Kept, RequestBody, ResponseBody, Upstream};
 use crate::expectation::wait_for_word;
 use crate::hold::{Failed, Hope, Wait, take_patience};
+use crate::index;
 use crate::link::Upgrade;
 use crate::pool::{Lease, Unavailable, Want};
 use crate::sanitize::{
@@ -162,7 +163,10 @@ async fn handle(
     let Sanitized { host, is_forwarded } = sanitize(&mut parts, limits, downstream.is_trusted)?;
     asked.on_behalf(&host, is_forwarded);
     begun.trace.tell(&mut parts.headers);
-    let way = found.insert(Way::find(downstream, &parts.uri, &host)?);
+    let way = match Way::find(downstream, &parts.uri, &host) {
+        Ok(way) => found.insert(way),
+        Err(cause) => return index::instead_of(cause, &parts, &host, asked, downstream),
+    };
     let upgrade = match parts.extensions.remove::<OnUpgrade>() {
         upgrade @ Some(_) if is_websocket => upgrade,
         _ => None,
@@ -252,12 +256,7 @@ impl Way {
             return Err(no_route());
         };
         let route = table.find(host.name(), &path).ok_or_else(no_route)?;
-        if let Some(other) = with_decoded_slashes(uri.path()) {
-            let other = table.find(host.name(), &as_matched(&other));
-            if !other.is_some_and(|other| std::ptr::eq(other, route)) {
-                return Err(Refusal::EscapeForbidden.into());
-            }
-        }
+        table.check_slashes(host.name(), uri.path(), route)?;
         let cluster = route.pick(downstream.shared.random()).ok_or_else(no_route)?;
         let timeout = route.timeout;
         let tally = snapshot.tally(cluster, &route.name).clone();

@@ -14,6 +14,7 @@ mod address_book;
 mod compile;
 mod mirror;
 mod ports;
+mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,6 +35,7 @@ use tokio::sync::watch;
 use self::acknowledged::Acknowledged;
 use self::compile::compile;
 use self::mirror::Mirror;
+pub use self::routes::Routes;
 use crate::{BindError, Counts, Options, Proxy, RequestSpan, Served};
 
 const FOLLOW: TaskKind = TaskKind::lasting("gateway");

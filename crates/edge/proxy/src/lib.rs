@@ -32,6 +32,7 @@ mod failed_connection;
 mod forward;
 mod gateway;
 mod hold;
+mod index;
 mod inspected;
 mod joined;
 mod link;
@@ -54,9 +55,11 @@ mod withdrawal;
 
 pub use counters::{Counters, Counts};
 pub use failed_connection::{FailedConnection, OnFailedConnection};
-pub use gateway::{Gateway, GatewayOptions, Inherited, Rejected, StartError};
+pub use gateway::{Gateway, GatewayOptions, Inherited, Rejected, Routes, StartError};
 pub use options::Options;
-pub use plane::{Absence, Plane, PlaneError, Reviver, Setup, StandIn, Steering, View};
+pub use plane::{
+    Absence, Lately, Plane, PlaneError, Reviver, SLICE_US, Setup, StandIn, Steering, View,
+};
 pub use proxy::{BindError, Proxy};
 pub use spans::RequestSpan;
 pub use synod_routing::{TrustedProxies, TrustedProxiesError};

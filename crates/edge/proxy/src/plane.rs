@@ -5,6 +5,7 @@
 //! while the data plane is away, new connections wait in the system's queue, and its successor takes
 //! them from there.
 
+mod lately;
 mod line;
 mod message;
 mod process;
@@ -12,6 +13,7 @@ mod pulse;
 mod stand_in;
 mod steering;
 
+pub use lately::{Lately, SLICE_US};
 pub use message::Setup;
 pub use process::{Absence, Plane, PlaneError, Reviver};
 pub use stand_in::StandIn;

@@ -17,6 +17,7 @@ use synod_task::Tasks;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::lately::Lately;
 use super::line::{Receiver, Sender, connect};
 use super::message::{Setup, ToDaemon, ToPlane};
 use super::pulse::Pulse;
@@ -42,6 +43,12 @@ struct Counted {
     services: BTreeMap<(String, String), Served>,
     /// When more was told last.
     until: SystemTime,
+    lately: Lately,
+}
+
+fn now_us() -> u64 {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// What is done with the spans of requests.
@@ -89,7 +96,11 @@ impl View {
             tcp: Mutex::default(),
             own: Mutex::default(),
             on_failed_connection,
-            served: Mutex::new(Counted { services: BTreeMap::new(), until: SystemTime::now() }),
+            served: Mutex::new(Counted {
+                lately: Lately { since_us: now_us(), ..Lately::default() },
+                services: BTreeMap::new(),
+                until: SystemTime::now(),
+            }),
             on_spans: Box::new(drop),
             serves: watch::Sender::new(false),
         }
@@ -108,10 +119,17 @@ impl View {
         ServedSoFar { services: served.services.values().cloned().collect(), until: served.until }
     }
 
+    /// What the services of an app were asked since a time, as far as that is still known by slices.
+    #[must_use]
+    pub fn lately(&self, app: &str, since_us: u64) -> Lately {
+        self.served.lock().lately.of(app, since_us)
+    }
+
     fn count(&self, services: Vec<Served>) {
         let mut counted = self.served.lock();
         if !services.is_empty() {
             counted.until = SystemTime::now();
+            counted.lately.count(now_us(), &services);
         }
         let served = &mut counted.services;
         for more in services {

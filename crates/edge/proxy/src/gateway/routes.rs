@@ -1,0 +1,41 @@
+//! The gateway's routes, for those who want to look at them.
+
+use std::sync::Arc;
+
+use synod_layer::Follow;
+use synod_routing::{Config, Listener, Table};
+use synod_store::{Error, KeyRange, SYNOD, Store};
+
+use super::compile::compile;
+use super::mirror::Mirror;
+use super::{GATEWAY, Rejected};
+
+/// What a gateway makes of the store at one moment.
+pub struct Routes {
+    /// All its listeners and clusters.
+    pub config: Config,
+    /// What it leaves out.
+    pub rejected: Vec<Rejected>,
+}
+
+impl Routes {
+    /// Those of the gateway of `node`.
+    ///
+    /// # Errors
+    /// When the store can't be read.
+    pub async fn read(store: &Arc<dyn Store>, node: &str) -> Result<Self, Error> {
+        let mut mirror = Mirror::new(store, node);
+        mirror.apply(&Follow::new(Arc::clone(store), SYNOD, [KeyRange::all()]).try_next().await?);
+        let compiled = compile(&mirror);
+        Ok(Self { config: compiled.config, rejected: compiled.rejected })
+    }
+
+    /// The routes of the listener for people.
+    #[must_use]
+    pub fn public(&self) -> &Table {
+        match self.config.listener(GATEWAY) {
+            Some(Listener::Http(table)) => table,
+            _ => unreachable!("every compiled configuration has that listener"),
+        }
+    }
+}

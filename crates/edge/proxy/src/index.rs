@@ -1,0 +1,88 @@
+//! The page at the gateway's own address: the apps and their links, for a browser on this machine.
+//!
+//! It does not link to the console, whose name no other program is to learn.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue};
+use http::request::Parts;
+use http::{Method, Response};
+use synod_routing::{Cause, Config, Host, HostPattern, Listener};
+
+use crate::asked::Asked;
+use crate::body::Content;
+use crate::gateway::GATEWAY;
+use crate::serve::Downstream;
+
+#[derive(Template)]
+#[template(path = "index.html")]
+struct Index<'a> {
+    apps: BTreeMap<&'a str, Vec<Link<'a>>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Link<'a> {
+    /// Routes come first.
+    is_service: bool,
+    name: &'a str,
+    address: String,
+    /// A pattern of hosts leads nowhere.
+    is_exact: bool,
+}
+
+/// The page, where a browser has asked for it and no route answers; else the cause.
+#[cold]
+pub(crate) fn instead_of(
+    cause: Cause,
+    parts: &Parts,
+    host: &HeaderValue,
+    asked: &Asked,
+    downstream: &Downstream,
+) -> Result<Response<Content>, Cause> {
+    let accepts = parts.headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+    let is_for_browser = matches!(cause, Cause::NoRoute { .. })
+        && parts.method == Method::GET
+        && parts.uri.path() == "/"
+        && accepts.is_some_and(|types| types.starts_with("text/html"))
+        && !asked.closes()
+        && &*downstream.listener == GATEWAY
+        && asked.is_neighbour(downstream.peer);
+    let host = host.to_str().ok().and_then(|host| Host::parse(host).ok());
+    let is_own = |host: &Host<'_>| matches!(host.name(), "localhost" | "127.0.0.1" | "[::1]");
+    let Some(host) = host.filter(|host| is_for_browser && is_own(host)) else { return Err(cause) };
+    let snapshot = downstream.shared.snapshot.load();
+    let Ok(page) = Index::new(&snapshot.config, host.port()).render() else { return Err(cause) };
+    let mut response = Response::new(Content::Own(Some(page.into())));
+    for (name, value) in [
+        (CACHE_CONTROL, "no-store"),
+        (CONTENT_SECURITY_POLICY, "default-src 'none'; style-src 'unsafe-inline'"),
+        (CONTENT_TYPE, "text/html; charset=utf-8"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    Ok(response)
+}
+
+impl<'a> Index<'a> {
+    fn new(config: &'a Config, port: Option<u16>) -> Self {
+        let mut apps: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let Some(Listener::Http(table)) = config.listener(GATEWAY) else { return Self { apps } };
+        let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+        for route in table.routes() {
+            let target = route.targets.first().map(|target| config.cluster(target.cluster));
+            let Some((app, service)) = target.and_then(|to| to.service.split_once('/')) else {
+                continue;
+            };
+            let is_service = route.name.is_empty();
+            apps.entry(app).or_default().push(Link {
+                is_service,
+                name: if is_service { service } else { &route.name },
+                address: format!("{}{port}{}", route.host, route.path),
+                is_exact: matches!(route.host, HostPattern::Exact(_)),
+            });
+        }
+        apps.values_mut().for_each(|links| links.sort());
+        Self { apps }
+    }
+}
