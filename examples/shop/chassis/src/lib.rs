@@ -10,6 +10,7 @@ mod problem;
 mod saga;
 mod serve;
 mod streams;
+mod trace;
 
 pub use peer::{CallError, Peer};
 pub use problem::Problem;

@@ -6,6 +6,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::trace;
+
 /// Something happened as it should.
 pub fn info(message: &str, fields: Value) {
     line("info", message, fields);
@@ -32,12 +34,15 @@ struct Line<'a> {
     ts: u64,
     level: &'a str,
     msg: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trace_id: Option<String>,
     #[serde(flatten)]
     fields: Value,
 }
 
 fn line(level: &str, msg: &str, fields: Value) {
-    let line = serde_json::to_string(&Line { ts: now_ms(), level, msg, fields });
+    let line =
+        serde_json::to_string(&Line { ts: now_ms(), level, msg, trace_id: trace::id(), fields });
     let line = line.expect("the fields of a line are an object");
     // Nobody is left to tell when standard output is gone, and serving matters more than logging.
     let _ = writeln!(std::io::stdout(), "{line}");

@@ -14,6 +14,8 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::trace;
+
 /// How long a whole call may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -102,7 +104,9 @@ impl Peer {
         let exchanged = timeout(CALL_TIMEOUT, self.exchange(method, path, body)).await;
         let (status, answer) = exchanged
             .map_err(|_| unknown(&format_args!("no answer within {CALL_TIMEOUT:?}")))?
-            .map_err(|error| unknown(&error))?;
+            .map_err(|error| {
+                unknown(&format_args!("{} can't be asked: {error}", self.authority))
+            })?;
         if status.is_success() {
             let answer: &[u8] = if answer.is_empty() { b"null" } else { &answer };
             return serde_json::from_slice(answer).map_err(|error| unknown(&error));
@@ -133,6 +137,9 @@ impl Peer {
         }
         if let Some(key) = &self.key {
             request = request.header("idempotency-key", key);
+        }
+        if let Some(parent) = trace::parent() {
+            request = request.header(trace::HEADER, parent);
         }
         let request = request.body(Full::new(Bytes::from(body)))?;
         let answer = async move {

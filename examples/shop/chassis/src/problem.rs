@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde_json::json;
 
-use crate::CallError;
+use crate::{CallError, log};
 
 /// An error as its caller sees it: a status, and a sentence under `detail`, as in RFC 9457.
 #[derive(Debug)]
@@ -34,6 +34,9 @@ impl From<CallError> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
+        if self.status.is_server_error() {
+            log::error(&self.detail, json!({}));
+        }
         (self.status, Json(json!({ "detail": self.detail }))).into_response()
     }
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::log;
+use crate::{log, trace};
 
 /// Serves `router` and `GET /healthz` on the port in `PORT` until SIGTERM or SIGINT, then takes no
 /// new connections, finishes the requests it has, and returns.
@@ -41,7 +41,7 @@ pub async fn serve(router: Router) -> io::Result<()> {
     log::info("listening", json!({ "address": listener.local_addr()?.to_string() }));
     // The health route comes after the logging layer, so that probes do not fill the log.
     let router =
-        router.layer(middleware::from_fn(logged)).route("/healthz", get(|| async { "ok" }));
+        router.layer(middleware::from_fn(traced)).route("/healthz", get(|| async { "ok" }));
     axum::serve(listener, router).with_graceful_shutdown(stop).await?;
     log::info("stopped", json!({}));
     Ok(())
@@ -52,6 +52,11 @@ pub fn exit(ended: io::Result<()>) -> ExitCode {
     let Err(error) = ended else { return ExitCode::SUCCESS };
     log::error("cannot go on", json!({ "error": error.to_string() }));
     ExitCode::FAILURE
+}
+
+async fn traced(request: Request, next: Next) -> Response {
+    let parent = request.headers().get(trace::HEADER).cloned();
+    trace::PARENT.scope(parent, logged(request, next)).await
 }
 
 async fn logged(request: Request, next: Next) -> Response {
