@@ -1,6 +1,7 @@
 //! The command line: its words, and which module does what each asks.
 
 mod check;
+mod console;
 mod daemon;
 mod doctor;
 mod down;
@@ -32,7 +33,7 @@ mod top;
 mod trace;
 mod up;
 mod wait;
-mod why;
+pub(crate) mod why;
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -83,6 +84,8 @@ pub(crate) enum Verb {
     Logs(Later<logs::LogsArgs>),
     /// Say why something is not well, and what to do
     Why(Later<why::WhyArgs>),
+    /// Print a link to the console, which shows in a browser what apps do
+    Console(Later<console::ConsoleArgs>),
     /// Replace the instances of services
     Restart(Later<restart::RestartArgs>),
     /// Stop services; `up` starts them again
@@ -174,6 +177,7 @@ pub(crate) fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
         Verb::Ps(args) => of_apps(&session, ps::run(&session, &args)),
         Verb::Logs(args) => of_apps(&session, logs::run(&session, &args)),
         Verb::Why(args) => of_apps(&session, why::run(&session, &args)),
+        Verb::Console(args) => block_on(console::run(&session, &args)),
         Verb::Restart(args) => of_apps(&session, restart::run(&session, &args)),
         Verb::Stop(args) => of_apps(&session, restart::run_stop(&session, &args)),
         Verb::Projection(args) => of_apps(&session, projection::run(&session, &args)),

@@ -2,7 +2,9 @@
 
 use std::env;
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read};
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -93,6 +95,14 @@ impl DataDir {
 
     pub(crate) fn path(&self) -> &Path {
         &self.0
+    }
+
+    /// Where its first daemon looks for a port. Another directory's may stand still, and want its own again.
+    pub(crate) fn ports(&self, among: Range<u16>) -> impl Iterator<Item = u16> + use<> {
+        let mut hasher = DefaultHasher::new();
+        self.path().hash(&mut hasher);
+        let first = usize::try_from(hasher.finish() % among.len() as u64).unwrap_or_default();
+        among.clone().cycle().skip(first).take(among.len())
     }
 
     pub(crate) fn store(&self) -> PathBuf {

@@ -13,6 +13,7 @@ use clap::Args;
 use serde::Serialize;
 use synod_agent::log::{LogReader, trace_id};
 use synod_cause::{Cause, Reason, SLOW_MS, causes, of_answer};
+use synod_jobs::AppStatus;
 
 use super::{Output, Session, ps};
 use crate::client::Client;
@@ -20,6 +21,7 @@ use crate::launch::{self, GLANCE_MAX};
 use crate::log_lines::moment_ms;
 use crate::outcome::Exit;
 use crate::terminal::{Terminal, Tone, printable};
+pub(crate) use trace::of_trace;
 
 /// Say why something is not well, and what to do.
 ///
@@ -42,7 +44,7 @@ pub(crate) async fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
     let reader = LogReader::new(data_dir.path());
     let what = args.what.as_deref();
     if let Some(trace) = what.and_then(trace_id) {
-        let found = trace::why(&client, &reader, &trace).await?;
+        let found = of_trace(&client, &reader, &trace).await?;
         return show(terminal, args.output, &found, &trace);
     }
     let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
@@ -84,12 +86,21 @@ pub(crate) async fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
             if apps.is_empty() {
                 terminal.say("nothing runs; `synod up FILE` starts an app");
             }
-            let mut facts = facts::of_apps(&client, &reader, &apps).await?;
-            failing::add(&client, &reader, &mut facts, None).await?;
-            [causes(&facts, None), sagas::stuck(&client, &apps).await].concat()
+            of_all(&client, &reader, &apps).await?
         }
     };
     show(terminal, args.output, &found, what.unwrap_or("everything that runs"))
+}
+
+/// All that is not well in these apps.
+pub(crate) async fn of_all(
+    client: &Client,
+    reader: &LogReader,
+    apps: &[AppStatus],
+) -> Result<Vec<Cause>> {
+    let mut facts = facts::of_apps(client, reader, apps).await?;
+    failing::add(client, reader, &mut facts, None).await?;
+    Ok([causes(&facts, None), sagas::stuck(client, apps).await].concat())
 }
 
 fn of_its_trace(trace: &str) -> Reason {

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, anyhow};
 use synod_agent::log::LogReader;
 use synod_agent::{Agent, AgentOptions, GatewayProgress, Roster, UsageReader, tell_lost};
+use synod_console::Console;
 use synod_http::{Api, ClusterApi, Health, Rejected, Token};
 use synod_jobs::{Jobs, Loop, LoopOptions};
 use synod_proxy::{FailedConnection, OnFailedConnection, ServedSoFar, View};
@@ -22,8 +23,8 @@ use super::data_plane::DataPlane;
 use super::kept::Kept;
 use super::programs::{Programs, Thread};
 use super::{
-    RunArgs, events, measurements, otlp_backend, request_spans, slow_writes, taken_down, timeline,
-    trusted_proxies,
+    RunArgs, console, events, measurements, otlp_backend, request_spans, slow_writes, taken_down,
+    timeline, trusted_proxies,
 };
 use crate::data_dir::DataDir;
 use crate::follow::Interrupts;
@@ -122,6 +123,30 @@ impl Parts {
         let measured = measurements::run(Arc::clone(view), usages.clone(), telemetry.clone());
         tasks.spawn(TaskKind::lasting("measurements"), measured);
         let fronts = tasks.child();
+        let shown = synod_console::Parts {
+            data_dir: data_dir.path().to_owned(),
+            node: node.clone(),
+            store: Arc::clone(store),
+            cluster: Arc::clone(&kept.cluster),
+            members: console::members(kept),
+            subscriptions: subscriptions.clone(),
+            sagas: sagas.clone(),
+            telemetry: telemetry.clone(),
+            view: Arc::clone(view),
+            gateway_port: data_plane.port(),
+            usages: usages.clone(),
+            why: console::why(data_dir),
+        };
+        let mut beside = synod_jaeger::router(telemetry.clone());
+        // Apps run without it.
+        let opened = Console::open(shown, fronts.clone()).map_err(anyhow::Error::from);
+        match opened.and_then(|opened| Ok((console::listen(&opened, data_dir)?, opened))) {
+            Ok(((entry, port), opened)) => {
+                entry.open(&metrics, &fronts);
+                beside = beside.merge(opened.api(port));
+            }
+            Err(error) => tracing::error!("there is no console: {error:#}"),
+        }
         let version = env!("CARGO_PKG_VERSION");
         let parts = synod_http::Parts {
             store: Arc::clone(store),
@@ -140,7 +165,7 @@ impl Parts {
             usages,
             connections: metrics.clone(),
             ends_when_idle: args.detached,
-            beside: synod_jaeger::router(telemetry.clone()),
+            beside,
         };
         let api = Api::new(parts, fronts.clone());
         for entry in list(&api, data_dir, api_tcp)? {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
 
@@ -27,14 +26,6 @@ const PORT: &str = "programs.port";
 
 fn port(data_dir: &DataDir) -> Option<u16> {
     fs::read_to_string(data_dir.path().join(PORT)).ok()?.trim().parse().ok()
-}
-
-/// Where a data directory's first daemon looks for one. Another directory's may stand still, and want its own again.
-fn ports(data_dir: &DataDir) -> impl Iterator<Item = u16> {
-    let mut hasher = DefaultHasher::new();
-    data_dir.path().hash(&mut hasher);
-    let first = usize::try_from(hasher.finish() % PORTS.len() as u64).unwrap_or_default();
-    PORTS.cycle().skip(first).take(PORTS.len())
 }
 
 /// What a command is told that asks as programs of an app do.
@@ -63,7 +54,7 @@ pub(super) fn bind(data_dir: &DataDir, view: &View) -> Result<()> {
             })
             .ok()
     });
-    let new = || ports(data_dir).map(bind).find_map(Result::ok).map_or_else(|| bind(0), Ok);
+    let new = || data_dir.ports(PORTS).map(bind).find_map(Result::ok).map_or_else(|| bind(0), Ok);
     let socket = found.map_or_else(new, Ok).context("there is no port for programs")?;
     let port = socket.local_addr()?.port();
     if before != Some(port) {

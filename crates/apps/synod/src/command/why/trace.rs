@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::Value;
 use synod_agent::log::{Level, LogFilter, LogLine, LogQuery, LogReader};
-use synod_cause::{Cause, Facts, Line, Reason, Role, Span, Trace, explained, of_trace};
+use synod_cause::{Cause, Facts, Line, Reason, Role, Span, Trace, explained};
 use synod_telemetry::{Log, Span as TracedSpan};
 
 use super::facts::{self, read};
@@ -28,14 +28,14 @@ struct Whole {
 }
 
 /// What went wrong with the request of this trace: by its spans, or else by the lines that name it.
-pub(super) async fn why(client: &Client, reader: &LogReader, id: &str) -> Result<Vec<Cause>> {
+pub(crate) async fn of_trace(client: &Client, reader: &LogReader, id: &str) -> Result<Vec<Cause>> {
     if let Some(mut trace) = fetch(client, id).await {
         let names: BTreeSet<_> = trace.spans.iter().map(|span| span.app.clone()).collect();
         let mut apps = client.apps(None).await?;
         apps.retain(|app| names.contains(&app.app));
         let facts = facts::of_apps(client, reader, &apps).await?;
         add_printed(reader, &mut trace, &facts).await?;
-        if let Some(cause) = of_trace(&trace, &facts) {
+        if let Some(cause) = synod_cause::of_trace(&trace, &facts) {
             return Ok(vec![cause]);
         }
     }

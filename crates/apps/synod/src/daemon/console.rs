@@ -1,0 +1,124 @@
+//! The console in the daemon: its port, and what only the whole program can tell it.
+
+use std::fs;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use futures_util::future::join_all;
+use synod_agent::log::LogReader;
+use synod_console::{Console, MemberReport, Members, Watched, Why};
+use synod_http::{Status, Watchers};
+use synod_serve::{Entry, Listener, Room};
+use synod_store::Cluster;
+use tokio::time::timeout;
+
+use super::kept::Kept;
+use crate::client::Client;
+use crate::command::why;
+use crate::data_dir::DataDir;
+
+/// Below the ports of services and programs, and those that the system gives to outgoing connections.
+const PORTS: Range<u16> = 18_000..20_000;
+
+/// A browser has six, and few people look at one daemon.
+const CONNECTIONS_MAX: usize = 128;
+
+/// A member that takes longer is away.
+const MEMBER_WITHIN: Duration = Duration::from_secs(1);
+
+/// Listens where the last daemon did, if that port is free. Answers the port, too.
+pub(super) fn listen(console: &Console, data_dir: &DataDir) -> Result<(Entry, u16)> {
+    let path = data_dir.path().join("console.port");
+    let before = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
+    let mut ports = before.into_iter().chain(data_dir.ports(PORTS));
+    let bound = ports.find_map(|port| Some((port, bind(port).ok()?)));
+    let (port, listeners) = bound.with_context(|| format!("no port of {PORTS:?} is free"))?;
+    if before != Some(port) {
+        fs::write(&path, port.to_string())
+            .with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok((Entry::new("console", listeners, &Room::new(CONNECTIONS_MAX), console.front()), port))
+}
+
+/// Browsers try `::1` first for a name below `localhost`. Another program there would get their cookies.
+fn bind(port: u16) -> io::Result<Vec<Listener>> {
+    let mut sockets = vec![TcpListener::bind((Ipv4Addr::LOCALHOST, port))?];
+    match TcpListener::bind((Ipv6Addr::LOCALHOST, port)) {
+        Ok(socket) => sockets.push(socket),
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
+        // This machine has no IPv6.
+        Err(_) => {}
+    }
+    sockets.into_iter().map(|socket| Listener::inherited(socket.into())).collect()
+}
+
+/// Answers as `synod why` does, by the same code, which asks this daemon.
+pub(super) fn why(data_dir: &DataDir) -> Why {
+    let (client, reader) = (Client::new(&data_dir.socket()), LogReader::new(data_dir.path()));
+    Arc::new(move |trace| {
+        let (client, reader) = (client.clone(), reader.clone());
+        // It reads files, and so has a thread that may wait.
+        let runtime = tokio::runtime::Handle::current();
+        let found = tokio::task::spawn_blocking(move || {
+            runtime.block_on(async {
+                match trace {
+                    Some(trace) => why::of_trace(&client, &reader, &trace.to_string()).await,
+                    None => why::of_all(&client, &reader, &client.apps(None).await?).await,
+                }
+            })
+        });
+        Box::pin(async {
+            found.await.map_err(anyhow::Error::from).flatten().map_err(|error| format!("{error:#}"))
+        })
+    })
+}
+
+/// Asks each member that is a process on this machine, or else the one that the daemon speaks to.
+pub(super) fn members(kept: &Kept) -> Members {
+    let (cluster, sockets) = (Arc::clone(&kept.cluster), kept.sockets());
+    Arc::new(move || {
+        let (cluster, sockets) = (Arc::clone(&cluster), sockets.clone());
+        Box::pin(async move {
+            let reports = match sockets.is_empty() {
+                true => vec![timeout(MEMBER_WITHIN, of_cluster(&*cluster)).await],
+                false => {
+                    join_all(sockets.into_iter().map(|at| timeout(MEMBER_WITHIN, of_process(at))))
+                        .await
+                }
+            };
+            reports.into_iter().flatten().flatten().collect()
+        })
+    })
+}
+
+async fn of_cluster(cluster: &dyn Cluster) -> Option<MemberReport> {
+    let status = cluster.status().await.ok()?;
+    Some(MemberReport {
+        id: status.id.to_string(),
+        leader: status.leader.map(|leader| leader.to_string()),
+        term: status.term.get(),
+        committed: status.committed.get(),
+        applied: status.applied.get(),
+        watched: cluster
+            .watched()
+            .map(|all| all.into_iter().map(|one| watched(one.into())).collect()),
+    })
+}
+
+async fn of_process(socket: PathBuf) -> Option<MemberReport> {
+    let client = Client::of_cluster(&socket);
+    let Status { id, leader, term, committed, applied, .. } =
+        client.get("/v1/status").await.ok()?;
+    let watchers: Watchers = client.get("/v1/watchers").await.unwrap_or_default();
+    let watched = watchers.watched.map(|all| all.into_iter().map(watched).collect());
+    Some(MemberReport { id, leader, term, committed, applied, watched })
+}
+
+fn watched(synod_http::Watched { keyspace, keys, watchers, slow }: synod_http::Watched) -> Watched {
+    Watched { keyspace, keys, watchers, slow }
+}

@@ -1,0 +1,204 @@
+// The lines of the page of logs. They are kept as text, and only those in sight are elements.
+
+import { around, find, make } from "./dom.mjs";
+
+/** So many lines are kept, and a tenth more before the oldest go. */
+const LINES_MAX = 100_000;
+/** Lines that are drawn above and below those in sight. */
+const MARGIN = 20;
+
+/** @type {Record<string, string>} */
+const TONES = { error: "bad", warn: "busy" };
+
+class Lines {
+  /** @type {string[]} Fields between tabs: time, level, who, trace, text, and the line's own fields. */
+  lines = [];
+  /** @type {string[] | undefined} A list that is still coming, and will take their place. */
+  coming;
+  /** @type {Map<number, HTMLElement>} */
+  drawn = new Map();
+  /** @type {EventSource | undefined} */
+  source;
+  chosen = -1;
+  note = "";
+  isDue = false;
+
+  /** @param {HTMLElement} root */
+  constructor(root) {
+    this.root = root;
+    this.address = root.dataset.source ?? "";
+    this.scroller = find(".scroller", HTMLElement, root);
+    this.rows = find(".rows", HTMLElement, root);
+    this.height = parseFloat(getComputedStyle(this.rows).lineHeight);
+    this.startsAtTop = new URL(this.address, location.href).searchParams.has("since");
+    this.follows = !this.startsAtTop;
+    this.ended = new AbortController();
+    const { signal } = this.ended;
+    this.scroller.addEventListener("scroll", () => this.scrolled(), { signal });
+    this.scroller.addEventListener("keydown", (event) => this.key(event), { signal });
+    this.rows.addEventListener("click", (event) => this.choose(Number(around(event, "[data-line]")?.dataset.line ?? -1)), { signal });
+    find(".follow", HTMLElement, root).addEventListener("click", () => this.follow(), { signal });
+    addEventListener("resize", () => this.draw(), { signal });
+    document.addEventListener("visibilitychange", () => this.listen(), { signal });
+    this.choose(-1);
+    this.listen();
+  }
+
+  end() {
+    this.source?.close();
+    this.ended.abort();
+  }
+
+  /** A browser has few connections to a host, so a tab that is not seen has none. */
+  listen() {
+    this.source?.close();
+    if (document.hidden) return;
+    const source = (this.source = new EventSource(this.address));
+    source.addEventListener("begin", () => (this.coming = []));
+    source.addEventListener("rows", (event) => this.add(event.data.split("\x1e")));
+    source.addEventListener("ready", (event) => this.replace(event.data === "whole"));
+    source.addEventListener("trouble", (event) => {
+      source.close();
+      this.note = event.data;
+      this.draw();
+    });
+  }
+
+  /** @param {string[]} lines */
+  add(lines) {
+    (this.coming ?? this.lines).push(...lines);
+    if (this.coming) return;
+    if (this.lines.length > LINES_MAX * 1.1) this.shift(this.lines.slice(-LINES_MAX), this.lines.length - LINES_MAX);
+    if (!this.isDue) requestAnimationFrame(() => this.draw());
+    this.isDue = true;
+  }
+
+  /** @param {boolean} isWhole */
+  replace(isWhole) {
+    const lines = this.coming ?? [];
+    this.coming = undefined;
+    // Somebody who reads keeps the line that is at the top, and waits for the whole list.
+    if (!isWhole && this.lines.length > lines.length && !this.follows) return;
+    const top = Math.floor(this.scroller.scrollTop / this.height);
+    const again = this.lines.length ? lines.lastIndexOf(this.lines[top]) : -1;
+    this.shift(lines, again < 0 ? top : top - again);
+    this.root.dataset.read = isWhole ? "whole" : "part";
+    this.draw();
+  }
+
+  /**
+   * Takes another list, in which the lines stand so many places earlier.
+   * @param {string[]} lines
+   * @param {number} by
+   */
+  shift(lines, by) {
+    const top = this.scroller.scrollTop;
+    const chosen = this.lines[this.chosen];
+    this.lines = lines;
+    this.drawn.clear();
+    this.rows.replaceChildren();
+    this.rows.style.height = `${lines.length * this.height}px`;
+    this.scroller.scrollTop = top - by * this.height;
+    this.choose(chosen && lines[this.chosen - by] === chosen ? this.chosen - by : -1);
+  }
+
+  scrolled() {
+    const { scrollTop, scrollHeight, clientHeight } = this.scroller;
+    this.follows = this.chosen < 0 && scrollHeight - scrollTop - clientHeight < this.height && (scrollTop > 0 || !this.startsAtTop);
+    this.draw();
+  }
+
+  follow() {
+    this.choose(-1);
+    this.follows = true;
+    this.draw();
+  }
+
+  draw() {
+    if (this.ended.signal.aborted) return;
+    this.isDue = false;
+    const { scroller, lines, height } = this;
+    this.rows.style.height = `${lines.length * height}px`;
+    if (this.follows) scroller.scrollTop = scroller.scrollHeight;
+    const first = Math.max(0, Math.floor(scroller.scrollTop / height) - MARGIN);
+    const end = Math.min(lines.length, Math.ceil((scroller.scrollTop + scroller.clientHeight) / height) + MARGIN);
+    for (const [index, row] of this.drawn) {
+      if (index >= first && index < end) continue;
+      row.remove();
+      this.drawn.delete(index);
+    }
+    // In their order, which is how they are copied and read aloud.
+    for (let index = end - 1; index >= first; index--) {
+      if (!this.drawn.has(index)) this.drawn.set(index, this.rows.insertBefore(this.row(index), this.drawn.get(index + 1) ?? null));
+    }
+    if (!this.root.dataset.read && !this.note) return;
+    const count = `${lines.length.toLocaleString("en")} ${lines.length === 1 ? "line" : "lines"}`;
+    find(".count", HTMLElement, this.root).textContent = `${count}${this.follows && !this.note ? ", following" : ""}. ${this.note}`;
+    find(".follow", HTMLElement, this.root).hidden = this.follows;
+    find(".empty", HTMLElement, this.root).hidden = lines.length > 0;
+  }
+
+  /** @param {number} index */
+  row(index) {
+    const [at, level, who, , text, fields] = this.lines[index].split("\t");
+    const row = make("div", TONES[level] ?? "", make("time", "", this.time(at).slice(11)), make("b", "", who), text, make("i", "", fields));
+    row.dataset.line = String(index);
+    row.style.top = `${index * this.height}px`;
+    if (index === this.chosen) row.ariaCurrent = "true";
+    return row;
+  }
+
+  /**
+   * Day and time in the daemon's zone.
+   * @param {string} ms
+   */
+  time(ms) {
+    const at = new Date(Math.min(Number(ms) + Number(this.root.dataset.offset) * 60_000, 8e15));
+    return at.toISOString().slice(0, 23).replace("T", " ");
+  }
+
+  /**
+   * Shows all of a line below the list, or of none.
+   * @param {number} index
+   */
+  choose(index) {
+    this.drawn.get(this.chosen)?.removeAttribute("aria-current");
+    this.chosen = index;
+    this.drawn.get(index)?.setAttribute("aria-current", "true");
+    const pane = find(".chosen", HTMLElement, this.root);
+    pane.hidden = index < 0;
+    if (index < 0) return;
+    const [at, , who, trace, text, fields] = this.lines[index].split("\t");
+    find("pre", HTMLElement, pane).textContent = `${this.time(at)}  ${who}\n${text}${fields}`;
+    Object.assign(find("a", HTMLElement, pane), { href: `${this.root.dataset.trace}&id=${trace}`, hidden: !trace });
+    this.follows = false;
+    this.draw();
+  }
+
+  /** @param {KeyboardEvent} event */
+  key(event) {
+    if (event.key === "Escape" || event.key === "End") return this.follow();
+    const by = { ArrowDown: 1, ArrowUp: -1, j: 1, k: -1 }[event.key];
+    if (!by || event.ctrlKey || event.metaKey || !this.lines.length) return;
+    event.preventDefault();
+    const { scrollTop, clientHeight } = this.scroller;
+    const from = this.chosen < 0 ? Math.floor((scrollTop + (by < 0 ? clientHeight : 0)) / this.height) : this.chosen + by;
+    this.choose(Math.min(this.lines.length - 1, Math.max(0, from)));
+    this.drawn.get(this.chosen)?.scrollIntoView({ block: "nearest" });
+  }
+}
+
+/** @type {Lines | undefined} */
+let open;
+
+function attach() {
+  const root = document.getElementById("lines");
+  if (open && open.root === root && open.address === root.dataset.source) return;
+  open?.end();
+  open = root ? new Lines(root) : undefined;
+}
+
+export function start() {
+  document.addEventListener("shown", attach);
+  attach();
+}

@@ -1,0 +1,157 @@
+// Goes from page to page without loading the document again, and keeps the one that is shown current.
+
+import { around, find } from "./dom.mjs";
+import { morph } from "./morph.mjs";
+
+/** A form is sent when nothing more is typed for so long. */
+const TYPING_MS = 250;
+const RETRY_MS = 2000;
+
+/** @type {EventSource | undefined} */
+let source;
+/** @type {AbortController | undefined} */
+let going;
+/** An update that waits until it would move nothing under the person's hand. */
+let waiting = "";
+let timer = 0;
+let isPressed = false;
+
+/**
+ * Shows another page.
+ * @param {string | URL} address
+ * @param {{ history?: "push" | "replace" | "none", stay?: boolean }} [how] `stay` keeps focus and scrolling.
+ */
+export async function go(address, { history: entry = "push", stay = false } = {}) {
+  const url = new URL(address, location.href);
+  clearTimeout(timer);
+  going?.abort();
+  const mine = (going = new AbortController());
+  let text;
+  try {
+    text = await (await fetch(url, { signal: mine.signal })).text();
+  } catch {
+    if (!mine.signal.aborted) lose();
+    return;
+  } finally {
+    if (going === mine) going = undefined;
+  }
+  if (entry === "push" && url.href !== location.href) history.pushState(null, "", url);
+  else if (entry !== "none") history.replaceState(null, "", url);
+  show(text, !stay);
+  if (!stay) {
+    scrollTo(0, 0);
+    find("main", HTMLElement).focus({ preventScroll: true });
+    reveal();
+  }
+  listen();
+}
+
+/** Shows the same page as it is now. */
+export function refresh() {
+  return going ? undefined : go(location.href, { history: "none", stay: true });
+}
+
+/**
+ * @param {string} text
+ * @param {boolean} isOther Whether it is another view, which takes over nothing of this one.
+ */
+function show(text, isOther) {
+  const next = new DOMParser().parseFromString(text, "text/html");
+  const page = next.getElementById("page");
+  // Without a frame it says that this browser is signed out.
+  if (!page) return location.reload();
+  waiting = "";
+  document.title = next.title;
+  if (isOther) find("main", HTMLElement).replaceChildren();
+  morph(find("#page", HTMLElement), page);
+  find("#offline", HTMLElement).hidden = true;
+  document.dispatchEvent(new Event("shown"));
+}
+
+/** Brings into sight what the address has chosen. */
+function reveal() {
+  for (const chosen of document.querySelectorAll("aside [aria-current], main :is(li, tr, .span)[aria-current]")) {
+    chosen.scrollIntoView({ block: "nearest", inline: "nearest" });
+  }
+}
+
+/** Has the server push this page, while somebody can see it. */
+function listen() {
+  source?.close();
+  if (document.hidden || !("live" in find("#page", HTMLElement).dataset)) return;
+  source = new EventSource(`/live?${new URLSearchParams({ of: location.pathname + location.search })}`);
+  source.onmessage = (event) => {
+    waiting = event.data;
+    catchUp();
+  };
+  source.onerror = () => {
+    source?.close();
+    timer = setTimeout(refresh, RETRY_MS / 4);
+  };
+}
+
+function catchUp() {
+  const isHeld = document.querySelector("[data-hold]:hover, [data-hold] :focus-visible, select:focus:hover");
+  if (!waiting || going || isPressed || isHeld || getSelection()?.type === "Range") return;
+  show(waiting, false);
+  if (!("live" in find("#page", HTMLElement).dataset)) source?.close();
+}
+
+/** The daemon is away. */
+function lose() {
+  source?.close();
+  find("#offline", HTMLElement).hidden = false;
+  timer = setTimeout(refresh, RETRY_MS);
+}
+
+/** @param {HTMLFormElement} form */
+function send(form) {
+  if (!form.checkValidity()) return;
+  const url = new URL(form.getAttribute("action") ?? "", location.href);
+  for (const [name, value] of new FormData(form)) {
+    // The end of a slider of time is the present.
+    const field = form.elements.namedItem(name);
+    const isNow = field instanceof HTMLInputElement && field.type === "range" && Number(value) >= Date.now();
+    if (value && !isNow) url.searchParams.set(name, String(value));
+  }
+  const isOther = form.closest("aside") !== null;
+  go(url, { history: isOther ? "push" : "replace", stay: !isOther });
+}
+
+export function start() {
+  document.addEventListener("click", (event) => {
+    const link = around(event, "a[href^='/']:not([download], [target])");
+    if (!link || event.defaultPrevented || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
+    event.preventDefault();
+    const stay = link.matches("[data-stay], .time a");
+    go(link.getAttribute("href") ?? "", { stay });
+  });
+  document.addEventListener("submit", (event) => {
+    if (!(event.target instanceof HTMLFormElement) || event.target.method === "dialog") return;
+    event.preventDefault();
+    send(event.target);
+  });
+  let typing = 0;
+  document.addEventListener("input", (event) => {
+    const form = around(event, "#page form");
+    if (!(form instanceof HTMLFormElement)) return;
+    clearTimeout(typing);
+    // An operation is one of the service that was chosen before.
+    if (around(event, "[name=service]")) form.querySelector("[name=operation]")?.remove();
+    typing = setTimeout(() => form.isConnected && send(form), event.target instanceof HTMLSelectElement ? 0 : TYPING_MS);
+  });
+  addEventListener("popstate", () => go(location.href, { history: "none" }));
+  document.addEventListener("visibilitychange", () => (document.hidden ? source?.close() : refresh()));
+  document.addEventListener("pointerdown", () => (isPressed = true));
+  for (const name of ["pointerup", "pointercancel", "contextmenu"]) addEventListener(name, () => (isPressed = false));
+  for (const name of ["pointerover", "focusin", "selectionchange"]) document.addEventListener(name, catchUp);
+  // The address that is sent to a colleague names the app.
+  const url = new URL(location.href);
+  const app = new URL(find("#page", HTMLElement).dataset.link ?? "", url).searchParams.get("app");
+  if (app && !url.searchParams.has("app")) {
+    url.searchParams.set("app", app);
+    history.replaceState(null, "", url);
+  }
+  reveal();
+  listen();
+}

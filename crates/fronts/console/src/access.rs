@@ -1,0 +1,127 @@
+//! Who is let in.
+//!
+//! A request names the console's host, with any port, so that a tunnel works. It brings the cookie of a session, or the
+//! token of a link, which becomes one and is redirected away. What changes something comes from a page of the console
+//! itself, and from an operator.
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Redirect, Response};
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::{Method, StatusCode};
+use synod_crypto::is_equal;
+
+use crate::console::Console;
+use crate::grants::{Holder, Role, SESSION_LASTS};
+use crate::link::Link;
+use crate::trouble::Trouble;
+
+const COOKIE: &str = "synod-session";
+
+/// What every answer has. Attributes may have styles, which place bars and marks; nothing else is inline.
+const HEADERS: [(HeaderName, &str); 4] = [
+    (
+        header::CONTENT_SECURITY_POLICY,
+        "default-src 'none'; script-src 'self'; style-src 'self'; style-src-attr 'unsafe-inline'; \
+         img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+    ),
+    (header::REFERRER_POLICY, "same-origin"),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
+];
+
+/// Who asks.
+#[derive(Clone)]
+pub(crate) struct Session {
+    pub(crate) holder: Holder,
+    secret: String,
+}
+
+impl Session {
+    /// Whether it has neither ended nor been revoked: a stream outlasts its request.
+    pub(crate) fn holds(&self, console: &Console) -> bool {
+        console.grants.session(&self.secret).is_some()
+    }
+}
+
+pub(crate) async fn check(
+    State(console): State<Console>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let mut response = admit(&console, request, next).await.into_response();
+    let headers = response.headers_mut();
+    for (name, value) in HEADERS {
+        headers.insert(name, HeaderValue::from_static(value));
+    }
+    headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    response
+}
+
+async fn admit(console: &Console, mut request: Request, next: Next) -> Result<Response, Trouble> {
+    let headers = request.headers();
+    let host = text(headers, header::HOST).unwrap_or_default().to_ascii_lowercase();
+    let name = host.split(':').next().unwrap_or_default();
+    if !is_equal(name.as_bytes(), console.grants.host().as_bytes()) {
+        let text = "The console has a name of its own. `synod console` prints a link with it.";
+        return Err(Trouble::new(StatusCode::MISDIRECTED_REQUEST, "Not at this address", text));
+    }
+    if request.uri().path().starts_with("/assets/") {
+        return Ok(next.run(request).await);
+    }
+    let session = cookies(headers, COOKIE).find_map(|secret| {
+        Some(Session { holder: console.grants.session(secret)?, secret: secret.to_owned() })
+    });
+    let here = Link::of(request.uri());
+    // A browser that only looks ahead would use the link up.
+    let is_meant = request.method() == Method::GET && !headers.contains_key("sec-purpose");
+    if let Some(token) = here.get("token").filter(|_| is_meant) {
+        return redeem(console, token, session.is_some(), &here.clone().without("token"));
+    }
+    let Some(session) = session else {
+        let text = "Run `synod console` where the app runs, and open the link that it prints.";
+        return Err(Trouble::new(StatusCode::UNAUTHORIZED, "This browser is not signed in", text));
+    };
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        let refused = |text| Err(Trouble::new(StatusCode::FORBIDDEN, "Nothing was done", text));
+        if text(headers, header::ORIGIN) != Some(&format!("http://{host}")) {
+            return refused("The request did not come from a page of the console.");
+        }
+        if session.holder.role != Role::Operator {
+            return refused("This link only reads. `synod console` prints one for an operator.");
+        }
+    }
+    request.extensions_mut().insert(session);
+    Ok(next.run(request).await)
+}
+
+fn redeem(console: &Console, token: &str, is_in: bool, to: &Link) -> Result<Response, Trouble> {
+    // With two slashes it would name another host.
+    let away = Redirect::to(&format!("/{}", to.to_string().trim_start_matches(['/', '\\'])));
+    match console.grants.redeem(token)? {
+        Some(secret) => {
+            let seconds = SESSION_LASTS.as_secs();
+            let cookie =
+                format!("{COOKIE}={secret}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax");
+            Ok(([(header::SET_COOKIE, cookie)], away).into_response())
+        }
+        None if is_in => Ok(away.into_response()),
+        None => {
+            let text = "A link works once, within ten minutes. `synod console` prints a new one.";
+            Err(Trouble::new(StatusCode::UNAUTHORIZED, "This link works no longer", text))
+        }
+    }
+}
+
+/// The values of the cookies of a name. Pages of other hosts below `localhost` may have added some.
+pub(crate) fn cookies<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
+    let lines = headers.get_all(header::COOKIE).iter();
+    let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pairs.filter_map(move |pair| {
+        str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('=')
+    })
+}
+
+fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
+    headers.get(name)?.to_str().ok()
+}

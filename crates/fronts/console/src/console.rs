@@ -1,0 +1,177 @@
+//! The console as a value: what it speaks to.
+
+use std::io;
+use std::ops::Deref;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use synod_agent::UsageReader;
+use synod_agent::log::LogReader;
+use synod_cause::Cause;
+use synod_events::Subscriptions;
+use synod_jobs::Jobs;
+use synod_proxy::View;
+use synod_registry::Addresses;
+use synod_sagas::Sagas;
+use synod_store::{BoxFuture, Cluster, KeyspaceId, Store};
+use synod_task::{TaskKind, Tasks};
+use synod_telemetry::{QueryError, Telemetry, TraceId};
+use tokio::sync::Mutex;
+
+use crate::grants::Grants;
+use crate::trouble::Trouble;
+use crate::versions::Versions;
+
+/// What `synod why` says of everything, or of one trace.
+pub type Why =
+    Arc<dyn Fn(Option<TraceId>) -> BoxFuture<'static, Result<Vec<Cause>, String>> + Send + Sync>;
+
+/// Asks the members of the store that can be asked how they stand.
+pub type Members = Arc<dyn Fn() -> BoxFuture<'static, Vec<MemberReport>> + Send + Sync>;
+
+/// What the console speaks to.
+pub struct Parts {
+    /// The daemon's data directory. The console keeps its own files in `console` there.
+    pub data_dir: PathBuf,
+    /// The node that the daemon runs instances on.
+    pub node: String,
+    /// The store.
+    pub store: Arc<dyn Store>,
+    /// The members behind it.
+    pub cluster: Arc<dyn Cluster>,
+    /// How they stand.
+    pub members: Members,
+    /// Who is told of events.
+    pub subscriptions: Subscriptions,
+    /// What several services do together.
+    pub sagas: Sagas,
+    /// Spans, logs, metrics and the timeline.
+    pub telemetry: Telemetry,
+    /// What the data plane tells.
+    pub view: Arc<View>,
+    /// The gateway's port.
+    pub gateway_port: u16,
+    /// What instances take of the machine.
+    pub usages: UsageReader,
+    /// Finds causes.
+    pub why: Why,
+}
+
+/// How a member of the store says that it stands.
+#[derive(Clone, Debug)]
+pub struct MemberReport {
+    /// Its id.
+    pub id: String,
+    /// Whom it takes for the leader.
+    pub leader: Option<String>,
+    /// Its term.
+    pub term: u64,
+    /// The last entry that it knows to be committed.
+    pub committed: u64,
+    /// The last entry that it has applied.
+    pub applied: u64,
+    /// What is watched there, if it tells.
+    pub watched: Option<Vec<Watched>>,
+}
+
+/// Keys that are watched on a member.
+#[derive(Clone, Debug)]
+pub struct Watched {
+    /// The id of their keyspace.
+    pub keyspace: u64,
+    /// Which, as people write it.
+    pub keys: String,
+    /// By how many watchers.
+    pub watchers: usize,
+    /// How many of these do not read what they are sent.
+    pub slow: usize,
+}
+
+/// The console. Clones are the same one.
+#[derive(Clone)]
+pub struct Console(pub(crate) Arc<Shared>);
+
+/// What all requests share.
+pub struct Shared {
+    pub(crate) parts: Parts,
+    pub(crate) jobs: Jobs,
+    pub(crate) logs: LogReader,
+    pub(crate) addresses: Addresses,
+    pub(crate) grants: Grants,
+    pub(crate) versions: Versions,
+    pub(crate) tasks: Tasks,
+    causes: Mutex<Option<Remembered>>,
+}
+
+/// Causes, and how things stood when they were looked for.
+struct Remembered {
+    at: Instant,
+    standing: String,
+    causes: Vec<Cause>,
+}
+
+/// Finding causes reads the logs of every service. While nothing else changes, it is repeated after so long.
+const CAUSES_KEPT: Duration = Duration::from_secs(30);
+
+impl Console {
+    /// Opens the console's files, and keeps the versions of apps until `tasks` are cancelled.
+    ///
+    /// # Errors
+    /// When its directory can't be used.
+    pub fn open(parts: Parts, tasks: Tasks) -> io::Result<Self> {
+        let directory = parts.data_dir.join("console");
+        let grants = Grants::open(&directory)?;
+        let versions = Versions::new(directory.join("versions"));
+        tasks.spawn(TaskKind::lasting("versions"), versions.clone().keep(Arc::clone(&parts.store)));
+        Ok(Self(Arc::new(Shared {
+            jobs: Jobs::new(Arc::clone(&parts.store)),
+            logs: LogReader::new(&parts.data_dir),
+            addresses: Addresses::of_node(Arc::clone(&parts.store), &parts.node),
+            causes: Mutex::default(),
+            parts,
+            grants,
+            versions,
+            tasks,
+        })))
+    }
+
+    /// Asks telemetry, on a thread that may wait for the disk.
+    pub(crate) async fn ask<T: Send + 'static>(
+        &self,
+        question: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
+    ) -> Result<T, Trouble> {
+        let telemetry = self.parts.telemetry.clone();
+        Ok(tokio::task::spawn_blocking(move || question(&telemetry)).await??)
+    }
+
+    /// What is wrong. It is found anew when `standing` is not what it was.
+    pub(crate) async fn causes(&self, standing: String) -> Result<Vec<Cause>, String> {
+        let mut last = self.causes.lock().await;
+        let holds =
+            |last: &&Remembered| last.standing == standing && last.at.elapsed() < CAUSES_KEPT;
+        if let Some(last) = last.as_ref().filter(holds) {
+            return Ok(last.causes.clone());
+        }
+        let causes = (self.parts.why)(None).await?;
+        *last = Some(Remembered { at: Instant::now(), standing, causes: causes.clone() });
+        Ok(causes)
+    }
+
+    /// The keyspace of an app, if it has one. Looking makes none.
+    pub(crate) async fn keyspace(&self, app: &str) -> Result<Option<KeyspaceId>, Trouble> {
+        let keyspaces = self.parts.subscriptions.keyspaces();
+        if !self.parts.store.capabilities().streams || !keyspaces.has(app).await? {
+            return Ok(None);
+        }
+        Ok(Some(keyspaces.of(app).await?))
+    }
+}
+
+impl Deref for Console {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.0
+    }
+}

@@ -1,0 +1,209 @@
+//! Numbers, times and words as people read them.
+
+use std::fmt::{self, Display};
+use std::sync::LazyLock;
+
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
+
+use crate::window::{SECOND_US, now_us};
+
+/// What a number counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unit {
+    Bytes,
+    BytesPerSecond,
+    Micros,
+    Number,
+    PerSecond,
+    /// Of one.
+    Share,
+}
+
+/// A number with its unit, to three digits. One that is not known is a dash.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Figure(pub(crate) Option<f64>, pub(crate) Unit);
+
+impl Figure {
+    pub(crate) fn took(us: u64) -> Self {
+        Self(Some(us as f64), Unit::Micros)
+    }
+
+    pub(crate) fn bytes(bytes: u64) -> Self {
+        Self(Some(bytes as f64), Unit::Bytes)
+    }
+
+    pub(crate) fn is_some(&self) -> bool {
+        self.0.is_some_and(|value| value != 0.0)
+    }
+}
+
+impl Display for Figure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const K: f64 = 1024.0;
+        const BYTES: &[(f64, &str)] =
+            &[(1.0, " B"), (K, " KiB"), (K * K, " MiB"), (K * K * K, " GiB")];
+        const MICROS: &[(f64, &str)] = &[
+            (1.0, " µs"),
+            (1e3, " ms"),
+            (1e6, " s"),
+            (6e7, " min"),
+            (3.6e9, " h"),
+            (8.64e10, " d"),
+        ];
+        const NUMBER: &[(f64, &str)] =
+            &[(1.0, ""), (1e3, "k"), (1e6, "M"), (1e9, "G"), (1e12, "T")];
+        let Some(value) = self.0.filter(|value| value.is_finite()) else {
+            return f.write_str("–");
+        };
+        let (scales, behind) = match self.1 {
+            Unit::Bytes => (BYTES, ""),
+            Unit::BytesPerSecond => (BYTES, "/s"),
+            Unit::Micros => (MICROS, ""),
+            Unit::Number => (NUMBER, ""),
+            Unit::PerSecond => (NUMBER, "/s"),
+            Unit::Share => (&[(0.01, "%")][..], ""),
+        };
+        let fitting = scales.iter().rfind(|(size, _)| value.abs() >= size * 0.9995);
+        let (size, name) = fitting.unwrap_or(&scales[0]);
+        write!(f, "{}{name}{behind}", digits(value / size))
+    }
+}
+
+fn digits(value: f64) -> String {
+    let text = match value.abs() {
+        0.0 => return "0".to_owned(),
+        1e6.. | ..0.001 => return format!("{value:.1e}"),
+        99.95.. => return format!("{value:.0}"),
+        9.995.. => format!("{value:.1}"),
+        0.1.. => format!("{value:.2}"),
+        _ => format!("{value:.3}"),
+    };
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
+}
+
+/// A whole number, with commas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Count(pub(crate) u64);
+
+impl Display for Count {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            count @ ..1000 => write!(f, "{count}"),
+            count => write!(f, "{},{:03}", Self(count / 1000), count % 1000),
+        }
+    }
+}
+
+/// A time in microseconds since the Unix epoch. It is shown in the daemon's zone, with the day unless that is today.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct At(pub(crate) u64);
+
+static ZONE: LazyLock<TimeZone> = LazyLock::new(TimeZone::system);
+
+impl At {
+    pub(crate) fn ms(at_ms: u64) -> Self {
+        Self(at_ms.saturating_mul(1000))
+    }
+
+    pub(crate) fn zoned(self) -> ZonedDateTime {
+        let at = i64::try_from(self.0).ok().and_then(|us| Timestamp::from_microsecond(us).ok());
+        at.unwrap_or(Timestamp::MAX).to_zoned_datetime(ZONE.clone())
+    }
+
+    pub(crate) fn ago(&self) -> String {
+        format!("{} ago", self.age())
+    }
+
+    pub(crate) fn age(&self) -> String {
+        match now_us().saturating_sub(self.0) / SECOND_US {
+            seconds @ ..60 => format!("{seconds} s"),
+            seconds @ ..3600 => format!("{} min", seconds / 60),
+            seconds @ ..172_800 => format!("{} h", seconds / 3600),
+            seconds => format!("{} days", seconds / 86_400),
+        }
+    }
+
+    pub(crate) fn in_ms(&self) -> u64 {
+        self.0 / 1000
+    }
+}
+
+impl Display for At {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let at = self.zoned();
+        let is_today = at.date() == Self(now_us()).zoned().date();
+        write!(f, "{}", at.strftime(if is_today { "%H:%M:%S" } else { "%b %-d %H:%M:%S" }))
+    }
+}
+
+/// How something stands, in the word that the command line has for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Stand(pub(crate) String);
+
+impl Stand {
+    pub(crate) fn of(word: impl Display) -> Self {
+        Self(word.to_string())
+    }
+
+    /// The colour's name.
+    pub(crate) fn tone(&self) -> &'static str {
+        match &*self.0 {
+            "away" | "degraded" | "exited" | "failed" | "failing" | "held" | "refused"
+            | "stuck" | "unknown" | "unready" => "bad",
+            "current" | "done" | "follower" | "leader" | "ready" => "good",
+            "behind" | "draining" | "given-up" | "pending" | "running" | "starting"
+            | "stopping" | "undoing" | "updating" | "waits" => "busy",
+            _ => "idle",
+        }
+    }
+
+    /// What is wrong sorts first.
+    pub(crate) fn rank(&self) -> usize {
+        ["bad", "busy"].iter().position(|tone| *tone == self.tone()).unwrap_or(2)
+    }
+}
+
+/// Sentences with commands and names between backticks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Prose(pub(crate) String);
+
+impl Prose {
+    /// Each part, and whether it is code.
+    pub(crate) fn parts(&self) -> Vec<(bool, &str)> {
+        if self.0.matches('`').count() % 2 == 1 {
+            return vec![(false, &self.0)];
+        }
+        self.0.split('`').enumerate().map(|(place, part)| (place % 2 == 1, part)).collect()
+    }
+}
+
+/// The first characters of a text, and an ellipsis if it has more.
+pub(crate) fn brief(text: &str, max: usize) -> String {
+    match text.char_indices().nth(max) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_have_three_digits_and_a_unit() {
+        for (value, unit, expect) in [
+            (1234.0, Unit::Micros, "1.23 ms"),
+            (999_900.0, Unit::Micros, "1 s"),
+            (100.0, Unit::PerSecond, "100/s"),
+            (0.0333, Unit::PerSecond, "0.033/s"),
+            (0.105, Unit::Share, "10.5%"),
+            (0.0, Unit::Share, "0%"),
+            (-3.0 * 1024.0, Unit::Bytes, "-3 KiB"),
+            (f64::NAN, Unit::Number, "–"),
+        ] {
+            assert_eq!(Figure(Some(value), unit).to_string(), expect);
+        }
+        assert_eq!(Count(1_002_030).to_string(), "1,002,030");
+    }
+}

@@ -1,0 +1,100 @@
+//! The console on connections, and the part of the admin API that lets people in.
+
+use axum::extract::State;
+use axum::middleware::from_fn_with_state;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use http::{StatusCode, header};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use serde_json::json;
+use synod_serve::Connection;
+use synod_task::Tasks;
+
+use crate::console::Console;
+use crate::grants::Holder;
+use crate::{access, actions, assets, lines, live, pages};
+
+/// Characters of a holder's name.
+const NAME_MAX: usize = 64;
+
+/// The console for whoever connects.
+#[derive(Clone)]
+pub struct Front {
+    router: Router,
+    tasks: Tasks,
+}
+
+impl Console {
+    /// What serves browsers.
+    #[must_use]
+    pub fn front(&self) -> Front {
+        let pages = pages::router().with_state(self.clone());
+        let again = pages.clone();
+        let router = Router::new()
+            .route("/assets/{name}", get(assets::serve))
+            .route("/do/{action}", post(actions::run))
+            .route("/live", get(move |console, request| live::stream(console, again, request)))
+            .route("/logs/download", get(lines::download))
+            .route("/logs/lines", get(lines::stream))
+            .with_state(self.clone())
+            .merge(pages)
+            .layer(from_fn_with_state(self.clone(), access::check));
+        Front { router, tasks: self.tasks.clone() }
+    }
+
+    /// Routes for the admin API, with links to the console on this port.
+    pub fn api(&self, port: u16) -> Router {
+        let invite = move |console, body| invite(console, port, body);
+        Router::new().route("/v1/console", post(invite).delete(revoke)).with_state(self.clone())
+    }
+}
+
+impl synod_serve::Front for Front {
+    async fn serve(self, Connection { io, .. }: Connection) {
+        let service = TowerToHyperService::new(self.router);
+        let mut http = http1::Builder::new();
+        let connection = http.timer(TokioTimer::new()).serve_connection(TokioIo::new(io), service);
+        // A browser asks the next daemon again, so none is waited for.
+        tokio::select! {
+            _ = connection => {}
+            () = self.tasks.cancelled() => {}
+        }
+    }
+}
+
+async fn invite(State(console): State<Console>, port: u16, body: String) -> Response {
+    let holder = match serde_json::from_str::<Holder>(&body) {
+        Ok(holder) if (1..=NAME_MAX).contains(&holder.name.chars().count()) => holder,
+        Ok(_) => return refused(&format!("a name has 1 to {NAME_MAX} characters")),
+        Err(error) => return refused(&error.to_string()),
+    };
+    match console.grants.invite(&holder, port) {
+        Ok(invitation) => (StatusCode::CREATED, Json(invitation)).into_response(),
+        Err(error) => unwritten(&error),
+    }
+}
+
+async fn revoke(State(console): State<Console>) -> Response {
+    console
+        .grants
+        .revoke()
+        .map_or_else(|error| unwritten(&error), |()| StatusCode::NO_CONTENT.into_response())
+}
+
+fn refused(detail: &str) -> Response {
+    problem(StatusCode::BAD_REQUEST, "invalid-body", detail)
+}
+
+fn unwritten(error: &std::io::Error) -> Response {
+    let detail = format!("the console's directory can't be written: {error}");
+    problem(StatusCode::INTERNAL_SERVER_ERROR, "internal", &detail)
+}
+
+fn problem(status: StatusCode, code: &str, detail: &str) -> Response {
+    let title = status.canonical_reason();
+    let body = json!({ "title": title, "status": status.as_u16(), "code": code, "detail": detail });
+    (status, [(header::CONTENT_TYPE, "application/problem+json")], body.to_string()).into_response()
+}

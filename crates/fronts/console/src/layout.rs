@@ -1,0 +1,206 @@
+//! Places a graph in columns from left to right, in the manner of Sugiyama.
+//!
+//! Nodes stand in every second column. An edge has a place of its own in each column that it crosses, and its label
+//! stands in the last of them. So no line runs through a node, and no label covers another.
+
+use std::fmt::Write;
+
+pub(crate) const NODE: Size = Size { width: 164.0, height: 52.0 };
+pub(crate) const LABEL: Size = Size { width: 104.0, height: 36.0 };
+/// Between columns, where lines bend, and between what stands in one.
+const GAP: Size = Size { width: 54.0, height: 14.0 };
+const SWEEPS: usize = 12;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Size {
+    pub(crate) width: f64,
+    pub(crate) height: f64,
+}
+
+/// Upper left corners and lines, in the order of the nodes and edges.
+pub(crate) struct Layout {
+    pub(crate) size: Size,
+    pub(crate) nodes: Vec<(f64, f64)>,
+    pub(crate) labels: Vec<(f64, f64)>,
+    /// The data of SVG paths, from callers to whom they call.
+    pub(crate) paths: Vec<String>,
+}
+
+/// A node, a label, or a line where it crosses a column.
+struct Place {
+    column: usize,
+    height: f64,
+    /// Of its middle.
+    y: f64,
+    neighbours: Vec<usize>,
+}
+
+/// Lays out so many nodes. No edge may lead from a node to itself.
+pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
+    let ranks = ranks(nodes, edges);
+    let place = |column, height| Place { column, height, y: 0.0, neighbours: Vec::new() };
+    let mut places: Vec<_> = ranks.iter().map(|rank| place(2 * rank, NODE.height)).collect();
+    let mut ways = Vec::new();
+    for &(from, to) in edges {
+        let (first, last) = (places[from].column, places[to].column);
+        let mut columns: Vec<_> = (first.min(last) + 1..first.max(last)).collect();
+        if first > last {
+            columns.reverse();
+        }
+        let mut way = vec![from];
+        for (step, column) in columns.iter().enumerate() {
+            way.push(places.len());
+            places.push(place(*column, if step + 1 == columns.len() { LABEL.height } else { 2.0 }));
+        }
+        way.push(to);
+        for pair in way.windows(2) {
+            places[pair[0]].neighbours.push(pair[1]);
+            places[pair[1]].neighbours.push(pair[0]);
+        }
+        ways.push(way);
+    }
+    let size = arrange(&mut places);
+    let corner = |place: &Place| (left(place.column), (place.y - place.height / 2.0).round());
+    Layout {
+        size,
+        nodes: places[..nodes].iter().map(corner).collect(),
+        labels: ways.iter().map(|way| corner(&places[way[way.len() - 2]])).collect(),
+        paths: ways.iter().map(|way| path(&places, way)).collect(),
+    }
+}
+
+/// Each node is behind all that call it, but for the edge that closes a circle.
+fn ranks(nodes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
+    let (mut seen, mut order) = (vec![false; nodes], Vec::new());
+    let is_called = |node| edges.iter().any(|(_, to)| *to == node);
+    for top in (0..nodes).filter(|node| !is_called(*node)).chain(0..nodes) {
+        visit(top, edges, &mut seen, &mut order);
+    }
+    order.reverse();
+    let mut ranks = vec![0; nodes];
+    for (place, node) in order.iter().enumerate() {
+        let is_joined =
+            |other: &&usize| edges.contains(&(**other, *node)) || edges.contains(&(*node, **other));
+        let before = order[..place].iter().filter(is_joined);
+        ranks[*node] = before.map(|other| ranks[*other] + 1).max().unwrap_or(0);
+    }
+    ranks
+}
+
+fn visit(node: usize, edges: &[(usize, usize)], seen: &mut [bool], order: &mut Vec<usize>) {
+    if !std::mem::replace(&mut seen[node], true) {
+        edges
+            .iter()
+            .filter(|(from, _)| *from == node)
+            .for_each(|(_, to)| visit(*to, edges, seen, order));
+        order.push(node);
+    }
+}
+
+/// Moves each place towards its neighbours, column by column, forth and back.
+fn arrange(places: &mut [Place]) -> Size {
+    let count = places.iter().map(|place| place.column + 1).max().unwrap_or(1);
+    let of = |column| (0..places.len()).filter(|place| places[*place].column == column).collect();
+    let columns: Vec<Vec<usize>> = (0..count).map(of).collect();
+    for sweep in 0..SWEEPS {
+        for step in 0..count {
+            let column = if sweep % 2 == 0 { step } else { count - 1 - step };
+            let wish = |place: &Place| {
+                // At first, only what lies to the left has a place.
+                let others = place.neighbours.iter().map(|other| &places[*other]);
+                let ys: Vec<_> = others
+                    .filter(|other| sweep > 0 || other.column < column)
+                    .map(|other| other.y)
+                    .collect();
+                if ys.is_empty() { place.y } else { ys.iter().sum::<f64>() / ys.len() as f64 }
+            };
+            let mut wishes: Vec<_> =
+                columns[column].iter().map(|place| (wish(&places[*place]), *place)).collect();
+            wishes.sort_by(|one, other| one.0.total_cmp(&other.0));
+            stack(places, &wishes);
+        }
+    }
+    let top = places.iter().map(|place| place.y - place.height / 2.0).fold(f64::MAX, f64::min);
+    places.iter_mut().for_each(|place| place.y = (place.y - top + 2.0).round());
+    let height = places.iter().map(|place| place.y + place.height / 2.0).fold(0.0, f64::max) + 2.0;
+    Size { width: left(count - 1) + NODE.width + 2.0, height }
+}
+
+/// Puts places in this order as near to their wishes as they get without touching: those that would touch move as one.
+fn stack(places: &mut [Place], wishes: &[(f64, usize)]) {
+    let (mut offsets, mut end) = (Vec::new(), 0.0);
+    // The sum of what its members wish less their offsets, and how many they are.
+    let mut groups: Vec<(f64, usize)> = Vec::new();
+    for (wish, place) in wishes {
+        let offset = end + places[*place].height / 2.0;
+        end += places[*place].height + GAP.height;
+        offsets.push(offset);
+        let mut group = (wish - offset, 1);
+        while let Some(above) =
+            groups.pop_if(|above| above.0 / above.1 as f64 > group.0 / group.1 as f64)
+        {
+            group = (above.0 + group.0, above.1 + group.1);
+        }
+        groups.push(group);
+    }
+    let shifts =
+        groups.iter().flat_map(|(sum, count)| std::iter::repeat_n(sum / *count as f64, *count));
+    for (((_, place), offset), shift) in wishes.iter().zip(offsets).zip(shifts) {
+        places[*place].y = offset + shift;
+    }
+}
+
+fn left(column: usize) -> f64 {
+    let pair = NODE.width + LABEL.width + 2.0 * GAP.width;
+    2.0 + (column / 2) as f64 * pair + (column % 2) as f64 * (NODE.width + GAP.width)
+}
+
+fn path(places: &[Place], way: &[usize]) -> String {
+    let mut path = String::new();
+    for pair in way.windows(2) {
+        let (from, to) = (&places[pair[0]], &places[pair[1]]);
+        let (x1, x2) = if from.column < to.column {
+            (left(to.column) - GAP.width, left(to.column))
+        } else {
+            (left(from.column), left(from.column) - GAP.width)
+        };
+        let (command, middle) = (if path.is_empty() { 'M' } else { 'L' }, (x1 + x2) / 2.0);
+        // The end is straight, for an arrow.
+        let bent = x2 - (x2 - x1) / 6.0;
+        let _ = write!(
+            path,
+            "{command}{x1} {0}C{middle} {0} {middle} {1} {bent:.0} {1}H{x2}",
+            from.y, to.y
+        );
+    }
+    path
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_covers_anything_also_with_circles() {
+        let edges = [(0, 1), (0, 2), (1, 3), (2, 3), (0, 3), (3, 1), (4, 5), (5, 4), (2, 4)];
+        let Layout { size, nodes, labels, .. } = layout(7, &edges);
+        assert!(nodes[0].0 < nodes[1].0 && nodes[1].0 < nodes[3].0);
+        let boxes = nodes
+            .iter()
+            .map(|corner| (corner, NODE))
+            .chain(labels.iter().map(|corner| (corner, LABEL)));
+        let boxes: Vec<_> =
+            boxes.map(|((x, y), size)| (*x, *y, x + size.width, y + size.height)).collect();
+        for (place, one) in boxes.iter().enumerate() {
+            assert!(
+                one.1 >= 0.0 && one.2 <= size.width && one.3 <= size.height,
+                "{one:?} in {size:?}"
+            );
+            for other in &boxes[..place] {
+                let is_apart =
+                    one.2 <= other.0 || other.2 <= one.0 || one.3 <= other.1 || other.3 <= one.1;
+                assert!(is_apart, "{one:?} and {other:?}");
+            }
+        }
+    }
+}

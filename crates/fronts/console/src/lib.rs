@@ -1,0 +1,34 @@
+//! The console: pages that show what apps do, and why.
+//!
+//! A page is a template, a function that asks the services below, and a route; `pages.rs` lists them. The server
+//! renders all of it. `live.rs` renders an open page again when it may have changed, and the browser brings its
+//! document up to date. So no page has code of its own to be live, and a console that nobody looks at does nothing.
+//!
+//! `access.rs` says who is let in. docs/console.md is the user's page, and says how a page is added.
+
+mod access;
+mod actions;
+mod assets;
+mod calls;
+mod chart;
+mod console;
+mod figure;
+mod frame;
+mod front;
+mod grants;
+mod layout;
+mod lines;
+mod link;
+mod live;
+mod mask;
+mod pages;
+mod plot;
+mod settings;
+mod traffic;
+mod trouble;
+mod versions;
+mod window;
+
+pub use console::{Console, MemberReport, Members, Parts, Watched, Why};
+pub use front::Front;
+pub use grants::{Holder, Invitation, Role};

@@ -1,0 +1,298 @@
+//! The lines of the page of logs: what was printed, and between it what SDKs logged and nobody printed.
+//!
+//! There may be a hundred thousand, so they are not rendered. Each is a row of fields between tabs, of which the
+//! browser draws those in sight. The event `begin` starts a list, `rows` add to it, and `ready` has it shown.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::convert::Infallible;
+use std::fmt::Write;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse, Response};
+use http::header;
+use synod_agent::log::{Level, LogFilter, LogLine, LogLines, LogQuery, trace_id};
+use synod_story::{as_lines, details, drop_printed, printable, severity};
+use synod_task::TaskKind;
+use synod_telemetry::Log;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+use crate::access::Session;
+use crate::console::Console;
+use crate::figure::{At, brief};
+use crate::frame::Frame;
+use crate::trouble::Trouble;
+use crate::window::{SECOND_US, now_us};
+
+/// So many lines are shown.
+const LINES_MAX: usize = 100_000;
+/// So many fill the screen while the others are read.
+const FIRST_LINES: usize = 200;
+/// Characters of a line; a download has all.
+const TEXT_MAX: usize = 4000;
+const ROWS_PER_EVENT: usize = 2000;
+/// New lines are sent together for so long.
+const GATHERING: Duration = Duration::from_millis(250);
+/// Records of SDKs are looked for so often, among those of the last half minute.
+const RECORDS_EVERY: Duration = Duration::from_secs(2);
+const RECORDS_LATE_US: u64 = 30 * SECOND_US;
+/// So many of the newest printed lines are remembered, to know their records again.
+const REMEMBERED_MAX: usize = 5000;
+
+/// The lines that the address of a page asks for.
+pub(crate) fn query(frame: &Frame) -> Result<LogQuery, Trouble> {
+    let level = frame.get("level").map(|word| {
+        Level::parse(word)
+            .ok_or_else(|| Trouble::bad(format!("`{word}` is no level, such as `warn`.")))
+    });
+    let trace = frame.get("trace").map(|word| {
+        trace_id(word).ok_or_else(|| Trouble::bad(format!("`{word}` is not the id of a trace.")))
+    });
+    let since_ms = frame.number("since")?;
+    Ok(LogQuery {
+        services: frame.owned("service").into_iter().collect(),
+        instance: frame.owned("instance"),
+        filter: LogFilter {
+            level: level.transpose()?,
+            text: frame.owned("text"),
+            trace: trace.transpose()?,
+        },
+        tail: since_ms.is_none().then_some(LINES_MAX),
+        since_ms,
+        ..LogQuery::new(&*frame.app)
+    })
+}
+
+async fn asked(console: &Console, request: Request) -> Result<(LogQuery, Session), Trouble> {
+    let (request, _) = request.into_parts();
+    let (frame, trouble) = Frame::of(console, &request).await;
+    trouble.map_or(Ok(()), Err)?;
+    let session = request.extensions.get::<Session>().expect("access was checked");
+    Ok((query(&frame)?, session.clone()))
+}
+
+pub(crate) async fn stream(
+    State(console): State<Console>,
+    request: Request,
+) -> Result<Response, Trouble> {
+    let (query, session) = asked(&console, request).await?;
+    // A browser that does not read holds the reader back.
+    let (to, mut events) = mpsc::channel(4);
+    let tasks = console.tasks.clone();
+    tasks.spawn(TaskKind::errand("console-logs"), async move {
+        let mut feed = Feed { console, query, session, to: to.clone(), seen: HashSet::new() };
+        tokio::select! {
+            () = to.closed() => {}
+            ended = feed.run() => if let Err(trouble) = ended {
+                feed.send("trouble", printable(&trouble.text.0, false)).await;
+            }
+        }
+    });
+    let events = futures_util::stream::poll_fn(move |context| {
+        events.poll_recv(context).map(|event| event.map(Ok::<_, Infallible>))
+    });
+    Ok(Sse::new(events).keep_alive(KeepAlive::default()).into_response())
+}
+
+/// All printed lines that are kept and meet the conditions, as a file.
+pub(crate) async fn download(
+    State(console): State<Console>,
+    request: Request,
+) -> Result<Response, Trouble> {
+    let (query, _) = asked(&console, request).await?;
+    let disposition = format!("attachment; filename=\"{}.log\"", query.app);
+    let lines = console.logs.query(LogQuery { tail: None, ..query })?;
+    let parts = futures_util::stream::try_unfold(lines, |mut lines: LogLines| async {
+        let mut part = String::new();
+        while part.len() < 1 << 16
+            && let Some(line) = lines.next().await?
+        {
+            let text = printable(line.printed.as_ref().unwrap_or(&line.text), false);
+            let _ = writeln!(
+                part,
+                "{} {}/{} {text}",
+                At(line.at_us).zoned().timestamp(),
+                line.service,
+                line.slot
+            );
+        }
+        Ok::<_, std::io::Error>((!part.is_empty()).then_some((part, lines)))
+    });
+    let headers = [
+        (header::CONTENT_TYPE, "text/plain; charset=utf-8".to_owned()),
+        (header::CONTENT_DISPOSITION, disposition),
+    ];
+    Ok((headers, Body::from_stream(parts)).into_response())
+}
+
+struct Feed {
+    console: Console,
+    query: LogQuery,
+    session: Session,
+    to: mpsc::Sender<Event>,
+    /// The records that the last look found, by time, instance and text.
+    seen: HashSet<(u64, String, String)>,
+}
+
+/// What was read up to the present.
+#[derive(Default)]
+struct Past {
+    /// When each instance printed its last line.
+    ends_us: HashMap<String, u64>,
+    newest: VecDeque<LogLine>,
+    /// Whether it ends before the present.
+    is_cut: bool,
+}
+
+impl Feed {
+    async fn run(&mut self) -> Result<(), Trouble> {
+        let began_us = now_us();
+        // With conditions, the last few take as long to find as all.
+        if self.query.tail.is_some() && self.query.filter == LogFilter::default() {
+            self.send_past(Some(FIRST_LINES)).await?;
+        }
+        let mut past = self.send_past(self.query.tail).await?;
+        if past.is_cut {
+            self.send("trouble", "More lines follow these. Narrow the search, or download them.")
+                .await;
+            return Ok(());
+        }
+        let since_ms = self.query.since_ms.max(Some((began_us - SECOND_US) / 1000));
+        let mut lines = self.console.logs.query(LogQuery {
+            since_ms,
+            tail: None,
+            follow: true,
+            ..self.query.clone()
+        })?;
+        let mut records_due = Instant::now() + RECORDS_EVERY;
+        while self.session.holds(&self.console) {
+            let (mut rows, mut due) = (Vec::new(), records_due);
+            while rows.len() < ROWS_PER_EVENT
+                && let Ok(line) = timeout_at(due, lines.next()).await
+            {
+                let Some(line) = line? else { return Ok(()) };
+                if past.ends_us.get(&line.instance).is_none_or(|end_us| line.at_us > *end_us) {
+                    due = due.min(Instant::now() + GATHERING);
+                    rows.push(row(&line));
+                    past.remember(line);
+                }
+            }
+            if Instant::now() >= records_due {
+                records_due = Instant::now() + RECORDS_EVERY;
+                let mut records = self.records(now_us() - RECORDS_LATE_US).await?;
+                past.newest.iter().for_each(|line| drop_printed(&mut records, line));
+                rows.extend(records.iter().flat_map(as_lines).map(|line| row(&line)));
+            }
+            self.send_rows(&rows).await;
+        }
+        Ok(())
+    }
+
+    /// Sends a whole list.
+    async fn send_past(&mut self, tail: Option<usize>) -> Result<Past, Trouble> {
+        self.seen.clear();
+        let mut records = self.records(0).await?;
+        let mut lines = self.console.logs.query(LogQuery { tail, ..self.query.clone() })?;
+        let (mut past, mut rows) = (Past::default(), Vec::new());
+        while !past.is_cut
+            && let Some(line) = lines.next().await?
+        {
+            drop_printed(&mut records, &line);
+            rows.push((line.at_us, row(&line)));
+            match past.ends_us.get_mut(&line.instance) {
+                Some(end_us) => *end_us = line.at_us,
+                None => drop(past.ends_us.insert(line.instance.clone(), line.at_us)),
+            }
+            past.is_cut = tail.is_none() && rows.len() >= LINES_MAX;
+            past.remember(line);
+        }
+        if !records.is_empty() {
+            // Records from before the first line of a full tail would look as if nothing had been printed then.
+            let first_us = rows
+                .first()
+                .filter(|_| Some(rows.len()) >= tail && tail.is_some())
+                .map_or(0, |row| row.0);
+            let lines = records.iter().filter(|log| log.at_us >= first_us).flat_map(as_lines);
+            rows.extend(lines.map(|line| (line.at_us, row(&line))));
+            rows.sort_by_key(|(at_us, _)| *at_us);
+        }
+        self.send("begin", "list").await;
+        self.send_rows(&Vec::from_iter(rows.into_iter().map(|(_, row)| row))).await;
+        self.send("ready", if tail == Some(FIRST_LINES) { "part" } else { "whole" }).await;
+        Ok(past)
+    }
+
+    /// The records since a time that the last look did not find, the oldest first.
+    async fn records(&mut self, since_us: u64) -> Result<Vec<Log>, Trouble> {
+        let LogQuery { app, services, instance, since_ms, filter, .. } = &self.query;
+        let query = synod_telemetry::LogQuery {
+            app: Some(app.clone()),
+            service: services.first().cloned(),
+            trace: filter.trace.as_ref().and_then(|trace| trace.parse().ok()),
+            severity_min: filter.level.map(severity),
+            text: filter.text.clone(),
+            since_us: Some(since_us.max(since_ms.unwrap_or(0).saturating_mul(1000))),
+            until_us: None,
+            limit: usize::MAX,
+        };
+        let mut logs = self.console.ask(move |telemetry| telemetry.logs(&query)).await?.logs;
+        logs.retain(|log| instance.as_ref().is_none_or(|instance| *instance == log.instance));
+        let key = |log: &Log| (log.at_us, log.instance.clone(), log.text.clone());
+        let seen = std::mem::replace(&mut self.seen, logs.iter().map(key).collect());
+        logs.retain(|log| !seen.contains(&key(log)));
+        Ok(logs)
+    }
+
+    async fn send_rows(&self, rows: &[String]) {
+        for rows in rows.chunks(ROWS_PER_EVENT) {
+            // One line of data is read much faster than many.
+            self.send("rows", rows.join("\u{1e}")).await;
+        }
+    }
+
+    async fn send(&self, event: &str, data: impl AsRef<str>) {
+        // When nobody listens, the feed is ended from outside.
+        let _ = self.to.send(Event::default().event(event).data(data)).await;
+    }
+}
+
+impl Past {
+    fn remember(&mut self, line: LogLine) {
+        if self.newest.len() == REMEMBERED_MAX {
+            self.newest.pop_front();
+        }
+        self.newest.push_back(line);
+    }
+}
+
+/// Milliseconds since the Unix epoch, level, who, trace, text and fields.
+fn row(line: &LogLine) -> String {
+    let level = match line.told_level() {
+        Some(Level::Error) => "error",
+        Some(Level::Warn) => "warn",
+        _ => "",
+    };
+    let named = ["trace_id", "traceId", "traceid", "traceparent"].iter();
+    let trace = named
+        .filter_map(|name| trace_id(line.fields.get(*name)?.as_str()?))
+        .next()
+        .unwrap_or_default();
+    let mut row =
+        format!("{}\t{level}\t{}/{}\t{trace}", line.at_us / 1000, plain(&line.service), line.slot);
+    for text in [&line.text, &details::fields(&line.fields)] {
+        row.push('\t');
+        row += &plain(text);
+    }
+    row
+}
+
+/// Without what parts rows and their fields.
+fn plain(text: &str) -> std::borrow::Cow<'_, str> {
+    if text.len() <= TEXT_MAX && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
+        return text.into();
+    }
+    printable(&brief(text, TEXT_MAX), false).replace('\t', "    ").into()
+}

@@ -1,0 +1,77 @@
+//! Addresses within the console. All that a view shows stands in its address.
+
+use std::fmt::{self, Display};
+
+use http::Uri;
+
+/// A path and its parameters. An empty parameter is none, as forms send them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Link {
+    path: String,
+    parameters: Vec<(String, String)>,
+}
+
+impl Link {
+    pub(crate) fn to(path: &str) -> Self {
+        Self { path: path.to_owned(), parameters: Vec::new() }
+    }
+
+    pub(crate) fn of(uri: &Uri) -> Self {
+        let pairs = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+        pairs.fold(Self::to(uri.path()), |link, (name, value)| link.with(&name, value))
+    }
+
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
+    pub(crate) fn get(&self, wanted: &str) -> Option<&str> {
+        self.parameters.iter().find(|(name, _)| name == wanted).map(|(_, value)| &**value)
+    }
+
+    pub(crate) fn with(self, name: &str, value: impl Display) -> Self {
+        let (mut link, value) = (self.without(name), value.to_string());
+        if !value.is_empty() {
+            link.parameters.push((name.to_owned(), value));
+        }
+        link
+    }
+
+    pub(crate) fn without(mut self, unwanted: &str) -> Self {
+        self.parameters.retain(|(name, _)| name != unwanted);
+        self
+    }
+
+    /// The same parameters at another path.
+    pub(crate) fn at(self, path: &str) -> Self {
+        Self { path: path.to_owned(), ..self }
+    }
+}
+
+impl Display for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.path)?;
+        if self.parameters.is_empty() {
+            return Ok(());
+        }
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        write!(f, "?{}", query.extend_pairs(&self.parameters).finish())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_text_comes_back_from_an_address() {
+        let text = "a&b=c #d/ü+%";
+        let link =
+            Link::to("/logs").with("text", text).with("level", "").with("app", 1).with("app", 2);
+        let read = Link::of(&link.to_string().parse().unwrap());
+        assert_eq!(
+            (read.get("text"), read.get("level"), read.get("app")),
+            (Some(text), None, Some("2"))
+        );
+    }
+}

@@ -1,0 +1,268 @@
+//! Subscriptions, streams and the events in them; and the dead letters of one subscription.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use askama::Template;
+use synod_events::{
+    Event, Projection, Projections, SubscriptionStatus, Types, json_of, last_position,
+};
+use synod_keyspace::Error as Refused;
+use synod_store::{Appended, Consistency, KeyspaceId, Pick, Position, RecordsRequest};
+
+use crate::console::Console;
+use crate::figure::{At, Count, Stand, brief};
+use crate::frame::{Frame, Page, render};
+use crate::link::Link;
+use crate::mask;
+use crate::trouble::Trouble;
+
+const LISTED: usize = 30;
+/// Among so many records those of a type are looked for, and the streams that were written last.
+const LOOKED_AT: u64 = 300;
+const BYTES_MAX: usize = 4 << 20;
+const STREAMS_MAX: usize = 6;
+
+#[derive(Template)]
+#[template(path = "events.html")]
+struct Events {
+    frame: Frame,
+    subscriptions: Vec<Subscription>,
+    projections: Vec<Projection>,
+    /// The name, the number of events, and the time of the last one.
+    streams: Vec<(String, Count, At)>,
+    events: Vec<Shown>,
+    older: Option<Link>,
+    last: Count,
+}
+
+#[derive(Template)]
+#[template(path = "subscription.html")]
+struct OneSubscription {
+    frame: Frame,
+    subscription: Subscription,
+    letters: Vec<Letter>,
+    more: Option<Link>,
+}
+
+struct Subscription {
+    status: SubscriptionStatus,
+    stand: Stand,
+    reason: String,
+    lag: Count,
+    position: Count,
+}
+
+struct Shown {
+    position: u64,
+    at: At,
+    kind: String,
+    stream: String,
+    revision: u64,
+    data: String,
+    /// All of it, if it is the one that was asked for.
+    whole: Option<String>,
+}
+
+struct Letter {
+    position: u64,
+    at: At,
+    attempts: u32,
+    reason: String,
+    event: String,
+}
+
+pub(super) async fn list(console: Console, frame: Frame) -> Page {
+    frame.needs_app()?;
+    let Some(keyspace) = console.keyspace(&frame.app).await? else {
+        return Err(nothing_yet(&console));
+    };
+    let app = console.jobs.app(&frame.app).await?;
+    let statuses = console.parts.subscriptions.list(&app).await?;
+    let mut subscriptions: Vec<_> = statuses.into_iter().map(Subscription::new).collect();
+    subscriptions.sort_by_key(|one| one.stand.rank());
+    let projections = Projections::new(console.jobs.clone(), console.parts.subscriptions.clone());
+    let mut projections = projections.list(&frame.app).await?;
+    projections.retain(|one| one.rebuild.is_some() || one.given_up.is_some());
+    let last = last_position(&*console.parts.store, keyspace).await?.get();
+    let (records, mut next) = read(&console, &frame, keyspace, last).await?;
+    let types = frame.get("type").map(|kind| Types::new(&[kind.to_owned()]));
+    let events = records
+        .iter()
+        .filter(|one| types.as_ref().is_none_or(|types| types.contain(&one.record.kind)));
+    let events: Vec<_> =
+        events.filter_map(|record| Shown::new(record, &frame)).take(LISTED).collect();
+    if let Some(oldest) = events.last().filter(|_| events.len() == LISTED) {
+        let before = records
+            .iter()
+            .find(|one| one.position.get() == oldest.position)
+            .map(|one| one.before.get());
+        next = if frame.get("stream").is_some() {
+            before.unwrap_or_default()
+        } else {
+            oldest.position - 1
+        };
+    }
+    let mut streams = BTreeMap::new();
+    for record in
+        records.iter().filter(|record| Event::from_record(record).is_ok()).take(4 * STREAMS_MAX)
+    {
+        streams
+            .entry(record.stream.to_text_lossy())
+            .or_insert((Count(record.revision.get()), at(record)));
+    }
+    let mut streams: Vec<_> =
+        streams.into_iter().map(|(name, (count, at))| (name, count, at)).collect();
+    streams.sort_by_key(|(.., at)| std::cmp::Reverse(*at));
+    streams.truncate(STREAMS_MAX);
+    let older = (next > 0).then(|| frame.here().with("from", next).without("position"));
+    render(&Events { frame, subscriptions, projections, streams, events, older, last: Count(last) })
+}
+
+pub(super) async fn subscription(console: Console, frame: Frame) -> Page {
+    frame.needs_app()?;
+    let (name, subscriptions) = (frame.text("name"), &console.parts.subscriptions);
+    let missing = || Trouble::not_found(format!("{} has no subscription `{name}`.", frame.app));
+    console.keyspace(&frame.app).await?.ok_or_else(missing)?;
+    let all = subscriptions.list(&console.jobs.app(&frame.app).await?).await?;
+    let subscription =
+        Subscription::new(all.into_iter().find(|one| one.name == name).ok_or_else(missing)?);
+    let after = Position::new(frame.number("after")?.unwrap_or_default());
+    let dead = subscriptions.dead(&frame.app, name, after, LISTED).await?;
+    let more = dead
+        .last()
+        .filter(|_| dead.len() == LISTED)
+        .map(|last| frame.here().with("after", last.position));
+    let letters = dead.into_iter().map(|letter| Letter {
+        position: letter.position,
+        at: At::ms(letter.at_ms),
+        attempts: letter.attempts,
+        reason: letter.reason,
+        event: mask::shown(letter.event.get().as_bytes()),
+    });
+    render(&OneSubscription {
+        subscription,
+        letters: letters.collect(),
+        more,
+        frame: frame.clone(),
+    })
+}
+
+fn nothing_yet(console: &Console) -> Trouble {
+    let text = match console.parts.store.capabilities().streams {
+        true => {
+            "Services publish by `POST $SYNOD_URL/v1/events`, and `[subscription.NAME]` in the manifest has one told. `synod event publish` sends one by hand."
+        }
+        false => "This store is an etcd, which has no streams. Events need a store of Synod's own.",
+    };
+    Trouble::new(http::StatusCode::OK, "No events yet", text)
+}
+
+/// The records at the position `from` and before, the newest first, and where older ones begin.
+async fn read(
+    console: &Console,
+    frame: &Frame,
+    keyspace: KeyspaceId,
+    last: u64,
+) -> Result<(Vec<Arc<Appended>>, u64), Trouble> {
+    let ask = async |pick, bytes_max| {
+        let request = RecordsRequest { keyspace, pick, bytes_max, wait: Duration::ZERO };
+        console.parts.store.records(request, Consistency::Serializable).await
+    };
+    let from = frame.number("from")?.map(|from| from.clamp(1, last.max(1)));
+    if let Some(stream) = frame.get("stream") {
+        let pick = from.map_or_else(
+            || Pick::Last(stream.to_owned().into()),
+            |from| Pick::Back(Position::new(from)),
+        );
+        return match ask(pick, 256 << 10).await {
+            Ok(answer) => Ok((answer.records, answer.next.get())),
+            Err(error) if is_gone(&error).is_some() => Ok((Vec::new(), 0)),
+            Err(error) => Err(error.into()),
+        };
+    }
+    let from = from.unwrap_or(last);
+    let count = if frame.get("type").is_some() { LOOKED_AT } else { 2 * LISTED as u64 };
+    let (mut after, mut next) = (from.saturating_sub(count), from.saturating_sub(count));
+    let (mut records, mut bytes) = (Vec::<Arc<Appended>>::new(), 0);
+    while after < from {
+        let answer = match ask(Pick::After(Position::new(after)), 64 << 10).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                let oldest = is_gone(&error).filter(|oldest| *oldest > after + 1).ok_or(error)?;
+                (after, next) = (oldest - 1, 0);
+                continue;
+            }
+        };
+        if answer.next.get() <= after {
+            break;
+        }
+        after = answer.next.get();
+        bytes += answer.records.iter().map(|one| one.record.body.len()).sum::<usize>();
+        records.extend(answer.records.into_iter().filter(|one| one.position.get() <= from));
+        // Of large events only the newest stay in memory.
+        while bytes > BYTES_MAX && records.len() > 1 {
+            let dropped = records.remove(0);
+            (bytes, next) = (bytes - dropped.record.body.len(), dropped.position.get());
+        }
+    }
+    records.reverse();
+    Ok((records, next))
+}
+
+/// The oldest position that is kept, if the store says that an older one was asked for.
+fn is_gone(error: &synod_store::Error) -> Option<u64> {
+    match error {
+        synod_store::Error::Refused(Refused::RecordsGone { oldest }) => Some(oldest.get()),
+        _ => None,
+    }
+}
+
+fn at(record: &Appended) -> At {
+    At(record.time.as_nanos() / 1000)
+}
+
+impl Subscription {
+    fn new(status: SubscriptionStatus) -> Self {
+        let failure = status.failure.as_ref().filter(|failure| failure.position > status.position);
+        let word = match &status {
+            _ if !status.held.is_empty() => "held",
+            _ if status.waits.is_some() => "waits",
+            _ if failure.is_some() && status.open > 0 => "failing",
+            // Some are always on their way.
+            _ if status.lag > 100 => "behind",
+            _ => "current",
+        };
+        let failed = failure.filter(|_| word != "current").map(|failure| failure.reason.clone());
+        let reason = status.waits.clone().or(failed).unwrap_or_default();
+        Self {
+            stand: Stand::of(word),
+            reason,
+            lag: Count(status.lag),
+            position: Count(status.position),
+            status,
+        }
+    }
+}
+
+impl Shown {
+    /// `None` for a record that is no event.
+    fn new(record: &Appended, frame: &Frame) -> Option<Self> {
+        let event = Event::from_record(record).ok()?;
+        let whole = frame.is("position", record.position).then(|| {
+            let mut json = Vec::new();
+            json_of(record, &mut json);
+            mask::shown(&json)
+        });
+        Some(Self {
+            position: record.position.get(),
+            at: at(record),
+            kind: event.kind().to_owned(),
+            stream: record.stream.to_text_lossy(),
+            revision: record.revision.get(),
+            data: brief(&mask::in_a_line(event.body()), 120),
+            whole,
+        })
+    }
+}

@@ -1,0 +1,190 @@
+//! Any instrument over time, by any of its attributes, and a second one below it.
+
+use std::collections::BTreeSet;
+
+use askama::Template;
+use serde_json::Value;
+use synod_telemetry::{MetricQuery, Series};
+
+use super::{changes, traces};
+use crate::chart::{Chart, Line, Mark};
+use crate::console::Console;
+use crate::figure::{Figure, Unit};
+use crate::frame::{Frame, Page, render};
+use crate::plot::{self, Statistic};
+use crate::trouble::Trouble;
+use crate::window::MINUTE_US;
+
+/// The colours of the groups with the greatest values. Others are grey, and the table has more still.
+const TONES: [&str; 5] = ["first", "second", "third", "fourth", "fifth"];
+const DRAWN_MAX: usize = 12;
+const LISTED_MAX: usize = 50;
+
+const STATISTICS: [(&str, Statistic); 5] = [
+    ("p99", Statistic::Quantile(0.99)),
+    ("p95", Statistic::Quantile(0.95)),
+    ("p50", Statistic::Quantile(0.5)),
+    ("mean", Statistic::Mean),
+    ("rate", Statistic::Rate),
+];
+
+#[derive(Template)]
+#[template(path = "metrics.html")]
+struct Metrics {
+    frame: Frame,
+    instruments: Vec<String>,
+    services: BTreeSet<String>,
+    /// The instruments that are shown; the second may be empty.
+    names: [String; 2],
+    /// What their lines can be told apart by.
+    dimensions: BTreeSet<String>,
+    /// Empty unless one of them is a histogram.
+    statistics: Vec<&'static str>,
+    plots: Vec<Plot>,
+}
+
+struct Plot {
+    chart: Chart,
+    groups: Vec<Group>,
+}
+
+/// A line in figures.
+struct Group {
+    name: String,
+    tone: &'static str,
+    last: Figure,
+    mean: Figure,
+    most: Figure,
+}
+
+pub(super) async fn show(console: Console, frame: Frame) -> Page {
+    let app = frame.app.clone();
+    let instruments = console.ask(move |telemetry| telemetry.instruments(&app)).await?;
+    let names = match frame.get("name") {
+        Some(name) => [name, frame.text("with")],
+        None => ["synod.instance.cpu", "synod.instance.memory"],
+    };
+    let names = names.map(str::to_owned);
+    let marks = changes::marks(&console, &frame, frame.get("service")).await?;
+    let (mut dimensions, mut statistics, mut plots) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let mut tones = Vec::new();
+    for name in names.iter().filter(|name| !name.is_empty()) {
+        let series = read(&console, &frame, frame.get("service"), name).await?;
+        dimensions.extend(series.iter().flat_map(|series| series.attributes.keys().cloned()));
+        let (mut title, mut statistic) = (name.clone(), Statistic::Mean);
+        if let Some(first) = series.first().filter(|first| plot::is_counted(first)) {
+            // Only buckets with bounds have quantiles.
+            let known = &STATISTICS[if first.kind == "histogram" { 0 } else { 3 }..];
+            statistics = known.iter().map(|(word, _)| *word).collect();
+            let (word, chosen) =
+                known.iter().find(|(word, _)| frame.is("stat", word)).unwrap_or(&known[0]);
+            (title, statistic) = (format!("{name}, {word}"), *chosen);
+        }
+        plots.push(Plot::new(&title, &series, statistic, &frame, &marks, &mut tones));
+    }
+    dimensions.extend(["instance".to_owned()].into_iter().chain(frame.owned("by")));
+    dimensions.remove("service");
+    render(&Metrics {
+        services: traces::services(&frame),
+        frame,
+        instruments,
+        names,
+        dimensions,
+        statistics,
+        plots,
+    })
+}
+
+/// What the instances of a service take of the machine.
+pub(super) async fn of_instances(
+    console: &Console,
+    frame: &Frame,
+    service: &str,
+    marks: &[Mark],
+) -> Result<Vec<Chart>, Trouble> {
+    let mut charts = Vec::new();
+    for (title, name) in
+        [("CPU, of one core", "synod.instance.cpu"), ("Memory", "synod.instance.memory")]
+    {
+        let series = read(console, frame, Some(service), name).await?;
+        let Plot { chart, groups } =
+            Plot::new(title, &series, Statistic::Mean, frame, marks, &mut Vec::new());
+        charts.push(
+            chart
+                .with_figure(groups.first().map_or(Figure(None, Unit::Number), |all| all.last), ""),
+        );
+    }
+    Ok(charts)
+}
+
+async fn read(
+    console: &Console,
+    frame: &Frame,
+    service: Option<&str>,
+    name: &str,
+) -> Result<Vec<Series>, Trouble> {
+    let window = frame.window;
+    // A rate needs the point before, and the last step the one behind it.
+    let margin_us = window.step_us() + MINUTE_US;
+    let query = MetricQuery {
+        app: Some(frame.app.clone()),
+        service: service.map(str::to_owned),
+        name: Some(name.to_owned()),
+        since_us: Some(window.first_us().saturating_sub(margin_us)),
+        until_us: Some(window.until_us + margin_us),
+        step_us: window.step_us(),
+        limit: usize::MAX,
+    };
+    console.ask(move |telemetry| telemetry.metrics(&query)).await
+}
+
+impl Plot {
+    /// `tones` has the groups that have colours in the plot above. They keep them, so that the two can be compared.
+    fn new(
+        title: &str,
+        series: &[Series],
+        statistic: Statistic,
+        frame: &Frame,
+        marks: &[Mark],
+        tones: &mut Vec<String>,
+    ) -> Self {
+        let by = frame.get("by").unwrap_or("service");
+        let group_of = |series: &Series| {
+            let name = match (by, series.attributes.get(by)) {
+                ("instance", _) => series.instance.clone(),
+                ("service", _) => series.service.clone(),
+                (_, Some(Value::String(text))) => text.clone(),
+                (_, value) => value.map(Value::to_string).unwrap_or_default(),
+            };
+            if name.is_empty() { format!("without {by}") } else { name }
+        };
+        let (unit, lines) = plot::lines(series, frame.window, statistic, group_of);
+        let mut lines: Vec<_> =
+            lines.into_iter().map(|(name, values)| Line::new(&name, "", values)).collect();
+        lines.retain(|line| line.known().next().is_some());
+        let most = |line: &Line| line.known().fold(f64::MIN, f64::max);
+        lines.sort_by(|one, other| most(other).total_cmp(&most(one)));
+        lines.truncate(LISTED_MAX);
+        if !lines.iter().any(|line| tones.contains(&line.name)) {
+            *tones = lines.iter().take(TONES.len()).map(|line| line.name.clone()).collect();
+            // So two lines do not exchange their colours when one overtakes the other.
+            tones.sort();
+        }
+        for line in &mut lines {
+            line.tone = tones
+                .iter()
+                .position(|name| *name == line.name)
+                .map_or("rest", |place| TONES[place]);
+        }
+        let group = |line: &Line| Group {
+            name: line.name.clone(),
+            tone: line.tone,
+            last: Figure(line.known().next_back(), unit),
+            mean: Figure(Some(line.known().sum::<f64>() / line.known().count() as f64), unit),
+            most: Figure(Some(most(line)), unit),
+        };
+        let groups = lines.iter().map(group).collect();
+        lines.truncate(DRAWN_MAX);
+        Self { chart: Chart::new(title, unit, frame.window, lines, marks), groups }
+    }
+}

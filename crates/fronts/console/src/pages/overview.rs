@@ -1,0 +1,185 @@
+//! What is wrong, first; then how the app does.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use askama::Template;
+use synod_agent::log::trace_id;
+use synod_cause::{Cause, Reason};
+use synod_manifest::App;
+use synod_sagas::Which;
+use synod_story::printable;
+
+use super::changes::{self, Entry};
+use super::services::{self, Row};
+use crate::chart::Chart;
+use crate::console::Console;
+use crate::figure::{At, Prose};
+use crate::frame::{Frame, Page, render};
+use crate::link::Link;
+use crate::traffic::Traffic;
+use crate::trouble::Trouble;
+use crate::versions::{Head, last_change};
+
+/// Causes that take longer come with the page's next update.
+const CAUSES_WITHIN: Duration = Duration::from_millis(600);
+
+#[derive(Template)]
+#[template(path = "overview.html")]
+struct Overview {
+    frame: Frame,
+    problems: Vec<Problem>,
+    /// Why the causes are not known, if they are not.
+    unknown: Option<String>,
+    /// The routes that lead somewhere, by name.
+    links: Vec<(String, String)>,
+    charts: Vec<Chart>,
+    rows: Vec<Row>,
+    entries: Vec<Entry>,
+}
+
+/// What is wrong, as `synod why` says it.
+pub(super) struct Problem {
+    pub(super) wrong: String,
+    pub(super) link: Option<Link>,
+    pub(super) why: Vec<Step>,
+    pub(super) remedy: Prose,
+    /// What was changed last of the service that is to blame.
+    pub(super) change: Option<Head>,
+}
+
+pub(super) struct Step {
+    pub(super) text: String,
+    pub(super) at: Option<At>,
+    /// The page that shows more, and what it is called.
+    pub(super) more: Option<(Link, &'static str)>,
+}
+
+pub(super) async fn show(console: Console, frame: Frame) -> Page {
+    frame.needs_app()?;
+    let app = console.jobs.app(&frame.app).await?;
+    let traffic = Traffic::read(&console, &frame.app, frame.window).await?;
+    let rows = services::rows(&frame, &traffic);
+    let heads = console.versions.heads(&frame.app);
+    let (causes, unknown) = causes(&console, &frame, &rows).await?;
+    let mut problems: Vec<_> =
+        causes.into_iter().map(|cause| Problem::new(cause, &frame, &heads)).collect();
+    problems.extend(undelivered(&console, &frame, &app).await?);
+    let port = console.parts.gateway_port;
+    let routes = app.routes.values().filter(|route| !route.host.contains('*'));
+    let links =
+        routes.map(|to| (to.name.clone(), format!("{}:{port}{}", to.host, to.path))).collect();
+    let marks = changes::marks(&console, &frame, None).await?;
+    let charts = traffic.charts(&traffic.sum(|_, _| true), &marks);
+    let entries = changes::newest(&console, &frame, &heads, None, 5).await?;
+    render(&Overview { frame, problems, unknown, links, charts, rows, entries })
+}
+
+/// All that is wrong, or why that is not known.
+pub(super) async fn causes(
+    console: &Console,
+    frame: &Frame,
+    rows: &[Row],
+) -> Result<(Vec<Cause>, Option<String>), Trouble> {
+    let (standing, console) = (standing(console, frame, rows).await?, console.clone());
+    let causes = tokio::spawn(async move { console.causes(standing).await });
+    Ok(match tokio::time::timeout(CAUSES_WITHIN, causes).await {
+        Ok(found) => found?.map_or_else(|error| (Vec::new(), Some(error)), |causes| (causes, None)),
+        Err(_) => (Vec::new(), Some("Synod is still looking.".to_owned())),
+    })
+}
+
+/// What changes when causes may.
+async fn standing(console: &Console, frame: &Frame, rows: &[Row]) -> Result<String, Trouble> {
+    let mut standing = String::new();
+    for service in frame.running.iter().flat_map(|app| &app.services) {
+        write!(standing, "{} {} {},", service.service, service.state, service.ready)?;
+    }
+    for row in rows.iter().filter(|row| row.figures.failed.is_some()) {
+        write!(standing, "{} fails,", row.name)?;
+    }
+    if let Some(keyspace) = console.keyspace(&frame.app).await? {
+        let which = Which { state: Some("stuck".into()), saga: None, limit: 6 };
+        write!(standing, "{}", console.parts.sagas.list(keyspace, &which).await?.len())?;
+    }
+    Ok(standing)
+}
+
+/// Subscriptions that have dead letters, or get none of their events through.
+async fn undelivered(console: &Console, frame: &Frame, app: &App) -> Result<Vec<Problem>, Trouble> {
+    if app.subscriptions.is_empty() {
+        return Ok(Vec::new());
+    }
+    let all = console.parts.subscriptions.list(app).await?;
+    let problems = all.into_iter().filter(|one| one.dead > 0).map(|one| {
+        let letters = if one.dead == 1 {
+            "a dead letter".to_owned()
+        } else {
+            format!("{} dead letters", one.dead)
+        };
+        let link = frame.link("/subscription").with("name", &one.name);
+        let step = |failure: synod_events::Failure| Step {
+            text: failure.reason,
+            at: Some(At::ms(failure.at_ms)),
+            more: Some((link.clone(), "Dead letters")),
+        };
+        Problem {
+            wrong: format!("subscription {} has {letters}", one.name),
+            why: one.failure.map(step).into_iter().collect(),
+            link: Some(link),
+            remedy: Prose("mend its listener, and then retry or skip each".into()),
+            change: None,
+        }
+    });
+    Ok(problems.collect())
+}
+
+impl Problem {
+    pub(super) fn new(cause: Cause, frame: &Frame, heads: &[Head]) -> Self {
+        let app = cause.app.as_deref().unwrap_or(&frame.app);
+        let of_app = frame.link("/").with("app", app);
+        let service = cause.service.as_deref();
+        let step = |Reason { text, at_ms, command }| Step {
+            text: printable(&text, false),
+            at: at_ms.map(At::ms),
+            more: command.and_then(|command: String| page_of(&command, of_app.clone())),
+        };
+        let link = match service {
+            Some(service) => Some(of_app.clone().at("/service").with("name", service)),
+            None => (cause.rule == "saga-stuck").then(|| of_app.clone().at("/sagas")),
+        };
+        let own = service.filter(|_| app == frame.app);
+        let mut why: Vec<Step> = cause.why.into_iter().map(step).collect();
+        let mut linked = None;
+        for step in why.iter_mut().filter(|step| step.more.is_some()) {
+            if linked.replace(step.more.clone()).is_some_and(|before| before == step.more) {
+                step.more = None;
+            }
+        }
+        Self {
+            wrong: printable(&cause.wrong, false),
+            link,
+            why,
+            remedy: Prose(printable(&cause.remedy, false)),
+            change: own.and_then(|service| last_change(heads, service, frame.window.until_us)),
+        }
+    }
+}
+
+/// The page that shows what a command does.
+fn page_of(command: &str, of_app: Link) -> Option<(Link, &'static str)> {
+    Some(match command.split(' ').collect::<Vec<_>>()[1..] {
+        ["logs", name, ..] if !name.starts_with('-') => {
+            let link = match name.split_once('/') {
+                Some((app, service)) => of_app.with("app", app).with("service", service),
+                None => of_app.with("service", name),
+            };
+            (link.at("/logs"), "Logs")
+        }
+        ["saga", .., "show", id] => (of_app.at("/saga").with("id", id), "Saga"),
+        ["trace", "show", id] | ["why", id] => {
+            (of_app.at("/trace").with("id", trace_id(id)?), "Trace")
+        }
+        _ => return None,
+    })
+}

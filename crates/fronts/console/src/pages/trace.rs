@@ -1,0 +1,255 @@
+//! One trace: its spans as a waterfall with what was said in them, and one span in full.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
+use std::time::Duration;
+
+use askama::Template;
+use serde_json::{Map, Value};
+use synod_agent::log::{Level, LogLine, LogQuery};
+use synod_cause::SLOW_MS;
+use synod_story::{Said, Tree, between, details, names, printable, printed, said_in};
+use synod_telemetry::{LogQuery as RecordQuery, Span, Trace, TraceId};
+
+use super::overview::Problem;
+use crate::console::Console;
+use crate::figure::{At, Count, Figure, brief};
+use crate::frame::{Frame, Page, render};
+use crate::trouble::Trouble;
+use crate::versions::{Head, last_change};
+use crate::window::{SECOND_US, now_us};
+
+/// Spans may still come for so long after a trace has ended.
+const LATE_US: u64 = 20 * SECOND_US;
+/// Of a trace with more spans the cause is not looked for: that would take longer than the page.
+const EXPLAINED_MAX: usize = 1000;
+const CAUSE_WITHIN: Duration = Duration::from_millis(600);
+/// Rows that are laid out together. The browser lays out only those in sight.
+const ROWS_TOGETHER: usize = 100;
+/// Lines without the trace's id that are shown of a span.
+const NEARBY_MAX: usize = 12;
+
+#[derive(Template)]
+#[template(path = "trace.html")]
+struct Waterfall<'a> {
+    frame: Frame,
+    trace: &'a Trace,
+    title: &'a str,
+    began: At,
+    took: Figure,
+    spans: Count,
+    failed: usize,
+    problems: Vec<Problem>,
+    /// The times at the beginning, the middle and the end.
+    ticks: [Figure; 3],
+    rows: Vec<Row<'a>>,
+    chosen: Chosen<'a>,
+}
+
+/// A span, and what was said in it.
+struct Row<'a> {
+    span: &'a Span,
+    depth: usize,
+    title: String,
+    took: Figure,
+    /// Where its bar lies, in percent.
+    bar: (f32, f32),
+    /// The same of its parts of the critical path.
+    critical: Vec<(f32, f32)>,
+    /// Of one with parts: what is folded after a click, and whether it is folded now.
+    fold: Option<(String, bool)>,
+    said: Vec<Said>,
+}
+
+struct Chosen<'a> {
+    span: &'a Span,
+    began: At,
+    took: Figure,
+    failure: Option<String>,
+    attributes: Vec<(String, String)>,
+    /// The name, the time within the span, and the attributes of each.
+    events: Vec<(&'a str, Figure, Vec<(String, String)>)>,
+    /// What its instance printed meanwhile without naming any trace.
+    nearby: Vec<(At, String)>,
+    change: Option<Head>,
+    /// The version that was applied when it began.
+    version: Option<u64>,
+}
+
+pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
+    let id = frame.text("id");
+    let id: TraceId =
+        id.parse().map_err(|_| Trouble::bad(format!("`{id}` is not the id of a trace.")))?;
+    let found = console.ask(move |telemetry| {
+        let query = RecordQuery { trace: Some(id), limit: 1000, ..RecordQuery::default() };
+        Ok((telemetry.trace(id)?, telemetry.logs(&query)?.logs))
+    });
+    let (trace, logs) = found.await?;
+    let text = "This trace has no span yet, was not sampled, or is kept no longer.";
+    let trace = trace.ok_or_else(|| Trouble::not_found(text))?;
+    let spans = &trace.spans;
+    let time = spans[0].start_us..spans.iter().map(Span::end_us).max().unwrap_or_default();
+    frame.is_live = now_us() < time.end.saturating_add(LATE_US);
+    let tree = Tree::new(spans);
+    let order = tree.in_order();
+    // A failure begins where it lies deepest.
+    let deepest = order
+        .iter()
+        .rev()
+        .filter(|(_, number)| spans[*number].is_error)
+        .max_by_key(|(depth, _)| *depth);
+    let asked = spans.iter().find(|span| frame.is("span", span.span_id));
+    let chosen = asked.unwrap_or(&spans[deepest.unwrap_or(&order[0]).1]);
+    let heads = if frame.apps.contains(&chosen.app) {
+        console.versions.heads(&chosen.app)
+    } else {
+        Vec::new()
+    };
+    let failed = spans.iter().filter(|span| span.is_error).count();
+    let length_us = time.end - time.start;
+    let mut problems = Vec::new();
+    if (failed > 0 || length_us >= SLOW_MS * 1000) && spans.len() <= EXPLAINED_MAX {
+        let causes = tokio::time::timeout(CAUSE_WITHIN, (console.parts.why)(Some(id))).await;
+        let causes = causes.ok().and_then(Result::ok).unwrap_or_default();
+        for mut cause in causes {
+            // The waterfall shows the way there.
+            cause.why.clear();
+            cause.wrong = cause.wrong.replacen(&id.to_string(), "This request", 1);
+            problems.push(Problem::new(cause, &frame, &[]));
+        }
+    }
+    let said = said_in(spans, logs, printed(&console.logs, &trace).await?);
+    let nearby = nearby(&console, &frame, chosen, id).await?;
+    render(&Waterfall {
+        rows: rows(spans, &tree, &order, said, &time, frame.text("fold")),
+        chosen: Chosen::new(chosen, nearby, &heads),
+        title: &spans[order[0].1].name,
+        began: At(time.start),
+        took: Figure::took(length_us),
+        spans: Count(spans.len() as u64),
+        ticks: [0, length_us / 2, length_us].map(Figure::took),
+        trace: &trace,
+        frame,
+        failed,
+        problems,
+    })
+}
+
+fn rows<'a>(
+    spans: &'a [Span],
+    tree: &Tree<'_>,
+    order: &[(usize, usize)],
+    mut said: HashMap<usize, Vec<Said>>,
+    time: &Range<u64>,
+    folded: &str,
+) -> Vec<Row<'a>> {
+    let folded: BTreeSet<&str> = folded.split('.').filter(|id| !id.is_empty()).collect();
+    let percent = |us: u64| {
+        (us as f64 * 10_000.0 / (time.end - time.start).max(1) as f64).round() as f32 / 100.0
+    };
+    let bar =
+        |part: &Range<u64>| (percent(part.start - time.start), percent(part.end - part.start));
+    let critical = tree.critical_path();
+    let (mut rows, mut hidden_below) = (Vec::with_capacity(order.len()), usize::MAX);
+    for &(depth, number) in order {
+        if depth > hidden_below {
+            continue;
+        }
+        let span = &spans[number];
+        let fold = (!tree.parts(number).is_empty()).then(|| {
+            let (id, mut after) = (span.span_id.to_string(), folded.clone());
+            let is_folded = after.remove(&*id) || !after.insert(&id);
+            (Vec::from_iter(after).join("."), is_folded)
+        });
+        hidden_below =
+            if fold.as_ref().is_some_and(|(_, is_folded)| *is_folded) { depth } else { usize::MAX };
+        let mut said = said.remove(&number).unwrap_or_default();
+        said.iter_mut().for_each(|said| said.text = printable(&brief(&said.text, 400), false));
+        rows.push(Row {
+            span,
+            depth: depth.min(16),
+            title: brief(&details::title(span), 240),
+            took: Figure::took(span.duration_us),
+            bar: bar(&(span.start_us..span.end_us())),
+            // What is narrower than a pixel is not seen.
+            critical: critical[number].iter().map(bar).filter(|(_, width)| *width >= 0.1).collect(),
+            fold,
+            said,
+        });
+    }
+    rows
+}
+
+/// Most programs do not print the ids of traces. What one printed during a span may be about another request.
+async fn nearby(
+    console: &Console,
+    frame: &Frame,
+    span: &Span,
+    id: TraceId,
+) -> Result<Vec<(At, String)>, Trouble> {
+    if !frame.apps.contains(&span.app) {
+        return Ok(Vec::new());
+    }
+    let instance = Some(span.instance.clone()).filter(|instance| !instance.is_empty());
+    let query =
+        LogQuery { services: vec![span.service.clone()], instance, ..LogQuery::new(&*span.app) };
+    let (id, time) = (id.to_string(), span.start_us..=span.end_us().saturating_add(SECOND_US / 20));
+    let is_unnamed = |line: &LogLine| {
+        !names(line, &id)
+            && !line.fields.keys().any(|name| name.to_ascii_lowercase().starts_with("trace"))
+    };
+    let lines = between(&console.logs, query, time, is_unnamed).await?;
+    let shown = |line: &LogLine| {
+        (
+            At(line.at_us),
+            printable(
+                &brief(&format!("{}{}", line.text, details::fields(&line.fields)), 400),
+                false,
+            ),
+        )
+    };
+    // The end of a stack says what was thrown.
+    Ok(lines[lines.len().saturating_sub(NEARBY_MAX)..].iter().map(shown).collect())
+}
+
+impl Waterfall<'_> {
+    fn groups(&self) -> std::slice::Chunks<'_, Row<'_>> {
+        self.rows.chunks(ROWS_TOGETHER)
+    }
+
+    fn tone(&self, said: &Said) -> &'static str {
+        match said.level {
+            Some(Level::Error) => "bad",
+            Some(_) => "busy",
+            None => "",
+        }
+    }
+}
+
+impl<'a> Chosen<'a> {
+    fn new(span: &'a Span, nearby: Vec<(At, String)>, heads: &[Head]) -> Self {
+        let events = span.events.iter().take(50).map(|event| {
+            (
+                &*event.name,
+                Figure::took(event.at_us.saturating_sub(span.start_us)),
+                pairs(&event.attributes),
+            )
+        });
+        Self {
+            span,
+            began: At(span.start_us),
+            took: Figure::took(span.duration_us),
+            failure: span.is_error.then(|| details::failure(span).unwrap_or_default()),
+            attributes: pairs(&span.attributes),
+            events: events.collect(),
+            nearby,
+            change: last_change(heads, &span.service, span.start_us),
+            version: heads.iter().rfind(|head| head.at_us <= span.start_us).map(|head| head.number),
+        }
+    }
+}
+
+fn pairs(attributes: &Map<String, Value>) -> Vec<(String, String)> {
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    attributes.iter().map(|(name, value)| (name.clone(), text(value))).collect()
+}

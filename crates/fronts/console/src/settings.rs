@@ -1,0 +1,182 @@
+//! An app as a flat list of settings, which can be compared line by line.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use synod_jobs::AppRecord;
+use synod_jobs::format::Record;
+use synod_manifest::Template;
+
+use crate::grants::digest;
+use crate::mask;
+
+/// By paths such as `service.web.env.PORT`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Settings(BTreeMap<String, Setting>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Setting {
+    shown: String,
+    /// What tells masked values apart. It is never shown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    digest: String,
+}
+
+/// A setting that is not what it was.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Difference {
+    pub(crate) path: String,
+    pub(crate) before: Option<String>,
+    pub(crate) after: Option<String>,
+}
+
+impl Settings {
+    pub(crate) fn of(record: &AppRecord) -> Self {
+        let mut settings = Self::default();
+        let mut app = serde_json::to_value(record.app.to_form()).unwrap_or_default();
+        for (name, service) in &record.app.services {
+            let (path, form) = (format!("service.{name}"), &mut app["services"][name]);
+            let words: Vec<_> = service.run.iter().map(Template::to_string).collect();
+            form["run"] = words.join(" ").into();
+            form["data"] = service.data.as_ref().map(Template::to_string).into();
+            form["env"] = Value::Null;
+            for (variable, value) in &service.env {
+                let setting =
+                    Setting { shown: mask::template(value), digest: digest(&value.to_string()) };
+                settings.0.insert(format!("{path}.env.{variable}"), setting);
+            }
+            let sources = record.sources.get(name).into_iter();
+            let files = sources
+                .flat_map(|of| of.trees.values().chain(of.steps.values()).chain([&of.files]));
+            for (file, print) in files.flatten() {
+                let file = std::path::Path::new(file);
+                let file = file.strip_prefix(&service.dir).unwrap_or(file).display();
+                settings.fingerprint(format!("{path}.file.{file}"), print);
+            }
+            if let Some(print) = record.builds.get(name) {
+                settings.fingerprint(format!("{path}.program"), print);
+            }
+        }
+        for (field, path) in [
+            ("retention", "events"),
+            ("routes", "route"),
+            ("sagas", "saga"),
+            ("schedules", "schedule"),
+            ("services", "service"),
+            ("subscriptions", "subscription"),
+        ] {
+            settings.add(path, &app[field]);
+        }
+        settings
+    }
+
+    fn fingerprint(&mut self, path: String, print: &str) {
+        let shown = format!("content {}", &digest(print)[..8]);
+        self.0.insert(path, Setting { shown, digest: String::new() });
+    }
+
+    fn add(&mut self, path: &str, value: &Value) {
+        let shown = match value {
+            Value::Null => return,
+            Value::Array(values) if values.iter().any(Value::is_object) => {
+                for (place, value) in values.iter().enumerate() {
+                    let name = ["name", "service"].iter().find_map(|field| value[field].as_str());
+                    let name = name.map_or_else(|| place.to_string(), str::to_owned);
+                    let is_taken = self.below(&format!("{path}.{name}")).next().is_some();
+                    let name = if is_taken { format!("{name}.{place}") } else { name };
+                    self.add(&format!("{path}.{name}"), value);
+                }
+                // Their order is a setting too.
+                let names: Vec<_> =
+                    values.iter().filter_map(|value| value["name"].as_str()).collect();
+                if names.len() < 2 {
+                    return;
+                }
+                names.join(", ")
+            }
+            Value::Array(values) if values.is_empty() => return,
+            Value::Object(fields) => match Duration::deserialize(value) {
+                Ok(duration) => humantime::format_duration(duration).to_string(),
+                Err(_) => {
+                    let is_told = |name: &str, value: &Value| name == "name" && value.is_string();
+                    let fields = fields.iter().filter(|(name, value)| !is_told(name, value));
+                    return fields
+                        .for_each(|(name, value)| self.add(&format!("{path}.{name}"), value));
+                }
+            },
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        };
+        self.0.insert(path.to_owned(), Setting { shown, digest: String::new() });
+    }
+
+    /// Those below a path, by the rest of theirs.
+    pub(crate) fn below(&self, path: &str) -> impl Iterator<Item = (&str, &str)> {
+        let prefix = format!("{path}.");
+        let from = self.0.range(prefix.clone()..);
+        from.map_while(move |(path, setting)| Some((path.strip_prefix(&prefix)?, &*setting.shown)))
+    }
+
+    /// What differs in `after`, by path.
+    pub(crate) fn differences(&self, after: &Self) -> Vec<Difference> {
+        let mut paths: Vec<_> = self.0.keys().chain(after.0.keys()).collect();
+        paths.sort_unstable();
+        paths.dedup();
+        paths.retain(|path| self.0.get(*path) != after.0.get(*path));
+        let shown =
+            |of: &Self, path: &str| of.0.get(path).map(|setting: &Setting| setting.shown.clone());
+        let difference = |path: &String| Difference {
+            before: shown(self, path.as_str()),
+            after: shown(after, path.as_str()),
+            path: path.clone(),
+        };
+        paths.into_iter().map(difference).collect()
+    }
+}
+
+impl Difference {
+    /// The service that it is about, if one.
+    pub(crate) fn service(&self) -> Option<&str> {
+        self.path.strip_prefix("service.")?.split('.').next()
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use synod_jobs::AppState;
+    use synod_manifest::Options;
+
+    use super::*;
+
+    pub(crate) fn record(web: &str) -> AppRecord {
+        let text = format!("app = 'shop'\n[service.web]\nrun = 'serve'\n{web}");
+        let app = synod_manifest::parse(&text, "/srv/app.toml".as_ref(), &Options::default())
+            .expect("a manifest");
+        let (builds, sources) = Default::default();
+        AppRecord {
+            app,
+            builds,
+            sources,
+            orphan_after_ms: None,
+            generation: 1,
+            state: AppState::Run,
+        }
+    }
+
+    #[test]
+    fn a_variable_is_seen_to_change_and_its_values_are_not() {
+        let before = Settings::of(&record("env = { KEY = 'first', SAME = 'same' }"));
+        let after =
+            Settings::of(&record("env = { KEY = 'second', SAME = 'same' }\nstop.grace = '90s'"));
+        let differences = before.differences(&after);
+        let told: Vec<_> =
+            differences.iter().map(|one| (&*one.path, one.after.as_deref())).collect();
+        assert_eq!(
+            told,
+            [("service.web.env.KEY", Some(mask::MASK)), ("service.web.stop.grace", Some("1m 30s"))]
+        );
+        assert!(!serde_json::to_string(&after).unwrap().contains("second"));
+    }
+}

@@ -1,0 +1,66 @@
+//! Why there is no page.
+
+use std::error::Error;
+use std::fmt::Write;
+
+use askama::Template;
+use axum::response::{Html, IntoResponse, Response};
+use http::StatusCode;
+
+use crate::figure::Prose;
+use crate::frame::Frame;
+
+/// What went wrong, for the person who asked.
+#[derive(Clone, Debug, Template)]
+#[template(path = "outside.html")]
+pub(crate) struct Trouble {
+    pub(crate) status: StatusCode,
+    title: &'static str,
+    pub(crate) text: Prose,
+}
+
+/// The same for somebody who is signed in, and can go on from here.
+#[derive(Template)]
+#[template(path = "trouble.html")]
+struct Framed<'a> {
+    frame: &'a Frame,
+    trouble: &'a Trouble,
+}
+
+impl Trouble {
+    pub(crate) fn new(status: StatusCode, title: &'static str, text: impl Into<String>) -> Self {
+        Self { status, title, text: Prose(text.into()) }
+    }
+
+    pub(crate) fn bad(text: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "That can't be shown", text)
+    }
+
+    pub(crate) fn not_found(text: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "Not found", text)
+    }
+
+    /// As a page of the console.
+    pub(crate) fn within(self, frame: &Frame) -> Response {
+        match (Framed { frame, trouble: &self }).render() {
+            Ok(page) => (self.status, Html(page)).into_response(),
+            Err(_) => self.into_response(),
+        }
+    }
+}
+
+impl<E: Error> From<E> for Trouble {
+    fn from(error: E) -> Self {
+        let mut text = error.to_string();
+        for cause in std::iter::successors(error.source(), |cause| (*cause).source()) {
+            let _ = write!(text, ": {cause}");
+        }
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "That can't be read now", text)
+    }
+}
+
+impl IntoResponse for Trouble {
+    fn into_response(self) -> Response {
+        (self.status, Html(self.render().unwrap_or_default())).into_response()
+    }
+}

@@ -1,0 +1,158 @@
+//! The versions of each app, as this daemon has seen them applied.
+//!
+//! The store forgets old values, so each version is a file, `<app>/<number>`, of two lines: its head, and all its
+//! settings. Environments are masked before they are written.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use synod_jobs::{AppRecord, keys};
+use synod_layer::Follow;
+use synod_store::{EventKind, KeyRange, SYNOD, Store};
+use synod_sys::file::{Durability, replace};
+
+use crate::figure::At;
+use crate::settings::{Difference, Settings};
+use crate::window::now_us;
+
+/// So many are kept of each app.
+const VERSIONS_MAX: usize = 100;
+/// A head has so many differences of each service, and of the rest.
+const DIFFERENCES_MAX: usize = 4;
+
+#[derive(Clone)]
+pub(crate) struct Versions {
+    directory: PathBuf,
+}
+
+/// A version in short.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    /// From 1, and on when the app is taken down and comes again.
+    pub(crate) number: u64,
+    pub(crate) at_us: u64,
+    /// The first differences from the version before.
+    pub(crate) differences: Vec<Difference>,
+    /// How many there are.
+    pub(crate) count: usize,
+}
+
+impl Versions {
+    pub(crate) fn new(directory: PathBuf) -> Self {
+        Self { directory }
+    }
+
+    /// Keeps each version that is applied, for ever.
+    pub(crate) async fn keep(self, store: Arc<dyn Store>) {
+        let mut follow = Follow::new(store, SYNOD, [KeyRange::prefix(keys::APPS)]);
+        loop {
+            let news = follow.next().await;
+            let at_us = now_us();
+            for (_, kv) in news.changes().filter(|(kind, _)| *kind == EventKind::Put) {
+                let (versions, kv) = (self.clone(), Arc::clone(kv));
+                let add =
+                    move || keys::decode(&kv).map_or(Ok(()), |record| versions.add(&record, at_us));
+                if let Ok(Err(error)) = tokio::task::spawn_blocking(add).await {
+                    tracing::warn!(%error, "a version of an app is not kept for the console");
+                }
+            }
+        }
+    }
+
+    fn add(&self, record: &AppRecord, at_us: u64) -> io::Result<()> {
+        let (app, settings) = (&record.app.name, Settings::of(record));
+        // A store that others share may hold anything.
+        if !app.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+            return Ok(());
+        }
+        let numbers = self.numbers(app);
+        let before = numbers.last().and_then(|number| self.settings(app, *number));
+        let differences = before.as_ref().map(|before| before.differences(&settings));
+        if differences.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(());
+        }
+        let differences = differences.unwrap_or_default();
+        let of_each = differences.chunk_by(|one, next| one.service() == next.service());
+        let head = Head {
+            number: numbers.last().map_or(1, |last| last + 1),
+            at_us,
+            differences: of_each.flat_map(|of| of.iter().take(DIFFERENCES_MAX).cloned()).collect(),
+            count: differences.len(),
+        };
+        let text =
+            format!("{}\n{}\n", serde_json::to_string(&head)?, serde_json::to_string(&settings)?);
+        fs::create_dir_all(self.directory.join(app))?;
+        replace(&self.path(app, head.number), text.as_bytes(), Durability::Volatile)?;
+        let old = numbers.iter().rev().skip(VERSIONS_MAX - 1);
+        old.map(|number| self.path(app, *number)).try_for_each(fs::remove_file)
+    }
+
+    /// The versions of an app, the oldest first. A damaged one is left out.
+    pub(crate) fn heads(&self, app: &str) -> Vec<Head> {
+        let read = |number| serde_json::from_str(&self.line(app, number, 0)?).ok();
+        self.numbers(app).into_iter().filter_map(read).collect()
+    }
+
+    pub(crate) fn settings(&self, app: &str, number: u64) -> Option<Settings> {
+        serde_json::from_str(&self.line(app, number, 1)?).ok()
+    }
+
+    fn line(&self, app: &str, number: u64, line: usize) -> Option<String> {
+        BufReader::new(File::open(self.path(app, number)).ok()?).lines().nth(line)?.ok()
+    }
+
+    fn numbers(&self, app: &str) -> Vec<u64> {
+        let entries = fs::read_dir(self.directory.join(app)).into_iter().flatten().flatten();
+        let mut numbers: Vec<_> =
+            entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+        numbers.sort_unstable();
+        numbers
+    }
+
+    fn path(&self, app: &str, number: u64) -> PathBuf {
+        self.directory.join(app).join(number.to_string())
+    }
+}
+
+impl Head {
+    pub(crate) fn at(&self) -> At {
+        At(self.at_us)
+    }
+
+    /// Those of its differences that are about a service.
+    pub(crate) fn of(&self, service: &str) -> Vec<Difference> {
+        self.differences.iter().filter(|one| one.service() == Some(service)).cloned().collect()
+    }
+}
+
+/// The newest version up to a time that has changed a service, with what it changed of that one.
+pub(crate) fn last_change(heads: &[Head], service: &str, until_us: u64) -> Option<Head> {
+    let mut before = heads.iter().rev().filter(|head| head.at_us <= until_us);
+    before.find_map(|head| {
+        let differences = head.of(service);
+        (!differences.is_empty()).then(|| Head { differences, ..head.clone() })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::tests::record;
+
+    #[test]
+    fn the_newest_versions_that_differ_are_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let versions = Versions::new(directory.path().to_owned());
+        for at_us in 0..2 * (VERSIONS_MAX as u64 + 1) {
+            versions.add(&record(&format!("env.N = '{}'", at_us / 2)), at_us).unwrap();
+        }
+        let heads = versions.heads("shop");
+        assert_eq!((heads.len(), heads[0].number, heads[0].at_us), (VERSIONS_MAX, 2, 2));
+        let change = last_change(&heads, "web", 5).expect("one before");
+        assert_eq!((change.number, &*change.differences[0].path), (3, "service.web.env.N"));
+        assert_eq!(last_change(&heads, "db", 5), None);
+    }
+}
