@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Fetches the clients that the suites run, into the folder that is named, as far as they can live in
-# one. Versions are pinned: an answer that changes is then ours. Patroni, PostgreSQL and Redis come
+# one. Versions are pinned: an answer that changes is then ours. Patroni, PostgreSQL, Redis and Chromium come
 # from Debian and are installed on the machine, which takes root; where they are there already, nothing is done.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -70,7 +70,7 @@ fetch python-aetcd-tests tests aetcd==1.0.0
 fetch rust-etcd-client rust_client
 
 if ! command -v apt-get >/dev/null; then
-    echo "Debian's etcdctl 3.4, Prometheus, nginx, Patroni, PostgreSQL and Redis are left out: there is no apt-get" >&2
+    echo "Debian's etcdctl 3.4, Prometheus, nginx, Patroni, PostgreSQL, Redis and Chromium are left out: there is no apt-get" >&2
 else
     if ! command -v patroni >/dev/null || ! command -v redis-server >/dev/null ||
         ! compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null; then
@@ -84,6 +84,9 @@ else
     fi
     # `cargo xtask disks` makes file systems, and cuts their power.
     command -v xfs_io >/dev/null || apt-get install -y -qq --no-install-recommends xfsprogs
+    # The console is tested in it.
+    command -v chromium >/dev/null || { apt-get update -qq &&
+        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends chromium fonts-inter; }
     fetch debian-etcdctl debian_etcdctl
     fetch debian-prometheus debian_prometheus
     fetch debian-nginx debian_nginx
@@ -100,6 +103,10 @@ fetch node-etcd3 "${npm[@]}" install --no-audit --no-fund --ignore-scripts etcd3
 fetch ruff packages ruff==0.17.8
 fetch eslint "${npm[@]}" install --no-audit --no-fund --ignore-scripts \
     eslint@9.39.5 @eslint/js@9.39.5 globals@17.15.0
+fetch typescript "${npm[@]}" install --no-audit --no-fund --ignore-scripts typescript@7.1.2
+# One steers Chromium, the other checks pages for names and contrast.
+fetch python-playwright packages playwright==1.66.1
+fetch axe-core "${npm[@]}" install --no-audit --no-fund --ignore-scripts axe-core@4.14.1
 # A server that says how it is.
 fetch python-grpc-health packages grpcio==1.86.1 grpcio-health-checking==1.86.0
 # Publishes events, and is told of them.

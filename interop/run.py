@@ -1,5 +1,5 @@
 """Runs unmodified clients of etcd against clusters of three Synod members, a new one for each suite; and
-databases and web frameworks as services.
+databases and web frameworks as services; and a browser on the console.
 
     python3 interop/run.py target/release/synod target/clients [SUITE..]
 
@@ -11,7 +11,7 @@ import os
 import shutil
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor, as_completed
+from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from functools import partial
 from pathlib import Path
 
@@ -30,9 +30,12 @@ import restarts
 import rust_etcd_client
 import walk
 import web_restarts
+from client import output_of
 
 # Most suites wait for timeouts most of the time.
 AT_ONCE = 4
+# A browser takes both cores, which the timeouts of the others do not bear.
+ALONE = {"console"}
 
 
 def suites(synod, clients):
@@ -80,6 +83,15 @@ def suites(synod, clients):
     }
     for kind, program in programs.items():
         yield f"restart-{kind}", [program], partial(restarts.run, synod, kind)
+    needs = [Path(shutil.which("chromium") or "chromium"), clients / "python-playwright", clients / "axe-core"]
+    yield "console", [*needs, synod.parent / "shop-order"], partial(in_a_browser, synod, clients)
+
+
+def in_a_browser(synod, clients):
+    """The console's suite, in a process that finds Playwright."""
+    command = [sys.executable, Path(__file__).with_name("console.py"), synod, clients]
+    environment = dict(os.environ, PYTHONPATH=str(clients / "python-playwright"))
+    return output_of(command, environment, 900).splitlines()[-1]
 
 
 def timed(run):
@@ -105,6 +117,8 @@ def main(synod, clients, *wanted):
                 print(f"{name:<14} SKIPPED: not found: {', '.join(missing)}", flush=True)
                 has_skipped = True
             else:
+                if name in ALONE:
+                    wait(running)
                 running[pool.submit(timed, run)] = name
         for done in as_completed(running):
             has_passed, said, minutes = done.result()

@@ -7,7 +7,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 
 use crate::build;
 use crate::verify::Ended;
@@ -27,9 +27,29 @@ pub(crate) fn clients(root: &Path) -> PathBuf {
     target.join("clients")
 }
 
+/// Builds Synod, and the shop's programs beside it.
+fn with_shop(root: &Path) -> anyhow::Result<PathBuf> {
+    let shop = ["build", "--release", "-p", "shop-order", "-p", "shop-payment", "-p", "shop-stock"];
+    let built = crate::verify::cargo().args(shop).current_dir(root).status();
+    ensure!(built.context("cargo can't be started")?.success(), "the shop was not built");
+    build::program(root, "synod", "release")
+}
+
+/// Measures the console in Chromium, or with a folder takes its screenshots.
+pub(crate) fn bench_console(root: &Path, screenshots: Option<&Path>) -> anyhow::Result<bool> {
+    let status = Command::new("python3")
+        .args([root.join("interop/console_speed.py"), with_shop(root)?])
+        .args(screenshots)
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .env("PYTHONPATH", clients(root).join("python-playwright"))
+        .status();
+    Ok(status.context("it needs python3")?.success())
+}
+
 /// Runs the suites that are named, or all.
 pub(crate) fn run(root: &Path, suites: &[String]) -> anyhow::Result<Ended> {
-    let synod = build::program(root, "synod", "release")?;
+    let has_shop = suites.is_empty() || suites.iter().any(|suite| suite == "console");
+    let synod = if has_shop { with_shop(root)? } else { build::program(root, "synod", "release")? };
     let status = Command::new("python3")
         .arg(root.join("interop/run.py"))
         .args([synod, clients(root)])

@@ -1,4 +1,4 @@
-//! The usual linters for what is not Rust: suites, examples and pages.
+//! The usual linters for what is not Rust: suites, examples and pages. TypeScript checks the console's types.
 //!
 //! `interop/install.sh` fetches them, as it does the clients.
 
@@ -10,12 +10,13 @@ use anyhow::Context;
 use crate::verify::Ended;
 use crate::{build, interop};
 
-/// Runs both, also when the first finds something.
+/// Runs all, also when the first finds something.
 pub(crate) fn run(root: &Path) -> anyhow::Result<Ended> {
     let tools = interop::clients(root);
     let ruff = tools.join("ruff/bin/ruff");
     let modules = tools.join("eslint/node_modules");
-    if !ruff.is_file() || !modules.is_dir() {
+    let tsc = tools.join("typescript/node_modules/typescript/bin/tsc");
+    if !ruff.is_file() || !tsc.is_file() || !modules.is_dir() {
         eprintln!(
             "== THE LINTERS ARE MISSING; get them with: interop/install.sh {}",
             tools.display()
@@ -27,11 +28,13 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<Ended> {
 
     let mut python = Command::new(ruff);
     python.args(["check", "--quiet", "--no-cache"]);
+    let mut types = Command::new(&node);
+    types.arg(tsc).args(["--project", "crates/fronts/console/jsconfig.json"]);
     let mut javascript = Command::new(node);
     javascript.arg(modules.join("eslint/bin/eslint.js"));
     javascript.args(["--config", "interop/eslint.config.mjs", "."]).env("ESLINT_MODULES", modules);
     let mut ended = Ended::Passed;
-    for mut linter in [python, javascript] {
+    for mut linter in [python, javascript, types] {
         let status = linter.current_dir(root).stdin(Stdio::null()).status();
         if !status.with_context(|| format!("{linter:?} can't be started"))?.success() {
             ended = Ended::Failed;

@@ -43,6 +43,13 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Measures the console in headless Chromium, and what it costs the daemon.
+    /// `interop/install.sh target/clients` fetches what it needs.
+    BenchConsole {
+        /// Takes the screenshots of docs/console.md into this folder instead.
+        #[arg(long, value_name = "FOLDER")]
+        screenshots: Option<PathBuf>,
+    },
     /// Measures three members beside three of etcd, on this machine and its disk.
     BenchEtcd(bench_etcd::Options),
     /// Measures events beside Redis Streams, an outbox in PostgreSQL and NATS JetStream where installed.
@@ -62,7 +69,7 @@ enum Command {
     },
     /// Checks the direction of dependencies and the purity of the cores.
     Layers,
-    /// Checks Python and JavaScript with ruff and eslint, which `interop/install.sh target/clients` fetches.
+    /// Checks Python and JavaScript with ruff, eslint and TypeScript, which `interop/install.sh target/clients` fetches.
     Lint,
     /// Puts known bugs back, one at a time, looks for seeds that find them, and writes the kill
     /// matrix. `mutants replay` repeats the pinned kills, `mutants hunt --help` says more.
@@ -110,6 +117,9 @@ fn main() -> ExitCode {
 fn run(command: &Command) -> anyhow::Result<ExitCode> {
     let root = workspace_root()?;
     match command {
+        Command::BenchConsole { screenshots } => {
+            Ok(ExitCode::from(u8::from(!interop::bench_console(&root, screenshots.as_deref())?)))
+        }
         Command::BenchEtcd(options) => {
             bench_etcd::run(&root, options)?;
             Ok(ExitCode::SUCCESS)

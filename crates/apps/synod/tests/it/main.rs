@@ -4,6 +4,7 @@ mod as_etcd;
 mod backup;
 mod builds;
 mod cluster;
+mod console;
 mod cut_off;
 mod data_plane;
 mod done;

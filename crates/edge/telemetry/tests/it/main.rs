@@ -5,4 +5,5 @@ mod directory;
 mod finding;
 mod paging;
 mod showing;
+mod surveying;
 mod world;

@@ -1,0 +1,77 @@
+//! Questions about all that happened in a time.
+
+use opentelemetry_proto::tonic::metrics::v1::metric::Data;
+use opentelemetry_proto::tonic::metrics::v1::{
+    Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum,
+};
+use synod_telemetry::{Batch, MetricQuery, Source, Status, Telemetry, TraceQuery};
+
+use crate::world::{batch, failed, open, span, take, trace};
+
+/// More traces than a block has rows, each of a request and a query. The first is slow, and the second fails.
+fn shop(telemetry: &Telemetry) {
+    for number in 1..=5000 {
+        let took_us = if number == 1 { 9000 } else { 100 };
+        take(telemetry, batch("shop", "web", vec![span(number, 1, "GET /", number * 10, took_us)]));
+        let query = span(number, 2, "SELECT", number * 10, 10);
+        take(telemetry, batch("shop", "db", vec![if number == 2 { failed(query) } else { query }]));
+    }
+    telemetry.flush();
+}
+
+#[test]
+fn all_spans_of_a_time_are_surveyed_scattered_and_sampled() {
+    let directory = tempfile::tempdir().unwrap();
+    let telemetry = open(directory.path());
+    shop(&telemetry);
+    let all = TraceQuery { until_us: Some(50_000), ..TraceQuery::default() };
+
+    let (operations, since_us) = telemetry.survey(&all).unwrap();
+    let told = operations
+        .iter()
+        .map(|of| (&*of.name, of.durations_us.len(), of.errors, of.durations_us[4998]));
+    assert_eq!(told.collect::<Vec<_>>(), [("SELECT", 4999, 1, 10), ("GET /", 4999, 0, 9000)]);
+    assert_eq!(since_us, None);
+
+    let mut dots = telemetry.scatter(&all, 25_000).unwrap();
+    dots.sort_by_key(|dot| dot.start_us);
+    let dots: Vec<_> =
+        dots.iter().map(|dot| (dot.trace_id, dot.duration_us, dot.is_error)).collect();
+    let expect = [(1, 9000, false), (2, 100, true), (3, 100, false), (2500, 100, false)];
+    assert_eq!(dots, expect.map(|(number, took_us, is_error)| (trace(number), took_us, is_error)));
+
+    let errors = TraceQuery { status: Some(Status::Error), ..all.clone() };
+    let sample = telemetry.sample(&[errors, TraceQuery { limit: 1, ..all }]).unwrap();
+    let mut sample: Vec<_> = sample.iter().map(|one| (one.trace_id.0, one.spans.len())).collect();
+    sample.sort_unstable();
+    assert_eq!(sample, [(trace(2).0, 2), (trace(4999).0, 2)]);
+}
+
+#[test]
+fn thinned_metrics_have_the_last_point_of_each_step_and_instance() {
+    let directory = tempfile::tempdir().unwrap();
+    let telemetry = open(directory.path());
+    for at_us in 1..=25_u64 {
+        for instance in ["web-0-1", "web-1-1"] {
+            let point =
+                NumberDataPoint { time_unix_nano: at_us * 1000, ..NumberDataPoint::default() };
+            let sum =
+                Sum { data_points: vec![point], aggregation_temporality: 1, is_monotonic: true };
+            let metric =
+                Metric { name: "visits".into(), data: Some(Data::Sum(sum)), ..Metric::default() };
+            let scope_metrics =
+                vec![ScopeMetrics { metrics: vec![metric], ..ScopeMetrics::default() }];
+            let from =
+                Source { app: "shop".into(), service: "web".into(), instance: instance.into() };
+            let all = ResourceMetrics { scope_metrics, ..ResourceMetrics::default() };
+            assert_eq!(telemetry.take(Some(&from), Batch::Metrics(vec![all])).rejected, 0);
+        }
+    }
+    let series = telemetry.metrics(&MetricQuery { step_us: 10, ..MetricQuery::default() }).unwrap();
+    let times =
+        series.iter().map(|one| one.points.iter().map(|point| point.at_us).collect::<Vec<_>>());
+    assert_eq!(times.collect::<Vec<_>>(), [[9, 19, 25], [9, 19, 25]]);
+    assert!(series[0].is_monotonic && series[0].points[0].since_us.is_some());
+    assert_eq!(telemetry.instruments("shop").unwrap(), ["visits"]);
+    assert!(telemetry.instruments("bank").unwrap().is_empty());
+}
