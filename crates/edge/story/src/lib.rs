@@ -10,7 +10,7 @@ mod records;
 mod said;
 mod tree;
 
-pub use printable::printable;
+pub use printable::{plain, printable};
 pub use printed::{between, names, printed};
 pub use records::{APART_MAX_US, as_line, as_lines, drop_printed, is_printed_as, severity};
 pub use said::{Said, said_in};

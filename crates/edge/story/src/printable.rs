@@ -28,6 +28,27 @@ pub fn printable(line: &str, colored: bool) -> String {
     shown
 }
 
+/// The line for a page: without the sequences that steer a terminal, and printable.
+#[must_use]
+pub fn plain(line: &str) -> String {
+    let mut parts = line.split('\x1b');
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let after = match part.as_bytes().first() {
+            Some(b'[') => part[1..]
+                .trim_start_matches(|one| matches!(one, ' '..='?'))
+                .strip_prefix(|one| matches!(one, '@'..='~')),
+            // A title or a link, up to a bell or to the next sequence.
+            Some(b']') => Some(part.split_once('\x07').map_or("", |(_, after)| after)),
+            Some(b'(' | b')') => part.get(2..),
+            Some(b'\\' | b'7' | b'8' | b'=' | b'>') => part.get(1..),
+            _ => None,
+        };
+        text.extend(after.map_or(["\x1b", part], |after| ["", after]));
+    }
+    printable(&text, false)
+}
+
 const RESET: &str = "\x1b[0m";
 
 /// The length of the sequence that sets colours and weights at the start of `text`.
@@ -40,6 +61,12 @@ fn sgr_len(text: &str) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_page_gets_the_text_between_sequences() {
+        let line = "\x1b[01;31m\x1b[Kgrep\x1b[m \x1b(B\x1b[?25l\x1b]8;;http://a\x1b\\link\x1b]8;;\x07 \x1bx";
+        assert_eq!(plain(line), "grep link \\u{1b}x");
+    }
 
     #[test]
     fn only_colours_reach_the_terminal() {

@@ -27,6 +27,8 @@ impl<'a> Tree<'a> {
                 _ => tops.push(number),
             }
         }
+        // A root comes before those whose parents are missing.
+        tops.sort_by_key(|top| spans[*top].parent_id.is_some());
         Self { spans, parts, tops }
     }
 

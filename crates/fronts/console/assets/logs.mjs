@@ -1,11 +1,13 @@
 // The lines of the page of logs. They are kept as text, and only those in sight are elements.
 
 import { around, find, make } from "./dom.mjs";
+import { refresh } from "./page.mjs";
 
 /** So many lines are kept, and a tenth more before the oldest go. */
 const LINES_MAX = 100_000;
 /** Lines that are drawn above and below those in sight. */
 const MARGIN = 20;
+const RETRY_MS = 1000;
 
 /** @type {Record<string, string>} */
 const TONES = { error: "bad", warn: "busy" };
@@ -22,6 +24,7 @@ class Lines {
   chosen = -1;
   note = "";
   isDue = false;
+  isLost = false;
 
   /** @param {HTMLElement} root */
   constructor(root) {
@@ -36,11 +39,14 @@ class Lines {
     const { signal } = this.ended;
     this.scroller.addEventListener("scroll", () => this.scrolled(), { signal });
     this.scroller.addEventListener("keydown", (event) => this.key(event), { signal });
-    this.rows.addEventListener("click", (event) => this.choose(Number(around(event, "[data-line]")?.dataset.line ?? -1)), { signal });
+    this.rows.addEventListener("click", (event) => this.selected().length || this.choose(Number(around(event, "[data-line]")?.dataset.line ?? -1)), { signal });
     find(".follow", HTMLElement, root).addEventListener("click", () => this.follow(), { signal });
     addEventListener("resize", () => this.draw(), { signal });
     document.addEventListener("visibilitychange", () => this.listen(), { signal });
-    this.choose(-1);
+    document.addEventListener("copy", (event) => this.copy(event), { signal });
+    delete root.dataset.read;
+    this.shift([], 0);
+    find(".count", HTMLElement, root).textContent = "Reading…";
     this.listen();
   }
 
@@ -52,11 +58,18 @@ class Lines {
   /** A browser has few connections to a host, so a tab that is not seen has none. */
   listen() {
     this.source?.close();
+    this.isLost = false;
     if (document.hidden) return;
     const source = (this.source = new EventSource(this.address));
     source.addEventListener("begin", () => (this.coming = []));
     source.addEventListener("rows", (event) => this.add(event.data.split("\x1e")));
     source.addEventListener("ready", (event) => this.replace(event.data === "whole"));
+    // The page finds out whether the daemon or the session is gone, and says when it is shown again.
+    source.onerror = () => {
+      source.close();
+      this.isLost = true;
+      setTimeout(refresh, RETRY_MS);
+    };
     source.addEventListener("trouble", (event) => {
       source.close();
       this.note = event.data;
@@ -119,7 +132,7 @@ class Lines {
     this.isDue = false;
     const { scroller, lines, height } = this;
     this.rows.style.height = `${lines.length * height}px`;
-    if (this.follows) scroller.scrollTop = scroller.scrollHeight;
+    if (this.follows && !this.selected().length) scroller.scrollTop = scroller.scrollHeight;
     const first = Math.max(0, Math.floor(scroller.scrollTop / height) - MARGIN);
     const end = Math.min(lines.length, Math.ceil((scroller.scrollTop + scroller.clientHeight) / height) + MARGIN);
     for (const [index, row] of this.drawn) {
@@ -153,7 +166,7 @@ class Lines {
    * @param {string} ms
    */
   time(ms) {
-    const at = new Date(Math.min(Number(ms) + Number(this.root.dataset.offset) * 60_000, 8e15));
+    const at = new Date(Math.min(Number(ms), 8e15));
     return at.toISOString().slice(0, 23).replace("T", " ");
   }
 
@@ -175,6 +188,25 @@ class Lines {
     this.draw();
   }
 
+  /** The places of the lines of which something is selected. */
+  selected() {
+    const selection = getSelection();
+    if (selection?.type !== "Range") return [];
+    const rows = [...this.drawn].filter(([, row]) => selection.containsNode(row, true));
+    return rows.map(([index]) => index).sort((one, other) => one - other);
+  }
+
+  /**
+   * Several lines are copied whole, each on a line.
+   * @param {ClipboardEvent} event
+   */
+  copy(event) {
+    const lines = this.selected().map((index) => this.lines[index].split("\t"));
+    if (lines.length < 2) return;
+    event.preventDefault();
+    event.clipboardData?.setData("text/plain", lines.map(([at, , who, , text, fields]) => `${this.time(at)} ${who} ${text}${fields}\n`).join(""));
+  }
+
   /** @param {KeyboardEvent} event */
   key(event) {
     if (event.key === "Escape" || event.key === "End") return this.follow();
@@ -193,7 +225,7 @@ let open;
 
 function attach() {
   const root = document.getElementById("lines");
-  if (open && open.root === root && open.address === root.dataset.source) return;
+  if (open && open.root === root && open.address === root.dataset.source) return void (open.isLost && open.listen());
   open?.end();
   open = root ? new Lines(root) : undefined;
 }

@@ -23,7 +23,7 @@ function attributes(old, next) {
   /** @param {string} name */
   const isPersons = (name) => name === "open" && old instanceof HTMLDetailsElement;
   for (const name of old.getAttributeNames()) {
-    if (!next.hasAttribute(name) && !isPersons(name)) old.removeAttribute(name);
+    if (!next.hasAttribute(name) && !isPersons(name) && !old.hasAttribute("data-own")) old.removeAttribute(name);
   }
   for (const { name, value } of next.attributes) {
     if (old.getAttribute(name) !== value && !isPersons(name)) old.setAttribute(name, value);

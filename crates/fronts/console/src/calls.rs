@@ -134,7 +134,6 @@ pub(crate) fn calls(
         }
     }
     add_declared(app, &mut calls);
-    calls.retain(|call| call.from != call.to);
     // What the gateway has counted comes before what a caller's spans tell of the same.
     calls.sort_by_key(|call| {
         (call.from.clone(), call.to.clone(), call.to != Party::Service(call.seen_in.clone()))
@@ -200,9 +199,8 @@ impl Sample {
                 continue;
             }
             let parent = span.parent_id.and_then(|parent| by_id.get(&parent).copied());
-            let is_within = parent
-                .is_some_and(|parent| (&parent.app, &parent.service) == (&span.app, &span.service));
-            if span.kind == "server" && !is_within {
+            if span.kind == "server" && !parent.is_some_and(|parent| is_same_request(parent, span))
+            {
                 let counted = &mut self.requests.entry(span.service.clone()).or_default()
                     [usize::from(span.is_error)];
                 let request =
@@ -227,6 +225,13 @@ impl Sample {
             }
         }
     }
+}
+
+/// Whether a server's span is the one that a program made of the request for which the gateway made `parent`.
+fn is_same_request(parent: &Span, span: &Span) -> bool {
+    let path = |span: &Span| details::first(&span.attributes, &["url.path"]);
+    (&parent.app, &parent.service, &*parent.kind) == (&span.app, &span.service, "server")
+        && path(span).is_none_or(|own| Some(own) == path(parent))
 }
 
 /// Who asked at a service's own address. Nobody for a request by a route, or when the parent is missing.

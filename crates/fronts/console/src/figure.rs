@@ -107,8 +107,18 @@ impl At {
     }
 
     pub(crate) fn zoned(self) -> ZonedDateTime {
+        self.timestamp().to_zoned_datetime(ZONE.clone())
+    }
+
+    /// Milliseconds since 1970 began on the clocks of the zone.
+    pub(crate) fn local_ms(self) -> i64 {
+        let at = self.timestamp();
+        at.as_millisecond() + i64::from(ZONE.to_offset(at).seconds()) * 1000
+    }
+
+    fn timestamp(self) -> Timestamp {
         let at = i64::try_from(self.0).ok().and_then(|us| Timestamp::from_microsecond(us).ok());
-        at.unwrap_or(Timestamp::MAX).to_zoned_datetime(ZONE.clone())
+        at.unwrap_or(Timestamp::MAX)
     }
 
     pub(crate) fn ago(&self) -> String {

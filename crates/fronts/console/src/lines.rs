@@ -14,9 +14,9 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use http::header;
 use synod_agent::log::{Level, LogFilter, LogLine, LogLines, LogQuery, trace_id};
-use synod_story::{as_lines, details, drop_printed, printable, severity};
+use synod_story::{as_lines, details, drop_printed, plain, severity};
 use synod_task::TaskKind;
-use synod_telemetry::Log;
+use synod_telemetry::{Log, LogQuery as RecordQuery};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
@@ -87,7 +87,7 @@ pub(crate) async fn stream(
         tokio::select! {
             () = to.closed() => {}
             ended = feed.run() => if let Err(trouble) = ended {
-                feed.send("trouble", printable(&trouble.text.0, false)).await;
+                feed.send("trouble", plain(&trouble.text.0)).await;
             }
         }
     });
@@ -110,7 +110,7 @@ pub(crate) async fn download(
         while part.len() < 1 << 16
             && let Some(line) = lines.next().await?
         {
-            let text = printable(line.printed.as_ref().unwrap_or(&line.text), false);
+            let text = plain(line.printed.as_ref().unwrap_or(&line.text));
             let _ = writeln!(
                 part,
                 "{} {}/{} {text}",
@@ -228,7 +228,7 @@ impl Feed {
     /// The records since a time that the last look did not find, the oldest first.
     async fn records(&mut self, since_us: u64) -> Result<Vec<Log>, Trouble> {
         let LogQuery { app, services, instance, since_ms, filter, .. } = &self.query;
-        let query = synod_telemetry::LogQuery {
+        let query = RecordQuery {
             app: Some(app.clone()),
             service: services.first().cloned(),
             trace: filter.trace.as_ref().and_then(|trace| trace.parse().ok()),
@@ -238,9 +238,28 @@ impl Feed {
             until_us: None,
             limit: usize::MAX,
         };
-        let mut logs = self.console.ask(move |telemetry| telemetry.logs(&query)).await?.logs;
+        let mut logs = self
+            .console
+            .ask(move |telemetry| {
+                let mut logs = telemetry.logs(&query)?.logs;
+                // Telemetry finds a text only in its own case of letters. Any other is looked for among the newest.
+                if let Some(text) = query.text.clone() {
+                    let (mut others, lower) = (
+                        telemetry.logs(&RecordQuery { text: None, ..query })?.logs,
+                        text.to_ascii_lowercase(),
+                    );
+                    let found: HashSet<_> = logs.iter().map(key).collect();
+                    others.retain(|log| {
+                        log.text.to_ascii_lowercase().contains(&lower) && !found.contains(&key(log))
+                    });
+                    logs.extend(others);
+                    logs.sort_by_key(|log| log.at_us);
+                }
+                Ok(logs)
+            })
+            .await?;
         logs.retain(|log| instance.as_ref().is_none_or(|instance| *instance == log.instance));
-        let key = |log: &Log| (log.at_us, log.instance.clone(), log.text.clone());
+
         let seen = std::mem::replace(&mut self.seen, logs.iter().map(key).collect());
         logs.retain(|log| !seen.contains(&key(log)));
         Ok(logs)
@@ -268,7 +287,11 @@ impl Past {
     }
 }
 
-/// Milliseconds since the Unix epoch, level, who, trace, text and fields.
+fn key(log: &Log) -> (u64, String, String) {
+    (log.at_us, log.instance.clone(), log.text.clone())
+}
+
+/// The local time in milliseconds, level, who, trace, text and fields.
 fn row(line: &LogLine) -> String {
     let level = match line.told_level() {
         Some(Level::Error) => "error",
@@ -280,19 +303,23 @@ fn row(line: &LogLine) -> String {
         .filter_map(|name| trace_id(line.fields.get(*name)?.as_str()?))
         .next()
         .unwrap_or_default();
-    let mut row =
-        format!("{}\t{level}\t{}/{}\t{trace}", line.at_us / 1000, plain(&line.service), line.slot);
+    let mut row = format!(
+        "{}\t{level}\t{}/{}\t{trace}",
+        At(line.at_us).local_ms(),
+        field(&line.service),
+        line.slot
+    );
     for text in [&line.text, &details::fields(&line.fields)] {
         row.push('\t');
-        row += &plain(text);
+        row += &field(text);
     }
     row
 }
 
 /// Without what parts rows and their fields.
-fn plain(text: &str) -> std::borrow::Cow<'_, str> {
+fn field(text: &str) -> std::borrow::Cow<'_, str> {
     if text.len() <= TEXT_MAX && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
         return text.into();
     }
-    printable(&brief(text, TEXT_MAX), false).replace('\t', "    ").into()
+    plain(&brief(text, TEXT_MAX)).replace('\t', "    ").into()
 }

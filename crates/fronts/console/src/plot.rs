@@ -67,7 +67,12 @@ pub(crate) fn lines(
     };
     let value = |sum: &Sum, bounds: &[f64]| match statistic {
         _ if !is_counted => Some(sum.value),
-        Statistic::Quantile(share) if !bounds.is_empty() => quantile(share, &sum.buckets, bounds),
+        // Where all lie in one bucket, their mean tells more than its bounds.
+        Statistic::Quantile(share)
+            if sum.buckets.iter().filter(|count| **count > 0.0).count() > 1 =>
+        {
+            quantile(share, &sum.buckets, bounds)
+        }
         Statistic::Mean | Statistic::Quantile(_) => {
             (sum.count > 0.0).then(|| sum.value / sum.count)
         }
@@ -238,10 +243,18 @@ mod tests {
 
     #[test]
     fn a_quantile_is_that_of_what_came_in_the_step() {
-        let point = |buckets: [u64; 3]| json!({ "count": buckets.iter().sum::<u64>(), "value": 1, "bounds": [1, 2], "buckets": buckets });
-        let points = [point([1000, 0, 0]), point([1000, 10, 0]), point([1000, 10, 0])];
-        let drawn =
-            check(&json!({ "kind": "histogram", "unit": "ms" }), &points, Statistic::Quantile(0.5));
-        assert_eq!(drawn, (Unit::Micros, vec![Some(1500.0), None, None, None]));
+        let point = |buckets: [u64; 3]| json!({ "count": buckets.iter().sum::<u64>(), "value": buckets[2] * 60_000, "bounds": [1, 2], "buckets": buckets });
+        let points = [
+            point([1000, 0, 0]),
+            point([1000, 10, 10]),
+            point([1000, 10, 10]),
+            point([1000, 10, 11]),
+        ];
+        let drawn = check(
+            &json!({ "kind": "histogram", "unit": "ms" }),
+            &points,
+            Statistic::Quantile(0.25),
+        );
+        assert_eq!(drawn, (Unit::Micros, vec![Some(1500.0), None, Some(60e6), None]));
     }
 }

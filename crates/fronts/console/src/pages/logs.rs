@@ -19,14 +19,14 @@ struct Logs {
     narrowed: Vec<(String, &'static str)>,
     /// The address without what does not choose lines.
     asked: Link,
-    /// The daemon's zone, in which times are shown, in minutes east of Greenwich.
-    offset: i32,
 }
 
-pub(super) async fn show(console: Console, frame: Frame) -> Page {
+pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
     if frame.app.is_empty() {
         frame.needs_app()?;
     }
+    // The lines have a stream of their own, and a browser has few connections.
+    frame.is_live = false;
     let query = lines::query(&frame)?;
     let mut services = super::traces::services(&frame);
     services.extend(console.logs.services()?.remove(&frame.app).unwrap_or_default());
@@ -38,7 +38,7 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
     render(&Logs {
         narrowed: narrowed.into_iter().filter_map(|(words, name)| Some((words?, name))).collect(),
         asked: frame.here().without("range").without("until"),
-        offset: frame.until().zoned().offset().seconds() / 60,
+
         frame,
         services,
     })

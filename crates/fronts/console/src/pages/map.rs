@@ -9,14 +9,13 @@ use synod_manifest::Kind;
 use super::services::{self, Row};
 use crate::calls::{self, Call, Party};
 use crate::console::Console;
-use crate::figure::brief;
 use crate::frame::{Frame, Page, render};
 use crate::layout::{Size, layout};
 use crate::link::Link;
 use crate::traffic::{Figures, Traffic};
 use crate::window::{MINUTE_US, now_us};
 
-/// So many edges are drawn, the failing and the busiest first. The table has all.
+/// So many edges are drawn, the failing and the busiest first, and none from a service to itself. The table has all.
 const DRAWN_MAX: usize = 80;
 
 #[derive(Template)]
@@ -64,7 +63,8 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
             .map(|url| (url.rsplit("://").next().unwrap_or(url).to_owned(), service.clone()))
     });
     let mut calls = calls::calls(&app, &addresses.collect(), &traffic, &traces);
-    let hidden = keep_weightiest(&mut calls);
+    let mut hidden: Vec<_> = calls.extract_if(.., |call| call.from == call.to).collect();
+    hidden.extend(keep_weightiest(&mut calls));
     let parties: Vec<_> = BTreeSet::from_iter(calls.iter().flat_map(|call| [&call.from, &call.to]))
         .into_iter()
         .collect();
@@ -148,7 +148,12 @@ impl Node {
     }
 
     fn short(&self) -> String {
-        brief(&self.name, 17)
+        let letters: Vec<_> = self.name.chars().collect();
+        match letters.len() {
+            ..=18 => self.name.clone(),
+            // Long names differ at their ends, too.
+            count => letters[..9].iter().chain(&['…']).chain(&letters[count - 8..]).collect(),
+        }
     }
 }
 

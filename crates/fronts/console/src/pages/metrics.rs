@@ -18,6 +18,7 @@ use crate::window::MINUTE_US;
 /// The colours of the groups with the greatest values. Others are grey, and the table has more still.
 const TONES: [&str; 5] = ["first", "second", "third", "fourth", "fifth"];
 const DRAWN_MAX: usize = 12;
+const POINTS_MAX: usize = 20_000;
 const LISTED_MAX: usize = 50;
 
 const STATISTICS: [(&str, Statistic); 5] = [
@@ -69,7 +70,7 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
     let (mut dimensions, mut statistics, mut plots) = (BTreeSet::new(), Vec::new(), Vec::new());
     let mut tones = Vec::new();
     for name in names.iter().filter(|name| !name.is_empty()) {
-        let series = read(&console, &frame, frame.get("service"), name).await?;
+        let (series, is_sample) = read(&console, &frame, frame.get("service"), name).await?;
         dimensions.extend(series.iter().flat_map(|series| series.attributes.keys().cloned()));
         let (mut title, mut statistic) = (name.clone(), Statistic::Mean);
         if let Some(first) = series.first().filter(|first| plot::is_counted(first)) {
@@ -79,6 +80,9 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
             let (word, chosen) =
                 known.iter().find(|(word, _)| frame.is("stat", word)).unwrap_or(&known[0]);
             (title, statistic) = (format!("{name}, {word}"), *chosen);
+        }
+        if is_sample {
+            title += " (too many points: only the last of each step is drawn)";
         }
         plots.push(Plot::new(&title, &series, statistic, &frame, &marks, &mut tones));
     }
@@ -106,7 +110,7 @@ pub(super) async fn of_instances(
     for (title, name) in
         [("CPU, of one core", "synod.instance.cpu"), ("Memory", "synod.instance.memory")]
     {
-        let series = read(console, frame, Some(service), name).await?;
+        let (series, _) = read(console, frame, Some(service), name).await?;
         let Plot { chart, groups } =
             Plot::new(title, &series, Statistic::Mean, frame, marks, &mut Vec::new());
         charts.push(
@@ -117,12 +121,13 @@ pub(super) async fn of_instances(
     Ok(charts)
 }
 
+/// The series of an instrument, and whether they are only a sample of too many points.
 async fn read(
     console: &Console,
     frame: &Frame,
     service: Option<&str>,
     name: &str,
-) -> Result<Vec<Series>, Trouble> {
+) -> Result<(Vec<Series>, bool), Trouble> {
     let window = frame.window;
     // A rate needs the point before, and the last step the one behind it.
     let margin_us = window.step_us() + MINUTE_US;
@@ -132,10 +137,24 @@ async fn read(
         name: Some(name.to_owned()),
         since_us: Some(window.first_us().saturating_sub(margin_us)),
         until_us: Some(window.until_us + margin_us),
-        step_us: window.step_us(),
-        limit: usize::MAX,
+        step_us: 0,
+        limit: POINTS_MAX,
     };
-    console.ask(move |telemetry| telemetry.metrics(&query)).await
+    console
+        .ask(move |telemetry| {
+            let all = telemetry.metrics(&query)?;
+            if all.iter().map(|series| series.points.len()).sum::<usize>() < POINTS_MAX {
+                return Ok((all, false));
+            }
+            // A counter that goes on loses nothing by it.
+            let goes_on = |series: &Series| {
+                (series.is_monotonic || plot::is_counted(series))
+                    && series.points.iter().all(|point| point.since_us.is_none())
+            };
+            let is_sample = !all.iter().all(goes_on);
+            Ok((telemetry.metrics(&MetricQuery { step_us: window.step_us(), ..query })?, is_sample))
+        })
+        .await
 }
 
 impl Plot {

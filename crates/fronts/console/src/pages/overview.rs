@@ -8,7 +8,7 @@ use synod_agent::log::trace_id;
 use synod_cause::{Cause, Reason};
 use synod_manifest::App;
 use synod_sagas::Which;
-use synod_story::printable;
+use synod_story::plain;
 
 use super::changes::{self, Entry};
 use super::services::{self, Row};
@@ -140,7 +140,7 @@ impl Problem {
         let of_app = frame.link("/").with("app", app);
         let service = cause.service.as_deref();
         let step = |Reason { text, at_ms, command }| Step {
-            text: printable(&text, false),
+            text: plain(&text),
             at: at_ms.map(At::ms),
             more: command.and_then(|command: String| page_of(&command, of_app.clone())),
         };
@@ -157,10 +157,10 @@ impl Problem {
             }
         }
         Self {
-            wrong: printable(&cause.wrong, false),
+            wrong: plain(&cause.wrong),
             link,
             why,
-            remedy: Prose(printable(&cause.remedy, false)),
+            remedy: Prose(plain(&cause.remedy)),
             change: own.and_then(|service| last_change(heads, service, frame.window.until_us)),
         }
     }

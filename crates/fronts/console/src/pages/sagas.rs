@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use synod_agent::log::LogQuery;
 use synod_sagas::{SagaError, Which};
-use synod_story::{between, details, names, printable};
+use synod_story::{between, details, names, plain};
 
 use crate::console::Console;
 use crate::figure::{At, Figure, Stand, Unit, brief};
@@ -116,7 +116,7 @@ async fn printed(
     let text = |line: &synod_agent::log::LogLine| {
         format!("{}{}", line.text, details::fields(&line.fields))
     };
-    Ok(last.map(|line| (At(line.at_us), printable(&brief(&text(line), 400), false))).collect())
+    Ok(last.map(|line| (At(line.at_us), plain(&brief(&text(line), 400)))).collect())
 }
 
 impl Sagas {

@@ -8,7 +8,7 @@ use askama::Template;
 use serde_json::{Map, Value};
 use synod_agent::log::{Level, LogLine, LogQuery};
 use synod_cause::SLOW_MS;
-use synod_story::{Said, Tree, between, details, names, printable, printed, said_in};
+use synod_story::{Said, Tree, between, details, names, plain, printed, said_in};
 use synod_telemetry::{LogQuery as RecordQuery, Span, Trace, TraceId};
 
 use super::overview::Problem;
@@ -51,6 +51,8 @@ struct Row<'a> {
     span: &'a Span,
     depth: usize,
     title: String,
+    /// Whether it would stand below a span that is not there.
+    is_orphan: bool,
     took: Figure,
     /// Where its bar lies, in percent.
     bar: (f32, f32),
@@ -164,10 +166,11 @@ fn rows<'a>(
         hidden_below =
             if fold.as_ref().is_some_and(|(_, is_folded)| *is_folded) { depth } else { usize::MAX };
         let mut said = said.remove(&number).unwrap_or_default();
-        said.iter_mut().for_each(|said| said.text = printable(&brief(&said.text, 400), false));
+        said.iter_mut().for_each(|said| said.text = plain(&brief(&said.text, 400)));
         rows.push(Row {
             span,
             depth: depth.min(16),
+            is_orphan: depth == 0 && span.parent_id.is_some() && !rows.is_empty(),
             title: brief(&details::title(span), 240),
             took: Figure::took(span.duration_us),
             bar: bar(&(span.start_us..span.end_us())),
@@ -202,10 +205,7 @@ async fn nearby(
     let shown = |line: &LogLine| {
         (
             At(line.at_us),
-            printable(
-                &brief(&format!("{}{}", line.text, details::fields(&line.fields)), 400),
-                false,
-            ),
+            plain(&brief(&format!("{}{}", line.text, details::fields(&line.fields)), 400)),
         )
     };
     // The end of a stack says what was thrown.
