@@ -176,8 +176,8 @@ impl Plotting {
         };
         let is_delta = temporality == i32::from(AggregationTemporality::Delta);
         let mut add = |kind: &str, attributes: &[KeyValue], start_ns: u64, point: Point| {
-            let point = Point { since_us: is_delta.then_some(start_ns / 1000), ..point };
-            self.point(&source, (&*name, &*unit, kind, is_monotonic), attributes, point);
+            let point = Point { since_us: (start_ns > 0).then_some(start_ns / 1000), ..point };
+            self.point(&source, (&*name, &*unit, kind, is_monotonic, is_delta), attributes, point);
         };
         match data {
             Some(Data::Gauge(data)) => {
@@ -209,7 +209,7 @@ impl Plotting {
             Some(Data::Summary(data)) => {
                 for one in data.data_points {
                     let point = counted(one.time_unix_nano, one.count, Some(one.sum));
-                    add("summary", &one.attributes, 0, point);
+                    add("summary", &one.attributes, one.start_time_unix_nano, point);
                 }
             }
             None => {}
@@ -219,7 +219,7 @@ impl Plotting {
     fn point(
         &mut self,
         source: &Source,
-        (name, unit, kind, is_monotonic): (&str, &str, &str, bool),
+        (name, unit, kind, is_monotonic, is_delta): (&str, &str, &str, bool, bool),
         attributes: &[KeyValue],
         point: Point,
     ) {
@@ -232,6 +232,7 @@ impl Plotting {
                 unit: unit.to_owned(),
                 kind: kind.to_owned(),
                 is_monotonic,
+                is_delta,
                 app: app.clone(),
                 service: service.clone(),
                 instance: instance.clone(),

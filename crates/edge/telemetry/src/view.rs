@@ -199,6 +199,9 @@ pub struct Series {
     /// Whether it is a sum that only grows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_monotonic: bool,
+    /// Whether each point counts only what the points before it do not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_delta: bool,
     /// The app.
     pub app: String,
     /// The service.
@@ -216,7 +219,7 @@ pub struct Series {
 pub struct Point {
     /// When.
     pub at_us: u64,
-    /// Set when it counts only what came since this time, and not what the points before it have.
+    /// Since when it counts, if its sender says so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_us: Option<u64>,
     /// The value; for histograms and summaries the sum of all measurements.

@@ -7,10 +7,21 @@ import { refresh } from "./page.mjs";
 const LINES_MAX = 100_000;
 /** Lines that are drawn above and below those in sight. */
 const MARGIN = 20;
+/** A link to the lines from one on begins so much before it. */
+const BEFORE_MS = 200;
 const RETRY_MS = 1000;
 
 /** @type {Record<string, string>} */
 const TONES = { error: "bad", warn: "busy" };
+
+/**
+ * Day and time in the daemon's zone.
+ * @param {string} field Milliseconds, and the zone's minutes.
+ */
+function time(field) {
+  const [ms, minutes] = field.split(" ").map(Number);
+  return new Date(Math.min(ms + minutes * 60_000, 8e15)).toISOString().slice(0, 23).replace("T", " ");
+}
 
 class Lines {
   /** @type {string[]} Fields between tabs: time, level, who, trace, text, and the line's own fields. */
@@ -70,6 +81,7 @@ class Lines {
       this.isLost = true;
       setTimeout(refresh, RETRY_MS);
     };
+    source.addEventListener("note", (event) => (this.note = event.data));
     source.addEventListener("trouble", (event) => {
       source.close();
       this.note = event.data;
@@ -79,8 +91,14 @@ class Lines {
 
   /** @param {string[]} lines */
   add(lines) {
-    (this.coming ?? this.lines).push(...lines);
-    if (this.coming) return;
+    if (this.coming) return void this.coming.push(...lines);
+    // Records of SDKs come some seconds late, and go where they belong.
+    const first = Math.min(...lines.map((line) => parseInt(line)));
+    const later = this.lines.splice(this.lines.findLastIndex((line) => parseInt(line) <= first) + 1);
+    const chosen = later[this.chosen - this.lines.length];
+    for (const line of later.concat(lines).sort((one, other) => parseInt(one) - parseInt(other))) this.lines.push(line);
+    if (chosen) this.chosen = this.lines.lastIndexOf(chosen);
+    if (later.length) this.shift(this.lines, 0);
     if (this.lines.length > LINES_MAX * 1.1) this.shift(this.lines.slice(-LINES_MAX), this.lines.length - LINES_MAX);
     if (!this.isDue) requestAnimationFrame(() => this.draw());
     this.isDue = true;
@@ -146,7 +164,7 @@ class Lines {
     }
     if (!this.root.dataset.read && !this.note) return;
     const count = `${lines.length.toLocaleString("en")} ${lines.length === 1 ? "line" : "lines"}`;
-    find(".count", HTMLElement, this.root).textContent = `${count}${this.follows && !this.note ? ", following" : ""}. ${this.note}`;
+    find(".count", HTMLElement, this.root).textContent = `${count}${this.follows && this.source?.readyState === EventSource.OPEN ? ", following" : ""}. ${this.note}`;
     find(".follow", HTMLElement, this.root).hidden = this.follows;
     find(".empty", HTMLElement, this.root).hidden = lines.length > 0;
   }
@@ -154,20 +172,11 @@ class Lines {
   /** @param {number} index */
   row(index) {
     const [at, level, who, , text, fields] = this.lines[index].split("\t");
-    const row = make("div", TONES[level] ?? "", make("time", "", this.time(at).slice(11)), make("b", "", who), text, make("i", "", fields));
+    const row = make("div", TONES[level] ?? "", make("time", "", time(at).slice(11)), make("b", "", who), text, make("i", "", fields));
     row.dataset.line = String(index);
     row.style.top = `${index * this.height}px`;
     if (index === this.chosen) row.ariaCurrent = "true";
     return row;
-  }
-
-  /**
-   * Day and time in the daemon's zone.
-   * @param {string} ms
-   */
-  time(ms) {
-    const at = new Date(Math.min(Number(ms), 8e15));
-    return at.toISOString().slice(0, 23).replace("T", " ");
   }
 
   /**
@@ -182,8 +191,10 @@ class Lines {
     pane.hidden = index < 0;
     if (index < 0) return;
     const [at, , who, trace, text, fields] = this.lines[index].split("\t");
-    find("pre", HTMLElement, pane).textContent = `${this.time(at)}  ${who}\n${text}${fields}`;
-    Object.assign(find("a", HTMLElement, pane), { href: `${this.root.dataset.trace}&id=${trace}`, hidden: !trace });
+    find("pre", HTMLElement, pane).textContent = `${time(at)}  ${who}\n${text}${fields}`;
+    Object.assign(find(".trace", HTMLElement, pane), { href: `${this.root.dataset.trace}&id=${trace}`, hidden: !trace });
+    const link = find(".around", HTMLAnchorElement, pane);
+    link.href = `${link.dataset.page}&since=${parseInt(at) - BEFORE_MS}`;
     this.follows = false;
     this.draw();
   }
@@ -204,7 +215,7 @@ class Lines {
     const lines = this.selected().map((index) => this.lines[index].split("\t"));
     if (lines.length < 2) return;
     event.preventDefault();
-    event.clipboardData?.setData("text/plain", lines.map(([at, , who, , text, fields]) => `${this.time(at)} ${who} ${text}${fields}\n`).join(""));
+    event.clipboardData?.setData("text/plain", lines.map(([at, , who, , text, fields]) => `${time(at)} ${who} ${text}${fields}\n`).join(""));
   }
 
   /** @param {KeyboardEvent} event */

@@ -1,5 +1,8 @@
 // Makes a document like another one by the least changes, so that focus, scrolling and selection stay.
 
+/** @type {Set<Element>} Elements that stay as they are. */
+export const held = new Set();
+
 /**
  * @param {Element} old
  * @param {Element} next Its nodes may be moved into `old`.
@@ -7,10 +10,10 @@
 export function morph(old, next) {
   // What has `data-own` is filled by a script, and what is typed into belongs to the person.
   const isOwn = old.hasAttribute("data-own");
-  const isChosen = old instanceof HTMLSelectElement && old === document.activeElement && old.matches(":hover");
+  if (held.has(old)) return;
   if (!isOwn && old.isEqualNode(next)) return void fill(old);
   attributes(old, next);
-  if (isOwn || isChosen) return;
+  if (isOwn) return;
   children(old, next);
   fill(old);
 }

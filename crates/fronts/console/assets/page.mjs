@@ -1,7 +1,7 @@
 // Goes from page to page without loading the document again, and keeps the one that is shown current.
 
 import { around, find } from "./dom.mjs";
-import { morph } from "./morph.mjs";
+import { held, morph } from "./morph.mjs";
 
 /** A form is sent when nothing more is typed for so long. */
 const TYPING_MS = 250;
@@ -11,8 +11,11 @@ const RETRY_MS = 2000;
 let source;
 /** @type {AbortController | undefined} */
 let going;
-/** An update that waits until it would move nothing under the person's hand. */
-let waiting = "";
+/** The last update, until all of it is shown. */
+let newest = "";
+let isShown = false;
+/** How many parts were left as they were when it was shown. */
+let wasUsed = 0;
 let timer = 0;
 let isPressed = false;
 
@@ -35,13 +38,16 @@ export async function go(address, { history: entry = "push", stay = false } = {}
   } finally {
     if (going === mine) going = undefined;
   }
-  if (entry === "push" && url.href !== location.href) history.pushState(null, "", url);
-  else if (entry !== "none") history.replaceState(null, "", url);
+  if (entry === "push" && url.href !== location.href) {
+    history.replaceState(scrollY, "");
+    history.pushState(null, "", url);
+  } else if (entry !== "none") history.replaceState(null, "", url);
   show(text, !stay);
   if (!stay) {
     scrollTo(0, 0);
     find("main", HTMLElement).focus({ preventScroll: true });
     reveal();
+    if (entry === "none" && history.state) scrollTo(0, history.state);
   }
   listen();
 }
@@ -60,7 +66,7 @@ function show(text, isOther) {
   const page = next.getElementById("page");
   // Without a frame it says that this browser is signed out.
   if (!page) return location.reload();
-  waiting = "";
+  newest = "";
   document.title = next.title;
   if (isOther) find("main", HTMLElement).replaceChildren();
   morph(find("#page", HTMLElement), page);
@@ -81,7 +87,7 @@ function listen() {
   if (document.hidden || !("live" in find("#page", HTMLElement).dataset)) return;
   source = new EventSource(`/live?${new URLSearchParams({ of: location.pathname + location.search })}`);
   source.onmessage = (event) => {
-    waiting = event.data;
+    [newest, isShown] = [event.data, false];
     catchUp();
   };
   source.onerror = () => {
@@ -90,10 +96,20 @@ function listen() {
   };
 }
 
+/** Shows the newest page, but for the parts of it that the person is using. */
 function catchUp() {
-  const isHeld = document.querySelector("[data-hold]:hover, [data-hold] :focus-visible, select:focus:hover");
-  if (!waiting || going || isPressed || isHeld || getSelection()?.type === "Range") return;
-  show(waiting, false);
+  if (!newest || going || isPressed) return;
+  const used = [...document.querySelectorAll("[data-hold]:is(:hover, :has(:focus-visible)), select:focus:hover")];
+  const selection = getSelection();
+  const selected = selection?.type === "Range" && selection.getRangeAt(0).commonAncestorContainer;
+  const block = selected instanceof Element ? selected : selected && selected.parentElement;
+  if (block) used.push(block.closest("[data-hold]") ?? block);
+  if (isShown && used.length === wasUsed) return;
+  const page = newest;
+  used.forEach((element) => held.add(element));
+  show(page, false);
+  held.clear();
+  [newest, isShown, wasUsed] = [used.length ? page : "", true, used.length];
   if (!("live" in find("#page", HTMLElement).dataset)) source?.close();
 }
 
@@ -140,6 +156,7 @@ export function start() {
     if (around(event, "[name=service]")) form.querySelector("[name=operation]")?.remove();
     typing = setTimeout(() => form.isConnected && send(form), event.target instanceof HTMLSelectElement ? 0 : TYPING_MS);
   });
+  history.scrollRestoration = "manual";
   addEventListener("popstate", () => go(location.href, { history: "none" }));
   document.addEventListener("visibilitychange", () => (document.hidden ? source?.close() : refresh()));
   document.addEventListener("pointerdown", () => (isPressed = true));

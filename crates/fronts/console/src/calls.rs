@@ -4,7 +4,7 @@
 //! shared among the callers as the newest spans are: failed ones as the failed spans, the others as the others. A span
 //! tells its caller by its parent, or by a path that a saga or a subscription of the manifest has.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use synod_manifest::{Action, App, Kind, Listener};
 use synod_story::{Tree, details};
@@ -45,18 +45,9 @@ pub(crate) struct Call {
 /// What the sample has of an edge.
 #[derive(Default)]
 struct Seen {
-    /// By whether the request failed in which they were: how many calls, and how many of them failed.
-    calls: [(f64, f64); 2],
+    /// When the traces began of the calls that went well, and of those that failed.
+    calls_us: [Vec<u64>; 2],
     durations_us: Vec<u64>,
-}
-
-/// The request to a service in which a call was made.
-#[derive(Clone, Copy)]
-struct Request {
-    has_failed: bool,
-    /// Whether it is among the service's newest. An older one was found for the sake of another service: it shows
-    /// that an edge is there, and would make its share too large.
-    counts: bool,
 }
 
 #[derive(Default)]
@@ -65,8 +56,8 @@ struct Sample {
     incoming: BTreeMap<String, BTreeMap<Party, Seen>>,
     /// Calls that no span answers, by who made them.
     outgoing: BTreeMap<String, BTreeMap<Party, Seen>>,
-    /// How many requests each service has in it that went well, and that failed.
-    requests: HashMap<String, [f64; 2]>,
+    /// When the traces began in which a service has a span that went well, and one that failed; the newest first.
+    traces_us: HashMap<String, [Vec<u64>; 2]>,
 }
 
 /// What finds the traces that [`calls`] wants.
@@ -114,22 +105,24 @@ pub(crate) fn calls(
         }
         let direct = traffic.sum(|service, route| service == name && route.is_empty());
         let callers = sample.incoming.remove(name).unwrap_or_default();
+        let traces_us = sample.traces_us.remove(name).unwrap_or_default();
         if callers.len() > 1 {
-            let all = [0, 1].map(|failed| callers.values().map(|seen| seen.calls[failed].0).sum());
-            calls.extend(
-                callers
-                    .into_iter()
-                    .map(|(from, seen)| call(from, seen.figures(traffic, &direct, all), true)),
-            );
+            // Older traces were found for the sake of other services, and would make their shares too large.
+            let since_us =
+                traces_us.each_ref().map(|times| times.get(SAMPLE - 1).copied().unwrap_or(0));
+            let all =
+                [0, 1].map(|kind| callers.values().map(|seen| seen.since(since_us)[kind]).sum());
+            let share = |(from, seen): (Party, Seen)| {
+                call(from, seen.share(traffic, &direct, since_us, all), true)
+            };
+            calls.extend(callers.into_iter().map(share));
         } else if direct.all().requests > 0.0 {
             let from = callers.into_keys().next().unwrap_or(Party::Untraced);
             calls.push(call(from, traffic.figures(&direct), false));
         }
-        let own = traffic.sum(|service, _| service == name);
-        let all = sample.requests.get(name).copied().unwrap_or_default();
         for (to, seen) in sample.outgoing.remove(name).unwrap_or_default() {
             let (from, figures) =
-                (Party::Service(name.clone()), Some(seen.figures(traffic, &own, all)));
+                (Party::Service(name.clone()), Some(seen.estimate(traffic, &traces_us)));
             calls.push(Call { from, to, figures, is_estimated: true, seen_in: name.clone() });
         }
     }
@@ -192,36 +185,29 @@ impl Sample {
     fn add(&mut self, app: &App, addresses: &HashMap<String, String>, trace: &Trace) {
         let tree = Tree::new(&trace.spans);
         let by_id: HashMap<_, _> = trace.spans.iter().map(|span| (span.span_id, span)).collect();
-        let mut requests: HashMap<&str, Request> = HashMap::new();
-        for (_, number) in tree.in_order() {
-            let span = &trace.spans[number];
+        let trace_us = trace.spans[0].start_us;
+        let own = trace.spans.iter().filter(|span| span.app == app.name);
+        for (service, is_error) in
+            HashSet::<_>::from_iter(own.map(|span| (&span.service, span.is_error)))
+        {
+            self.traces_us.entry(service.clone()).or_default()[usize::from(is_error)]
+                .push(trace_us);
+        }
+        for (number, span) in trace.spans.iter().enumerate() {
             if span.app != app.name {
                 continue;
             }
             let parent = span.parent_id.and_then(|parent| by_id.get(&parent).copied());
-            if span.kind == "server" && !parent.is_some_and(|parent| is_same_request(parent, span))
-            {
-                let counted = &mut self.requests.entry(span.service.clone()).or_default()
-                    [usize::from(span.is_error)];
-                let request =
-                    Request { has_failed: span.is_error, counts: *counted < SAMPLE as f64 };
-                *counted += f64::from(u8::from(request.counts));
-                requests.insert(&span.service, request);
-                if let Some(from) = caller(app, span, parent) {
-                    let seen = self.incoming.entry(span.service.clone()).or_default().entry(from);
-                    seen.or_default().add(span, request);
-                }
+            let is_request = span.kind == "server"
+                && !parent.is_some_and(|parent| is_same_request(parent, span));
+            if let Some(from) = caller(app, span, parent).filter(|_| is_request) {
+                let seen = self.incoming.entry(span.service.clone()).or_default().entry(from);
+                seen.or_default().add(span, trace_us);
             }
             let is_unanswered = span.kind == "client" && tree.parts(number).is_empty();
             if let Some(to) = server(span, addresses).filter(|_| is_unanswered) {
                 let seen = self.outgoing.entry(span.service.clone()).or_default().entry(to);
-                seen.or_default().add(
-                    span,
-                    requests
-                        .get(&*span.service)
-                        .copied()
-                        .unwrap_or(Request { has_failed: false, counts: true }),
-                );
+                seen.or_default().add(span, trace_us);
             }
         }
     }
@@ -272,32 +258,122 @@ fn server(span: &Span, addresses: &HashMap<String, String>) -> Option<Party> {
 }
 
 impl Seen {
-    fn add(&mut self, span: &Span, request: Request) {
-        let (calls, failed) = &mut self.calls[usize::from(request.has_failed)];
-        *calls += f64::from(u8::from(request.counts));
-        *failed += f64::from(u8::from(request.counts && span.is_error));
+    fn add(&mut self, span: &Span, trace_us: u64) {
+        self.calls_us[usize::from(span.is_error)].push(trace_us);
         self.durations_us.push(span.duration_us);
     }
 
-    /// Its part of a course, of whose good and failed requests the sample has `all`.
-    fn figures(mut self, traffic: &Traffic, course: &Course, all: [f64; 2]) -> Figures {
+    /// How many calls went well and failed in the traces that began at these times or later.
+    fn since(&self, since_us: [u64; 2]) -> [f64; 2] {
+        [0, 1].map(|kind| {
+            self.calls_us[kind].iter().filter(|at_us| **at_us >= since_us[kind]).count() as f64
+        })
+    }
+
+    /// Its part of what the gateway has counted, of which the sample has `all` since these times.
+    fn share(
+        self,
+        traffic: &Traffic,
+        course: &Course,
+        since_us: [u64; 2],
+        all: [f64; 2],
+    ) -> Figures {
+        let own = self.since(since_us);
         let part = |counts: &Counts| {
             let counted = [counts.requests - counts.failed, counts.failed];
-            let weight =
-                |kind: usize| if all[kind] > 0.0 { counted[kind] / all[kind] } else { 0.0 };
-            let mut part = Counts::default();
-            part.requests = (0..2).map(|kind| self.calls[kind].0 * weight(kind)).sum();
-            part.failed = (0..2).map(|kind| self.calls[kind].1 * weight(kind)).sum();
-            part
+            [0, 1].map(
+                |kind| if all[kind] > 0.0 { counted[kind] * own[kind] / all[kind] } else { 0.0 },
+            )
         };
-        let seen_failing = self.calls[0].1 + self.calls[1].1;
+        self.figures(traffic, part(&course.now), part(&course.all())[1])
+    }
+
+    /// Calls that nobody has counted, as often as they are in the newest traces of their caller.
+    fn estimate(self, traffic: &Traffic, traces_us: &[Vec<u64>; 2]) -> Figures {
+        let now = traffic.now();
+        let counts = [0, 1].map(|kind| {
+            match traces_us[kind].get(SAMPLE - 1).filter(|oldest_us| **oldest_us > now.start) {
+                Some(oldest_us) => {
+                    let sampled_us = (traces_us[kind][0] - oldest_us).max(1000);
+                    self.since([oldest_us + 1; 2])[kind] * (now.end - now.start) as f64
+                        / sampled_us as f64
+                }
+                None => self.since([now.start; 2])[kind],
+            }
+        });
+        self.figures(traffic, counts, 0.0)
+    }
+
+    fn figures(mut self, traffic: &Traffic, [well, failed]: [f64; 2], failures: f64) -> Figures {
+        let mut now = Counts::default();
+        (now.requests, now.failed) = (well + failed, failed);
         let figures =
-            traffic.figures_of(&part(&course.now), part(&course.all()).failed.max(seen_failing));
+            traffic.figures_of(&now, failures.max(failed).max(self.calls_us[1].len() as f64));
         self.durations_us.sort_unstable();
         let at = |percent: usize| {
             let took_us = self.durations_us.get(self.durations_us.len() * percent / 100);
             Figure(took_us.map(|us| *us as f64), Unit::Micros)
         };
         Figures { p50: at(50), p99: at(99), ..figures }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use synod_proxy::{Lately, Served};
+
+    use super::*;
+    use crate::settings::tests::record;
+    use crate::window::SECOND_US;
+
+    const NOW_US: u64 = 6000 * SECOND_US;
+
+    /// A trace of so many seconds ago whose spans are each a part of the one before: service, kind and attributes.
+    fn trace(ago: u64, is_error: bool, spans: &[(&str, &str, Value)]) -> Trace {
+        let spans = spans.iter().enumerate().map(|(place, (service, kind, attributes))| {
+            json!({
+                "span_id": format!("{:016x}", place + 1), "parent_id": (place > 0).then(|| format!("{place:016x}")),
+                "app": "shop", "service": service, "instance": "", "name": "GET /", "kind": kind,
+                "start_us": NOW_US - ago * SECOND_US, "duration_us": 1, "is_error": is_error, "attributes": attributes,
+            })
+        });
+        let trace =
+            json!({ "trace_id": "ab".repeat(16), "spans": Vec::from_iter(spans), "is_cut": false });
+        serde_json::from_value(trace).unwrap()
+    }
+
+    #[test]
+    fn counts_are_shared_among_callers_and_a_worker_has_a_rate() {
+        let app = record("[service.cart]\nrun = 'x'\n[service.worker]\nrun = 'x'").app;
+        let answers = [(200, 90), (500, 30)].into();
+        let slices = [(
+            NOW_US - 10 * SECOND_US,
+            vec![Served { service: "shop/web".into(), answers, ..Served::default() }],
+        )];
+        let window = Window { since_us: NOW_US - 300 * SECOND_US, until_us: NOW_US, is_live: true };
+        let traffic = Traffic::new(window, &Lately { since_us: 0, slices: slices.into() }, &[]);
+        let asked = |service, path: &str| (service, "server", json!({ "url.path": path }));
+        let query = [("worker", "client", json!({ "server.address": "db", "server.port": 5432 }))];
+        let mut traces = vec![
+            trace(1, false, &[asked("cart", "/"), asked("web", "/")]),
+            trace(2, false, &[asked("cart", "/"), asked("web", "/")]),
+            // The span of the gateway and that of an SDK are one request; one with another path is another.
+            trace(3, false, &[asked("web", "/"), asked("web", "/")]),
+            trace(4, true, &[("web", "internal", json!({})), asked("web", "/self")]),
+        ];
+        traces.extend((1..=15).map(|ago| trace(ago, true, &query)));
+        let calls = calls(&app, &HashMap::new(), &traffic, &traces);
+        let told = calls.iter().map(|call| {
+            let figures = call.figures.unwrap();
+            format!("{:?} {:?} {} {}", call.from, call.to, figures.rate, figures.failed)
+        });
+        let expect = [
+            r#"Untraced Service("web") 1/s 0%"#,
+            r#"Service("cart") Service("web") 2/s 0%"#,
+            r#"Service("web") Service("web") 1/s 100%"#,
+            r#"Service("worker") Outside("db:5432") 0.5/s 100%"#,
+        ];
+        assert_eq!(Vec::from_iter(told), expect);
     }
 }

@@ -4,10 +4,9 @@ use std::io;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use synod_agent::UsageReader;
 use synod_agent::log::LogReader;
+use synod_agent::{KeptSurroundings, UsageReader};
 use synod_cause::Cause;
 use synod_events::Subscriptions;
 use synod_jobs::Jobs;
@@ -17,8 +16,8 @@ use synod_sagas::Sagas;
 use synod_store::{BoxFuture, Cluster, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};
 use synod_telemetry::{QueryError, Telemetry, TraceId};
-use tokio::sync::Mutex;
 
+use crate::causes::Causes;
 use crate::grants::Grants;
 use crate::trouble::Trouble;
 use crate::versions::Versions;
@@ -54,6 +53,8 @@ pub struct Parts {
     pub gateway_port: u16,
     /// What instances take of the machine.
     pub usages: UsageReader,
+    /// What callers have left for the instances of their apps.
+    pub surroundings: KeptSurroundings,
     /// Finds causes.
     pub why: Why,
 }
@@ -101,18 +102,8 @@ pub struct Shared {
     pub(crate) grants: Grants,
     pub(crate) versions: Versions,
     pub(crate) tasks: Tasks,
-    causes: Mutex<Option<Remembered>>,
+    pub(crate) causes: Causes,
 }
-
-/// Causes, and how things stood when they were looked for.
-struct Remembered {
-    at: Instant,
-    standing: String,
-    causes: Vec<Cause>,
-}
-
-/// Finding causes reads the logs of every service. While nothing else changes, it is repeated after so long.
-const CAUSES_KEPT: Duration = Duration::from_secs(30);
 
 impl Console {
     /// Opens the console's files, and keeps the versions of apps until `tasks` are cancelled.
@@ -123,12 +114,15 @@ impl Console {
         let directory = parts.data_dir.join("console");
         let grants = Grants::open(&directory)?;
         let versions = Versions::new(directory.join("versions"));
-        tasks.spawn(TaskKind::lasting("versions"), versions.clone().keep(Arc::clone(&parts.store)));
+        tasks.spawn(
+            TaskKind::lasting("versions"),
+            versions.clone().keep(Arc::clone(&parts.store), parts.surroundings.clone()),
+        );
         Ok(Self(Arc::new(Shared {
             jobs: Jobs::new(Arc::clone(&parts.store)),
             logs: LogReader::new(&parts.data_dir),
             addresses: Addresses::of_node(Arc::clone(&parts.store), &parts.node),
-            causes: Mutex::default(),
+            causes: Causes::new(Arc::clone(&parts.why)),
             parts,
             grants,
             versions,
@@ -143,19 +137,6 @@ impl Console {
     ) -> Result<T, Trouble> {
         let telemetry = self.parts.telemetry.clone();
         Ok(tokio::task::spawn_blocking(move || question(&telemetry)).await??)
-    }
-
-    /// What is wrong. It is found anew when `standing` is not what it was.
-    pub(crate) async fn causes(&self, standing: String) -> Result<Vec<Cause>, String> {
-        let mut last = self.causes.lock().await;
-        let holds =
-            |last: &&Remembered| last.standing == standing && last.at.elapsed() < CAUSES_KEPT;
-        if let Some(last) = last.as_ref().filter(holds) {
-            return Ok(last.causes.clone());
-        }
-        let causes = (self.parts.why)(None).await?;
-        *last = Some(Remembered { at: Instant::now(), standing, causes: causes.clone() });
-        Ok(causes)
     }
 
     /// The keyspace of an app, if it has one. Looking makes none.

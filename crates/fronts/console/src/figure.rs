@@ -110,10 +110,8 @@ impl At {
         self.timestamp().to_zoned_datetime(ZONE.clone())
     }
 
-    /// Milliseconds since 1970 began on the clocks of the zone.
-    pub(crate) fn local_ms(self) -> i64 {
-        let at = self.timestamp();
-        at.as_millisecond() + i64::from(ZONE.to_offset(at).seconds()) * 1000
+    pub(crate) fn offset_minutes(self) -> i32 {
+        ZONE.to_offset(self.timestamp()).seconds() / 60
     }
 
     fn timestamp(self) -> Timestamp {

@@ -1,7 +1,8 @@
 //! The lines of the page of logs: what was printed, and between it what SDKs logged and nobody printed.
 //!
 //! There may be a hundred thousand, so they are not rendered. Each is a row of fields between tabs, of which the
-//! browser draws those in sight. The event `begin` starts a list, `rows` add to it, and `ready` has it shown.
+//! browser draws those in sight. The event `begin` starts a list, `rows` add to it, and `ready` has it shown. A `note` says
+//! what is missing, and `trouble` why no more comes.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::convert::Infallible;
@@ -38,6 +39,7 @@ const ROWS_PER_EVENT: usize = 2000;
 const GATHERING: Duration = Duration::from_millis(250);
 /// Records of SDKs are looked for so often, among those of the last half minute.
 const RECORDS_EVERY: Duration = Duration::from_secs(2);
+const RECORDS_MAX: usize = 5000;
 const RECORDS_LATE_US: u64 = 30 * SECOND_US;
 /// So many of the newest printed lines are remembered, to know their records again.
 const REMEMBERED_MAX: usize = 5000;
@@ -51,7 +53,8 @@ pub(crate) fn query(frame: &Frame) -> Result<LogQuery, Trouble> {
     let trace = frame.get("trace").map(|word| {
         trace_id(word).ok_or_else(|| Trouble::bad(format!("`{word}` is not the id of a trace.")))
     });
-    let since_ms = frame.number("since")?;
+    let since_ms =
+        frame.number("since")?.or((!frame.window.is_live).then_some(frame.window.since_us / 1000));
     Ok(LogQuery {
         services: frame.owned("service").into_iter().collect(),
         instance: frame.owned("instance"),
@@ -195,6 +198,10 @@ impl Feed {
     async fn send_past(&mut self, tail: Option<usize>) -> Result<Past, Trouble> {
         self.seen.clear();
         let mut records = self.records(0).await?;
+        if let Some(oldest) = records.first().filter(|_| records.len() >= RECORDS_MAX) {
+            self.send("note", format!("What SDKs logged is shown from {} on.", At(oldest.at_us)))
+                .await;
+        }
         let mut lines = self.console.logs.query(LogQuery { tail, ..self.query.clone() })?;
         let (mut past, mut rows) = (Past::default(), Vec::new());
         while !past.is_cut
@@ -236,7 +243,7 @@ impl Feed {
             text: filter.text.clone(),
             since_us: Some(since_us.max(since_ms.unwrap_or(0).saturating_mul(1000))),
             until_us: None,
-            limit: usize::MAX,
+            limit: RECORDS_MAX,
         };
         let mut logs = self
             .console
@@ -291,7 +298,7 @@ fn key(log: &Log) -> (u64, String, String) {
     (log.at_us, log.instance.clone(), log.text.clone())
 }
 
-/// The local time in milliseconds, level, who, trace, text and fields.
+/// Milliseconds since the Unix epoch with the zone's minutes east of Greenwich, level, who, trace, text and fields.
 fn row(line: &LogLine) -> String {
     let level = match line.told_level() {
         Some(Level::Error) => "error",
@@ -304,8 +311,9 @@ fn row(line: &LogLine) -> String {
         .next()
         .unwrap_or_default();
     let mut row = format!(
-        "{}\t{level}\t{}/{}\t{trace}",
-        At(line.at_us).local_ms(),
+        "{} {}\t{level}\t{}/{}\t{trace}",
+        line.at_us / 1000,
+        At(line.at_us).offset_minutes(),
         field(&line.service),
         line.slot
     );

@@ -10,6 +10,7 @@ use axum::extract::{Request, State};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use http::Uri;
+use http::header::RETRY_AFTER;
 use http::request::Parts;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
@@ -80,8 +81,9 @@ impl Open {
                 .get::<Session>()
                 .filter(|session| session.holds(&self.console))?;
             let began = Instant::now();
-            let page = self.render().await?;
-            self.pause = (began.elapsed() * PAUSES_PER_RENDERING).clamp(PAUSE_MIN, self.pause_max);
+            let (page, has_waited) = self.render().await?;
+            let cost = if has_waited { Duration::ZERO } else { began.elapsed() };
+            self.pause = (cost * PAUSES_PER_RENDERING).clamp(PAUSE_MIN, self.pause_max);
             if page != self.last {
                 self.last.clone_from(&page);
                 return Some(page);
@@ -108,15 +110,17 @@ impl Open {
         }
     }
 
-    async fn render(&self) -> Option<String> {
+    /// The page, and whether its time went into waiting for something that is away.
+    async fn render(&self) -> Option<(String, bool)> {
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = self.request.uri.clone();
         *request.headers_mut() = self.request.headers.clone();
         request.extensions_mut().insert(self.request.extensions.get::<Session>()?.clone());
         let Ok(answer) = TowerToHyperService::new(self.pages.clone()).call(request).await;
+        let has_waited = answer.headers().contains_key(RETRY_AFTER);
         let page = to_bytes(answer.into_body(), usize::MAX).await.ok()?;
         // A parser of HTML does the same, and an event can't have them.
-        Some(String::from_utf8_lossy(&page).replace("\r\n", "\n").replace('\r', "\n"))
+        Some((String::from_utf8_lossy(&page).replace("\r\n", "\n").replace('\r', "\n"), has_waited))
     }
 }
 

@@ -21,7 +21,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::IntoResponse;
 use axum::routing::{MethodRouter, get};
-use http::StatusCode;
+use http::{HeaderValue, StatusCode, header};
 
 use crate::console::Console;
 use crate::frame::{Frame, Page};
@@ -105,6 +105,11 @@ fn page<F: Future<Output = Page> + Send + 'static>(
                     Err(Trouble::new(StatusCode::GATEWAY_TIMEOUT, "No answer yet", text))
                 }),
         };
-        shown.map_or_else(|trouble| trouble.within(&frame), IntoResponse::into_response)
+        let mut response =
+            shown.map_or_else(|trouble| trouble.within(&frame), IntoResponse::into_response);
+        if frame.store_away.is_some() || response.status().is_server_error() {
+            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(2));
+        }
+        response
     })
 }

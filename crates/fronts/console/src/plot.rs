@@ -1,11 +1,13 @@
 //! From the series of an instrument to lines: one for each group, with a value for each step.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use synod_telemetry::Series;
 use synod_telemetry::view::Point;
 
 use crate::figure::Unit;
+use crate::series::{OF_GATEWAY, is_counted};
 use crate::window::{MINUTE_US, SECOND_US, Window};
 
 /// Two points of a gauge that are further apart have nothing between them.
@@ -28,9 +30,11 @@ struct Stretch {
     buckets: Vec<f64>,
 }
 
-/// What all series of a group measured in a step. Counts are per second.
+/// What all series of a group measured in a step, each times how long it did. So instances that follow one another
+/// count as one.
 #[derive(Clone, Default)]
 struct Sum {
+    time_us: Range<u64>,
     value: f64,
     count: f64,
     buckets: Vec<f64>,
@@ -49,14 +53,20 @@ pub(crate) fn lines(
         let own = series.points.last().map_or(&[][..], |point| &point.bounds);
         let (bounds, sums) =
             groups.entry(group_of(series)).or_insert_with(|| (own, vec![None; window.steps()]));
-        for (sum, more) in sums.iter_mut().zip(steps(series, window)) {
-            let Some(more) = more else { continue };
-            let sum = sum.get_or_insert_default();
-            sum.value += more.value;
-            sum.count += more.count;
-            // Buckets with other bounds can't be added.
-            if *bounds == own {
-                add(&mut sum.buckets, &more.buckets, 1.0);
+        for stretch in stretches(series, window) {
+            for (step, part_us) in window.overlaps(stretch.from_us, stretch.to_us) {
+                let from_us =
+                    stretch.from_us.max(window.first_us() + step as u64 * window.step_us());
+                let sum = sums[step]
+                    .get_or_insert_with(|| Sum { time_us: from_us..from_us, ..Sum::default() });
+                sum.time_us =
+                    sum.time_us.start.min(from_us)..sum.time_us.end.max(from_us + part_us);
+                sum.value += stretch.value * part_us as f64;
+                sum.count += stretch.count * part_us as f64;
+                // Buckets with other bounds can't be added.
+                if *bounds == own {
+                    add(&mut sum.buckets, &stretch.buckets, part_us as f64);
+                }
             }
         }
     }
@@ -66,7 +76,7 @@ pub(crate) fn lines(
         _ => unit(&first.unit, first.is_monotonic),
     };
     let value = |sum: &Sum, bounds: &[f64]| match statistic {
-        _ if !is_counted => Some(sum.value),
+        _ if !is_counted => Some(sum.value / sum.length()),
         // Where all lie in one bucket, their mean tells more than its bounds.
         Statistic::Quantile(share)
             if sum.buckets.iter().filter(|count| **count > 0.0).count() > 1 =>
@@ -76,17 +86,12 @@ pub(crate) fn lines(
         Statistic::Mean | Statistic::Quantile(_) => {
             (sum.count > 0.0).then(|| sum.value / sum.count)
         }
-        Statistic::Rate => Some(sum.count),
+        Statistic::Rate => Some(sum.count / sum.length()),
     };
     let lines = groups.into_iter().map(|(name, (bounds, sums))| {
         (name, sums.iter().map(|sum| Some(value(sum.as_ref()?, bounds)? * scale)).collect())
     });
     (unit, lines.collect())
-}
-
-/// Whether its points count measurements, as those of a histogram do.
-pub(crate) fn is_counted(series: &Series) -> bool {
-    !matches!(&*series.kind, "gauge" | "sum")
 }
 
 /// The value below which a share of the measurements lie, as far as buckets with these upper bounds tell.
@@ -102,28 +107,10 @@ pub(crate) fn quantile(share: f64, buckets: &[f64], bounds: &[f64]) -> Option<f6
     (all > 0.0).then_some(from)
 }
 
-/// The mean of a series in each step.
-fn steps(series: &Series, window: Window) -> Vec<Option<Sum>> {
-    let mut sums = vec![(0.0, Sum::default()); window.steps()];
-    for stretch in stretches(series, window) {
-        for (step, part_us) in window.overlaps(stretch.from_us, stretch.to_us) {
-            let (weight, sum) = &mut sums[step];
-            let part = part_us as f64;
-            *weight += part;
-            sum.value += stretch.value * part;
-            sum.count += stretch.count * part;
-            add(&mut sum.buckets, &stretch.buckets, part);
-        }
+impl Sum {
+    fn length(&self) -> f64 {
+        (self.time_us.end - self.time_us.start) as f64
     }
-    let mean = |(weight, sum): (f64, Sum)| {
-        let buckets = sum.buckets.iter().map(|count| count / weight).collect();
-        (weight > 0.0).then(|| Sum {
-            value: sum.value / weight,
-            count: sum.count / weight,
-            buckets,
-        })
-    };
-    sums.into_iter().map(mean).collect()
 }
 
 fn stretches(series: &Series, window: Window) -> Vec<Stretch> {
@@ -133,7 +120,7 @@ fn stretches(series: &Series, window: Window) -> Vec<Stretch> {
     for (place, point) in series.points.iter().enumerate() {
         let before = place.checked_sub(1).map(|place| &series.points[place]);
         let stretch = if grows {
-            growth(before, point)
+            growth(before, point, series, window)
         } else {
             let before_us =
                 before.map(|before| before.at_us).filter(|at_us| point.at_us - at_us <= gap_us);
@@ -159,13 +146,21 @@ fn stretches(series: &Series, window: Window) -> Vec<Stretch> {
 }
 
 /// By how much a counter grew in a second, up to a point.
-fn growth(before: Option<&Point>, point: &Point) -> Option<Stretch> {
+fn growth(
+    before: Option<&Point>,
+    point: &Point,
+    series: &Series,
+    window: Window,
+) -> Option<Stretch> {
     let size = |point: &Point| point.count.map(|count| count as f64).or(point.value);
-    let from_us =
-        point.since_us.filter(|since_us| *since_us > 0).or(before.map(|before| before.at_us))?;
+    let mut from_us =
+        point.since_us.filter(|_| series.is_delta).or(before.map(|before| before.at_us))?;
+    if OF_GATEWAY.contains(&&*series.name) {
+        from_us = from_us.max(point.at_us.saturating_sub(window.step_us().max(MINUTE_US / 2)));
+    }
     let seconds = point.at_us.checked_sub(from_us).filter(|us| *us > 0)? as f64 / SECOND_US as f64;
     // A counter that falls has begun anew.
-    let before = before.filter(|before| point.since_us.is_none() && size(before) <= size(point));
+    let before = before.filter(|before| !series.is_delta && size(before) <= size(point));
     let rate = |of: &dyn Fn(&Point) -> Option<f64>| {
         (of(point).unwrap_or_default() - before.and_then(of).unwrap_or_default()) / seconds
     };
@@ -230,14 +225,31 @@ mod tests {
     }
 
     #[test]
+    fn instances_that_follow_one_another_count_as_one() {
+        let instance = |seconds: [u64; 2]| {
+            let points = seconds.map(|at| json!({ "at_us": at * SECOND_US, "value": 20 }));
+            json!({ "name": "", "unit": "", "kind": "gauge", "app": "", "service": "", "instance": "", "attributes": {}, "points": points })
+        };
+        let all: Vec<Series> =
+            serde_json::from_value(json!([instance([0, 2]), instance([2, 5]), instance([0, 5])]))
+                .unwrap();
+        let window = Window { since_us: 0, until_us: 20 * SECOND_US, is_live: false };
+        let drawn = lines(&all, window, Statistic::Mean, |_| String::new()).1;
+        assert_eq!(drawn[""][0].map(f64::round), Some(40.0));
+    }
+
+    #[test]
     fn deltas_are_not_subtracted() {
         let points = [
             json!({ "value": 50 }),
             json!({ "value": 50 }),
             json!({ "value": 60, "since_us": 5 * SECOND_US }),
         ];
-        let drawn =
-            check(&json!({ "kind": "sum", "is_monotonic": true }), &points, Statistic::Mean);
+        let drawn = check(
+            &json!({ "kind": "sum", "is_monotonic": true, "is_delta": true }),
+            &points,
+            Statistic::Mean,
+        );
         assert_eq!(drawn.1[1], Some(12.0));
     }
 

@@ -72,6 +72,14 @@ impl Settings {
         settings
     }
 
+    /// Adds the variables that a service takes from the shell of `synod up`, and from files.
+    pub(crate) fn add_callers(&mut self, service: &str, variables: &BTreeMap<String, String>) {
+        for (name, value) in variables {
+            let setting = Setting { shown: mask::MASK.to_owned(), digest: digest(value) };
+            self.0.insert(format!("service.{service}.variable.{name}"), setting);
+        }
+    }
+
     fn fingerprint(&mut self, path: String, print: &str) {
         let shown = format!("content {}", &digest(print)[..8]);
         self.0.insert(path, Setting { shown, digest: String::new() });

@@ -4,6 +4,7 @@
 //! the daemon keeps twice a minute.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use synod_proxy::{LATENCY_BOUNDS_US, Lately, SLICE_US, Served, is_failure};
 use synod_telemetry::{MetricQuery, Series};
@@ -12,6 +13,7 @@ use crate::chart::{Chart, Line, Mark};
 use crate::console::Console;
 use crate::figure::{Figure, Unit};
 use crate::plot::quantile;
+use crate::series;
 use crate::trouble::Trouble;
 use crate::window::{MINUTE_US, SECOND_US, Window};
 
@@ -70,7 +72,7 @@ impl Traffic {
         let lately = console.parts.view.lately(app, window.first_us().min(now_since_us(window)));
         let mut kept = Vec::new();
         if window.first_us() < lately.since_us {
-            for name in ["synod.requests", "synod.request.duration"] {
+            for name in series::OF_GATEWAY {
                 let query = MetricQuery {
                     app: Some(app.to_owned()),
                     name: Some(name.to_owned()),
@@ -80,18 +82,15 @@ impl Traffic {
                     limit: usize::MAX,
                     ..MetricQuery::default()
                 };
-                kept.extend(console.ask(move |telemetry| telemetry.metrics(&query)).await?);
+                kept.extend(console.ask(move |telemetry| series::read(telemetry, &query)).await?);
             }
         }
         Ok(Self::new(window, &lately, &kept))
     }
 
-    fn new(window: Window, lately: &Lately, kept: &[Series]) -> Self {
-        // A daemon that has just begun has counted for less.
-        let is_young = window.is_live && lately.since_us > now_since_us(window);
-        let since_us = if is_young { lately.since_us } else { now_since_us(window) };
-        let now_us = window.until_us.saturating_sub(since_us).max(SECOND_US);
-        let mut traffic = Self { window, ways: BTreeMap::new(), now_us };
+    pub(crate) fn new(window: Window, lately: &Lately, kept: &[Series]) -> Self {
+        let mut traffic = Self { window, ways: BTreeMap::new(), now_us: 0 };
+        let mut counted_since_us = lately.since_us;
         for (at_us, slice) in lately.slices.iter().filter(|(at_us, _)| *at_us < window.until_us) {
             for served in slice {
                 let service = served.service.split_once('/').map_or("", |(_, service)| service);
@@ -113,6 +112,7 @@ impl Traffic {
                 let (to_us, mut more) = (at_us.min(lately.since_us), total);
                 more.add(&before, if total.requests < before.requests { 0.0 } else { -1.0 });
                 if from_us < to_us {
+                    counted_since_us = counted_since_us.min(from_us);
                     let mut part = Counts::default();
                     part.add(&more, (to_us - from_us) as f64 / (at_us - from_us) as f64);
                     traffic.add((&service, &route), from_us, to_us, &part);
@@ -120,7 +120,9 @@ impl Traffic {
                 (before_us, before) = (at_us, total);
             }
         }
-        traffic
+        // The first daemon has counted for less when it has just begun.
+        let since_us = now_since_us(window).max(if window.is_live { counted_since_us } else { 0 });
+        Self { now_us: window.until_us.saturating_sub(since_us).max(SECOND_US), ..traffic }
     }
 
     fn add(&mut self, (service, route): (&str, &str), from_us: u64, to_us: u64, counts: &Counts) {
@@ -136,6 +138,11 @@ impl Traffic {
         course
             .now
             .add(counts, end_us.saturating_sub(from_us.max(now_since_us(window))) as f64 / length);
+    }
+
+    /// The time of which figures tell.
+    pub(crate) fn now(&self) -> Range<u64> {
+        self.window.until_us.saturating_sub(self.now_us)..self.window.until_us
     }
 
     /// Each service with each of its routes, and with an empty one for its own address.
@@ -207,7 +214,8 @@ impl Traffic {
 
 /// From when on a window's end counts as now: the beginning of a slice.
 fn now_since_us(window: Window) -> u64 {
-    let since_us = window.until_us.saturating_sub(NOW_US.max(window.step_us()));
+    let length_us = if window.is_live { NOW_US } else { NOW_US.max(window.step_us()) };
+    let since_us = window.until_us.saturating_sub(length_us);
     since_us - since_us % SLICE_US
 }
 

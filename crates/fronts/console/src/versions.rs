@@ -9,9 +9,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use synod_jobs::{AppRecord, keys};
+use synod_agent::KeptSurroundings;
+use synod_jobs::{AppRecord, AppState, keys};
 use synod_layer::Follow;
-use synod_store::{EventKind, KeyRange, SYNOD, Store};
+use synod_placement::Job;
+use synod_store::{Consistency, EventKind, KeyRange, RangeRequest, SYNOD, Store};
 use synod_sys::file::{Durability, replace};
 
 use crate::figure::At;
@@ -46,15 +48,30 @@ impl Versions {
     }
 
     /// Keeps each version that is applied, for ever.
-    pub(crate) async fn keep(self, store: Arc<dyn Store>) {
-        let mut follow = Follow::new(store, SYNOD, [KeyRange::prefix(keys::APPS)]);
+    pub(crate) async fn keep(self, store: Arc<dyn Store>, surroundings: KeptSurroundings) {
+        let mut follow = Follow::new(Arc::clone(&store), SYNOD, [KeyRange::prefix(keys::APPS)]);
         loop {
             let news = follow.next().await;
             let at_us = now_us();
             for (_, kv) in news.changes().filter(|(kind, _)| *kind == EventKind::Put) {
-                let (versions, kv) = (self.clone(), Arc::clone(kv));
-                let add =
-                    move || keys::decode(&kv).map_or(Ok(()), |record| versions.add(&record, at_us));
+                let Ok(record) = keys::decode::<AppRecord>(kv) else { continue };
+                if record.state != AppState::Run {
+                    continue;
+                }
+                let revision = Some(if news.is_all() { news.revision() } else { kv.mod_revision });
+                let range = KeyRange::prefix(keys::jobs(&record.app.name));
+                let request = RangeRequest { revision, ..RangeRequest::new(SYNOD, range) };
+                let Ok(jobs) = store.range(request, Consistency::Linearizable).await else {
+                    continue;
+                };
+                let (versions, surroundings) = (self.clone(), surroundings.clone());
+                let add = move || {
+                    let mut settings = Settings::of(&record);
+                    for job in jobs.kvs.iter().filter_map(|kv| keys::decode::<Job>(kv).ok()) {
+                        settings.add_callers(&job.spec.name, &surroundings.named(&job));
+                    }
+                    versions.add(&record.app.name, &settings, at_us)
+                };
                 if let Ok(Err(error)) = tokio::task::spawn_blocking(add).await {
                     tracing::warn!(%error, "a version of an app is not kept for the console");
                 }
@@ -62,15 +79,14 @@ impl Versions {
         }
     }
 
-    fn add(&self, record: &AppRecord, at_us: u64) -> io::Result<()> {
-        let (app, settings) = (&record.app.name, Settings::of(record));
+    fn add(&self, app: &str, settings: &Settings, at_us: u64) -> io::Result<()> {
         // A store that others share may hold anything.
         if !app.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
             return Ok(());
         }
         let numbers = self.numbers(app);
         let before = numbers.last().and_then(|number| self.settings(app, *number));
-        let differences = before.as_ref().map(|before| before.differences(&settings));
+        let differences = before.as_ref().map(|before| before.differences(settings));
         if differences.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
         }
@@ -83,7 +99,7 @@ impl Versions {
             count: differences.len(),
         };
         let text =
-            format!("{}\n{}\n", serde_json::to_string(&head)?, serde_json::to_string(&settings)?);
+            format!("{}\n{}\n", serde_json::to_string(&head)?, serde_json::to_string(settings)?);
         fs::create_dir_all(self.directory.join(app))?;
         replace(&self.path(app, head.number), text.as_bytes(), Durability::Volatile)?;
         let old = numbers.iter().rev().skip(VERSIONS_MAX - 1);
@@ -147,7 +163,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let versions = Versions::new(directory.path().to_owned());
         for at_us in 0..2 * (VERSIONS_MAX as u64 + 1) {
-            versions.add(&record(&format!("env.N = '{}'", at_us / 2)), at_us).unwrap();
+            versions
+                .add("shop", &Settings::of(&record(&format!("env.N = '{}'", at_us / 2))), at_us)
+                .unwrap();
         }
         let heads = versions.heads("shop");
         assert_eq!((heads.len(), heads[0].number, heads[0].at_us), (VERSIONS_MAX, 2, 2));

@@ -66,14 +66,14 @@ pub(crate) async fn run(session: &Session, args: &ConsoleArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Says a link, if the daemon has a console.
-pub(super) async fn mention(client: &Client, terminal: &Terminal) {
+/// Says a link to an app, if the daemon has a console.
+pub(super) async fn mention(client: &Client, app: &str, terminal: &Terminal) {
     if terminal.is_quiet() {
         return;
     }
     let holder = Holder { name: user(), role: Role::Operator };
     if let Ok(Invitation { url, port, .. }) = client.call(Method::POST, PATH, Some(&holder)).await {
-        terminal.say(&format!("console: {url}"));
+        terminal.say(&format!("console: {url}&app={app}"));
         tell_tunnel(terminal, port);
     }
 }

@@ -94,7 +94,7 @@ pub(crate) async fn run(session: &Session, args: &UpArgs) -> Result<Exit> {
     let before = saves::Before::new(session, args, &app);
     let started = start_or_change(session, app.clone(), when, None, &mut interrupts).await?;
     let Started { client, sources, .. } = started;
-    super::console::mention(&client, &session.terminal).await;
+    super::console::mention(&client, &name, &session.terminal).await;
     let open = async || Follow::open(&client, &name, session.terminal).await;
     let mut follow = steadily(session, &client, open).await?;
     if args.logs {

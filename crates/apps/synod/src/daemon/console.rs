@@ -8,13 +8,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use futures_util::future::join_all;
 use synod_agent::log::LogReader;
 use synod_console::{Console, MemberReport, Members, Watched, Why};
 use synod_http::{Status, Watchers};
 use synod_serve::{Entry, Listener, Room};
 use synod_store::Cluster;
+use synod_task::Tasks;
 use tokio::time::timeout;
 
 use super::kept::Kept;
@@ -27,6 +28,8 @@ const PORTS: Range<u16> = 18_000..20_000;
 
 /// A browser has six, and few people look at one daemon.
 const CONNECTIONS_MAX: usize = 128;
+
+const WHY_WITHIN: Duration = Duration::from_secs(20);
 
 /// A member that takes longer is away.
 const MEMBER_WITHIN: Duration = Duration::from_secs(1);
@@ -58,20 +61,25 @@ fn bind(port: u16) -> io::Result<Vec<Listener>> {
 }
 
 /// Answers as `synod why` does, by the same code, which asks this daemon.
-pub(super) fn why(data_dir: &DataDir) -> Why {
+pub(super) fn why(data_dir: &DataDir, tasks: Tasks) -> Why {
     let (client, reader) = (Client::new(&data_dir.socket()), LogReader::new(data_dir.path()));
     Arc::new(move |trace| {
-        let (client, reader) = (client.clone(), reader.clone());
+        let (client, reader, tasks) = (client.clone(), reader.clone(), tasks.clone());
+        let find = async move {
+            match trace {
+                Some(trace) => why::of_trace(&client, &reader, &trace.to_string()).await,
+                None => why::of_all(&client, &reader, &client.apps(None).await?).await,
+            }
+        };
+        let find = async move {
+            tokio::select! {
+                found = timeout(WHY_WITHIN, find) => found.context("the search takes too long")?,
+                () = tasks.cancelled() => Err(anyhow!("the daemon ends")),
+            }
+        };
         // It reads files, and so has a thread that may wait.
         let runtime = tokio::runtime::Handle::current();
-        let found = tokio::task::spawn_blocking(move || {
-            runtime.block_on(async {
-                match trace {
-                    Some(trace) => why::of_trace(&client, &reader, &trace.to_string()).await,
-                    None => why::of_all(&client, &reader, &client.apps(None).await?).await,
-                }
-            })
-        });
+        let found = tokio::task::spawn_blocking(move || runtime.block_on(find));
         Box::pin(async {
             found.await.map_err(anyhow::Error::from).flatten().map_err(|error| format!("{error:#}"))
         })

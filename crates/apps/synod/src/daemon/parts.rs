@@ -135,7 +135,8 @@ impl Parts {
             view: Arc::clone(view),
             gateway_port: data_plane.port(),
             usages: usages.clone(),
-            why: console::why(data_dir),
+            surroundings: surroundings.clone(),
+            why: console::why(data_dir, fronts.clone()),
         };
         let mut beside = synod_jaeger::router(telemetry.clone());
         // Apps run without it.

@@ -157,13 +157,20 @@ fn changes(
                 .collect()
         };
         let (old, new) = (before.map(versions).unwrap_or_default(), versions(after));
+        // Edited files and other values of variables replace instances, and leave the version.
+        let is_replaced = |name: &str| {
+            let own = |status: &AppStatus| status.services.iter().position(|one| one.name == name);
+            let known = before.and_then(|before| Some(&before.services[own(before)?]));
+            known.zip(own(after)).and_then(|(known, at)| asked(known, &after.services[at]))
+                == Some("restarted")
+        };
         let gone = old
             .keys()
             .filter(|name| !new.contains_key(*name))
             .map(|name| format!("{name} (removed)"));
         let changed = new
             .iter()
-            .filter(|(name, version)| old.get(*name) != Some(*version))
+            .filter(|(name, version)| old.get(*name) != Some(*version) || is_replaced(name))
             .map(|(name, _)| name.clone());
         let what: Vec<String> = changed.chain(gone).chain(routes(before, after)).collect();
         let what = if what.is_empty() { "no service".to_owned() } else { what.join(", ") };
@@ -344,6 +351,8 @@ mod tests {
             told(Some(&one), Some(&again)),
             [(9, "restarted".to_owned(), "web was restarted".to_owned())]
         );
+        again.generation = 2;
+        assert_eq!(told(Some(&one), Some(&again))[0].2, "shop was applied; changed: web");
         assert_eq!(
             told(Some(&one), None),
             [(9, "removed".to_owned(), "shop was taken down".to_owned())]

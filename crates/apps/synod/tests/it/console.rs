@@ -36,7 +36,9 @@ impl Link {
     fn open(&self) -> String {
         let answer = self.ask(&format!("GET {}", self.target), &[]);
         assert!(
-            answer.starts_with("HTTP/1.1 303") && answer.contains("location: /\r\n"),
+            answer.starts_with("HTTP/1.1 303")
+                && answer.contains("location: /")
+                && !answer.contains("token"),
             "{answer}"
         );
         let (_, cookie) = answer.split_once("set-cookie: ").unwrap();

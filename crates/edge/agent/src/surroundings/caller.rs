@@ -99,7 +99,7 @@ impl CallerEnvironment {
     }
 
     /// What the service's files add. Where it listens is Synod's to say.
-    fn added(&self, service: &str) -> impl Iterator<Item = (&str, &str)> {
+    pub(super) fn added(&self, service: &str) -> impl Iterator<Item = (&str, &str)> {
         let of_service = self.env_files.get(service).into_iter().flatten();
         let is_synods =
             |name: &str| name == "PORT" || name.starts_with("PORT_") || IDENTITY.contains(&name);

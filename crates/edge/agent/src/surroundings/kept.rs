@@ -1,5 +1,6 @@
 //! Where a node keeps the surroundings of its callers: `surroundings/<id>.json` in the data directory.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -8,11 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use synod_jobs::Caller;
 use synod_manifest::Service;
-use synod_placement::Surroundings;
+use synod_placement::{Job, Surroundings};
 use synod_store::BoxFuture;
 use synod_sys::file::{Durability, replace};
 
-use super::CallerEnvironment;
+use super::{CallerEnvironment, references};
 use crate::agent::inherited_environment;
 
 /// How many random bytes an id has.
@@ -66,6 +67,16 @@ impl KeptSurroundings {
             Some(surroundings) => Ok(Arc::new(self.read(&surroundings.id)?)),
             None => Ok(self.own.clone()),
         }
+    }
+
+    /// The variables that a job takes from its caller by name: by `${env.NAME}` and by `env_file`. None where they are
+    /// kept no longer, or on another node.
+    #[must_use]
+    pub fn named(&self, job: &Job) -> BTreeMap<String, String> {
+        let Ok(caller) = self.of(job.surroundings.as_ref()) else { return BTreeMap::new() };
+        let referred = references(&job.spec).filter_map(|one| Some((one.name, caller.value(one)?)));
+        let all = referred.chain(caller.added(&job.spec.name));
+        all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
     /// Removes what an earlier daemon has left and nobody needs.

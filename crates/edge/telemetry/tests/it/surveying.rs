@@ -71,7 +71,7 @@ fn thinned_metrics_have_the_last_point_of_each_step_and_instance() {
     let times =
         series.iter().map(|one| one.points.iter().map(|point| point.at_us).collect::<Vec<_>>());
     assert_eq!(times.collect::<Vec<_>>(), [[9, 19, 25], [9, 19, 25]]);
-    assert!(series[0].is_monotonic && series[0].points[0].since_us.is_some());
+    assert!(series[0].is_monotonic && series[0].is_delta);
     assert_eq!(telemetry.instruments("shop").unwrap(), ["visits"]);
     assert!(telemetry.instruments("bank").unwrap().is_empty());
 }

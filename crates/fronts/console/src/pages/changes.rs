@@ -18,6 +18,8 @@ use crate::window::SECOND_US;
 const PAGE: usize = 50;
 /// Among so many of the newest events those are looked for that are shown.
 const LOOKED_AT: usize = 300;
+/// Among so many, when those are too few.
+const LOOKED_AT_MAX: usize = 3000;
 /// The timeline and the versions date a deployment at most so far apart.
 const APART_US: u64 = 3 * SECOND_US;
 /// An entry shows so many differences.
@@ -58,6 +60,9 @@ pub(super) struct Entry {
     /// Of a deployment.
     pub(super) differences: Vec<Difference>,
     pub(super) left_out: usize,
+    /// How many of its kind came before it in a row, and since when.
+    pub(super) alike: usize,
+    pub(super) since: At,
 }
 
 pub(super) async fn list(console: Console, frame: Frame) -> Page {
@@ -66,7 +71,7 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
     let heads = console.versions.heads(&frame.app);
     let entries = newest(&console, &frame, &heads, None, PAGE).await?;
     let last = entries.last().filter(|_| entries.len() == PAGE);
-    let older = last.map(|last| frame.here().with("until", last.at.in_ms()));
+    let older = last.map(|last| frame.here().with("until", last.since.in_ms()));
     let charts = traffic.charts(&traffic.sum(|_, _| true), &marks);
     render(&Changes { frame, charts, entries, older, versions: heads.len() })
 }
@@ -101,10 +106,28 @@ pub(super) async fn newest(
     service: Option<&str>,
     count: usize,
 ) -> Result<Vec<Entry>, Trouble> {
-    let events = events(console, frame, service, None, count).await?;
-    let shown =
-        events.into_iter().rev().filter(|event| frame.is("show", "all") || !is_routine(event));
-    Ok(shown.take(count).map(|event| Entry::new(event, frame, heads, service)).collect())
+    let mut entries = Vec::<Entry>::new();
+    for limit in [LOOKED_AT, LOOKED_AT_MAX] {
+        let (events, is_cut) = events(console, frame, service, None, limit).await?;
+        let shows_all = frame.is("show", "all");
+        let events: Vec<_> =
+            events.into_iter().rev().filter(|event| shows_all || !is_routine(event)).collect();
+        let is_alike = |one: &Event, next: &Event| {
+            !shows_all
+                && tone(one) != "change"
+                && (&one.kind, &one.service) == (&next.kind, &next.service)
+        };
+        let entry = |alike: &[Event]| Entry {
+            alike: alike.len() - 1,
+            since: At(alike[alike.len() - 1].at_us),
+            ..Entry::new(alike[0].clone(), frame, heads, service)
+        };
+        entries = events.chunk_by(is_alike).take(count).map(entry).collect();
+        if !is_cut || entries.len() == count {
+            break;
+        }
+    }
+    Ok(entries)
 }
 
 /// What happened in the window, for its charts.
@@ -113,7 +136,7 @@ pub(super) async fn marks(
     frame: &Frame,
     service: Option<&str>,
 ) -> Result<Vec<Mark>, Trouble> {
-    let mut events =
+    let (mut events, _) =
         events(console, frame, service, Some(frame.window.since_us), LOOKED_AT).await?;
     events.retain(|event| !is_routine(event) && event.kind != actions::KIND);
     // Marks that would cover each other are one, and a change goes before what came of it.
@@ -130,26 +153,27 @@ pub(super) async fn marks(
     Ok(events.into_iter().map(mark).collect())
 }
 
-/// The oldest first. Deployments are asked for by themselves, since an instance that fails on and on would hide them.
+/// The oldest first, and whether there are more. Deployments are asked for by themselves, since an instance that fails on and on would hide them.
 async fn events(
     console: &Console,
     frame: &Frame,
     service: Option<&str>,
     since_us: Option<u64>,
-    deployments: usize,
-) -> Result<Vec<Event>, Trouble> {
+    limit: usize,
+) -> Result<(Vec<Event>, bool), Trouble> {
     let all = EventQuery {
         app: Some(frame.app.clone()),
         service: service.map(str::to_owned),
         since_us,
         until_us: Some(frame.window.until_us),
-        limit: LOOKED_AT,
+        limit,
         kind: None,
     };
-    let deployed = EventQuery { kind: Some("deployed".into()), limit: deployments, ..all.clone() };
+    let deployed = EventQuery { kind: Some("deployed".into()), limit: PAGE, ..all.clone() };
     let asked =
         console.ask(move |telemetry| Ok((telemetry.events(&all)?, telemetry.events(&deployed)?)));
     let (mut events, deployed) = asked.await?;
+    let is_cut = events.len() == limit;
     let first_us = events.first().map_or(u64::MAX, |event| event.at_us);
     events.splice(..0, deployed.into_iter().filter(|event| event.at_us < first_us));
     let is_about = |event: &Event, service| {
@@ -158,7 +182,7 @@ async fn events(
             || changed.is_some_and(|(_, names)| names.split(", ").any(|name| name == service))
     };
     events.retain(|event| service.is_none_or(|service| is_about(event, service)));
-    Ok(events)
+    Ok((events, is_cut))
 }
 
 fn is_routine(event: &Event) -> bool {
@@ -204,6 +228,8 @@ impl Entry {
             at: At(event.at_us),
             tone: tone(&event),
             left_out: head.map_or(0, |head| head.count - differences.len()),
+            alike: 0,
+            since: At(event.at_us),
             kind: event.kind,
             text: event.text,
             link,

@@ -35,9 +35,11 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
         (query.since_ms.map(|ms| format!("from {}", At::ms(ms))), "since"),
         (query.filter.trace.map(|id| format!("trace {}", &id[..8])), "trace"),
     ];
+    let since = query.since_ms.map(|ms| ms.to_string()).unwrap_or_default();
+    let asked = frame.here().without("range").without("until").with("since", since);
     render(&Logs {
         narrowed: narrowed.into_iter().filter_map(|(words, name)| Some((words?, name))).collect(),
-        asked: frame.here().without("range").without("until"),
+        asked: asked,
 
         frame,
         services,

@@ -12,6 +12,7 @@ use crate::console::Console;
 use crate::figure::{Figure, Unit};
 use crate::frame::{Frame, Page, render};
 use crate::plot::{self, Statistic};
+use crate::series;
 use crate::trouble::Trouble;
 use crate::window::MINUTE_US;
 
@@ -73,7 +74,7 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
         let (series, is_sample) = read(&console, &frame, frame.get("service"), name).await?;
         dimensions.extend(series.iter().flat_map(|series| series.attributes.keys().cloned()));
         let (mut title, mut statistic) = (name.clone(), Statistic::Mean);
-        if let Some(first) = series.first().filter(|first| plot::is_counted(first)) {
+        if let Some(first) = series.first().filter(|first| series::is_counted(first)) {
             // Only buckets with bounds have quantiles.
             let known = &STATISTICS[if first.kind == "histogram" { 0 } else { 3 }..];
             statistics = known.iter().map(|(word, _)| *word).collect();
@@ -142,17 +143,16 @@ async fn read(
     };
     console
         .ask(move |telemetry| {
-            let all = telemetry.metrics(&query)?;
+            let all = series::read(telemetry, &query)?;
             if all.iter().map(|series| series.points.len()).sum::<usize>() < POINTS_MAX {
                 return Ok((all, false));
             }
             // A counter that goes on loses nothing by it.
-            let goes_on = |series: &Series| {
-                (series.is_monotonic || plot::is_counted(series))
-                    && series.points.iter().all(|point| point.since_us.is_none())
-            };
-            let is_sample = !all.iter().all(goes_on);
-            Ok((telemetry.metrics(&MetricQuery { step_us: window.step_us(), ..query })?, is_sample))
+            let is_sample = !all.iter().all(series::is_cumulative);
+            Ok((
+                series::read(telemetry, &MetricQuery { step_us: window.step_us(), ..query })?,
+                is_sample,
+            ))
         })
         .await
 }

@@ -1,7 +1,6 @@
 //! What is wrong, first; then how the app does.
 
 use std::fmt::Write;
-use std::time::Duration;
 
 use askama::Template;
 use synod_agent::log::trace_id;
@@ -20,9 +19,6 @@ use crate::link::Link;
 use crate::traffic::Traffic;
 use crate::trouble::Trouble;
 use crate::versions::{Head, last_change};
-
-/// Causes that take longer come with the page's next update.
-const CAUSES_WITHIN: Duration = Duration::from_millis(600);
 
 #[derive(Template)]
 #[template(path = "overview.html")]
@@ -81,12 +77,8 @@ pub(super) async fn causes(
     frame: &Frame,
     rows: &[Row],
 ) -> Result<(Vec<Cause>, Option<String>), Trouble> {
-    let (standing, console) = (standing(console, frame, rows).await?, console.clone());
-    let causes = tokio::spawn(async move { console.causes(standing).await });
-    Ok(match tokio::time::timeout(CAUSES_WITHIN, causes).await {
-        Ok(found) => found?.map_or_else(|error| (Vec::new(), Some(error)), |causes| (causes, None)),
-        Err(_) => (Vec::new(), Some("Synod is still looking.".to_owned())),
-    })
+    let found = console.causes.of_all(&frame.app, standing(console, frame, rows).await?).await;
+    Ok(found.map_or_else(|reason| (Vec::new(), Some(reason)), |causes| (causes, None)))
 }
 
 /// What changes when causes may.

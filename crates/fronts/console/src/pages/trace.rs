@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
-use std::time::Duration;
 
 use askama::Template;
 use serde_json::{Map, Value};
@@ -23,7 +22,6 @@ use crate::window::{SECOND_US, now_us};
 const LATE_US: u64 = 20 * SECOND_US;
 /// Of a trace with more spans the cause is not looked for: that would take longer than the page.
 const EXPLAINED_MAX: usize = 1000;
-const CAUSE_WITHIN: Duration = Duration::from_millis(600);
 /// Rows that are laid out together. The browser lays out only those in sight.
 const ROWS_TOGETHER: usize = 100;
 /// Lines without the trace's id that are shown of a span.
@@ -111,9 +109,9 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
     let length_us = time.end - time.start;
     let mut problems = Vec::new();
     if (failed > 0 || length_us >= SLOW_MS * 1000) && spans.len() <= EXPLAINED_MAX {
-        let causes = tokio::time::timeout(CAUSE_WITHIN, (console.parts.why)(Some(id))).await;
-        let causes = causes.ok().and_then(Result::ok).unwrap_or_default();
-        for mut cause in causes {
+        let causes = console.causes.of_trace(id, spans.len()).await;
+        frame.is_live |= causes.is_err();
+        for mut cause in causes.unwrap_or_default() {
             // The waterfall shows the way there.
             cause.why.clear();
             cause.wrong = cause.wrong.replacen(&id.to_string(), "This request", 1);

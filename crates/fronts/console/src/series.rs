@@ -1,0 +1,116 @@
+//! Reads an instrument so that the differences of its points are all that it counted.
+//!
+//! A counter's first point has none before it. It gets a point of zero where the counter began, or else the last one
+//! before the time that was asked for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use synod_telemetry::view::Point;
+use synod_telemetry::{MetricQuery, QueryError, Series, Telemetry};
+
+/// The counts of the gateway, which are not kept while they stay the same.
+pub(crate) const OF_GATEWAY: [&str; 2] = ["synod.requests", "synod.request.duration"];
+
+/// Whether its points count measurements, as those of a histogram do.
+pub(crate) fn is_counted(series: &Series) -> bool {
+    !matches!(&*series.kind, "gauge" | "sum")
+}
+
+/// Whether each point has all that the ones before it have.
+pub(crate) fn is_cumulative(series: &Series) -> bool {
+    (series.is_monotonic || is_counted(series)) && !series.is_delta
+}
+
+pub(crate) fn read(telemetry: &Telemetry, query: &MetricQuery) -> Result<Vec<Series>, QueryError> {
+    let mut all = telemetry.metrics(query)?;
+    let since_us = query.since_us.unwrap_or_default();
+    if query.name.as_deref().is_some_and(|name| OF_GATEWAY.contains(&name)) {
+        for service in BTreeSet::from_iter(all.iter().map(|series| series.service.clone())) {
+            let last = MetricQuery {
+                service: Some(service),
+                since_us: None,
+                until_us: Some(since_us),
+                step_us: 0,
+                limit: 1,
+                ..query.clone()
+            };
+            for before in telemetry.metrics(&last)? {
+                let is_same = |series: &&mut Series| {
+                    (&series.service, &series.attributes) == (&before.service, &before.attributes)
+                };
+                if let Some(series) = all.iter_mut().find(is_same) {
+                    series.points.splice(..0, before.points);
+                }
+            }
+        }
+    }
+    begin_at_zero(&mut all, since_us);
+    Ok(all)
+}
+
+/// Puts a point of zero before each run of a counter that is known to have begun there.
+fn begin_at_zero(all: &mut [Series], since_us: u64) {
+    let mut exports: BTreeMap<(String, String), BTreeSet<u64>> = BTreeMap::new();
+    for series in &*all {
+        let times = series.points.iter().map(|point| point.at_us);
+        exports.entry((series.service.clone(), series.instance.clone())).or_default().extend(times);
+    }
+    for series in all.iter_mut().filter(|series| is_cumulative(series)) {
+        let exports = &exports[&(series.service.clone(), series.instance.clone())];
+        let mut points: Vec<Point> = Vec::new();
+        for point in std::mem::take(&mut series.points) {
+            let zero_us = match points.last() {
+                Some(before) => point
+                    .since_us
+                    .filter(|began_us| before.since_us.is_some() && *began_us > before.at_us),
+                // An export that lacks these attributes had counted none of them.
+                None => exports
+                    .range(..point.at_us)
+                    .next_back()
+                    .copied()
+                    .max(point.since_us.filter(|us| *us >= since_us)),
+            };
+            points.extend(zero_us.filter(|at_us| *at_us < point.at_us).map(|at_us| Point {
+                at_us,
+                value: Some(0.0),
+                count: point.count.map(|_| 0),
+                buckets: vec![0; point.buckets.len()],
+                ..point.clone()
+            }));
+            points.push(point);
+        }
+        series.points = points;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Each point is its time, since when it counts, and its value.
+    fn counter(points: &[(u64, u64, f64)]) -> Series {
+        let points = points
+            .iter()
+            .map(|(at, since, value)| json!({ "at_us": at, "since_us": since, "value": value }));
+        let series = json!({
+            "name": "", "unit": "", "kind": "sum", "is_monotonic": true, "app": "", "service": "", "instance": "",
+            "attributes": {}, "points": Vec::from_iter(points),
+        });
+        serde_json::from_value(series).unwrap()
+    }
+
+    #[test]
+    fn a_counter_begins_at_zero_where_it_is_new_or_begins_anew() {
+        let old = counter(&[(20, 1, 7.0), (30, 1, 8.0), (50, 40, 9.0)]);
+        let mut all = [old, counter(&[(30, 1, 40.0)]), counter(&[(20, 15, 5.0)])];
+        begin_at_zero(&mut all, 10);
+        let points = all.map(|one| {
+            Vec::from_iter(one.points.iter().map(|point| (point.at_us, point.value.unwrap())))
+        });
+        assert_eq!(points[0], [(20, 7.0), (30, 8.0), (40, 0.0), (50, 9.0)]);
+        assert_eq!(points[1], [(20, 0.0), (30, 40.0)]);
+        assert_eq!(points[2], [(15, 0.0), (20, 5.0)]);
+    }
+}
