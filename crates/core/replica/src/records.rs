@@ -10,6 +10,7 @@
 //! the files that it needs, and how long each was.
 
 mod course;
+mod found;
 mod index;
 mod page;
 mod tail;
@@ -25,6 +26,7 @@ use synod_base::{
 use synod_keyspace::{Appended, AppendedHead};
 use synod_wal::{DiskOp, FileName, FrameHead, FrameKind, FrameStream};
 
+pub(crate) use self::found::Found;
 use self::index::Contents;
 pub(crate) use self::page::Pages;
 use self::page::{Part, What};

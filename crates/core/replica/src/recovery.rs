@@ -152,7 +152,7 @@ pub struct RecoveryReport {
     pub damaged: Vec<FileName>,
     /// The newest snapshot, when the log says that it was durable and it is not there.
     pub missing: Option<FileName>,
-    /// Files of the log of which the disk lacked what was read. The log goes on from copies.
+    /// Files of which the disk lacked what was read. The log goes on from copies; records are written again.
     pub copied: Vec<FileName>,
     /// What was found damaged in the log. The member goes on without it until its peers have
     /// brought it back.

@@ -3,7 +3,7 @@
 //! A log is as long as its snapshots are old. To have all of it in memory could take more than there
 //! is, so beyond [`Options::replay_bytes_max`] entries are applied as soon as the segment that holds
 //! them was read. What is committed, the end of each segment tells; of a sole voter everything is that
-//! has a later segment behind it.
+//! has a later segment behind it. The records of streams among them are [compared](Found) with their files.
 
 use alloc::vec::Vec;
 
@@ -12,6 +12,7 @@ use synod_keyspace::{Command, Origin, Request};
 use synod_raft::Payload;
 use synod_wal::{FileName, Recovered, Recovery};
 
+use crate::records::Found;
 use crate::recovery::Base;
 use crate::{Image, OpenError, Options, ReadError};
 
@@ -24,6 +25,9 @@ const BLOCK: usize = 4 << 10;
 /// Stands for each byte that can't be read. Zeros would say that nothing was written there.
 const UNREADABLE: u8 = 0xff;
 
+/// The records of so many bytes of entries are compared with their files at once.
+const COMPARED_BYTES: usize = 2 << 20;
+
 /// The log being read.
 pub(crate) struct Log<'a> {
     pub(crate) options: &'a Options,
@@ -35,13 +39,14 @@ pub(crate) struct Log<'a> {
 
 impl Log<'_> {
     /// Reads it, and moves the state on when there is much of it. Answers also how many bytes of entries
-    /// were applied. Files that the log does not go on from as they are join `copied`.
+    /// were applied. Files of which the disk lacks what was read join `copied`.
     pub(crate) fn read(
         mut self,
         image: &impl Image,
         base: &mut Base,
         copied: &mut Vec<FileName>,
     ) -> Result<(Recovered, u64), OpenError> {
+        let mut found = Found::new(image);
         while let Some(file) = self.recovery.next_file() {
             let bytes = match image.read(file, 0, usize::MAX) {
                 Ok(bytes) => {
@@ -64,20 +69,27 @@ impl Log<'_> {
             }
             // What the newest segment holds may still turn out never to have been acknowledged.
             if self.recovery.next_file().is_some() {
-                self.apply_committed(base)?;
+                drop(bytes);
+                self.apply_committed(base, &mut found)?;
             }
         }
+        copied.extend(found.finish(&mut base.records));
         Ok((self.recovery.finish()?, self.applied_bytes))
     }
 
-    fn apply_committed(&mut self, base: &mut Base) -> Result<(), OpenError> {
+    fn apply_committed(
+        &mut self,
+        base: &mut Base,
+        found: &mut Found<'_, impl Image>,
+    ) -> Result<(), OpenError> {
         let entries = self.recovery.entries();
         let bytes: u64 = entries.iter().map(|entry| entry.payload.len() as u64).sum();
-        if bytes <= self.options.replay_bytes_max || !base.damaged.is_empty() {
+        if self.applied_bytes + bytes <= self.options.replay_bytes_max || !base.damaged.is_empty() {
             return Ok(());
         }
         let committed = self.recovery.committed();
         let before = base.position;
+        let mut uncompared = 0;
         for entry in entries {
             let index = entry.position.index;
             let payload =
@@ -89,7 +101,13 @@ impl Log<'_> {
             }
             base.apply(entry.position, payload, self.options)?;
             self.applied_bytes += entry.payload.len() as u64;
+            uncompared += entry.payload.len();
+            if uncompared >= COMPARED_BYTES {
+                found.compare(&mut base.records);
+                uncompared = 0;
+            }
         }
+        found.compare(&mut base.records);
         base.check_features(self.options)?;
         if base.position > before {
             self.recovery.move_base(base.position);

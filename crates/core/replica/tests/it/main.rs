@@ -10,6 +10,7 @@ mod levels;
 mod messages;
 mod records;
 mod repair;
+mod replay;
 mod replication;
 mod setbacks;
 mod snapshots;

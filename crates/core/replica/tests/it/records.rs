@@ -167,7 +167,7 @@ fn a_snapshot_without_its_records_is_damaged() {
 }
 
 /// Everything that `pick` leads to, page by page.
-fn read(world: &mut World, mut pick: Pick, bytes_max: usize) -> Vec<Appended> {
+pub(crate) fn read(world: &mut World, mut pick: Pick, bytes_max: usize) -> Vec<Appended> {
     let mut all = Vec::new();
     loop {
         let (records, next) = world.records(pick.clone(), bytes_max);
