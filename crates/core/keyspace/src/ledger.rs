@@ -8,18 +8,32 @@ use core::ops::Bound;
 /// old value aside, so that a snapshot reads the entries as they were. Pinning costs nothing; each
 /// change costs one more insertion while a pin holds.
 #[derive(Clone, Debug)]
-pub(crate) struct Ledger<K, V> {
-    live: BTreeMap<K, V>,
+pub(crate) struct Ledger<K, V, Live = BTreeMap<K, V>> {
+    live: Live,
     before: Option<BTreeMap<K, Option<V>>>,
 }
 
-impl<K, V> Default for Ledger<K, V> {
+/// What keeps the present entries of a ledger.
+pub(crate) trait Ordered<K, V> {
+    fn len(&self) -> usize;
+    fn get(&self, key: &K) -> Option<&V>;
+    fn get_mut(&mut self, key: &K) -> Option<&mut V>;
+    fn insert(&mut self, key: K, value: V) -> Option<V>;
+    fn remove(&mut self, key: &K) -> Option<V>;
+    /// The entries from `start` on, ascending.
+    fn onwards<'a>(&'a self, start: Bound<K>) -> impl Iterator<Item = (&'a K, &'a V)>
+    where
+        K: 'a,
+        V: 'a;
+}
+
+impl<K, V, Live: Default> Default for Ledger<K, V, Live> {
     fn default() -> Self {
-        Self { live: BTreeMap::new(), before: None }
+        Self { live: Live::default(), before: None }
     }
 }
 
-impl<K: Ord + Clone, V: Clone> Ledger<K, V> {
+impl<K: Ord + Clone, V: Clone, Live: Ordered<K, V>> Ledger<K, V, Live> {
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
         self.live.get(key)
     }
@@ -55,12 +69,12 @@ impl<K: Ord + Clone, V: Clone> Ledger<K, V> {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.live.iter()
+        self.live.onwards(Bound::Unbounded)
     }
 
     /// The entries at or after `from`.
     pub(crate) fn from(&self, from: &K) -> impl Iterator<Item = (&K, &V)> {
-        self.live.range(from..)
+        self.live.onwards(Bound::Included(from.clone()))
     }
 
     /// Starts a pin at the present state; an earlier one ends.
@@ -91,7 +105,7 @@ impl<K: Ord + Clone, V: Clone> Ledger<K, V> {
         after: Option<&'a K>,
     ) -> impl Iterator<Item = (&'a K, &'a V)> {
         let bounds = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let mut live = self.live.range::<K, _>(bounds).peekable();
+        let mut live = self.live.onwards(bounds.0.cloned()).peekable();
         let mut before = self
             .before
             .as_ref()
@@ -121,6 +135,36 @@ impl<K: Ord + Clone, V: Clone> Ledger<K, V> {
     }
 }
 
+impl<K: Ord, V> Ordered<K, V> for BTreeMap<K, V> {
+    fn len(&self) -> usize {
+        self.len()
+    }
+
+    fn get(&self, key: &K) -> Option<&V> {
+        self.get(key)
+    }
+
+    fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.get_mut(key)
+    }
+
+    fn insert(&mut self, key: K, value: V) -> Option<V> {
+        self.insert(key, value)
+    }
+
+    fn remove(&mut self, key: &K) -> Option<V> {
+        self.remove(key)
+    }
+
+    fn onwards<'a>(&'a self, start: Bound<K>) -> impl Iterator<Item = (&'a K, &'a V)>
+    where
+        K: 'a,
+        V: 'a,
+    {
+        self.range((start, Bound::Unbounded))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use alloc::vec;
@@ -134,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_pin_shows_the_entries_as_they_were() {
-        let mut ledger = Ledger::default();
+        let mut ledger = Ledger::<u8, char>::default();
         ledger.insert(1, 'a');
         ledger.insert(2, 'b');
         ledger.insert(4, 'd');

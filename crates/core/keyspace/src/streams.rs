@@ -1,6 +1,7 @@
 //! What a keyspace remembers of its streams: how far each has come, and what conditions need of the newest
 //! records. Bodies are not here: [`Applied::appended`](crate::Applied::appended) hands them out once.
 
+mod by_hash;
 mod kept;
 mod recent;
 
@@ -10,6 +11,7 @@ use synod_base::{
     Decode, DecodeError, Digest, Encode, KeyspaceId, Position, Reader, Revision, Time, mark,
 };
 
+use by_hash::ByHash;
 pub use kept::Retention;
 pub(crate) use kept::{Kept, STREAMS_MAX};
 pub(crate) use recent::{Outline, RECENT_MAX, Recent};
@@ -17,9 +19,14 @@ pub(crate) use recent::{Outline, RECENT_MAX, Recent};
 use crate::ledger::Ledger;
 use crate::{Append, Appended, Error, Expect, OpResponse, Record, digest};
 
+/// Bytes that most items of the digest stay below.
+const ITEM_LEN: usize = 96;
+
 /// The hash of a name. Callers choose names, so it has to be one whose collisions nobody can make: two streams
 /// with one hash would count as one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+// Aligned to 16, it would pad millions of entries.
+#[repr(Rust, packed(8))]
 pub struct NameHash(pub(crate) u128);
 
 impl NameHash {
@@ -45,7 +52,7 @@ pub(crate) struct Head {
 /// The streams of one keyspace.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Streams {
-    pub(crate) heads: Ledger<NameHash, Head>,
+    pub(crate) heads: Ledger<NameHash, Head, ByHash<Head>>,
     pub(crate) recent: Recent,
     pub(crate) kept: Kept,
     digest: Digest,
@@ -76,15 +83,17 @@ impl Streams {
 
     fn check_expected(&self, append: &Append) -> Result<(), Error> {
         let place = |record: &Record| self.place(record);
-        let repeats = !append.records.is_empty()
-            && append.records.iter().all(|record| place(record).is_some());
+        let repeats = || {
+            !append.records.is_empty()
+                && append.records.iter().all(|record| place(record).is_some())
+        };
         match &append.expect {
             Expect::New => match append.records.iter().find_map(place) {
                 Some(position) => Err(Error::RecordExists { position }),
                 None => Ok(()),
             },
-            _ if repeats => Ok(()),
             Expect::Any => Ok(()),
+            _ if repeats() => Ok(()),
             Expect::Revision(expected) => {
                 let Head { revision: found, position } = self.head(NameHash::of(&append.stream));
                 let is_new = position == Position::ZERO && *expected == Revision::ZERO;
@@ -226,7 +235,8 @@ impl Streams {
 }
 
 fn head_item(keyspace: KeyspaceId, stream: NameHash, head: Head) -> Vec<u8> {
-    let mut item = alloc::vec![digest::STREAM];
+    let mut item = Vec::with_capacity(ITEM_LEN);
+    item.push(digest::STREAM);
     keyspace.encode(&mut item);
     stream.encode(&mut item);
     head.encode(&mut item);
@@ -234,7 +244,8 @@ fn head_item(keyspace: KeyspaceId, stream: NameHash, head: Head) -> Vec<u8> {
 }
 
 fn outline_item(keyspace: KeyspaceId, position: Position, outline: &Outline) -> Vec<u8> {
-    let mut item = alloc::vec![digest::RECORD];
+    let mut item = Vec::with_capacity(ITEM_LEN);
+    item.push(digest::RECORD);
     keyspace.encode(&mut item);
     position.encode(&mut item);
     outline.encode(&mut item);

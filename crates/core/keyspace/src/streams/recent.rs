@@ -5,13 +5,14 @@
 //! that holds; then the caller reads on, finds nothing, and passes with its new position.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use synod_base::{Decode, DecodeError, Encode, Position, Reader, checksum};
 
-use super::NameHash;
+use super::{ByHash, NameHash};
 use crate::codec::list;
+use crate::ledger::Ordered;
 use crate::{Criterion, Error, Query, Record};
 
 /// How many records are the newest.
@@ -83,9 +84,9 @@ pub(crate) struct Recent {
     outlines: VecDeque<Outline>,
     /// What they take in a snapshot.
     bytes: u64,
-    /// The newest record with each label.
-    labels: BTreeMap<u64, Position>,
-    names: BTreeMap<NameHash, Position>,
+    /// The newest record with each label, by its [`key`].
+    labels: ByHash<Position>,
+    names: ByHash<Position>,
     /// The oldest record that a snapshot needs.
     held: Option<Position>,
 }
@@ -104,8 +105,8 @@ impl Recent {
             last,
             outlines: VecDeque::new(),
             bytes: 0,
-            labels: BTreeMap::new(),
-            names: BTreeMap::new(),
+            labels: ByHash::default(),
+            names: ByHash::default(),
             held: None,
         }
     }
@@ -165,7 +166,7 @@ impl Recent {
         self.last = self.last.next();
         let last = self.last;
         for label in &mut outline.labels {
-            label.before = self.labels.insert(label.hash, last).unwrap_or_default();
+            label.before = self.labels.insert(key(label.hash), last).unwrap_or_default();
         }
         if let Some(once) = outline.once {
             self.names.insert(once, last);
@@ -193,8 +194,9 @@ impl Recent {
             let Some(outline) = self.outlines.pop_front() else { return };
             self.bytes -= outline.snapshot_len();
             for label in &outline.labels {
-                if self.labels.get(&label.hash) == Some(&first) {
-                    self.labels.remove(&label.hash);
+                let key = key(label.hash);
+                if self.labels.get(&key) == Some(&first) {
+                    self.labels.remove(&key);
                 }
             }
             if let Some(once) = outline.once.filter(|once| self.names.get(once) == Some(&first)) {
@@ -244,7 +246,7 @@ impl Recent {
     ) -> Result<Option<Position>, Error> {
         let kinds: Vec<u64> = criterion.kinds.iter().map(|kind| checksum(KIND, kind)).collect();
         let tags: Vec<u64> = criterion.tags.iter().map(|tag| checksum(TAG, tag)).collect();
-        let newest = |label: &u64| self.labels.get(label).copied().unwrap_or_default();
+        let newest = |label: &u64| self.labels.get(&key(*label)).copied().unwrap_or_default();
         // Of several tags the one that was used longest ago has the most promising chain.
         let Some(rarest) = tags.iter().min_by_key(|tag| newest(tag)) else {
             let newest = match kinds.is_empty() {
@@ -273,6 +275,11 @@ impl Recent {
         let nth = nth.and_then(|nth| usize::try_from(nth).ok());
         &self.outlines[nth.expect("chains are followed among the newest only")]
     }
+}
+
+/// Under which key a label is found. Its own hash a caller could choose, and so fill one bucket.
+fn key(label: u64) -> NameHash {
+    NameHash::of(&label.to_le_bytes())
 }
 
 impl Encode for Outline {
