@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use synod_base::{Bytes, Decode, KeyspaceId, Position, Revision, Ticket, decode_all, mark};
-use synod_keyspace::{Appended, Error as Refusal, Pick};
+use synod_keyspace::{Appended, AppendedHead, Error as Refusal, Pick};
 use synod_wal::{FileName, FrameKind, FrameStream};
 
 use super::course::{Course, Marks};
@@ -368,10 +368,7 @@ impl Replica {
             at += len;
             // Behind the records there is their index.
             if frame.head.kind == FrameKind::Record {
-                let Ok(record) = Appended::decode(keyspace, frame.payload) else {
-                    return self.miss(&page, &Missing::Lost);
-                };
-                there.push(Arc::new(record));
+                there.push(frame.payload);
             }
         }
         if at == 0 {
@@ -380,16 +377,21 @@ impl Replica {
             let len = if claimed > bytes.len() as u64 { claimed } else { 0 };
             return self.read_part(page, Part { len, ..part });
         }
+        let begin = there.first().and_then(|bytes| AppendedHead::decode(bytes).ok());
+        let begin = begin.map(|head| head.position);
         // A file has its records without a gap.
         let find = |wanted: Position| {
-            let nth = wanted.get().checked_sub(there.first()?.position.get())?;
-            there.get(usize::try_from(nth).ok()?).filter(|record| record.position == wanted)
+            let nth = wanted.get().checked_sub(begin?.get())?;
+            there.get(usize::try_from(nth).ok()?)
         };
         let is_found = find(page.wanted).is_some();
         while page.room > 0
-            && let Some(record) = find(page.wanted)
+            && let Some(bytes) = find(page.wanted)
         {
-            page.take(Arc::clone(record));
+            match Appended::decode(keyspace, bytes) {
+                Ok(record) if record.position == page.wanted => page.take(Arc::new(record)),
+                _ => return self.miss(&page, &Missing::Lost),
+            }
         }
         let offset = part.offset + at as u64;
         match is_found {
