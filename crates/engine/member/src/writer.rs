@@ -36,18 +36,21 @@ impl Job {
         }
     }
 
-    /// Whether it only writes records, as one does after each batch of the log that has any.
-    fn writes_records(&self) -> bool {
+    /// Whether it only reads records, or only writes them, as one does after each batch of the log that has any.
+    fn is_of_records(&self) -> bool {
         let is_record =
             |op: &DiskOp| matches!(op, DiskOp::Write { file: FileName::Records { .. }, .. });
-        matches!(self, Self::Execute(job) if job.ops.iter().all(is_record))
+        match self {
+            Self::Execute(job) => job.ops.iter().all(is_record),
+            Self::Read { file, .. } => matches!(file, FileName::Records { .. }),
+        }
     }
 }
 
 /// Executes jobs until no more can come, or one of the log fails.
 pub(crate) fn run(mut files: Files, jobs: &Receiver<Job>, mailbox: &Mailbox) {
     while let Ok(job) = jobs.recv() {
-        let is_routine = job.lane() == Lane::Log || job.writes_records();
+        let is_routine = job.lane() == Lane::Log || job.is_of_records();
         let report = match job {
             Job::Execute(DiskJob { lane, ticket, ops }) => {
                 let done = ops.into_iter().try_for_each(|op| match op {
