@@ -84,6 +84,7 @@ struct Shared {
     parts: Parts,
     tasks: Tasks,
     waits: Arc<Semaphore>,
+    ahead: events::Ahead,
     shutdown: Notify,
     /// Whether the daemon ends for want of apps. Whoever applies one holds this meanwhile.
     is_deserted: RwLock<bool>,
@@ -95,8 +96,8 @@ impl Api {
     #[must_use]
     pub fn new(parts: Parts, tasks: Tasks) -> Self {
         let waits = Arc::new(Semaphore::new(WAITS_MAX));
-        let (shutdown, is_deserted) = Default::default();
-        Self { shared: Arc::new(Shared { parts, tasks, waits, shutdown, is_deserted }) }
+        let (ahead, shutdown, is_deserted) = Default::default();
+        Self { shared: Arc::new(Shared { parts, tasks, waits, ahead, shutdown, is_deserted }) }
     }
 
     /// Completes once a client has asked for the daemon's end. Cancel safe.
@@ -116,6 +117,10 @@ impl Api {
 
     pub(crate) fn is_deserted(&self) -> &RwLock<bool> {
         &self.shared.is_deserted
+    }
+
+    pub(crate) fn ahead(&self) -> &events::Ahead {
+        &self.shared.ahead
     }
 
     pub(crate) fn addresses(&self) -> &Addresses {

@@ -4,15 +4,18 @@
 //! at `/v1/apps/{app}/...` of the admin API. They ask [`Whose`].
 
 mod again;
+mod ahead;
 mod answer;
 mod commit;
 mod groups;
 mod keys;
+mod list;
 mod programs;
 mod publish;
 mod publisher;
 mod query;
 mod read;
+mod reader;
 mod timers;
 mod tx;
 mod whose;
@@ -22,6 +25,7 @@ use axum::extract::State;
 use axum::routing::{get, post};
 use http::StatusCode;
 
+pub(crate) use ahead::Ahead;
 pub(crate) use commit::idempotency_key;
 pub use programs::ForPrograms;
 pub(crate) use whose::Whose;

@@ -26,6 +26,10 @@ impl Filter {
         Self { types: types.as_deref().map(Types::new), tags: tags.map(words).unwrap_or_default() }
     }
 
+    pub(crate) fn fits_all(&self) -> bool {
+        self.types.is_none() && self.tags.is_empty()
+    }
+
     pub(crate) fn fits(&self, Appended { record, .. }: &Appended) -> bool {
         // What has no type is a mark and no event.
         !record.kind.is_empty()

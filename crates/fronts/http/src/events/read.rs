@@ -16,11 +16,12 @@ use synod_keyspace::Error as Refused;
 use synod_store::{
     Appended, Bytes, Consistency, Error as StoreError, Pick, Position, RecordsRequest, Revision,
 };
-use tokio::time::Instant;
 
 use super::Whose;
+use super::list::List;
 use super::publish::InPath;
 use super::query::Filter;
+use super::reader::{ANSWER_BYTES, PAGE_BYTES, Reader};
 use crate::api::Api;
 use crate::extract::Params;
 use crate::json::written;
@@ -29,11 +30,6 @@ use crate::services::parse_wait;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
-/// About how many bytes are read from the store at once, and how many an answer has.
-const PAGE_BYTES: usize = 256 << 10;
-const ANSWER_BYTES: usize = 4 << 20;
-/// How much one request looks through for events that are few.
-const PAGES_MAX: usize = 256;
 /// Longer waits are cut to this: what sits between may have given up by then.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 /// How often a quiet stream says that it is there.
@@ -99,85 +95,7 @@ pub(crate) async fn events(
     let wait =
         wanted.wait.as_deref().map(parse_wait).transpose()?.unwrap_or_default().min(WAIT_MAX);
     let limit = wanted.limit.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
-    let found = reader.next(limit, wait).await?;
-    Ok(json(&found, &format!(r#""position":{}"#, reader.after.get())))
-}
-
-/// `{"events":[...],MORE}`. What the store has is written as it is.
-fn json(events: &[Arc<Appended>], more: &str) -> Response {
-    let bytes: usize = events.iter().map(|event| event.record.body.len() + 96).sum();
-    let mut body = Vec::with_capacity(bytes + 64);
-    body.extend_from_slice(br#"{"events":["#);
-    for event in events {
-        let end = body.len();
-        if json_of(event, &mut body) {
-            body.push(b',');
-        } else {
-            body.truncate(end);
-        }
-    }
-    if body.ends_with(b",") {
-        body.pop();
-    }
-    body.extend_from_slice(format!("],{more}}}").as_bytes());
-    written(body)
-}
-
-/// Reads on, and knows how far it has looked.
-struct Reader {
-    api: Api,
-    whose: Whose,
-    filter: Filter,
-    after: Position,
-}
-
-impl Reader {
-    /// The next events, at most `limit`. Waits for the first one when there is none yet.
-    async fn next(&mut self, limit: usize, wait: Duration) -> Result<Vec<Arc<Appended>>, Problem> {
-        let (ends, mut bytes, mut found) = (Instant::now() + wait, 0, Vec::new());
-        for _ in 0..PAGES_MAX {
-            if found.len() >= limit || bytes >= ANSWER_BYTES {
-                break;
-            }
-            let left = ends.saturating_duration_since(Instant::now());
-            let request = RecordsRequest {
-                keyspace: self.whose.keyspace,
-                pick: Pick::After(self.after),
-                bytes_max: PAGE_BYTES,
-                wait: if found.is_empty() { left } else { Duration::ZERO },
-            };
-            let page = tokio::select! {
-                page = self.api.store().records(request, Consistency::Linearizable) => page,
-                () = self.api.tasks().cancelled() => break,
-            };
-            let page = match page {
-                // The start is where there is something.
-                Err(StoreError::Refused(Refused::RecordsGone { oldest }))
-                    if self.after == Position::ZERO && oldest > Position::new(1) =>
-                {
-                    self.after = Position::new(oldest.get() - 1);
-                    continue;
-                }
-                page => page.map_err(|error| self.whose.refused(error))?,
-            };
-            let is_end = page.records.is_empty();
-            for record in page.records {
-                if found.len() >= limit {
-                    return Ok(found);
-                }
-                self.after = record.position;
-                if self.filter.fits(&record) {
-                    bytes += record.record.body.len();
-                    found.push(record);
-                }
-            }
-            self.after = self.after.max(page.next);
-            if is_end && (!found.is_empty() || left.is_zero()) {
-                break;
-            }
-        }
-        Ok(found)
-    }
+    reader.answer(limit, wait).await.map(written)
 }
 
 /// Events as they come, until the client has had enough or the daemon ends.
@@ -329,7 +247,9 @@ pub(crate) async fn stream_of(
         return Err(stream_gone());
     }
     let known = known.max(newest.map_or(Position::ZERO, |newest| newest.position)).get();
-    Ok(json(&found, &format!(r#""revision":{revision},"position":{known}"#)))
+    let mut list = List::new();
+    list.add(&found, 0, 0);
+    Ok(written(list.end(&format!(r#""revision":{revision},"position":{known}"#))))
 }
 
 /// Whoever adds up a stream from a revision on must not miss an event.

@@ -393,3 +393,34 @@ async fn what_has_a_key_is_done_once_and_answered_again() {
     assert_eq!(tx("", later).await.json(), json!({ "positions": [null] }));
     assert_eq!(count().await, Some(3));
 }
+
+#[tokio::test]
+async fn pages_that_are_read_ahead_say_what_others_would() {
+    let home = home().await;
+    let add = async |id: u32| {
+        let mut event = event(&id.to_string(), if id == 4 { "rare" } else { "placed" }, "a");
+        event["data"] = json!("x".repeat(40_000));
+        publish(&home, "/events", &event).await.json();
+    };
+    for id in 1..=7 {
+        add(id).await;
+    }
+    let get =
+        async |query: &str| ask(&home, &format!("GET /events?limit=2&{query}"), &[], "").await;
+    assert_eq!(ids(&get("after=0").await.json()), ["1", "2"]);
+    assert!(home.tasks.running().contains(&"events-ahead"));
+    assert_eq!(ids(&get("after=2&type=rare").await.json()), ["4"]);
+    let second = get("after=2").await.json();
+    assert_eq!((ids(&second), &second["position"]), (vec!["3", "4"], &json!(4)));
+    assert_eq!(ids(&get("after=4").await.json()), ["5", "6"]);
+    add(8).await;
+    assert_eq!(ids(&get("after=6").await.json()), ["7", "8"], "one came meanwhile");
+
+    get("after=0").await.json();
+    let keyspaces = synod_events::Keyspaces::new(Arc::new(home.store.clone()));
+    let keyspace = keyspaces.of("shop").await.expect("it is there");
+    let (from, below) = (Position::ZERO, Position::new(4));
+    let drop = Command::DropRecords { keyspace, from, below, bytes: 0 };
+    home.store.apply_once(Origin::default(), drop).await.expect("applied");
+    get("after=2").await.problem(410, "events-gone");
+}
