@@ -71,7 +71,7 @@ impl<V> Ordered<NameHash, V> for ByHash<V> {
         let (nth, at) = self.find(*key);
         let bucket = &mut self.buckets[nth];
         let (_, value) = bucket.remove(at.ok()?);
-        if bucket.len() < bucket.capacity() / 4 {
+        if bucket.len() * 4 < bucket.capacity() {
             bucket.shrink_to_fit();
         }
         self.len -= 1;

@@ -44,7 +44,7 @@ impl<'a, I: Image> Found<'a, I> {
                 && !self.has(file, offset, &bytes)
             {
                 self.lacking.insert(keyspace);
-                self.left.push(DiskOp::Write { file, offset, bytes });
+                self.leave(file, offset, bytes);
             }
         }
         self.left.extend(syncs);
@@ -68,11 +68,29 @@ impl<'a, I: Image> Found<'a, I> {
             .collect()
     }
 
+    /// Writes that join are one: a page that can't be read is healed only by a write that covers it whole.
+    fn leave(&mut self, file: FileName, offset: u64, bytes: Vec<u8>) {
+        let joined = self.left.iter_mut().rev().find_map(|op| match op {
+            DiskOp::Write { file: own, offset: begin, bytes: earlier } => {
+                (*own == file && *begin + earlier.len() as u64 == offset).then_some(earlier)
+            }
+            _ => None,
+        });
+        match joined {
+            Some(earlier) => earlier.extend_from_slice(&bytes),
+            None => self.left.push(DiskOp::Write { file, offset, bytes }),
+        }
+    }
+
     fn has(&mut self, file: FileName, offset: u64, bytes: &[u8]) -> bool {
         let image = self.image;
         // The first bytes of a file to be asked for are its oldest that no snapshot vouches for.
         image.read(file, offset, bytes.len()).is_ok_and(|found| found == bytes)
-            && *self.on_disk.entry(file).or_insert_with(|| is_on_disk(image, file, offset))
+            && *self.on_disk.entry(file).or_insert_with(|| {
+                // The cache may lose what was just read, so these very bytes are asked for.
+                image.is_on_disk(file, offset, bytes)
+                    && is_on_disk(image, file, offset + bytes.len() as u64)
+            })
     }
 }
 

@@ -59,6 +59,16 @@ fn records_that_the_files_have_are_neither_written_again_nor_kept_in_memory() {
 }
 
 #[test]
+fn what_a_file_lacks_is_written_at_once() {
+    let world = filled(400, 15_000);
+    let (mut disk, files) = (world.disk.clone(), record_files(&world.disk));
+    files.iter().for_each(|file| disk.lose(*file));
+    let writes =
+        first_ops(&world, &disk).into_iter().filter(|op| matches!(op, DiskOp::Write { .. }));
+    assert_eq!(writes.count(), files.len());
+}
+
+#[test]
 fn records_that_a_file_lacks_are_written_again() {
     let harms: [fn(&mut ModelDisk, FileName); 6] = [
         |disk, file| disk.lose(file),
