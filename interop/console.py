@@ -162,6 +162,11 @@ def logs_are_followed_and_stay_text(stage, watched):
         assert ask(stage.gateway_port(), "picky.shop.localhost", "GET", path) == 200
     expect(page.locator(".rows div")).to_have_text([re.compile(re.escape(f"asked for /one {MARKUP}"))])
     expect(page.get_by_role("searchbox")).to_be_focused()
+    expect(page.locator(".count")).to_contain_text("1 line, following")
+    page.locator(".rows div").click()
+    expect(page.locator(".chosen pre")).to_contain_text(MARKUP)
+    page.get_by_role("button", name="Follow").click()
+    expect(page.locator(".chosen")).to_be_hidden()
 
 
 def actions_ask_and_stand_on_the_timeline(stage, watched, saga):

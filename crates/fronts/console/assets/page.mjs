@@ -79,6 +79,9 @@ function reveal() {
   for (const chosen of document.querySelectorAll("aside [aria-current], main :is(li, tr, .span)[aria-current]")) {
     chosen.scrollIntoView({ block: "nearest", inline: "nearest" });
   }
+  // A map that is wider than the screen begins with what fails.
+  const failing = document.querySelector(".node.bad, .edge.bad rect");
+  failing?.closest(".map")?.scrollBy(failing.getBoundingClientRect().right - innerWidth + 32, 0);
 }
 
 /** Has the server push this page, while somebody can see it. */

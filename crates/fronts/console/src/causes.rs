@@ -2,79 +2,127 @@
 //! waits long for one.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use synod_cause::Cause;
-use synod_telemetry::TraceId;
+use synod_agent::log::{Level, LogFilter, LogQuery};
+use synod_cause::{Cause, Reason};
+use synod_story::{as_lines, severity};
+use synod_telemetry::{LogQuery as RecordQuery, TraceId};
 use tokio::sync::watch;
 
-use crate::console::Why;
+use crate::console::Console;
+use crate::figure::brief;
+use crate::window::{MINUTE_US, now_us};
 
-const KEPT: Duration = Duration::from_secs(30);
+/// For so long an answer holds while nothing changes.
+const HOLDS: Duration = Duration::from_secs(30);
+/// For so long it is shown while the next one is looked for.
+const KEPT: Duration = Duration::from_secs(60);
 /// Causes that take longer come with the page's next update.
 const WITHIN: Duration = Duration::from_millis(600);
 
 type Found = Result<Vec<Cause>, String>;
 
-pub(crate) struct Causes {
-    why: Why,
-    /// By what they are about.
-    searches: Mutex<HashMap<String, Search>>,
-}
+/// The last search of each subject.
+#[derive(Default)]
+pub(crate) struct Searches(Mutex<HashMap<String, Search>>);
 
 #[derive(Clone)]
 struct Search {
     began: Instant,
     standing: String,
     found: watch::Receiver<Option<Found>>,
+    /// What the search before it found.
+    before: Option<Vec<Cause>>,
 }
 
-impl Causes {
-    pub(crate) fn new(why: Why) -> Self {
-        Self { why, searches: Mutex::default() }
-    }
+/// Those of all apps, for the page of one. They are looked for anew when `standing` is not what it was.
+pub(crate) async fn of_all(console: &Console, app: &str, standing: String) -> Found {
+    search(console, app.to_owned(), None, standing).wait().await
+}
 
-    /// Those of all apps, for the page of one. They are looked for anew when `standing` is not what it was.
-    pub(crate) async fn of_all(&self, app: &str, standing: String) -> Found {
-        self.wait(app.to_owned(), None, standing).await
-    }
+pub(crate) async fn of_trace(console: &Console, trace: TraceId, spans: usize) -> Found {
+    search(console, format!("/{trace}"), Some(trace), spans.to_string()).wait().await
+}
 
-    pub(crate) async fn of_trace(&self, trace: TraceId, spans: usize) -> Found {
-        self.wait(format!("/{trace}"), Some(trace), spans.to_string()).await
+fn search(console: &Console, subject: String, trace: Option<TraceId>, standing: String) -> Search {
+    let mut searches = console.searches.0.lock();
+    searches.retain(|_, search| search.began.elapsed() < KEPT);
+    let mut before = None;
+    if let Some(last) = searches.get(&subject) {
+        match &*last.found.borrow() {
+            // It is waited for, so that a service which fails on and on does not heap searches up.
+            None => return last.clone(),
+            Some(Ok(_)) if last.standing == standing && last.began.elapsed() < HOLDS => {
+                return last.clone();
+            }
+            Some(found) => before = found.clone().ok(),
+        }
     }
+    let ((tell, found), asked) = (watch::channel(None), console.clone());
+    tokio::spawn(async move {
+        let mut found = (asked.parts.why)(trace).await;
+        for cause in found.iter_mut().flatten().filter(|_| trace.is_none()) {
+            cause.why.extend(last_error(&asked, cause).await);
+        }
+        tell.send(Some(found))
+    });
+    let search = Search { began: Instant::now(), standing, found, before };
+    searches.insert(subject, search.clone());
+    search
+}
 
-    async fn wait(&self, about: String, trace: Option<TraceId>, standing: String) -> Found {
-        let mut found = self.search(about, trace, standing);
-        match tokio::time::timeout(WITHIN, found.wait_for(Option::is_some)).await {
+impl Search {
+    async fn wait(mut self) -> Found {
+        match tokio::time::timeout(WITHIN, self.found.wait_for(Option::is_some)).await {
             Ok(Ok(found)) => found.clone().expect("it was waited for"),
-            _ => Err("Synod is still looking.".to_owned()),
+            // That nothing was wrong is not said again while something may be.
+            _ => self
+                .before
+                .filter(|causes| !causes.is_empty())
+                .ok_or_else(|| "Synod is still looking.".to_owned()),
         }
     }
+}
 
-    fn search(
-        &self,
-        about: String,
-        trace: Option<TraceId>,
-        standing: String,
-    ) -> watch::Receiver<Option<Found>> {
-        let mut searches = self.searches.lock();
-        searches.retain(|_, search| search.began.elapsed() < KEPT);
-        // One that still goes on is waited for, so that a service which fails on and on does not heap them up.
-        let holds = |search: &&Search| {
-            search
-                .found
-                .borrow()
-                .as_ref()
-                .is_none_or(|found| found.is_ok() && search.standing == standing)
-        };
-        if let Some(search) = searches.get(&about).filter(holds) {
-            return search.found.clone();
+/// The last error that the service to blame has printed or logged lately, unless the cause has it. Most programs do not
+/// say for which request it was.
+async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
+    let (app, service) = (cause.app.clone()?, cause.service.clone()?);
+    let since_us = now_us() - 2 * MINUTE_US;
+    let printed = LogQuery {
+        services: vec![service.clone()],
+        since_ms: Some(since_us / 1000),
+        filter: LogFilter { level: Some(Level::Error), ..LogFilter::default() },
+        tail: Some(20),
+        ..LogQuery::new(&*app)
+    };
+    let command = Some(format!("synod logs {app}/{service} --level error"));
+    let logged = RecordQuery {
+        app: Some(app),
+        service: Some(service),
+        severity_min: Some(severity(Level::Error)),
+        since_us: Some(since_us),
+        limit: 1,
+        ..RecordQuery::default()
+    };
+    let logged = console.ask(move |telemetry| telemetry.logs(&logged)).await.ok()?.logs;
+    let mut last = logged.last().and_then(|log| as_lines(log).into_iter().next());
+    let mut lines = console.logs.query(printed).ok()?;
+    while let Some(line) = lines.next().await.ok()? {
+        // The frames of a stack tell no level themselves.
+        if line.told_level() == Some(Level::Error)
+            && last.as_ref().is_none_or(|last| last.at_us <= line.at_us)
+        {
+            last = Some(line);
         }
-        let ((tell, found), why) = (watch::channel(None), Arc::clone(&self.why));
-        tokio::spawn(async move { tell.send(Some(why(trace).await)) });
-        searches.insert(about, Search { began: Instant::now(), standing, found: found.clone() });
-        found
     }
+    let mut said = cause.why.iter().map(|reason| &reason.text).chain([&cause.wrong]);
+    let last = last.filter(|last| !said.any(|text| text.contains(last.text.trim())))?;
+    Some(Reason {
+        text: format!("its last error: {}", brief(&last.text, 300)),
+        at_ms: Some(last.at_us / 1000),
+        command,
+    })
 }

@@ -17,7 +17,7 @@ use synod_store::{BoxFuture, Cluster, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};
 use synod_telemetry::{QueryError, Telemetry, TraceId};
 
-use crate::causes::Causes;
+use crate::causes::Searches;
 use crate::grants::Grants;
 use crate::trouble::Trouble;
 use crate::versions::Versions;
@@ -102,7 +102,7 @@ pub struct Shared {
     pub(crate) grants: Grants,
     pub(crate) versions: Versions,
     pub(crate) tasks: Tasks,
-    pub(crate) causes: Causes,
+    pub(crate) searches: Searches,
 }
 
 impl Console {
@@ -122,7 +122,7 @@ impl Console {
             jobs: Jobs::new(Arc::clone(&parts.store)),
             logs: LogReader::new(&parts.data_dir),
             addresses: Addresses::of_node(Arc::clone(&parts.store), &parts.node),
-            causes: Causes::new(Arc::clone(&parts.why)),
+            searches: Searches::default(),
             parts,
             grants,
             versions,

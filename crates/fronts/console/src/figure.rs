@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Display};
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
@@ -43,19 +44,25 @@ impl Display for Figure {
         const K: f64 = 1024.0;
         const BYTES: &[(f64, &str)] =
             &[(1.0, " B"), (K, " KiB"), (K * K, " MiB"), (K * K * K, " GiB")];
-        const MICROS: &[(f64, &str)] = &[
-            (1.0, " µs"),
-            (1e3, " ms"),
-            (1e6, " s"),
-            (6e7, " min"),
-            (3.6e9, " h"),
-            (8.64e10, " d"),
-        ];
+        const MICROS: &[(f64, &str)] = &[(1.0, " µs"), (1e3, " ms"), (1e6, " s")];
         const NUMBER: &[(f64, &str)] =
             &[(1.0, ""), (1e3, "k"), (1e6, "M"), (1e9, "G"), (1e12, "T")];
         let Some(value) = self.0.filter(|value| value.is_finite()) else {
             return f.write_str("–");
         };
+        if self.1 == Unit::Micros && value >= 6e7 {
+            let seconds = (value / 1e6) as u64;
+            // Two units are enough.
+            let least = if seconds < 3600 {
+                1
+            } else if seconds < 86_400 {
+                60
+            } else {
+                3600
+            };
+            return humantime::format_duration(Duration::from_secs(seconds - seconds % least))
+                .fmt(f);
+        }
         let (scales, behind) = match self.1 {
             Unit::Bytes => (BYTES, ""),
             Unit::BytesPerSecond => (BYTES, "/s"),
@@ -157,8 +164,8 @@ impl Stand {
     /// The colour's name.
     pub(crate) fn tone(&self) -> &'static str {
         match &*self.0 {
-            "away" | "degraded" | "exited" | "failed" | "failing" | "held" | "refused"
-            | "stuck" | "unknown" | "unready" => "bad",
+            "away" | "dead letters" | "degraded" | "exited" | "failed" | "failing" | "held"
+            | "refused" | "stuck" | "unknown" | "unready" => "bad",
             "current" | "done" | "follower" | "leader" | "ready" => "good",
             "behind" | "draining" | "given-up" | "pending" | "running" | "starting"
             | "stopping" | "undoing" | "updating" | "waits" => "busy",
@@ -203,6 +210,7 @@ mod tests {
         for (value, unit, expect) in [
             (1234.0, Unit::Micros, "1.23 ms"),
             (999_900.0, Unit::Micros, "1 s"),
+            (175.5e6, Unit::Micros, "2m 55s"),
             (100.0, Unit::PerSecond, "100/s"),
             (0.0333, Unit::PerSecond, "0.033/s"),
             (0.105, Unit::Share, "10.5%"),

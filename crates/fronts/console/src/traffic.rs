@@ -194,8 +194,10 @@ impl Traffic {
         course.steps.iter().enumerate().map(rate).collect()
     }
 
-    /// Requests, failures and latencies.
-    pub(crate) fn charts(&self, course: &Course, marks: &[Mark]) -> Vec<Chart> {
+    /// Requests, failures and latencies, of one service or of all.
+    pub(crate) fn charts(&self, service: Option<&str>, marks: &[Mark]) -> Vec<Chart> {
+        let course = &self.sum(|name, _| service.is_none_or(|service| service == name));
+        let title = if service.is_some() { "Requests" } else { "Requests of all services" };
         let figures = self.figures(course);
         let latency = |share| course.steps.iter().map(|step| step.latency_us(share)).collect();
         let chart = |title, unit, lines| Chart::new(title, unit, self.window, lines, marks);
@@ -204,10 +206,10 @@ impl Traffic {
         let latencies =
             vec![Line::new("p99", "first", latency(0.99)), Line::new("p50", "rest", latency(0.5))];
         vec![
-            chart("Requests", Unit::PerSecond, vec![requests]).with_figure(figures.rate, ""),
+            chart(title, Unit::PerSecond, vec![requests]).with_figure(figures.rate, ""),
             chart("Failed", Unit::PerSecond, vec![failed])
                 .with_figure(figures.failed, figures.tone()),
-            chart("Latency, p99", Unit::Micros, latencies).with_figure(figures.p99, ""),
+            chart("Latency", Unit::Micros, latencies).with_figure(figures.p99, ""),
         ]
     }
 }

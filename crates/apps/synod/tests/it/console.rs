@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Instant;
 
 use crate::home::{Home, PATIENCE};
 
@@ -117,6 +118,33 @@ fn no_page_has_the_value_of_a_variable() {
         let answer = link.ask(&format!("GET {page}"), &[&cookie]);
         assert!(answer.contains("KEY") && !answer.contains(SECRET), "{answer}");
     }
+}
+
+#[test]
+fn another_value_from_a_file_of_variables_is_a_version() {
+    let home = Home::new();
+    let text =
+        "app = 'seen'\n[service.web]\nrun = '$OBEDIENT'\nports.http = 'auto'\nenv_file = 'web.env'";
+    let manifest = home.manifest("seen.toml", text);
+    std::fs::write(home.path("web.env"), "SAME=1\nKEY=before").unwrap();
+    let link = Link::within(&home.up(&manifest).stderr());
+    let cookie = link.open();
+    let page = |path: &str| {
+        let give_up = Instant::now() + PATIENCE;
+        loop {
+            let answer = link.ask(&format!("GET {path}"), &[&cookie]);
+            if status(&answer) == "200" {
+                return answer;
+            }
+            assert!(Instant::now() < give_up, "{answer}");
+        }
+    };
+    page("/diff?to=1");
+    std::fs::write(home.path("web.env"), format!("SAME=1\nKEY={SECRET}")).unwrap();
+    home.up(&manifest);
+    let differences = page("/diff?from=1&to=2");
+    assert!(differences.contains("service.web.variable.KEY"), "{differences}");
+    assert!(!differences.contains("SAME") && !differences.contains(SECRET), "{differences}");
 }
 
 #[test]

@@ -72,7 +72,7 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
     let entries = newest(&console, &frame, &heads, None, PAGE).await?;
     let last = entries.last().filter(|_| entries.len() == PAGE);
     let older = last.map(|last| frame.here().with("until", last.since.in_ms()));
-    let charts = traffic.charts(&traffic.sum(|_, _| true), &marks);
+    let charts = traffic.charts(None, &marks);
     render(&Changes { frame, charts, entries, older, versions: heads.len() })
 }
 

@@ -230,6 +230,7 @@ impl Subscription {
             _ if !status.held.is_empty() => "held",
             _ if status.waits.is_some() => "waits",
             _ if failure.is_some() && status.open > 0 => "failing",
+            _ if status.dead > 0 => "dead letters",
             // Some are always on their way.
             _ if status.lag > 100 => "behind",
             _ => "current",

@@ -141,7 +141,7 @@ impl Node {
                     row.map(|row| format!("{} {}", row.stand.0, row.ready)).unwrap_or_default();
                 (note, Some(frame.link("/service").with("name", name)))
             }
-            Party::Untraced => ("send no traceparent".to_owned(), None),
+            Party::Untraced => ("no span names them".to_owned(), None),
         };
         let tone = row.map_or("", |row| row.stand.tone());
         Self { corner, name: name(party).to_owned(), note, tone, is_service: row.is_some(), link }

@@ -1,5 +1,6 @@
 //! What is wrong, first; then how the app does.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use askama::Template;
@@ -25,6 +26,8 @@ use crate::versions::{Head, last_change};
 struct Overview {
     frame: Frame,
     problems: Vec<Problem>,
+    /// The other apps in which something is wrong.
+    elsewhere: BTreeSet<String>,
     /// Why the causes are not known, if they are not.
     unknown: Option<String>,
     /// The routes that lead somewhere, by name.
@@ -58,6 +61,10 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
     let rows = services::rows(&frame, &traffic);
     let heads = console.versions.heads(&frame.app);
     let (causes, unknown) = causes(&console, &frame, &rows).await?;
+    let (causes, others): (Vec<_>, Vec<_>) = causes
+        .into_iter()
+        .partition(|cause| cause.app.as_ref().is_none_or(|app| *app == frame.app));
+    let elsewhere = others.into_iter().filter_map(|cause| cause.app).collect();
     let mut problems: Vec<_> =
         causes.into_iter().map(|cause| Problem::new(cause, &frame, &heads)).collect();
     problems.extend(undelivered(&console, &frame, &app).await?);
@@ -66,9 +73,9 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
     let links =
         routes.map(|to| (to.name.clone(), format!("{}:{port}{}", to.host, to.path))).collect();
     let marks = changes::marks(&console, &frame, None).await?;
-    let charts = traffic.charts(&traffic.sum(|_, _| true), &marks);
+    let charts = traffic.charts(None, &marks);
     let entries = changes::newest(&console, &frame, &heads, None, 5).await?;
-    render(&Overview { frame, problems, unknown, links, charts, rows, entries })
+    render(&Overview { frame, problems, elsewhere, unknown, links, charts, rows, entries })
 }
 
 /// All that is wrong, or why that is not known.
@@ -77,7 +84,8 @@ pub(super) async fn causes(
     frame: &Frame,
     rows: &[Row],
 ) -> Result<(Vec<Cause>, Option<String>), Trouble> {
-    let found = console.causes.of_all(&frame.app, standing(console, frame, rows).await?).await;
+    let found =
+        crate::causes::of_all(console, &frame.app, standing(console, frame, rows).await?).await;
     Ok(found.map_or_else(|reason| (Vec::new(), Some(reason)), |causes| (causes, None)))
 }
 
@@ -119,7 +127,7 @@ async fn undelivered(console: &Console, frame: &Frame, app: &App) -> Result<Vec<
             wrong: format!("subscription {} has {letters}", one.name),
             why: one.failure.map(step).into_iter().collect(),
             link: Some(link),
-            remedy: Prose("mend its listener, and then retry or skip each".into()),
+            remedy: Prose("fix its listener, and then retry or skip each".into()),
             change: None,
         }
     });

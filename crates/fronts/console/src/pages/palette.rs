@@ -80,7 +80,12 @@ async fn known(console: &Console, frame: &Frame) -> Vec<Offer> {
     let mut offers: Vec<_> = sections
         .map(|to| Offer::new(to.title, &format!("g {}", to.key), frame.link(to.path())))
         .collect();
-    for (title, path) in [("Hot spots", "/hot"), ("Compare versions", "/diff"), ("Keys", "/keys")] {
+    for (title, path) in [
+        ("Hot spots", "/hot"),
+        ("Dead letters", "/events"),
+        ("Compare versions", "/diff"),
+        ("Keys", "/keys"),
+    ] {
         offers.push(Offer::new(title, "page", frame.link(path)));
     }
     offers.push(Offer::new("Failed traces", "page", frame.link("/traces").with("status", "error")));

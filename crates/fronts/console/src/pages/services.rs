@@ -147,7 +147,7 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
     let marks = changes::marks(&console, &frame, Some(name)).await?;
     let mut charts = Vec::new();
     if own.ports.iter().any(|port| port.protocol != Protocol::Tcp) {
-        charts = traffic.charts(&traffic.sum(|service, _| service == name), &marks);
+        charts = traffic.charts(Some(name), &marks);
     }
     if own.kind == Kind::Service {
         charts.extend(metrics::of_instances(&console, &frame, name, &marks).await?);

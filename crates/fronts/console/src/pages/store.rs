@@ -67,7 +67,9 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
     // Members on other machines are not asked, so nothing is said of them.
     let asks_all =
         parts.cluster.watched().is_some() || reports.iter().any(|report| report.watched.is_some());
-    let members: Vec<_> = known.iter().map(|info| Member::new(info, &reports, asks_all)).collect();
+    let mut members: Vec<_> =
+        known.iter().map(|info| Member::new(info, &reports, asks_all)).collect();
+    members.sort_by(|one, other| one.name.cmp(&other.name));
     let opened = parts.subscriptions.keyspaces().opened();
     let keyspace = |id: u64| {
         let of_app = opened
@@ -75,7 +77,7 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
             .find(|(_, own)| u64::from(own.get()) == id)
             .map(|(app, _)| format!("app/{app}"));
         of_app.unwrap_or_else(|| {
-            if id == u64::from(SYNOD.get()) { "synod".to_owned() } else { id.to_string() }
+            if id == u64::from(SYNOD.get()) { "synod".to_owned() } else { format!("number {id}") }
         })
     };
     let mut watched = Vec::new();

@@ -7,13 +7,17 @@ use askama::Template;
 use serde_json::{Map, Value};
 use synod_agent::log::{Level, LogLine, LogQuery};
 use synod_cause::SLOW_MS;
-use synod_story::{Said, Tree, between, details, names, plain, printed, said_in};
+use synod_story::{
+    Said, Tree, as_lines, between, details, drop_printed, names, plain, printed, said_in,
+};
 use synod_telemetry::{LogQuery as RecordQuery, Span, Trace, TraceId};
 
 use super::overview::Problem;
+use crate::causes;
 use crate::console::Console;
 use crate::figure::{At, Count, Figure, brief};
 use crate::frame::{Frame, Page, render};
+use crate::link::Link;
 use crate::trouble::Trouble;
 use crate::versions::{Head, last_change};
 use crate::window::{SECOND_US, now_us};
@@ -38,6 +42,7 @@ struct Waterfall<'a> {
     spans: Count,
     failed: usize,
     problems: Vec<Problem>,
+    lines: Link,
     /// The times at the beginning, the middle and the end.
     ticks: [Figure; 3],
     rows: Vec<Row<'a>>,
@@ -69,8 +74,8 @@ struct Chosen<'a> {
     attributes: Vec<(String, String)>,
     /// The name, the time within the span, and the attributes of each.
     events: Vec<(&'a str, Figure, Vec<(String, String)>)>,
-    /// What its instance printed meanwhile without naming any trace.
-    nearby: Vec<(At, String)>,
+    /// What its instance printed or logged meanwhile without naming any trace, each with its colour.
+    nearby: Vec<(&'static str, String)>,
     change: Option<Head>,
     /// The version that was applied when it began.
     version: Option<u64>,
@@ -109,7 +114,7 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
     let length_us = time.end - time.start;
     let mut problems = Vec::new();
     if (failed > 0 || length_us >= SLOW_MS * 1000) && spans.len() <= EXPLAINED_MAX {
-        let causes = console.causes.of_trace(id, spans.len()).await;
+        let causes = causes::of_trace(&console, id, spans.len()).await;
         frame.is_live |= causes.is_err();
         for mut cause in causes.unwrap_or_default() {
             // The waterfall shows the way there.
@@ -118,7 +123,15 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
             problems.push(Problem::new(cause, &frame, &[]));
         }
     }
-    let said = said_in(spans, logs, printed(&console.logs, &trace).await?);
+    let printed = printed(&console.logs, &trace).await?;
+    // Where no line names the trace, those of the service tell most.
+    let (name, value) = if logs.is_empty() && printed.is_empty() {
+        ("service", chosen.service.clone())
+    } else {
+        ("trace", id.to_string())
+    };
+    let lines = frame.link("/logs").with(name, value).with("since", time.start / 1000);
+    let said = said_in(spans, logs, printed);
     let nearby = nearby(&console, &frame, chosen, id).await?;
     render(&Waterfall {
         rows: rows(spans, &tree, &order, said, &time, frame.text("fold")),
@@ -132,6 +145,7 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
         frame,
         failed,
         problems,
+        lines,
     })
 }
 
@@ -187,7 +201,7 @@ async fn nearby(
     frame: &Frame,
     span: &Span,
     id: TraceId,
-) -> Result<Vec<(At, String)>, Trouble> {
+) -> Result<Vec<(&'static str, String)>, Trouble> {
     if !frame.apps.contains(&span.app) {
         return Ok(Vec::new());
     }
@@ -199,12 +213,22 @@ async fn nearby(
         !names(line, &id)
             && !line.fields.keys().any(|name| name.to_ascii_lowercase().starts_with("trace"))
     };
-    let lines = between(&console.logs, query, time, is_unnamed).await?;
+    let records = RecordQuery {
+        app: Some(span.app.clone()),
+        service: Some(span.service.clone()),
+        since_us: Some(*time.start()),
+        until_us: Some(*time.end()),
+        ..RecordQuery::default()
+    };
+    let mut records = console.ask(move |telemetry| telemetry.logs(&records)).await?.logs;
+    records.retain(|log| log.trace_id.is_none());
+    let mut lines = between(&console.logs, query, time, is_unnamed).await?;
+    lines.iter().for_each(|line| drop_printed(&mut records, line));
+    lines.extend(records.iter().filter_map(|log| as_lines(log).into_iter().next()));
+    lines.sort_by_key(|line| line.at_us);
     let shown = |line: &LogLine| {
-        (
-            At(line.at_us),
-            plain(&brief(&format!("{}{}", line.text, details::fields(&line.fields)), 400)),
-        )
+        let tone = if line.told_level() == Some(Level::Error) { "bad" } else { "" };
+        (tone, plain(&brief(&format!("{}{}", line.text, details::fields(&line.fields)), 400)))
     };
     // The end of a stack says what was thrown.
     Ok(lines[lines.len().saturating_sub(NEARBY_MAX)..].iter().map(shown).collect())
@@ -225,7 +249,7 @@ impl Waterfall<'_> {
 }
 
 impl<'a> Chosen<'a> {
-    fn new(span: &'a Span, nearby: Vec<(At, String)>, heads: &[Head]) -> Self {
+    fn new(span: &'a Span, nearby: Vec<(&'static str, String)>, heads: &[Head]) -> Self {
         let events = span.events.iter().take(50).map(|event| {
             (
                 &*event.name,
