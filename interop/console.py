@@ -193,8 +193,11 @@ def actions_ask_and_stand_on_the_timeline(stage, watched, saga):
 
 
 def a_page_outlasts_the_daemon_and_not_its_session(stage, watched):
-    page = watched.open("/services")
-    stage.synod("daemon", "restart")
+    page = watched.open("/")
+    stage.synod("daemon", "stop")
+    expect(page.locator("#offline")).to_be_visible()
+    page.keyboard.type("gs")
+    stage.synod("daemon", "start")
     stage.synod("stop", "shop/mail")
     expect(page.locator("#row-mail")).to_contain_text("stopped")
     expect(page.locator("#offline")).to_be_hidden()

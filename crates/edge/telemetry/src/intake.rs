@@ -2,7 +2,7 @@
 
 use opentelemetry_proto::tonic::logs::v1::ResourceLogs;
 use opentelemetry_proto::tonic::metrics::v1::metric::Data;
-use opentelemetry_proto::tonic::metrics::v1::{Metric, ResourceMetrics};
+use opentelemetry_proto::tonic::metrics::v1::{AggregationTemporality, Metric, ResourceMetrics};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
 use prost::Message;
@@ -100,7 +100,7 @@ impl<F: FnMut(&Rows)> Intake<F> {
                     continue;
                 };
                 sender.key.name.clone_from(&metric.name);
-                self.add(&sender, self.or_now(at) / 1000, 0, [0; 16], &metric);
+                self.add(&sender, self.or_now(at) / 1000, 0, run_of(&metric), &metric);
             }
         }
     }
@@ -164,6 +164,22 @@ impl Sender {
         let (Source { app, service, .. }, resource) = sender(from, resource);
         Self { key: Key { app, service, ..Key::default() }, resource: resource.encode_to_vec() }
     }
+}
+
+/// What stands for a metric in the place of a trace: since when it has counted, if it goes on counting. So the last row
+/// of a counter that begins anew is known without its message.
+fn run_of(metric: &Metric) -> [u8; 16] {
+    let goes_on = |temporality| temporality == i32::from(AggregationTemporality::Cumulative);
+    let began_ns = match &metric.data {
+        Some(Data::Histogram(data)) if goes_on(data.aggregation_temporality) => {
+            data.data_points.iter().map(|point| point.start_time_unix_nano).min()
+        }
+        Some(Data::Sum(data)) if data.is_monotonic && goes_on(data.aggregation_temporality) => {
+            data.data_points.iter().map(|point| point.start_time_unix_nano).min()
+        }
+        _ => None,
+    };
+    u128::from(began_ns.unwrap_or_default()).to_le_bytes()
 }
 
 /// The time of the newest point, if there is any. Exemplars are not kept.

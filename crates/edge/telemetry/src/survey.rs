@@ -75,7 +75,7 @@ pub(crate) fn scatter(
     Ok(cells.into_values().collect())
 }
 
-/// Of each sender and name the newest rows in each step of time.
+/// Of each sender and name the newest rows in each step of time, and the last ones before a counter began anew.
 pub(crate) fn thinned(
     sources: &[Source],
     want: &Want<'_>,
@@ -83,14 +83,19 @@ pub(crate) fn thinned(
     hits_max: usize,
 ) -> Result<Vec<Hit>, QueryError> {
     // One export may have several rows of a name.
-    let mut newest: HashMap<(u32, u64, u64), Vec<Hit>> = HashMap::new();
+    let mut newest: HashMap<_, Vec<Hit>> = HashMap::new();
     blocks(sources, want, |source, columns, rows| {
         let names: Vec<_> = columns.keys.iter().map(|key| hash(&key.name)).collect();
         let senders: Vec<_> = columns.resources.iter().map(|bytes| xxh3_64(bytes)).collect();
         for &row in rows {
             let (name, sender) = (columns.key[row], columns.resource[row]);
             let at_us = columns.at_us[row];
-            let place = (names[usize::from(name)], senders[usize::from(sender)], at_us / step_us);
+            let place = (
+                names[usize::from(name)],
+                senders[usize::from(sender)],
+                columns.trace[row],
+                at_us / step_us,
+            );
             let hits = newest.entry(place).or_default();
             hits.retain(|hit| hit.at_us >= at_us);
             if hits.first().is_none_or(|hit| hit.at_us == at_us) {

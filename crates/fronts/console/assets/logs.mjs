@@ -95,10 +95,15 @@ class Lines {
     // Records of SDKs come some seconds late, and go where they belong.
     const first = Math.min(...lines.map((line) => parseInt(line)));
     const later = this.lines.splice(this.lines.findLastIndex((line) => parseInt(line) <= first) + 1);
-    const chosen = later[this.chosen - this.lines.length];
+    const kept = this.lines.length;
+    const chosen = later[this.chosen - kept];
     for (const line of later.concat(lines).sort((one, other) => parseInt(one) - parseInt(other))) this.lines.push(line);
     if (chosen) this.chosen = this.lines.lastIndexOf(chosen);
-    if (later.length) this.shift(this.lines, 0);
+    for (const [index, row] of this.drawn) {
+      if (index < kept) continue;
+      row.remove();
+      this.drawn.delete(index);
+    }
     if (this.lines.length > LINES_MAX * 1.1) this.shift(this.lines.slice(-LINES_MAX), this.lines.length - LINES_MAX);
     if (!this.isDue) requestAnimationFrame(() => this.draw());
     this.isDue = true;
@@ -154,13 +159,15 @@ class Lines {
     const first = Math.max(0, Math.floor(scroller.scrollTop / height) - MARGIN);
     const end = Math.min(lines.length, Math.ceil((scroller.scrollTop + scroller.clientHeight) / height) + MARGIN);
     for (const [index, row] of this.drawn) {
-      if (index >= first && index < end) continue;
+      if ((index >= first && index < end) || row.contains(getSelection()?.anchorNode ?? null)) continue;
       row.remove();
       this.drawn.delete(index);
     }
     // In their order, which is how they are copied and read aloud.
     for (let index = end - 1; index >= first; index--) {
-      if (!this.drawn.has(index)) this.drawn.set(index, this.rows.insertBefore(this.row(index), this.drawn.get(index + 1) ?? null));
+      if (this.drawn.has(index)) continue;
+      const next = this.drawn.get(Math.min(...[...this.drawn.keys()].filter((other) => other > index)));
+      this.drawn.set(index, this.rows.insertBefore(this.row(index), next ?? null));
     }
     if (!this.root.dataset.read && !this.note) return;
     const count = `${lines.length.toLocaleString("en")} ${lines.length === 1 ? "line" : "lines"}`;
@@ -212,8 +219,9 @@ class Lines {
    * @param {ClipboardEvent} event
    */
   copy(event) {
-    const lines = this.selected().map((index) => this.lines[index].split("\t"));
-    if (lines.length < 2) return;
+    const places = this.selected();
+    if (places.length < 2) return;
+    const lines = this.lines.slice(places[0], places[places.length - 1] + 1).map((line) => line.split("\t"));
     event.preventDefault();
     event.clipboardData?.setData("text/plain", lines.map(([at, , who, , text, fields]) => `${time(at)} ${who} ${text}${fields}\n`).join(""));
   }

@@ -17,6 +17,8 @@ let isShown = false;
 /** How many parts were left as they were when it was shown. */
 let wasUsed = 0;
 let timer = 0;
+/** @type {(() => void) | undefined} What could not be done while the daemon was away. */
+let retry;
 let isPressed = false;
 
 /**
@@ -27,34 +29,35 @@ let isPressed = false;
 export async function go(address, { history: entry = "push", stay = false } = {}) {
   const url = new URL(address, location.href);
   clearTimeout(timer);
+  retry = undefined;
   going?.abort();
   const mine = (going = new AbortController());
   let text;
   try {
     text = await (await fetch(url, { signal: mine.signal })).text();
   } catch {
-    if (!mine.signal.aborted) lose();
+    if (!mine.signal.aborted) lose(() => go(url, { history: entry, stay }));
     return;
   } finally {
     if (going === mine) going = undefined;
   }
-  if (entry === "push" && url.href !== location.href) {
-    history.replaceState(scrollY, "");
-    history.pushState(null, "", url);
-  } else if (entry !== "none") history.replaceState(null, "", url);
+  if (entry === "push" && url.href !== location.href) history.pushState(null, "", url);
+  else if (entry !== "none") history.replaceState(null, "", url);
+  const scrolled = history.state;
   show(text, !stay);
   if (!stay) {
     scrollTo(0, 0);
     find("main", HTMLElement).focus({ preventScroll: true });
     reveal();
-    if (entry === "none" && history.state) scrollTo(0, history.state);
+    if (entry === "none" && scrolled) scrollTo(0, scrolled);
   }
   listen();
 }
 
 /** Shows the same page as it is now. */
 export function refresh() {
-  return going ? undefined : go(location.href, { history: "none", stay: true });
+  if (retry) retry();
+  else if (!going) go(location.href, { history: "none", stay: true });
 }
 
 /**
@@ -116,11 +119,15 @@ function catchUp() {
   if (!("live" in find("#page", HTMLElement).dataset)) source?.close();
 }
 
-/** The daemon is away. */
-function lose() {
+/**
+ * The daemon is away.
+ * @param {() => void} again What was tried.
+ */
+function lose(again) {
   source?.close();
+  newest = "";
   find("#offline", HTMLElement).hidden = false;
-  timer = setTimeout(refresh, RETRY_MS);
+  timer = setTimeout((retry = again), RETRY_MS);
 }
 
 /** @param {HTMLFormElement} form */
@@ -160,6 +167,7 @@ export function start() {
     typing = setTimeout(() => form.isConnected && send(form), event.target instanceof HTMLSelectElement ? 0 : TYPING_MS);
   });
   history.scrollRestoration = "manual";
+  addEventListener("scrollend", () => going || history.replaceState(scrollY, ""));
   addEventListener("popstate", () => go(location.href, { history: "none" }));
   document.addEventListener("visibilitychange", () => (document.hidden ? source?.close() : refresh()));
   document.addEventListener("pointerdown", () => (isPressed = true));
@@ -173,5 +181,6 @@ export function start() {
     history.replaceState(null, "", url);
   }
   reveal();
+  if (history.state) scrollTo(0, history.state);
   listen();
 }

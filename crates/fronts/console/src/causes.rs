@@ -18,7 +18,7 @@ use crate::window::{MINUTE_US, now_us};
 /// For so long an answer holds while nothing changes.
 const HOLDS: Duration = Duration::from_secs(30);
 /// For so long it is shown while the next one is looked for.
-const KEPT: Duration = Duration::from_secs(60);
+const KEPT: Duration = Duration::from_secs(120);
 /// Causes that take longer come with the page's next update.
 const WITHIN: Duration = Duration::from_millis(600);
 

@@ -29,6 +29,7 @@ use crate::window::{Window, now_us};
 const PAUSES_PER_RENDERING: u32 = 150;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+const PAUSE_OF_DAYS_MAX: Duration = Duration::from_secs(60);
 
 /// When an instance changes, the page follows after this time, in which more may change.
 const SETTLING: Duration = Duration::from_millis(400);
@@ -54,7 +55,8 @@ pub(crate) async fn stream(
     request.uri = of.ok_or_else(|| Trouble::bad("`of` is the address of a page."))?;
     // A chart of days gets a new step seldom.
     let window = Window::of(&Link::of(&request.uri), now_us());
-    let pause_max = PAUSE_MAX.max(Duration::from_micros(window.map_or(0, Window::step_us)));
+    let pause_max = Duration::from_micros(window.map_or(0, Window::step_us))
+        .clamp(PAUSE_MAX, PAUSE_OF_DAYS_MAX);
     let open = Open {
         pause_max,
         console,

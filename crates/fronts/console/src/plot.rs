@@ -70,6 +70,15 @@ pub(crate) fn lines(
             }
         }
     }
+    if OF_GATEWAY.contains(&&*first.name) {
+        // Where it has no point, it has counted nothing.
+        for (step, sum) in groups.values_mut().flat_map(|(_, sums)| sums.iter_mut().enumerate()) {
+            let begin_us = window.first_us() + step as u64 * window.step_us();
+            let time_us = begin_us..window.until_us.min(begin_us + window.step_us());
+            let sum = sum.get_or_insert_default();
+            sum.time_us = time_us.start..time_us.end.max(sum.time_us.end);
+        }
+    }
     let is_counted = is_counted(first);
     let (unit, scale) = match statistic {
         Statistic::Rate if is_counted => (Unit::PerSecond, 1.0),

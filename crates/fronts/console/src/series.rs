@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use synod_telemetry::view::Point;
-use synod_telemetry::{MetricQuery, QueryError, Series, Telemetry};
+use synod_telemetry::{MetricQuery, QueryError, Series, Share, Telemetry};
+
+use crate::window::MINUTE_US;
 
 /// The counts of the gateway, which are not kept while they stay the same.
 pub(crate) const OF_GATEWAY: [&str; 2] = ["synod.requests", "synod.request.duration"];
@@ -24,7 +26,12 @@ pub(crate) fn is_cumulative(series: &Series) -> bool {
 pub(crate) fn read(telemetry: &Telemetry, query: &MetricQuery) -> Result<Vec<Series>, QueryError> {
     let mut all = telemetry.metrics(query)?;
     let since_us = query.since_us.unwrap_or_default();
+    let mut known_us = since_us;
     if query.name.as_deref().is_some_and(|name| OF_GATEWAY.contains(&name)) {
+        // Without a point before, it had counted nothing, unless that point is kept no longer.
+        let oldest_us =
+            telemetry.usage_with_oldest_of(Share::Metrics).oldest_us.unwrap_or_default();
+        known_us = since_us.min(oldest_us.saturating_sub(60 * MINUTE_US));
         for service in BTreeSet::from_iter(all.iter().map(|series| series.service.clone())) {
             let last = MetricQuery {
                 service: Some(service),
@@ -44,11 +51,12 @@ pub(crate) fn read(telemetry: &Telemetry, query: &MetricQuery) -> Result<Vec<Ser
             }
         }
     }
-    begin_at_zero(&mut all, since_us);
+    begin_at_zero(&mut all, known_us);
     Ok(all)
 }
 
-/// Puts a point of zero before each run of a counter that is known to have begun there.
+/// Puts a point of zero before each run of a counter that is known to have begun there. All points since
+/// `since_us` are known.
 fn begin_at_zero(all: &mut [Series], since_us: u64) {
     let mut exports: BTreeMap<(String, String), BTreeSet<u64>> = BTreeMap::new();
     for series in &*all {

@@ -224,6 +224,7 @@ impl AppState {
             needs: job.spec.needs.clone(),
             ports: job.spec.ports.clone(),
             directories: job.directories.clone(),
+            restart_nonce: job.restart_nonce,
             instances: observed.iter().map(report).collect(),
         }
     }

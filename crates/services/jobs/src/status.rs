@@ -75,6 +75,9 @@ pub struct ServiceStatus {
     /// Which directories its instances own, if it has data.
     #[serde(default, with = "crate::format", skip_serializing_if = "is_as_named")]
     pub directories: Directories,
+    /// Advanced by each restart, also one for edited files.
+    #[serde(default)]
+    pub restart_nonce: u64,
     /// The instances by slot, then by age.
     pub instances: Vec<InstanceReport>,
 }

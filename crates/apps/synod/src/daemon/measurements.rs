@@ -12,6 +12,7 @@ use opentelemetry_proto::tonic::metrics::v1::{
 };
 use synod_agent::{InstanceUsage, UsageReader};
 use synod_proxy::{LATENCY_BOUNDS_US, Served, View};
+use synod_task::Tasks;
 use synod_telemetry::{Batch, Source, Telemetry};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -20,14 +21,17 @@ use super::request_spans::{app_and_service, number, text};
 /// A week of it has room beside what services measure.
 const EVERY: Duration = Duration::from_secs(30);
 
-/// Measures for ever.
-pub(super) async fn run(view: Arc<View>, usages: UsageReader, telemetry: Telemetry) {
+/// Measures until `tasks` are cancelled, and then keeps the last counts.
+pub(super) async fn run(view: Arc<View>, usages: UsageReader, telemetry: Telemetry, tasks: Tasks) {
     let began_ns = now_ns();
     let mut told = SystemTime::UNIX_EPOCH;
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
+        let ends = tokio::select! {
+         _ = ticks.tick() => false,
+         () = tasks.cancelled() => true,
+        };
         let served = view.traffic();
         // While nobody asks for anything, the last counts hold.
         if served.until != told {
@@ -36,6 +40,9 @@ pub(super) async fn run(view: Arc<View>, usages: UsageReader, telemetry: Telemet
                 let (app, name) = app_and_service(&service[0].service);
                 keep(&telemetry, [app, name, ""], requests(service, began_ns, now_ns()));
             }
+        }
+        if ends {
+            return;
         }
         let reader = usages.clone();
         let Ok(Ok((_, running))) = tokio::task::spawn_blocking(move || reader.read()).await else {

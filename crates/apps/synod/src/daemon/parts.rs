@@ -120,8 +120,9 @@ impl Parts {
         let slow_writes = slow_writes::run(cluster, kept.sockets(), telemetry.clone());
         tasks.spawn(TaskKind::lasting("slow-writes"), slow_writes);
         let usages = UsageReader::new(data_dir.path());
-        let measured = measurements::run(Arc::clone(view), usages.clone(), telemetry.clone());
-        tasks.spawn(TaskKind::lasting("measurements"), measured);
+        let measured =
+            measurements::run(Arc::clone(view), usages.clone(), telemetry.clone(), tasks.clone());
+        tasks.spawn(TaskKind::lasting("measurements").waits(), measured);
         let fronts = tasks.child();
         let shown = synod_console::Parts {
             data_dir: data_dir.path().to_owned(),

@@ -159,10 +159,10 @@ fn changes(
         let (old, new) = (before.map(versions).unwrap_or_default(), versions(after));
         // Edited files and other values of variables replace instances, and leave the version.
         let is_replaced = |name: &str| {
-            let own = |status: &AppStatus| status.services.iter().position(|one| one.name == name);
-            let known = before.and_then(|before| Some(&before.services[own(before)?]));
-            known.zip(own(after)).and_then(|(known, at)| asked(known, &after.services[at]))
-                == Some("restarted")
+            let nonce = |status: &AppStatus| {
+                status.services.iter().find(|one| one.name == name).map(|one| one.restart_nonce)
+            };
+            before.and_then(nonce) != nonce(after)
         };
         let gone = old
             .keys()
@@ -289,6 +289,7 @@ mod tests {
             needs: Vec::new(),
             ports: Vec::new(),
             directories: Default::default(),
+            restart_nonce: 0,
             instances: vec![InstanceReport { instance, status: None }],
         };
         AppStatus {
@@ -351,7 +352,7 @@ mod tests {
             told(Some(&one), Some(&again)),
             [(9, "restarted".to_owned(), "web was restarted".to_owned())]
         );
-        again.generation = 2;
+        (again.generation, again.services[0].restart_nonce) = (2, 1);
         assert_eq!(told(Some(&one), Some(&again))[0].2, "shop was applied; changed: web");
         assert_eq!(
             told(Some(&one), None),

@@ -55,16 +55,9 @@ fn thinned_metrics_have_the_last_point_of_each_step_and_instance() {
         for instance in ["web-0-1", "web-1-1"] {
             let point =
                 NumberDataPoint { time_unix_nano: at_us * 1000, ..NumberDataPoint::default() };
-            let sum =
-                Sum { data_points: vec![point], aggregation_temporality: 1, is_monotonic: true };
-            let metric =
-                Metric { name: "visits".into(), data: Some(Data::Sum(sum)), ..Metric::default() };
-            let scope_metrics =
-                vec![ScopeMetrics { metrics: vec![metric], ..ScopeMetrics::default() }];
             let from =
                 Source { app: "shop".into(), service: "web".into(), instance: instance.into() };
-            let all = ResourceMetrics { scope_metrics, ..ResourceMetrics::default() };
-            assert_eq!(telemetry.take(Some(&from), Batch::Metrics(vec![all])).rejected, 0);
+            assert_eq!(telemetry.take(Some(&from), visits(point, 1)).rejected, 0);
         }
     }
     let series = telemetry.metrics(&MetricQuery { step_us: 10, ..MetricQuery::default() }).unwrap();
@@ -74,4 +67,25 @@ fn thinned_metrics_have_the_last_point_of_each_step_and_instance() {
     assert!(series[0].is_monotonic && series[0].is_delta);
     assert_eq!(telemetry.instruments("shop").unwrap(), ["visits"]);
     assert!(telemetry.instruments("bank").unwrap().is_empty());
+}
+
+#[test]
+fn thinning_keeps_the_last_point_before_a_counter_begins_anew() {
+    let directory = tempfile::tempdir().unwrap();
+    let telemetry = open(directory.path());
+    for (began_us, at_us) in [(1, 2), (1, 3), (4, 5), (4, 6)] {
+        let (start_time_unix_nano, time_unix_nano) = (began_us * 1000, at_us * 1000);
+        let point =
+            NumberDataPoint { start_time_unix_nano, time_unix_nano, ..NumberDataPoint::default() };
+        take(&telemetry, visits(point, 2));
+    }
+    let series = telemetry.metrics(&MetricQuery { step_us: 10, ..MetricQuery::default() }).unwrap();
+    assert_eq!(Vec::from_iter(series[0].points.iter().map(|point| point.at_us)), [3, 6]);
+}
+
+fn visits(point: NumberDataPoint, aggregation_temporality: i32) -> Batch {
+    let sum = Sum { data_points: vec![point], aggregation_temporality, is_monotonic: true };
+    let metric = Metric { name: "visits".into(), data: Some(Data::Sum(sum)), ..Metric::default() };
+    let scope_metrics = vec![ScopeMetrics { metrics: vec![metric], ..ScopeMetrics::default() }];
+    Batch::Metrics(vec![ResourceMetrics { scope_metrics, ..ResourceMetrics::default() }])
 }

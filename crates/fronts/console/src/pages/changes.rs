@@ -175,7 +175,10 @@ async fn events(
     let (mut events, deployed) = asked.await?;
     let is_cut = events.len() == limit;
     let first_us = events.first().map_or(u64::MAX, |event| event.at_us);
-    events.splice(..0, deployed.into_iter().filter(|event| event.at_us < first_us));
+    // A list of pages would have a gap before them; it looks further back instead.
+    let is_added =
+        |event: &Event| event.at_us < first_us && (since_us.is_some() || limit == LOOKED_AT_MAX);
+    events.splice(..0, deployed.into_iter().filter(is_added));
     let is_about = |event: &Event, service| {
         let changed = event.text.split_once("changed: ").filter(|_| event.kind == "deployed");
         event.service.is_some()

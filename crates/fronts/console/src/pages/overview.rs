@@ -54,13 +54,14 @@ pub(super) struct Step {
     pub(super) more: Option<(Link, &'static str)>,
 }
 
-pub(super) async fn show(console: Console, frame: Frame) -> Page {
+pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
     frame.needs_app()?;
     let app = console.jobs.app(&frame.app).await?;
     let traffic = Traffic::read(&console, &frame.app, frame.window).await?;
     let rows = services::rows(&frame, &traffic);
     let heads = console.versions.heads(&frame.app);
     let (causes, unknown) = causes(&console, &frame, &rows).await?;
+    frame.is_live |= unknown.is_some();
     let (causes, others): (Vec<_>, Vec<_>) = causes
         .into_iter()
         .partition(|cause| cause.app.as_ref().is_none_or(|app| *app == frame.app));
