@@ -18,7 +18,7 @@ from console_stage import Stage, origin, staged, window
 from playwright.sync_api import Browser, Page
 
 ROUNDS = 5
-WATCHED_SECONDS = 60
+WATCHED_SECONDS = 40
 TRACE = "ab" * 16
 LARGE = f"""
 app = "large"
@@ -90,7 +90,7 @@ def drawn_ms(page: Page, address: str, *selectors: str) -> list[float]:
 
 def cpu_percent(stage: Stage, page: Page) -> float:
     """What the daemon takes of one core."""
-    pid = json.loads(stage.synod("daemon", "status", "--output", "json"))["pid"]
+    pid = json.loads(stage.synod("daemon", "status", "--output", "json"))["health"]["pid"]
 
     def seconds() -> float:
         fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
@@ -105,6 +105,14 @@ def measure(stage: Stage, browser: Browser) -> None:
     stage.up()
     page, link = window(browser), stage.link()
     page.goto(link)
+    (stage.folder / "large.toml").write_text(LARGE)
+    stage.synod("up", "--detach", "large.toml")
+    first, whole = drawn_ms(page, f"{origin(link)}/trace?app=large&id={TRACE}", ".span[aria-current]", "#span")
+    print(f"{page.locator('.span [data-row]').count()} spans: the first in {first:.0f} ms, all in {whole:.0f} ms")
+    first, whole = drawn_ms(page, f"{origin(link)}/logs?app=large", ".rows div", "[data-read=whole]")
+    print(f"{page.locator('.count').inner_text().split(', ')[0]}: the newest in {first:.0f} ms, all in {whole:.0f} ms")
+    print(f"  the longest frame while they are scrolled: {page.evaluate(SCROLLED):.0f} ms")
+    stage.synod("down", "large")
     with stage.load(per_second=10):
         page.goto("about:blank")
         closed = cpu_percent(stage, page)
@@ -116,13 +124,6 @@ def measure(stage: Stage, browser: Browser) -> None:
         page.wait_for_load_state()
         ready = page.evaluate("performance.getEntriesByType('navigation')[0].loadEventEnd")
         print(f"the first page: {page.evaluate(BYTES) / 1000:.0f} KB, drawn in {first:.0f} ms, usable in {ready:.0f} ms")
-    (stage.folder / "large.toml").write_text(LARGE)
-    stage.synod("up", "--detach", "large.toml")
-    first, whole = drawn_ms(page, f"{origin(link)}/trace?app=large&id={TRACE}", ".span[aria-current]", "#span")
-    print(f"{page.locator('.span [data-row]').count()} spans: the first in {first:.0f} ms, all in {whole:.0f} ms")
-    first, whole = drawn_ms(page, f"{origin(link)}/logs?app=large", ".rows div", "[data-read=whole]")
-    print(f"{page.locator('.count').inner_text().split(', ')[0]}: the newest in {first:.0f} ms, all in {whole:.0f} ms")
-    print(f"  the longest frame while they are scrolled: {page.evaluate(SCROLLED):.0f} ms")
 
 
 def photograph(stage: Stage, browser: Browser, folder: Path) -> None:

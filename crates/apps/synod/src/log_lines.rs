@@ -10,7 +10,17 @@ use crate::terminal::{Terminal, Tone, printable};
 
 /// Starts the stream of log lines.
 pub(crate) async fn open(client: &Client, query: &LogQuery) -> Result<Lines> {
-    let LogQuery { app, services, instance, since_ms, filter, tail, follow, whole: _ } = query;
+    let LogQuery {
+        app,
+        services,
+        instance,
+        since_ms,
+        filter,
+        tail,
+        follow,
+        whole: _,
+        gathering: _,
+    } = query;
     let mut path = format!("/v1/apps/{app}/logs?follow={follow}");
     if !services.is_empty() {
         path.push_str(&format!("&service={}", services.join(",")));

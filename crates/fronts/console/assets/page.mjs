@@ -149,7 +149,7 @@ export function start() {
     const link = around(event, "a[href^='/']:not([download], [target])");
     if (!link || event.defaultPrevented || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
     event.preventDefault();
-    const stay = link.matches("[data-stay], .time a");
+    const stay = link.matches("[data-stay], [data-row], .time a");
     go(link.getAttribute("href") ?? "", { stay });
   });
   document.addEventListener("submit", (event) => {

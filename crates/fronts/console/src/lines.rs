@@ -35,7 +35,7 @@ const FIRST_LINES: usize = 200;
 /// Characters of a line; a download has all.
 const TEXT_MAX: usize = 4000;
 const ROWS_PER_EVENT: usize = 2000;
-/// New lines are sent together for so long.
+/// New lines are read together for so long.
 const GATHERING: Duration = Duration::from_millis(250);
 /// Records of SDKs are looked for so often, among those of the last half minute.
 const RECORDS_EVERY: Duration = Duration::from_secs(2);
@@ -153,11 +153,15 @@ struct Past {
 impl Feed {
     async fn run(&mut self) -> Result<(), Trouble> {
         let began_us = now_us();
+        // Its reader works while the first lines are sent.
+        let all = self.console.logs.query(self.query.clone())?;
         // With conditions, the last few take as long to find as all.
         if self.query.tail.is_some() && self.query.filter == LogFilter::default() {
-            self.send_past(Some(FIRST_LINES)).await?;
+            let tail = Some(FIRST_LINES);
+            self.send_past(self.console.logs.query(LogQuery { tail, ..self.query.clone() })?, tail)
+                .await?;
         }
-        let mut past = self.send_past(self.query.tail).await?;
+        let mut past = self.send_past(all, self.query.tail).await?;
         if past.is_cut {
             self.send("trouble", "More lines follow these. Narrow the search, or download them.")
                 .await;
@@ -168,6 +172,7 @@ impl Feed {
             since_ms,
             tail: None,
             follow: true,
+            gathering: GATHERING,
             ..self.query.clone()
         })?;
         let mut records_due = Instant::now() + RECORDS_EVERY;
@@ -178,7 +183,7 @@ impl Feed {
             {
                 let Some(line) = line? else { return Ok(()) };
                 if past.ends_us.get(&line.instance).is_none_or(|end_us| line.at_us > *end_us) {
-                    due = due.min(Instant::now() + GATHERING);
+                    due = due.min(Instant::now() + GATHERING / 10);
                     rows.push(row(&line));
                     past.remember(line);
                 }
@@ -195,14 +200,20 @@ impl Feed {
     }
 
     /// Sends a whole list.
-    async fn send_past(&mut self, tail: Option<usize>) -> Result<Past, Trouble> {
+    async fn send_past(
+        &mut self,
+        mut lines: LogLines,
+        tail: Option<usize>,
+    ) -> Result<Past, Trouble> {
         self.seen.clear();
         let mut records = self.records(0).await?;
         if let Some(oldest) = records.first().filter(|_| records.len() >= RECORDS_MAX) {
             self.send("note", format!("What SDKs logged is shown from {} on.", At(oldest.at_us)))
                 .await;
         }
-        let mut lines = self.console.logs.query(LogQuery { tail, ..self.query.clone() })?;
+        self.send("begin", "list").await;
+        // Without records between them, rows need not wait for the rest.
+        let (is_merged, mut count) = (!records.is_empty(), 0);
         let (mut past, mut rows) = (Past::default(), Vec::new());
         while !past.is_cut
             && let Some(line) = lines.next().await?
@@ -213,7 +224,11 @@ impl Feed {
                 Some(end_us) => *end_us = line.at_us,
                 None => drop(past.ends_us.insert(line.instance.clone(), line.at_us)),
             }
-            past.is_cut = tail.is_none() && rows.len() >= LINES_MAX;
+            if !is_merged && rows.len() == ROWS_PER_EVENT {
+                self.send_rows(&Vec::from_iter(rows.drain(..).map(|(_, row)| row))).await;
+            }
+            count += 1;
+            past.is_cut = tail.is_none() && count >= LINES_MAX;
             past.remember(line);
         }
         if !records.is_empty() {
@@ -226,7 +241,6 @@ impl Feed {
             rows.extend(lines.map(|line| (line.at_us, row(&line))));
             rows.sort_by_key(|(at_us, _)| *at_us);
         }
-        self.send("begin", "list").await;
         self.send_rows(&Vec::from_iter(rows.into_iter().map(|(_, row)| row))).await;
         self.send("ready", if tail == Some(FIRST_LINES) { "part" } else { "whole" }).await;
         Ok(past)

@@ -135,5 +135,5 @@ async fn changed(watch: &mut Option<Watch>) {
             Err(_) => *watch = None,
         }
     }
-    pending().await
+    pending::<()>().await;
 }

@@ -1,5 +1,7 @@
 //! What instances printed.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::response::Response;
 use serde::Deserialize;
@@ -57,6 +59,7 @@ pub(crate) async fn read(
         tail: query.tail,
         follow: query.follow,
         whole: false,
+        gathering: Duration::ZERO,
     };
     let lines = api.logs().query(query).map_err(|error| {
         Problem::new(Kind::Internal, format!("the logs cannot be read: {error}"))

@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use synod_sys::directory::DirectoryWatch;
 use tokio::sync::mpsc;
@@ -39,6 +40,8 @@ pub struct LogQuery {
     pub follow: bool,
     /// Whether a line whose beginning came before its end was there comes again at its end, whole.
     pub whole: bool,
+    /// While following, how long lines may wait to be read together with those that come after them.
+    pub gathering: Duration,
 }
 
 impl LogQuery {
@@ -155,6 +158,7 @@ impl Merge {
             }
             let watch = self.watch.as_ref().expect("the loop's condition");
             watch.wait(ended.as_fd(), None)?;
+            std::thread::sleep(self.query.gathering);
             if to.is_closed() {
                 return Ok(());
             }

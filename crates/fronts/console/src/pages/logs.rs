@@ -39,7 +39,7 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
     let asked = frame.here().without("range").without("until").with("since", since);
     render(&Logs {
         narrowed: narrowed.into_iter().filter_map(|(words, name)| Some((words?, name))).collect(),
-        asked: asked,
+        asked,
 
         frame,
         services,

@@ -66,14 +66,17 @@ struct Row<'a> {
     said: Vec<Said>,
 }
 
+/// Names and values.
+type Pairs = Vec<(String, String)>;
+
 struct Chosen<'a> {
     span: &'a Span,
     began: At,
     took: Figure,
     failure: Option<String>,
-    attributes: Vec<(String, String)>,
+    attributes: Pairs,
     /// The name, the time within the span, and the attributes of each.
-    events: Vec<(&'a str, Figure, Vec<(String, String)>)>,
+    events: Vec<(&'a str, Figure, Pairs)>,
     /// What its instance printed or logged meanwhile without naming any trace, each with its colour.
     nearby: Vec<(&'static str, String)>,
     change: Option<Head>,
@@ -271,7 +274,7 @@ impl<'a> Chosen<'a> {
     }
 }
 
-fn pairs(attributes: &Map<String, Value>) -> Vec<(String, String)> {
+fn pairs(attributes: &Map<String, Value>) -> Pairs {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     attributes.iter().map(|(name, value)| (name.clone(), text(value))).collect()
 }
