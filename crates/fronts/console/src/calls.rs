@@ -285,7 +285,9 @@ impl Seen {
                 |kind| if all[kind] > 0.0 { counted[kind] * own[kind] / all[kind] } else { 0.0 },
             )
         };
-        self.figures(traffic, part(&course.now), part(&course.all())[1])
+        // A rare caller may have no share of the newest traces, and has made at least the calls that were seen.
+        let (now, seen) = (part(&course.now), self.since([traffic.now().start; 2]));
+        self.figures(traffic, [0, 1].map(|kind| now[kind].max(seen[kind])), part(&course.all())[1])
     }
 
     /// Calls that nobody has counted, as often as they are in the newest traces of their caller.
