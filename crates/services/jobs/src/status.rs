@@ -75,8 +75,8 @@ pub struct ServiceStatus {
     /// Which directories its instances own, if it has data.
     #[serde(default, with = "crate::format", skip_serializing_if = "is_as_named")]
     pub directories: Directories,
-    /// Advanced by each restart, also one for edited files.
-    #[serde(default)]
+    /// Advanced by each restart, also one for edited files. It is no part of an answer.
+    #[serde(skip)]
     pub restart_nonce: u64,
     /// The instances by slot, then by age.
     pub instances: Vec<InstanceReport>,
