@@ -18,6 +18,7 @@ mod float;
 mod id;
 mod intake;
 mod names;
+mod quantile;
 mod query;
 mod rows;
 mod search;
@@ -32,6 +33,7 @@ mod writer;
 
 pub use event::Event;
 pub use id::{NoId, SpanId, TraceId};
+pub use quantile::quantile;
 pub use query::{EventQuery, LogQuery, MetricQuery, QueryError, Status, TraceQuery};
 pub use source::{Batch, Source, Taken};
 pub use telemetry::{OpenError, Options, Share, Telemetry, Usage};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use synod_telemetry::Series;
 use synod_telemetry::view::Point;
+use synod_telemetry::{Series, quantile};
 
 use crate::figure::Unit;
 use crate::series::{OF_GATEWAY, is_counted};
@@ -101,19 +101,6 @@ pub(crate) fn lines(
         (name, sums.iter().map(|sum| Some(value(sum.as_ref()?, bounds)? * scale)).collect())
     });
     (unit, lines.collect())
-}
-
-/// The value below which a share of the measurements lie, as far as buckets with these upper bounds tell.
-pub(crate) fn quantile(share: f64, buckets: &[f64], bounds: &[f64]) -> Option<f64> {
-    let all: f64 = buckets.iter().sum();
-    let (mut below, mut from) = (0.0, bounds.first().map_or(0.0, |first| first.min(0.0)));
-    for (count, bound) in buckets.iter().zip(bounds) {
-        if *count > 0.0 && below + count >= all * share {
-            return Some(from + (bound - from) * (all * share - below) / count);
-        }
-        (below, from) = (below + count, *bound);
-    }
-    (all > 0.0).then_some(from)
 }
 
 impl Sum {

@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use synod_proxy::{LATENCY_BOUNDS_US, Lately, SLICE_US, Served, is_failure};
-use synod_telemetry::{MetricQuery, Series};
+use synod_telemetry::{MetricQuery, Series, quantile};
 
 use crate::chart::{Chart, Line, Mark};
 use crate::console::Console;
 use crate::figure::{Figure, Unit};
-use crate::plot::quantile;
 use crate::series;
 use crate::trouble::Trouble;
 use crate::window::{MINUTE_US, SECOND_US, Window};

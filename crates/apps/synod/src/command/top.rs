@@ -204,20 +204,11 @@ fn rounded(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }
 
-/// The latency that this share of the answers kept, in milliseconds: as exact as the bounds, between which answers are
-/// taken to be spread evenly.
+/// The latency that this share of the answers kept, in milliseconds.
 fn quantile(share: f64, latencies: &[u64], bounds_us: &[u64]) -> Option<f64> {
-    let all: u64 = latencies.iter().sum();
-    let wanted = all as f64 * share;
-    let (mut below, mut from) = (0.0, 0.0);
-    for (count, bound) in latencies.iter().zip(bounds_us) {
-        let (count, bound) = (*count as f64, *bound as f64 / 1e3);
-        if count > 0.0 && below + count >= wanted {
-            return Some(from + (bound - from) * (wanted - below) / count);
-        }
-        (below, from) = (below + count, bound);
-    }
-    (all > 0).then_some(from)
+    let buckets: Vec<_> = latencies.iter().map(|count| *count as f64).collect();
+    let bounds_ms: Vec<_> = bounds_us.iter().map(|bound| *bound as f64 / 1e3).collect();
+    synod_telemetry::quantile(share, &buckets, &bounds_ms)
 }
 
 #[cfg(test)]
