@@ -21,3 +21,13 @@ pub struct Event {
     /// What happened, for people.
     pub text: String,
 }
+
+impl Event {
+    /// Whether it is about a service. A deployment lists those that it has changed.
+    #[must_use]
+    pub fn is_about(&self, service: &str) -> bool {
+        let changed = self.text.split_once("changed: ").filter(|_| self.kind == "deployed");
+        self.service.as_deref() == Some(service)
+            || changed.is_some_and(|(_, names)| names.split(", ").any(|name| name == service))
+    }
+}

@@ -179,12 +179,7 @@ async fn events(
     let is_added =
         |event: &Event| event.at_us < first_us && (since_us.is_some() || limit == LOOKED_AT_MAX);
     events.splice(..0, deployed.into_iter().filter(is_added));
-    let is_about = |event: &Event, service| {
-        let changed = event.text.split_once("changed: ").filter(|_| event.kind == "deployed");
-        event.service.is_some()
-            || changed.is_some_and(|(_, names)| names.split(", ").any(|name| name == service))
-    };
-    events.retain(|event| service.is_none_or(|service| is_about(event, service)));
+    events.retain(|event| service.is_none_or(|service| event.is_about(service)));
     Ok((events, is_cut))
 }
 

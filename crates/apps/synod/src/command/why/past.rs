@@ -52,7 +52,7 @@ impl Past {
         service.crashes = crashes(service, &self.exited);
         service.stops = stops(service, &self.stopped, &self.ready)?;
         let changes = self.deployed.iter().chain(&self.restarted).chain(&self.stopped);
-        let changes = changes.filter(|event| is_about(event, &service.summary.service));
+        let changes = changes.filter(|event| event.is_about(&service.summary.service));
         let changed_ms = changes.map(|event| event.at_us / 1000).max().unwrap_or_default();
         service.lately_ms = service.lately_ms.max(changed_ms);
         if has_ended_silently(service, lines, changed_ms) {
@@ -109,19 +109,12 @@ fn failing_since_ms(service: &Service, exits: &[Event]) -> Option<u64> {
     exits.nth(before).map(|event| event.at_us / 1000)
 }
 
-/// Whether an event is about the service. A deployment lists those that it has changed.
-fn is_about(event: &Event, service: &str) -> bool {
-    let changed = event.text.split_once("changed: ").filter(|_| event.kind == "deployed");
-    event.service.as_deref() == Some(service)
-        || changed.is_some_and(|(_, names)| names.split(", ").any(|name| name == service))
-}
-
 /// The ends that were failures. The timeline has the last one a second late, so the instances are asked, too.
 fn crashes(service: &Service, exits: &[Event]) -> Vec<Crash> {
     let name = &service.summary.service;
     let told = exits
         .iter()
-        .filter(|exit| is_about(exit, name) && !exit.text.contains("ended as it should"));
+        .filter(|exit| exit.is_about(name) && !exit.text.contains("ended as it should"));
     let told = told.map(|exit| Crash { at_ms: exit.at_us / 1000, text: exit.text.clone() });
     let last = service.instances.iter().flat_map(|(instance, status)| {
         let own = status.as_ref().and_then(|status| status.exit.as_ref());
@@ -137,7 +130,7 @@ fn crashes(service: &Service, exits: &[Event]) -> Vec<Crash> {
 /// From each stop until an instance was ready again.
 fn stops(service: &Service, stopped: &[Event], ready: &[Event]) -> Result<Vec<Range<u64>>> {
     let times = |events: &[Event]| -> Vec<u64> {
-        let own = events.iter().filter(|event| is_about(event, &service.summary.service));
+        let own = events.iter().filter(|event| event.is_about(&service.summary.service));
         own.map(|event| event.at_us / 1000).collect()
     };
     let ready = times(ready);
