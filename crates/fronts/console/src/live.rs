@@ -108,6 +108,7 @@ impl Open {
                 }
             })
             .await;
+            // Instances may change without end. A rest of ten renderings keeps the page to a tenth of a core then.
             sleep(self.pause / PAUSES_PER_RENDERING * 10).await;
         }
     }

@@ -158,6 +158,7 @@ impl Merge {
             }
             let watch = self.watch.as_ref().expect("the loop's condition");
             watch.wait(ended.as_fd(), None)?;
+            // Each round lists all directories of the app, so a timer bounds how often a busy one causes that.
             std::thread::sleep(self.query.gathering);
             if to.is_closed() {
                 return Ok(());
