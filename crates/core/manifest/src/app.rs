@@ -235,7 +235,7 @@ pub struct Route {
     pub path: String,
     /// Where requests go, by weight.
     pub to: Vec<RouteTarget>,
-    /// How long an answer may take to begin, and then be silent.
+    /// How long a request may take as a whole. The [default](crate::ROUTE_TIMEOUT) limits only silence.
     pub timeout: Duration,
 }
 

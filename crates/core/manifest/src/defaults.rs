@@ -25,7 +25,8 @@ pub(crate) const BUILD_TIMEOUT: Duration = seconds(600);
 pub(crate) const BUILD_TIMEOUT_RANGE: RangeInclusive<Duration> = seconds(1)..=DAY;
 
 pub(crate) const ROUTE_PATH: &str = "/";
-pub(crate) const ROUTE_TIMEOUT: Duration = seconds(30);
+/// The `timeout` of a route that states none.
+pub const ROUTE_TIMEOUT: Duration = seconds(30);
 pub(crate) const ROUTE_TIMEOUT_RANGE: RangeInclusive<Duration> = ms(1)..=DAY;
 pub(crate) const ROUTE_WEIGHT: u32 = 1;
 pub(crate) const ROUTE_WEIGHT_RANGE: RangeInclusive<u32> = 0..=10_000;

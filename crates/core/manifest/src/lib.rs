@@ -57,6 +57,7 @@ pub use app::{
     ProbeAction, Protocol, Restart, Retention, Route, RouteTarget, Saga, SagaStep, Schedule,
     Service, StartAt, Stop, Subscription, UpdateOrder,
 };
+pub use defaults::ROUTE_TIMEOUT;
 pub use duration::parse_duration;
 pub use env_file::{EnvFileError, parse_env_file};
 pub use expand::expand;

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use thiserror::Error;
 
@@ -153,8 +152,8 @@ pub struct Route {
     /// The path prefix it answers to, by whole segments.
     pub path: String,
     pub targets: Vec<Target>,
-    /// How long an answer may take to begin, and then be silent; `None` for as long as both sides like.
-    pub timeout: Option<Duration>,
+    /// `None` for as long as both sides like.
+    pub timeout: Option<crate::Timeout>,
 }
 
 impl Route {

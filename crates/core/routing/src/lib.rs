@@ -30,7 +30,9 @@ mod refusal;
 mod replacement;
 mod stream;
 mod table;
+mod timeout;
 mod trace_context;
+mod window_check;
 
 pub use answer_framing::{AnswerFraming, FramingFault};
 pub use caller::is_neighbour;
@@ -46,9 +48,11 @@ pub use header::{
 };
 pub use host::Host;
 pub use inspector::{Inspector, Next};
-pub use path::{as_matched, is_below, normalize, with_decoded_slashes};
+pub use path::{as_forwarded, as_matched, is_below, normalize, with_decoded_slashes};
 pub use refusal::Refusal;
 pub use replacement::Absentee;
 pub use stream::{is_endless, is_stream};
 pub use table::Table;
+pub use timeout::Timeout;
 pub use trace_context::TraceContext;
+pub use window_check::WindowCheck;

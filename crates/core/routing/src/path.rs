@@ -1,12 +1,15 @@
-//! One spelling per path, before anything is matched and before anything is forwarded.
+//! One spelling per path, before anything is matched.
 //!
 //! The trouble: `/a/../admin`, `/a/%2e%2e/admin`, `//admin`, `/a\..\admin`, `/a/..;x/admin` and
 //! `/%61dmin` all reach `/admin` in some back end, so a rule for `/admin` must see that path. The
-//! remedy is to rewrite once and use the result everywhere: percent-encoded unreserved characters
+//! remedy is to match by one spelling: percent-encoded unreserved characters
 //! are decoded and other escapes get upper-case digits (RFC 3986 §6.2.2), `\` becomes `/`, the
 //! slashes that a path begins with become one, and dot segments are resolved without leaving the root
 //! (§5.2.4), where a segment's `;parameters` do not hide its dots, nor a run of slashes what lies above.
 //! What has no safe reading is refused: `%5C`, `%00`, a broken escape, a fragment.
+//!
+//! The back end gets the same segments with their escapes as they came, since a signature may cover
+//! those: [`as_forwarded`].
 //!
 //! `%2F` is a part of a name to some back ends, as in `/@scope%2Fname`, and a slash to others. It goes on
 //! if neither reading has dot segments, and only if both lead to the same route, for which
@@ -30,21 +33,46 @@ pub fn normalize(path: &str) -> Result<Cow<'_, str>, Refusal> {
     if !matches!(path.as_bytes().first(), Some(b'/' | b'\\')) {
         return Err(Refusal::TargetInvalid);
     }
-    let text = decode(path)?;
+    let out = resolve(&decode(path)?);
+    if with_decoded_slashes(&out).is_some_and(|other| !is_settled(&other)) {
+        return Err(Refusal::EscapeForbidden);
+    }
+    Ok(if out == path { Cow::Borrowed(path) } else { Cow::Owned(out) })
+}
+
+/// The segments of the [normal](normalize) path as `path` spells them. Borrowed when that is `path`.
+///
+/// # Errors
+/// Those of [`normalize`].
+pub fn as_forwarded(path: &str) -> Result<Cow<'_, str>, Refusal> {
+    if let Cow::Borrowed(path) = normalize(path)? {
+        return Ok(Cow::Borrowed(path));
+    }
+    let out = resolve(&path.replace('\\', "/"));
+    Ok(if out == path { Cow::Borrowed(path) } else { Cow::Owned(out) })
+}
+
+/// The path without dot segments, whose dots may be escaped, and with one slash at its beginning.
+fn resolve(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut segments = text.split('/').peekable();
     while let Some(segment) = segments.next() {
         let is_last = segments.peek().is_none();
-        match segment.split(';').next().unwrap_or_default() {
+        let name = segment.split(';').next().unwrap_or_default();
+        let is_any =
+            |spellings: &[&str]| spellings.iter().any(|one| one.eq_ignore_ascii_case(name));
+        match name {
             // An empty name with parameters is a segment of its own, not a doubled slash.
             "" if segment.is_empty() => {
                 if !is_last && !out.is_empty() {
                     out.push('/');
                 }
             }
-            "." => {}
+            _ if is_any(&[".", "%2e"]) => {}
             // Many back ends join slashes before they resolve dots.
-            ".." => out.truncate(out.trim_end_matches('/').rfind('/').unwrap_or(0)),
+            _ if is_any(&["..", ".%2e", "%2e.", "%2e%2e"]) => {
+                out.truncate(out.trim_end_matches('/').rfind('/').unwrap_or(0));
+            }
             _ => {
                 out.push('/');
                 out.push_str(segment);
@@ -55,10 +83,7 @@ pub fn normalize(path: &str) -> Result<Cow<'_, str>, Refusal> {
             out.push('/');
         }
     }
-    if with_decoded_slashes(&out).is_some_and(|other| !is_settled(&other)) {
-        return Err(Refusal::EscapeForbidden);
-    }
-    Ok(if out == path { Cow::Borrowed(path) } else { Cow::Owned(out) })
+    out
 }
 
 /// Whether nothing is left to resolve: no dot segment, and one slash at the beginning.

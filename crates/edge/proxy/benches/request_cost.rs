@@ -127,7 +127,7 @@ async fn proxy(endpoint: SocketAddr) {
         host: HostPattern::parse(host),
         path: path.into(),
         targets: vec![Target { cluster: ClusterIndex(0), weight: 1 }],
-        timeout: Some(Duration::from_secs(30)),
+        timeout: Some(synod_routing::Timeout::Silence(Duration::from_secs(30))),
     };
     let table = Table::new([route("shop.localhost", "/orders"), route("*", "/")]);
     let cluster = Cluster {

@@ -1,8 +1,10 @@
 //! What a request leaves behind for its answer, whatever became of it.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use http::Version;
 use http::header::{self, HeaderValue};
 use http::request::Parts;
 use hyper::body::Incoming;
@@ -10,6 +12,7 @@ use synod_routing::{Cause, Host, is_grpc, is_neighbour};
 
 use crate::answer::Manner;
 use crate::body::{Progress, RequestBody};
+use crate::link::Link;
 use crate::serve::Downstream;
 
 /// How it went with a request so far.
@@ -37,7 +40,9 @@ pub(crate) struct Asked {
     /// The `Content-Type` of a call by gRPC.
     grpc: Option<HeaderValue>,
     /// Whether the next request on the connection begins behind the body.
-    is_http1: bool,
+    pub(crate) is_http1: bool,
+    /// The client's connection, if it speaks HTTP/1.1. HTTP/1.0 has neither interim answers nor chunks.
+    pub(crate) http11: Option<Arc<Link>>,
     /// Whether the client waits for a word before it sends the body, which may then never come.
     pub(crate) is_expecting: bool,
     /// The host that was asked, and whether a proxy did it for somebody. Unknown until the request is
@@ -57,6 +62,7 @@ impl Asked {
             may_be_silent: false,
             grpc: content_type.filter(|media_type| is_grpc(media_type.as_bytes())).cloned(),
             is_http1: downstream.link.is_some(),
+            http11: downstream.link.clone().filter(|_| parts.version == Version::HTTP_11),
             is_expecting: !progress.is_empty() && parts.headers.contains_key(header::EXPECT),
             progress,
             target: None,

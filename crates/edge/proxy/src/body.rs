@@ -17,13 +17,14 @@ use tokio::time::{Instant, timeout};
 
 use crate::answer::cut_off;
 use crate::counters::Held;
+use crate::deadline::Deadline;
 use crate::departure::Departure;
 use crate::expectation::Word;
 use crate::link::Link;
 use crate::pool::Lease;
 use crate::rewind::{Reader, Rewind};
 use crate::sequel::Sequel;
-use crate::silence::Silence;
+use crate::trailing::Trailers;
 
 /// What an error of a body is, in any direction.
 pub(crate) type BodyError = Box<dyn std::error::Error + Send + Sync>;
@@ -34,6 +35,8 @@ pub(crate) struct RequestBody {
     sent: Arc<Mutex<Sent>>,
     /// What to wait for before it is read.
     word: Option<Word>,
+    /// Where its trailers go, if it is sent in chunks.
+    trailers: Option<Trailers>,
 }
 
 enum Inner {
@@ -57,6 +60,8 @@ struct Sent {
 const DROPPED_MAX: usize = 256 * 1024;
 const DROP_TIME: Duration = Duration::from_millis(500);
 
+const TOO_LONG: &str = "it took longer than the route's timeout";
+
 impl RequestBody {
     /// The body, and how to see how far it was sent.
     pub(crate) fn new(incoming: Incoming) -> (Self, Progress) {
@@ -65,12 +70,16 @@ impl RequestBody {
         }
         let sent = Arc::<Mutex<Sent>>::default();
         let inner = Some(Inner::Once(incoming));
-        (Self { inner, sent: Arc::clone(&sent), word: None }, Progress(Some(sent)))
+        (Self { inner, sent: Arc::clone(&sent), word: None, trailers: None }, Progress(Some(sent)))
     }
 
     /// Lets nothing be read of it before `word`.
     pub(crate) fn wait(&mut self, word: Word) {
         self.word = Some(word);
+    }
+
+    pub(crate) fn leave_trailers_in(&mut self, trailers: Option<Trailers>) {
+        self.trailers = trailers;
     }
 
     /// Keeps what is sent of it from now on, if it has never been sent before.
@@ -100,7 +109,7 @@ impl RequestBody {
     }
 
     pub(crate) fn empty() -> Self {
-        Self { inner: None, sent: EMPTY.with(Arc::clone), word: None }
+        Self { inner: None, sent: EMPTY.with(Arc::clone), word: None, trailers: None }
     }
 }
 
@@ -114,7 +123,7 @@ impl Kept {
     /// The whole body once more, unless it is too large. The one before has ended.
     pub(crate) fn again(&self) -> Option<RequestBody> {
         let inner = Some(Inner::Repeatable(self.rewind.again()?));
-        Some(RequestBody { inner, sent: Arc::clone(&self.sent), word: None })
+        Some(RequestBody { inner, sent: Arc::clone(&self.sent), word: None, trailers: None })
     }
 }
 
@@ -164,9 +173,17 @@ impl Body for RequestBody {
             Inner::Once(body) => Pin::new(body).poll_frame(cx),
             Inner::Repeatable(body) => Pin::new(body).poll_frame(cx),
         });
-        let is_end = frame.is_none() || this.is_end_stream();
+        // The library reads no further after trailers, or after the length that was announced.
+        let is_last = |frame: &Frame<Bytes>| {
+            let has_length = this.trailers.is_none() && this.size_hint().exact() == Some(0);
+            frame.is_trailers() || this.is_end_stream() || has_length
+        };
+        let is_end = frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(is_last));
         *this.sent.lock() = Sent { is_ended: is_end, moved: Some(Instant::now()) };
-        Poll::Ready(frame.map(|frame| frame.map(without_forbidden_trailers)))
+        Poll::Ready(match frame {
+            Some(Ok(frame)) => pass_on(frame, this.trailers.as_ref()).map(Ok),
+            end => end,
+        })
     }
 
     fn is_end_stream(&self) -> bool {
@@ -199,6 +216,7 @@ impl ResponseBody {
     }
 }
 
+#[expect(clippy::large_enum_variant, reason = "nearly every answer is the large variant")]
 pub(crate) enum Content {
     /// Made here.
     Own(Option<Bytes>),
@@ -212,12 +230,14 @@ pub(crate) struct UpstreamBody {
     /// Goes back to the pool when the body has ended, and is closed when it is dropped before.
     lease: Option<Lease>,
     progress: Progress,
-    /// Unless it may be silent for as long as it likes.
-    silence: Option<Silence>,
+    /// Unless it may take as long as it likes.
+    deadline: Option<Deadline>,
     /// If it has no end by itself.
     departure: Option<Departure>,
     /// Whether the client is told in trailers that it was cut off.
     has_grpc_trailers: bool,
+    /// Where its trailers go, if it is sent in chunks to a client that accepts them.
+    trailers: Option<Trailers>,
 }
 
 /// Counts a request as in flight until it is dropped.
@@ -239,17 +259,17 @@ impl UpstreamBody {
         inner: Incoming,
         lease: Lease,
         progress: Progress,
-        silence_max: Option<Duration>,
+        deadline: Option<Deadline>,
         departure: Option<Departure>,
     ) -> Self {
-        let silence = silence_max.map(|max| Silence::new(max, progress.clone()));
         let mut this = Self {
             inner,
             lease: Some(lease),
             progress,
-            silence,
+            deadline,
             departure,
             has_grpc_trailers: false,
+            trailers: None,
         };
         if this.inner.is_end_stream() {
             this.end();
@@ -260,6 +280,10 @@ impl UpstreamBody {
     /// For an answer by gRPC over HTTP/2.
     pub(crate) fn with_grpc_trailers(self) -> Self {
         Self { has_grpc_trailers: true, ..self }
+    }
+
+    pub(crate) fn leave_trailers_in(&mut self, trailers: Trailers) {
+        self.trailers = Some(trailers);
     }
 
     fn end(&mut self) {
@@ -280,15 +304,21 @@ impl UpstreamBody {
                 sequel.cut_off(reason);
             }
         };
+        let is_spent = self.deadline.as_ref().is_some_and(Deadline::is_spent);
         match Pin::new(&mut self.inner).poll_frame(cx) {
+            Poll::Ready(Some(Ok(_))) | Poll::Pending if is_spent => {
+                self.lease = None;
+                tell(&TOO_LONG);
+                Poll::Ready(Some(Err(TOO_LONG.into())))
+            }
             Poll::Ready(Some(Ok(frame))) => {
-                if let Some(silence) = &mut self.silence {
-                    silence.is_broken();
+                if let Some(deadline) = &mut self.deadline {
+                    deadline.note_progress();
                 }
-                if self.inner.is_end_stream() {
+                if frame.is_trailers() || self.inner.is_end_stream() {
                     self.end();
                 }
-                Poll::Ready(Some(Ok(without_forbidden_trailers(frame))))
+                Poll::Ready(pass_on(frame, self.trailers.as_ref()).map(Ok))
             }
             // What the program itself says of the end is passed on.
             Poll::Ready(Some(Err(error))) if self.has_grpc_trailers && !is_reset(&error) => {
@@ -312,10 +342,11 @@ impl UpstreamBody {
                     self.lease = None;
                     return Poll::Ready(None);
                 }
-                let Some(silence) = &mut self.silence else { return Poll::Pending };
-                ready!(silence.poll_over(cx));
+                let Some(deadline) = &mut self.deadline else { return Poll::Pending };
+                ready!(deadline.poll_over(cx));
                 self.lease = None;
-                let reason = "nothing moved for too long";
+                let reason =
+                    if deadline.is_spent() { TOO_LONG } else { "nothing moved for too long" };
                 tell(&reason);
                 Poll::Ready(Some(Err(reason.into())))
             }
@@ -360,6 +391,14 @@ impl Body for ResponseBody {
 fn is_reset(error: &hyper::Error) -> bool {
     let source = std::error::Error::source(error).and_then(|source| source.downcast_ref());
     source.is_some_and(h2::Error::is_reset)
+}
+
+/// The frame for the library. `None` ends a chunked body, whose trailers its connection writes.
+fn pass_on(frame: Frame<Bytes>, chunked: Option<&Trailers>) -> Option<Frame<Bytes>> {
+    let frame = without_forbidden_trailers(frame);
+    let Some((trailers, chunked)) = frame.trailers_ref().zip(chunked) else { return Some(frame) };
+    chunked.leave(trailers);
+    None
 }
 
 fn without_forbidden_trailers(frame: Frame<Bytes>) -> Frame<Bytes> {

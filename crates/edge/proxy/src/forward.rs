@@ -3,17 +3,17 @@
 use std::fmt::Display;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::header::{self, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
+use http_body::Body;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use synod_routing::{
-    Cause, ClusterIndex, Host, Listener, Protocol, Refusal, as_matched, has_grpc_trailers,
-    is_endless, is_stream,
+    Cause, ClusterIndex, Host, Listener, Protocol, Refusal, Timeout, as_matched, has_grpc_trailers,
+    is_endless, is_stream, normalize,
 };
 use tokio::time::Instant;
 
@@ -21,7 +21,8 @@ use crate::abandoned::Abandoned;
 use crate::answer::answer;
 use crate::asked::Asked;
 use crate::body::{Content, InFlight, Kept, RequestBody, ResponseBody, UpstreamBody};
-use crate::expectation::wait_for_word;
+use crate::deadline::Deadline;
+use crate::expectation::hear_interim;
 use crate::hold::{Failed, Hope, Wait, take_patience};
 use crate::index;
 use crate::link::Upgrade;
@@ -72,6 +73,7 @@ pub(crate) async fn forward(
     // After an accepted upgrade this changes nothing.
     if let Some(link) = &downstream.link {
         link.answer_upgrade(number, Upgrade::Declined);
+        link.interim.finish(number).await;
     }
     downstream.counters.answered(status);
     if status >= 500 {
@@ -172,20 +174,20 @@ async fn handle(
     };
     let is_stream = asks_for_stream(&parts.headers);
     asked.may_be_silent = is_stream && !parts.headers.contains_key(GRPC_TIMEOUT);
-    let silence_max = way.timeout.filter(|_| !is_stream);
     let progress = asked.progress.clone();
+    let timeout = way.timeout.filter(|_| !is_stream);
+    let deadline = timeout.and_then(|timeout| Deadline::new(timeout, begun.begun, &progress));
+    let accepts_trailers = parts.headers.contains_key(header::TE);
     let method = parts.method.clone();
     let mut outbound = Outbound::new(parts, host, asked, downstream, upgrade.is_some());
 
     let answered = {
         let exchange = pin!(outbound.exchange(way, downstream));
-        match silence_max {
+        match &deadline {
             None => Ok(exchange.await),
-            Some(max) => {
-                let begun = Instant::now();
-                // A long upload is no silence.
-                let over = || progress.moved().unwrap_or(begun) + max;
-                downstream.alarm.before(over, exchange).await.ok_or(max)
+            Some(deadline) => {
+                let answered = downstream.alarm.before(|| deadline.for_head(), exchange).await;
+                answered.ok_or(deadline.timeout().duration())
             }
         }
     };
@@ -212,17 +214,25 @@ async fn handle(
         // An early answer: what is left of the request may or may not be read.
         parts.headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    let silence_max = silence_max.filter(|_| !is_stream_in(&parts.headers, &header::CONTENT_TYPE));
+    let deadline = deadline.filter(|_| !is_stream_in(&parts.headers, &header::CONTENT_TYPE));
     let content_type = parts.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let is_endless = content_type.is_some_and(|media_type| is_endless(method.as_str(), media_type));
     let departure = is_endless.then(|| lease.departure());
     let has_grpc_trailers =
         downstream.link.is_none() && content_type.is_some_and(has_grpc_trailers);
-    let mut body = UpstreamBody::new(body, lease, progress, silence_max, departure);
+    let is_chunked = !parts.headers.contains_key(header::CONTENT_LENGTH) && is_unsized(&body);
+    let mut body = UpstreamBody::new(body, lease, progress, deadline, departure);
+    if let Some(link) = asked.http11.as_ref().filter(|_| accepts_trailers && is_chunked) {
+        body.leave_trailers_in(link.trailers.clone());
+    }
     if has_grpc_trailers {
         body = body.with_grpc_trailers();
     }
     Ok(Response::from_parts(parts, Content::Upstream(body)))
+}
+
+fn is_unsized(body: &impl Body) -> bool {
+    !body.is_end_stream() && body.size_hint().exact().is_none()
 }
 
 /// Whether the answer may have nothing to say for long. Many servers send not even its head before the
@@ -239,7 +249,7 @@ fn is_stream_in(headers: &HeaderMap, name: &HeaderName) -> bool {
 struct Way {
     snapshot: Arc<Snapshot>,
     cluster: ClusterIndex,
-    timeout: Option<Duration>,
+    timeout: Option<Timeout>,
     /// Where it is counted.
     tally: Arc<Tally>,
 }
@@ -247,7 +257,9 @@ struct Way {
 impl Way {
     fn find(downstream: &Downstream, uri: &Uri, host: &HeaderValue) -> Result<Self, Cause> {
         let snapshot = downstream.shared.snapshot.load_full();
-        let path = as_matched(uri.path());
+        // `OPTIONS *` has no path to normalize.
+        let normal = if uri.path() == "*" { "*".into() } else { normalize(uri.path())? };
+        let path = as_matched(&normal);
         let host = Host::parse(host.to_str().map_err(|_| Refusal::HostInvalid)?)?;
         let no_route =
             || Cause::NoRoute { host: host.name().to_owned(), path: path.clone().into_owned() };
@@ -255,7 +267,7 @@ impl Way {
             return Err(no_route());
         };
         let route = table.find(host.name(), &path).ok_or_else(no_route)?;
-        table.check_slashes(host.name(), uri.path(), route)?;
+        table.check_slashes(host.name(), &normal, route)?;
         let cluster = route.pick(downstream.shared.random()).ok_or_else(no_route)?;
         let timeout = route.timeout;
         let tally = snapshot.tally(cluster, &route.name).clone();
@@ -444,9 +456,13 @@ impl<'a> Outbound<'a> {
         if keep {
             self.kept = body.keep().or(self.kept.take());
         }
-        let is_unsized = !http_body::Body::is_end_stream(&body)
-            && http_body::Body::size_hint(&body).exact().is_none();
+        // An HTTP/2 client may announce both a length and trailers. HTTP/1.1 has trailers only after chunks.
+        let has_trailers = self.headers.contains_key(header::TRAILER)
+            && !self.asked.is_http1
+            && !body.is_end_stream();
+        let is_chunked = is_unsized(&body) || has_trailers;
         let mut request = Request::new(body);
+        hear_interim(&mut request, self.asked);
         *request.method_mut() = self.method.clone();
         let headers = if keep { self.headers.clone() } else { std::mem::take(&mut self.headers) };
         *request.headers_mut() = headers;
@@ -461,7 +477,8 @@ impl<'a> Outbound<'a> {
         if !headers.contains_key(header::HOST) {
             headers.insert(header::HOST, self.host.clone());
         }
-        if is_unsized {
+        if is_chunked {
+            headers.remove(header::CONTENT_LENGTH);
             // Without it the library drops the body of a GET.
             headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
@@ -472,15 +489,13 @@ impl<'a> Outbound<'a> {
             headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
             headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
         }
-        if self.asked.is_expecting {
-            wait_for_word(&mut request);
-        }
         Ok(request)
     }
 
     /// The request was not sent at all.
     fn take_back(&mut self, request: Request<RequestBody>) {
-        let (parts, body) = request.into_parts();
+        let (parts, mut body) = request.into_parts();
+        body.leave_trailers_in(None);
         self.headers = parts.headers;
         self.asked.body = Some(body);
     }

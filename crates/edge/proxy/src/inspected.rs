@@ -5,6 +5,8 @@
 //! and the library writes it; the handler knows the stand-in by its number. A refused body is cut
 //! off by an error. Usually a read brings one whole request, which is looked at where it lies and
 //! not copied.
+//!
+//! The wrapper also writes [interim answers](crate::interim), and runs the [`WindowCheck`] of HTTP/2.
 
 use std::future::Future;
 use std::io;
@@ -14,7 +16,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use synod_routing::{Inspector, Next, Refusal};
+use synod_routing::{Inspector, Next, Refusal, WindowCheck};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
@@ -22,6 +24,7 @@ use tokio::time::{Instant, Sleep, sleep};
 use crate::Options;
 use crate::joined::poll_write_joined;
 use crate::link::{Link, Upgrade};
+use crate::trailing::poll_drain;
 
 /// What the library gets to see in place of a refused head.
 const STAND_IN: &[u8] = b"GET / HTTP/1.1\r\nHost: refused\r\n\r\n";
@@ -49,6 +52,10 @@ pub(crate) struct Inspected {
     /// Whether the system has taken everything that was to be written.
     is_flushed: bool,
     linger: Option<Pin<Box<Sleep>>>,
+    /// Interim answers that are not written yet. They go before anything else.
+    interim: Vec<u8>,
+    /// For HTTP/2.
+    window_check: Option<WindowCheck>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +66,7 @@ enum Stage {
     Hold,
     /// The body was refused: an error.
     Broken(Refusal),
-    /// A head was refused: nothing comes after its stand-in.
+    /// A head or a window was refused: nothing comes after its stand-in.
     Ended,
     /// Everything passes.
     Through,
@@ -81,11 +88,18 @@ impl Inspected {
         this
     }
 
-    /// A connection that speaks something that is not inspected here.
-    pub(crate) fn through(socket: TcpStream, first: BytesMut, options: &Options) -> Self {
+    /// A connection that speaks HTTP/2, of which `first` was already read.
+    pub(crate) fn http2(socket: TcpStream, mut first: BytesMut, options: &Options) -> Self {
+        let mut check = WindowCheck::default();
+        let refused = check.advance(&mut first);
+        first.truncate(refused.unwrap_or(first.len()));
         let released = first.len();
         let this = Self::new(socket, first, Arc::default(), options, Stage::Through);
-        Self { released, ..this }
+        let mut this = Self { released, window_check: Some(check), ..this };
+        if refused.is_some() {
+            this.refuse_window();
+        }
+        this
     }
 
     fn new(
@@ -110,6 +124,8 @@ impl Inspected {
             half_closed_max: options.half_closed_max,
             is_flushed: true,
             linger: None,
+            interim: Vec::new(),
+            window_check: None,
         }
     }
 
@@ -148,6 +164,13 @@ impl Inspected {
         self.stage = Stage::Ended;
     }
 
+    /// Makes the library end the connection with `FLOW_CONTROL_ERROR`.
+    fn refuse_window(&mut self) {
+        self.pending.extend_from_slice(WindowCheck::OVERFLOW.as_flattened());
+        self.released = self.pending.len();
+        self.stage = Stage::Ended;
+    }
+
     fn hand_on(&mut self, buf: &mut ReadBuf<'_>) {
         let count = self.released.min(buf.remaining());
         buf.put_slice(&self.pending[..count]);
@@ -158,6 +181,12 @@ impl Inspected {
     /// Takes what was read into `buf` from `start` on, and leaves there what may be handed on.
     fn take(&mut self, buf: &mut ReadBuf<'_>, start: usize) {
         if self.stage == Stage::Through && self.pending.is_empty() {
+            if let Some(check) = &mut self.window_check
+                && let Some(end) = check.advance(&mut buf.filled_mut()[start..])
+            {
+                buf.set_filled(start + end);
+                self.refuse_window();
+            }
             return;
         }
         let read = &buf.filled()[start..];
@@ -222,6 +251,11 @@ impl Inspected {
             self.idle.tick.as_mut().reset(Instant::now() + self.half_closed_max);
         }
         Poll::Pending
+    }
+
+    fn poll_interim(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.idle.is_active |= !self.interim.is_empty();
+        poll_drain(&mut self.socket, cx, &mut self.interim)
     }
 
     /// Notes how much of `wanted` bytes the system took.
@@ -313,9 +347,7 @@ impl AsyncWrite for Inspected {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let wrote = Pin::new(&mut self.socket).poll_write(cx, buf);
-        self.note_write(cx, buf.len(), &wrote);
-        wrote
+        self.as_mut().poll_write_vectored(cx, &[io::IoSlice::new(buf)])
     }
 
     fn poll_write_vectored(
@@ -323,7 +355,10 @@ impl AsyncWrite for Inspected {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let wrote = poll_write_joined(&mut self.socket, cx, bufs);
+        let wrote = match self.poll_interim(cx)? {
+            Poll::Ready(()) => poll_write_joined(&mut self.socket, cx, bufs),
+            Poll::Pending => Poll::Pending,
+        };
         self.note_write(cx, bufs.iter().map(|buf| buf.len()).sum(), &wrote);
         wrote
     }
@@ -333,6 +368,12 @@ impl AsyncWrite for Inspected {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_interim(cx))?;
+        if self.stage != Stage::Through {
+            // The library flushes only when its own buffer is empty, so earlier answers are written.
+            self.interim = self.link.interim.take(cx.waker());
+            ready!(self.poll_interim(cx))?;
+        }
         Pin::new(&mut self.socket).poll_flush(cx)
     }
 

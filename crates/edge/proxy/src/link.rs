@@ -12,6 +12,9 @@ use parking_lot::Mutex;
 use synod_routing::Refusal;
 use tokio::time::Instant;
 
+use crate::interim::Interim;
+use crate::trailing::Trailers;
+
 /// The shared state of one HTTP/1.1 connection.
 #[derive(Debug, Default)]
 pub(crate) struct Link {
@@ -20,6 +23,8 @@ pub(crate) struct Link {
     served: AtomicU64,
     finished: AtomicU64,
     notes: Mutex<Notes>,
+    pub(crate) interim: Interim,
+    pub(crate) trailers: Trailers,
 }
 
 #[derive(Debug, Default)]

@@ -20,7 +20,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
-use http::{Request, Response};
+use http::{Request, Response, header};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -37,6 +37,7 @@ use crate::failed_connection::Told;
 use crate::hold::Hope;
 use crate::joined::Joined;
 use crate::spawner::Spawner;
+use crate::trailing::{Trailers, Trailing};
 use crate::visits::Visits;
 use crate::{OnFailedConnection, Options};
 
@@ -138,6 +139,7 @@ struct Connection {
     sender: http1::SendRequest<RequestBody>,
     /// The same socket, to look for a close that the connection's task has not seen yet.
     probe: net::TcpStream,
+    trailers: Trailers,
     born: Instant,
 }
 
@@ -219,11 +221,12 @@ impl Bucket {
             Ok(slot) => slot,
             Err(_) => self.wait_for_slot().await?,
         };
+        // The handshakes are large futures, for which a request on an idle connection needs no room.
         let carrier = match self.protocol {
-            Protocol::Http2 => self.share().await?,
+            Protocol::Http2 => Box::pin(self.share()).await?,
             Protocol::Http1 | Protocol::Tcp => match self.take_idle(want) {
                 Some(connection) => Carrier::Reused(connection),
-                None => Carrier::New(self.open().await?),
+                None => Carrier::New(Box::pin(self.open()).await?),
             },
         };
         Ok(Lease { carrier, visit, _slot: slot })
@@ -286,11 +289,13 @@ impl Bucket {
         let socket = self.connect().await?;
         let probe = socket.as_fd().try_clone_to_owned().map_err(Unavailable::Connect)?;
         descriptors::spare(&probe).map_err(Unavailable::Connect)?;
-        let handshake = http1::Builder::new().handshake(TokioIo::new(Joined::new(socket))).await;
+        let trailers = Trailers::default();
+        let io = Trailing::new(Joined::new(socket), trailers.clone());
+        let handshake = http1::Builder::new().handshake(TokioIo::new(io)).await;
         let (sender, connection) = handshake.map_err(Unavailable::Handshake)?;
         // Its errors reach whoever waits for an answer; an idle one has nobody to tell.
         self.tasks.spawn(DRIVE, async { drop(connection.with_upgrades().await) });
-        Ok(Connection { sender, probe: probe.into(), born: Instant::now() })
+        Ok(Connection { sender, probe: probe.into(), trailers, born: Instant::now() })
     }
 
     /// A place on a shared connection. The lock is held while one opens, so that a burst of first
@@ -399,7 +404,7 @@ impl Lease {
     /// Sends the request. The error holds the request when none of it was sent.
     pub(crate) async fn send(
         &mut self,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, TrySendError<Request<RequestBody>>> {
         match &mut self.carrier {
             Carrier::New(connection) | Carrier::Reused(connection) => {
@@ -407,6 +412,9 @@ impl Lease {
                 if !connection.sender.is_ready() {
                     // An error shows again, with the request, when sending.
                     let _ = connection.sender.ready().await;
+                }
+                if request.headers().contains_key(header::TRANSFER_ENCODING) {
+                    request.body_mut().leave_trailers_in(Some(connection.trailers.clone()));
                 }
                 connection.sender.try_send_request(request).await
             }

@@ -1,4 +1,4 @@
-//! Gives a parsed request one spelling, for routing and for forwarding alike.
+//! Gives a parsed request one reading, for routing and for forwarding alike.
 //!
 //! HTTP/1.1 requests have passed the inspector, HTTP/2 requests the library's checks; what is left
 //! is common to both: path, host, and which headers go on. The decisions are `core/routing`'s.
@@ -8,8 +8,8 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{Method, Uri, Version, response};
 use synod_routing::{
-    AnswerFraming, FramingFault, HeaderRule, Host, Limits, Nomination, Refusal, header_rule,
-    is_usual_name, nomination, normalize,
+    AnswerFraming, FramingFault, HeaderRule, Host, Limits, Nomination, Refusal, as_forwarded,
+    header_rule, is_usual_name, nomination,
 };
 
 pub(crate) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -24,7 +24,7 @@ pub(crate) struct Sanitized {
     pub(crate) is_forwarded: bool,
 }
 
-/// Checks the request's host and path, rewrites its target to one spelling, removes the headers that
+/// Checks the request's host and path, resolves the dot segments of its target, removes the headers that
 /// end here, and joins what should be one line. From a trusted proxy it keeps what that says of its client.
 pub(crate) fn sanitize(
     parts: &mut Parts,
@@ -84,13 +84,13 @@ fn host(parts: &Parts) -> Result<HeaderValue, Refusal> {
     HeaderValue::from_str(authority.as_str()).map_err(|_| Refusal::HostInvalid)
 }
 
-/// Leaves an origin-form target with a normal path.
+/// Leaves an origin-form target whose path has no dot segments.
 fn rewrite_target(parts: &mut Parts) -> Result<(), Refusal> {
     let path = parts.uri.path();
     if path == "*" && parts.method == Method::OPTIONS {
         return Ok(());
     }
-    let normal = normalize(path)?;
+    let normal = as_forwarded(path)?;
     if matches!(normal, std::borrow::Cow::Borrowed(_)) && parts.uri.authority().is_none() {
         return Ok(());
     }
@@ -141,13 +141,18 @@ pub(crate) fn strip_response(parts: &mut response::Parts) -> Result<(), FramingF
             }
         }
     }
+    strip_hop_by_hop(headers);
+    Ok(())
+}
+
+/// Removes the headers of an answer that speak of the service's connection.
+pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     while strip_nominated(headers).is_err() {
         headers.remove(header::CONNECTION);
     }
     strip(headers, |_, rule| {
         matches!(rule, HeaderRule::Connection | HeaderRule::HopByHop | HeaderRule::Te)
     });
-    Ok(())
 }
 
 /// Removes what `Connection` names.

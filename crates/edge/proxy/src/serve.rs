@@ -24,6 +24,7 @@ use crate::link::Link;
 use crate::pool::{CONNECTION_WINDOW, STREAM_WINDOW};
 use crate::proxy::Shared;
 use crate::spawner::Spawner;
+use crate::trailing::Trailing;
 use crate::tunnel;
 
 /// How an HTTP/2 client begins (RFC 9113 §3.4).
@@ -103,7 +104,8 @@ impl Entrance {
             tunnels: self.tasks.clone(),
         };
         match begun {
-            Ok(Some(true)) => serve_http2(downstream, self.door, socket, first).await,
+            // Boxed, so that connections of HTTP/1.1 have no room for it.
+            Ok(Some(true)) => Box::pin(serve_http2(downstream, self.door, socket, first)).await,
             Ok(Some(false)) => {
                 downstream.link = Some(Arc::default());
                 serve_http1(downstream, self.tasks, self.door, socket, first).await;
@@ -144,18 +146,20 @@ async fn serve_http1(
 ) {
     let link = downstream.link.clone().unwrap_or_default();
     let options = downstream.shared.options.clone();
-    let io = Inspected::http1(socket, first, link, &options);
+    let trailers = link.trailers.clone();
+    let io = Trailing::new(Inspected::http1(socket, first, link, &options), trailers);
     let downstream = Arc::new(downstream);
     let service = service_fn(move |request| {
         let (downstream, door) = (downstream.clone(), door.clone());
-        async move {
+        // The library keeps the room for this future while the connection is idle.
+        Box::pin(async move {
             let mut response = forward(downstream, request).await;
             // The client hears of it before it sends the next request, which could be lost otherwise.
             if door.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)
-        }
+        })
     });
     let mut builder = http1::Builder::new();
     // The inspector keeps the limits and deadlines.
@@ -175,7 +179,7 @@ async fn serve_http1(
 
 async fn serve_http2(downstream: Downstream, door: Tasks, socket: TcpStream, first: BytesMut) {
     let options = downstream.shared.options.clone();
-    let io = Inspected::through(socket, first, &options);
+    let io = Inspected::http2(socket, first, &options);
     let streams = Spawner::new(downstream.tunnels.clone());
     let downstream = Arc::new(downstream);
     let service = service_fn(move |request| {

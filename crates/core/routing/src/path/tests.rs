@@ -62,6 +62,27 @@ fn paths_have_one_spelling() {
 }
 
 #[test]
+fn escapes_are_forwarded_as_they_came() {
+    for (path, want) in [
+        ("/@scope%2fname", "/@scope%2fname"),
+        ("/%7euser/caf%c3%A9%2etxt", "/%7euser/caf%c3%A9%2etxt"),
+        ("/x/%2E./%61/%2e/b/.%2e;v/c", "/%61/c"),
+        ("//%61\\b", "/%61/b"),
+    ] {
+        assert_eq!(as_forwarded(path).as_deref(), Ok(want), "{path}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn what_is_forwarded_is_what_was_matched(path in r"/(/|\\|\.|%2e|%2E|%2f|;|%3b|a|%61){0,12}") {
+        let forwarded = as_forwarded(&path);
+        let decoded = forwarded.and_then(|forwarded| decode(&forwarded));
+        prop_assert_eq!(decoded, normalize(&path).map(Cow::into_owned));
+    }
+}
+
+#[test]
 fn normal_paths_are_borrowed() {
     assert!(matches!(normalize("/a/b-c_d/e.f"), Ok(Cow::Borrowed(_))));
     assert!(matches!(normalize("/a;x=1"), Ok(Cow::Borrowed(_))));

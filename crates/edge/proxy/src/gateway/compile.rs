@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use synod_manifest::{App, Port, Protocol as Spoken, Service};
+use synod_manifest::{App, Port, Protocol as Spoken, ROUTE_TIMEOUT, Service};
 use synod_placement::{Desired, Exit, ExitCause, Instance, InstanceStatus, JobState, Phase};
 use synod_registry::{AddressKey, Health, Registration};
 use synod_routing::{
     Absentee, Cluster, ClusterIndex, Config, Endpoint, HostPattern, Listener, Protocol, Route,
-    Table, Target,
+    Table, Target, Timeout,
 };
 
 use super::mirror::Mirror;
@@ -117,7 +118,7 @@ impl<'a> Compiler<'a> {
                 host: HostPattern::parse(&route.host),
                 path: route.path.clone(),
                 targets,
-                timeout: (!route.timeout.is_zero()).then_some(route.timeout),
+                timeout: timeout(route.timeout),
             };
             let private = Route { host: HostPattern::Any, ..compiled.clone() };
             let key = AddressKey::route(&app.name, &route.name);
@@ -171,14 +172,24 @@ impl<'a> Compiler<'a> {
     }
 }
 
-/// A route of everything to one cluster, for as long as it takes.
+/// The default limits silence. A manifest that states another time limits the whole request.
+fn timeout(time: Duration) -> Option<Timeout> {
+    match time {
+        Duration::ZERO => None,
+        ROUTE_TIMEOUT => Some(Timeout::Silence(time)),
+        _ => Some(Timeout::Whole(time)),
+    }
+}
+
+/// A route of everything to one cluster. No manifest can give it more time, and sagas and subscriptions have
+/// timeouts of their own, so its answers may take any time.
 fn only(cluster: ClusterIndex) -> Route {
     Route {
         name: String::new(),
         host: HostPattern::Any,
         path: "/".to_owned(),
         targets: vec![Target { cluster, weight: 1 }],
-        timeout: None,
+        timeout: Some(Timeout::Upload(ROUTE_TIMEOUT)),
     }
 }
 

@@ -41,6 +41,8 @@ async fn host_and_path_choose_the_service() {
         ("SHOP.localhost:8080", "/stocks", "web"),
         ("shop.localhost", "/stock;x=1/7", "stock"),
         ("shop.localhost", "/x/%2e%2e/stock", "stock"),
+        ("shop.localhost", "/%73tock", "stock"),
+        ("shop.localhost", "/stock/a%2fb", "stock"),
         ("shop.localhost", "/stock//old/7", "web"),
         ("stock.shop.localhost", "/", "stock"),
     ] {

@@ -19,7 +19,9 @@ use synod_task::Tasks;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use crate::world::{any_port, holding, read_to_end, read_until, says, scripted, soon, split};
+use crate::world::{
+    StillClock, any_port, holding, read_to_end, read_until, says, scripted, soon, split,
+};
 
 /// The node that gateways are on, but for those that share a store.
 const NODE: &str = "n1";
@@ -180,6 +182,53 @@ async fn services_and_routes_are_reached_by_name_and_by_stable_address() {
     assert_eq!(get(api.socket_addr(), &any_host, "/").await.0, 404);
     assert_ne!(api, address);
     assert!(world.gateway.counts()["gateway"].answers[1] >= 4);
+}
+
+/// Starts an upload to `host` that sends a byte after 20 seconds and then stalls. Returns after how many
+/// seconds, in tens, it is answered with 504.
+async fn stalled_upload(host: &str, routes: &[Value]) -> Option<u64> {
+    let world = World::new().await;
+    let listener = tokio::net::TcpListener::bind(any_port()).await.unwrap();
+    world.put("apps/shop", &shop(routes)).await;
+    world.register("web", listener.local_addr().unwrap(), Health::Passing).await;
+    let mut client = TcpStream::connect(("127.0.0.1", world.gateway.port())).await.unwrap();
+    let post = format!("POST / HTTP/1.1\r\nHost: {host}\r\nContent-Length: 9\r\n\r\n<");
+    client.write_all(post.as_bytes()).await.unwrap();
+    let (mut service, _) = soon(listener.accept()).await.unwrap();
+    read_until(&mut service, "<").await;
+    tokio::time::pause();
+    let clock = StillClock::new();
+    clock.pass(Duration::from_secs(20)).await;
+    client.write_all(b">").await.unwrap();
+    read_until(&mut service, ">").await;
+    let mut answered = None;
+    for seconds in (30..100).step_by(10) {
+        clock.pass(Duration::from_millis(10_010)).await;
+        // One round for the timer, and one for the request.
+        tokio::task::yield_now().await;
+        tokio::task::yield_now().await;
+        if world.gateway.counts()["gateway"].answers[4] > 0 {
+            read_until(&mut client, "HTTP/1.1 504").await;
+            answered = Some(seconds);
+            break;
+        }
+    }
+    tokio::time::resume();
+    answered
+}
+
+#[tokio::test]
+async fn a_stalled_upload_to_a_service_host_ends_like_one_over_a_route() {
+    let routes = [route("all", "/", &[("web", 1)])];
+    assert_eq!(stalled_upload("shop.localhost", &routes).await, Some(50));
+    assert_eq!(stalled_upload("web.shop.localhost", &routes).await, Some(50));
+}
+
+#[tokio::test]
+async fn a_stated_timeout_is_for_the_whole_request() {
+    let mut stated = route("all", "/", &[("web", 1)]);
+    stated["timeout"]["secs"] = 40.into();
+    assert_eq!(stalled_upload("shop.localhost", &[stated]).await, Some(40));
 }
 
 #[tokio::test]

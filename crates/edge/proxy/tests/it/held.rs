@@ -23,6 +23,7 @@ fn replaced(protocol: Protocol, timeout: Option<Duration>) -> Config {
     let listener = match protocol {
         Protocol::Tcp => Listener::Tcp(ClusterIndex(0)),
         Protocol::Http1 | Protocol::Http2 => {
+            let timeout = timeout.map(synod_routing::Timeout::Silence);
             let all = synod_routing::Route { timeout, ..route("*", "/", vec![target]) };
             Listener::Http(Table::new([all]))
         }

@@ -12,11 +12,15 @@ use hyper::client::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use synod_routing::Protocol;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::world::{World, any_port, config, echo, soon};
+use crate::world::{World, any_port, config, echo, read_until, scripted, soon};
 
-async fn send<B>(address: SocketAddr, request: Request<B>) -> hyper::Result<Response<Incoming>>
+pub(crate) async fn send<B>(
+    address: SocketAddr,
+    request: Request<B>,
+) -> hyper::Result<Response<Incoming>>
 where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -28,11 +32,11 @@ where
     soon(sender.send_request(request)).await
 }
 
-fn request(path: &str) -> http::request::Builder {
+pub(crate) fn request(path: &str) -> http::request::Builder {
     Request::builder().version(Version::HTTP_2).uri(format!("http://shop.localhost{path}"))
 }
 
-async fn text(response: Response<Incoming>) -> String {
+pub(crate) async fn text(response: Response<Incoming>) -> String {
     String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
 }
 
@@ -159,6 +163,71 @@ pub(crate) fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> 
     [&[0, 0, length, kind, flags, 0, 0, 0, stream], payload].concat()
 }
 
+/// The type and the payload of the next frame.
+async fn read_frame(socket: &mut TcpStream) -> (u8, Vec<u8>) {
+    let mut head = [0; 9];
+    soon(socket.read_exact(&mut head)).await.unwrap();
+    let mut payload = vec![0; usize::from(head[1]) << 8 | usize::from(head[2])];
+    soon(socket.read_exact(&mut payload)).await.unwrap();
+    (head[3], payload)
+}
+
+#[tokio::test]
+async fn too_large_an_initial_window_is_a_flow_control_error() {
+    const SETTINGS: u8 = 4;
+    const GOAWAY: u8 = 7;
+    let world = World::new(&[]);
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+    let window = |first| frame(SETTINGS, 0, 0, &[0, 4, first, 0xff, 0xff, 0xff]);
+    for is_first in [true, false] {
+        let mut socket = world.connect().await;
+        let first = window(if is_first { 0xff } else { 0x7f });
+        socket.write_all(&[preface, &first[..]].concat()).await.unwrap();
+        if !is_first {
+            while read_frame(&mut socket).await != (SETTINGS, Vec::new()) {}
+            socket.write_all(&window(0xff)).await.unwrap();
+        }
+        let goaway = loop {
+            if let (GOAWAY, payload) = read_frame(&mut socket).await {
+                break payload;
+            }
+        };
+        assert_eq!(goaway[4..8], u32::from(h2::Reason::FLOW_CONTROL_ERROR).to_be_bytes());
+    }
+}
+
+#[tokio::test]
+async fn a_length_beside_chunks_does_not_reach_an_http2_client() {
+    let upstream = scripted(|_, mut socket| async move {
+        read_until(&mut socket, "\r\n\r\n").await;
+        let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n\
+            5\r\nhello\r\n0\r\n\r\n";
+        socket.write_all(answer).await.unwrap();
+    });
+    let world = World::new(&[upstream.await]);
+    let sent = request("/").body(Full::<Bytes>::default()).unwrap();
+    assert_eq!(text(send(world.address, sent).await.unwrap()).await, "hello");
+}
+
+#[tokio::test]
+async fn paths_and_trusted_proxies_are_passed_on_to_either_version() {
+    let path = "/fetch/https://example.org/@a%2fb/%7Ec";
+    for protocol in [Protocol::Http1, Protocol::Http2] {
+        for (trusted, is_kept) in [("127.0.0.1", true), ("", false)] {
+            let trusted_proxies = trusted.parse().unwrap();
+            let options = synod_proxy::Options { trusted_proxies, ..Default::default() };
+            let world = World::with(config(&[echo().await], protocol, None), options);
+            let sent = request(path).header("x-forwarded-proto", "https");
+            let sent = sent.header("forwarded", "proto=https").body(Full::<Bytes>::default());
+            let seen = text(send(world.address, sent.unwrap()).await.unwrap()).await;
+            assert!(seen.contains(&format!("{path}\n")), "{seen}");
+            for line in ["\nx-forwarded-proto: https\n", "\nforwarded: proto=https\n"] {
+                assert_eq!(seen.contains(line), is_kept, "{trusted:?}: {seen}");
+            }
+        }
+    }
+}
+
 /// A header in HPACK: literal, new name, no Huffman.
 fn literal(name: &str, value: &str) -> Vec<u8> {
     let length = |text: &str| u8::try_from(text.len()).unwrap();
@@ -167,7 +236,6 @@ fn literal(name: &str, value: &str) -> Vec<u8> {
 
 #[tokio::test]
 async fn what_would_smuggle_into_http1_is_reset() {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let world = World::new(&[echo().await]);
     let rows: &[(&str, &[(&str, &str)])] = &[
         ("transfer-encoding", &[("transfer-encoding", "chunked")]),
@@ -197,12 +265,8 @@ async fn what_would_smuggle_into_http1_is_reset() {
         // RST_STREAM on stream 1, or GOAWAY; never an answer.
         let kind = soon(async {
             loop {
-                let mut head = [0; 9];
-                socket.read_exact(&mut head).await.unwrap();
-                let mut payload = vec![0; usize::from(head[1]) << 8 | usize::from(head[2])];
-                socket.read_exact(&mut payload).await.unwrap();
-                if matches!(head[3], 0 | 1 | 3 | 7) {
-                    return head[3];
+                if let (kind @ (0 | 1 | 3 | 7), _) = read_frame(&mut socket).await {
+                    return kind;
                 }
             }
         })

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use synod_proxy::Options;
-use synod_routing::{Config, Protocol};
+use synod_routing::{Config, Protocol, Timeout};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::world::{StillClock, World, cluster, config, read_to_end, read_until, scripted};
+use crate::world::{StillClock, World, cluster, limited, read_to_end, read_until, scripted};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Not too long by itself.
@@ -64,7 +64,11 @@ impl Endpoint {
 
     /// A client behind a route with a timeout, whose request has arrived.
     async fn asked(&mut self, request: &str) -> (World, TcpStream) {
-        let config = config(&[self.address], Protocol::Http1, Some(TIMEOUT));
+        self.asked_within(Timeout::Silence(TIMEOUT), request).await
+    }
+
+    async fn asked_within(&mut self, timeout: Timeout, request: &str) -> (World, TcpStream) {
+        let config = limited(&[self.address], Protocol::Http1, Some(timeout));
         let world = World::with(config, Options::default());
         let mut client = world.connect().await;
         client.write_all(request.as_bytes()).await.unwrap();
@@ -119,14 +123,53 @@ async fn a_request_that_stops_half_way_is_given_up() {
     assert!(answer.contains("shop/stock did not answer within 30s"), "{answer}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_timeout_for_the_whole_ends_what_still_moves() {
+    let clock = StillClock::new();
+    let mut endpoint = Endpoint::new().await;
+    let post = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n.";
+    let (_world, mut client) = endpoint.asked_within(Timeout::Whole(TIMEOUT), post).await;
+    clock.pass(A_WHILE).await;
+    client.write_all(b".").await.unwrap();
+    endpoint.hear(".").await;
+    endpoint.say("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\npart");
+    read_until(&mut client, "part").await;
+    clock.pass(A_WHILE).await;
+    endpoint.say("rest");
+    assert_eq!(read_to_end(&mut client).await, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_for_uploads_leaves_the_answer_any_time() {
+    let chunked = "Transfer-Encoding: chunked\r\n\r\n1\r\n.\r\n0\r\nx: y\r\n\r\n";
+    for rest in ["\r\n", "Content-Length: 1\r\n\r\n.", chunked] {
+        let clock = StillClock::new();
+        let mut endpoint = Endpoint::new().await;
+        let config = limited(&[endpoint.address], Protocol::Http1, Some(Timeout::Upload(TIMEOUT)));
+        let world = World::with(config, Options::default());
+        let mut client = world.connect().await;
+        client.write_all(format!("POST / HTTP/1.1\r\nHost: a\r\n{rest}").as_bytes()).await.unwrap();
+        endpoint.hear(&rest[rest.len().saturating_sub(5)..]).await;
+        clock.pass(TIMEOUT * 10).await;
+        endpoint.say("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\npart");
+        read_until(&mut client, "part").await;
+        clock.pass(TIMEOUT * 10).await;
+        endpoint.say("rest");
+        read_until(&mut client, "rest").await;
+    }
+}
+
 /// Many servers send the head of an event stream, or of an answer by gRPC, with the first message.
 #[tokio::test(start_paused = true)]
 async fn streams_may_be_silent() {
-    for header in ["Accept: text/event-stream", "Content-Type: application/grpc", "X: y"] {
+    let headers = ["Accept: text/event-stream", "Content-Type: application/grpc", "X: y"];
+    let timeouts = [Timeout::Silence(TIMEOUT), Timeout::Whole(TIMEOUT)];
+    for (header, timeout) in headers.into_iter().flat_map(|one| timeouts.map(|other| (one, other)))
+    {
         let clock = StillClock::new();
         let mut endpoint = Endpoint::new().await;
         let get = format!("GET / HTTP/1.1\r\nHost: a\r\n{header}\r\n\r\n");
-        let (_world, mut client) = endpoint.asked(&get).await;
+        let (_world, mut client) = endpoint.asked_within(timeout, &get).await;
         if header != "X: y" {
             clock.pass(TIMEOUT * 10).await;
         }

@@ -16,6 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use synod_proxy::{Options, Proxy};
 use synod_routing::{
     Cluster, ClusterIndex, Config, Endpoint, HostPattern, Listener, Protocol, Route, Table, Target,
+    Timeout,
 };
 use synod_task::Tasks;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -125,6 +126,15 @@ pub(crate) fn config(
     endpoints: &[SocketAddr],
     protocol: Protocol,
     timeout: Option<Duration>,
+) -> Config {
+    limited(endpoints, protocol, timeout.map(Timeout::Silence))
+}
+
+/// As [`config`], with any kind of timeout.
+pub(crate) fn limited(
+    endpoints: &[SocketAddr],
+    protocol: Protocol,
+    timeout: Option<Timeout>,
 ) -> Config {
     let cluster = cluster("shop/stock", endpoints, protocol);
     let target = Target { cluster: ClusterIndex(0), weight: 1 };

@@ -1,0 +1,109 @@
+//! Finds an initial window above 2^31-1 in the bytes of an HTTP/2 client.
+//!
+//! Such a setting is a `FLOW_CONTROL_ERROR` (RFC 9113 §6.5.2), but the HTTP library reports it as a
+//! `PROTOCOL_ERROR`. So the check makes the setting valid, and the caller gives the library
+//! [`WindowCheck::OVERFLOW`] in place of everything after that frame.
+
+const PREFACE_SIZE: usize = 24;
+const HEAD_SIZE: usize = 9;
+const SETTING_SIZE: usize = 6;
+const SETTINGS: u8 = 4;
+const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
+
+/// Follows the frames of one connection, from its preface on, through reads of any size.
+#[derive(Clone, Debug)]
+pub struct WindowCheck {
+    /// The frame head or the setting that is being read.
+    field: [u8; HEAD_SIZE],
+    filled: usize,
+    /// The bytes until the next frame head.
+    left: usize,
+    is_in_settings: bool,
+    is_too_large: bool,
+}
+
+impl Default for WindowCheck {
+    fn default() -> Self {
+        let field = [0; HEAD_SIZE];
+        Self { field, filled: 0, left: PREFACE_SIZE, is_in_settings: false, is_too_large: false }
+    }
+}
+
+impl WindowCheck {
+    /// Three `WINDOW_UPDATE` frames of 2^31-1 for the connection. They overflow a window of any size, even
+    /// if data is sent between them.
+    pub const OVERFLOW: [[u8; 13]; 3] = [[0, 0, 4, 8, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff]; 3];
+
+    /// Reads on. `Some(n)`: a frame with too large a window ends after `n` of these bytes.
+    pub fn advance(&mut self, bytes: &mut [u8]) -> Option<usize> {
+        let mut at = 0;
+        while at < bytes.len() {
+            if self.left == 0 {
+                self.read_head(bytes[at]);
+                at += 1;
+            } else if self.is_in_settings {
+                self.read_setting(&mut bytes[at]);
+                at += 1;
+            } else {
+                let skipped = self.left.min(bytes.len() - at);
+                self.left -= skipped;
+                at += skipped;
+            }
+            if self.is_too_large && self.left == 0 {
+                return Some(at);
+            }
+        }
+        None
+    }
+
+    fn read_head(&mut self, byte: u8) {
+        self.field[self.filled] = byte;
+        self.filled = (self.filled + 1) % HEAD_SIZE;
+        if self.filled == 0 {
+            let [high, middle, low, kind, ..] = self.field;
+            self.left = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
+            // The library refuses settings of another length.
+            self.is_in_settings = kind == SETTINGS && self.left.is_multiple_of(SETTING_SIZE);
+        }
+    }
+
+    fn read_setting(&mut self, byte: &mut u8) {
+        if self.field[..self.filled] == INITIAL_WINDOW_SIZE && *byte >= 0x80 {
+            self.is_too_large = true;
+            *byte = 0;
+        }
+        self.field[self.filled] = *byte;
+        self.filled = (self.filled + 1) % SETTING_SIZE;
+        self.left -= 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
+        let [_, high, middle, low] = u32::try_from(payload.len()).unwrap().to_be_bytes();
+        [&[high, middle, low, kind, 0, 0, 0, 0, 0], payload].concat()
+    }
+
+    #[test]
+    fn only_a_window_that_is_too_large_is_found_however_the_bytes_are_split() {
+        let too_large = [0, 4, 0xff, 0xff, 0xff, 0xff];
+        let sound = [
+            vec![b'P'; PREFACE_SIZE],
+            frame(SETTINGS, &[]),
+            frame(SETTINGS, &[0, 4, 0x7f, 0xff, 0xff, 0xff, 0, 3, 0xff, 0, 4, 0xff]),
+            frame(0, &frame(SETTINGS, &too_large).repeat(20)),
+        ]
+        .concat();
+        let last = |first| frame(SETTINGS, &[0, 4, first, 0, 0, 0, 0, 3, 0, 0, 0, 9]);
+        for size in [1, 2, 7, 1000] {
+            let mut bytes = [sound.clone(), last(0x80), frame(0, b"more")].concat();
+            let mut check = WindowCheck::default();
+            let mut reads = bytes.chunks_mut(size).enumerate();
+            let end = reads.find_map(|(n, read)| Some(n * size + check.advance(read)?));
+            assert_eq!(bytes[..end.unwrap()], [sound.clone(), last(0)].concat(), "{size}");
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Writes the trailers of a chunked HTTP/1.1 body.
+//!
+//! The HTTP library drops every trailer that the head did not declare, and HTTP/2 peers rarely declare any.
+//! So a body leaves its trailers in [`Trailers`] and ends without them. The library then writes the rest of
+//! the body and flushes. [`Trailing`] collects that rest and puts the trailers before its final empty line.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use http::HeaderMap;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// The trailers of the body that has just ended on a connection, in their wire form.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Trailers(Arc<Mutex<Option<Vec<u8>>>>);
+
+impl Trailers {
+    /// The caller is a chunked body, and must tell the library in the same poll that it has ended.
+    pub(crate) fn leave(&self, trailers: &HeaderMap) {
+        let mut section = Vec::new();
+        write_fields(trailers, &mut section);
+        *self.0.lock() = Some(section);
+    }
+}
+
+/// Appends a line for each field, and the empty line that ends them.
+pub(crate) fn write_fields(fields: &HeaderMap, out: &mut Vec<u8>) {
+    for (name, value) in fields {
+        out.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
+    }
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Writes all of `bytes` and leaves them empty.
+pub(crate) fn poll_drain(
+    io: &mut (impl AsyncWrite + Unpin),
+    cx: &mut Context<'_>,
+    bytes: &mut Vec<u8>,
+) -> Poll<io::Result<()>> {
+    while !bytes.is_empty() {
+        match ready!(Pin::new(&mut *io).poll_write(cx, bytes))? {
+            0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+            count if count == bytes.len() => *bytes = Vec::new(),
+            count => drop(bytes.drain(..count)),
+        }
+    }
+    Poll::Ready(Ok(()))
+}
+
+/// A connection that writes the trailers that its bodies leave.
+pub(crate) struct Trailing<T> {
+    io: T,
+    trailers: Trailers,
+    /// The end of a body that has left trailers. It is no larger than the library's buffer.
+    rest: Vec<u8>,
+}
+
+impl<T: AsyncWrite + Unpin> Trailing<T> {
+    pub(crate) fn new(io: T, trailers: Trailers) -> Self {
+        Self { io, trailers, rest: Vec::new() }
+    }
+
+    fn is_collecting(&self) -> bool {
+        self.trailers.0.lock().is_some()
+    }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for Trailing<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_read(cx, buf)
+    }
+}
+
+impl<T: AsyncWrite + Unpin> AsyncWrite for Trailing<T> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        if this.is_collecting() {
+            let before = this.rest.len();
+            for buf in bufs {
+                this.rest.extend_from_slice(buf);
+            }
+            return Poll::Ready(Ok(this.rest.len() - before));
+        }
+        ready!(poll_drain(&mut this.io, cx, &mut this.rest))?;
+        Pin::new(&mut this.io).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if let Some(mut section) = this.trailers.0.lock().take()
+            && this.rest.ends_with(b"0\r\n\r\n")
+        {
+            this.rest.truncate(this.rest.len() - b"\r\n".len());
+            this.rest.append(&mut section);
+        }
+        ready!(poll_drain(&mut this.io, cx, &mut this.rest))?;
+        Pin::new(&mut this.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.as_mut().poll_flush(cx))?;
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
