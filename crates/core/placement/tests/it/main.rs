@@ -1,5 +1,7 @@
 //! Reconcile beside a slow, obvious model of jobs, agents and time.
 
+mod app;
+mod app_convergence;
 mod convergence;
 mod order;
 mod rebuilding;
