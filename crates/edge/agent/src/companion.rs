@@ -188,6 +188,7 @@ impl Companion {
             orphan_after_ms: None,
             credentials: None,
             open_input: false,
+            is_service: false,
             // It needs as many as there are.
             open_files: None,
             is_alone: self.is_alone,

@@ -40,6 +40,9 @@ pub(crate) struct ShimSpec {
     /// Whether its standard input stays open as long as it runs. It is empty either way.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) open_input: bool,
+    /// Whether it is a service, which is no longer ready once its program has ended, however well.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_service: bool,
     /// How many files it may open; `None` for as many as the shim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) open_files: Option<u64>,

@@ -431,7 +431,7 @@ impl Supervisor {
             let grace = Duration::from_millis(self.spec.stop_grace_ms).min(LEFT_MAX);
             self.kill_at = Some(now + grace);
             self.tell_at = Some(now + FOLLOW);
-            if end != End::Code(0) {
+            if self.spec.is_service || end != End::Code(0) {
                 // It serves no more.
                 self.tell_daemons();
             }

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use synod_agent::log::{SegmentLimits, Stream};
 use synod_agent::offline;
 use synod_jobs::keys;
-use synod_manifest::{Kind, Service};
+use synod_manifest::{Kind, ProbeAction, Service};
 use synod_placement::{Desired, ExitCause, InstanceStatus, Phase};
 use synod_store::{KeyRange, SYNOD, Store, WatchRequest};
 use synod_sys::process::Process;
 use synod_sys::signal::Signal;
 use tokio::time::timeout;
 
-use crate::world::{APP, SOON, World, instance, until};
+use crate::world::{APP, SOON, World, instance, probe, until};
 
 /// Prints its process id and those of a child and of an orphan outside its process group.
 const FAMILY: &str = "setsid sh -c 'sleep 1000 & echo orphan $!' & sleep 1000 & echo child $!; \
@@ -391,4 +391,29 @@ async fn a_damaged_record_keeps_nothing_from_being_ended() {
     let stopped = tokio::task::spawn_blocking(move || offline::stop_all(&data_dir, APP, None));
     assert_eq!(stopped.await.unwrap().unwrap().len(), 2);
     assert_eq!(world.left(), [] as [u32; 0]);
+}
+
+/// What it has left passes the probe at once, and is about to be ended.
+#[tokio::test]
+async fn a_service_that_goes_into_the_background_is_never_ready() {
+    let world = World::new().await;
+    let range = KeyRange::key(keys::status(APP, "web-0-1"));
+    let mut watch =
+        world.store.watch(WatchRequest { keyspace: SYNOD, range, from: None }).await.unwrap();
+    let daemon = "while kill -0 $$; do sleep 0.01; done; sleep 0.2; echo listens; sleep 1000";
+    let mut service = world.script(&format!("({daemon}) & echo started"));
+    let pattern = "listens".into();
+    service.health.ready = Some(probe(ProbeAction::Log { pattern }));
+    world.assign("web-0-1", &service).await;
+    loop {
+        let batch = timeout(SOON, watch.next()).await.unwrap().unwrap();
+        let events = batch.events.iter();
+        let statuses: Vec<InstanceStatus> =
+            events.map(|event| keys::decode(&event.kv).unwrap()).collect();
+        assert!(statuses.iter().all(|status| !status.ready), "{statuses:?}");
+        if statuses.iter().any(|status| status.phase == Phase::Exited) {
+            break;
+        }
+    }
+    world.end().await;
 }

@@ -159,3 +159,14 @@ async fn a_command_decides_in_the_instances_place_and_leaves_nothing_behind() {
     until("it is not asked", || begun.exists()).await;
     world.end().await;
 }
+
+#[tokio::test]
+async fn a_line_of_json_is_matched_as_it_was_printed() {
+    let world = World::new().await;
+    let line = r#"{"level":"info","msg":"server started","port":3000}"#;
+    let mut service = world.script(&format!("echo '{line}'; exec sleep 1000"));
+    service.health.ready = Some(probe(ProbeAction::Log { pattern: "started.*3000".into() }));
+    world.assign("web-0-1", &service).await;
+    world.until("web-0-1", |status| status.ready).await;
+    world.end().await;
+}

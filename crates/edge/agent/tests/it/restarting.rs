@@ -171,3 +171,15 @@ async fn what_ran_and_left_no_trace_is_lost_and_not_started_again() {
     assert_eq!(status.exit.unwrap().cause, ExitCause::ShimLost);
     world.end().await;
 }
+
+/// After a reboot another process may have the recorded id, and even the recorded start time.
+#[tokio::test]
+async fn a_shim_records_in_which_start_of_the_machine_its_processes_run() {
+    let world = World::new().await;
+    world.assign("web-0-1", &world.script("exec sleep 1000")).await;
+    world.until_running("web-0-1").await;
+    let record = std::fs::read(world.instance_dir("web-0-1").join("start.json")).unwrap();
+    let record: serde_json::Value = serde_json::from_slice(&record).unwrap();
+    assert_eq!(record["boot"].as_str(), synod_sys::process::boot().as_deref());
+    world.end().await;
+}

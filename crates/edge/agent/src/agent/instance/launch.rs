@@ -118,6 +118,7 @@ impl InstanceTask {
             credentials: run_as.and_then(RunAs::credentials).cloned().map(Into::into),
             // Some programs end with their input: watchers, and servers with a prompt.
             open_input: service.kind == Kind::Service,
+            is_service: service.kind == Kind::Service,
             open_files: Some(around.open_files.unwrap_or_else(given_open_files)),
             is_alone: false,
         };
