@@ -17,6 +17,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use self::beside::{Beside, News};
 use crate::client::{Client, Health, Lines};
 use crate::command::stalled::stalled;
+use crate::launch::GLANCE_MAX;
 use crate::log_lines;
 use crate::needs::needed;
 use crate::outcome::{Exit, Failure, exit_of};
@@ -275,6 +276,10 @@ impl Follow {
                 status = self.lines.next::<AppStatus>() => {
                     let Some(status) = status? else { return Ok(self.gone()) };
                     self.show(&status).await?;
+                    if status.state == AppState::Remove {
+                        // Its services would count as stopped as asked.
+                        return Ok(self.gone());
+                    }
                     if status.is_settled() {
                         self.live.finish(&status);
                         self.warn().await?;
@@ -356,7 +361,20 @@ impl Follow {
         }
     }
 
-    /// Shows the app until nothing of it is left, or for as long as the patience lasts.
+    /// Fails if another command has started the app since it was taken down. The watch can't tell: it may lag, and
+    /// it shows quick changes as one. A daemon that does not answer is no proof of a start.
+    pub(crate) async fn expect_leaving(&self) -> Result<()> {
+        let path = format!("/v1/apps/{}", self.app);
+        match tokio::time::timeout(GLANCE_MAX, self.client.get::<AppStatus>(&path)).await {
+            Ok(Ok(status)) if status.state == AppState::Run => {
+                let message = format!("{} was started again by another command", self.app);
+                Err(Failure::new(Exit::Conflict, message).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Shows an app that was taken down until nothing of it is left, or for as long as the patience lasts.
     pub(crate) async fn until_gone(&mut self, patience: Option<Patience>) -> Result<()> {
         let give_up = elapsed(patience);
         tokio::pin!(give_up);
@@ -367,10 +385,8 @@ impl Follow {
                 status = self.lines.next::<AppStatus>() => {
                     let Some(status) = status? else { break };
                     self.live.show(&status);
-                    let was_leaving = last.as_ref().is_some_and(|last| last.state == AppState::Remove);
-                    if was_leaving && status.state == AppState::Run {
-                        let message = format!("{} was started again by another command", self.app);
-                        return Err(Failure::new(Exit::Conflict, message).into());
+                    if status.state == AppState::Run {
+                        self.expect_leaving().await?;
                     }
                     last = Some(status);
                 }

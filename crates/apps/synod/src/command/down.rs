@@ -204,6 +204,7 @@ pub(crate) async fn stop_app(
         }
         follow.say("killing");
         let gone = async {
+            follow.expect_leaving().await?;
             kill(session, app).await?;
             follow.until_gone(patience).await
         };

@@ -162,3 +162,35 @@ fn builds_of_one_directory_run_once_each_and_again_after_another_command() {
     home.up(&app("1"));
     assert!(home.path("src/bin/b").exists());
 }
+
+/// Not even root can list a directory whose path is longer than the system takes.
+#[test]
+fn a_directory_that_cannot_be_listed_is_passed_over() {
+    let home = Home::new();
+    let manifest = built_by(&home, "echo built >> ../builds.txt");
+    let name = "d".repeat(250);
+    home.shell(&format!("cd src; mkdir -p {}", format!("{name}/").repeat(20))).expect_code(0);
+    home.up(&manifest);
+    home.up(&manifest);
+    assert_eq!(fs::read_to_string(home.path("builds.txt")).expect("it was built"), "built\n");
+}
+
+#[test]
+fn data_that_run_names_restarts_nothing_when_it_changes() {
+    let home = Home::new();
+    let service = |name: &str, more: &str| {
+        let run = r#"["sh", "-c", "exec sleep 1000", "shop.db", "model.gguf"]"#;
+        format!("[service.{name}]\nrun = {run}\n{more}")
+    };
+    let (built, plain) = (service("built", "build = \"true\"\n"), service("plain", ""));
+    let manifest = home.manifest("app.toml", &format!("app = \"data\"\n{built}{plain}"));
+    let write = |rows: &str, model_size: u64| {
+        fs::write(home.path("shop.db"), rows).expect("a file");
+        let model = fs::File::create(home.path("model.gguf")).expect("a file");
+        model.set_len(model_size).expect("it has holes");
+    };
+    write("one", 9 << 20);
+    home.up(&manifest);
+    write("one, two", 10 << 20);
+    home.up(&manifest).expect_stderr("nothing to change");
+}

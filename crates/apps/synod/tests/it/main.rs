@@ -26,6 +26,7 @@ mod listeners;
 mod migrate;
 mod misbehaving;
 mod output;
+mod overruled;
 mod pbft;
 mod reach;
 mod rebuilding;

@@ -111,3 +111,10 @@ ports.http = "auto"
     assert_eq!(states, ["starting", "ready"], "{said:#?}");
     assert!(said.iter().any(|line| line.ends_with("web/0 booting")), "{said:#?}");
 }
+
+#[test]
+fn ps_finds_no_name_where_nothing_ever_ran() {
+    let home = Home::new();
+    home.run(["ps"]).expect_code(0);
+    home.run(["ps", "nosuch"]).expect_code(3);
+}

@@ -159,3 +159,33 @@ fn an_app_under_a_new_name_warns_of_the_old_one() {
     home.manifest("roll.toml", &app("one").replace("\"roll\"", "\"stone\""));
     home.up(&manifest).expect_stderr("synod down roll");
 }
+
+#[test]
+fn up_gives_up_on_a_new_version_that_keeps_failing_beside_the_old_one() {
+    let home = Home::new();
+    let write = |option: &str| {
+        let text = format!(
+            "app = \"bad\"\n[service.a]\nrun = \"$OBEDIENT {option}\"\nports.http = \"auto\"\n\
+             restart.backoff = \"10ms..200ms\"\n"
+        );
+        home.manifest("app.toml", &text)
+    };
+    home.up(&write(""));
+    let old = home.instance("a");
+    write("exit=4");
+    let ran = home.run(["up", "--detach", "--wait", "30s"]);
+    ran.expect_code(1);
+    ran.expect_stderr("bad/a keeps failing");
+    assert_eq!(home.instance("a"), old);
+}
+
+#[test]
+fn a_service_that_gets_a_new_need_is_told_its_address() {
+    let home = Home::new();
+    let web = "app = \"grown\"\n[service.web]\nrun = \"$OBEDIENT\"\nports.http = \"auto\"\n";
+    home.up(&home.manifest("app.toml", web));
+    let api = "needs = [\"api\"]\n[service.api]\nrun = \"$OBEDIENT\"\nports.http = \"auto\"\n";
+    home.up(&home.manifest("app.toml", &format!("{web}{api}")));
+    let (status, url) = home.get("web.grown.localhost", "/env/API_URL");
+    assert!(status == 200 && url.starts_with("http://"), "{status} {url}");
+}
