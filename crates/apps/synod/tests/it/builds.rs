@@ -194,3 +194,37 @@ fn data_that_run_names_restarts_nothing_when_it_changes() {
     write("one, two", 10 << 20);
     home.up(&manifest).expect_stderr("nothing to change");
 }
+
+/// Services that share one build, which makes their programs where no input is looked for.
+fn sharing_a_build(home: &Home, mark: &str) -> std::path::PathBuf {
+    let command = format!(
+        "echo {mark} >> ../builds.txt; mkdir -p target; for name in a b; do \
+         (echo '#!/bin/sh'; echo exec sleep 1000) > target/new; chmod +x target/new; \
+         mv target/new target/$name; done"
+    );
+    let service = |name: &str| {
+        format!("[service.{name}]\nrun = \"target/{name}\"\ndir = \"src\"\nbuild = {command:?}\n")
+    };
+    fs::create_dir_all(home.path("src")).expect("a directory");
+    home.manifest("app.toml", &format!("app = \"shared\"\n{}{}", service("a"), service("b")))
+}
+
+#[test]
+fn going_back_to_an_earlier_command_builds_again() {
+    let home = Home::new();
+    for mark in ["one", "two", "one"] {
+        home.up(&sharing_a_build(&home, mark));
+    }
+    let builds = fs::read_to_string(home.path("builds.txt")).expect("it was built");
+    assert_eq!(builds, "one\ntwo\none\n");
+}
+
+#[test]
+fn a_shared_build_runs_again_when_any_of_its_programs_is_missing() {
+    let home = Home::new();
+    let manifest = sharing_a_build(&home, "one");
+    home.up(&manifest);
+    fs::remove_file(home.path("src/target/b")).expect("it was made");
+    home.up(&manifest);
+    assert!(home.path("src/target/b").exists());
+}
