@@ -94,8 +94,8 @@ enum Command {
     Seeds,
     /// Has this build take over an app that the first release started, which is built once for it.
     Takeover,
-    /// Tortures members as real processes, and checks what their clients were told.
-    /// `torture --help` says more.
+    /// Tortures members as real processes, and checks what their clients were told; with `--apps`, apps and
+    /// their commands. `torture --help` says more.
     #[command(disable_help_flag = true)]
     Torture {
         /// For how long, with which faults, and what else it takes.

@@ -1,4 +1,4 @@
-//! Members as real processes under real faults: `synod-torture` does it, and here both are built.
+//! Members or apps as real processes under real faults: `synod-torture` does it, and here both are built.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -30,6 +30,30 @@ pub(crate) fn run_short(root: &Path) -> anyhow::Result<Ended> {
     }
     let status = command(root, &arguments)?.status()?;
     Ok(if status.success() { Ended::Passed } else { Ended::Failed })
+}
+
+/// Takes the steps of each known case. This build must pass them, and the first release must fail them as their
+/// comments say, which shows that the rules still see these faults.
+pub(crate) fn run_app_cases(root: &Path) -> anyhow::Result<bool> {
+    let released = released::program(root)?;
+    let mut has_passed = true;
+    for case in std::fs::read_dir(root.join("crates/sim/torture/cases"))? {
+        let case = case?.path();
+        eprintln!("{}", case.display());
+        let mut arguments = vec!["--apps".into(), "--steps".into(), OsString::from(&case)];
+        has_passed &= command(root, &arguments)?.status()?.success();
+        if let Some(released) = &released {
+            arguments.extend(["--synod".into(), released.into()]);
+            let said = command(root, &arguments)?.output()?.stdout;
+            let (said, steps) = (String::from_utf8_lossy(&said), std::fs::read_to_string(&case)?);
+            let expected = steps.lines().filter_map(|line| line.strip_prefix("# FOUND: "));
+            for missed in expected.filter(|finding| !said.contains(finding)) {
+                eprintln!("not found in the first release: {missed}");
+                has_passed = false;
+            }
+        }
+    }
+    Ok(has_passed)
 }
 
 fn command(root: &Path, arguments: &[OsString]) -> anyhow::Result<Command> {

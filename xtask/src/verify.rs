@@ -102,6 +102,7 @@ pub(crate) fn run(root: &Path, all: bool) -> ExitCode {
         let torture = || suite_step("events", || torture_events::run_briefly(root));
         steps.push(("events", timed(torture)));
         steps.push(("torture", timed(|| torture_step(root))));
+        steps.push(("apps", timed(|| suite_step("apps", || torture::run_app_cases(root)))));
         steps.push(("liar", timed(|| suite_step("liar", || liar::run(root)))));
         steps.push(("disks", timed(|| disks_step(root))));
         steps.push(run_cargo(DOC));

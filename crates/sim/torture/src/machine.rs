@@ -8,9 +8,12 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Tells the program that it runs within.
 const MARK: &str = "SYNOD_TORTURE_MACHINE";
+
+pub(crate) const INTERRUPTED: u8 = 130;
 
 const NAMESPACES: [&str; 6] =
     ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
@@ -38,6 +41,17 @@ pub(crate) fn enter() -> anyhow::Result<bool> {
         }
     }
     Ok(false)
+}
+
+/// The first process of a machine gets only the signals that it handles. Ctrl-C is to end it, and with it all others.
+pub(crate) fn end_on_interrupt() -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut interrupts = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
+    std::thread::spawn(move || {
+        runtime.block_on(interrupts.recv());
+        std::process::exit(INTERRUPTED.into())
+    });
+    Ok(())
 }
 
 /// `ip netns` keeps names in `/run`; ours are nobody else's business.

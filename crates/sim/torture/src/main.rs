@@ -7,7 +7,10 @@
 //!
 //! The seed decides which faults come when and what clients ask; what meets what is up to the machine. So
 //! a seed repeats a test, not a run, and the history file is what shows a failure.
+//!
+//! With `--apps` the victims are [`apps`] and the commands that run them.
 
+mod apps;
 mod bulk;
 mod check;
 mod client;
@@ -37,17 +40,19 @@ use clap::Parser;
 
 use crate::cluster::Ground;
 use crate::disk::Disk;
+use crate::machine::INTERRUPTED;
 use crate::network::{Network, PLACES};
 use crate::options::{Consensus, Options};
 use crate::parties::PARTIES;
 use crate::report::Report;
 use crate::wall_clock::WallClocks;
 
-const INTERRUPTED: u8 = 130;
-
 fn main() -> ExitCode {
-    let options = Options::parse();
-    match prepare_and_run(&options) {
+    let ended = match std::env::args_os().nth(1).is_some_and(|word| word == apps::program::PLAY) {
+        true => apps::program::play(&std::env::args().skip(2).collect::<Vec<_>>()),
+        false => prepare_and_run(&Options::parse()),
+    };
+    match ended {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -57,9 +62,12 @@ fn main() -> ExitCode {
 }
 
 fn prepare_and_run(options: &Options) -> anyhow::Result<ExitCode> {
-    let is_own = machine::enter()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is set")?;
     let seed = options.seed.unwrap_or(now.as_secs());
+    if options.apps {
+        return apps::run(options, seed);
+    }
+    let is_own = machine::enter()?;
     let folder = options.dir.join(format!("{seed}-{}", now.as_secs()));
     fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
     let folder = folder.canonicalize()?;

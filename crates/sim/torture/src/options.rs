@@ -11,6 +11,14 @@ use crate::fault::Fault;
 #[derive(Clone, Debug, Parser)]
 #[command(name = "cargo xtask torture")]
 pub(crate) struct Options {
+    /// Tortures apps and their commands instead of members
+    #[arg(long, conflicts_with_all = ["consensus", "faults", "leaks", "from"])]
+    pub(crate) apps: bool,
+
+    /// With --apps: takes the steps of this file once, instead of those of seeds
+    #[arg(long, value_name = "FILE", requires = "apps", conflicts_with_all = ["minutes", "seed"])]
+    pub(crate) steps: Option<PathBuf>,
+
     /// Three members run Raft, and four run PBFT
     #[arg(long, value_enum, default_value_t, conflicts_with_all = ["leaks", "from"])]
     pub(crate) consensus: Consensus,

@@ -1,0 +1,64 @@
+//! The processes of a round. It has a machine of its own, so all that `/proc` lists are its descendants.
+
+use std::fs;
+
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, wait};
+
+pub(super) fn daemons() -> Vec<u32> {
+    all().into_iter().filter(|&pid| has_words(pid, &["daemon", "run"])).collect()
+}
+
+pub(super) fn shim_above(pid: u32) -> Option<u32> {
+    let parent = |&pid: &u32| status(pid).map(|(_, parent)| parent);
+    std::iter::successors(Some(pid), parent).find(|&pid| has_words(pid, &["shim"]))
+}
+
+pub(super) fn is_running(pid: u32) -> bool {
+    status(pid).is_some_and(|(state, _)| state != 'Z')
+}
+
+/// A process that has just ended needs no signal.
+pub(super) fn signal(pid: u32, signal: Signal) {
+    let _ = Pid::from_raw(pid as i32).map(|pid| kill_process(pid, signal));
+}
+
+pub(super) fn signal_group(pid: u32, signal: Signal) {
+    let _ = Pid::from_raw(pid as i32).map(|pid| kill_process_group(pid, signal));
+}
+
+/// All are stopped first, so that none sees another end.
+pub(super) fn kill_all() {
+    loop {
+        let others: Vec<u32> =
+            all().into_iter().filter(|&pid| pid != 1 && is_running(pid)).collect();
+        if others.is_empty() {
+            return;
+        }
+        for how in [Signal::STOP, Signal::KILL] {
+            others.iter().for_each(|&pid| signal(pid, how));
+        }
+    }
+}
+
+/// The children and orphans that have ended, with their exit codes.
+pub(super) fn reap() -> Vec<(u32, Option<i32>)> {
+    let ended = std::iter::from_fn(|| wait(WaitOptions::NOHANG).ok().flatten());
+    ended.map(|(pid, status)| (pid.as_raw_pid() as u32, status.exit_status())).collect()
+}
+
+fn all() -> Vec<u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+}
+
+fn has_words(pid: u32, words: &[&str]) -> bool {
+    let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    line.split('\0').collect::<Vec<_>>().windows(words.len()).any(|window| window == words)
+}
+
+/// The state's letter and the parent.
+fn status(pid: u32) -> Option<(char, u32)> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+    Some((fields.next()?.chars().next()?, fields.next()?.parse().ok()?))
+}

@@ -1,0 +1,96 @@
+//! The files of a project: its manifest, and the source of the service that is built.
+
+use std::fmt;
+use std::fs;
+use std::path::Path;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::program::PLAY;
+use super::step::{Part, Project};
+
+/// The test program's name on the `PATH`.
+pub(super) const PROGRAM: &str = "torture-program";
+pub(super) const SOURCE: &str = "api.source";
+pub(super) const BUILT: &str = "api.built";
+
+/// Each save of a part counts one up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Version {
+    pub(super) number: u32,
+    pub(super) is_broken: bool,
+}
+
+/// Writes what differs, each file at once, as an editor does. The first release does not know `data`.
+pub(super) fn save(
+    dir: &Path,
+    project: Project,
+    version: impl Fn(Part) -> Version,
+    knows_data: bool,
+) -> anyhow::Result<()> {
+    let play = |part: Part| format!("{PROGRAM} {PLAY} {project:?} {part:?}");
+    let [api, build, db, migrate, web] =
+        [Part::Api, Part::Build, Part::Db, Part::Migrate, Part::Web].map(play);
+    let data = if knows_data { "data = \"data\"" } else { "" };
+    let backoff = "restart.backoff = \"200ms..800ms\"";
+    let manifest = format!(
+        r#"app = "{project}"
+
+[service.api]
+build = "{build} {SOURCE}"
+run = "{api} {BUILT}"
+ports.http = "auto"
+{backoff}
+
+[service.db]
+run = "{db} {}"
+ports.sql = {{ proto = "tcp" }}
+{data}
+{backoff}
+
+[service.migrate]
+kind = "task"
+run = "{migrate} {}"
+{backoff}
+
+[service.web]
+run = ["sh", "-c", "{web} {}; exit $?"]
+ports.http = {}
+needs = ["migrate"]
+{backoff}
+"#,
+        version(Part::Db),
+        version(Part::Migrate),
+        version(Part::Web),
+        4000 + project as u16,
+    );
+    fs::create_dir_all(dir)?;
+    let files = [
+        (".gitignore", format!("{BUILT}\ndata\n")),
+        (SOURCE, version(Part::Api).to_string()),
+        ("app.toml", manifest),
+    ];
+    for (name, text) in files {
+        if fs::read_to_string(dir.join(name)).ok().as_ref() != Some(&text) {
+            fs::write(dir.join(".draft"), text)?;
+            fs::rename(dir.join(".draft"), dir.join(name))?;
+        }
+    }
+    Ok(())
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "v{}{}", self.number, if self.is_broken { "-broken" } else { "" })
+    }
+}
+
+impl FromStr for Version {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let number = text.trim_start_matches('v').trim_end_matches("-broken").parse()?;
+        Ok(Self { number, is_broken: text.ends_with("-broken") })
+    }
+}
