@@ -63,7 +63,13 @@ pub(crate) fn play(arguments: &[String]) -> anyhow::Result<ExitCode> {
     let [project, part, version] = arguments else { anyhow::bail!("{PLAY} PROJECT PART VERSION") };
     let project = serde_json::from_value(project.as_str().into())?;
     let part = serde_json::from_value(part.as_str().into())?;
-    let version = fs::read_to_string(version).unwrap_or_else(|_| version.clone()).parse()?;
+    let version: Version =
+        fs::read_to_string(version).unwrap_or_else(|_| version.clone()).parse()?;
+    if part == Part::Build
+        && fs::read_to_string(BUILT).is_ok_and(|built| built == version.to_string())
+    {
+        return Ok(ExitCode::SUCCESS);
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let code = runtime.block_on(live(project, part, version))?;
     note(Event::Ended(code))?;
