@@ -132,7 +132,7 @@ impl Endpoint {
                  [SYN-0005]"
             ),
         };
-        Failure::new(Exit::Unreachable, message)
+        Failure::gone(message)
     }
 
     /// The connection ended before there was an answer. A certificate that is missing shows only now.
@@ -379,7 +379,7 @@ fn hung_up(error: hyper::Error) -> Failure {
         "the daemon stopped while answering ({error}); instances run on, and `synod daemon start` \
          takes them up [SYN-0005]"
     );
-    Failure::new(Exit::Unreachable, message)
+    Failure::gone(message)
 }
 
 /// The daemon takes connections and does not answer.
@@ -407,6 +407,9 @@ fn refusal(status: StatusCode, body: &[u8]) -> Failure {
     let is_reused = problem.code.as_deref() == Some("idempotency-key-reused");
     let exit = if is_reused { Exit::Conflict } else { exit };
     let mut message = problem.detail.unwrap_or(problem.title);
+    if problem.code.as_deref() == Some("ended") {
+        return Failure::gone(message);
+    }
     if let Some(code) = problem.code.filter(|code| code.starts_with("SYN-")) {
         message = format!("{message} [{code}]");
     }

@@ -185,6 +185,13 @@ pub(crate) struct Session {
     pub(crate) terminal: Terminal,
 }
 
+impl Session {
+    /// See [`crate::launch::steadily`].
+    async fn steadily<T>(&self, ask: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+        crate::launch::steadily(&self.data_dir, &self.terminal, ask).await
+    }
+}
+
 pub(crate) fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
     let data_dir = DataDir::resolve(cli.data_dir)?;
     let session = Session { data_dir, terminal };

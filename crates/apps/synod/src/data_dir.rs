@@ -170,6 +170,11 @@ impl DataDir {
         self.0.join("daemon.lock")
     }
 
+    /// What `synod daemon restart` holds from the end of one daemon to the start of the next.
+    pub(crate) fn restart_lock(&self) -> PathBuf {
+        self.0.join("restart.lock")
+    }
+
     /// How the next daemon is started, should this one die.
     pub(crate) fn succession(&self) -> PathBuf {
         self.0.join("succession.json")

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
+use synod_agent::offline;
 use synod_jobs::AppOverview;
 use synod_sys::lock::{Holder, LockFile};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -21,7 +22,7 @@ use tokio::process::Command;
 use crate::client::{Answer, Client};
 use crate::daemon::settings;
 use crate::data_dir::DataDir;
-use crate::outcome::{Exit, Failure, exit_of};
+use crate::outcome::{Exit, Failure, exit_of, is_gone};
 use crate::store_choice::StoreChoice;
 use crate::terminal::Terminal;
 pub(crate) use silent::Silent;
@@ -33,6 +34,8 @@ pub(crate) const HELD_MAX: Duration = Duration::from_secs(10);
 pub(crate) const GLANCE_MAX: Duration = Duration::from_secs(2);
 /// How long a daemon that was asked to end may take: each of its parts has its own deadline.
 const ENDING_MAX: Duration = Duration::from_secs(45);
+/// How many daemons a command may see end before it gives up.
+const DAEMONS_MAX: usize = 5;
 /// How often to look whether a daemon that ends is gone.
 const LOOK: Duration = Duration::from_millis(5);
 
@@ -79,6 +82,18 @@ struct Stopping {
 /// # Errors
 /// [`Silent`] when there is one that does not answer.
 pub(crate) async fn ensure(data_dir: &DataDir, terminal: &Terminal) -> Result<Client> {
+    // `synod daemon restart` chooses the next daemon's program and settings.
+    let give_up = Instant::now() + ENDING_MAX;
+    while LockFile::holder(&data_dir.restart_lock()).is_ok_and(|holder| holder.is_some())
+        && Instant::now() < give_up
+    {
+        tokio::time::sleep(LOOK).await;
+    }
+    ensure_now(data_dir, terminal).await
+}
+
+/// The same for the command that restarts the daemon.
+pub(crate) async fn ensure_now(data_dir: &DataDir, terminal: &Terminal) -> Result<Client> {
     let client = Client::new(&data_dir.socket());
     let mut wait = Wait::new(HELD_MAX);
     loop {
@@ -101,6 +116,31 @@ pub(crate) async fn ensure(data_dir: &DataDir, terminal: &Terminal) -> Result<Cl
     }
 }
 
+/// What the daemon answers, or else the next one. At any moment a daemon may crash, be restarted, or end with its
+/// last app. `ask` must do no harm when it is repeated.
+pub(crate) async fn steadily<T>(
+    data_dir: &DataDir,
+    terminal: &Terminal,
+    mut ask: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
+    for _ in 1..DAEMONS_MAX {
+        match ask().await {
+            Err(error) if is_gone(&error) => {}
+            answer => return answer,
+        }
+        // Where instances run, the gateway or systemd starts the next daemon, with the settings of the last.
+        let (client, give_up) = (Client::new(&data_dir.socket()), Instant::now() + GLANCE_MAX);
+        while offline::is_any_running(data_dir.path())?
+            && !client.is_up().await
+            && Instant::now() < give_up
+        {
+            tokio::time::sleep(LOOK).await;
+        }
+        ensure(data_dir, terminal).await?;
+    }
+    ask().await
+}
+
 /// A client of the daemon that has apps, running or not. The one that has ended is started again: what it had
 /// started runs on, and cannot be changed without it.
 pub(crate) async fn find(data_dir: &DataDir, terminal: &Terminal) -> Result<Client> {
@@ -110,7 +150,8 @@ pub(crate) async fn find(data_dir: &DataDir, terminal: &Terminal) -> Result<Clie
     }
     if StoreChoice::is_begun(data_dir)? {
         let client = ensure(data_dir, terminal).await?;
-        let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+        let apps: Vec<AppOverview> =
+            steadily(data_dir, terminal, async || client.get("/v1/apps").await).await?;
         if !apps.is_empty() {
             return Ok(client);
         }

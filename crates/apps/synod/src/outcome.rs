@@ -49,11 +49,17 @@ impl Exit {
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
     pub(crate) message: String,
+    /// Whether the daemon that was asked has ended, so that the next one may answer.
+    is_gone: bool,
 }
 
 impl Failure {
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into() }
+        Self { exit, message: message.into(), is_gone: false }
+    }
+
+    pub(crate) fn gone(message: String) -> Self {
+        Self { exit: Exit::Unreachable, message, is_gone: true }
     }
 }
 
@@ -64,6 +70,11 @@ impl fmt::Display for Failure {
 }
 
 impl std::error::Error for Failure {}
+
+/// Whether the daemon that was asked has ended.
+pub(crate) fn is_gone(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Failure>().is_some_and(|failure| failure.is_gone)
+}
 
 /// The exit code that `error` asks for.
 pub(crate) fn exit_of(error: &anyhow::Error) -> Exit {

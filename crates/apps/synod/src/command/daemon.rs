@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::daemon::{RunArgs, settings};
 use crate::data_dir::DataDir;
 use crate::launch::{self, GLANCE_MAX, HELD_MAX, succession};
-use crate::outcome::{Exit, Failure};
+use crate::outcome::{Exit, Failure, is_gone};
 use crate::systemd;
 
 /// Start, stop or inspect the daemon.
@@ -60,8 +60,12 @@ pub(crate) fn run(session: &Session, args: &DaemonArgs) -> Result<Exit> {
 
 async fn start(session: &Session) -> Result<Exit> {
     launch::ensure(&session.data_dir, &session.terminal).await?;
+    Ok(say_running(session))
+}
+
+fn say_running(session: &Session) -> Exit {
     session.terminal.say(&format!("the daemon runs on {}", session.data_dir.path().display()));
-    Ok(Exit::Done)
+    Exit::Done
 }
 
 async fn restart(session: &Session) -> Result<Exit> {
@@ -69,13 +73,16 @@ async fn restart(session: &Session) -> Result<Exit> {
     // One that was killed is followed by another.
     let Session { data_dir, terminal } = session;
     let health = match launch::is_there(&client, data_dir, terminal, HELD_MAX).await? {
-        true => Some(client.get("/v1/health").await?),
+        true => unless_gone(client.get("/v1/health").await)?,
         false => None,
     };
     refuse_unit(data_dir)?;
     settings::check(&session.data_dir, health.as_ref()).context("the daemon stays as it is")?;
+    data_dir.create()?;
+    let _restarting = LockFile::wait(&data_dir.restart_lock())?;
     stop(session).await?;
-    start(session).await
+    launch::ensure_now(data_dir, terminal).await?;
+    Ok(say_running(session))
 }
 
 /// The next daemon would run outside of the unit.
@@ -140,8 +147,16 @@ async fn stop(session: &Session) -> Result<Exit> {
         }
     }
     let daemon = LockFile::holder(&session.data_dir.lock())?;
-    let _: Value = client.call(Method::POST, "/v1/shutdown", None::<&()>).await?;
+    unless_gone::<Value>(client.call(Method::POST, "/v1/shutdown", None::<&()>).await)?;
     launch::wait_until_gone(&session.data_dir, daemon).await?;
     session.terminal.say("the daemon has ended; instances keep running");
     Ok(Exit::Done)
+}
+
+/// The daemon may end by itself at this moment, with its last app.
+fn unless_gone<T>(answer: Result<T>) -> Result<Option<T>> {
+    match answer {
+        Err(error) if is_gone(&error) => Ok(None),
+        answer => answer.map(Some),
+    }
 }

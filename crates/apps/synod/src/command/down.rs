@@ -115,18 +115,19 @@ async fn stop_named(
 ) -> Result<()> {
     let patience = args.wait.patience();
     let apps = if args.all {
-        let apps = interrupts.beside(&session.terminal, client.get("/v1/apps"));
+        let apps = session.steadily(async || client.get("/v1/apps").await);
+        let apps = interrupts.beside(&session.terminal, apps);
         let apps: Vec<AppOverview> = apps.await?;
         apps.into_iter().map(|app| app.app).collect()
     } else {
-        let app = named::app(client, args.app.as_deref());
+        let app = session.steadily(async || named::app(client, args.app.as_deref()).await);
         vec![interrupts.beside(&session.terminal, app).await?]
     };
     if args.all || patience.is_none() {
         // They end side by side.
         let begun = async {
             for app in &apps {
-                gone_is_good(args, take_down(client, app).await)?;
+                gone_is_good(args, session.steadily(async || take_down(client, app).await).await)?;
             }
             Ok(())
         };
@@ -173,12 +174,13 @@ pub(crate) async fn stop_app(
     let begin = async {
         let follow = match follow {
             Some(mut follow) => {
-                follow.renew().await?;
-                follow
+                session.steadily(async || follow.renew().await).await.map(|()| follow)?
             }
-            None => Follow::open(client, app, session.terminal).await?,
+            None => {
+                session.steadily(async || Follow::open(client, app, session.terminal).await).await?
+            }
         };
-        take_down(client, app).await?;
+        session.steadily(async || take_down(client, app).await).await?;
         Ok(follow)
     };
     let begun = async {
@@ -193,7 +195,7 @@ pub(crate) async fn stop_app(
         tokio::select! {
             biased;
             () = interrupts.next() => {}
-            gone = follow.until_gone(patience) => {
+            gone = until_gone(session, &mut follow, patience) => {
                 gone?;
                 break;
             }
@@ -206,7 +208,7 @@ pub(crate) async fn stop_app(
         let gone = async {
             follow.expect_leaving().await?;
             kill(session, app).await?;
-            follow.until_gone(patience).await
+            until_gone(session, &mut follow, patience).await
         };
         tokio::select! {
             biased;
@@ -220,6 +222,25 @@ pub(crate) async fn stop_app(
     synod_agent::forget(session.data_dir.path(), app)?;
     session.terminal.say(&format!("{app} is down"));
     Ok(())
+}
+
+/// Also with the next daemon, if this one ends.
+async fn until_gone(
+    session: &Session,
+    follow: &mut Follow,
+    patience: Option<Patience>,
+) -> Result<()> {
+    let mut has_followed = false;
+    let gone = session.steadily(async || {
+        if std::mem::replace(&mut has_followed, true) {
+            follow.renew().await?;
+        }
+        follow.until_gone(patience).await
+    });
+    match gone.await {
+        Err(error) if exit_of(&error) == Exit::NotFound => Ok(()),
+        gone => gone,
+    }
 }
 
 /// Stops instances through their shims, where no daemon can start.

@@ -19,7 +19,7 @@ use crate::command::named;
 use crate::follow::{Follow, Goal, Interrupts, Reached};
 use crate::manifest_file::{self, Own};
 use crate::needs::dependents_first;
-use crate::outcome::{Exit, Failure};
+use crate::outcome::{Exit, Failure, exit_of};
 use crate::patience::Patience;
 use crate::{builds, launch, lost_data, sources};
 
@@ -72,7 +72,7 @@ pub(crate) async fn reach(
     patience: Option<Patience>,
 ) -> Result<Exit> {
     let client = launch::find(&session.data_dir, &session.terminal).await?;
-    let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+    let apps: Vec<AppOverview> = session.steadily(async || client.get("/v1/apps").await).await?;
     let own = Own::find();
     let find =
         |implied: fn(&JobSummary) -> bool| named::services(&apps, words, own.as_ref(), implied);
@@ -124,8 +124,19 @@ pub(crate) async fn reach(
     let Some(patience) = patience else { return Ok(Exit::Done) };
     let mut interrupts = Interrupts::new()?;
     for (app, services) in &targets {
-        let mut follow = Follow::open(&client, app, session.terminal).await?;
-        match follow.until_done(goal, services, &mut interrupts, patience).await? {
+        let reached = session.steadily(async || {
+            let mut follow = Follow::open(&client, app, session.terminal).await?;
+            follow.until_done(goal, services, &mut interrupts, patience).await
+        });
+        let reached = match reached.await {
+            Err(error) if exit_of(&error) == Exit::NotFound => {
+                session.terminal.say(&format!("{app} was taken down"));
+                launch::shutdown_if_idle(&client, &session.data_dir).await?;
+                Reached::Gone
+            }
+            reached => reached?,
+        };
+        match reached {
             Reached::Settled => {}
             Reached::Interrupted => return Ok(Exit::Interrupted),
             // What is gone has stopped.

@@ -96,15 +96,18 @@ async fn refuse_running(session: &Session, app: &str, patience: Duration) -> Res
         Err(error) if exit_of(&error) == Exit::NotFound => return Ok(()),
         client => client?,
     };
-    let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+    let apps: Vec<AppOverview> = session.steadily(async || client.get("/v1/apps").await).await?;
     match apps.iter().find(|running| running.app == app) {
         None => return Ok(()),
         // Most likely of a test that was cut off just now.
         Some(ending) if ending.state == AppState::Remove => {
-            return match Follow::open(&client, app, session.terminal).await {
-                Ok(mut follow) => follow.until_gone(Some(Patience::new(patience))).await,
+            let patience = Some(Patience::new(patience));
+            let gone = session.steadily(async || {
+                Follow::open(&client, app, session.terminal).await?.until_gone(patience).await
+            });
+            return match gone.await {
                 Err(error) if exit_of(&error) == Exit::NotFound => Ok(()),
-                Err(error) => Err(error),
+                gone => gone,
             };
         }
         Some(_) => {}
@@ -134,7 +137,9 @@ async fn ready_and_run(
     heir: &Heir,
     interrupts: &mut Interrupts,
 ) -> Result<Ended> {
-    let mut follow = Follow::open(client, app, session.terminal).await?;
+    let Some(mut follow) = super::up::open(session, client, app).await? else {
+        return Ok(Ended::Gone);
+    };
     let left = "it is taken down again, and the command was not run";
     match follow.until_settled(interrupts, args.wait, left).await? {
         Reached::Settled => {}
@@ -152,7 +157,7 @@ async fn ready_and_run(
     }
     let mut environment = programs::told(&session.data_dir, app)?;
     // A service may be called `synod`.
-    environment.extend(client.environment(app).await?);
+    environment.extend(session.steadily(async || client.environment(app).await).await?);
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]).envs(environment);
     let status = guest::run(command, heir, interrupts, &session.terminal).await?;

@@ -107,8 +107,9 @@ pub(crate) async fn run(session: &Session, args: &UpArgs) -> Result<Exit> {
     let started = start_or_change(session, app.clone(), when, None, &mut interrupts).await?;
     let Started { client, sources, .. } = started;
     super::console::mention(&client, &name, &session.terminal).await;
-    let open = async || Follow::open(&client, &name, session.terminal).await;
-    let mut follow = steadily(session, &client, open).await?;
+    let Some(mut follow) = open(session, &client, &name).await? else {
+        return Ok(if args.detach { Exit::Failed } else { Exit::Done });
+    };
     if args.logs {
         follow.show_logs(begun).await?;
     }
@@ -137,27 +138,33 @@ pub(crate) async fn run(session: &Session, args: &UpArgs) -> Result<Exit> {
         if !saves.apply(&mut interrupts).await? {
             break;
         }
-        follow = match steadily(session, &client, open).await {
-            // Another command has taken it down meanwhile.
-            Err(error) if exit_of(&error) == Exit::NotFound => {
-                launch::shutdown_if_idle(&client, &session.data_dir).await?;
-                return Ok(Exit::Done);
-            }
-            follow => follow?,
-        };
+        let Some(next) = open(session, &client, &name).await? else { return Ok(Exit::Done) };
+        follow = next;
         if args.logs {
             follow.show_logs(begun).await?;
         }
     }
     session.terminal.say("stopping; Ctrl-C again kills");
-    // The daemon may have ended meanwhile; the next one ends what runs.
-    if !client.is_up().await {
-        launch::ensure(&session.data_dir, &session.terminal).await?;
-    }
     let first = FirstInterrupt::Kills;
-    stop_app(session, &client, &name, &mut interrupts, first, None, Some(follow)).await?;
+    match stop_app(session, &client, &name, &mut interrupts, first, None, Some(follow)).await {
+        // Another command was faster.
+        Err(error) if exit_of(&error) == Exit::NotFound => {}
+        stopped => stopped?,
+    }
     launch::shutdown_if_idle(&client, &session.data_dir).await?;
     Ok(Exit::Interrupted)
+}
+
+/// Follows the app that was just applied, unless another command has taken it down meanwhile.
+pub(super) async fn open(session: &Session, client: &Client, app: &str) -> Result<Option<Follow>> {
+    match session.steadily(async || Follow::open(client, app, session.terminal).await).await {
+        Err(error) if exit_of(&error) == Exit::NotFound => {
+            session.terminal.say(&format!("{app} was taken down"));
+            launch::shutdown_if_idle(client, &session.data_dir).await?;
+            Ok(None)
+        }
+        follow => follow.map(Some),
+    }
 }
 
 /// Builds and applies the app.
@@ -217,24 +224,10 @@ async fn apply(
     found.warnings.iter().for_each(|warning| terminal.say(&format!("warning: {warning}")));
     let client = launch::ensure(data_dir, terminal).await?;
     (call.apply.builds, call.apply.sources) = (built.programs.clone(), found.sources.clone());
-    let redone = match redo(session, &client, seen, &mut call).await {
-        Err(error) if exit_of(&error) == Exit::Unreachable && !client.is_up().await => {
-            launch::ensure(data_dir, terminal).await?;
-            redo(session, &client, seen, &mut call).await?
-        }
-        redone => redone?,
-    };
+    let redone = session.steadily(async || redo(session, &client, seen, &mut call).await).await?;
     taken_down::forget(data_dir, &seen.name)?;
-    let applied = ask(session, &client, "/v1/apply", &mut call);
-    let applied = interrupts.beside(terminal, applied).await;
-    let mut plan = match applied {
-        // Another command took the last app down just now, and the daemon went with it.
-        Err(error) if exit_of(&error) == Exit::Unreachable && !client.is_up().await => {
-            launch::ensure(data_dir, terminal).await?;
-            ask(session, &client, "/v1/apply", &mut call).await?
-        }
-        plan => plan?,
-    };
+    let applied = session.steadily(async || ask(session, &client, "/v1/apply", &mut call).await);
+    let mut plan = interrupts.beside(terminal, applied).await?;
     crashed::name_redone(&redone, &mut plan);
     crashed::replace(&client, seen, &found.sources, &mut plan).await?;
     let named = surroundings::named(&call.apply.app);
@@ -243,7 +236,7 @@ async fn apply(
     // A new name is a change, and the daemon reads every instance for the list of apps.
     if !plan.is_empty() {
         let warn = async || warn_of_renamed(session, &client, &call.apply.app).await;
-        steadily(session, &client, warn).await?;
+        session.steadily(warn).await?;
     }
     Ok(Started { client, sources: found.sources, was_there: plan.is_empty() })
 }
@@ -274,21 +267,6 @@ async fn refuse_early(
         Err(error) if matches!(exit_of(&error), Exit::Conflict | Exit::Interrupted) => Err(error),
         // Whatever else there is comes again.
         _ => Ok(()),
-    }
-}
-
-/// What the daemon answers, or else the next one: another command may restart it at this moment.
-async fn steadily<T>(
-    session: &Session,
-    client: &Client,
-    ask: impl AsyncFn() -> Result<T>,
-) -> Result<T> {
-    match ask().await {
-        Err(error) if exit_of(&error) == Exit::Unreachable && !client.is_up().await => {
-            launch::ensure(&session.data_dir, &session.terminal).await?;
-            ask().await
-        }
-        answer => answer,
     }
 }
 

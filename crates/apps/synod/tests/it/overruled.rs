@@ -160,3 +160,29 @@ fn two_apps_take_turns_at_building_in_one_directory() {
     two.expect_end(0, "ready");
     assert!(first_word.contains("waiting for another command"), "{first_word}");
 }
+
+#[test]
+fn commands_that_wait_go_on_with_the_next_daemon_and_leave_its_settings_alone() {
+    for (args, done) in [(&["down"][..], "slow is down"), (&["stop", "db"], "db has stopped")] {
+        let home = Home::new();
+        home.up(
+            &home.manifest("other.toml", "app = \"other\"\n[service.b]\nrun = \"sleep 1000\"\n")
+        );
+        home.up(&home.manifest("app.toml", SLOW));
+        let mut waiting = Terminal::open(&home, args);
+        waiting.expect_line("stopping");
+        let mut restart = home.command(["daemon", "restart"]);
+        assert!(
+            restart
+                .env("SYNOD_TRUSTED_PROXIES", "10.0.0.1")
+                .output()
+                .expect("it runs")
+                .status
+                .success()
+        );
+        fs::write(home.path("end"), "").expect("it can be written");
+        waiting.expect_end(0, done);
+        let trusted = fs::read_to_string(home.data_dir().join("gateway.trusted"));
+        assert!(trusted.expect("it is kept").contains("10.0.0.1"));
+    }
+}

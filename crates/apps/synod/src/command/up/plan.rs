@@ -60,7 +60,8 @@ async fn plan(session: &Session, mut call: Call) -> Result<Plan> {
     }
     // One that starts at this moment is waited for.
     let client = launch::ensure(&session.data_dir, &session.terminal).await?;
-    let mut plan = ask(session, &client, "/v1/plan", &mut call).await?;
+    let mut plan =
+        session.steadily(async || ask(session, &client, "/v1/plan", &mut call).await).await?;
     let lost = lost_data::lost(&call.apply.app);
     crashed::add(&client, &call.apply.app, &call.apply.sources, &lost, &mut plan).await?;
     Ok(plan)
