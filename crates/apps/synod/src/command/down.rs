@@ -139,10 +139,17 @@ async fn stop_named(
             continue;
         }
         let first = FirstInterrupt::Warns;
-        gone_is_good(
-            args,
-            stop_app(session, client, app, interrupts, first, patience, None).await,
-        )?;
+        let stopped = if args.all {
+            // Taking it down again would overrule an `up` that came meanwhile.
+            let open = session.steadily(async || Follow::open(client, app, session.terminal).await);
+            match interrupts.beside(&session.terminal, open).await {
+                Ok(follow) => await_end(session, app, interrupts, first, patience, follow).await,
+                Err(error) => Err(error),
+            }
+        } else {
+            stop_app(session, client, app, interrupts, first, patience, None).await
+        };
+        gone_is_good(args, stopped)?;
     }
     Ok(())
 }
@@ -189,7 +196,19 @@ pub(crate) async fn stop_app(
             None => begin.await,
         }
     };
-    let mut follow = interrupts.beside(&session.terminal, begun).await?;
+    let follow = interrupts.beside(&session.terminal, begun).await?;
+    await_end(session, app, interrupts, first, patience, follow).await
+}
+
+/// Waits until nothing is left of an app that was taken down, or until an interrupt kills it.
+async fn await_end(
+    session: &Session,
+    app: &str,
+    interrupts: &mut Interrupts,
+    first: FirstInterrupt,
+    patience: Option<Patience>,
+    mut follow: Follow,
+) -> Result<()> {
     let mut kills = first == FirstInterrupt::Kills;
     loop {
         tokio::select! {

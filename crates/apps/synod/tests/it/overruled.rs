@@ -186,3 +186,17 @@ fn commands_that_wait_go_on_with_the_next_daemon_and_leave_its_settings_alone() 
         assert!(trusted.expect("it is kept").contains("10.0.0.1"));
     }
 }
+
+#[test]
+fn down_of_all_apps_leaves_one_that_was_started_again() {
+    let home = Home::new();
+    let quick = home.manifest("quick.toml", "app = \"z\"\n[service.b]\nrun = \"sleep 1000\"\n");
+    home.up(&quick);
+    home.up(&home.manifest("app.toml", SLOW));
+    let mut down = Terminal::open(&home, &["down", "--all"]);
+    down.expect_line("stopping");
+    home.up(&quick);
+    fs::write(home.path("end"), "").expect("it can be written");
+    down.expect_end(4, "z was started again by another command");
+    home.instance("b");
+}
