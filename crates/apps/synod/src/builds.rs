@@ -41,7 +41,36 @@ pub(crate) enum When {
     Changed,
 }
 
-/// What was built. While this is kept, nobody else builds in the same places, or applies the same app.
+/// While this is kept, no other command builds or applies the same app.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    /// Whether another command had the turn before. What was read before may be old by now.
+    pub(crate) has_waited: bool,
+    _lock: LockFile,
+}
+
+impl Turn {
+    pub(crate) async fn take(
+        app: &App,
+        data_dir: &DataDir,
+        terminal: &Terminal,
+        interrupts: &mut Interrupts,
+    ) -> Result<Self> {
+        let records = data_dir.builds();
+        data_dir.create()?;
+        fs::create_dir_all(&records)
+            .with_context(|| format!("cannot make {}", records.display()))?;
+        let path = records.join(format!("{}.lock", app.name));
+        Ok(match LockFile::acquire(&path) {
+            Ok(lock) => Self { has_waited: false, _lock: lock },
+            Err(_) => {
+                Self { has_waited: true, _lock: lock(path, app, terminal, interrupts).await? }
+            }
+        })
+    }
+}
+
+/// What was built. While this is kept, nobody else builds in the same places.
 #[derive(Debug)]
 pub(crate) struct Built {
     /// By service, a digest of the files that `run` names.
@@ -52,18 +81,18 @@ pub(crate) struct Built {
 /// Builds what needs it.
 pub(crate) async fn build_all(
     app: &App,
+    _turn: &Turn,
     data_dir: &DataDir,
     when: When,
     terminal: &Terminal,
     interrupts: &mut Interrupts,
 ) -> Result<Built> {
     let (records, unread) = (data_dir.builds(), unread(app, data_dir));
-    fs::create_dir_all(&records).with_context(|| format!("cannot make {}", records.display()))?;
     let places = Place::all(app, &records, &unread);
     // By path, so that no two commands wait for each other.
     let paths = places.iter().map(Place::lock);
     let mut locks = Vec::new();
-    for path in [records.join(format!("{}.lock", app.name))].into_iter().chain(paths) {
+    for path in paths {
         locks.push(lock(path, app, terminal, interrupts).await?);
     }
     for place in &places {

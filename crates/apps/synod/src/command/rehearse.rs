@@ -119,10 +119,14 @@ pub(crate) async fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> 
     let surroundings = surroundings::of_manifest(&app, &session.terminal)?;
     refuse_outside(session, args, &app, &surroundings.env_files)?;
     let spared = spared(args, &app)?;
-    session.data_dir.create()?;
     let (terminal, changed) = (&session.terminal, When::Changed);
     // As `synod up` would: its builds are up to date then, too.
-    drop(builds::build_all(&app, &session.data_dir, changed, terminal, &mut interrupts).await?);
+    let turn = builds::Turn::take(&app, &session.data_dir, terminal, &mut interrupts).await?;
+    drop(
+        builds::build_all(&app, &turn, &session.data_dir, changed, terminal, &mut interrupts)
+            .await?,
+    );
+    drop(turn);
     let mut others = copy_data(session, args, &stage, &mut app).await?;
     others.extend([session.data_dir.path().to_owned(), stage.path().to_owned()]);
     let performance = Performance {

@@ -16,7 +16,7 @@ use self::sagas::Sample;
 use super::down::{FirstInterrupt, stop_app};
 use super::heir::Heir;
 use super::{Session, guest};
-use crate::builds::When;
+use crate::builds::{Turn, When};
 use crate::client::Client;
 use crate::daemon::programs;
 use crate::follow::{Follow, Interrupts, Reached};
@@ -62,18 +62,24 @@ pub(crate) async fn run(session: &Session, args: &TestArgs) -> Result<Exit> {
     let app = manifest_file::read(&args.manifest, session)?;
     let name = app.name.clone();
     let sagas = sagas::find(&app, &args.sagas)?;
-    refuse_running(session, &name, args.wait).await?;
     let mut interrupts = Interrupts::new()?;
+    // From here on no `up` can start the app before the test does.
+    let turn = Turn::take(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
+    tokio::select! {
+        biased;
+        () = interrupts.next() => return Ok(Exit::Interrupted),
+        refused = refuse_running(session, &name, args.wait) => refused?,
+    }
     let orphans = Some(ORPHAN_AFTER);
     let heir = Heir::appoint(session, &name)?;
-    let client = match super::up::start(session, app, When::Changed, orphans, &mut interrupts).await
-    {
-        Ok(client) => client,
-        Err(error) => {
-            heir.dismiss();
-            return Err(error);
-        }
-    };
+    let client =
+        match super::up::start(session, app, turn, When::Changed, orphans, &mut interrupts).await {
+            Ok(client) => client,
+            Err(error) => {
+                heir.dismiss();
+                return Err(error);
+            }
+        };
     let outcome = ready_and_run(session, &client, args, sagas, &name, &heir, &mut interrupts).await;
     // Whatever came of it, nothing stays running.
     let first = FirstInterrupt::Kills;

@@ -17,7 +17,7 @@ use synod_manifest::App;
 use super::Session;
 use super::check::hint;
 use super::down::{FirstInterrupt, stop_app};
-use crate::builds::{self, When};
+use crate::builds::{self, Turn, When};
 use crate::client::Client;
 use crate::daemon::taken_down;
 use crate::follow::{Follow, Interrupts, Reached};
@@ -99,12 +99,15 @@ pub(crate) async fn run(session: &Session, args: &UpArgs) -> Result<Exit> {
         return plan::run(session, app).await;
     }
     let when = if args.build { When::Always } else { When::Changed };
-    let name = app.name.clone();
     let mut interrupts = Interrupts::new()?;
+    let turn = Turn::take(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
+    // Commands that wait get their turns in no order, and the last must not apply the oldest manifest.
+    let app = if turn.has_waited { manifest_file::read(&args.manifest, session)? } else { app };
+    let name = app.name.clone();
     let mut begun = Timestamp::now();
     // What is saved while it builds is not applied yet.
     let before = saves::Before::new(session, args, &app);
-    let started = start_or_change(session, app.clone(), when, None, &mut interrupts).await?;
+    let started = start_or_change(session, app.clone(), turn, when, None, &mut interrupts).await?;
     let Started { client, sources, .. } = started;
     super::console::mention(&client, &name, &session.terminal).await;
     let Some(mut follow) = open(session, &client, &name).await? else {
@@ -171,16 +174,18 @@ pub(super) async fn open(session: &Session, client: &Client, app: &str) -> Resul
 pub(crate) async fn start(
     session: &Session,
     app: App,
+    turn: Turn,
     when: When,
     orphan_after: Option<Duration>,
     interrupts: &mut Interrupts,
 ) -> Result<Client> {
-    Ok(start_or_change(session, app, when, orphan_after, interrupts).await?.client)
+    Ok(start_or_change(session, app, turn, when, orphan_after, interrupts).await?.client)
 }
 
 async fn start_or_change(
     session: &Session,
     app: App,
+    turn: Turn,
     when: When,
     orphan_after: Option<Duration>,
     interrupts: &mut Interrupts,
@@ -190,7 +195,7 @@ async fn start_or_change(
         orphan_after.map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
     let (builds, sources) = Default::default();
     let wanted = Apply { app, builds, sources, orphan_after_ms, force: false, on_save: false };
-    apply(session, wanted, &seen, when, interrupts).await
+    apply(session, wanted, &seen, turn, when, interrupts).await
 }
 
 /// An app that was applied.
@@ -208,18 +213,17 @@ async fn apply(
     session: &Session,
     wanted: Apply,
     seen: &App,
+    turn: Turn,
     when: When,
     interrupts: &mut Interrupts,
 ) -> Result<Started> {
     let surroundings = Some(surroundings::gather(&wanted.app, &session.terminal)?);
-    session.data_dir.create()?;
     let Session { data_dir, terminal } = session;
     let mut call = Call { apply: wanted, surroundings };
     if seen.services.values().any(|service| service.build.is_some()) {
         refuse_early(session, &mut call, interrupts).await?;
     }
-    // Until the app is applied nobody else builds it, or applies what is older.
-    let built = builds::build_all(seen, data_dir, when, terminal, interrupts).await?;
+    let built = builds::build_all(seen, &turn, data_dir, when, terminal, interrupts).await?;
     let found = sources::find(seen, data_dir);
     found.warnings.iter().for_each(|warning| terminal.say(&format!("warning: {warning}")));
     let client = launch::ensure(data_dir, terminal).await?;

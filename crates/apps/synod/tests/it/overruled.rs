@@ -200,3 +200,40 @@ fn down_of_all_apps_leaves_one_that_was_started_again() {
     down.expect_end(4, "z was started again by another command");
     home.instance("b");
 }
+
+/// The app, with a `synod up` whose build ends when there is a file `.built`.
+fn building(home: &Home) -> Terminal {
+    home.manifest("app.toml", &built("1000"));
+    let mut up = Terminal::open(home, &["up", "--detach"]);
+    up.expect_line("building a");
+    up
+}
+
+fn built(seconds: &str) -> String {
+    let build = "while [ ! -e .built ]; do sleep 0.05; done";
+    format!("app = \"built\"\n[service.a]\nbuild = {build:?}\nrun = \"sleep {seconds}\"\n")
+}
+
+#[test]
+fn a_test_refuses_an_app_that_an_up_was_still_building() {
+    let home = Home::new();
+    let up = building(&home);
+    let mut test = Terminal::open(&home, &["test", "--", "true"]);
+    test.expect_line("waiting for another command");
+    fs::write(home.path(".built"), "").expect("it can be written");
+    test.expect_end(4, "a test would end it");
+    up.expect_end(0, "ready");
+}
+
+#[test]
+fn an_up_that_had_to_wait_applies_the_manifest_as_it_is_then() {
+    let home = Home::new();
+    let first = building(&home);
+    let mut second = Terminal::open(&home, &["up", "--detach"]);
+    second.expect_line("waiting for another command");
+    home.manifest("app.toml", &built("2000"));
+    fs::write(home.path(".built"), "").expect("it can be written");
+    second.expect_end(0, "ready");
+    first.expect_end(0, "ready");
+    assert!(home.process_with(&["sleep", "2000"]).is_some());
+}

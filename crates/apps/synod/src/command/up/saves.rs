@@ -214,7 +214,12 @@ impl<'a> Saves<'a> {
                 let (builds, sources) = Default::default();
                 let (orphan_after_ms, force, on_save) = (None, false, true);
                 let wanted = Apply { app, builds, sources, orphan_after_ms, force, on_save };
-                apply(self.session, wanted, &seen, When::Changed, interrupts).await
+                match builds::Turn::take(&seen, data_dir, terminal, interrupts).await {
+                    Ok(turn) => {
+                        apply(self.session, wanted, &seen, turn, When::Changed, interrupts).await
+                    }
+                    Err(error) => Err(error),
+                }
             }
             Err(error) => Err(error),
         };
