@@ -13,6 +13,7 @@ mod daemon;
 mod data_dir;
 mod disks;
 mod follow;
+mod group;
 mod launch;
 mod log_lines;
 mod lost_data;

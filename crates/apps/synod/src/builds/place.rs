@@ -86,7 +86,9 @@ impl<'a> Place<'a> {
         };
         for command in &stale {
             let (service, build) = self.builds[command][0];
-            if let Err(error) = run(service, build, terminal, interrupts).await {
+            if let Err(error) =
+                run(service, build, &self.path("process"), terminal, interrupts).await
+            {
                 self.write(command, &record(command, &self.inputs()).into_failed())?;
                 return Err(error);
             }

@@ -1,16 +1,20 @@
 //! One build: a shell command that shows what it prints, and may be given up.
 
+use std::fs;
+use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use synod_manifest::{Build, Service};
+use synod_sys::process::{Process, boot, signal_group};
 use synod_sys::signal::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::follow::Interrupts;
+use crate::group::until_empty;
 use crate::outcome::{Exit, Failure};
 use crate::terminal::Terminal;
 
@@ -21,20 +25,29 @@ const TAIL_LINES: usize = 20;
 /// server, may hold its output open for ever.
 const LAST_LINES_MAX: Duration = Duration::from_millis(200);
 
+/// How long a build that is given up may clean up.
+const ENDING_MAX: Duration = Duration::from_secs(5);
+
 enum Ended {
     Exited(ExitStatus),
     Interrupted,
     TimedOut,
 }
 
-/// Runs the build of `service`; an error says why it did not end well.
+/// Runs the build of `service`; an error says why it did not end well. `trace` is a file for all builds of its
+/// directory.
 pub(super) async fn run(
     service: &Service,
     build: &Build,
+    trace: &Path,
     terminal: &Terminal,
     interrupts: &mut Interrupts,
 ) -> Result<()> {
     let name = &service.name;
+    if let Some(group) = left(trace) {
+        terminal.say("ending the build that an earlier command has left running");
+        give_up(group, async {}, interrupts).await;
+    }
     terminal.say(&format!("building {name}: {}", build.command));
     let mut child = Command::new("sh")
         .args(["-c", &build.command])
@@ -45,14 +58,9 @@ pub(super) async fn run(
         .process_group(0)
         .spawn()
         .with_context(|| format!("cannot start the build in {}", service.dir.display()))?;
-    let group = child.id();
-    let ended = end(&mut child, service, build, terminal, interrupts).await?;
-    if !matches!(ended, Ended::Exited(_))
-        && let Some(group) = group
-    {
-        // It may have ended by itself just now.
-        let _ = synod_sys::process::signal_group(group, Signal::KILL);
-    }
+    let group = child.id().expect("it has not been waited for");
+    note(trace, group)?;
+    let ended = end(&mut child, group, service, build, terminal, interrupts).await?;
     let unchanged = "nothing was changed [SYN-0011]";
     let (exit, what) = match ended {
         Ended::Exited(status) if status.success() => return Ok(()),
@@ -69,17 +77,53 @@ pub(super) async fn run(
 /// Waits for the build's end, showing what it prints.
 async fn end(
     child: &mut Child,
+    group: u32,
     service: &Service,
     build: &Build,
     terminal: &Terminal,
     interrupts: &mut Interrupts,
 ) -> Result<Ended> {
+    let mut followed = std::pin::pin!(follow(child, service, terminal));
+    let ended = tokio::select! {
+        biased;
+        () = interrupts.next() => Ended::Interrupted,
+        status = &mut followed => return Ok(Ended::Exited(status?)),
+        () = tokio::time::sleep(build.timeout) => Ended::TimedOut,
+    };
+    // Its output is still read: a program that prints into a closed pipe would die before it has cleaned up.
+    give_up(group, async { drop(followed.await) }, interrupts).await;
+    Ok(ended)
+}
+
+/// Ends a build. `make` deletes a half-written target when it gets TERM, and would else take it for up to date.
+async fn give_up(group: u32, leader: impl Future<Output = ()>, interrupts: &mut Interrupts) {
+    // It may have ended by itself just now.
+    let _ = signal_group(group, Signal::TERM);
+    let ended = async {
+        leader.await;
+        until_empty(group).await;
+    };
     tokio::select! {
         biased;
-        () = interrupts.next() => Ok(Ended::Interrupted),
-        status = follow(child, service, terminal) => Ok(Ended::Exited(status?)),
-        () = tokio::time::sleep(build.timeout) => Ok(Ended::TimedOut),
+        () = ended => return,
+        () = interrupts.next() => {}
+        () = tokio::time::sleep(ENDING_MAX) => {}
     }
+    let _ = signal_group(group, Signal::KILL);
+}
+
+/// Writes down which process builds. It outlives a command that is killed or loses its terminal.
+fn note(trace: &Path, pid: u32) -> Result<()> {
+    let noted = Process::find(pid).map(|process| (boot(), process.pid, process.start));
+    fs::write(trace, serde_json::to_vec(&noted)?)
+        .with_context(|| format!("cannot write {}", trace.display()))
+}
+
+/// The build that an earlier command has left running here.
+fn left(trace: &Path) -> Option<u32> {
+    let (of_boot, pid, start): (Option<String>, _, _) =
+        serde_json::from_slice(&fs::read(trace).ok()?).ok()?;
+    (of_boot == boot() && Process { pid, start }.is_running()).then_some(pid)
 }
 
 async fn follow(child: &mut Child, service: &Service, terminal: &Terminal) -> Result<ExitStatus> {

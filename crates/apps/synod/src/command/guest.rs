@@ -13,13 +13,11 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::heir::Heir;
 use crate::follow::Interrupts;
+use crate::group::until_empty;
 use crate::terminal::Terminal;
 
 /// How long it may take to end when it is cut off.
 const ENDING_MAX: Duration = Duration::from_secs(10);
-
-/// How often to look whether all of a group have ended. Nobody tells of that.
-const LOOK: Duration = Duration::from_millis(20);
 
 /// Runs it to its end. `None` when the user cut it off; it was told so and has ended.
 pub(super) async fn run(
@@ -70,13 +68,4 @@ pub(super) async fn run(
         signal_group(pid, Signal::KILL)?;
     }
     Ok(None)
-}
-
-/// Waits for the rest of a group. A shell dies of the signal at once, while the test runner below it cleans up.
-async fn until_empty(group: u32) {
-    // The signal does nothing to a process that runs, and lets a stopped one end.
-    let resume = Signal::parse("CONT").expect("every system has it");
-    while signal_group(group, resume).unwrap_or(false) {
-        tokio::time::sleep(LOOK).await;
-    }
 }

@@ -228,3 +228,45 @@ fn a_shared_build_runs_again_when_any_of_its_programs_is_missing() {
     home.up(&manifest);
     assert!(home.path("src/target/b").exists());
 }
+
+/// As `make` does, it deletes its half-written output when it is asked to end. A second run ends at once.
+const TIDY: &str = "test -e ../began && exit; trap 'echo tidying; touch ../tidied; exit 1' TERM; touch ../began; \
+                    while :; do sleep 0.05; done 2>/dev/null";
+
+fn begun(home: &Home, manifest: &std::path::Path) -> std::process::Child {
+    let up = home
+        .command(["up", manifest.to_str().expect("text"), "--detach", "--quiet"])
+        .spawn()
+        .expect("it runs");
+    let give_up = Instant::now() + PATIENCE;
+    while !home.path("began").exists() {
+        assert!(Instant::now() < give_up, "the build did not start");
+        std::thread::yield_now();
+    }
+    up
+}
+
+#[test]
+fn an_interrupted_build_may_clean_up() {
+    let home = Home::new();
+    let mut up = begun(&home, &built_by(&home, TIDY));
+    kill(up.id(), "INT");
+    assert_eq!(up.wait().expect("it ends").code(), Some(130));
+    assert!(home.path("tidied").exists());
+}
+
+#[test]
+fn a_build_that_lost_its_command_ends_before_the_next_one_begins() {
+    let home = Home::new();
+    // More than a pipe holds: the build goes on only when the command reads, and so has written down its process.
+    let command = format!(
+        "test -e ../began || head -c 200000 /dev/zero; {}",
+        TIDY.replace("echo tidying; ", "")
+    );
+    let manifest = built_by(&home, &command);
+    let mut up = begun(&home, &manifest);
+    kill(up.id(), "KILL");
+    up.wait().expect("it ends");
+    home.up(&manifest).expect_stderr("ending the build that an earlier command has left");
+    assert!(home.path("tidied").exists());
+}
