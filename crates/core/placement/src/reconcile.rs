@@ -12,13 +12,13 @@
 
 use std::collections::BTreeMap;
 
-use synod_manifest::Kind;
+use synod_manifest::{Kind, Need};
 
 use crate::backoff::{Legacy, NEVER_MS, backoff, given_up, is_ahead, legacy, show};
 use crate::place::{Request, place};
 use crate::{
     Accepted, Desired, Directories, Instance, Job, JobState, JobSummary, NodeLoad, Observed,
-    PortHolder, unmet,
+    PortHolder, ServiceState, unmet,
 };
 
 use slot::{Slot, Standing, standing};
@@ -358,7 +358,14 @@ impl<'a> Planner<'a> {
         // A restart must not depend on an update elsewhere, which may never end.
         let accepted = if has_run { Accepted::Any } else { Accepted::Wanted };
         let unmet = |need| unmet(need, needs.get(&need.service), accepted);
-        waits.extend(job.spec.needs.iter().filter_map(unmet));
+        // A service that has crashed ran after its tasks had been done once, and a later run of one may never
+        // succeed. With `data`, that run may have left the directory half prepared.
+        let is_back =
+            job.spec.kind == Kind::Service && instance.restarts > 0 && job.spec.data.is_none();
+        let has_failed =
+            |need: &JobSummary| need.kind == Kind::Task && need.state == ServiceState::Failed;
+        let counts = |need: &&Need| !(is_back && needs.get(&need.service).is_some_and(has_failed));
+        waits.extend(job.spec.needs.iter().filter(counts).filter_map(unmet));
         waits.extend(self.view.ports_taken.iter().map(ToString::to_string));
         waits
     }

@@ -280,6 +280,7 @@ fn a_task_that_is_under_way_ends_before_its_new_version_starts() {
     // Whoever asks for a restart means the run that is under way.
     let mut restarted = world.clone();
     restarted.job.restart_nonce += 1;
+    restarted.job.asked_nonce = restarted.job.restart_nonce;
     restarted.step();
     assert_eq!(restarted.instances[&old].desired, Desired::Stop);
     restarted.settle();
@@ -337,4 +338,36 @@ fn an_old_instance_that_misses_a_probe_stays_until_the_new_one_is_ready() {
     assert_eq!(world.instances[&old[1]].desired, Desired::Stop);
     world.settle();
     world.assert_ideal();
+}
+
+#[test]
+fn a_task_is_left_to_finish_for_an_edited_script_and_before_its_agent_has_spoken() {
+    for has_spoken in [false, true] {
+        let mut world = World::new(job(Kind::Task, 1, None));
+        world.step();
+        let old = world.instances.keys().next().unwrap().clone();
+        if has_spoken {
+            world.agent(&old, None);
+        }
+        world.job.restart_nonce += 1;
+        world.step();
+        assert_eq!(world.instances[&old].desired, Desired::Run);
+    }
+}
+
+#[test]
+fn a_service_that_crashes_comes_back_although_the_next_migration_fails() {
+    let mut web = job(Kind::Service, 1, None);
+    web.spec.needs = vec![Need { service: "migrate".into(), condition: NeedCondition::Done }];
+    let mut world = World::new(web);
+    let (service, kind, state) = ("migrate".into(), Kind::Task, ServiceState::Done);
+    let done = JobSummary { service, kind, state, ..world.summary() };
+    world.needs.insert("migrate".into(), done.clone());
+    world.settle();
+
+    world.needs.insert("migrate".into(), JobSummary { state: ServiceState::Failed, ..done });
+    let first = world.instances.keys().next().unwrap().clone();
+    world.agent(&first, Some(End::Failed));
+    world.settle();
+    assert_eq!(world.ready(), 1);
 }
