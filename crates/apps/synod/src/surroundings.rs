@@ -71,7 +71,8 @@ fn of_process() -> CallerEnvironment {
     };
     let environment = std::env::vars_os().filter_map(text).collect();
     let open_files = Some(synod_sys::limit::given_open_files());
-    CallerEnvironment { environment, open_files, ..CallerEnvironment::default() }
+    let umask = synod_sys::limit::umask();
+    CallerEnvironment { environment, open_files, umask, ..CallerEnvironment::default() }
 }
 
 /// Adds what the files of each service's `env_file` say.

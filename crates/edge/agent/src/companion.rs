@@ -191,6 +191,7 @@ impl Companion {
             is_service: false,
             // It needs as many as there are.
             open_files: None,
+            umask: None,
             is_alone: self.is_alone,
         }
     }

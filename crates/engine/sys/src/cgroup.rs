@@ -283,6 +283,7 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0
                 dies_with_parent: false,
                 credentials: None,
                 open_files: None,
+                umask: None,
             };
             let output = Streams { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };
             let pid = spawn.start(output, None);

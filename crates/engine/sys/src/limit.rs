@@ -69,6 +69,19 @@ pub fn limit_file_size_of(pid: u32, bytes: Option<u64>) -> io::Result<()> {
     Ok(())
 }
 
+/// The permissions that this process withholds from new files, where the system tells them.
+#[must_use]
+pub fn umask() -> Option<u32> {
+    // The system call can only read it by changing it, for all threads.
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status.lines().find_map(|line| line.strip_prefix("Umask:"))?;
+    u32::from_str_radix(mask.trim(), 8).ok()
+}
+
+pub(crate) fn set_umask(mask: u32) {
+    rustix::process::umask(rustix::fs::Mode::from_bits_truncate(mask as _));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

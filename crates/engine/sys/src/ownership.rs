@@ -99,6 +99,7 @@ mod tests {
             dies_with_parent: false,
             credentials: None,
             open_files: None,
+            umask: None,
         };
         let output = Streams { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };
         spawn.start(output, Some(&owned)).unwrap();

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::cgroup::Cgroup;
-use crate::limit::{given_open_files, set_open_files};
+use crate::limit::{given_open_files, set_open_files, set_umask};
 use crate::ownership::OwnedDirectory;
 use crate::user::Credentials;
 
@@ -32,6 +32,8 @@ pub struct Spawn {
     pub credentials: Option<Credentials>,
     /// How many files it may open, as far as this process may set that; `None` for what this process may.
     pub open_files: Option<u64>,
+    /// `None` for that of this process.
+    pub umask: Option<u32>,
 }
 
 /// What a process reads and prints to.
@@ -65,10 +67,11 @@ impl Spawn {
             .process_group(0);
         let data = data.map(OwnedDirectory::number);
         let place = Place::new(&self.directory, self.credentials.clone())?;
-        let open_files = self.open_files;
+        let (open_files, umask) = (self.open_files, self.umask);
         let prepare = move || {
             reset_signals();
             open_files.map_or(Ok(()), set_open_files)?;
+            umask.into_iter().for_each(set_umask);
             if let Some(joiner) = &cgroup {
                 // A process that can't be put there runs all the same; it is contained less well.
                 join(joiner.as_raw_fd());
@@ -334,6 +337,7 @@ mod tests {
             dies_with_parent: true,
             credentials: None,
             open_files: Some(123),
+            umask: None,
         };
         let output = Streams { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };
         let pid = spawn.start(output, None).unwrap();
@@ -384,6 +388,7 @@ mod tests {
             dies_with_parent: false,
             credentials: None,
             open_files: None,
+            umask: None,
         };
         let (_read, write) = pipe().unwrap();
         let output = Streams { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };

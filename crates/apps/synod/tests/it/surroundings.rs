@@ -29,7 +29,7 @@ fn up(home: &Home, more: &[&str], variables: &[(&str, &str)]) -> Ran {
     let arguments = [&["up", "env.toml"], more].concat();
     let synod = home.command(arguments);
     let mut command = Command::new("sh");
-    command.args(["-c", "ulimit -Sn 321; exec \"$0\" \"$@\""]).arg(synod.get_program());
+    command.args(["-c", "ulimit -Sn 321; umask 027; exec \"$0\" \"$@\""]).arg(synod.get_program());
     command.args(synod.get_args()).current_dir(synod.get_current_dir().expect("it has one"));
     command.envs(synod.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command.env_remove("TOKEN").envs(variables.iter().copied());
@@ -104,6 +104,8 @@ fn instances_have_the_environment_of_the_up_that_made_them() {
     let limits = limits.expect("it runs");
     let open_files = limits.lines().find(|line| line.starts_with("Max open files"));
     assert!(open_files.is_some_and(|line| line.contains(" 321 ")), "{limits}");
+    let status = fs::read_to_string(format!("/proc/{}/status", home.instance("plain").1));
+    assert!(status.expect("it runs").contains("Umask:\t0027"));
 
     // What the manifest does not name replaces nothing, and is told.
     let before = (home.instance("named"), home.instance("plain"));

@@ -46,6 +46,9 @@ pub(crate) struct ShimSpec {
     /// How many files it may open; `None` for as many as the shim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) open_files: Option<u64>,
+    /// `None` for that of the shim.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) umask: Option<u32>,
     /// Whether it may start a daemon. What it starts is no part of it and runs on when it ends, and it is started again
     /// when there is no daemon that would.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -150,6 +150,7 @@ impl Supervisor {
             dies_with_parent: true,
             credentials,
             open_files: spec.open_files,
+            umask: spec.umask,
         };
         let log =
             LogWriter::new(spec.log_directory.clone(), spec.log_limits, spec.instance.clone());

@@ -34,6 +34,9 @@ pub struct CallerEnvironment {
     /// missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_files: Option<u64>,
+    /// The caller's umask, and so that of the instances.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub umask: Option<u32>,
 }
 
 /// A `${env.NAME}` of a manifest.
@@ -215,7 +218,7 @@ mod tests {
     ) -> CallerEnvironment {
         let env_files = BTreeMap::from([("s".to_owned(), pairs(file))]);
         let (environment, dotenv) = (pairs(own), pairs(dotenv));
-        CallerEnvironment { environment, dotenv, env_files, open_files: None }
+        CallerEnvironment { environment, dotenv, env_files, open_files: None, umask: None }
     }
 
     #[test]

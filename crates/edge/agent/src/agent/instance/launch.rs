@@ -120,6 +120,7 @@ impl InstanceTask {
             open_input: service.kind == Kind::Service,
             is_service: service.kind == Kind::Service,
             open_files: Some(around.open_files.unwrap_or_else(given_open_files)),
+            umask: around.umask,
             is_alone: false,
         };
         Ok(Some((spec, record)))
