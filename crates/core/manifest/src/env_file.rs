@@ -81,7 +81,8 @@ pub fn parse_env_file(
 
 /// The name of a line and what follows the `=`; `None` for a line that sets nothing.
 fn split(line: &str) -> Result<Option<(&str, &str)>, &'static str> {
-    let line = line.trim_start();
+    // Files that were joined keep their byte order marks.
+    let line = line.trim_start_matches('\u{feff}').trim_start();
     if line.is_empty() || line.starts_with('#') {
         return Ok(None);
     }
@@ -200,7 +201,7 @@ mod tests {
     fn files_are_read_as_people_write_them() {
         for (text, expected) in [
             ("", &[][..]),
-            ("\u{feff}A=1\r\nB=2\r\n", &["A=1", "B=2"]),
+            ("\u{feff}A=1\r\n\u{feff}B=2\r\n", &["A=1", "B=2"]),
             ("# c\n\n  A=1  \nexport B=2\nexport\tC=3", &["A=1", "B=2", "C=3"]),
             ("A = 1\nB: 2\nA=3", &["A=3", "B=2"]),
             ("A=\nB=   \nC= # nothing\nD=''", &["A=", "B=", "C=", "D="]),
