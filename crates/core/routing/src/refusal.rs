@@ -61,7 +61,7 @@ pub enum Refusal {
     #[error("the request line is malformed")]
     RequestLineInvalid,
     /// The path is not absolute or holds a raw byte that must be encoded.
-    #[error("the path is malformed")]
+    #[error("the path or query is malformed")]
     TargetInvalid,
     /// More header lines than `Limits::headers_max`.
     #[error("too many headers")]

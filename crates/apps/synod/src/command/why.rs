@@ -12,6 +12,7 @@ use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 use synod_agent::log::{LogReader, trace_id};
+use synod_agent::offline;
 use synod_cause::{Cause, Reason, SLOW_MS, causes, of_answer};
 use synod_jobs::AppStatus;
 
@@ -53,6 +54,10 @@ pub(crate) async fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
     let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
     if !matches!(is_there, Ok(true)) {
         let mut found = facts::without_daemon(session, what).await?;
+        if is_there.is_ok() && offline::apps(data_dir.path())?.is_empty() {
+            terminal.say("nothing runs; `synod up FILE` starts an app");
+            return show(terminal, args.output, &found, "everything that runs");
+        }
         found.insert(0, no_daemon(is_there.err()));
         return show(terminal, args.output, &found, "the daemon");
     }

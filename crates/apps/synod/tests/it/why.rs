@@ -227,3 +227,11 @@ fn what_an_earlier_version_printed_is_not_the_cause() {
     up("exit 7");
     told(&home, "api", "exited with code 7, and printed nothing");
 }
+
+#[test]
+fn no_daemon_is_missed_where_nothing_runs() {
+    let home = Home::new();
+    home.up(&home.manifest("app.toml", "app = \"one\"\n[service.a]\nrun = \"sleep 1000\"\n"));
+    home.run(["down"]).expect_code(0);
+    assert!(why(&home, &[]).is_empty());
+}
