@@ -3,7 +3,7 @@
 use askama::Template;
 use http::Uri;
 use synod_proxy::{Rejected, Routes};
-use synod_routing::{Host, HostPattern, Route, as_matched, is_below, normalize};
+use synod_routing::{Host, HostPattern, Route, Timeout, as_matched, is_below, normalize};
 
 use crate::console::Console;
 use crate::figure::{Figure, Prose, Unit};
@@ -64,7 +64,10 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
                 path: route.path.clone(),
                 is_exact: matches!(route.host, HostPattern::Exact(_)),
                 timeout: Figure(
-                    route.timeout.map(|timeout| timeout.as_micros() as f64),
+                    route
+                        .timeout
+                        .filter(|timeout| !matches!(timeout, Timeout::Upload(_)))
+                        .map(|timeout| timeout.duration().as_micros() as f64),
                     Unit::Micros,
                 ),
                 figures: is_named
