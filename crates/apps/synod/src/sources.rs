@@ -387,7 +387,7 @@ fn listed(prints: BTreeMap<String, String>) -> BTreeMap<String, String> {
 }
 
 /// A fingerprint of a file's bytes; of a large one's size and time, which is enough where it is watched.
-fn fingerprint(path: &Path) -> Option<String> {
+pub(crate) fn fingerprint(path: &Path) -> Option<String> {
     let file = File::open(path).ok()?;
     let meta = file.metadata().ok().filter(Metadata::is_file)?;
     let mut digest = Digest::default();

@@ -195,11 +195,29 @@ pub(super) struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     failed: Option<String>,
     /// Files that came or changed while it ran.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    written: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    touched: BTreeMap<String, Touched>,
     /// Directories of outputs that were there when it had run. One that somebody removed is made anew.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     outputs: BTreeSet<String>,
+}
+
+/// A file that changed while a build ran: by the build, or by somebody who saved it meanwhile.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Touched {
+    bytes: Option<String>,
+    /// In how many more builds in a row it must change before it counts as an output whatever it holds.
+    doubt: u8,
+}
+
+impl Touched {
+    /// People save a file during many builds in a row, but hardly during each since the first.
+    const DOUBT: u8 = 10;
+    const DOUBT_SINCE_FIRST_BUILD: u8 = 2;
+
+    fn is_output(&self, last: Option<&Self>) -> bool {
+        self.doubt == 0 || last.is_some_and(|last| last.bytes == self.bytes)
+    }
 }
 
 impl Record {
@@ -223,9 +241,8 @@ impl Record {
 
     /// The record of `command`, for which builds ran from `before` to `after` and made `programs`.
     ///
-    /// A file that changed meanwhile was written by a build, or by somebody who works on it. One that did
-    /// not change in the build before counts as the latter: what was made may lack the change, so the next
-    /// `up` builds once more.
+    /// A file that changed meanwhile counts as saved by somebody, unless it is known as an output: what was made
+    /// may lack the change, so the next `up` builds once more.
     pub(super) fn new(
         command: &str,
         before: &Inputs,
@@ -233,7 +250,7 @@ impl Record {
         last: Option<&Self>,
         programs: &BTreeSet<PathBuf>,
     ) -> Self {
-        let mut written = BTreeSet::new();
+        let mut touched = BTreeMap::new();
         let mut settled = |before: &Stamps, after: &Stamps| {
             let mut files = after.clone();
             for (path, stamp) in &mut files {
@@ -242,19 +259,27 @@ impl Record {
                     continue;
                 }
                 let name = path.display().to_string();
-                if let Some(old) = old
-                    && !programs.contains(path)
-                    && !last.is_some_and(|last| last.written.contains(&name))
-                {
+                let was = last.and_then(|last| last.touched.get(&name));
+                let doubt = match was {
+                    _ if old.is_none() || programs.contains(path) => 0,
+                    Some(was) => was.doubt.saturating_sub(1),
+                    None if last.is_none() => Touched::DOUBT_SINCE_FIRST_BUILD,
+                    None => Touched::DOUBT,
+                };
+                let now = Touched {
+                    bytes: (doubt > 0).then(|| sources::fingerprint(path)).flatten(),
+                    doubt,
+                };
+                if let Some(old) = old.filter(|_| !now.is_output(was)) {
                     *stamp = *old;
                 }
-                written.insert(name);
+                touched.insert(name, now);
             }
             digest(command, &files)
         };
         let inputs = settled(&before.files, &after.files);
         let linked = (!after.linked.is_empty()).then(|| settled(&before.linked, &after.linked));
-        Self { inputs, linked, failed: None, written, outputs: after.outputs.clone() }
+        Self { inputs, linked, failed: None, touched, outputs: after.outputs.clone() }
     }
 
     /// The record of a build that has not ended well, or whose outputs another has replaced.
@@ -262,8 +287,11 @@ impl Record {
         Self { inputs: String::new(), ..last.unwrap_or_default() }
     }
 
-    /// The same of a build that failed.
-    pub(super) fn into_failed(self) -> Self {
+    /// The same of a build that failed. It may not have got as far as the outputs that `last` knows.
+    pub(super) fn into_failed(mut self, last: Option<&Self>) -> Self {
+        for (name, touched) in last.iter().flat_map(|last| &last.touched) {
+            self.touched.entry(name.clone()).or_insert_with(|| touched.clone());
+        }
         Self { inputs: String::new(), failed: Some(self.inputs), ..self }
     }
 

@@ -89,7 +89,10 @@ impl<'a> Place<'a> {
             if let Err(error) =
                 run(service, build, &self.path("process"), terminal, interrupts).await
             {
-                self.write(command, &record(command, &self.inputs()).into_failed())?;
+                self.write(
+                    command,
+                    &record(command, &self.inputs()).into_failed(last[command].as_ref()),
+                )?;
                 return Err(error);
             }
         }

@@ -77,23 +77,28 @@ fn an_interrupted_build_is_killed_and_changes_nothing() {
     home.expect_nothing_running();
 }
 
-/// The first build plays somebody who saves a file meanwhile; each build writes one of its own, too.
+/// The first two builds play somebody who saves a file meanwhile. Each also writes two files of its own: one anew,
+/// and one as it was.
 #[test]
 fn what_is_saved_while_a_build_runs_is_built_by_the_next_up() {
     let home = Home::new();
     let manifest = built_by(
         &home,
-        "cat input >> ../builds.txt; date +%N > made; [ -e made.once ] || echo new > input; touch made.once",
+        "cat input >> ../builds.txt; date +%N > made; test $(cat input) = old || touch same; \
+         case $(cat input) in old) echo new > input;; new) echo newer > input;; esac",
     );
     fs::write(home.path("src/input"), "old\n").expect("a file");
     fs::write(home.path("src/made"), "").expect("a file");
+    fs::write(home.path("src/same"), "").expect("a file");
     let builds = || fs::read_to_string(home.path("builds.txt")).unwrap_or_default();
     home.up(&manifest);
     assert_eq!(builds(), "old\n");
     home.up(&manifest);
     assert_eq!(builds(), "old\nnew\n");
     home.up(&manifest);
-    assert_eq!(builds(), "old\nnew\n", "what builds write is no reason to build");
+    assert_eq!(builds(), "old\nnew\nnewer\n");
+    home.up(&manifest);
+    assert_eq!(builds(), "old\nnew\nnewer\n", "what builds write is no reason to build");
 }
 
 #[test]
