@@ -67,5 +67,6 @@ pub use parse::{parse, profiles};
 pub use problem::{Problem, render};
 pub use reader::did_you_mean;
 pub use saga_json::saga_of;
+pub use size::parse_size;
 pub use template::{EndpointPart, Segment, Template};
 pub use text::{TextError, text_of};

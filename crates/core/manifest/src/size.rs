@@ -5,7 +5,8 @@ const UNITS: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
 /// Reads a whole number with a unit.
-pub(crate) fn parse_size(text: &str) -> Option<u64> {
+#[must_use]
+pub fn parse_size(text: &str) -> Option<u64> {
     let (unit, bytes) = UNITS.iter().find(|(unit, _)| text.ends_with(unit))?;
     let digits = &text[..text.len() - unit.len()];
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use synod_crypto::JoinToken;
+use synod_keyspace::HistoryBudget;
 use synod_member::{FEATURE_LEVEL, InitialCluster};
 
-use super::config::{Config, Join, Limits, Listen, Openness, Start, Timing, Tls, usage};
-use super::identity;
+use super::config::{Config, Join, Limits, Listen, Openness, PeerTls, Start, Timing, Tls, usage};
 use super::party::{Given, Party};
+use super::{budgets, identity};
 use crate::data_dir::DataDir;
 use crate::outcome::Failure;
 
@@ -48,6 +49,13 @@ pub(crate) struct ServerArgs {
     /// roster's]
     #[arg(long, value_name = "ADDRESS")]
     listen_peer: Option<String>,
+
+    /// The address on which to serve only /metrics and the probes, such as 10.0.0.1:2381 [default: off]
+    ///
+    /// This listener serves no keys, so it needs no certificates. Write https://ADDRESS to use those of
+    /// --client-cert and --client-ca.
+    #[arg(long, value_name = "ADDRESS")]
+    listen_metrics: Option<String>,
 
     /// The URLs at which clients reach this member [default: the --listen-client address]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
@@ -102,6 +110,31 @@ pub(crate) struct ServerArgs {
     /// Accept only clients with a certificate signed by this CA
     #[arg(long, value_name = "FILE", requires = "client_cert")]
     client_ca: Option<PathBuf>,
+
+    /// Your own certificate to present to other members (PEM), instead of one from --init; it must
+    /// name the host of --advertise-peer, and be valid for servers and clients
+    #[arg(long, value_name = "FILE", requires_all = ["peer_key", "peer_ca"],
+        conflicts_with_all = ["init", "token_file", "roster"])]
+    peer_cert: Option<PathBuf>,
+
+    /// The private key of --peer-cert
+    #[arg(long, value_name = "FILE", requires = "peer_cert")]
+    peer_key: Option<PathBuf>,
+
+    /// Accept as a member anyone with a certificate signed by this CA; use another CA for clients
+    #[arg(long, value_name = "FILE", requires = "peer_cert")]
+    peer_ca: Option<PathBuf>,
+
+    /// The most that the keys of the etcd API may take, such as 8GiB, or `none`; the cluster keeps
+    /// the value that a member was last started with [default: unchanged; at first 2GiB]
+    #[arg(long, value_name = "SIZE", value_parser = budgets::quota, conflicts_with = "roster")]
+    quota: Option<u64>,
+
+    /// How much history the etcd API keeps: a duration such as 10m, a number of revisions, or
+    /// `default`; the cluster keeps the value that a member was last started with [default: unchanged]
+    #[arg(long, value_name = "DURATION|REVISIONS", value_parser = budgets::retention,
+        conflicts_with = "roster")]
+    retention: Option<HistoryBudget>,
 
     /// Allow listening beyond loopback without requiring certificates; anyone who can reach a
     /// listener then has full access
@@ -195,15 +228,19 @@ impl ServerArgs {
             advertise_peer,
             listen_client,
             listen_peer,
-            listen_metrics: Vec::new(),
+            listen_metrics: parse(self.listen_metrics.as_deref())?,
             listen_native,
             start,
             client_tls,
-            peer_tls: None,
+            peer_tls: self.peer_tls(),
             makes_authority: self.init,
             openness: if self.insecure_listen { Openness::Wanted } else { Openness::Refused },
             timing: Timing::default(),
-            limits: Limits::default(),
+            limits: Limits {
+                quota_bytes: self.quota,
+                history: self.retention,
+                ..Limits::default()
+            },
             feature_level: self.feature_level,
             signing_key: self.signing_key.clone().filter(|_| is_raft),
         };
@@ -223,6 +260,11 @@ impl ServerArgs {
         };
         let token = text.trim().parse();
         token.map(Some).map_err(|error| usage(format!("{origin}: {error}")))
+    }
+
+    fn peer_tls(&self) -> Option<PeerTls> {
+        let (certificate, key) = (self.peer_cert.clone()?, self.peer_key.clone()?);
+        Some(PeerTls { certificate, key, ca: self.peer_ca.clone()? })
     }
 
     fn client_tls(&self) -> Option<Tls> {

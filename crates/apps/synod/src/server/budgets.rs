@@ -14,6 +14,37 @@ use tokio::time::sleep;
 /// that do not understand it yet.
 const AGAIN: Duration = Duration::from_secs(1);
 
+/// Reads the value of `--quota`. The store takes zero for no limit.
+pub(super) fn quota(text: &str) -> Result<u64, &'static str> {
+    if text == "none" {
+        return Ok(0);
+    }
+    let bytes = synod_manifest::parse_size(text).or_else(|| text.parse().ok());
+    bytes.filter(|bytes| *bytes > 0).ok_or("write a size such as 512MiB or 8GiB, or `none`")
+}
+
+/// Reads the value of `--retention`.
+pub(super) fn retention(text: &str) -> Result<HistoryBudget, &'static str> {
+    if text == "default" {
+        return Ok(HistoryBudget::default());
+    }
+    let kept = match text.parse::<u64>() {
+        Ok(revisions) => (revisions > 0).then(|| by_revisions(revisions)),
+        Err(_) => humantime::parse_duration(text).ok().filter(|age| !age.is_zero()).map(by_age),
+    };
+    kept.ok_or("write a duration such as 10m, a number of revisions such as 10000, or `default`")
+}
+
+/// Keeps the history that is younger than `age`. Half of the quota bounds its bytes.
+pub(super) fn by_age(age: Duration) -> HistoryBudget {
+    HistoryBudget { bytes: u64::MAX, age, revisions_min: 1 }
+}
+
+/// Keeps the newest revisions.
+pub(super) fn by_revisions(revisions_min: u64) -> HistoryBudget {
+    HistoryBudget { bytes: 0, age: Duration::MAX, revisions_min }
+}
+
 /// Tells the cluster until it has heard.
 pub(crate) async fn set(
     store: Arc<dyn Store>,
@@ -34,5 +65,28 @@ pub(crate) async fn set(
             Err(_) => {}
         }
         sleep(AGAIN).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quota_is_a_size_or_none() {
+        assert_eq!(["8GiB", "3000", "none"].map(quota), [Ok(8 << 30), Ok(3000), Ok(0)]);
+        for wrong in ["", "0", "0B", "-1", "8GB", "much"] {
+            assert!(quota(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_retention_without_a_unit_counts_revisions() {
+        assert_eq!(retention("10"), Ok(by_revisions(10)));
+        assert_eq!(retention("10m"), Ok(by_age(Duration::from_secs(600))));
+        assert_eq!(retention("default"), Ok(HistoryBudget::default()));
+        for wrong in ["", "0", "0s", "-1", "long"] {
+            assert!(retention(wrong).is_err(), "{wrong}");
+        }
     }
 }

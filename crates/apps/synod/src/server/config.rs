@@ -159,6 +159,16 @@ impl Listen {
         texts.split(',').map(|text| Self::parse(text.trim())).collect()
     }
 
+    fn check_tls(&self, what: &str, tls: Option<&Tls>) -> Result<(), Failure> {
+        if self.is_tls && tls.is_none() {
+            let address = self.address;
+            return Err(usage(format!(
+                "TLS for {what} at {address} needs a certificate and a key"
+            )));
+        }
+        Ok(())
+    }
+
     /// The URL that others use, if nothing else is said.
     pub(crate) fn url(&self) -> String {
         let scheme = if self.is_tls { "https" } else { "http" };
@@ -172,12 +182,15 @@ impl Config {
         self.timing.check()?;
         for (what, listens, tls) in [
             ("clients", &self.listen_client, &self.client_tls),
-            ("metrics", &self.listen_metrics, &self.client_tls),
             ("native clients", &self.listen_native, &self.client_tls),
         ] {
             for listen in listens {
                 self.check_listener(what, listen, tls.as_ref())?;
             }
+        }
+        // A port for metrics serves no keys, so it need not ask who connects.
+        for listen in &self.listen_metrics {
+            listen.check_tls("metrics", self.client_tls.as_ref())?;
         }
         for url in self.advertise_client.iter().chain(&self.advertise_peer) {
             let (host, port, _) = split_url(url).map_err(|error| usage(error.to_string()))?;
@@ -198,11 +211,7 @@ impl Config {
         tls: Option<&Tls>,
     ) -> Result<(), Failure> {
         let address = listen.address;
-        if listen.is_tls && tls.is_none() {
-            return Err(usage(format!(
-                "TLS for {what} at {address} needs a certificate and a key"
-            )));
-        }
+        listen.check_tls(what, tls)?;
         let asks_who = listen.is_tls && tls.is_some_and(|tls| tls.client_ca.is_some());
         if address.ip().is_loopback() || asks_who {
             return Ok(());

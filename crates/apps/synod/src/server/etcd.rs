@@ -5,6 +5,7 @@ use std::time::Duration;
 use synod_keyspace::HistoryBudget;
 use synod_member::{FEATURE_LEVEL, InitialCluster};
 
+use super::budgets::{by_age, by_revisions};
 use super::config::{Config, Join, Limits, Listen, Openness, PeerTls, Start, Timing, Tls, usage};
 use super::etcd_flags::Given;
 use crate::outcome::Failure;
@@ -165,9 +166,6 @@ fn txn_ops_max(given: &Given) -> Result<Option<usize>, Failure> {
 
 /// What automatic compaction is to leave.
 fn history(given: &Given) -> Result<Option<HistoryBudget>, Failure> {
-    // Half of the quota is what bounds its bytes.
-    let age = |age| HistoryBudget { bytes: u64::MAX, age, revisions_min: 1 };
-    let revisions = |revisions_min| HistoryBudget { bytes: 0, age: Duration::MAX, revisions_min };
     let flag = "auto-compaction-retention";
     let retention = match given.get(flag) {
         None => return Ok(None),
@@ -177,10 +175,10 @@ fn history(given: &Given) -> Result<Option<HistoryBudget>, Failure> {
     };
     match given.get("auto-compaction-mode").unwrap_or("periodic") {
         "periodic" => match retention.parse::<u64>() {
-            Ok(hours) => Ok(Some(age(Duration::from_secs(hours.saturating_mul(3600))))),
-            Err(_) => duration(flag, retention).map(|kept| Some(age(kept))),
+            Ok(hours) => Ok(Some(by_age(Duration::from_secs(hours.saturating_mul(3600))))),
+            Err(_) => duration(flag, retention).map(|kept| Some(by_age(kept))),
         },
-        "revision" => Ok(given.number(flag)?.map(revisions)),
+        "revision" => Ok(given.number(flag)?.map(by_revisions)),
         other => {
             Err(usage(format!("--auto-compaction-mode is periodic or revision, not {other:?}")))
         }
