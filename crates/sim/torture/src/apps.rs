@@ -19,8 +19,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -94,8 +94,19 @@ impl Search {
     fn run(&self) -> anyhow::Result<bool> {
         let first = self.next.load(Ordering::Relaxed);
         println!("seeds from {first}, {LANES} at a time");
+        let (failures, to_shorten) = mpsc::channel();
         std::thread::scope(|scope| {
-            let lanes: Vec<_> = (0..LANES).map(|_| scope.spawn(|| self.lane())).collect();
+            let lane = |failures| scope.spawn(move || self.lane(&failures));
+            let lanes: Vec<_> = std::iter::repeat_n(failures, LANES).map(lane).collect();
+            // Beside the search, which goes on.
+            for (number, (seed, finding)) in to_shorten.into_iter().enumerate() {
+                self.report(
+                    &self.folder(seed),
+                    &format!("short-{number}"),
+                    &finding,
+                    &choice::steps(seed),
+                )?;
+            }
             lanes.into_iter().try_for_each(|lane| lane.join().expect("a lane does not panic"))
         })?;
         let known = self.known.lock().expect("a lane does not panic");
@@ -104,10 +115,15 @@ impl Search {
         Ok(!known.is_empty())
     }
 
-    fn lane(&self) -> anyhow::Result<()> {
+    fn folder(&self, seed: u64) -> PathBuf {
+        self.dir.join(format!("apps-{seed}"))
+    }
+
+    /// Sends each finding once, which bounds the channel.
+    fn lane(&self, failures: &mpsc::Sender<(u64, Finding)>) -> anyhow::Result<()> {
         while Instant::now() < self.until {
             let seed = self.next.fetch_add(1, Ordering::Relaxed);
-            let dir = self.dir.join(format!("apps-{seed}"));
+            let dir = self.folder(seed);
             let steps = choice::steps(seed);
             let mut found = self.round(&dir, "all", &steps)?;
             found.retain(|finding| {
@@ -116,11 +132,9 @@ impl Search {
             if found.is_empty() {
                 fs::remove_dir_all(&dir)?;
             }
-            for finding in &found {
-                println!("seed {seed}: {finding}; shortening its {} steps", steps.len());
-            }
-            for (number, finding) in found.iter().enumerate() {
-                self.report(&dir, &format!("short-{number}"), finding, &steps)?;
+            for finding in found {
+                println!("seed {seed}: {finding}");
+                failures.send((seed, finding))?;
             }
         }
         Ok(())

@@ -87,11 +87,15 @@ impl Chooser {
             }
             Move::Restart => self.command(project, &[Verb::Restart(service)]),
             Move::Stop => self.command(project, &[Verb::Stop(service)]),
-            Move::Test => self.command(project, &[Verb::Test]),
+            Move::Test => {
+                self.command(project, &[Verb::Test]);
+                self.perhaps(Step::Await(project, Part::Check));
+            }
         }
     }
 
     fn deploy(&mut self, project: Project) {
+        let first = self.steps.len();
         for part in Part::OF_APP {
             if self.one_in(3) {
                 let save = if self.one_in(5) { Step::Break } else { Step::Edit };
@@ -99,6 +103,15 @@ impl Chooser {
             }
         }
         self.command(project, &[Verb::Up, Verb::UpDetached, Verb::UpDetached]);
+        if self.steps[first..].contains(&Step::Edit(project, Part::Migrate)) {
+            self.perhaps(Step::Await(project, Part::Migrate));
+        }
+    }
+
+    fn perhaps(&mut self, step: Step) {
+        if self.one_in(2) {
+            self.steps.push(step);
+        }
     }
 
     fn command(&mut self, project: Project, verbs: &[Verb]) {

@@ -22,7 +22,7 @@ const DAEMON_PAUSE_MS: Ms = 3000;
 const SHIM_PAUSE_MS: Ms = 6000;
 const LOOK: Duration = Duration::from_millis(15);
 
-/// How long a foreground `up` gets to say "ready", which it never does of a broken app.
+/// How long to wait for a start, or for a foreground `up` to say "ready". With a broken app neither may come.
 const READY_MS: Ms = 8000;
 
 pub(super) struct Desk {
@@ -55,6 +55,9 @@ impl Desk {
     pub(super) fn take(&mut self, step: Step) -> anyhow::Result<()> {
         self.look()?;
         match step {
+            Step::Await(project, part) => {
+                self.wait(READY_MS, |desk| !desk.running(project, part).is_empty())?;
+            }
             Step::Break(project, _) | Step::Edit(project, _) => {
                 // What began in this millisecond began before the edit.
                 let at = now();

@@ -12,6 +12,8 @@ pub(super) const TERMINALS: [usize; 3] = [1, 2, 3];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
+    /// Waits some seconds at most, until a program of the part runs.
+    Await(Project, Part),
     /// Saves a version of the part that fails at its start.
     Break(Project, Part),
     /// Saves a version of the part that works.
@@ -86,6 +88,8 @@ impl Project {
 }
 
 impl Part {
+    pub(super) const ALL: [Self; 6] =
+        [Self::Api, Self::Build, Self::Check, Self::Db, Self::Migrate, Self::Web];
     pub(super) const SERVICES: [Self; 3] = [Self::Api, Self::Db, Self::Web];
     pub(super) const OF_APP: [Self; 4] = [Self::Api, Self::Db, Self::Migrate, Self::Web];
 }
@@ -105,6 +109,7 @@ impl Step {
                 all.extend([Self::Break, Self::Edit, Self::Fail].map(|step| step(project, part)));
                 victims.push(Victim::Shim(project, part));
             }
+            all.extend(Part::ALL.map(|part| Self::Await(project, part)));
             for terminal in TERMINALS {
                 all.extend(verbs.iter().map(|&verb| Self::Type(terminal, project, verb)));
             }
@@ -145,6 +150,7 @@ impl FromStr for Step {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Await(project, part) => write!(f, "await {project}/{part}"),
             Self::Break(project, part) => write!(f, "break {project}/{part}"),
             Self::Edit(project, part) => write!(f, "edit {project}/{part}"),
             Self::Fail(project, part) => write!(f, "fail {project}/{part}"),

@@ -16,7 +16,7 @@ pub(crate) fn unreached(history: &History, now: Ms) -> Vec<Finding> {
     let mut found = Vec::new();
     for project in Project::ALL {
         let wishes = Wishes::of(history, project);
-        for part in [Part::Api, Part::Build, Part::Check, Part::Db, Part::Migrate, Part::Web] {
+        for part in Part::ALL {
             let wrong = differs(&wishes, part, now);
             found.extend(wrong.map(|wrong| format!("in the end {part} {wrong}")));
         }
