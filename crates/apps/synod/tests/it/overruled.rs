@@ -235,5 +235,6 @@ fn an_up_that_had_to_wait_applies_the_manifest_as_it_is_then() {
     fs::write(home.path(".built"), "").expect("it can be written");
     second.expect_end(0, "ready");
     first.expect_end(0, "ready");
-    assert!(home.process_with(&["sleep", "2000"]).is_some());
+    let runs = fs::read_to_string(format!("/proc/{}/cmdline", home.instance("a").1));
+    assert_eq!(runs.expect("it runs"), "sleep\x002000\0");
 }

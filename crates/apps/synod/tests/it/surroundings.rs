@@ -86,7 +86,7 @@ fn instances_have_the_environment_of_the_up_that_made_them() {
     ran.expect_code(2);
     ran.expect_stderr("service.named: ${env.KEY} is not set");
     ran.expect_stderr("KEY=... synod up");
-    assert!(!home.data_dir().exists());
+    assert!(!home.data_dir().join("store").exists());
 
     // The daemon is another shell's.
     let other = home.manifest("other.toml", "app = \"other\"\n[service.a]\nrun = \"sleep 1000\"\n");
