@@ -14,6 +14,25 @@ use crate::EtcdStore;
 use crate::connection::answer;
 use crate::failure::{Asked, plain};
 
+impl EtcdStore {
+    /// The cluster and its members, from one answer. Every user may ask for it, unlike for the status.
+    ///
+    /// # Errors
+    /// When no member answers.
+    pub async fn listing(
+        &self,
+        consistency: Consistency,
+    ) -> Result<(ClusterId, Vec<MemberInfo>), Error> {
+        let linearizable = consistency != Consistency::Serializable;
+        let request = pb::MemberListRequest { linearizable };
+        let listed = answer(self.connection.cluster().member_list(request)).await;
+        let listed = listed.map_err(|status| plain(Asked::Read, &status))?;
+        let mut members: Vec<_> = listed.members.into_iter().map(member).collect();
+        members.sort_by_key(|member| member.id);
+        Ok((ClusterId::new(listed.header.unwrap_or_default().cluster_id), members))
+    }
+}
+
 impl Cluster for EtcdStore {
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, Error>> {
         Box::pin(async move {
@@ -37,15 +56,7 @@ impl Cluster for EtcdStore {
     }
 
     fn members(&self, consistency: Consistency) -> BoxFuture<'_, Result<Vec<MemberInfo>, Error>> {
-        Box::pin(async move {
-            let linearizable = consistency != Consistency::Serializable;
-            let request = pb::MemberListRequest { linearizable };
-            let listed = answer(self.connection.cluster().member_list(request)).await;
-            let listed = listed.map_err(|status| plain(Asked::Read, &status))?;
-            let mut members: Vec<_> = listed.members.into_iter().map(member).collect();
-            members.sort_by_key(|member| member.id);
-            Ok(members)
-        })
+        Box::pin(async move { Ok(self.listing(consistency).await?.1) })
     }
 
     fn add_member(&self, _: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>> {

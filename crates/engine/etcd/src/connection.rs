@@ -16,7 +16,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
 use crate::members::Members;
-use crate::user::{Caller, Login, User};
+use crate::user::{Caller, Login};
 
 /// How often the member is asked for a sign of life while somebody waits for it, and how long that may
 /// take. Etcd hangs up on those who ask more than once in five seconds.
@@ -39,10 +39,8 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// To one of these members, in a user's name if there is one.
-    pub(crate) fn new(members: Members, user: Option<User>, tasks: &Tasks) -> Self {
-        let caller = Caller { channel: connect(&members), login: user.map(Login::new) };
-        let (sender, caller) = watch::channel(caller);
+    pub(crate) fn new(members: Members, tasks: &Tasks) -> Self {
+        let (sender, caller) = watch::channel(members.caller());
         tasks.spawn(LOOK, leave_the_leaderless(members, sender));
         Self { caller, watching: None }
     }
@@ -92,7 +90,7 @@ impl Connection {
     }
 }
 
-fn connect(members: &Members) -> Channel {
+pub(crate) fn channel(members: &Members) -> Channel {
     // Who it is, the members decide: this name only stands in the requests.
     Endpoint::from_static("http://etcd")
         .http2_keep_alive_interval(PING_INTERVAL)
@@ -117,7 +115,7 @@ async fn leave_the_leaderless(members: Members, current: watch::Sender<Caller>) 
             since = None;
         } else if since.get_or_insert_with(Instant::now).elapsed() >= LEADERLESS_MAX {
             tracing::debug!("this member of etcd knows no leader; the next one is tried");
-            current.send_modify(|caller| caller.channel = connect(&members));
+            current.send_modify(|caller| caller.channel = channel(&members));
             since = None;
         }
     }
@@ -135,14 +133,17 @@ pub(crate) async fn answer<T>(
 mod tests {
     use std::sync::Arc;
 
+    use synod_dial::Endpoints;
+
     use super::*;
+    use crate::User;
 
     #[tokio::test]
     async fn of_watches_that_are_refused_together_one_gets_another_token() {
         // Nobody is asked here.
-        let members = Members::new(&["127.0.0.1:1".into()], None);
         let user = User { name: "guest".into(), password: "secret".into() };
-        let mut one = Connection::new(members, Some(user), &Tasks::new());
+        let members = Members::new(Endpoints::named(["127.0.0.1:1"]), None, Some(user));
+        let mut one = Connection::new(members, &Tasks::new());
         let mut other = one.clone();
         let token = |connection: &Connection| connection.caller().login.unwrap().token();
         let first = token(&one);

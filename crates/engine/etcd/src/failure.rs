@@ -120,6 +120,7 @@ fn is_refusal(code: Code) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use synod_dial::Endpoints;
     use synod_etcd_proto::etcdserverpb::PutRequest;
     use synod_task::Tasks;
 
@@ -160,8 +161,8 @@ mod tests {
     #[tokio::test]
     async fn a_write_that_no_member_took_was_not_done() {
         // Nobody listens on port 1.
-        let members = Members::new(&["127.0.0.1:1".to_owned()], None);
-        let connection = Connection::new(members, None, &Tasks::new());
+        let members = Members::new(Endpoints::named(["127.0.0.1:1"]), None, None);
+        let connection = Connection::new(members, &Tasks::new());
         let refused = connection.kv().put(PutRequest::default()).await.unwrap_err();
         let write = Failure::new(Asked::Write, &refused);
         assert!(matches!(write, Failure::Other(Error::Unreachable { .. })), "{write:?}");

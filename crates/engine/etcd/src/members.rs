@@ -10,24 +10,33 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use synod_base::ClusterId;
+use synod_dial::{Address, Endpoints};
+use synod_etcd_proto::etcdserverpb::MemberListRequest;
+use synod_etcd_proto::etcdserverpb::cluster_client::ClusterClient;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::codegen::http::Uri;
 use tonic::codegen::{BoxFuture, Service};
 
-/// How long one member may take to accept a connection: with TLS that takes four ways there and back, and
-/// more than half a second each where a satellite is between.
-const ACCEPT_TIME_MAX: Duration = Duration::from_secs(4);
+use crate::connection::{answer, channel};
+use crate::user::{Caller, Login, User};
+
+/// How long one member may take for TLS: three ways there and back, and more than half a second each where a
+/// satellite is between.
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// The members' addresses as `host:port`, and whose turn it is. Clones take turns together.
 #[derive(Clone)]
 pub(crate) struct Members {
-    addresses: Arc<[String]>,
+    endpoints: Endpoints,
     next: Arc<AtomicUsize>,
     tls: Option<TlsConnector>,
+    /// In whose name a learned member is asked for its cluster.
+    user: Option<User>,
 }
 
 /// A connection, encrypted or not.
@@ -36,39 +45,70 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl Members {
-    pub(crate) fn new(addresses: &[String], tls: Option<Arc<ClientConfig>>) -> Self {
-        Self { addresses: addresses.into(), next: Arc::default(), tls: tls.map(Into::into) }
+    pub(crate) fn new(
+        endpoints: Endpoints,
+        tls: Option<Arc<ClientConfig>>,
+        user: Option<User>,
+    ) -> Self {
+        Self { endpoints, next: Arc::default(), tls: tls.map(Into::into), user }
     }
 
     pub(crate) fn are_several(&self) -> bool {
-        self.addresses.len() > 1
+        self.endpoints.addresses().len() > 1
+    }
+
+    /// A new connection, which is made when it is needed.
+    pub(crate) fn caller(&self) -> Caller {
+        Caller { channel: channel(self), login: self.user.clone().map(Login::new) }
     }
 
     /// Connects to the first one that accepts, beginning behind the one that did so last.
     async fn dial(&self) -> io::Result<Box<dyn Stream>> {
+        let addresses = self.endpoints.addresses();
         let first = self.next.load(Ordering::Relaxed);
         let mut reasons = Vec::new();
-        for turn in first..first + self.addresses.len() {
-            let address = &self.addresses[turn % self.addresses.len()];
-            let dialled = tokio::time::timeout(ACCEPT_TIME_MAX, self.connect(address)).await;
-            match dialled.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+        for turn in first..first + addresses.len() {
+            let address = &addresses[turn % addresses.len()];
+            match self.connect(address).await {
                 Ok(stream) => {
-                    self.next.store((turn + 1) % self.addresses.len(), Ordering::Relaxed);
+                    self.next.store((turn + 1) % addresses.len(), Ordering::Relaxed);
                     return Ok(stream);
                 }
-                Err(error) => reasons.push(format!("{address}: {error}")),
+                Err(error) => reasons.push(format!("{}: {error}", address.address)),
             }
         }
         Err(io::Error::other(reasons.join("; ")))
     }
 
-    async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
-        let stream = TcpStream::connect(address).await?;
+    async fn connect(&self, Address { address, cluster }: &Address) -> io::Result<Box<dyn Stream>> {
+        if let Some(cluster) = cluster {
+            self.check_cluster(address, *cluster).await?;
+        }
+        let stream = synod_dial::connect(address).await?;
         // Calls are small and somebody waits for each.
         stream.set_nodelay(true)?;
-        match &self.tls {
-            None => Ok(Box::new(stream)),
-            Some(tls) => Ok(Box::new(tls.connect(host(address)?, stream).await?)),
+        let peer = stream.peer_addr()?;
+        let stream: Box<dyn Stream> = match &self.tls {
+            None => Box::new(stream),
+            Some(tls) => {
+                let handshake = timeout(HANDSHAKE_TIME_MAX, tls.connect(host(address)?, stream));
+                Box::new(handshake.await??)
+            }
+        };
+        self.endpoints.on_connected(address, Some(peer));
+        Ok(stream)
+    }
+
+    /// Asks on a connection of its own, since etcd names its cluster only in answers.
+    async fn check_cluster(&self, address: &str, expected: ClusterId) -> io::Result<()> {
+        let alone =
+            Self { endpoints: Endpoints::named([address]), next: Arc::default(), ..self.clone() };
+        let mut client = ClusterClient::new(alone.caller());
+        let listed = answer(client.member_list(MemberListRequest { linearizable: false })).await;
+        let listed = listed.map_err(|status| io::Error::other(status.message().to_owned()))?;
+        match ClusterId::new(listed.header.unwrap_or_default().cluster_id) {
+            found if found == expected => Ok(()),
+            found => Err(io::Error::other(format!("it belongs to another cluster, {found}"))),
         }
     }
 }
@@ -109,7 +149,7 @@ mod tests {
         }
         let addresses: Vec<_> =
             listeners.iter().map(|one| one.local_addr().unwrap().to_string()).collect();
-        let members = Members::new(&addresses, None);
+        let members = Members::new(Endpoints::named(&addresses), None, None);
         let next = async || {
             members.dial().await.map(drop).unwrap();
             members.next.load(Ordering::Relaxed)

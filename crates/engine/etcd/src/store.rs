@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use prost::Message;
 use synod_base::{LeaseId, Revision};
+use synod_dial::Endpoints;
 use synod_etcd_proto::{VERIFIED_HEADER, etcdserverpb as pb};
 use synod_keyspace::{Command, Error as Refusal, Limits};
 use synod_store::{
@@ -42,7 +43,7 @@ const FOLLOWER: TaskKind = TaskKind::errand("etcd-watch");
 #[must_use]
 pub struct Options {
     /// Its members as `host:port`.
-    pub endpoints: Vec<String>,
+    pub endpoints: Endpoints,
     /// What the keys begin with. Whoever uses the same prefix uses the same store.
     pub prefix: String,
     /// Where watches run as tasks.
@@ -62,7 +63,7 @@ impl Options {
     /// Keys below `synod/`, and a task tree of the store's own.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
-            endpoints: endpoints.into_iter().map(Into::into).collect(),
+            endpoints: Endpoints::named(endpoints),
             prefix: "synod/".into(),
             tasks: Tasks::new(),
             tls: None,
@@ -104,16 +105,17 @@ impl EtcdStore {
     /// # Panics
     /// Outside a tokio runtime.
     pub async fn connect(options: Options) -> Result<Self, Error> {
-        if options.endpoints.is_empty() {
+        let count = options.endpoints.addresses().len();
+        if count == 0 {
             return Err(Error::Unreachable { reason: "no endpoint was given".into() });
         }
-        let members = Members::new(&options.endpoints, options.tls);
-        let connection = Connection::new(members, options.user, &options.tasks);
+        let members = Members::new(options.endpoints, options.tls, options.user);
+        let connection = Connection::new(members, &options.tasks);
         let prefix = Prefix::new(&options.prefix);
         let probe = KeyRange::key(options.probe.as_bytes());
         let store = Self { connection, prefix, probe, tasks: options.tasks };
         let mut probed = store.probe().await;
-        for _ in 1..options.endpoints.len() {
+        for _ in 1..count {
             if probed.is_err() {
                 probed = store.probe().await;
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use synod_base::{GroupId, decode_all};
 use synod_crypto::{MemberIdentity, proven_key};
 use tokio::io::{AsyncRead, AsyncWriteExt};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -20,7 +20,7 @@ use crate::inbox::Inbox;
 use crate::keyring::{Keyring, WrongKey};
 use crate::outbox::Writer;
 
-/// For looking up a name, for connecting to each of its addresses, and for shaking hands.
+/// For shaking hands.
 const STEP_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// A connection whose other side acknowledges nothing for so long is dead. While packets are lost,
@@ -91,19 +91,14 @@ async fn within<T>(step: impl Future<Output = Result<T, DialError>>) -> Result<T
 }
 
 async fn connect(address: &str, guard: &Guard) -> Result<TcpStream, DialError> {
-    let mut error = io::Error::new(io::ErrorKind::NotFound, "the name has no address").into();
-    for address in within(async { Ok(lookup_host(address).await?) }).await? {
-        if matches!(guard, Guard::LoopbackOnly) && !address.ip().is_loopback() {
-            error = DialError::NotLoopback(address);
-            continue;
-        }
-        // One that leads nowhere must not use up the time of the next.
-        match within(async { Ok(TcpStream::connect(address).await?) }).await {
-            Ok(stream) => return Ok(stream),
-            Err(failed) => error = failed,
-        }
+    let is_allowed =
+        |address: &SocketAddr| address.ip().is_loopback() || !matches!(guard, Guard::LoopbackOnly);
+    let (allowed, barred): (Vec<_>, Vec<_>) =
+        synod_dial::resolve(address).await?.into_iter().partition(is_allowed);
+    match barred.first() {
+        Some(barred) if allowed.is_empty() => Err(DialError::NotLoopback(*barred)),
+        _ => Ok(synod_dial::connect_any(allowed).await?),
     }
-    Err(error)
 }
 
 async fn greet(

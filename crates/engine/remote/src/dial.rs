@@ -1,6 +1,7 @@
 //! Connecting to a member.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::wire::{
     ANSWER_BYTES_MAX, HELLO_BYTES_MAX, Hello, Inbox, PREFACE, VERSION, Welcome, push_frame,
 };
 
-/// For name, connection, TLS and hello together.
+/// For TLS and hello together.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Before the path of a unix socket, which needs no encryption.
@@ -32,6 +33,8 @@ pub struct Connection {
     pub stream: Box<dyn Stream>,
     pub inbox: Inbox,
     pub(crate) peer: Peer,
+    /// Where it leads, unless it is a unix socket.
+    pub(crate) address: Option<SocketAddr>,
 }
 
 /// Who is at the other end.
@@ -51,23 +54,31 @@ pub async fn dial(
     security: &Security,
     cluster: Option<ClusterId>,
 ) -> io::Result<Connection> {
-    let dialled = tokio::time::timeout(TIME_MAX, async {
-        let stream = connect(endpoint, security).await?;
-        greet(stream, cluster).await
-    });
-    dialled.await.unwrap_or_else(|_| {
+    if let Some(path) = endpoint.strip_prefix(UNIX) {
+        let path = ShortPath::new(Path::new(path))?;
+        let connected =
+            async { greet(Box::new(UnixStream::connect(path.path()).await?), None, cluster).await };
+        return within(connected).await;
+    }
+    let stream = synod_dial::connect(endpoint).await?;
+    // Calls are small and somebody waits for each.
+    stream.set_nodelay(true)?;
+    let address = Some(stream.peer_addr()?);
+    within(async { greet(protect(stream, endpoint, security).await?, address, cluster).await })
+        .await
+}
+
+async fn within(step: impl Future<Output = io::Result<Connection>>) -> io::Result<Connection> {
+    tokio::time::timeout(TIME_MAX, step).await.unwrap_or_else(|_| {
         Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {TIME_MAX:?}")))
     })
 }
 
-async fn connect(endpoint: &str, security: &Security) -> io::Result<Box<dyn Stream>> {
-    if let Some(path) = endpoint.strip_prefix(UNIX) {
-        let path = ShortPath::new(Path::new(path))?;
-        return Ok(Box::new(UnixStream::connect(path.path()).await?));
-    }
-    let stream = TcpStream::connect(endpoint).await?;
-    // Calls are small and somebody waits for each.
-    stream.set_nodelay(true)?;
+async fn protect(
+    stream: TcpStream,
+    endpoint: &str,
+    security: &Security,
+) -> io::Result<Box<dyn Stream>> {
     let Security::Tls(config) = security else { return Ok(Box::new(stream)) };
     let host = endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
@@ -75,7 +86,11 @@ async fn connect(endpoint: &str, security: &Security) -> io::Result<Box<dyn Stre
     Ok(Box::new(TlsConnector::from(config.clone()).connect(name, stream).await?))
 }
 
-async fn greet(mut stream: Box<dyn Stream>, cluster: Option<ClusterId>) -> io::Result<Connection> {
+async fn greet(
+    mut stream: Box<dyn Stream>,
+    address: Option<SocketAddr>,
+    cluster: Option<ClusterId>,
+) -> io::Result<Connection> {
     let mut out = PREFACE.to_vec();
     let hello = Hello { version: VERSION, cluster };
     push_frame(&mut out, HELLO_BYTES_MAX, &hello).expect("a hello is short");
@@ -90,7 +105,7 @@ async fn greet(mut stream: Box<dyn Stream>, cluster: Option<ClusterId>) -> io::R
         }
         Welcome::Accepted { cluster, member, capabilities } => {
             inbox.allow(ANSWER_BYTES_MAX);
-            Ok(Connection { stream, inbox, peer: Peer { cluster, member, capabilities } })
+            Ok(Connection { stream, inbox, address, peer: Peer { cluster, member, capabilities } })
         }
     }
 }

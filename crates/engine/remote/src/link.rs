@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use synod_base::decode_all;
+use synod_dial::{Address, Endpoints};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -42,7 +43,7 @@ pub(crate) enum Word {
 
 /// A client's connection to the cluster.
 pub(crate) struct Link {
-    endpoints: Vec<String>,
+    endpoints: Endpoints,
     security: Security,
     pause_max: Duration,
     words: UnboundedReceiver<Word>,
@@ -89,7 +90,9 @@ impl Link {
     pub(crate) async fn run(mut self) {
         let mut pause = PAUSE_MIN;
         loop {
-            for endpoint in self.endpoints.clone() {
+            let mut tried = Vec::new();
+            while let Some(endpoint) = self.untried(&tried) {
+                tried.push(endpoint.address.clone());
                 match self.visit(&endpoint).await {
                     Ok(true) => pause = PAUSE_MIN,
                     Ok(false) => {}
@@ -103,13 +106,19 @@ impl Link {
         }
     }
 
+    /// The next address of a round. The addresses may have changed since the round began.
+    fn untried(&self, tried: &[String]) -> Option<Address> {
+        self.endpoints.addresses().into_iter().find(|one| !tried.contains(&one.address))
+    }
+
     /// Connects to a member and stays with it as long as that is of use. Answers whether it was.
-    async fn visit(&mut self, endpoint: &str) -> Result<bool, Unused> {
+    async fn visit(&mut self, address: &Address) -> Result<bool, Unused> {
+        let endpoint = address.address.as_str();
         let (to, security) = (endpoint.to_owned(), self.security.clone());
-        let cluster = self.peer.borrow().as_ref().ok().map(|peer| peer.cluster);
+        let cluster = self.peer.borrow().as_ref().ok().map(|peer| peer.cluster).or(address.cluster);
         let dialled = self.meanwhile(async move { dial(&to, &security, cluster).await }).await?;
         let (was_connected, why) = match dialled {
-            Ok(connection) => match self.converse(connection).await {
+            Ok(connection) => match self.converse(endpoint, connection).await {
                 End::Lost(why) => (true, why),
                 End::Unused => return Err(Unused),
             },
@@ -143,14 +152,15 @@ impl Link {
     }
 
     /// Uses a connection until it is lost, or of no more use.
-    async fn converse(&mut self, connection: Connection) -> End {
-        let Connection { stream, mut inbox, peer } = connection;
+    async fn converse(&mut self, endpoint: &str, connection: Connection) -> End {
+        let Connection { stream, mut inbox, peer, address } = connection;
+        self.endpoints.on_connected(endpoint, address);
         tracing::debug!(member = %peer.member, "connected to the store");
         drop(self.peer.send_replace(Ok(peer)));
         let (mut reader, writer) = tokio::io::split(stream);
         let outbox = Outbox::default();
         let mut sending = pin!(outbox.flow(writer, SILENCE_MAX));
-        let mut pulse = Pulse::new(self.endpoints.len() > 1);
+        let mut pulse = Pulse::new(self.endpoints.clone());
         let mut ticks = tokio::time::interval(PING_INTERVAL);
         outbox.put(|out| self.exchange.on_connected(out));
         loop {
@@ -225,15 +235,15 @@ impl Link {
 
 /// Whether the member lives, and is part of a cluster that does.
 struct Pulse {
-    has_others: bool,
+    endpoints: Endpoints,
     heard: Instant,
     is_asked: bool,
     leaderless: Option<Instant>,
 }
 
 impl Pulse {
-    fn new(has_others: bool) -> Self {
-        Self { has_others, heard: Instant::now(), is_asked: false, leaderless: None }
+    fn new(endpoints: Endpoints) -> Self {
+        Self { endpoints, heard: Instant::now(), is_asked: false, leaderless: None }
     }
 
     /// Looks at what the member said since the last time, and asks it anew.
@@ -246,7 +256,8 @@ impl Pulse {
             Some(pong) if pong.has_leader => self.leaderless = None,
             Some(_) => {
                 let since = *self.leaderless.get_or_insert(now);
-                if self.has_others && now.duration_since(since) >= LEADERLESS_MAX {
+                let has_others = self.endpoints.addresses().len() > 1;
+                if has_others && now.duration_since(since) >= LEADERLESS_MAX {
                     return Err(End::Lost("it knows no leader".into()));
                 }
             }

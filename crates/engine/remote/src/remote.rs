@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use synod_base::{ClusterId, MemberId, encode_to_vec};
+use synod_dial::STEP_TIME_MAX;
 use synod_keyspace::{Command, Origin, Outcome};
 use synod_store::{
     AttachedKey, BoxFuture, Capabilities, ChangeError, Cluster, Consistency, Error, KeyspaceId,
@@ -66,14 +67,18 @@ impl Remote {
     /// # Panics
     /// Outside a tokio runtime.
     pub async fn connect(options: Options) -> Result<Self, Error> {
-        if options.endpoints.is_empty() {
+        let addresses = options.endpoints.addresses();
+        if addresses.is_empty() {
             return Err(Error::Unreachable { reason: "no endpoint was given".into() });
         }
         let (words, taken) = mpsc::unbounded_channel();
         let (found, mut peer) = watch::channel(Err("no answer yet".into()));
         options.tasks.spawn(LINK, Link::new(&options, taken, found).run());
         let connected = async { peer.wait_for(Result::is_ok).await.is_ok() };
-        let _ = tokio::time::timeout(options.patience, connected).await;
+        // Machines that are gone must not use up the time of the members that replaced them.
+        let has_learned = addresses.iter().any(|address| address.cluster.is_some());
+        let round = addresses.iter().filter(|_| has_learned).map(|_| STEP_TIME_MAX).sum();
+        let _ = tokio::time::timeout(options.patience.max(round), connected).await;
         let found = peer.borrow().clone().map_err(|reason| Error::Unreachable { reason })?;
         if found.capabilities == SIGNED_ONLY {
             return Err(Error::runs_pbft());
