@@ -10,6 +10,7 @@ mod etcd;
 mod etcd_flags;
 mod fronts;
 mod identity;
+mod native_urls;
 mod party;
 mod probes;
 mod run;

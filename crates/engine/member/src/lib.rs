@@ -66,6 +66,7 @@ pub use join::{JoinFailure, JoinRequest, join};
 pub use member::{Member, Network, OpenError, Options};
 pub use presence::Announcement;
 pub use restore::{RestoreError, read_backup, restore};
+pub use roster::{native_urls, range as roster_range};
 pub use store::MemberStore;
 pub use synod_keyspace::FEATURE_LEVEL;
 pub use synod_replica::{Backup, BackupError, Identity, RecoveryReport};

@@ -34,6 +34,8 @@ pub struct Announcement {
     pub peer_urls: Vec<String>,
     /// Where clients reach it.
     pub client_urls: Vec<String>,
+    /// Where clients of the native protocol reach it.
+    pub native_urls: Vec<String>,
 }
 
 pub(crate) struct Presence {
@@ -83,8 +85,10 @@ impl Presence {
             let roster = Roster::read(&self.store, Consistency::Linearizable).await?;
             let present = roster.records.get(&self.id);
             let mut record = present.cloned().unwrap_or_default();
-            let Announcement { name, peer_urls, client_urls } = self.announcement.clone();
+            let Announcement { name, peer_urls, client_urls, native_urls } =
+                self.announcement.clone();
             (record.name, record.peer_urls, record.client_urls) = (name, peer_urls, client_urls);
+            record.native_urls = native_urls;
             record.feature_level = self.feature_level;
             if present == Some(&record) {
                 return Ok(roster);

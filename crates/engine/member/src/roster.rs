@@ -26,6 +26,9 @@ pub(crate) struct Record {
     pub(crate) peer_urls: Vec<String>,
     #[serde(default)]
     pub(crate) client_urls: Vec<String>,
+    /// Where it speaks the native protocol. Release 0.1.0 reads past this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) native_urls: Vec<String>,
     /// What the release that it runs understands.
     #[serde(default)]
     pub(crate) feature_level: u32,
@@ -44,8 +47,18 @@ pub(crate) struct Roster {
 }
 
 /// The keys of all records.
-pub(crate) fn range() -> KeyRange {
+#[must_use]
+pub fn range() -> KeyRange {
     KeyRange::prefix(PREFIX)
+}
+
+/// Where each member with a record speaks the native protocol. A record may outlast its member.
+///
+/// # Errors
+/// When the store fails.
+pub async fn native_urls(store: &dyn Store) -> Result<BTreeMap<MemberId, Vec<String>>, Error> {
+    let records = Roster::read(store, Consistency::Linearizable).await?.records;
+    Ok(records.into_iter().map(|(id, record)| (id, record.native_urls)).collect())
 }
 
 pub(crate) fn key(member: MemberId) -> String {

@@ -164,6 +164,7 @@ async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Memb
         name: config.name.clone(),
         peer_urls: config.advertise_peer.clone(),
         client_urls: config.advertise_client.clone(),
+        native_urls: super::native_urls::of(config),
     });
     Ok(member)
 }

@@ -60,6 +60,7 @@ impl Cluster {
             name: name.to_owned(),
             peer_urls: vec![self.url(name)],
             client_urls: vec![format!("http://{name}:2379")],
+            ..Announcement::default()
         });
         self.members.insert(name.to_owned(), member);
     }
