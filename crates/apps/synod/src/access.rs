@@ -2,12 +2,12 @@
 //! passed on and kept.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use synod_crypto::OwnCertificate;
+use synod_dial::{Protection, is_loopback};
 use synod_etcd_store::User;
 use tokio_rustls::rustls::ClientConfig;
 
@@ -36,7 +36,7 @@ impl Access {
     /// if nothing were encrypted.
     pub(crate) fn user(&self, members: &[String]) -> Result<Option<User>> {
         let Some((name, file)) = &self.user else { return Ok(None) };
-        let distant = members.iter().find(|member| !is_here(member));
+        let distant = members.iter().find(|member| !is_loopback(member));
         if let (None, Some(member)) = (&self.cacert, distant) {
             let message = format!(
                 "the password of {name} would go to {member} in clear, and was not sent; name the \
@@ -45,11 +45,15 @@ impl Access {
             );
             return Err(Failure::new(Exit::Usage, message).into());
         }
-        let password = String::from_utf8(read(file)?)
-            .with_context(|| format!("{} holds no text", file.display()))?;
-        // Editors end a file with a line's end.
-        let password = password.trim_end_matches(['\r', '\n']).to_owned();
-        Ok(Some(User { name: name.clone(), password }))
+        Ok(Some(User { name: name.clone(), password: password(file)? }))
+    }
+
+    pub(crate) fn protection(&self) -> Protection {
+        match (&self.cacert, &self.user) {
+            (Some(_), _) => Protection::Tls,
+            (None, Some(_)) => Protection::BarePassword,
+            (None, None) => Protection::Plain,
+        }
     }
 }
 
@@ -58,10 +62,12 @@ pub(crate) fn is_tls(url: &str) -> bool {
     url.split_once("://").is_some_and(|(scheme, _)| scheme.ends_with('s'))
 }
 
-/// Whether what is sent to `host:port` stays on this machine.
-fn is_here(member: &str) -> bool {
-    let address = member.parse::<SocketAddr>();
-    member.starts_with("localhost:") || address.is_ok_and(|address| address.ip().is_loopback())
+/// The password in a file.
+pub(crate) fn password(file: &Path) -> Result<String> {
+    let password = String::from_utf8(read(file)?)
+        .with_context(|| format!("{} holds no text", file.display()))?;
+    // Editors end a file with a line's end.
+    Ok(password.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
@@ -73,12 +79,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_loopback_is_here() {
+    fn only_loopback_is_loopback() {
         for member in ["127.0.0.1:1", "127.1.2.3:1", "[::1]:1", "localhost:1"] {
-            assert!(is_here(member), "{member}");
+            assert!(is_loopback(member), "{member}");
         }
         for member in ["10.0.0.1:1", "[fe80::1]:1", "localhost.example:1", "127.0.0.1.example:1"] {
-            assert!(!is_here(member), "{member}");
+            assert!(!is_loopback(member), "{member}");
         }
     }
 }

@@ -1,30 +1,37 @@
 //! The command line's end of the admin API: HTTP/1.1 over the unix socket of a daemon or member, or
 //! over TCP.
 
+mod choice;
+mod login;
+
 use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use http::{Method, Request, Response, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use synod_etcd_store::User;
 use synod_jobs::{AppOverview, AppStatus};
 use synod_member::split_url;
 use synod_sys::socket::ShortPath;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::{self, ClientConfig};
 
 use crate::outcome::{Exit, Failure, exit_of};
+pub(crate) use choice::Candidate;
+use choice::Choice;
+use login::Login;
 
 /// How long a daemon that runs may take to say so.
 const UP_MAX: Duration = Duration::from_secs(5);
@@ -41,6 +48,18 @@ pub(crate) struct Client {
     endpoint: Endpoint,
     /// What tells its requests from others.
     key: Option<String>,
+    /// Who asks, where the member wants to know.
+    login: Option<Arc<Login>>,
+    /// The members of which one is asked in the endpoint's place.
+    choice: Option<Arc<Choice>>,
+}
+
+/// A request, which may be sent again after it was refused.
+struct Asked<'a> {
+    method: Method,
+    path: &'a str,
+    body: Bytes,
+    key: Option<&'a str>,
 }
 
 #[derive(Clone, Debug)]
@@ -83,21 +102,26 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 impl Endpoint {
     async fn connect(&self) -> io::Result<Box<dyn Connection>> {
         match self {
-            Self::Tcp { host, port, tls } => {
-                let stream = TcpStream::connect((host.as_str(), *port)).await?;
+            Self::Tcp { host, tls, .. } => {
+                let stream = synod_dial::connect(&self.host()).await?;
                 stream.set_nodelay(true)?;
                 // Some answers are waited for as long as the machine is there.
                 synod_sys::socket::keep_alive(&stream, IDLE_MAX)?;
                 let Some(tls) = tls else { return Ok(Box::new(stream)) };
                 let name = host.clone().try_into().map_err(io::Error::other)?;
-                Ok(Box::new(TlsConnector::from(tls.clone()).connect(name, stream).await?))
+                let handshake = TlsConnector::from(tls.clone()).connect(name, stream);
+                Ok(Box::new(tokio::time::timeout(UP_MAX, handshake).await??))
             }
             Self::Unix { socket, .. } => {
                 let short = ShortPath::new(socket)?;
+                let give_up = Instant::now() + UP_MAX;
                 loop {
                     match UnixStream::connect(short.path()).await {
                         // Too many wait there already.
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                            if Instant::now() > give_up {
+                                return Err(io::ErrorKind::TimedOut.into());
+                            }
                             tokio::time::sleep(AGAIN).await;
                         }
                         connected => return Ok(Box::new(connected?)),
@@ -105,6 +129,33 @@ impl Endpoint {
                 }
             }
         }
+    }
+
+    /// Sends a request on a connection of its own. The answer may be a refusal.
+    async fn exchange(
+        &self,
+        asked: &Asked<'_>,
+        token: Option<&HeaderValue>,
+    ) -> Result<Response<Incoming>> {
+        let stream = self.connect().await.map_err(|error| self.unreachable(&error))?;
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        // A command is one request long: its end ends this too.
+        tokio::spawn(connection);
+        let mut request = Request::builder()
+            .method(asked.method.clone())
+            .uri(asked.path)
+            .header(http::header::HOST, self.host())
+            .header(http::header::CONTENT_TYPE, "application/json");
+        if let Some(key) = asked.key {
+            request = request.header("idempotency-key", key);
+        }
+        if let Some(token) = token {
+            request = request.header(http::header::AUTHORIZATION, token.clone());
+        }
+        let request = request.body(Full::new(asked.body.clone()));
+        let answer = sender.send_request(request.context("the request could not be built")?).await;
+        Ok(answer.map_err(|error| self.hung_up(error))?)
     }
 
     /// What a request names as its host.
@@ -228,6 +279,21 @@ impl Client {
         Ok(Self::at(Endpoint::Tcp { host: host.to_owned(), port, tls }))
     }
 
+    /// The same, in the name of this user wherever the member refuses a request without one.
+    pub(crate) fn as_user(&self, user: User) -> Self {
+        Self { login: Some(Arc::new(Login::new(user))), ..self.clone() }
+    }
+
+    /// A way to ask this member, or one of the others if it is away.
+    pub(crate) fn or_any(self, others: Vec<Candidate>) -> Self {
+        if others.is_empty() {
+            return self;
+        }
+        let first = Candidate { client: self.clone(), cluster: None };
+        let choice = Choice::new(std::iter::once(first).chain(others).collect());
+        Self { choice: Some(Arc::new(choice)), ..self }
+    }
+
     pub(crate) async fn is_up(&self) -> bool {
         matches!(self.answer().await, Answer::Daemon { .. })
     }
@@ -303,7 +369,7 @@ impl Client {
     }
 
     fn at(endpoint: Endpoint) -> Self {
-        Self { endpoint, key: None }
+        Self { endpoint, key: None, login: None, choice: None }
     }
 
     /// The same for requests that are done once, however often they are sent.
@@ -317,6 +383,8 @@ impl Client {
         path: &str,
         body: Option<&impl Serialize>,
     ) -> Result<Response<Incoming>> {
+        // Members that are away do not use up the time of the one that answers.
+        self.chosen().await?;
         let answer = tokio::time::timeout(ANSWER_MAX, self.ask(method, path, body)).await;
         answer.map_err(|_| silent())?
     }
@@ -327,28 +395,33 @@ impl Client {
         path: &str,
         body: Option<&impl Serialize>,
     ) -> Result<Response<Incoming>> {
-        let connected = tokio::time::timeout(UP_MAX, self.endpoint.connect()).await;
-        let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let stream = connected.map_err(|error| self.endpoint.unreachable(&error))?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        // A command is one request long: its end ends this too.
-        tokio::spawn(connection);
         let body = match body {
             Some(body) => Bytes::from(serde_json::to_vec(body)?),
             None => Bytes::new(),
         };
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(http::header::HOST, self.endpoint.host())
-            .header(http::header::CONTENT_TYPE, "application/json");
-        if let Some(key) = &self.key {
-            request = request.header("idempotency-key", key);
+        let asked = Asked { method, path, body, key: self.key.as_deref() };
+        self.chosen().await?.ask_own(&asked).await
+    }
+
+    async fn chosen(&self) -> Result<&Self> {
+        match &self.choice {
+            Some(choice) => choice.member().await,
+            None => Ok(self),
         }
-        let request = request.body(Full::new(body)).context("the request could not be built")?;
-        let answer = sender.send_request(request).await;
-        let response = answer.map_err(|error| self.endpoint.hung_up(error))?;
+    }
+
+    /// Asks this client's own endpoint. The password is sent only after a refusal: a member without a quorum tells
+    /// anybody how it stands, and cannot check a password.
+    async fn ask_own(&self, asked: &Asked<'_>) -> Result<Response<Incoming>> {
+        let present = self.login.as_deref().and_then(Login::present);
+        let mut response = self.endpoint.exchange(asked, present).await?;
+        let is_denied =
+            [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status());
+        if let Some(login) = self.login.as_ref().filter(|_| is_denied && present.is_none())
+            && let Some(token) = login.token(&self.endpoint).await?
+        {
+            response = self.endpoint.exchange(asked, Some(token)).await?;
+        }
         if response.status().is_success() {
             return Ok(response);
         }
@@ -407,6 +480,9 @@ fn refusal(status: StatusCode, body: &[u8]) -> Failure {
     let is_reused = problem.code.as_deref() == Some("idempotency-key-reused");
     let exit = if is_reused { Exit::Conflict } else { exit };
     let mut message = problem.detail.unwrap_or(problem.title);
+    if status == StatusCode::UNAUTHORIZED && message.starts_with("etcdserver:") {
+        message.push_str("; this cluster has users, so name one with the role root: --user NAME --password-file FILE");
+    }
     if problem.code.as_deref() == Some("ended") {
         return Failure::gone(message);
     }

@@ -8,6 +8,7 @@ pub(crate) mod console;
 pub(crate) mod data_plane;
 mod events;
 mod flight_recorder;
+mod following;
 mod gateway_port;
 pub(crate) mod kept;
 mod measurements;

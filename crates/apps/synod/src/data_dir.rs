@@ -146,6 +146,11 @@ impl DataDir {
         self.0.join("store.url")
     }
 
+    /// What the daemon has learned of that store's members.
+    pub(crate) fn store_members(&self) -> PathBuf {
+        self.0.join("store.members")
+    }
+
     /// What this machine is called in a store that others may use, too.
     pub(crate) fn node(&self) -> PathBuf {
         self.0.join("node")

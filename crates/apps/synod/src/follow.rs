@@ -9,14 +9,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
+use synod_agent::offline;
 use synod_jobs::{AppState, AppStatus, InstanceReport};
 use synod_manifest::Kind;
-use synod_placement::{Desired, ExitCause, Instance, JobState, NEVER_MS, ServiceState};
+use synod_placement::{Desired, ExitCause, Instance, JobState, NEVER_MS, Phase, ServiceState};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::beside::{Beside, News};
 use crate::client::{Client, Health, Lines};
 use crate::command::stalled::stalled;
+use crate::data_dir::DataDir;
 use crate::launch::GLANCE_MAX;
 use crate::log_lines;
 use crate::needs::needed;
@@ -79,6 +81,8 @@ pub(crate) struct Follow {
     /// By service, the last lines that were shown. One that fails again for the same reason says the same.
     told: BTreeMap<String, Vec<String>>,
     terminal: Terminal,
+    /// Where the processes of ready instances are looked up.
+    data_dir: Option<DataDir>,
 }
 
 /// Ctrl-C, and the polite signal that ends processes.
@@ -150,6 +154,26 @@ impl Follow {
             ending: BTreeSet::new(),
             told: BTreeMap::new(),
             terminal,
+            data_dir: None,
+        })
+    }
+
+    /// Believes no status that calls an instance of this directory ready whose process has ended.
+    pub(crate) fn checking_processes(self, data_dir: &DataDir) -> Self {
+        Self { data_dir: Some(data_dir.clone()), ..self }
+    }
+
+    /// Whether the store has yet to hear of an end. That takes long after the store was away, and a newer status
+    /// follows.
+    fn is_outdated(&self, status: &AppStatus) -> bool {
+        let Some(data_dir) = self.data_dir.as_ref().filter(|_| status.is_settled()) else {
+            return false;
+        };
+        let reports = status.services.iter().flat_map(|service| &service.instances);
+        let wanted = reports.filter(|report| report.instance.desired == Desired::Run);
+        wanted.filter_map(|report| report.status.as_ref()).any(|told| {
+            let is_ready = told.ready && told.phase == Phase::Running;
+            is_ready && offline::has_ended(data_dir.path(), &self.app, &told.id)
         })
     }
 
@@ -275,6 +299,9 @@ impl Follow {
                 }
                 status = self.lines.next::<AppStatus>() => {
                     let Some(status) = status? else { return Ok(self.gone()) };
+                    if status.state == AppState::Run && self.is_outdated(&status) {
+                        continue;
+                    }
                     self.show(&status).await?;
                     if status.state == AppState::Remove {
                         // Its services would count as stopped as asked.
@@ -346,6 +373,9 @@ impl Follow {
                 }
                 status = self.lines.next::<AppStatus>() => {
                     let Some(status) = status? else { return Ok(self.gone()) };
+                    if status.state == AppState::Run && self.is_outdated(&status) {
+                        continue;
+                    }
                     self.show(&status).await?;
                     let is_ready = status.is_settled() && status.state == AppState::Run;
                     if is_ready && !std::mem::replace(is_told, true) {

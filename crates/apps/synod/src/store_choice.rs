@@ -6,9 +6,11 @@ use std::fmt;
 use std::fs;
 use std::io;
 use std::str::FromStr;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use synod_agent::offline;
+use synod_jobs::Assignments;
 use synod_sys::file::{Durability, replace};
 use synod_sys::lock::LockFile;
 use synod_task::Tasks;
@@ -16,6 +18,7 @@ use synod_task::Tasks;
 use crate::daemon::rehearsal::Rehearsal;
 use crate::data_dir::DataDir;
 use crate::outcome::{Exit, Failure};
+use crate::store_members::StoreMembers;
 use crate::store_url::StoreUrl;
 
 /// Where a daemon keeps what it knows.
@@ -29,6 +32,28 @@ pub(crate) enum StoreChoice {
     #[default]
     Own,
 }
+
+/// From when a choice counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Chosen {
+    /// The daemon that runs cannot take it: it has other credentials, is bound to the cluster from before a restore,
+    /// or is of an earlier release.
+    ForNextDaemon,
+    InUse,
+}
+
+/// What the cluster behind a new list is to the one that keeps the directory's apps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kinship {
+    /// Its id is not the known one, but it holds this directory's instances, as after a restore.
+    Heir,
+    None,
+    Same,
+}
+
+/// How long a daemon may take to notice a new list, and how often to look whether it has.
+const TAKEN_MAX: Duration = Duration::from_secs(10);
+const LOOK: Duration = Duration::from_millis(50);
 
 /// How many members are named.
 const MEMBERS: &str = "members:";
@@ -72,24 +97,28 @@ impl StoreChoice {
         Ok(Self::of(data_dir)? != Self::Own || data_dir.store().exists())
     }
 
-    /// Has the directory's next daemons use this store, if it can be used. Nothing that runs may be
-    /// left behind in the one before.
-    pub(crate) async fn choose(&self, data_dir: &DataDir) -> Result<()> {
+    /// Has the directory's daemons use this store, if it can be used. Nothing that runs may be left behind in the
+    /// one before, so while something runs only another way to the same store is taken.
+    pub(crate) async fn choose(&self, data_dir: &DataDir) -> Result<Chosen> {
         let used = Self::of(data_dir)?;
         if used == *self {
-            return Ok(());
+            return Ok(Chosen::InUse);
         }
         let has_daemon = LockFile::holder(&data_dir.lock())?.is_some();
         if has_daemon || offline::is_any_running(data_dir.path())? {
-            let message = format!(
-                "{} keeps its apps in {}, and not in {}; end them with `synod down --all`, and a daemon \
-                 that stays with `synod daemon stop`, or name another directory with --data-dir \
-                 [SYN-0015]",
-                data_dir.path().display(),
-                used.description(),
-                self.description()
-            );
-            return Err(Failure::new(Exit::Conflict, message).into());
+            return match (&used, self) {
+                (Self::Elsewhere(old), Self::Elsewhere(new)) if new.speaks_like(old) => {
+                    let kinship = kinship(data_dir, old, new).await?;
+                    if kinship == Kinship::None {
+                        return Err(self.conflict(&used, data_dir).into());
+                    }
+                    self.remember(data_dir)?;
+                    let may_take = kinship == Kinship::Same && new.is_reached_like(old);
+                    let is_in_use = !has_daemon || may_take && is_taken(data_dir, new).await;
+                    Ok(if is_in_use { Chosen::InUse } else { Chosen::ForNextDaemon })
+                }
+                _ => Err(self.conflict(&used, data_dir).into()),
+            };
         }
         if let Self::Members(size) = used {
             // Those of a daemon that was killed.
@@ -97,11 +126,24 @@ impl StoreChoice {
         }
         if let Self::Elsewhere(url) = self {
             let tasks = Tasks::new();
-            url.connect(&tasks).await?;
+            url.connect(None, &tasks).await?;
             tasks.cancel();
         }
         data_dir.create()?;
-        self.remember(data_dir)
+        self.remember(data_dir)?;
+        Ok(Chosen::InUse)
+    }
+
+    fn conflict(&self, used: &Self, data_dir: &DataDir) -> Failure {
+        let message = format!(
+            "{} keeps its apps in {}, and not in {}; end them with `synod down --all`, and a daemon \
+             that stays with `synod daemon stop`, or name another directory with --data-dir \
+             [SYN-0015]",
+            data_dir.path().display(),
+            used.description(),
+            self.description()
+        );
+        Failure::new(Exit::Conflict, message)
     }
 
     fn description(&self) -> String {
@@ -123,6 +165,38 @@ impl StoreChoice {
         };
         written.with_context(|| format!("cannot write {}", path.display()))
     }
+}
+
+async fn kinship(data_dir: &DataDir, old: &StoreUrl, new: &StoreUrl) -> Result<Kinship> {
+    let tasks = Tasks::new();
+    let store = new.connect(None, &tasks).await?;
+    let unusable = |error: synod_store::Error| {
+        let message = format!("the store {new} cannot be used, and nothing was changed: {error}");
+        Failure::new(Exit::Unreachable, message)
+    };
+    let found = store.listing().await.map_err(unusable)?.cluster;
+    let known = StoreMembers::of(data_dir, old).and_then(|known| known.cluster());
+    let kinship = match DataDir::read(&data_dir.node())? {
+        _ if known == Some(found) => Kinship::Same,
+        Some(node) => {
+            let (assigned, _) =
+                Assignments::open(store.ports().0, node.trim()).await.map_err(unusable)?;
+            if assigned.is_empty() { Kinship::None } else { Kinship::Heir }
+        }
+        None => Kinship::None,
+    };
+    tasks.cancel();
+    Ok(kinship)
+}
+
+/// Whether the daemon writes down in time that it uses this list.
+async fn is_taken(data_dir: &DataDir, url: &StoreUrl) -> bool {
+    let noted = async {
+        while StoreMembers::of(data_dir, url).is_none() {
+            tokio::time::sleep(LOOK).await;
+        }
+    };
+    tokio::time::timeout(TAKEN_MAX, noted).await.is_ok()
 }
 
 #[cfg(test)]

@@ -11,12 +11,15 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use anyhow::Result;
+use synod_dial::{AddressBook, Endpoints};
 use synod_remote::Security;
 use synod_store::{Cluster, Store};
 use synod_task::Tasks;
 
 use crate::access::{Access, is_tls};
 use crate::outcome::{Exit, Failure};
+use crate::outside_store::{OutsideStore, StoreClient};
+use crate::store_members::StoreMembers;
 
 /// Both ports to a store that is not in this process.
 pub(crate) type Ports = (Arc<dyn Store>, Arc<dyn Cluster>);
@@ -41,25 +44,37 @@ enum Kind {
 }
 
 impl StoreUrl {
-    /// Connects to the first member that answers.
-    pub(crate) async fn connect(&self, tasks: &Tasks) -> Result<Ports> {
+    /// Connects to the first member that answers, of those that are named and those that are `known`.
+    pub(crate) async fn connect(
+        &self,
+        known: Option<&StoreMembers>,
+        tasks: &Tasks,
+    ) -> Result<OutsideStore> {
         let access = self.access();
+        let endpoints = Endpoints::new(AddressBook {
+            named: self.members.clone(),
+            learned: known.and_then(StoreMembers::for_store),
+            protection: access.protection(),
+            first: known.and_then(|known| known.reached.clone()),
+        });
         let connected = match self.kind {
             Kind::Etcd => {
                 let mut options = synod_etcd_store::Options::new(&self.members);
                 options.tasks = tasks.child();
+                options.endpoints = endpoints.clone();
                 options.tls = access.tls(&["h2"])?;
                 options.user = access.user(&self.members)?;
-                synod_etcd_store::EtcdStore::connect(options).await.map(ports)
+                synod_etcd_store::EtcdStore::connect(options).await.map(StoreClient::Etcd)
             }
             Kind::Synod => {
                 let mut options = synod_remote::Options::new(&self.members);
                 options.tasks = tasks.child();
+                options.endpoints = endpoints.clone();
                 options.security = access.tls(&[])?.map_or(Security::Plain, Security::Tls);
-                synod_remote::Remote::connect(options).await.map(ports)
+                synod_remote::Remote::connect(options).await.map(StoreClient::Synod)
             }
         };
-        connected.map_err(|error| {
+        connected.map(|client| OutsideStore { client, endpoints }).map_err(|error| {
             // Asking again would not help.
             let is_lasting = matches!(error, synod_store::Error::Unsupported { .. });
             let message = format!(
@@ -68,6 +83,21 @@ impl StoreUrl {
             );
             Failure::new(if is_lasting { Exit::Failed } else { Exit::Unreachable }, message).into()
         })
+    }
+
+    pub(crate) fn members(&self) -> &[String] {
+        &self.members
+    }
+
+    /// Whether both name the same keys, if they name the same cluster. A Synod cluster keeps those of its etcd API
+    /// apart.
+    pub(crate) fn speaks_like(&self, other: &Self) -> bool {
+        self.kind == other.kind
+    }
+
+    /// Whether they differ in nothing but their members.
+    pub(crate) fn is_reached_like(&self, other: &Self) -> bool {
+        self.speaks_like(other) && self.fields == other.fields
     }
 
     pub(crate) fn access(&self) -> Access {

@@ -61,6 +61,13 @@ pub fn is_running(data_dir: &Path, app: &str) -> io::Result<bool> {
     Ok(InstanceDirectory::of_app(data_dir, app)?.iter().any(has_shim))
 }
 
+/// Whether this instance was started on this node, and its process is gone.
+#[must_use]
+pub fn has_ended(data_dir: &Path, app: &str, id: &str) -> bool {
+    let started = InstanceDirectory::new(data_dir, app, id).start().ok().flatten();
+    started.is_some_and(|started| !Process::from(started.instance).is_running())
+}
+
 pub(crate) fn has_shim(directory: &InstanceDirectory) -> bool {
     let started = directory.start().ok().flatten();
     started.is_some_and(|started| Process::from(started.shim).is_running())

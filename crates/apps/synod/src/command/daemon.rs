@@ -68,7 +68,7 @@ fn say_running(session: &Session) -> Exit {
     Exit::Done
 }
 
-async fn restart(session: &Session) -> Result<Exit> {
+pub(super) async fn restart(session: &Session) -> Result<Exit> {
     let client = Client::new(&session.data_dir.socket());
     // One that was killed is followed by another.
     let Session { data_dir, terminal } = session;

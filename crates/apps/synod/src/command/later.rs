@@ -8,7 +8,7 @@ use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 
 /// The arguments `T` of a command.
 #[derive(Debug)]
-pub(crate) struct Later<T>(T);
+pub(crate) struct Later<T>(Box<T>);
 
 impl<T> Deref for Later<T> {
     type Target = T;
@@ -20,7 +20,7 @@ impl<T> Deref for Later<T> {
 
 impl<T: FromArgMatches> FromArgMatches for Later<T> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
-        T::from_arg_matches(matches).map(Self)
+        T::from_arg_matches(matches).map(Box::new).map(Self)
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {

@@ -131,10 +131,12 @@ pub(crate) async fn run(session: &Session, args: &MigrateArgs) -> Result<Exit> {
     let source = args.source_access.access();
     let source = Side::connect(&args.source, &schemes, &source, &args.prefix, &tasks).await?;
     let access = args.target_access.access();
-    let target = Side::connect(&args.to, &schemes[2..], &access, &args.prefix, &tasks).await?;
+    // `SYNOD_ENDPOINT` may hold a list.
+    let to = args.to.split_once(',').map_or(args.to.as_str(), |(first, _)| first);
+    let target = Side::connect(to, &schemes[2..], &access, &args.prefix, &tasks).await?;
     let (silent_since, silence) = watch::channel(None);
     let migration = Migration {
-        admin: Client::over(&args.to, access.tls(&["http/1.1"])?)?,
+        admin: Client::over(to, access.tls(&["http/1.1"])?)?,
         keys: match &args.prefix[..] {
             // No key is empty, and etcd takes no range that begins with one that is.
             "" => KeyRange::From("\0".into()),

@@ -23,7 +23,7 @@ use crate::daemon::taken_down;
 use crate::follow::{Follow, Interrupts, Reached};
 use crate::manifest_file::ManifestArgs;
 use crate::outcome::{Exit, exit_of};
-use crate::store_choice::StoreChoice;
+use crate::store_choice::{Chosen, StoreChoice};
 use crate::surroundings::{self, Call};
 use crate::{launch, lost_data, manifest_file, sources};
 use ask::ask;
@@ -67,7 +67,8 @@ pub(crate) struct UpArgs {
     /// etcd://HOST:PORT
     ///
     /// For TLS and authentication, append ?cacert=FILE&user=NAME&password-file=FILE. The data
-    /// directory remembers the choice until `--store own`.
+    /// directory remembers the choice until `--store own`. The daemon learns the cluster's other members
+    /// by itself, and takes a new list of the same cluster while apps run.
     #[arg(long, value_name = "URL", conflicts_with = "plan")]
     store: Option<StoreChoice>,
 
@@ -92,8 +93,11 @@ pub(crate) async fn run(session: &Session, args: &UpArgs) -> Result<Exit> {
     let app = manifest_file::read(&args.manifest, session)?;
     hint(session, &app);
     let members = args.members.map(StoreChoice::Members);
-    if let Some(store) = members.as_ref().or(args.store.as_ref()) {
-        store.choose(&session.data_dir).await?;
+    if let Some(store) = members.as_ref().or(args.store.as_ref())
+        && store.choose(&session.data_dir).await? == Chosen::ForNextDaemon
+    {
+        session.terminal.say("the store is noted for the next daemon, so the daemon is restarted");
+        super::daemon::restart(session).await?;
     }
     if args.plan {
         return plan::run(session, app).await;
@@ -166,7 +170,7 @@ pub(super) async fn open(session: &Session, client: &Client, app: &str) -> Resul
             launch::shutdown_if_idle(client, &session.data_dir).await?;
             Ok(None)
         }
-        follow => follow.map(Some),
+        follow => Ok(Some(follow?.checking_processes(&session.data_dir))),
     }
 }
 

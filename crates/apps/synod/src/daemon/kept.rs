@@ -13,9 +13,10 @@ use synod_sys::file::{Durability, replace};
 use synod_task::Tasks;
 
 use super::rehearsal::Rehearsal;
-use super::{RunArgs, flight_recorder, start_failure};
+use super::{RunArgs, flight_recorder, following, start_failure};
 use crate::data_dir::DataDir;
 use crate::store_choice::StoreChoice;
+use crate::store_members::StoreMembers;
 
 /// The one node of a laptop.
 const NODE: &str = "local";
@@ -61,8 +62,11 @@ impl Kept {
                 }
             }
             StoreChoice::Elsewhere(url) => {
-                let (store, cluster) = url.connect(tasks).await?;
+                let known = StoreMembers::of(data_dir, &url);
+                let outside = url.connect(known.as_ref(), tasks).await?;
+                let (store, cluster) = outside.ports();
                 tracing::info!(store = %url, "apps are kept elsewhere");
+                following::start(data_dir, url, outside, tasks).await;
                 Ok(Self { store, cluster, node: node_name(data_dir)?, runs: Runs::Nothing })
             }
         }

@@ -16,6 +16,7 @@ mod events;
 mod exec;
 mod faults;
 mod fleet;
+mod following;
 mod guarded;
 mod here;
 mod home;
