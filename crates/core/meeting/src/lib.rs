@@ -11,6 +11,9 @@
 //! is, and what others say of a member is an opinion, which the member weighs ([`Opinions`]) after it has
 //! asked the voters that it knows at their known addresses. Only what most of them say ends it.
 //!
+//! An old copy of a directory has the right incarnation. It gives itself away by having less than the others
+//! remember ([`Memory`]), and a clone by calling in turns with its original ([`Runs`]).
+//!
 //! All of it is data: files and connections are `synod-net`'s, and the simulator's.
 
 #![no_std]
@@ -19,8 +22,15 @@ extern crate alloc;
 
 mod acquaintances;
 mod incarnation;
+mod memory;
 mod opinions;
+mod probation;
+mod reach;
+mod runs;
 
 pub use acquaintances::{Acquaintances, Judgement};
 pub use incarnation::{Incarnation, Verdict};
+pub use memory::{GoneBack, Memory, Report};
 pub use opinions::{Opinions, Standing};
+pub use reach::Reach;
+pub use runs::{Runs, Sighting};

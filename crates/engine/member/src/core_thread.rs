@@ -1,11 +1,13 @@
 //! The core: owns the replica and carries out what it decides, on whichever thread that is.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::Duration;
 
 use synod_base::Time;
 use synod_keyspace::Request;
+use synod_net::Notebook;
 use synod_replica::{Input, Lane, Output, Outputs};
 use synod_store::{RecordsRequest, WatchBatch};
 
@@ -37,6 +39,8 @@ pub(crate) struct CoreThread {
     /// `None` once it has stopped: that ends the writer threads too.
     disk: Option<Disk>,
     outbox: Outbox,
+    /// `None` under PBFT, and for a member that nobody else can reach.
+    notebook: Option<Arc<Notebook>>,
     heard: Heard,
     waiters: Waiters,
     slow_writes: SlowWrites,
@@ -86,12 +90,17 @@ impl CoreThread {
             messages,
             disk: Some(disk),
             outbox,
+            notebook: None,
             heard: Heard::default(),
             waiters: Waiters::default(),
             slow_writes: SlowWrites::default(),
             ends_at: None,
             returns_at: None,
         }
+    }
+
+    pub(crate) fn with_notebook(self, notebook: Option<Arc<Notebook>>) -> Self {
+        Self { notebook, ..self }
     }
 }
 
@@ -220,7 +229,10 @@ impl CoreThread {
                 let token = self.waiters.add(Waiter::Range(answer), place);
                 Input::Read { token, request, consistency }
             }
-            Message::Receive(from, messages, _load) => {
+            Message::Receive(from, mut messages, _load) => {
+                if let Some(notebook) = &self.notebook {
+                    notebook.with(|memory| messages.retain(|message| memory.admit(from, message)));
+                }
                 self.heard.note(from, now);
                 for message in messages {
                     self.take(now, Input::Receive { from, message });
@@ -267,7 +279,22 @@ impl CoreThread {
         self.carry_out(self.clock.now(), outputs);
     }
 
+    /// Notes how far the members have come, and drops the messages that this one may not send.
+    fn take_notes(&self, outputs: &mut Outputs) {
+        let (Some(notebook), Protocol::Raft(replica)) = (&self.notebook, &self.replica) else {
+            return;
+        };
+        notebook.with(|memory| {
+            memory.observe(replica.raft(), self.outbox.is_synced());
+            outputs.retain(|output| match output {
+                Output::Send { message, .. } => memory.allows(message),
+                _ => true,
+            });
+        });
+    }
+
     fn carry_out(&mut self, now: Time, outputs: &mut Outputs) {
+        self.take_notes(outputs);
         for output in outputs.drain(..) {
             match output {
                 Output::Disk(job) => {

@@ -5,10 +5,10 @@
 
 use synod_base::MemberId;
 use synod_meeting::Standing;
+use synod_replica::Membership;
 
 use crate::desk::Desk;
 use crate::mailbox::Message;
-use crate::view::View;
 
 /// What only the start of a member tells of its place in the cluster.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +26,7 @@ impl Desk {
         let Ok(view) = self.leader.view().await else { return };
         let member = view.status.id;
         let is_blank = view.status.last.index == synod_base::LogIndex::ZERO;
-        let voters = voters(&view, &self.start);
+        let voters = voters(member, &view.membership, &self.start.told);
         let standing = Standing { member, voters: &voters, is_blank, is_new: self.start.is_new };
         let Some(reason) = self.leader.peers().and_then(|peers| peers.conclude(&standing)) else {
             return;
@@ -36,12 +36,11 @@ impl Desk {
 }
 
 /// The voters of the newest membership, of both halves while it is joint.
-fn voters(view: &View, start: &Start) -> Vec<MemberId> {
-    let membership = &view.membership;
+pub(crate) fn voters(own: MemberId, membership: &Membership, told: &[MemberId]) -> Vec<MemberId> {
     let both = membership.voters().iter().chain(membership.outgoing());
     let mut voters: Vec<MemberId> = match membership.members().next() {
         Some(_) => both.copied().collect(),
-        None => start.told.iter().copied().filter(|told| *told != view.status.id).collect(),
+        None => told.iter().copied().filter(|told| *told != own).collect(),
     };
     voters.sort_unstable();
     voters.dedup();

@@ -25,6 +25,7 @@ impl Gauges {
             sent_bytes: peer.sent_bytes,
             dropped: peer.dropped,
             is_connected: peer.connected.is_some(),
+            is_seen_twice: peer.is_seen_twice,
         });
         Measured {
             log_syncs: self.log_syncs.read(),

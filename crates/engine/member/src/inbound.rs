@@ -54,6 +54,10 @@ impl Handler for Inbound {
         tasks.spawn(ANSWER, async move { desk.answer(question).await });
     }
 
+    fn on_refused(&self, reason: String) {
+        self.mailbox.send_to_core_thread(Message::Expelled(reason));
+    }
+
     fn on_doubt(&self) {
         let Some(desk) = self.desk.get().cloned() else { return };
         let tasks = desk.leader.tasks.clone();

@@ -9,7 +9,8 @@ use std::sync::{Arc, OnceLock};
 
 use synod_base::MemberId;
 use synod_crypto::{ClusterCa, MemberIdentity};
-use synod_net::{BindError, Security, Transport};
+use synod_meeting::Memory;
+use synod_net::{BindError, Notebook, Security, Transport};
 use synod_raft::Role;
 use synod_replica::{FlightRecorder, Identity, RecoveryReport, Replica};
 use synod_sys::lock::{self, LockFile};
@@ -23,7 +24,7 @@ use crate::cluster::MemberCluster;
 use crate::core_thread::CoreThread;
 use crate::desk::Desk;
 use crate::directory::{Directory, make_directory};
-use crate::doubt::Start;
+use crate::doubt::{Start, voters};
 use crate::flight::{self, Flight};
 use crate::gauges::Gauges;
 use crate::inbound::Inbound;
@@ -50,6 +51,8 @@ pub struct Options {
     pub beginning: Option<Beginning>,
     /// How others reach the member, unless it is to be alone.
     pub network: Option<Network>,
+    /// The operator vouches that the directory, if it is a copy, holds all that the member ever had.
+    pub is_moved: bool,
     /// Where watches run as tasks.
     pub tasks: Tasks,
 }
@@ -80,6 +83,7 @@ impl Options {
             flight_recorder_bytes: None,
             beginning: None,
             network: None,
+            is_moved: false,
             tasks: Tasks::new(),
         }
     }
@@ -160,8 +164,15 @@ impl Member {
     /// # Errors
     /// When the directory is in use, damaged, of a newer release, or can't be read or written.
     pub fn open(options: Options) -> Result<Self, OpenError> {
-        let Options { data_dir, replica, flight_recorder_bytes, beginning, network, tasks } =
-            options;
+        let Options {
+            data_dir,
+            replica,
+            flight_recorder_bytes,
+            beginning,
+            network,
+            is_moved,
+            tasks,
+        } = options;
         let in_directory = |source| OpenError::Directory { path: data_dir.clone(), source };
         let (lock, directory) = claim_directory(&data_dir, replica.segment_bytes)?;
         let clock = Clock::new();
@@ -193,6 +204,10 @@ impl Member {
         let desk = Arc::new(OnceLock::new());
         let inbound = Inbound::new(mailbox.clone(), group, Arc::clone(&desk));
         let (authority, is_guarded) = guard(network.as_ref());
+        let told: Vec<MemberId> = known.iter().map(|(member, _)| *member).collect();
+        let notebook =
+            network.as_ref().map(|_| open_notebook(&data_dir, &replica, &told, is_moved));
+        let notebook = notebook.transpose().map_err(in_directory)?;
         // Nothing was written yet: a member that nobody could reach leaves its directory as it was.
         let transport = network
             .map(|network| {
@@ -200,6 +215,7 @@ impl Member {
                 let own = own.flat_map(|(_, urls)| urls).filter_map(|url| host_and_port(url));
                 let mut options = transport_options(network, &data_dir, identity, own.collect());
                 options.feature_level = feature_level;
+                options.notebook.clone_from(&notebook);
                 options.tasks = tasks.clone();
                 Transport::bind(options, inbound)
             })
@@ -210,7 +226,6 @@ impl Member {
         let peers = transport.as_ref().map(Transport::handle);
         peers.iter().for_each(|peers| reach(peers, &known));
         let leader = Leader::new(mailbox.clone(), peers.clone(), tasks.clone());
-        let told = known.iter().map(|(member, _)| *member).collect();
         let own_desk = Desk {
             cluster: identity.cluster,
             leader: leader.clone(),
@@ -224,6 +239,7 @@ impl Member {
         let protocol = Protocol::Raft(Box::new(replica));
         let core = |disk| {
             CoreThread::new(protocol, flight, clock, mailbox.clone(), messages, disk, outbox)
+                .with_notebook(notebook)
         };
         let (threads, gauges) =
             Threads::start(&data_dir, &mailbox, peers, outputs, core).map_err(OpenError::System)?;
@@ -351,6 +367,17 @@ pub(crate) fn claim_directory(
         return Err(OpenError::Full { path: path.to_owned(), needed });
     }
     Ok((lock, directory))
+}
+
+fn open_notebook(
+    data_dir: &Path,
+    replica: &Replica,
+    told: &[MemberId],
+    is_moved: bool,
+) -> io::Result<Arc<Notebook>> {
+    let raft = replica.raft();
+    let voters = voters(replica.identity().member, raft.membership(), told);
+    Notebook::open(data_dir, voters, is_moved, |notes| Memory::new(raft, notes)).map(Arc::new)
 }
 
 /// Tells the operator what a start had to do without.

@@ -32,6 +32,11 @@ impl Outbox {
         }
     }
 
+    /// Whether a batch of the log has become durable since the start.
+    pub(crate) fn is_synced(&self) -> bool {
+        self.durable > Ticket::ZERO
+    }
+
     /// The batch `ticket` of the log, and all before, are durable.
     pub(crate) fn on_durable(&mut self, ticket: Ticket) {
         self.durable = self.durable.max(ticket);

@@ -19,6 +19,7 @@ use crate::hello::{HELLO_BYTES_MAX, Hello, Refusal, Welcome, decode_answer};
 use crate::inbox::Inbox;
 use crate::keyring::{Keyring, WrongKey};
 use crate::outbox::Writer;
+use crate::report::REPORTS;
 
 /// For shaking hands.
 const STEP_TIME_MAX: Duration = Duration::from_secs(3);
@@ -48,6 +49,8 @@ pub(crate) struct Link {
     pub(crate) writer: Writer,
     /// What the other side said.
     pub(crate) welcome: Welcome,
+    /// The other side goes on with [reports](crate::report).
+    pub(crate) reports: bool,
 }
 
 /// Why there is no connection.
@@ -81,12 +84,24 @@ impl From<io::Error> for DialError {
 
 /// Connects to `address`, a host name or IP address with a port, and says `hello`.
 pub(crate) async fn dial(address: &str, guard: &Guard, hello: &Hello) -> Result<Link, DialError> {
-    let stream = connect(address, guard).await?;
-    synod_sys::socket::make_prompt(&stream, SILENCE_MAX)?;
-    within(greet(stream, address, guard, hello)).await
+    dial_about(address, guard, hello, 0).await
 }
 
-async fn within<T>(step: impl Future<Output = Result<T, DialError>>) -> Result<T, DialError> {
+/// The same, with a `topic` in the hello's frame.
+pub(crate) async fn dial_about(
+    address: &str,
+    guard: &Guard,
+    hello: &Hello,
+    topic: u16,
+) -> Result<Link, DialError> {
+    let stream = connect(address, guard).await?;
+    synod_sys::socket::make_prompt(&stream, SILENCE_MAX)?;
+    within(greet(stream, address, guard, hello, topic)).await
+}
+
+pub(crate) async fn within<T>(
+    step: impl Future<Output = Result<T, DialError>>,
+) -> Result<T, DialError> {
     timeout(STEP_TIME_MAX, step).await.unwrap_or(Err(DialError::TimedOut))
 }
 
@@ -106,6 +121,7 @@ async fn greet(
     address: &str,
     guard: &Guard,
     hello: &Hello,
+    topic: u16,
 ) -> Result<Link, DialError> {
     let (reader, mut writer): (Reader, Writer) = match guard {
         Guard::LoopbackOnly | Guard::Nothing => {
@@ -138,7 +154,7 @@ async fn greet(
         }
     };
     let mut frame = Frame::of(hello);
-    frame.seal(Kind::Hello, 0, GroupId::default());
+    frame.seal(Kind::Hello, topic, GroupId::default());
     writer.write_all(&frame.into_vec()).await?;
     writer.flush().await?;
     let mut inbox = Inbox::new(reader, HELLO_BYTES_MAX);
@@ -154,7 +170,7 @@ async fn greet(
         _ => (answer?, PAYLOAD_BYTES_MAX),
     };
     inbox.allow(len_max);
-    Ok(Link { inbox, writer, welcome })
+    Ok(Link { inbox, writer, welcome, reports: header.topic == REPORTS })
 }
 
 /// The server name where members are known by their identity or their key. Nobody looks at it.

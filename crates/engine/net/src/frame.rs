@@ -7,7 +7,7 @@
 //! | 4 | length of the payload |
 //! | 1 | version of this format |
 //! | 1 | kind |
-//! | 2 | topic: of a question, what it is about |
+//! | 2 | topic: of a question, what it is about; of a hello or a welcome, whether reports follow |
 //! | 4 | group |
 //! | 8 | checksum of the payload, seeded with the eight bytes before |
 
@@ -41,11 +41,12 @@ pub(crate) enum Kind {
     Message = 3,
     Question = 4,
     Answer = 5,
+    Statement = 6,
 }
 
 impl Kind {
-    const ALL: [Self; 5] =
-        [Self::Hello, Self::Welcome, Self::Message, Self::Question, Self::Answer];
+    const ALL: [Self; 6] =
+        [Self::Hello, Self::Welcome, Self::Message, Self::Question, Self::Answer, Self::Statement];
 }
 
 /// The payload of a message, made of what is encoded into it and what it shares with others.

@@ -2,10 +2,11 @@
 
 use synod_base::{ClusterId, GroupId, MemberId, decode_all, encode_to_vec};
 use synod_crypto::MemberIdentity;
-use synod_meeting::Incarnation;
+use synod_meeting::{GoneBack, Incarnation, Reach, Report};
 
 use crate::frame::{Frame, HEADER_BYTES, Header, Kind, PAYLOAD_BYTES_MAX};
 use crate::hello::{Hello, Refusal, Welcome, decode_answer, encode_answer};
+use crate::report::Statement;
 
 /// One of each kind.
 #[must_use]
@@ -18,6 +19,8 @@ pub fn samples() -> Vec<Vec<u8>> {
     let mut frame = Frame::new();
     frame.copy(&hello);
     frame.seal(Kind::Hello, 0, GroupId::default());
+    let reach = Reach::default();
+    let report = Report { reach, notes: vec![(member, reach)] };
     vec![
         frame.into_vec(),
         hello,
@@ -25,6 +28,9 @@ pub fn samples() -> Vec<Vec<u8>> {
         encode_answer(&Err(Refusal::Removed(member))),
         encode_answer(&Err(Refusal::Replaced(member))),
         encode_answer(&Err(Refusal::Unfit("reason".into()))),
+        encode_answer(&Err(Refusal::GoneBack(GoneBack { member, has: reach, had: reach }))),
+        encode_answer(&Err(Refusal::Twice(member))),
+        encode_to_vec(&Statement { run: 7, report }),
     ]
 }
 
@@ -40,6 +46,9 @@ pub fn read(bytes: &[u8]) {
     }
     if let Ok(hello) = decode_all::<Hello>(bytes) {
         assert!(encode_to_vec(&hello) == bytes, "{hello:?} has other bytes");
+    }
+    if let Ok(statement) = Statement::read(bytes) {
+        assert!(encode_to_vec(&statement) == bytes, "{statement:?} has other bytes");
     }
     if let Ok(answer) = decode_answer(bytes) {
         assert!(encode_answer(&answer) == bytes, "{answer:?} has other bytes");

@@ -25,6 +25,10 @@ pub trait Handler: Send + Sync + 'static {
     /// that is gone. [`Handle::conclude`](crate::Handle::conclude) tells what to make of it. Called as often as
     /// it is said, and never under [`Security::Keys`](crate::Security::Keys).
     fn on_doubt(&self) {}
+
+    /// This member has gone back in time or runs twice, and has to stop. The reason says what to do. Called only
+    /// for a member with a [`Notebook`](crate::Notebook), maybe more than once.
+    fn on_refused(&self, _reason: String) {}
 }
 
 /// Messages that arrived together: an iterator over group and bytes.

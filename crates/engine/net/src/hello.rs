@@ -2,7 +2,7 @@
 
 use synod_base::{ClusterId, Decode, DecodeError, Encode, MemberId, Reader, encode_to_vec};
 use synod_crypto::MemberIdentity;
-use synod_meeting::{Incarnation, Verdict};
+use synod_meeting::{GoneBack, Incarnation, Verdict};
 
 use crate::frame::VERSION;
 
@@ -39,6 +39,14 @@ pub(crate) const JOINING: &str = "with --join (by the name etcd: `etcdctl member
 /// Why a member does not want to talk.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
+    /// A member has less than it once had.
+    #[error(
+        "member {member} has gone back in time: its data directory is an old copy or a clone that ends at \
+         {has}, and the member had reached {had}; unless the member runs elsewhere, remove it (`synod \
+         member remove {member}`), then empty the directory and start a new one {JOINING} [SYN-0017]",
+        member = .0.member, has = .0.has, had = .0.had
+    )]
+    GoneBack(GoneBack),
     /// The cluster goes on without the member.
     #[error(
         "member {0} was removed from the cluster for good; to run a new one here, empty the data \
@@ -52,6 +60,12 @@ pub(crate) enum Refusal {
          {JOINING}; if it is to begin a new cluster, end the old members first"
     )]
     Replaced(MemberId),
+    /// Another process runs as the same member, at the member's known address.
+    #[error(
+        "member {0} runs twice, from copies of one data directory, and the one at its known address goes \
+         on; to make the other a new member, empty its directory and start it {JOINING} [SYN-0017]"
+    )]
+    Twice(MemberId),
     /// One of the two is not whom the other takes it for.
     #[error("{0}")]
     Unfit(String),
@@ -70,6 +84,10 @@ impl Refusal {
     /// empty a directory.
     pub(crate) fn into_hearsay(self) -> Self {
         Self::Unfit(match self {
+            Self::GoneBack(gone) => {
+                format!("the peer claims that member {} went back", gone.member)
+            }
+            Self::Twice(member) => format!("the peer claims that member {member} runs twice"),
             Self::Removed(member) => format!("the peer claims that member {member} was removed"),
             Self::Replaced(member) => format!("the peer claims that member {member} lost its data"),
             Self::Unfit(reason) => format!("the peer says {reason:?}"),
@@ -155,6 +173,8 @@ pub(crate) fn encode_answer(answer: &Result<Welcome, Refusal>) -> Vec<u8> {
         Err(Refusal::Unfit(reason)) => encode_to_vec(&(1_u8, reason.clone())),
         Err(Refusal::Replaced(member)) => encode_to_vec(&(2_u8, *member)),
         Err(Refusal::Removed(member)) => encode_to_vec(&(3_u8, *member)),
+        Err(Refusal::GoneBack(gone)) => encode_to_vec(&(4_u8, *gone)),
+        Err(Refusal::Twice(member)) => encode_to_vec(&(5_u8, *member)),
     }
 }
 
@@ -169,6 +189,8 @@ pub(crate) fn decode_answer(bytes: &[u8]) -> Result<Result<Welcome, Refusal>, De
         1 => Err(Refusal::Unfit(Decode::decode(&mut input)?)),
         2 => Err(Refusal::Replaced(Decode::decode(&mut input)?)),
         3 => Err(Refusal::Removed(Decode::decode(&mut input)?)),
+        4 => Err(Refusal::GoneBack(Decode::decode(&mut input)?)),
+        5 => Err(Refusal::Twice(Decode::decode(&mut input)?)),
         _ => return Err(at.error("an answer to a hello")),
     };
     input.finish()?;

@@ -118,6 +118,14 @@ impl Incarnations {
         Some(Refusal::of(self.member, verdict))
     }
 
+    /// This member has gone back in time. From now on its directory can't be opened.
+    pub(crate) fn give_up_as_replaced(&self) {
+        let mut known = self.known();
+        if known.give_up(Verdict::Replaced) {
+            self.note(&known);
+        }
+    }
+
     /// Holds for this process also where it can't be written.
     fn note(&self, known: &Acquaintances) {
         if let Err(error) = write(self.file.as_deref(), known) {

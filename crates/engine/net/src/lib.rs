@@ -1,12 +1,13 @@
 //! The framed transport between members. It moves bytes and decides nothing.
 //!
 //! Each member connects to each of its peers and sends on that connection; what the peer sends
-//! comes by the peer's own. So there is one connection per direction, and answers to questions are
-//! the only thing that flows back. A message arrives once, in order, or not at all: Raft makes up
+//! comes by the peer's own. So there is one connection per direction, and only answers to questions
+//! and notes flow back. A message arrives once, in order, or not at all: Raft makes up
 //! for loss. What waits for one peer is bounded and delays no other.
 //!
 //! Two members talk only if each is still the one that the other met first: one that has lost its data
 //! directory has also lost what it had promised. Whom to believe in that is decided by `synod-meeting`.
+//! Members with a [`Notebook`] also refuse one that has gone back in time, or runs twice.
 //! Under [`Security::Keys`] peers may lie, so none is believed and only its key counts.
 //!
 //! [`Handle::send`] writes to the socket itself when it can. What one read brought is handed over
@@ -52,6 +53,7 @@
 //! assert_eq!(received.recv().unwrap(), [(one, b"hello".to_vec())]);
 //! ```
 
+mod birthmark;
 mod copy;
 mod dial;
 mod frame;
@@ -65,14 +67,18 @@ mod join;
 mod keyring;
 mod listen;
 mod lobby;
+mod notebook;
+mod notes_file;
 mod options;
 mod outbox;
 mod peer;
+mod report;
 mod transport;
 
 pub use frame::Frame;
 pub use handler::{Handler, Messages, Question};
 pub use join::{JoinError, JoinSecurity, ask_to_join};
+pub use notebook::Notebook;
 pub use options::{Options, Security};
 pub use peer::PeerStatus;
 pub use transport::{AskError, BindError, Handle, Transport};

@@ -14,7 +14,7 @@ use synod_serve::{Connection, Io, Limit};
 use synod_task::Tasks;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_rustls::TlsAcceptor;
 
 use crate::dial::{Reader, SILENCE_MAX};
@@ -25,7 +25,9 @@ use crate::inbox::Inbox;
 use crate::incarnations::Incarnations;
 use crate::keyring::{Keyring, Pin, WrongKey};
 use crate::lobby::{self, Lobby};
+use crate::notebook::Notebook;
 use crate::outbox::Writer;
+use crate::report::{REPORTS, Reporter};
 
 /// Far more than a cluster has members. Others may knock, but not use up the descriptors.
 pub(crate) const CONNECTIONS_MAX: usize = 256;
@@ -81,6 +83,7 @@ pub(crate) struct Listen<H> {
     pub(crate) identity: MemberIdentity,
     /// Members with pinned keys have none.
     pub(crate) incarnations: Option<Arc<Incarnations>>,
+    pub(crate) reporter: Option<Reporter>,
     pub(crate) payload_bytes_max: usize,
     pub(crate) feature_level: u32,
     pub(crate) door: Door,
@@ -89,6 +92,8 @@ pub(crate) struct Listen<H> {
     pub(crate) warnings: Limit,
     /// Of members that came back without their data.
     pub(crate) replacements: Limit,
+    /// Of members that run twice.
+    pub(crate) twins: Limit,
     /// Of members that take this one for another.
     pub(crate) doubts: Limit,
 }
@@ -109,6 +114,13 @@ struct Session {
     pin: Option<Arc<Pin>>,
     inbox: Inbox<Reader>,
     writer: Writer,
+    /// Set if the other side takes statements.
+    subscription: Option<Subscription>,
+}
+
+struct Subscription {
+    notebook: Arc<Notebook>,
+    editions: watch::Receiver<()>,
 }
 
 /// Serves whoever connects.
@@ -184,7 +196,7 @@ impl<H: Handler> Listen<H> {
 
     /// TLS and hello.
     async fn welcome(&self, stream: TcpStream) -> io::Result<Session> {
-        let mut first = [0];
+        let (mut first, address) = ([0], stream.peer_addr()?);
         let is_open = matches!(self.door, Door::Open);
         // One that does not speak TLS where it must would not understand a refusal in it.
         let is_unfit = !is_open && stream.peek(&mut first).await? == 1 && first != [TLS_FIRST];
@@ -226,14 +238,37 @@ impl<H: Handler> Listen<H> {
         let incarnation = self.incarnations.as_ref().map_or(NO_INCARNATION, |known| known.own());
         let welcome = Welcome { incarnation, feature_level: self.feature_level };
         let answer = judged.as_ref().map(|_| welcome).map_err(Denial::refusal);
-        let mut frame = Frame::new();
-        frame.copy(&encode_answer(&answer));
-        frame.seal(Kind::Welcome, 0, GroupId::default());
-        write(&mut writer, frame).await?;
-        let pin = judged?;
         let from = hello.from.map(|(from, _)| from.member);
+        let reporting = self.reporter.as_ref().zip(from).filter(|_| header.topic == REPORTS);
+        let topic = if reporting.is_some() { REPORTS } else { 0 };
+        write(&mut writer, welcome_frame(&answer, topic)).await?;
+        let pin = judged?;
         inbox.allow(if from.is_some() { self.payload_bytes_max } else { STRANGER_BYTES_MAX });
-        Ok(Session { from, pin, inbox, writer })
+        let mut session = Session { from, pin, inbox, writer, subscription: None };
+        if let Some((reporter, from)) = reporting {
+            self.examine(reporter, (from, address), welcome, &mut session).await?;
+        }
+        Ok(session)
+    }
+
+    /// Exchanges reports with a member that was welcomed, and refuses it if they speak against it.
+    async fn examine(
+        &self,
+        reporter: &Reporter,
+        (member, address): (MemberId, SocketAddr),
+        welcome: Welcome,
+        session: &mut Session,
+    ) -> io::Result<()> {
+        let notebook = Arc::clone(&reporter.notebook);
+        session.subscription = Some(Subscription { editions: notebook.editions(), notebook });
+        let judged = reporter.examine(member, &mut session.inbox, &mut session.writer).await?;
+        let answer = judged.clone().map(|_| welcome);
+        write(&mut session.writer, welcome_frame(&answer, 0)).await?;
+        let has_twin = judged.map_err(Denial::Refused)?;
+        if has_twin && let Some(more) = self.twins.pass(Instant::now()) {
+            tracing::error!(%member, %address, more, "a member runs twice [SYN-0017]");
+        }
+        Ok(())
     }
 
     /// Whether to talk to who says `hello`. From here on a member is known.
@@ -274,6 +309,9 @@ impl<H: Handler> Listen<H> {
             tokio::select! {
                 biased;
                 Some(answer) = answered.recv() => write(&mut session.writer, answer).await?,
+                notebook = next_edition(session.subscription.as_mut()) => {
+                    notebook.statement().send(&mut session.writer).await?;
+                }
                 filled = session.inbox.fill() => filled?,
             }
         }
@@ -352,7 +390,7 @@ impl<H: Handler> Listen<H> {
                 return;
             }
             // An operator has to see to it, so other warnings must not stand in its way.
-            Some(Refusal::Replaced(_)) => {
+            Some(Refusal::GoneBack(_) | Refusal::Replaced(_) | Refusal::Twice(_)) => {
                 if let Some(more) = self.replacements.pass(Instant::now()) {
                     tracing::error!(%address, %error, more, "a peer was refused");
                 }
@@ -405,6 +443,22 @@ async fn revoked(pin: Option<&Pin>) {
         Some(pin) => pin.revoked().await,
         None => std::future::pending().await,
     }
+}
+
+/// Waits until the notes are to be passed on, and for ever without a subscription. Cancel safe.
+async fn next_edition(subscription: Option<&mut Subscription>) -> Arc<Notebook> {
+    let Some(Subscription { notebook, editions }) = subscription else {
+        return std::future::pending().await;
+    };
+    editions.changed().await.expect("the notebook holds the sender");
+    Arc::clone(notebook)
+}
+
+fn welcome_frame(answer: &Result<Welcome, Refusal>, topic: u16) -> Frame {
+    let mut frame = Frame::new();
+    frame.copy(&encode_answer(answer));
+    frame.seal(Kind::Welcome, topic, GroupId::default());
+    frame
 }
 
 async fn write(writer: &mut Writer, frame: Frame) -> io::Result<()> {

@@ -11,6 +11,7 @@ use synod_crypto::{Credentials, HostCredentials, MemberIdentity};
 use synod_task::Tasks;
 
 use crate::frame::{KEYED_PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use crate::notebook::Notebook;
 
 /// How members make sure of each other.
 #[derive(Clone, Debug)]
@@ -59,6 +60,8 @@ pub struct Options {
     pub data_dir: Option<PathBuf>,
     /// Where this member was reached last (`host:port`). If it answers there now, this directory is a copy.
     pub own_addresses: Vec<String>,
+    /// What the member remembers of how far the others have come. Unless set, nobody is asked or told.
+    pub notebook: Option<Arc<Notebook>>,
     /// What this member understands; peers are told.
     pub feature_level: u32,
     /// Bytes that may wait for one peer. Raft has up to 8 MiB on their way to a follower.
@@ -79,6 +82,7 @@ impl Options {
             security,
             data_dir: None,
             own_addresses: Vec::new(),
+            notebook: None,
             feature_level: 1,
             queue_bytes_max: 32 << 20,
             queue_frames_max: 4096,

@@ -12,13 +12,14 @@ use synod_base::{GroupId, MemberId};
 use synod_serve::Limit;
 use tokio::sync::{Notify, oneshot};
 
-use crate::dial::{DialError, Guard, Link, Reader, dial, parse_answer};
+use crate::dial::{DialError, Guard, Link, Reader, dial_about, parse_answer};
 use crate::frame::{Frame, Kind};
 use crate::handler::Handler;
 use crate::hello::{Hello, Refusal};
 use crate::inbox::Inbox;
 use crate::incarnations::Incarnations;
 use crate::outbox::Outbox;
+use crate::report::{REPORTS, Reporter, Statement};
 
 /// More than this is written by the connection's task: a copy into the socket, and the encryption
 /// before it, take the sender some ten microseconds at most.
@@ -42,6 +43,8 @@ pub struct PeerStatus {
     pub dropped: u64,
     /// Bytes that wait for it.
     pub waiting_bytes: usize,
+    /// Two processes have called as this member within the last ten minutes.
+    pub is_seen_twice: bool,
 }
 
 pub(crate) struct Peer {
@@ -50,6 +53,7 @@ pub(crate) struct Peer {
     bytes_max: usize,
     frames_max: usize,
     frame_bytes_max: usize,
+    reporter: Option<Reporter>,
     outbox: Mutex<Outbox>,
     /// The outbox needs its task.
     wake: Notify,
@@ -66,6 +70,7 @@ impl Peer {
         member: MemberId,
         addresses: Vec<String>,
         options: &crate::Options,
+        reporter: Option<Reporter>,
     ) -> Arc<Self> {
         Arc::new(Self {
             member,
@@ -73,6 +78,7 @@ impl Peer {
             bytes_max: options.queue_bytes_max,
             frames_max: options.queue_frames_max,
             frame_bytes_max: options.security.payload_bytes_max(),
+            reporter,
             outbox: Mutex::default(),
             wake: Notify::new(),
             questions: Mutex::default(),
@@ -89,12 +95,14 @@ impl Peer {
             let outbox = self.outbox();
             (outbox.sent_bytes(), outbox.bytes())
         };
+        let notebook = self.reporter.as_ref().map(|reporter| &reporter.notebook);
         PeerStatus {
             member: self.member,
             connected: *self.connected.lock().expect("nobody panics with it"),
             sent_bytes,
             dropped: self.dropped.load(Ordering::Relaxed),
             waiting_bytes,
+            is_seen_twice: notebook.is_some_and(|notebook| notebook.is_seen_twice(self.member)),
         }
     }
 
@@ -150,14 +158,7 @@ impl Peer {
         let (mut pause, mut last_reason) = (PAUSE_MIN, String::new());
         for address in self.addresses.iter().cycle() {
             hello.to = Some((self.member, incarnations.and_then(|known| known.of(self.member))));
-            let dialed = dial(address, &guard, &hello).await.and_then(|link| {
-                if let Some(incarnations) = incarnations {
-                    incarnations.meet(self.member, link.welcome.incarnation)?;
-                    incarnations.on_answer(self.member, None);
-                }
-                Ok(link)
-            });
-            match dialed {
+            match self.connect(address, &guard, &hello, incarnations).await {
                 Ok(link) => {
                     tracing::info!(peer = %self.member, address, "connected to the peer");
                     let since = Instant::now();
@@ -186,7 +187,7 @@ impl Peer {
                         _ if matches!(guard, Guard::Keys(_)) => self.warn(address, &reason),
                         _ if reason == last_reason => {}
                         // The others wait for a network or a start, this one for an operator.
-                        DialError::Refused(Refusal::Replaced(_)) => {
+                        DialError::Refused(Refusal::GoneBack(_) | Refusal::Replaced(_)) => {
                             tracing::error!(%peer, address, reason, "no connection to the peer");
                         }
                         _ => tracing::warn!(%peer, address, reason, "no connection to the peer"),
@@ -200,8 +201,27 @@ impl Peer {
         }
     }
 
+    async fn connect(
+        &self,
+        address: &str,
+        guard: &Guard,
+        hello: &Hello,
+        incarnations: Option<&Incarnations>,
+    ) -> Result<Link, DialError> {
+        let topic = if self.reporter.is_some() { REPORTS } else { 0 };
+        let mut link = dial_about(address, guard, hello, topic).await?;
+        if let Some(incarnations) = incarnations {
+            incarnations.meet(self.member, link.welcome.incarnation)?;
+            incarnations.on_answer(self.member, None);
+        }
+        if let Some(reporter) = self.reporter.as_ref().filter(|_| link.reports) {
+            reporter.call(self.member, &mut link).await?;
+        }
+        Ok(link)
+    }
+
     async fn serve(&self, link: Link) -> io::Result<std::convert::Infallible> {
-        let Link { mut inbox, writer, welcome } = link;
+        let Link { mut inbox, writer, welcome, .. } = link;
         self.outbox().attach(writer);
         *self.connected.lock().expect("nobody panics with it") = Some(welcome.feature_level);
         // However this ends, also by being dropped, the connection must not stay.
@@ -221,10 +241,15 @@ impl Peer {
         }
     }
 
-    /// Takes answers; nothing else comes this way.
+    /// Takes answers and statements; nothing else comes this way.
     async fn read(&self, inbox: &mut Inbox<Reader>) -> io::Result<std::convert::Infallible> {
         loop {
             let (header, payload) = inbox.next().await?;
+            if let (Kind::Statement, Some(reporter)) = (header.kind, &self.reporter) {
+                let statement = Statement::read(&inbox.bytes()[payload])?;
+                reporter.on_statement(self.member, &statement).map_err(io::Error::other)?;
+                continue;
+            }
             if header.kind != Kind::Answer {
                 let what = "something else than an answer";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what));
@@ -284,6 +309,9 @@ struct Detach<'a>(&'a Peer);
 impl Drop for Detach<'_> {
     fn drop(&mut self) {
         self.0.outbox().detach();
+        if let Some(reporter) = &self.0.reporter {
+            reporter.notebook.set_resident(self.0.member, None);
+        }
         // Their answers would have come by this connection.
         self.0.questions().clear();
         *self.0.connected.lock().expect("nobody panics with it") = None;

@@ -25,6 +25,7 @@ use crate::keyring::Keyring;
 use crate::listen::{CONNECTIONS_MAX, Door, Entrance, Listen, Newest};
 use crate::lobby::Lobby;
 use crate::peer::{Peer, PeerStatus};
+use crate::report::Reporter;
 use crate::{Options, Security, copy};
 
 /// Tasks are dropped where they stand, so this is only for one that is just running.
@@ -98,6 +99,7 @@ struct Shared {
     incarnations: Option<Arc<Incarnations>>,
     /// It may hold a handle, and so this.
     handler: Weak<dyn Handler>,
+    reporter: Option<Reporter>,
     newest: Newest,
     guard: Guard,
     runtime: runtime::Handle,
@@ -142,9 +144,15 @@ impl Transport {
         let open = || Incarnations::open(member, options.data_dir.as_deref()).map(Arc::new);
         let incarnations = trusts_peers.then(open).transpose().map_err(BindError::Incarnations)?;
         let (handler, newest) = (Arc::new(handler), Newest::default());
+        let weak = Arc::downgrade(&handler) as Weak<dyn Handler>;
+        let reporter =
+            options.notebook.clone().zip(incarnations.clone()).map(|(notebook, incarnations)| {
+                Reporter { notebook, incarnations, handler: weak.clone() }
+            });
         let listen = Arc::new(Listen {
             identity: options.identity,
             incarnations: incarnations.clone(),
+            reporter: reporter.clone(),
             payload_bytes_max: options.security.payload_bytes_max(),
             feature_level: options.feature_level,
             door,
@@ -152,6 +160,7 @@ impl Transport {
             newest: Arc::clone(&newest),
             warnings: Default::default(),
             replacements: Default::default(),
+            twins: Default::default(),
             doubts: Default::default(),
         });
         let tasks = options.tasks.child();
@@ -164,10 +173,19 @@ impl Transport {
         let thread = thread.map_err(failed)?;
         let runtime = start.recv().expect("the thread says how it started").map_err(failed)?;
         let peers = RwLock::default();
-        let handler: Arc<dyn Handler> = handler;
-        let handler = Arc::downgrade(&handler);
-        let shared =
-            Shared { options, incarnations, handler, newest, guard, runtime, tasks, peers };
+        let handler = weak;
+        let shared = Shared {
+            options,
+            incarnations,
+            handler,
+            reporter,
+            newest,
+            guard,
+            runtime,
+            tasks,
+            peers,
+        };
+        shared.keep_notes();
         let handle = Handle(Arc::new(shared));
         Ok(Self { handle, address, thread: Some(thread) })
     }
@@ -191,6 +209,9 @@ impl Drop for Transport {
         if let Some(thread) = self.thread.take() {
             // A panic of the thread has been reported.
             let _ = thread.join();
+        }
+        if let Some(reporter) = &self.handle.0.reporter {
+            reporter.notebook.close();
         }
     }
 }
@@ -297,6 +318,9 @@ impl Handle {
             return self.0.change_pins(|pins| pins.retain(|member, _| !members.contains(member)));
         };
         incarnations.remove(members);
+        if let Some(reporter) = &self.0.reporter {
+            reporter.notebook.with(|memory| memory.remove(members));
+        }
         // It connects again, and then it hears why.
         let mut newest = self.0.newest.lock().expect("nobody panics with it");
         newest.retain(|member, _| !members.contains(member));
@@ -354,6 +378,15 @@ impl std::fmt::Debug for Handle {
 }
 
 impl Shared {
+    /// Marks a directory that has no mark yet, and starts what looks after the notebook.
+    fn keep_notes(&self) {
+        let Some(Reporter { notebook, .. }) = &self.reporter else { return };
+        notebook.save();
+        let _runtime = self.runtime.enter();
+        self.tasks.spawn(TaskKind::lasting("notes"), Arc::clone(notebook).publish());
+        self.tasks.spawn(TaskKind::errand("probation"), Arc::clone(notebook).remind());
+    }
+
     fn peer(&self, member: MemberId) -> Option<Arc<Peer>> {
         let peers = self.peers.read().expect("nobody panics with it");
         peers.get(&member).map(|connected| connected.peer.clone())
@@ -372,7 +405,7 @@ impl Shared {
     }
 
     fn connect(&self, member: MemberId, addresses: Vec<String>) -> Connected {
-        let peer = Peer::new(member, addresses, &self.options);
+        let peer = Peer::new(member, addresses, &self.options, self.reporter.clone());
         let incarnation = self.incarnations.as_ref().map_or(NO_INCARNATION, |known| known.own());
         let hello = Hello {
             from: Some((self.options.identity, incarnation)),

@@ -48,6 +48,8 @@ pub struct PeerTraffic {
     /// Messages that were dropped instead: they are sent anew, later or otherwise.
     pub dropped: u64,
     pub is_connected: bool,
+    /// Two processes have called as this member within the last ten minutes.
+    pub is_seen_twice: bool,
 }
 
 /// Durations, counted by size.

@@ -12,6 +12,7 @@ compile_error!(
     "synod runs on Linux and, best effort, on macOS; on Windows use WSL2 and build it inside"
 );
 
+pub mod birth;
 pub mod cgroup;
 pub mod descriptor;
 pub mod directory;

@@ -91,6 +91,9 @@ pub struct Status {
     /// The members that it has no connection to. Only a member itself can tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<Vec<String>>,
+    /// The members that it saw run twice within the last ten minutes, as on a cloned machine.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub twice: Vec<String>,
     /// The newest slow writes that it was asked for, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub slow_writes: Vec<SlowWrite>,
@@ -292,6 +295,12 @@ async fn status(State(api): State<ClusterApi>) -> Result<Json<Status>, Problem> 
             let missing = peers.iter().filter(|peer| !peer.is_connected);
             missing.map(|peer| peer.member.to_string()).collect()
         }),
+        twice: measured
+            .iter()
+            .flat_map(|measured| &measured.peers)
+            .filter(|peer| peer.is_seen_twice)
+            .map(|peer| peer.member.to_string())
+            .collect(),
         slow_writes: measured
             .map(|measured| measured.slow_writes.into_iter().map(SlowWrite::from).collect())
             .unwrap_or_default(),

@@ -93,6 +93,11 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "TOKEN", env = "SYNOD_JOIN_TOKEN", hide_env = true)]
     token: Option<String>,
 
+    /// Vouch that the data directory was copied here after the member last ran, so that the member
+    /// need not wait for all other voters; use it for one start, and never for an old copy
+    #[arg(long, conflicts_with = "roster")]
+    moved: bool,
+
     /// Keep the cluster at or below this feature level, so that you can roll back to the release
     /// that introduced the level
     #[arg(long, value_name = "LEVEL", default_value_t = FEATURE_LEVEL,
@@ -234,6 +239,7 @@ impl ServerArgs {
             client_tls,
             peer_tls: self.peer_tls(),
             makes_authority: self.init,
+            is_moved: self.moved,
             openness: if self.insecure_listen { Openness::Wanted } else { Openness::Refused },
             timing: Timing::default(),
             limits: Limits {

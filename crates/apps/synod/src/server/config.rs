@@ -29,6 +29,8 @@ pub(crate) struct Config {
     pub(crate) peer_tls: Option<PeerTls>,
     /// Whether to make an authority for the members' certificates.
     pub(crate) makes_authority: bool,
+    /// The operator vouches that the data directory, if it is a copy, is the newest.
+    pub(crate) is_moved: bool,
     /// Whether listeners beyond loopback may do without TLS.
     pub(crate) openness: Openness,
     pub(crate) timing: Timing,

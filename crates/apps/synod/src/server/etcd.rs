@@ -54,6 +54,7 @@ pub(crate) fn config(given: &Given) -> Result<Config, Failure> {
         client_tls: tls(given, "", given.is_set("client-cert-auth")?)?,
         peer_tls,
         makes_authority: false,
+        is_moved: given.is_set("moved")?,
         openness: Openness::Warned,
         timing: Timing {
             heartbeat: millis("heartbeat-interval", usual.heartbeat)?,

@@ -97,6 +97,7 @@ const FLAGS: &[(&str, bool, Fate)] = &[
     ("max-wals", false, Noted("the log is kept back to the older snapshot")),
     ("memory-mlock", true, Noted("memory is left to the system")),
     ("metrics", false, Noted("there is one set of metrics")),
+    ("moved", true, Honoured),
     ("name", false, Honoured),
     ("peer-auto-tls", true, Refused("false", "make certificates with `synod server --init`")),
     ("peer-cert-allowed-cn", false, Refused("", NAMES)),

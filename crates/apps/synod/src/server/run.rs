@@ -121,7 +121,8 @@ async fn serve(
         biased;
         () = interrupts.next() => Ok(()),
         reason = member.stopped() => {
-            let message = format!("the store has stopped: {reason} [SYN-0009]");
+            let code = if reason.contains("[SYN-") { "" } else { " [SYN-0009]" };
+            let message = format!("the store has stopped: {reason}{code}");
             Err(Failure::new(Exit::Failed, message).into())
         }
         failure = tasks.failed() => Err(anyhow!("{} failed: {}", failure.task, failure.reason)),
@@ -149,6 +150,7 @@ async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Memb
     let mut options = synod_member::Options::new(data_dir.store());
     options.beginning = beginning;
     options.network = network;
+    options.is_moved = config.is_moved;
     options.tasks = tasks.child();
     options.replica.raft.heartbeat_interval = config.timing.heartbeat;
     options.replica.raft.election_timeout = config.timing.election;

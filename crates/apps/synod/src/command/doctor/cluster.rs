@@ -271,6 +271,7 @@ mod tests {
             feature_level: 1,
             clock_ms: 0,
             missing: None,
+            twice: Vec::new(),
             slow_writes: Vec::new(),
         };
         Answer { name: name.into(), status, clock_offset_ms: 0 }

@@ -1,0 +1,219 @@
+//! How far each member has come, so that one that goes back in time is noticed.
+//!
+//! An old copy of a directory has the member's incarnation, but lacks its later votes and entries. So members
+//! keep a note on each other, and pass their notes on. A member that has less than a note says has gone back.
+//!
+//! A healthy member must never be taken for one. A note therefore holds only what a member cannot lose:
+//!
+//! | what could lower a member's reach | why no note is above it |
+//! |---|---|
+//! | a crash or a power cut | only what the member's disk had is noted |
+//! | a new leader truncates the log | only committed entries are noted |
+//! | a snapshot replaces the log | that snapshot is newer than every committed entry of the log |
+//! | the log is damaged | the member reports what it knows to have lost, if that is more |
+//! | a report is overtaken by a note | the note is read first, and the report is asked for afterwards |
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use synod_base::{Decode, DecodeError, Encode, LogIndex, LogPosition, MemberId, Reader};
+use synod_raft::{Body, Message, Raft};
+
+use crate::Reach;
+use crate::probation::Probation;
+
+/// What one member knows of how far it and the others have come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Memory {
+    member: MemberId,
+    reach: Reach,
+    /// The member's own note is among them, for the others to take over.
+    notes: BTreeMap<MemberId, Reach>,
+    removed: BTreeSet<MemberId>,
+    probation: Probation,
+    is_silenced: bool,
+    has_news: bool,
+}
+
+/// What a member tells another one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// Its term, and its last entry or the last that it knows to have lost. Its disk may not have them yet.
+    pub reach: Reach,
+    pub notes: Vec<(MemberId, Reach)>,
+}
+
+/// A member has less than it once had.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GoneBack {
+    pub member: MemberId,
+    pub has: Reach,
+    pub had: Reach,
+}
+
+impl Memory {
+    /// The memory of a member that has just opened its log, with the `notes` that it had written down.
+    #[must_use]
+    pub fn new(raft: &Raft, notes: &[(MemberId, Reach)]) -> Self {
+        let mut memory = Self {
+            member: raft.status().id,
+            reach: Reach::default(),
+            notes: BTreeMap::new(),
+            removed: BTreeSet::new(),
+            probation: Probation::default(),
+            is_silenced: false,
+            has_news: false,
+        };
+        memory.observe(raft, false);
+        memory.adopt(notes);
+        memory
+    }
+
+    /// The member's directory is a copy. The member takes no part until the other `voters` have reported.
+    pub fn begin_probation(&mut self, voters: impl IntoIterator<Item = MemberId>) {
+        let others = voters.into_iter().filter(|voter| *voter != self.member);
+        self.probation = Probation::new(others.collect());
+    }
+
+    /// Whether the directory is a copy that may still lack something that the member has promised.
+    #[must_use]
+    pub fn is_on_probation(&self) -> bool {
+        self.probation.is_open()
+    }
+
+    /// The voters that a copy still waits for.
+    #[must_use]
+    pub fn awaited(&self) -> &BTreeSet<MemberId> {
+        self.probation.awaited()
+    }
+
+    /// Looks at the member's Raft after a step, before any message of that step leaves.
+    ///
+    /// `is_synced` says that the log was synced since the start. Until then Raft counts entries as durable that a
+    /// killed process may have left in the page cache only.
+    pub fn observe(&mut self, raft: &Raft, is_synced: bool) {
+        let status = raft.status();
+        self.reach = Reach { term: status.term, position: status.last.max(status.unknown) };
+        if !is_synced {
+            return;
+        }
+        let committed =
+            |held: LogIndex| raft.position_of(held.min(status.commit)).unwrap_or_default();
+        self.note(self.member, Reach::of_entry(committed(status.durable)));
+        for (member, progress) in raft.progress() {
+            if progress.matched > LogIndex::ZERO {
+                let position = committed(progress.matched);
+                self.note(member, Reach { term: status.term, position });
+            }
+        }
+        let durable = raft.position_of(status.durable).unwrap_or_default();
+        self.has_news |= self.probation.on_durable(durable);
+    }
+
+    /// Whether Raft may see a message that has arrived. A granted vote is noted: it was durable before it left.
+    pub fn admit(&mut self, from: MemberId, message: &Message) -> bool {
+        if matches!(message.body, Body::VoteResponse { granted: true }) {
+            self.note(from, Reach { term: message.term, position: LogPosition::ZERO });
+        }
+        self.allows(message)
+    }
+
+    /// Whether a message of Raft's may leave.
+    #[must_use]
+    pub fn allows(&self, message: &Message) -> bool {
+        !self.is_silenced && self.probation.allows(message)
+    }
+
+    #[must_use]
+    pub fn report(&self) -> Report {
+        let notes = self.notes.iter().map(|(member, note)| (*member, *note)).collect();
+        Report { reach: self.reach, notes }
+    }
+
+    /// The notes on the others, to be written down.
+    pub fn notes(&self) -> impl Iterator<Item = (MemberId, Reach)> {
+        let others = self.notes.iter().filter(|(member, _)| **member != self.member);
+        others.map(|(member, note)| (*member, *note))
+    }
+
+    /// Compares this member with what `from` remembers of it.
+    ///
+    /// # Errors
+    /// When this member has gone back. It is silent from then on.
+    pub fn hear(&mut self, from: MemberId, report: &Report) -> Result<(), GoneBack> {
+        report.judge(self.member, self.reach).inspect_err(|_| self.silence())?;
+        self.probation.on_report(from, report.reach);
+        Ok(())
+    }
+
+    /// Takes over the notes on others, from a member that this one has called at its known address.
+    pub fn adopt(&mut self, notes: &[(MemberId, Reach)]) {
+        let own = self.member;
+        for (member, note) in notes.iter().filter(|(member, _)| *member != own) {
+            self.note(*member, *note);
+        }
+    }
+
+    /// Forgets members that were removed for good.
+    pub fn remove(&mut self, members: &BTreeSet<MemberId>) {
+        self.removed.extend(members);
+        self.notes.retain(|member, _| !members.contains(member));
+    }
+
+    /// The member was refused: no message of Raft's passes any more.
+    pub fn silence(&mut self) {
+        self.is_silenced = true;
+    }
+
+    /// Whether a note has risen or the probation has ended since this was asked last.
+    pub fn take_news(&mut self) -> bool {
+        core::mem::take(&mut self.has_news)
+    }
+
+    fn note(&mut self, member: MemberId, reach: Reach) {
+        let noted = self.notes.get(&member).copied().unwrap_or_default();
+        if !noted.covers(reach) && !self.removed.contains(&member) {
+            self.notes.insert(member, noted.join(reach));
+            self.has_news = true;
+        }
+    }
+}
+
+impl Report {
+    /// Compares the note on `member` with what that member `has`, which it read after this report was made.
+    ///
+    /// # Errors
+    /// When it has less.
+    pub fn judge(&self, member: MemberId, has: Reach) -> Result<(), GoneBack> {
+        match self.notes.iter().find(|(noted, _)| *noted == member) {
+            Some(&(_, had)) if !has.covers(had) => Err(GoneBack { member, has, had }),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Encode for Report {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.reach.encode(out);
+        self.notes.encode(out);
+    }
+}
+
+impl Decode for Report {
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { reach: Decode::decode(input)?, notes: Decode::decode(input)? })
+    }
+}
+
+impl Encode for GoneBack {
+    fn encode(&self, out: &mut Vec<u8>) {
+        (self.member, (self.has, self.had)).encode(out);
+    }
+}
+
+impl Decode for GoneBack {
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let (member, (has, had)) = Decode::decode(input)?;
+        Ok(Self { member, has, had })
+    }
+}

@@ -1,0 +1,71 @@
+//! The notes on other members, in the data directory.
+//!
+//! They change several times a second, so they are overwritten in place: that takes one sync, and no new space on
+//! a full disk. Two slots take turns, each with a checksum. Notes only rise, so whatever slot is intact is true.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use synod_base::{Decode, MemberId, Reader, checksum, encode_to_vec};
+use synod_meeting::Reach;
+
+const FILE_NAME: &str = "notes";
+const SLOT_BYTES: usize = 4096;
+
+/// A note takes 32 bytes, and so do checksum and count together at most.
+const NOTES_MAX: usize = SLOT_BYTES / 32 - 1;
+
+/// Seeds the checksum: a slot of another version is not read.
+const VERSION: u64 = 1;
+
+pub(crate) type Notes = Vec<(MemberId, Reach)>;
+
+#[derive(Debug)]
+pub(crate) struct NotesFile {
+    directory: PathBuf,
+    written: Notes,
+    writes: u64,
+}
+
+impl NotesFile {
+    /// The file, and the notes of both slots. Notes that are lost come back from the other members.
+    pub(crate) fn open(directory: &Path) -> (Self, Notes) {
+        let bytes = fs::read(directory.join(FILE_NAME)).unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(%error, "the notes on the other members can't be read");
+            }
+            Vec::new()
+        });
+        let notes = bytes.chunks(SLOT_BYTES).filter_map(read_slot).flatten().collect();
+        (Self { directory: directory.to_owned(), written: Vec::new(), writes: 0 }, notes)
+    }
+
+    /// Makes `notes` durable, unless they are.
+    pub(crate) fn write(&mut self, mut notes: Notes) -> io::Result<()> {
+        notes.truncate(NOTES_MAX);
+        if notes == self.written {
+            return Ok(());
+        }
+        let mut content = encode_to_vec(&notes);
+        content.resize(SLOT_BYTES - size_of::<u64>(), 0);
+        let slot = [&checksum(VERSION, &content).to_le_bytes()[..], &content].concat();
+        let path = self.directory.join(FILE_NAME);
+        let file =
+            File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        file.write_all_at(&slot, self.writes % 2 * SLOT_BYTES as u64)?;
+        file.sync_data()?;
+        if self.writes == 0 {
+            synod_sys::file::sync_directory(&self.directory)?;
+        }
+        (self.written, self.writes) = (notes, self.writes + 1);
+        Ok(())
+    }
+}
+
+fn read_slot(slot: &[u8]) -> Option<Notes> {
+    let (sum, content) = slot.split_first_chunk()?;
+    let is_intact = u64::from_le_bytes(*sum) == checksum(VERSION, content);
+    is_intact.then(|| Notes::decode(&mut Reader::new(content)).ok())?
+}

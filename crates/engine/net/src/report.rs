@@ -1,0 +1,160 @@
+//! How two members find out whether one of them has gone back in time, or runs twice.
+//!
+//! A member that keeps notes sets the topic of its hello, or of its welcome, to [`REPORTS`]. Release 0.1.0 sends
+//! zero there and does not look at it. If both have set it, three frames follow the welcome:
+//!
+//! 1. The callee sends its [`Statement`].
+//! 2. The caller sends its own. It is made after the first has arrived, so no note in the first is newer.
+//! 3. The callee welcomes the caller again, or refuses it.
+//!
+//! From then on the callee sends a statement whenever its notes have changed.
+
+use std::io;
+use std::sync::{Arc, Weak};
+
+use synod_base::{Decode, DecodeError, Encode, GroupId, MemberId, Reader, decode_all};
+use synod_meeting::{Report, Sighting};
+use tokio::io::AsyncWriteExt;
+
+use crate::dial::{self, DialError, Link, within};
+use crate::frame::{Frame, Kind};
+use crate::handler::Handler;
+use crate::hello::{Refusal, decode_answer};
+use crate::inbox::Inbox;
+use crate::incarnations::Incarnations;
+use crate::notebook::Notebook;
+use crate::outbox::Writer;
+
+pub(crate) const REPORTS: u16 = 1;
+
+/// A report, and the process that makes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Statement {
+    pub(crate) run: u64,
+    pub(crate) report: Report,
+}
+
+/// A member's side of the exchange. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Reporter {
+    pub(crate) notebook: Arc<Notebook>,
+    pub(crate) incarnations: Arc<Incarnations>,
+    pub(crate) handler: Weak<dyn Handler>,
+}
+
+impl Reporter {
+    /// The caller's part, on a connection to `callee`.
+    pub(crate) async fn call(&self, callee: MemberId, link: &mut Link) -> Result<(), DialError> {
+        within(async {
+            let theirs = Statement::receive(&mut link.inbox).await?;
+            self.notebook.statement().send(&mut link.writer).await?;
+            let answer = next(&mut link.inbox, Kind::Welcome).await?;
+            let answer = decode_answer(answer).map_err(invalid)?;
+            answer.inspect_err(|refusal| self.on_refusal(refusal))?;
+            Ok(self.on_statement(callee, &theirs)?)
+        })
+        .await
+    }
+
+    /// The callee's part, up to the answer that it has to send. Returns whether the caller has a twin.
+    pub(crate) async fn examine(
+        &self,
+        caller: MemberId,
+        inbox: &mut Inbox<dial::Reader>,
+        writer: &mut Writer,
+    ) -> io::Result<Result<bool, Refusal>> {
+        let (turn, own) = (self.notebook.turn(caller), self.notebook.statement());
+        own.send(writer).await?;
+        let theirs = Statement::receive(inbox).await?;
+        let has_twin = match self.notebook.on_call(caller, turn, theirs.run) {
+            Sighting::Impostor => return Ok(Err(Refusal::Twice(caller))),
+            Sighting::Overtaken => {
+                let reason = format!("another process has just called as member {caller}");
+                return Ok(Err(Refusal::Unfit(reason)));
+            }
+            Sighting::Single => false,
+            Sighting::Twin => true,
+        };
+        let judged = own.report.judge(caller, theirs.report.reach).map_err(Refusal::GoneBack);
+        Ok(judged.and_then(|()| self.hear(caller, &theirs.report)).map(|()| has_twin))
+    }
+
+    /// Takes a statement of the member that answers at the known address of `callee`.
+    pub(crate) fn on_statement(&self, callee: MemberId, theirs: &Statement) -> Result<(), Refusal> {
+        self.hear(callee, &theirs.report)?;
+        self.notebook.with(|memory| memory.adopt(&theirs.report.notes));
+        self.notebook.set_resident(callee, Some(theirs.run));
+        Ok(())
+    }
+
+    fn hear(&self, from: MemberId, report: &Report) -> Result<(), Refusal> {
+        let (heard, was_last) = self.notebook.with(|memory| {
+            let was_awaited = memory.awaited().contains(&from);
+            (memory.hear(from, report), was_awaited && memory.awaited().is_empty())
+        });
+        if was_last {
+            tracing::info!("no voter remembers more than this copy holds: the member takes part");
+        }
+        heard.map_err(Refusal::GoneBack).inspect_err(|refusal| self.on_refusal(refusal))
+    }
+
+    /// Ends this member if `refusal` is about it. One peer is enough: a note is evidence, not an opinion.
+    fn on_refusal(&self, refusal: &Refusal) {
+        let own = self.incarnations.member();
+        let has_gone_back = matches!(refusal, Refusal::GoneBack(gone) if gone.member == own);
+        if !has_gone_back && *refusal != Refusal::Twice(own) {
+            return;
+        }
+        self.notebook.with(synod_meeting::Memory::silence);
+        // A twin's directory is as good as the other's, and may be needed in its place.
+        if has_gone_back {
+            self.incarnations.give_up_as_replaced();
+        }
+        if let Some(handler) = self.handler.upgrade() {
+            handler.on_refused(refusal.to_string());
+        }
+    }
+}
+
+impl Statement {
+    pub(crate) fn read(payload: &[u8]) -> io::Result<Self> {
+        decode_all(payload).map_err(invalid)
+    }
+
+    pub(crate) async fn send(&self, writer: &mut Writer) -> io::Result<()> {
+        let mut frame = Frame::of(self);
+        frame.seal(Kind::Statement, 0, GroupId::default());
+        writer.write_all(&frame.into_vec()).await?;
+        writer.flush().await
+    }
+
+    async fn receive(inbox: &mut Inbox<dial::Reader>) -> io::Result<Self> {
+        Self::read(next(inbox, Kind::Statement).await?)
+    }
+}
+
+impl Encode for Statement {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.run.encode(out);
+        self.report.encode(out);
+    }
+}
+
+impl Decode for Statement {
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { run: Decode::decode(input)?, report: Decode::decode(input)? })
+    }
+}
+
+/// The payload of the next frame, which must be of this kind.
+async fn next(inbox: &mut Inbox<dial::Reader>, kind: Kind) -> io::Result<&[u8]> {
+    let (header, payload) = inbox.next().await?;
+    if header.kind != kind {
+        return Err(invalid(format!("it sent a {:?} in the place of a {kind:?}", header.kind)));
+    }
+    Ok(&inbox.bytes()[payload])
+}
+
+fn invalid(what: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what.to_string())
+}

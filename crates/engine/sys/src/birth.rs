@@ -1,0 +1,45 @@
+//! What tells a file from its copies.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+
+/// A rename keeps both numbers. A copy may get the same inode, but not the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Birth {
+    pub inode: u64,
+    /// Nanoseconds since the Unix epoch; `None` where the file system does not keep the time.
+    pub time_ns: Option<u64>,
+}
+
+impl Birth {
+    /// # Errors
+    /// When the file system does not answer.
+    pub fn of(file: &File) -> io::Result<Self> {
+        Ok(Self { inode: file.metadata()?.ino(), time_ns: time_ns(file) })
+    }
+
+    /// Whether both may be of one file. A time that only one of them has says nothing.
+    #[must_use]
+    pub fn matches(self, other: Self) -> bool {
+        let times = self.time_ns.zip(other.time_ns);
+        self.inode == other.inode && times.is_none_or(|(own, other)| own == other)
+    }
+}
+
+/// The standard library does not ask for it under musl.
+#[cfg(target_os = "linux")]
+fn time_ns(file: &File) -> Option<u64> {
+    use rustix::fs::{AtFlags, StatxFlags, statx};
+
+    let found = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok()?;
+    let is_kept = found.stx_mask & StatxFlags::BTIME.bits() != 0;
+    let seconds = u64::try_from(found.stx_btime.tv_sec).ok().filter(|_| is_kept)?;
+    seconds.checked_mul(1_000_000_000)?.checked_add(found.stx_btime.tv_nsec.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn time_ns(file: &File) -> Option<u64> {
+    let created = file.metadata().ok()?.created().ok()?;
+    created.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
+}
