@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use synod_base::{DecodeError, LogIndex, LogPosition, Term};
-use synod_wal::{FileName, RecoverError};
+use synod_wal::{FileName, REMEDY, RecoverError};
 use thiserror::Error as ThisError;
 
 use crate::image::ReadError;
@@ -31,7 +31,7 @@ pub enum OpenError {
         understood: u32,
     },
     /// The format file is damaged.
-    #[error("{} is damaged ({source}); restore it from a backup", FileName::Format)]
+    #[error("{} is damaged ({source}); {REMEDY}", FileName::Format)]
     Format {
         /// What is wrong in it.
         source: DecodeError,
@@ -40,7 +40,7 @@ pub enum OpenError {
     #[error(transparent)]
     Log(#[from] RecoverError),
     /// There is data, but nothing says whose.
-    #[error("{} is missing beside {beside}; restore it from a backup", FileName::Format)]
+    #[error("{} is missing beside {beside}; {REMEDY}", FileName::Format)]
     MissingFormat { beside: FileName },
     /// A file can't be read.
     #[error(transparent)]
@@ -48,7 +48,7 @@ pub enum OpenError {
     /// A snapshot or its records are damaged, and no older one with the log after it can take its place.
     #[error(
         "{file} is damaged at byte {offset} ({what}), and the log does not reach back far enough \
-         to do without it; restore the data directory from a backup"
+         to do without it; {REMEDY}"
     )]
     Snapshot {
         /// The newest damaged snapshot, or the file with its records.
@@ -60,7 +60,7 @@ pub enum OpenError {
     /// A snapshot is newer than the log has ever been.
     #[error(
         "{file} is of term {term}, and the log knows of no term after {known}: they are not from \
-         one data directory; restore all of it from one backup"
+         one data directory; {REMEDY}"
     )]
     StrangeSnapshot {
         file: FileName,

@@ -46,7 +46,7 @@ pub use disk::{DiskOp, FileName};
 pub use frame::{FRAME_HEADER_LEN, Flaw, Frame, FrameHead, FrameKind, FrameStream};
 pub use model_disk::{ModelDisk, Unsynced, Unwritten};
 pub use record::Record;
-pub use recover_error::{OnDamage, RecoverError};
+pub use recover_error::{OnDamage, REMEDY, RecoverError};
 pub use recovery::{Recovered, Recovery};
 pub use replay::Entry;
 pub use ring::acknowledged_end;

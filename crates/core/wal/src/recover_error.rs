@@ -7,6 +7,11 @@ use thiserror::Error as ThisError;
 
 use crate::FileName;
 
+/// What an operator does about a data directory that can't be read back.
+pub const REMEDY: &str = "in a Raft cluster, replace the member (`synod member remove`, then --join with an empty \
+    directory) and never put an old copy of its directory back; without one, restore a backup into an empty \
+    directory (`synod snapshot restore`)";
+
 /// What to do about damage: bytes that were durable and are not what was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDamage {
@@ -22,10 +27,7 @@ pub enum OnDamage {
 #[non_exhaustive]
 pub enum RecoverError {
     /// Bytes that were durable are not what was written.
-    #[error(
-        "{file} is damaged at byte {offset}: {what}; restore the data directory from a backup, \
-         or move it away to start without its data"
-    )]
+    #[error("{file} is damaged at byte {offset}: {what}; {REMEDY}")]
     Damaged {
         file: FileName,
         offset: u64,
@@ -35,7 +37,7 @@ pub enum RecoverError {
     /// The log ends before the snapshot that was cut from it.
     #[error(
         "the log ends at entry {last}, before the snapshot at entry {base}: its newest segment is \
-         missing; restore it from a backup"
+         missing; {REMEDY}"
     )]
     EndsEarly {
         /// The newest entry found.
@@ -54,10 +56,7 @@ pub enum RecoverError {
         damage: Box<RecoverError>,
     },
     /// An entry is missing between two others.
-    #[error(
-        "{file} holds entry {found} at byte {offset} where entry {expected} must be; restore the \
-         data directory from a backup"
-    )]
+    #[error("{file} holds entry {found} at byte {offset} where entry {expected} must be; {REMEDY}")]
     Hole {
         file: FileName,
         offset: u64,
@@ -68,14 +67,11 @@ pub enum RecoverError {
     },
     /// The newest segment is missing.
     #[error(
-        "log segment {sequence} is missing, although records in it were acknowledged; restore it \
-         from a backup"
+        "log segment {sequence} is missing, although records in it were acknowledged; {REMEDY}"
     )]
     MissingNewest { sequence: u64 },
     /// A segment is missing.
-    #[error(
-        "the log segment with entry {index} is missing (before {before}); restore it from a backup"
-    )]
+    #[error("the log segment with entry {index} is missing (before {before}); {REMEDY}")]
     MissingSegment {
         /// The first entry that it must hold.
         index: LogIndex,

@@ -110,5 +110,5 @@ async fn a_restore_that_was_cut_does_not_begin_with_nothing() {
     assert!(!cut.status.success());
     let refused = fleet.fail_to_start("n2", &[]);
     assert_ne!(refused.0.status.code(), Some(0));
-    refused.expect_stderr("restore it from a backup");
+    refused.expect_stderr("`synod snapshot restore`");
 }

@@ -1,0 +1,247 @@
+//! Members whose directories are old copies, moved, cloned or damaged.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use crate::fleet::{Etcd, Fleet};
+
+const WAITS: &str = "[SYN-0018]";
+const GONE_BACK: &str = "has gone back in time";
+
+fn copy(from: &Path, to: &Path) {
+    let copied = Command::new("cp").arg("-a").args([from, to]).status().expect("cp is there");
+    assert!(copied.success());
+}
+
+/// Puts a copy in the place of a stopped member's directory.
+fn put_back(fleet: &Fleet, name: &str, copied: &Path) {
+    let before = fleet.path(&format!("{name}-before"));
+    fs::rename(fleet.data_dir(name), before).expect("it is moved away");
+    copy(copied, &fleet.data_dir(name));
+}
+
+/// Moves a stopped member's directory as to another disk.
+fn move_directory(fleet: &Fleet, name: &str) {
+    put_back(fleet, name, &fleet.path(&format!("{name}-before")));
+}
+
+fn expect_told(fleet: &Fleet, name: &str, part: &str) {
+    fleet.eventually(name, part, || fleet.told(name).contains(part).then_some(()));
+}
+
+fn id(fleet: &Fleet, name: &str) -> String {
+    let status = fleet.eventually(name, "it answers", || fleet.status(name));
+    status["id"].as_str().expect("an id").to_owned()
+}
+
+async fn write(fleet: &Fleet, name: &str, keys: usize) {
+    let mut client = Etcd::new(&[fleet.client_url(name)]);
+    for number in 0..keys {
+        client.put(&format!("key-{number}"), "value").await;
+    }
+}
+
+async fn count_keys(fleet: &Fleet, name: &str) -> usize {
+    let mut client = Etcd::new(&[fleet.client_url(name)]);
+    client.put("other", "value").await;
+    client.values("key-").await.len()
+}
+
+/// n1 and n2 run, and have acknowledged 20 keys. The stopped n3 lacks them, and so does `old`, a copy of n2.
+async fn fleet_with_an_old_copy() -> Fleet {
+    let mut fleet = Fleet::new(3);
+    fleet.converge();
+    fleet.stop("n2");
+    copy(&fleet.data_dir("n2"), &fleet.path("old"));
+    fleet.start("n2", &[]);
+    fleet.stop("n3");
+    write(&fleet, "n1", 20).await;
+    fleet
+}
+
+/// Follows SYN-0004 and SYN-0017.
+fn replace(fleet: &mut Fleet, name: &str) {
+    fleet.eventually("n1", "the removal is taken", || {
+        fleet.synod("n1", &["member", "remove", name]).0.status.success().then_some(())
+    });
+    fs::remove_dir_all(fleet.data_dir(name)).expect("it is emptied");
+    fleet.start(name, &["--join", &fleet.peer_url("n1")]);
+    fleet.wait_until_ready(name);
+}
+
+/// Kills n1 and n2, once n1 has written down that n2 has the keys.
+async fn kill_when_noted(fleet: &mut Fleet) {
+    let notes = fleet.data_dir("n1").join("store/notes");
+    // Notes are written in turns, so the second change from here on is newer than the keys.
+    for _ in 0..2 {
+        let before = fs::read(&notes).ok();
+        Etcd::new(&[fleet.client_url("n1")]).put("other", "value").await;
+        // Without notes the test goes on, and fails at what is lost.
+        let has_changed = || (before.is_none() || fs::read(&notes).ok() != before).then_some(());
+        fleet.eventually("n1", "it takes notes", has_changed);
+    }
+    fleet.kill("n1");
+    fleet.kill("n2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_copy_waits_for_who_remembers_and_is_refused() {
+    let mut fleet = fleet_with_an_old_copy().await;
+    let (first, second) = (id(&fleet, "n1"), id(&fleet, "n2"));
+    kill_when_noted(&mut fleet).await;
+    put_back(&fleet, "n2", &fleet.path("old"));
+    fleet.start("n2", &[]);
+    fleet.start("n3", &[]);
+    // By the second reminder n3 has told, and the two would have elected a leader.
+    expect_told(&fleet, "n2", &format!("{WAITS} waits_for=\"{first}\""));
+    for name in ["n2", "n3"] {
+        assert!(fleet.status(name).expect("it answers")["leader"].is_null(), "{name}");
+    }
+    fleet.start("n1", &[]);
+    expect_told(&fleet, "n2", &format!("the store has stopped: member {second} {GONE_BACK}"));
+    expect_told(&fleet, "n1", &format!("member {second} {GONE_BACK}"));
+    fleet.kill("n2");
+    fleet.fail_to_start("n2", &["--moved"]).expect_stderr("was lost or replaced");
+    replace(&mut fleet, "n2");
+    assert_eq!(count_keys(&fleet, "n2").await, 20);
+}
+
+/// The file that tells a copy is as it was, as on a disk image.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_image_is_refused_by_a_member_that_only_heard_of_the_writes() {
+    let mut fleet = fleet_with_an_old_copy().await;
+    fleet.stop("n2");
+    let notes = fleet.data_dir("n3").join("store/notes");
+    let before = fs::read(&notes).ok();
+    fleet.start("n3", &[]);
+    assert_eq!(count_keys(&fleet, "n3").await, 20);
+    fleet.stop("n3");
+    fleet.stop("n1");
+    assert_ne!(fs::read(&notes).ok(), before);
+    put_back(&fleet, "n2", &fleet.path("old"));
+    let mark = |name| fleet.path(name).join("store/birthmark");
+    fs::rename(mark("n2-before"), mark("n2")).expect("it is moved");
+    fleet.start("n3", &[]);
+    fleet.start("n2", &[]);
+    expect_told(&fleet, "n2", GONE_BACK);
+    assert!(!fleet.told("n2").contains(WAITS));
+}
+
+/// The notes of the last second may be missing. Here all are.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_copy_that_nobody_remembers_elects_only_who_has_the_writes() {
+    let mut fleet = fleet_with_an_old_copy().await;
+    fleet.kill("n1");
+    fleet.kill("n2");
+    fs::remove_file(fleet.data_dir("n1").join("store/notes")).unwrap_or_default();
+    put_back(&fleet, "n2", &fleet.path("old"));
+    fleet.start("n2", &[]);
+    fleet.start("n3", &[]);
+    // It tells what it has, and is in no hurry to campaign.
+    fleet.start_as_etcd("n1", &["n1", "n2", "n3"], &["--election-timeout", "4000"]);
+    assert_eq!(count_keys(&fleet, "n3").await, 20);
+}
+
+/// Follows SYN-0018.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moved_directory_goes_on_when_all_have_told_or_the_operator_vouches() {
+    let mut fleet = Fleet::new(3);
+    write(&fleet, "n1", 5).await;
+    for name in fleet.names() {
+        fleet.stop(&name);
+    }
+    for name in ["n1", "n2", "n3"] {
+        move_directory(&fleet, name);
+    }
+    fleet.start("n1", &[]);
+    expect_told(&fleet, "n1", WAITS);
+    fleet.stop("n1");
+    fleet.start("n1", &["--moved"]);
+    fleet.start_as_etcd("n2", &["n1", "n2", "n3"], &["--moved"]);
+    assert_eq!(count_keys(&fleet, "n1").await, 5);
+    fleet.start("n3", &[]);
+    assert_eq!(count_keys(&fleet, "n3").await, 5);
+    expect_told(&fleet, "n3", "the member takes part");
+    // Each directory is the original from now on.
+    fleet.converge();
+    for name in fleet.names() {
+        fleet.stop(&name);
+    }
+    fleet.start("n1", &[]);
+    fleet.start("n3", &[]);
+    assert_eq!(count_keys(&fleet, "n3").await, 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_voter_runs_from_a_copy() {
+    let mut fleet = Fleet::new(1);
+    write(&fleet, "n1", 5).await;
+    fleet.stop("n1");
+    move_directory(&fleet, "n1");
+    fleet.start("n1", &[]);
+    assert_eq!(count_keys(&fleet, "n1").await, 5);
+}
+
+/// No leader is up, so neither twin gets ahead of the other.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clone_is_named_and_refused() {
+    let mut fleet = Fleet::new(5);
+    let second = id(&fleet, "n2");
+    for name in ["n3", "n4", "n5", "n2"] {
+        fleet.stop(name);
+    }
+    copy(&fleet.data_dir("n2"), &fleet.data_dir("n6"));
+    fleet.start("n6", &[]);
+    expect_told(&fleet, "n6", "connected to the peer");
+    fleet.start("n2", &[]);
+    expect_told(&fleet, "n6", &format!("the store has stopped: member {second} runs twice"));
+    expect_told(&fleet, "n1", "a member runs twice");
+    assert_eq!(fleet.status("n1").expect("it answers")["twice"], serde_json::json!([second]));
+    fleet.kill("n6");
+    // The quorum needs n2.
+    fleet.start("n3", &[]);
+    assert_eq!(count_keys(&fleet, "n2").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_are_killed_under_load_refuse_nobody() {
+    let mut fleet = Fleet::new(3);
+    let urls: Vec<String> = fleet.names().iter().map(|name| fleet.client_url(name)).collect();
+    let load = tokio::spawn(async move {
+        let mut client = Etcd::new(&urls);
+        loop {
+            client.put("load", "value").await;
+        }
+    });
+    for round in 1..=6 {
+        let victims = if round % 3 == 0 { fleet.names() } else { vec![fleet.leader()] };
+        victims.iter().for_each(|name| fleet.kill(name));
+        victims.iter().for_each(|name| fleet.start(name, &[]));
+        for name in &victims {
+            write(&fleet, name, 10).await;
+        }
+    }
+    load.abort();
+    for name in fleet.names() {
+        let told = fleet.told(&name);
+        assert!(!told.contains("SYN-0017") && !told.contains(WAITS), "{told}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_member_is_replaced_as_its_error_advises() {
+    let mut fleet = Fleet::new(3);
+    write(&fleet, "n1", 5).await;
+    fleet.stop("n2");
+    let format = fleet.data_dir("n2").join("store").join(synod_wal::FileName::Format.to_string());
+    fs::write(format, "rot").expect("it is damaged");
+    let refused = fleet.fail_to_start("n2", &[]);
+    for part in ["[SYN-0004]", "`synod member remove`", "never put an old copy"] {
+        refused.expect_stderr(part);
+    }
+    let page = fleet.synod("n1", &["explain", "SYN-0004"]).stdout();
+    assert!(page.contains("synod member remove NAME") && page.contains("--join"), "{page}");
+    replace(&mut fleet, "n2");
+    assert_eq!(count_keys(&fleet, "n2").await, 5);
+}
