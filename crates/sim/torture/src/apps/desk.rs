@@ -19,7 +19,7 @@ use super::step::{Interrupt, Part, Project, Step, Verb, Victim};
 
 const DAEMON_PAUSE_MS: Ms = 3000;
 /// Long enough for a new daemon to start and to lose its patience.
-const SHIM_PAUSE_MS: Ms = 6000;
+const SHIM_PAUSE_MS: Ms = 9000;
 const LOOK: Duration = Duration::from_millis(15);
 
 /// How long to wait for a start, or for a foreground `up` to say "ready". With a broken app neither may come.
