@@ -374,6 +374,7 @@ fn wanted(assignment: &Assignment) -> Wanted {
         Desired::Run if assignment.is_filling() => Wanted::Fill,
         Desired::Run if assignment.instance.rests => Wanted::Rest,
         Desired::Run => Wanted::Run,
+        Desired::Stop if assignment.may_finish() => Wanted::Finish,
         Desired::Hold | Desired::Stop => Wanted::Stop,
     }
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use synod_layer::Follow;
-use synod_placement::{Instance, InstanceStatus, Job, Observed};
+use synod_manifest::Kind;
+use synod_placement::{Instance, InstanceStatus, Job, JobState, Observed};
 use synod_store::{Error as StoreError, Store};
 
 use crate::mirror::{Mirror, Scope};
@@ -30,6 +31,18 @@ impl Assignment {
     pub fn is_current(&self) -> bool {
         let observed = Observed { instance: &self.instance, status: None };
         observed.is_current(&self.job) || self.is_filling()
+    }
+
+    /// Whether the instance is a task that is only stopped for its next version. The control loop stops one that it
+    /// has not seen running, but the program may have started meanwhile, and is then not cut off.
+    #[must_use]
+    pub fn may_finish(&self) -> bool {
+        let job = &self.job;
+        job.spec.kind == Kind::Task
+            && job.state == JobState::Run
+            && self.instance.slot < job.spec.instances
+            && self.instance.restart_nonce >= job.asked_nonce
+            && !self.is_current()
     }
 
     /// Whether the instance fills the directory of a rebuild, and gets no requests until that is the current one.

@@ -3,7 +3,7 @@
 use synod_manifest::Kind;
 
 use super::View;
-use crate::{Desired, Observed, Phase};
+use crate::{Desired, Observed};
 
 /// Where an instance stands between made and gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,14 +160,8 @@ fn has_work(view: &View<'_>, observed: Observed<'_>) -> bool {
     }
     match view.job.spec.kind {
         Kind::Service => observed.is_ready() || observed.is_running() && observed.has_served(),
-        Kind::Task => {
-            // Its program runs before its agent says so. One that has to wait is given a reason.
-            let may_run = status
-                .is_none_or(|status| status.phase == Phase::Starting && status.reason.is_none());
-            // A restart is asked for by somebody who means the one that runs.
-            (observed.is_running() || may_run && instance.desired == Desired::Run)
-                && instance.restart_nonce >= view.job.asked_nonce
-        }
+        // A restart is asked for by somebody who means the one that runs.
+        Kind::Task => observed.is_running() && instance.restart_nonce >= view.job.asked_nonce,
     }
 }
 

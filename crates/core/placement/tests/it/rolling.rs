@@ -341,18 +341,14 @@ fn an_old_instance_that_misses_a_probe_stays_until_the_new_one_is_ready() {
 }
 
 #[test]
-fn a_task_is_left_to_finish_for_an_edited_script_and_before_its_agent_has_spoken() {
-    for has_spoken in [false, true] {
-        let mut world = World::new(job(Kind::Task, 1, None));
-        world.step();
-        let old = world.instances.keys().next().unwrap().clone();
-        if has_spoken {
-            world.agent(&old, None);
-        }
-        world.job.restart_nonce += 1;
-        world.step();
-        assert_eq!(world.instances[&old].desired, Desired::Run);
-    }
+fn a_task_is_left_to_finish_also_for_an_edited_script() {
+    let mut world = World::new(job(Kind::Task, 1, None));
+    world.step();
+    let old = world.instances.keys().next().unwrap().clone();
+    world.agent(&old, None);
+    world.job.restart_nonce += 1;
+    world.step();
+    assert_eq!(world.instances[&old].desired, Desired::Run);
 }
 
 #[test]

@@ -52,6 +52,8 @@ pub(crate) enum Wanted {
     Run,
     /// It runs on without requests.
     Rest,
+    /// It does not start, but runs to its end if it has started.
+    Finish,
     Stop,
 }
 
@@ -66,7 +68,7 @@ impl Wanted {
         match self {
             Self::Fill => Some(FILLS),
             Self::Rest => Some(RESTS),
-            Self::Run | Self::Stop => None,
+            Self::Finish | Self::Run | Self::Stop => None,
         }
     }
 }
@@ -270,7 +272,7 @@ impl InstanceTask {
         tokio::select! {
             biased;
             adoption = &mut adopted => return adoption,
-            () = self.until_unwanted() => {}
+            () = self.until_wanted(Wanted::Stop) => {}
         }
         // Nobody else can end it.
         timeout(OVERTIME, adopted).await.unwrap_or(Adoption::Lost)

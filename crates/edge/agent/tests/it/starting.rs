@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use synod_agent::instance_environment;
 use synod_manifest::{Kind, Segment, Template};
-use synod_placement::{Desired, ExitCause, Phase};
+use synod_placement::{Desired, ExitCause, Instance, Phase};
 use synod_registry::{AddressKey, Addresses};
 use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
 
@@ -244,5 +244,22 @@ async fn the_node_says_what_it_enforces() {
     assert_eq!((node.name.as_str(), node.eligible), ("local", true));
     assert!(node.attributes.contains_key("containment"));
     assert!(found.kvs[0].lease.is_some());
+    world.end().await;
+}
+
+#[tokio::test]
+async fn a_task_that_is_stopped_for_its_next_version_finishes_what_it_has_begun() {
+    let world = World::new().await;
+    let mut task = world.script("echo begun; while [ ! -e go ]; do sleep 0.05; done");
+    task.kind = Kind::Task;
+    world.assign("web-0-1", &task).await;
+    world.until_printed("begun").await;
+    let earlier = instance("web-0-1", &task.name, Desired::Stop);
+    world.write_instance(&Instance { version: "earlier".into(), ..earlier }).await;
+    // The agent has handled that when an instance behind it runs.
+    world.assign("web-1-2", &task).await;
+    world.until_running("web-1-2").await;
+    std::fs::write(world.work_dir().join("go"), "").unwrap();
+    assert_eq!(world.until_exited("web-0-1").await.exit.unwrap().cause, ExitCause::Code(0));
     world.end().await;
 }

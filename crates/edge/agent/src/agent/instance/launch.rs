@@ -38,7 +38,7 @@ pub(super) type Launched = (ShimLink, ShimStatus, AssignmentRecord);
 impl InstanceTask {
     /// Starts the instance, or says how it ended without.
     pub(super) async fn launch(&mut self, assignment: &Assignment) -> Result<Launched, Exit> {
-        if *self.wanted.borrow_and_update() == Wanted::Stop {
+        if *self.wanted.borrow_and_update() >= Wanted::Finish {
             return Err(not_started());
         }
         if !assignment.is_current() {
@@ -234,9 +234,13 @@ impl InstanceTask {
         self.directory.write_environment(environment)
     }
 
-    /// Completes once the instance should stop.
+    /// Completes once the instance should no longer start.
     pub(super) async fn until_unwanted(&mut self) {
-        if self.wanted.wait_for(|wanted| *wanted == Wanted::Stop).await.is_err() {
+        self.until_wanted(Wanted::Finish).await;
+    }
+
+    pub(super) async fn until_wanted(&mut self, least: Wanted) {
+        if self.wanted.wait_for(|wanted| *wanted >= least).await.is_err() {
             // The agent is ending, and this task with it.
             pending::<()>().await;
         }
