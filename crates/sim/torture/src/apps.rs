@@ -30,7 +30,7 @@ use self::step::Step;
 use crate::machine;
 use crate::options::Options;
 
-const LANES: usize = 6;
+const LANES_PER_CORE: usize = 3;
 
 /// How many rounds may be spent on shortening one failure.
 const TRIES_MAX: usize = 24;
@@ -93,11 +93,12 @@ struct Search {
 impl Search {
     fn run(&self) -> anyhow::Result<bool> {
         let first = self.next.load(Ordering::Relaxed);
-        println!("seeds from {first}, {LANES} at a time");
+        let count = LANES_PER_CORE * std::thread::available_parallelism()?.get();
+        println!("seeds from {first}, {count} at a time");
         let (failures, to_shorten) = mpsc::channel();
         std::thread::scope(|scope| {
             let lane = |failures| scope.spawn(move || self.lane(&failures));
-            let lanes: Vec<_> = std::iter::repeat_n(failures, LANES).map(lane).collect();
+            let lanes: Vec<_> = std::iter::repeat_n(failures, count).map(lane).collect();
             // Beside the search, which goes on.
             for (number, (seed, finding)) in to_shorten.into_iter().enumerate() {
                 self.report(

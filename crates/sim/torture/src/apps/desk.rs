@@ -31,6 +31,8 @@ pub(super) struct Desk {
     folder: PathBuf,
     knows_data: bool,
     journal: File,
+    /// The start of a line that is still being written.
+    unread: String,
     /// The command that each busy terminal runs: its number and its process.
     terminals: BTreeMap<usize, (usize, u32)>,
     /// When each paused process goes on.
@@ -43,9 +45,9 @@ impl Desk {
         std::os::unix::fs::symlink(std::env::current_exe()?, folder.join("bin").join(PROGRAM))?;
         let journal = File::create_new(folder.join("journal"))?;
         let (synod, folder) = (synod.to_owned(), folder.to_owned());
-        let (history, terminals, paused) = Default::default();
+        let (history, unread, terminals, paused) = Default::default();
         let mut desk =
-            Self { history, synod, folder, knows_data: true, journal, terminals, paused };
+            Self { history, synod, folder, knows_data: true, journal, unread, terminals, paused };
         desk.save(Project::Alpha)?;
         desk.knows_data = desk.synod(Project::Alpha).arg("check").output()?.status.success();
         Project::ALL.into_iter().try_for_each(|project| desk.save(project))?;
@@ -236,8 +238,9 @@ impl Desk {
     }
 
     fn read_journal(&mut self) -> anyhow::Result<()> {
-        let mut text = String::new();
-        self.journal.read_to_string(&mut text)?;
+        self.journal.read_to_string(&mut self.unread)?;
+        let whole = self.unread.rfind('\n').map_or(0, |end| end + 1);
+        let text: String = self.unread.drain(..whole).collect();
         for line in text.lines() {
             let Entry { at, pid, event } = serde_json::from_str(line)?;
             let lives = &mut self.history.lives;
