@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
+use rustix::io::retry_on_intr;
+
 /// Whether a replaced file must outlive a power cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
@@ -56,7 +58,7 @@ pub fn preallocate(file: &File, len: u64) -> io::Result<()> {
     if len == 0 {
         return Ok(());
     }
-    match fallocate(file, FallocateFlags::empty(), 0, len) {
+    match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), 0, len)) {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(len),
         Err(error) => {
             // The first error says more than another one here.
@@ -85,7 +87,7 @@ pub struct Room {
 /// How much room the file system of `path` has. `None` where it does not tell, as some have no idea of their size.
 #[must_use]
 pub fn room(path: &Path) -> Option<Room> {
-    let told = rustix::fs::statvfs(path).ok().filter(|told| told.f_blocks > 0)?;
+    let told = retry_on_intr(|| rustix::fs::statvfs(path)).ok().filter(|told| told.f_blocks > 0)?;
     // The rest is kept back for root.
     let free = if rustix::process::geteuid().is_root() { told.f_bfree } else { told.f_bavail };
     let [free, size] = [free, told.f_blocks].map(|blocks| blocks.saturating_mul(told.f_frsize));
@@ -114,6 +116,7 @@ pub fn is_on_disk(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<Option<b
         let len = match file.read_at(buffer, at) {
             // The file system opened the file so, and can't read it so.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             read => read?,
         };
         let (start, until) = (at.max(offset), end.min(at + len as u64));
@@ -164,10 +167,10 @@ pub fn reserve_anew(file: &File, offset: u64, len: u64) -> io::Result<()> {
     /// Also that of ext2 and ext3, which reserve nothing.
     const EXT4: rustix::fs::FsWord = 0xef53;
 
-    if offset >= len || fstatfs(file)?.f_type != EXT4 {
+    if offset >= len || retry_on_intr(|| fstatfs(file))?.f_type != EXT4 {
         return Ok(());
     }
-    match fallocate(file, FallocateFlags::ZERO_RANGE, offset, len - offset) {
+    match retry_on_intr(|| fallocate(file, FallocateFlags::ZERO_RANGE, offset, len - offset)) {
         Err(Errno::OPNOTSUPP) => Ok(()),
         result => Ok(result?),
     }

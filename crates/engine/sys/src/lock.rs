@@ -1,11 +1,13 @@
 //! A file that one process at a time holds, and that names its holder.
+//!
+//! An NFS server may take the lock away without telling its holder.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::FlockOperation;
 use thiserror::Error;
 
 /// A held lock. Dropping it, or dying in any way, frees it; the file stays.
@@ -121,6 +123,10 @@ impl Drop for LockFile {
 /// program it has the file open, too.
 fn unlock(file: &File) {
     let _ = flock(file, FlockOperation::Unlock);
+}
+
+fn flock(file: &File, operation: FlockOperation) -> rustix::io::Result<()> {
+    rustix::io::retry_on_intr(|| rustix::fs::flock(file, operation))
 }
 
 fn open(path: &Path) -> io::Result<File> {
