@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 use synod_keyspace::HistoryBudget;
 use synod_member::{Member, OpenError, Options};
+use synod_store::{SYNOD, Store};
 
-use crate::subject::put;
+use crate::subject::{put, value};
 
 /// Where the small disk is, within the namespace.
 const DISK: &str = "SYNOD_TEST_SMALL_DISK";
@@ -21,27 +22,36 @@ const PATIENCE: Duration = Duration::from_secs(45);
 
 /// Room for two snapshots of 4 MB and for the log from the newer one on; not for a third snapshot and the
 /// log from the older one on.
-const MOUNT: &str =
-    r#"mount -t tmpfs -o size=24m tmpfs "$SYNOD_TEST_SMALL_DISK" && exec "$0" "$@""#;
-
 #[test]
 fn a_member_outlives_snapshots_that_do_not_fit() {
+    on_disk(24 << 20, "a_member_outlives_snapshots_that_do_not_fit", write_and_restart);
+}
+
+/// Room for two segments of the usual size, and for little else.
+#[test]
+fn a_member_starts_on_150_mb_that_were_filled_and_emptied() {
+    on_disk(150_000_000, "a_member_starts_on_150_mb_that_were_filled_and_emptied", fill_and_empty);
+}
+
+/// Runs the test of this `name` once more, and there runs `work` on a disk of so many bytes.
+fn on_disk(bytes: u64, name: &str, work: impl AsyncFnOnce(&Path)) {
     if let Some(disk) = std::env::var_os(DISK) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        return runtime.block_on(write_and_restart(Path::new(&disk)));
+        return runtime.block_on(work(Path::new(&disk)));
     }
+    let mount = format!(r#"mount -t tmpfs -o size={bytes} tmpfs "${DISK}" && exec "$0" "$@""#);
     let directory = tempfile::tempdir().unwrap();
     let unshare = |program: &Path, arguments: &[&str]| {
         let mut command = Command::new("unshare");
-        command.args(["--mount", "--map-root-user", "sh", "-c", MOUNT]).arg(program);
+        command.args(["--mount", "--map-root-user", "sh", "-c", &mount]).arg(program);
         command.args(arguments).env(DISK, directory.path()).stdin(Stdio::null()).output()
     };
     if !unshare(Path::new("true"), &[]).is_ok_and(|probe| probe.status.success()) {
         eprintln!("skipped: no disk can be mounted here");
         return;
     }
-    let test = "small_disk::a_member_outlives_snapshots_that_do_not_fit";
-    let ran = unshare(&std::env::current_exe().unwrap(), &["--exact", test, "--nocapture"]);
+    let test = format!("small_disk::{name}");
+    let ran = unshare(&std::env::current_exe().unwrap(), &["--exact", &test, "--nocapture"]);
     let ran = ran.unwrap();
     let (out, error) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
     assert!(ran.status.success() && out.contains("1 passed"), "{out}{error}");
@@ -69,8 +79,7 @@ async fn write_and_restart(disk: &Path) {
         member.shutdown().await;
     }
     // And a start on a disk with room for nothing but a few notes.
-    let mut ballast = std::fs::File::create(disk.join("ballast")).unwrap();
-    while ballast.write_all(&[0; 4096]).is_ok() {}
+    let ballast = fill(disk);
     ballast.set_len(ballast.metadata().unwrap().len() - (64 << 10)).unwrap();
     let member = Member::open(options.clone()).expect("a start on a full disk");
     put(&member.store(), "key-000", "last").await.expect("the member works on");
@@ -83,4 +92,36 @@ async fn write_and_restart(disk: &Path) {
     let options = Options::new(disk.join("new"));
     let error = Member::open(options).expect_err("a log needs more than the whole disk");
     assert!(matches!(error, OpenError::Full { .. }), "{error}");
+}
+
+/// Takes all room that is left.
+fn fill(disk: &Path) -> std::fs::File {
+    let mut ballast = std::fs::File::create(disk.join("ballast")).unwrap();
+    while ballast.write_all(&[0; 4096]).is_ok() {}
+    ballast
+}
+
+/// More is written than the disk holds, to 3 MB of keys.
+async fn fill_and_empty(disk: &Path) {
+    let options = Options::new(disk.join("data"));
+    let body = "x".repeat(128 << 10);
+    for round in 0..3 {
+        let member = Member::open(options.clone()).expect("a start on a disk that was emptied");
+        let store = member.store();
+        if round > 0 {
+            assert_eq!(value(&store, "round").await, Some((round - 1).to_string()));
+        }
+        for n in 0..560 {
+            let revision =
+                put(&store, &format!("key-{}", n % 24), &body).await.expect("there is room");
+            if n % 8 == 0 {
+                store.compact(SYNOD, revision).await.expect("it is the newest revision");
+            }
+        }
+        put(&store, "round", &round.to_string()).await.expect("there is room");
+        drop(fill(disk));
+        member.shutdown().await;
+        std::fs::remove_file(disk.join("ballast")).unwrap();
+    }
+    Member::open(options).expect("a start on a disk that was emptied").shutdown().await;
 }
