@@ -41,7 +41,8 @@ pub(crate) async fn accept(
                 });
             }
             Client::Encrypted { socket, is_local, tls } => {
-                let agreed = Box::pin(tls.shake_hands(socket, is_local, tasks.clone()));
+                let agreed =
+                    Box::pin(tls.shake_hands(socket, is_local, counts.clone(), tasks.clone()));
                 tasks.spawn(kind, async move {
                     match agreed.await {
                         Ok(connection) => front.serve(connection).await,

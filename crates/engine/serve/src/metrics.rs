@@ -1,6 +1,7 @@
 //! What is counted of all connections.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -41,6 +42,8 @@ pub(crate) struct Counts {
     events: [AtomicU64; 5],
     /// Of a room that is full, and of a system that hands out no connections.
     warnings: Limit,
+    /// Of refused clients. They have a limit of their own, so that they cannot drown the others.
+    refusals: Limit,
 }
 
 impl Metrics {
@@ -57,8 +60,8 @@ impl Metrics {
         if let Some(known) = fronts.iter().find(|counts| counts.front == front) {
             return Arc::clone(known);
         }
-        let (events, warnings) = Default::default();
-        let counts = Arc::new(Counts { front, events, warnings });
+        let (events, warnings, refusals) = Default::default();
+        let counts = Arc::new(Counts { front, events, warnings, refusals });
         fronts.push(Arc::clone(&counts));
         counts
     }
@@ -73,6 +76,13 @@ impl Counts {
         if let Some(more) = self.warnings.pass(Instant::now()) {
             let error = error.map(tracing::field::display);
             tracing::warn!(front = self.front, error, more, "{what}");
+        }
+    }
+
+    pub(crate) fn warn_of_refusal(&self, client: Option<SocketAddr>, reason: &io::Error) {
+        if let Some(more) = self.refusals.pass(Instant::now()) {
+            let client = client.map(tracing::field::display);
+            tracing::warn!(front = self.front, client, %reason, more, "a TLS handshake failed");
         }
     }
 

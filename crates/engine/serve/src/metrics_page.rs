@@ -106,6 +106,14 @@ impl MetricsPage {
                 self.gauge(name, help, value);
             }
         }
+        if let Some(cpu) = synod_sys::usage::own_cpu() {
+            let help = "CPU time that it has used, in user and system mode.";
+            self.counter("process_cpu_seconds_total", help, cpu.as_secs_f64());
+        }
+        if let Some(start) = synod_sys::usage::own_start() {
+            let help = "When it started, in seconds since the Unix epoch.";
+            self.gauge("process_start_time_seconds", help, start.as_secs_f64());
+        }
     }
 
     fn line(&mut self, line: impl Display) {

@@ -7,9 +7,9 @@ use synod_task::Tasks;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::{self, ServerConfig};
 
-use crate::metrics::Event;
+use crate::metrics::{Counts, Event};
 use crate::{Connection, Io};
 
 /// How long a client may take to agree on keys.
@@ -36,15 +36,20 @@ impl Tls {
         self,
         socket: TcpStream,
         is_local: bool,
+        counts: Arc<Counts>,
         tasks: Tasks,
     ) -> Result<Connection, Option<Event>> {
         let acceptor = TlsAcceptor::from(self.0.borrow().clone());
+        let client = socket.peer_addr().ok();
         let shaken = tokio::select! {
             () = tasks.cancelled() => return Err(None),
             shaken = tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(socket)) => shaken,
         };
         let stream = shaken.map_err(|_| Some(Event::Silent))?.map_err(|error| {
-            tracing::debug!(%error, "a client was refused");
+            // A probe of the port only closes its connection, which is no error of TLS.
+            if matches!(error.get_ref(), Some(cause) if cause.is::<rustls::Error>()) {
+                counts.warn_of_refusal(client, &error);
+            }
             Some(Event::WithoutTls)
         })?;
         let agreed = stream.get_ref().1;

@@ -44,13 +44,31 @@ fn sum(parent: u32, children: &BTreeMap<u32, Vec<u32>>, stats: &BTreeMap<u32, St
         found.extend(below(&pid));
         next += 1;
     }
-    let per_second = rustix::param::clock_ticks_per_second().max(1);
     let page = u64::try_from(rustix::param::page_size()).unwrap_or_default();
     Usage {
-        cpu: Duration::from_micros(ticks.saturating_mul(1_000_000) / per_second),
+        cpu: duration(ticks),
         memory_bytes: pages * page,
         open_files: found.into_iter().map(open_files).sum(),
     }
+}
+
+/// The CPU time that this process has used, without its children's.
+#[must_use]
+pub fn own_cpu() -> Option<Duration> {
+    Some(duration(Stat::read(std::process::id())?.own_ticks))
+}
+
+/// When this process started, as the time since the Unix epoch.
+#[must_use]
+pub fn own_start() -> Option<Duration> {
+    let system = fs::read_to_string("/proc/stat").ok()?;
+    let boot = system.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
+    Some(Duration::from_secs(boot) + duration(Stat::read(std::process::id())?.start_ticks))
+}
+
+fn duration(ticks: u64) -> Duration {
+    let per_second = rustix::param::clock_ticks_per_second().max(1);
+    Duration::from_micros(ticks.saturating_mul(1_000_000) / per_second)
 }
 
 /// What `/proc/<pid>/stat` says of a process.
@@ -60,6 +78,8 @@ struct Stat {
     own_ticks: u64,
     /// The same of its children that have ended.
     ended_ticks: u64,
+    /// How long after the boot it started.
+    start_ticks: u64,
     resident_pages: u64,
 }
 
@@ -76,6 +96,7 @@ impl Stat {
             parent: u32::try_from(field(4)?).ok()?,
             own_ticks: field(14)? + field(15)?,
             ended_ticks: field(16)? + field(17)?,
+            start_ticks: field(22)?,
             resident_pages: field(24)?,
         })
     }

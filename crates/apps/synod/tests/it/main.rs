@@ -35,6 +35,7 @@ mod rebuilding;
 mod refusals;
 mod rehearsal;
 mod rehearse;
+mod resources;
 mod sagas;
 mod slow_link;
 mod strangers;
