@@ -5,6 +5,7 @@
 
 mod args;
 mod budgets;
+mod certificates;
 mod config;
 mod etcd;
 mod etcd_flags;
@@ -14,9 +15,11 @@ mod native_urls;
 mod party;
 mod probes;
 mod run;
+mod whereabouts;
 
 pub(crate) use args::ServerArgs;
 pub(crate) use identity::{credentials_file, keep_name, tls_of_member};
+pub(crate) use whereabouts::is_loopback;
 
 use std::io::Write;
 use std::process::ExitCode;

@@ -100,7 +100,7 @@ fn look(certificate: &Path, key: &Path) -> Looks {
     })
 }
 
-fn load(certificate: &Path, key: &Path) -> Result<CertifiedKey, Error> {
+pub(crate) fn load(certificate: &Path, key: &Path) -> Result<CertifiedKey, Error> {
     let read = |path: &Path| {
         std::fs::read(path).map_err(|source| Error::File { path: path.into(), source })
     };

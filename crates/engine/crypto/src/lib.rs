@@ -35,6 +35,7 @@ mod provider;
 mod signer;
 mod tls;
 mod trust;
+mod validity;
 
 pub use authority::ClusterCa;
 pub use credentials::{Credentials, MemberKey};
@@ -51,3 +52,4 @@ pub use tls::{
     Clients, OwnCertificate, client_config, member_client, member_server, server_config,
 };
 pub use trust::Trust;
+pub use validity::{authorities_end, chain_end};

@@ -3,6 +3,7 @@
 //! The store says it too. But after a power cut of all members, nobody knows which entries of the
 //! log are committed before a leader is elected, and for that they must reach each other.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,16 +13,56 @@ use synod_base::MemberId;
 use synod_sys::file::{Durability, replace};
 
 use crate::beginning::Addresses;
+use crate::url::is_same_place;
 
 const FILE_NAME: &str = "peers.json";
 
 #[derive(Clone, Debug)]
 pub(crate) struct AddressFile(PathBuf);
 
+pub(crate) type Peers = BTreeMap<MemberId, Peer>;
+
+/// What is noted of a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Peer {
+    /// Empty until the store has told it.
+    pub(crate) name: String,
+    pub(crate) peer_urls: Vec<String>,
+    /// Where the operator has said that it is no more. The store goes on naming these URLs until the member itself
+    /// has had a quorum to correct them.
+    pub(crate) former_urls: Vec<String>,
+}
+
+/// A [`Peer`] in the file.
 #[derive(Serialize, Deserialize)]
-struct Peer {
+struct Line {
     id: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    name: String,
     peer_urls: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    former_urls: Vec<String>,
+}
+
+impl Peer {
+    /// Takes the operator's word for where the member is.
+    pub(crate) fn move_to(&mut self, urls: Vec<String>) {
+        self.former_urls.append(&mut self.peer_urls);
+        self.former_urls.retain(|former| !urls.iter().any(|url| is_same_place(url, former)));
+        self.peer_urls = urls;
+    }
+
+    /// Takes the store's word, unless the operator has said that it is out of date.
+    pub(crate) fn follow(&mut self, name: &str, urls: &[String]) {
+        if !name.is_empty() {
+            name.clone_into(&mut self.name);
+        }
+        let is_former = |url: &String| self.former_urls.iter().any(|at| is_same_place(at, url));
+        if !urls.iter().any(is_former) {
+            self.peer_urls = urls.to_vec();
+            self.former_urls.clear();
+        }
+    }
 }
 
 impl AddressFile {
@@ -31,29 +72,47 @@ impl AddressFile {
 
     /// The addresses written last, if any.
     pub(crate) fn read(&self) -> io::Result<Option<Addresses>> {
+        Ok(self.read_peers()?.as_ref().map(addresses))
+    }
+
+    pub(crate) fn write(&self, addresses: &Addresses) -> io::Result<()> {
+        self.write_peers(&peers(addresses.iter().cloned()))
+    }
+
+    pub(crate) fn read_peers(&self) -> io::Result<Option<Peers>> {
         let text = match fs::read(&self.0) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        let peers: Vec<Peer> = serde_json::from_slice(&text)?;
-        let address = |peer: Peer| {
-            let id = u64::from_str_radix(&peer.id, 16);
-            let id = id.map_err(|_| io::Error::other(format!("{:?} is no member", peer.id)))?;
-            Ok((MemberId::new(id), peer.peer_urls))
+        let lines: Vec<Line> = serde_json::from_slice(&text)?;
+        let peer = |Line { id, name, peer_urls, former_urls }| {
+            let member = u64::from_str_radix(&id, 16);
+            let member = member.map_err(|_| io::Error::other(format!("{id:?} is no member")))?;
+            Ok((MemberId::new(member), Peer { name, peer_urls, former_urls }))
         };
-        peers.into_iter().map(address).collect::<io::Result<_>>().map(Some)
+        lines.into_iter().map(peer).collect::<io::Result<_>>().map(Some)
     }
 
-    pub(crate) fn write(&self, addresses: &Addresses) -> io::Result<()> {
-        let peer = |(id, urls): &(MemberId, Vec<String>)| Peer {
-            id: id.to_string(),
-            peer_urls: urls.clone(),
+    pub(crate) fn write_peers(&self, peers: &Peers) -> io::Result<()> {
+        let line = |(id, peer): (&MemberId, &Peer)| {
+            let Peer { name, peer_urls, former_urls } = peer.clone();
+            Line { id: id.to_string(), name, peer_urls, former_urls }
         };
-        let peers: Vec<Peer> = addresses.iter().map(peer).collect();
-        let text = serde_json::to_vec_pretty(&peers).expect("strings become JSON");
+        let lines: Vec<Line> = peers.iter().map(line).collect();
+        let text = serde_json::to_vec_pretty(&lines).expect("strings become JSON");
         replace(&self.0, &text, Durability::Durable)
     }
+}
+
+pub(crate) fn addresses(peers: &Peers) -> Addresses {
+    peers.iter().map(|(id, peer)| (*id, peer.peer_urls.clone())).collect()
+}
+
+/// Members of which only the addresses are known.
+pub(crate) fn peers(addresses: impl IntoIterator<Item = (MemberId, Vec<String>)>) -> Peers {
+    let peer = |(id, peer_urls)| (id, Peer { peer_urls, ..Peer::default() });
+    addresses.into_iter().map(peer).collect()
 }
 
 #[cfg(test)]

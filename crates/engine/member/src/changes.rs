@@ -17,7 +17,7 @@ use crate::leader::{Leader, change_error};
 use crate::mailbox::Message;
 use crate::roster::{self, Record, Roster};
 use crate::store::MemberStore;
-use crate::url::check_url;
+use crate::url::{check_url, is_same_place};
 use crate::view::View;
 
 /// How many members without a vote there may be. Each takes as much of the leader as a voter.
@@ -156,7 +156,7 @@ fn check_peer_urls(
     let members: BTreeSet<MemberId> = view.membership.members().collect();
     let others = roster.records.iter().filter(|(id, _)| Some(**id) != of && members.contains(id));
     let mut taken = others.flat_map(|(_, record)| &record.peer_urls);
-    match taken.find(|url| urls.contains(url)) {
+    match taken.find(|taken| urls.iter().any(|url| is_same_place(url, taken))) {
         Some(url) => Err(ChangeError::PeerUrlExists(url.clone())),
         None => Ok(()),
     }

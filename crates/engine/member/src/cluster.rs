@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use synod_base::{LogIndex, MemberId};
 use synod_store::{
-    BoxFuture, Bytes, ChangeError, Cluster, Consistency, Error, Measured, MemberInfo, MemberStatus,
-    NewMember, SnapshotStream, Watched,
+    BoxFuture, Bytes, ChangeError, Checked, Cluster, Consistency, Error, Measured, MemberInfo,
+    MemberStatus, NewMember, SnapshotStream, Watched,
 };
 use synod_task::TaskKind;
 use synod_wal::FileName;
@@ -96,20 +96,11 @@ impl MemberCluster {
 
 impl Cluster for MemberCluster {
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, Error>> {
-        Box::pin(async move {
-            let view = self.leader.view().await?;
-            Ok(MemberStatus {
-                cluster: self.desk.cluster,
-                id: view.status.id,
-                leader: view.status.leader,
-                term: view.status.term,
-                committed: view.status.commit,
-                applied: view.applied,
-                digest: view.digest,
-                is_learner: !view.membership.is_voter(view.status.id),
-                feature_level: view.feature_level,
-            })
-        })
+        Box::pin(self.desk.status())
+    }
+
+    fn checkup(&self) -> BoxFuture<'_, Result<Option<BTreeMap<MemberId, Checked>>, Error>> {
+        Box::pin(async move { self.desk.checkup().await.map(Some) })
     }
 
     fn measured(&self) -> Option<Measured> {

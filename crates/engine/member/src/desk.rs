@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use synod_base::ClusterId;
+use synod_base::{ClusterId, encode_to_vec};
 use synod_crypto::ClusterCa;
 use synod_net::Question;
-use tokio::sync::Mutex;
+use synod_store::{Error, MemberStatus};
+use tokio::sync::{Mutex, watch};
 
+use crate::checkup::Surroundings;
 use crate::doubt::Start;
 use crate::join;
 use crate::leader::Leader;
@@ -15,6 +17,8 @@ use crate::leader::Leader;
 pub(crate) mod topic {
     /// Something that only the leader can do.
     pub(crate) const LEADER: u16 = 1;
+    /// How the member that is asked stands.
+    pub(crate) const CHECKUP: u16 = 16;
     /// Becoming a member.
     pub(crate) const JOIN: u16 = 2;
 }
@@ -27,16 +31,41 @@ pub(crate) struct Desk {
     /// Whether members need certificates that name them.
     pub(crate) is_guarded: bool,
     /// Signs certificates, on the members that have it.
-    pub(crate) authority: Option<Arc<ClusterCa>>,
+    pub(crate) authority: watch::Sender<Option<Arc<ClusterCa>>>,
     pub(crate) start: Start,
+    pub(crate) surroundings: Arc<Surroundings>,
     /// Held while one is let in that shows a token.
     pub(crate) letting_in: Arc<Mutex<()>>,
 }
 
 impl Desk {
+    pub(crate) fn authority(&self) -> Option<Arc<ClusterCa>> {
+        self.authority.borrow().clone()
+    }
+
+    pub(crate) async fn status(&self) -> Result<MemberStatus, Error> {
+        let view = self.leader.view().await?;
+        Ok(MemberStatus {
+            cluster: self.cluster,
+            id: view.status.id,
+            leader: view.status.leader,
+            term: view.status.term,
+            committed: view.status.commit,
+            applied: view.applied,
+            digest: view.digest,
+            is_learner: !view.membership.is_voter(view.status.id),
+            feature_level: view.feature_level,
+        })
+    }
+
     /// A question that is dropped tells the asker that it has no answer here.
     pub(crate) async fn answer(&self, question: Question) {
         match (question.topic, question.from) {
+            (topic::CHECKUP, Some(_)) => {
+                if let Ok(vitals) = self.vitals().await {
+                    question.answer(&encode_to_vec(&vitals));
+                }
+            }
             (topic::LEADER, Some(_)) => {
                 let answer = self.leader.answer(&question.bytes).await;
                 question.answer(&answer);

@@ -22,7 +22,7 @@ use crate::desk::{Desk, topic};
 use crate::question::{Question, Reply};
 use crate::roster::Roster;
 use crate::store::MemberStore;
-use crate::url::split_url;
+use crate::url::{is_same_place, split_url};
 
 const VERSION: u8 = 1;
 
@@ -178,7 +178,7 @@ async fn let_in(desk: &Desk, asked: Asked) -> Result<Joined, No> {
     };
     let records = Roster::read(&store, Consistency::Linearizable).await?.records.into_iter();
     let addresses = records.filter(|(id, _)| *id != member).map(|(id, of)| (id, of.peer_urls));
-    let certificates = match (&desk.authority, asked.key) {
+    let certificates = match (desk.authority(), asked.key) {
         (Some(authority), Some(key)) if desk.is_guarded => {
             let hosts: Vec<String> = asked.peer_urls.iter().filter_map(|url| host(url)).collect();
             authority.issue(member, &key, &hosts).map_err(|error| error.to_string())?
@@ -213,7 +213,7 @@ impl Place {
 /// A place for one that shows a token. The token is used up only once there is the place: until then it is
 /// good for another try.
 async fn place_for_token(desk: &Desk, store: &MemberStore, asked: &Asked) -> Result<MemberId, No> {
-    let authority = desk.authority.as_ref();
+    let authority = desk.authority();
     authority.ok_or("this member can't sign certificates; ask the one that made the token")?;
     let token = asked.token.as_ref();
     let token = token.ok_or("a join token is needed: `synod member invite` makes one")?;
@@ -247,7 +247,8 @@ async fn place(desk: &Desk, store: &MemberStore, asked: &Asked) -> Result<Place,
     let membership = desk.leader.view().await?.membership;
     let members: Vec<MemberId> = membership.members().collect();
     let is_same = |urls: &[String]| {
-        urls.len() == peer_urls.len() && urls.iter().all(|url| peer_urls.contains(url))
+        let is_asked = |url: &String| peer_urls.iter().any(|asked| is_same_place(asked, url));
+        urls.len() == peer_urls.len() && urls.iter().all(is_asked)
     };
     let mut records = roster.records.into_iter().filter(|(id, _)| members.contains(id));
     match records.find(|(_, record)| is_same(&record.peer_urls)) {
@@ -278,9 +279,9 @@ async fn place(desk: &Desk, store: &MemberStore, asked: &Asked) -> Result<Place,
 /// Makes a token, notes it, and answers its text.
 pub(crate) async fn invite(desk: &Desk, valid_for: Duration) -> Result<String, ChangeError> {
     let what = "invitations here: the member that was started with --init makes them";
-    let authority = desk.authority.as_ref().ok_or(Error::Unsupported { what: what.into() })?;
+    let authority = desk.authority().ok_or(Error::Unsupported { what: what.into() })?;
     let create = |tokens: &mut JoinTokens| {
-        let token = tokens.create(authority, SystemTime::now(), valid_for);
+        let token = tokens.create(&authority, SystemTime::now(), valid_for);
         token.map(|token| token.to_string()).map_err(|error| error.to_string())
     };
     let store = MemberStore::new(desk.leader.clone());

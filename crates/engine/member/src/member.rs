@@ -13,12 +13,15 @@ use synod_meeting::Memory;
 use synod_net::{BindError, Notebook, Security, Transport};
 use synod_raft::Role;
 use synod_replica::{FlightRecorder, Identity, RecoveryReport, Replica};
+use synod_store::CertificateEnd;
 use synod_sys::lock::{self, LockFile};
 use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
+use tokio::sync::watch;
 
-use crate::addresses::AddressFile;
+use crate::addresses::{self, AddressFile};
 use crate::beginning::Beginning;
+use crate::checkup::Surroundings;
 use crate::clock::Clock;
 use crate::cluster::MemberCluster;
 use crate::core_thread::CoreThread;
@@ -175,6 +178,7 @@ impl Member {
         } = options;
         let in_directory = |source| OpenError::Directory { path: data_dir.clone(), source };
         let (lock, directory) = claim_directory(&data_dir, replica.segment_bytes)?;
+        let surroundings = Surroundings::new(&data_dir, replica.segment_bytes);
         let clock = Clock::new();
         let beginning = beginning.map_or_else(Beginning::alone, Ok).map_err(OpenError::System)?;
         let Beginning { fresh, addresses } = beginning;
@@ -230,8 +234,9 @@ impl Member {
             cluster: identity.cluster,
             leader: leader.clone(),
             is_guarded,
-            authority,
+            authority: watch::Sender::new(authority),
             start: Start { is_new: report.is_new, told },
+            surroundings,
             letting_in: Arc::default(),
         };
         let desk = desk.get_or_init(|| own_desk).clone();
@@ -284,6 +289,8 @@ impl Member {
     /// Tells the other members who this one is, as soon as there is a leader, and follows where
     /// they are. Needs a tokio runtime.
     pub fn announce(&self, announcement: Announcement) {
+        let file = AddressFile::new(&self.data_dir);
+        let noted = file.read_peers().ok().flatten();
         let presence = Presence {
             id: self.identity.member,
             announcement,
@@ -291,10 +298,37 @@ impl Member {
             store: self.store(),
             leader: self.leader.clone(),
             peers: self.transport.as_ref().map(Transport::handle),
-            file: AddressFile::new(&self.data_dir),
-            known: self.known.clone(),
+            file,
+            known: noted.unwrap_or_else(|| addresses::peers(self.known.clone())),
         };
         self.tasks.spawn(TaskKind::lasting("presence"), presence.run());
+    }
+
+    /// Where the others looked for this member when it last heard from them.
+    #[must_use]
+    pub fn known_at(&self) -> &[String] {
+        self.known.get(&self.identity.member).map_or(&[], Vec::as_slice)
+    }
+
+    /// Has each checkup name the certificates that `ends` tells of. It may block. Only the first call counts.
+    pub fn tell_certificates(
+        &self,
+        ends: impl Fn() -> Vec<CertificateEnd> + Send + Sync + 'static,
+    ) {
+        self.desk.surroundings.certificates.get_or_init(|| Box::new(ends));
+    }
+
+    /// Shows peers other certificates from the next connection on, and trusts other authorities.
+    ///
+    /// # Errors
+    /// When the certificate is not usable, or another member's. The old one stays then.
+    pub fn renew(&self, security: Security) -> Result<(), BindError> {
+        self.transport.as_ref().map_or(Ok(()), |transport| transport.handle().renew(security))
+    }
+
+    /// Signs the certificates of members that join here with `authority` from now on.
+    pub fn sign_with(&self, authority: ClusterCa) {
+        self.desk.authority.send_replace(Some(Arc::new(authority)));
     }
 
     /// What was found when the directory was opened.

@@ -1,6 +1,6 @@
 //! A member among others: it tells them who it is, and keeps track of where they are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use synod_layer::{Backoff, Follow};
 use synod_net::Handle;
 use synod_store::{ChangeError, Consistency, Error, SYNOD};
 
-use crate::addresses::AddressFile;
+use crate::addresses::{self, AddressFile, Peer, Peers};
 use crate::beginning::Addresses;
 use crate::changes::unchanged;
 use crate::leader::Leader;
@@ -47,7 +47,7 @@ pub(crate) struct Presence {
     pub(crate) peers: Option<Handle>,
     pub(crate) file: AddressFile,
     /// Where the others were last.
-    pub(crate) known: BTreeMap<MemberId, Vec<String>>,
+    pub(crate) known: Peers,
 }
 
 impl Presence {
@@ -104,8 +104,6 @@ impl Presence {
     /// are forgotten: they were removed, or belong to the cluster that this one was restored from.
     async fn note_addresses(&mut self, roster: &Roster) -> Result<(), Error> {
         let before = self.known.clone();
-        let records = roster.records.iter();
-        self.known.extend(records.map(|(id, record)| (*id, record.peer_urls.clone())));
         let is_awaited =
             |id: &MemberId| roster.records.get(id).is_some_and(|record| record.name.is_empty());
         let view = self.leader.view().await?;
@@ -113,8 +111,13 @@ impl Presence {
         let committed: Vec<MemberId> = view.committed_membership.members().collect();
         let removed = roster.removed.iter().filter(|id| !committed.contains(id));
         let removed: BTreeSet<MemberId> = removed.copied().collect();
+        for (id, record) in &roster.records {
+            self.known.entry(*id).or_default().follow(&record.name, &record.peer_urls);
+        }
         // Its own is for its next start, to see whether it runs there already.
-        self.known.insert(self.id, self.announcement.peer_urls.clone());
+        let (name, peer_urls) =
+            (self.announcement.name.clone(), self.announcement.peer_urls.clone());
+        self.known.insert(self.id, Peer { name, peer_urls, former_urls: Vec::new() });
         if !members.is_empty() {
             let is_known = |id: &MemberId| members.contains(id) || is_awaited(id);
             self.known.retain(|id, _| is_known(id) && !removed.contains(id));
@@ -123,10 +126,10 @@ impl Presence {
         if self.known == before {
             return Ok(());
         }
-        let addresses: Addresses = self.known.clone().into_iter().collect();
+        let addresses: Addresses = addresses::addresses(&self.known);
         self.peers.iter().for_each(|peers| reach(peers, &addresses));
         // The next change, or the next start, tries again.
-        if let Err(error) = self.file.write(&addresses) {
+        if let Err(error) = self.file.write_peers(&self.known) {
             tracing::warn!(%error, "the members' addresses could not be written down");
         }
         Ok(())

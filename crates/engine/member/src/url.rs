@@ -47,6 +47,13 @@ pub fn host_and_port(url: &str) -> Option<String> {
     Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
+/// Whether two peer URLs lead to the same host and port. Their schemes decide nothing: members speak TLS if they have
+/// certificates.
+#[must_use]
+pub fn is_same_place(one: &str, other: &str) -> bool {
+    host_and_port(one).is_some_and(|place| Some(place) == host_and_port(other))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,7 +10,6 @@ use synod_crypto::{MemberIdentity, proven_key};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, ClientConfig};
 
@@ -19,6 +18,7 @@ use crate::hello::{HELLO_BYTES_MAX, Hello, Refusal, Welcome, decode_answer};
 use crate::inbox::Inbox;
 use crate::keyring::{Keyring, WrongKey};
 use crate::outbox::Writer;
+use crate::renewable::Renewable;
 use crate::report::REPORTS;
 
 /// For shaking hands.
@@ -34,12 +34,12 @@ pub(crate) type Reader = Box<dyn AsyncRead + Send + Unpin>;
 #[derive(Clone)]
 pub(crate) enum Guard {
     /// By a certificate for the host.
-    Hosts(Arc<ClientConfig>),
+    Hosts(Renewable<ClientConfig>),
     /// By the key that is pinned for the member.
     Keys(Arc<Keyring>),
     LoopbackOnly,
     /// By a certificate that names the member.
-    Members(Arc<ClientConfig>),
+    Members(Renewable<ClientConfig>),
     Nothing,
 }
 
@@ -129,7 +129,7 @@ async fn greet(
             (Box::new(reader), Box::new(writer))
         }
         Guard::Hosts(config) => {
-            let stream = TlsConnector::from(config.clone()).connect(host(address)?, stream).await?;
+            let stream = config.connector().connect(host(address)?, stream).await?;
             let (reader, writer) = tokio::io::split(stream);
             (Box::new(reader), Box::new(writer))
         }
@@ -143,7 +143,7 @@ async fn greet(
             (Box::new(reader), Box::new(writer))
         }
         Guard::Members(config) => {
-            let stream = TlsConnector::from(config.clone()).connect(any_name(), stream).await?;
+            let stream = config.connector().connect(any_name(), stream).await?;
             let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             let shown = shown.and_then(|shown| MemberIdentity::of(shown).ok());
             if !is_expected(hello, shown) {

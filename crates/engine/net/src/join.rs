@@ -79,11 +79,11 @@ async fn ask(
     question: &[u8],
 ) -> Result<Option<Vec<u8>>, DialError> {
     let guard = match security {
-        JoinSecurity::Hosts(credentials) => Guard::Hosts(credentials.client()),
+        JoinSecurity::Hosts(credentials) => Guard::Hosts(credentials.client().into()),
         JoinSecurity::LoopbackOnly => Guard::LoopbackOnly,
         JoinSecurity::None => Guard::Nothing,
         JoinSecurity::Trust(trust) => {
-            Guard::Members(member_client(trust, None).map_err(std::io::Error::other)?)
+            Guard::Members(member_client(trust, None).map_err(std::io::Error::other)?.into())
         }
     };
     let hello = Hello { from: None, to: None, feature_level: 0 };

@@ -72,6 +72,7 @@ mod notes_file;
 mod options;
 mod outbox;
 mod peer;
+mod renewable;
 mod report;
 mod transport;
 

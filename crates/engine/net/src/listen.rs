@@ -15,7 +15,7 @@ use synod_task::Tasks;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 
 use crate::dial::{Reader, SILENCE_MAX};
 use crate::frame::{Frame, Kind};
@@ -27,6 +27,7 @@ use crate::keyring::{Keyring, Pin, WrongKey};
 use crate::lobby::{self, Lobby};
 use crate::notebook::Notebook;
 use crate::outbox::Writer;
+use crate::renewable::Renewable;
 use crate::report::{REPORTS, Reporter};
 
 /// Far more than a cluster has members. Others may knock, but not use up the descriptors.
@@ -53,11 +54,11 @@ const KEY_DEMAND: &str = "only members are admitted here, each by the key that i
 /// How to make sure of whoever connects.
 pub(crate) enum Door {
     /// By any certificate of the right authority.
-    Hosts(TlsAcceptor),
+    Hosts(Renewable<ServerConfig>),
     /// By the key that is pinned for the member.
     Keys(Arc<Keyring>, Lobby),
     /// By a certificate that names the member.
-    Members(TlsAcceptor),
+    Members(Renewable<ServerConfig>),
     Open,
 }
 
@@ -65,6 +66,14 @@ pub(crate) enum Door {
 pub(crate) type Newest = Arc<Mutex<HashMap<MemberId, oneshot::Sender<()>>>>;
 
 impl Door {
+    /// The configuration that checks certificates, if that is how this door works.
+    pub(crate) fn certificates(&self) -> Option<Renewable<ServerConfig>> {
+        match self {
+            Self::Hosts(tls) | Self::Members(tls) => Some(tls.clone()),
+            Self::Keys(..) | Self::Open => None,
+        }
+    }
+
     /// What whoever says `hello` in the clear lacks.
     fn demand(&self, hello: &Hello) -> &'static str {
         match (self, hello.from) {

@@ -15,6 +15,7 @@ use synod_meeting::Standing;
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_task::{TaskKind, Tasks};
 use tokio::runtime;
+use tokio_rustls::rustls::ServerConfig;
 
 use crate::dial::Guard;
 use crate::frame::{Frame, Kind};
@@ -25,6 +26,7 @@ use crate::keyring::Keyring;
 use crate::listen::{CONNECTIONS_MAX, Door, Entrance, Listen, Newest};
 use crate::lobby::Lobby;
 use crate::peer::{Peer, PeerStatus};
+use crate::renewable::Renewable;
 use crate::report::Reporter;
 use crate::{Options, Security, copy};
 
@@ -102,6 +104,8 @@ struct Shared {
     reporter: Option<Reporter>,
     newest: Newest,
     guard: Guard,
+    /// What the listener shows and trusts, where members have certificates.
+    shown: Option<Renewable<ServerConfig>>,
     runtime: runtime::Handle,
     tasks: Tasks,
     peers: RwLock<BTreeMap<MemberId, Connected>>,
@@ -130,6 +134,7 @@ impl Transport {
     pub fn bind(options: Options, handler: impl Handler) -> Result<Self, BindError> {
         let address = options.listen;
         let (door, guard) = secure(&options)?;
+        let shown = door.certificates();
         let failed = |source| BindError::Listen { address, source };
         let member = options.identity.member;
         let trusts_peers = !matches!(guard, Guard::Keys(_));
@@ -181,6 +186,7 @@ impl Transport {
             reporter,
             newest,
             guard,
+            shown,
             runtime,
             tasks,
             peers,
@@ -258,11 +264,12 @@ fn secure(options: &Options) -> Result<(Door, Guard), BindError> {
             let server = member_server(credentials).map_err(BindError::Certificate)?;
             let trust = Trust::Authority(credentials.authority_certificate().clone());
             let client = member_client(trust, Some(credentials)).map_err(BindError::Certificate)?;
-            Ok((Door::Members(server.into()), Guard::Members(client)))
+            Ok((Door::Members(server.into()), Guard::Members(client.into())))
         }
-        Security::Hosts(credentials) => {
-            Ok((Door::Hosts(credentials.server().into()), Guard::Hosts(credentials.client())))
-        }
+        Security::Hosts(credentials) => Ok((
+            Door::Hosts(credentials.server().into()),
+            Guard::Hosts(credentials.client().into()),
+        )),
         Security::Keys { key, pins } => {
             let keyring = Arc::new(Keyring::new(key, pins));
             Ok((Door::Keys(keyring.clone(), Lobby::default()), Guard::Keys(keyring)))
@@ -290,6 +297,23 @@ impl Handle {
             new.insert(member, kept.unwrap_or_else(|| shared.connect(member, addresses)));
         }
         *old = new;
+    }
+
+    /// Shows and trusts other certificates from the next handshake on. Open connections go on. Security of another
+    /// kind than the transport's changes nothing.
+    ///
+    /// # Errors
+    /// When the certificate is not usable, or another member's. The old one stays then.
+    pub fn renew(&self, security: Security) -> Result<(), BindError> {
+        let (door, guard) = secure(&Options { security, ..self.0.options.clone() })?;
+        if let (Guard::Hosts(old), Guard::Hosts(new)) | (Guard::Members(old), Guard::Members(new)) =
+            (&self.0.guard, &guard)
+            && let (Some(shown), Some(renewed)) = (&self.0.shown, door.certificates())
+        {
+            old.replace(new);
+            shown.replace(&renewed);
+        }
+        Ok(())
     }
 
     /// Replaces all pins of [`Security::Keys`]; under any other security it does nothing.

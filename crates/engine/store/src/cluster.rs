@@ -3,13 +3,14 @@
 //! A port of its own, beside [`Store`](crate::Store): layers never need it, operators and fronts
 //! that show the cluster do.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use synod_base::{ClusterId, Digest, LogIndex, MemberId, Term};
 use thiserror::Error as ThisError;
 use tokio::sync::mpsc;
 
-use crate::{BoxFuture, Bytes, Consistency, Error, Measured, Party, Watched};
+use crate::{BoxFuture, Bytes, Checked, Consistency, Error, Measured, Party, Watched};
 
 /// The members behind a store, spoken to through one of them. Changes may be asked of any: the
 /// leader makes them.
@@ -33,6 +34,12 @@ pub trait Cluster: Send + Sync + 'static {
     /// The watches that are open on the member that was asked; `None` where only it can tell.
     fn watched(&self) -> Option<Vec<Watched>> {
         None
+    }
+
+    /// Has the member ask all members how they stand, which needs no quorum; `None` where the member is remote,
+    /// and under PBFT.
+    fn checkup(&self) -> BoxFuture<'_, Result<Option<BTreeMap<MemberId, Checked>>, Error>> {
+        Box::pin(async { Ok(None) })
     }
 
     /// Everyone who belongs to the cluster, by id.

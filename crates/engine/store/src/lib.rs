@@ -4,6 +4,7 @@
 //! compares and writes atomically; watches are ordered and complete; leases end; `Compacted` may
 //! come at any time. [`Capabilities`] declares the rest.
 
+mod checkup;
 mod cluster;
 mod codec;
 pub mod conformance;
@@ -15,6 +16,7 @@ mod sync;
 pub mod testing;
 mod together;
 
+pub use checkup::{CertificateEnd, Checked, DiskSpace, Vitals};
 pub use cluster::{ChangeError, Cluster, MemberInfo, MemberStatus, NewMember, SnapshotStream};
 pub use error::Error;
 pub use measured::{Durations, Measured, PeerTraffic, SlowWrite, Watched};

@@ -30,7 +30,7 @@ use crate::json::Json;
 use crate::problem::{Kind, Problem};
 use crate::revision::Shown;
 use crate::routes::routes;
-use crate::watchers;
+use crate::{checkup, watchers};
 
 /// How long a join token is good: long enough to start a machine.
 const INVITED_FOR: Duration = Duration::from_secs(3600);
@@ -253,6 +253,8 @@ routes! {
     "cluster" {
         /// Show the status of the member that answers
         show_status: get "/v1/status" => status;
+        /// Ask all members how they stand
+        show_checkup: get "/v1/checkup" => checkup::show;
         /// List the members
         list_members: get "/v1/members" => list;
         /// Add a member

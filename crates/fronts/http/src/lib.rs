@@ -16,6 +16,7 @@
 mod api;
 mod app_body;
 mod apps;
+mod checkup;
 mod cluster;
 mod events;
 mod extract;
@@ -44,6 +45,7 @@ mod usage;
 mod watchers;
 
 pub use api::{Api, CONNECTIONS_MAX, Parts};
+pub use checkup::{CertificateEnd, CheckedMember, Checkup, DiskSpace, Vitals};
 pub use cluster::{ClusterApi, Member, SlowWrite, Status};
 pub use events::ForPrograms;
 pub use front::Front;

@@ -1,11 +1,13 @@
 //! `synod doctor`: is the cluster, or a data directory, well?
 //!
-//! A running member is asked for the others, and each of them how it stands. A data directory whose
+//! A running member asks the others how they stand. A data directory whose
 //! member is down is read as a start would read it, and left as it is.
 
 mod cluster;
 mod disk;
 mod pbft;
+mod survey;
+mod upkeep;
 
 use std::env;
 use std::path::PathBuf;
@@ -22,7 +24,8 @@ use crate::view::{Cell, Table};
 
 /// Check the health of a cluster or a data directory.
 ///
-/// Without DIR, checks the cluster's quorum, versions, clocks, states and hosts. With DIR, checks
+/// Without DIR, checks the cluster's quorum, versions, clocks, states, hosts, addresses, disks,
+/// certificates and authority. The member that you name asks the others. With DIR, checks
 /// that directory and its disk. With --roster, checks a PBFT store, and whether its members share a
 /// host, an operator or a key. Exits with 1 if a check is `bad`.
 #[derive(Debug, Args)]

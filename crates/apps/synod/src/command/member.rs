@@ -1,5 +1,7 @@
 //! `synod member …`: who belongs to the cluster.
 
+mod readdress;
+
 use std::time::Duration;
 
 use anyhow::Result;
@@ -73,6 +75,15 @@ enum MemberVerb {
         #[arg(value_name = "PEER_URL", required = true)]
         peer_urls: Vec<String>,
     },
+    /// Give members new peer URLs when so many have moved that there is no quorum
+    ///
+    /// Stop all members. Run this command with the same arguments on the --data-dir of each, then
+    /// start each with its new --listen-peer. While there is a quorum, use `synod member update`.
+    Readdress {
+        /// A member's name, id or former URL, and its new URL, such as n1=http://10.0.1.1:2380
+        #[arg(value_name = "NAME=URL", required = true)]
+        moves: Vec<String>,
+    },
     /// Transfer leadership to another voter
     Transfer {
         /// The name or id of the new leader [default: the most up-to-date voter]
@@ -86,6 +97,9 @@ struct Listing {
 }
 
 pub(crate) async fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
+    if let MemberVerb::Readdress { moves } = &args.verb {
+        return readdress::run(session, moves, args.output);
+    }
     let client = args.asked.client(session)?;
     let status: Status = client.get("/v1/status").await?;
     if status.is_pbft() {
@@ -111,6 +125,7 @@ pub(crate) async fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
             let text = format!("good for {} s and one member", made["seconds"]);
             Done { value: made, text }
         }
+        MemberVerb::Readdress { .. } => unreachable!("it asks no member"),
         MemberVerb::Remove { member } => {
             let id = find(&client, member).await?;
             let _: Value =
@@ -163,7 +178,7 @@ fn point_to_roster(session: &Session, verb: &MemberVerb) -> Result<(), Failure> 
         MemberVerb::Remove { .. } => {
             "A quorum of operators removes a member with `synod roster remove-member`"
         }
-        MemberVerb::Update { .. } => {
+        MemberVerb::Readdress { .. } | MemberVerb::Update { .. } => {
             "A quorum of operators moves a member with `synod roster set-address`"
         }
         MemberVerb::Transfer { .. } => {

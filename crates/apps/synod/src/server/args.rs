@@ -24,6 +24,9 @@ use crate::outcome::Failure;
 /// from `synod member invite`. Beyond loopback, a listener must require certificates unless you
 /// pass --insecure-listen.
 ///
+/// On SIGHUP the member reads its certificates, keys and CAs again, and logs what it reloaded. If a
+/// file cannot be used, the old ones stay in force.
+///
 /// With --consensus pbft, the members need not trust each other. Give each the same --roster and its
 /// own --signing-key; the roster says where it listens.
 #[derive(Clone, Debug, Args)]

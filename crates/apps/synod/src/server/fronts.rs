@@ -36,16 +36,23 @@ pub(crate) struct Fronts {
     names: Arc<[String]>,
     metrics: Metrics,
     clients: Room,
-    /// How clients are shown in, and how that changes when they are served.
-    tls: Option<(Tls, Arc<ServerConfig>)>,
+    tls: Option<ClientTls>,
+}
+
+/// How clients are shown in.
+struct ClientTls {
+    files: config::Tls,
+    listeners: Tls,
+    /// What the files held when they were last read whole.
+    read: watch::Sender<Arc<ServerConfig>>,
 }
 
 impl Fronts {
     /// Binds every address, reads the certificates, and answers probes below `tasks`. Clients may have as
     /// many connections as this process may open files, less those that it needs itself.
     pub(crate) async fn open(config: &Config, files_max: u64, tasks: &Tasks) -> Result<Self> {
-        let tls = config.client_tls.as_ref().map(tls).transpose()?;
-        let shown = tls.as_ref().map(|(tls, _)| tls);
+        let tls = config.client_tls.clone().map(ClientTls::open).transpose()?;
+        let shown = tls.as_ref().map(|tls| &tls.listeners);
         let (stage, stages) = watch::channel(Stage::default());
         let port =
             |is_for_clients| Port { is_for_clients, stage: stages.clone(), tasks: tasks.clone() };
@@ -82,11 +89,21 @@ impl Fronts {
 
     /// Serves clients.
     pub(crate) fn serve(&self, etcd: Front, api: &ClusterApi, native: synod_native::Front) {
-        if let Some((tls, config)) = &self.tls {
-            tls.replace(Arc::clone(config));
+        if let Some(tls) = &self.tls {
+            tls.listeners.replace(Arc::clone(&tls.read.borrow()));
         }
         let etcd = etcd.beside(api.service(&self.names));
         self.stage.send_replace(Stage::Serving(Arc::new(Serving { etcd, native })));
+    }
+
+    /// Reads the certificates for clients again. They count from the next handshake on.
+    pub(crate) fn reload(&self) -> Result<()> {
+        let Some(tls) = &self.tls else { return Ok(()) };
+        let config = read_tls(&tls.files)?;
+        let is_serving = self.stage.borrow().is_serving();
+        tls.listeners.replace(if is_serving { Arc::clone(&config) } else { early(&config) });
+        tls.read.send_replace(config);
+        Ok(())
     }
 
     /// What the etcd front has to know of the others.
@@ -121,18 +138,28 @@ pub(super) async fn bind(listens: &[Listen], tls: Option<&Tls>) -> Result<Vec<Li
     Ok(bound)
 }
 
-/// As long as only probes are answered, HTTP/1.1 is preferred: then clients of gRPC, which have no choice,
-/// are told apart. The second configuration prefers HTTP/2.
-fn tls(files: &config::Tls) -> Result<(Tls, Arc<ServerConfig>)> {
+impl ClientTls {
+    fn open(files: config::Tls) -> Result<Self> {
+        let config = read_tls(&files)?;
+        Ok(Self { files, listeners: Tls::new(early(&config)), read: watch::Sender::new(config) })
+    }
+}
+
+fn read_tls(files: &config::Tls) -> Result<Arc<ServerConfig>> {
     let read =
         |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
     let authorities = files.client_ca.as_deref().map(read).transpose()?;
     let clients = authorities.as_deref().map_or(Clients::Any, Clients::Of);
     let protocols = ["h2", "http/1.1"];
-    let config = synod_crypto::server_config(&files.certificate, &files.key, clients, &protocols)?;
-    let mut early = ServerConfig::clone(&config);
+    Ok(synod_crypto::server_config(&files.certificate, &files.key, clients, &protocols)?)
+}
+
+/// As long as only probes are answered, HTTP/1.1 is preferred: then clients of gRPC, which have no choice,
+/// are told apart.
+fn early(config: &ServerConfig) -> Arc<ServerConfig> {
+    let mut early = config.clone();
     early.alpn_protocols.reverse();
-    Ok((Tls::new(Arc::new(early)), config))
+    Arc::new(early)
 }
 
 #[cfg(test)]

@@ -42,6 +42,13 @@ pub(crate) async fn find(
         tracing::info!(
             "the data directory says which member this is; --initial-cluster and --join are not looked at"
         );
+        if config.makes_authority && !credentials_file(data_dir).exists() {
+            tracing::warn!(
+                "--init has no effect: it makes certificates only for an empty data directory, and this \
+                 one has data and no certificate. To have certificates, restore the backup with `synod \
+                 snapshot restore --authority FILE`, or pass --peer-cert, --peer-key and --peer-ca"
+            );
+        }
         return Ok((None, network(config, data_dir)?));
     }
     let beginning = match &config.start {
@@ -73,7 +80,7 @@ pub(crate) fn keep_name(data_dir: &DataDir, name: &str) -> Result<()> {
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn authority_file(data_dir: &DataDir) -> PathBuf {
+pub(super) fn authority_file(data_dir: &DataDir) -> PathBuf {
     data_dir.path().join("authority.pem")
 }
 

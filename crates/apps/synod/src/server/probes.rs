@@ -58,7 +58,7 @@ pub(crate) struct Serving {
 }
 
 impl Stage {
-    fn is_serving(&self) -> bool {
+    pub(super) fn is_serving(&self) -> bool {
         matches!(self, Self::Serving(_))
     }
 }
@@ -166,7 +166,7 @@ impl Port {
             return boxed(no_leader());
         }
         let asks_for_outlook = request.method() == Method::GET
-            && matches!(request.uri().path(), "/v1/status" | "/v1/members");
+            && matches!(request.uri().path(), "/v1/checkup" | "/v1/members" | "/v1/status");
         let is_due = |stage: &Stage| match stage {
             Stage::Opening => false,
             Stage::Waiting(..) => asks_for_outlook,

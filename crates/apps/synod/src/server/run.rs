@@ -12,14 +12,16 @@ use synod_etcd::Front;
 use synod_http::ClusterApi;
 use synod_member::party::PartyMember;
 use synod_member::{Announcement, Member};
+use synod_net::Security;
 use synod_store::{Cluster, Consistency, Error, MemberInfo, Store};
 use synod_task::{TaskKind, Tasks};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::budgets;
+use super::certificates::Certificates;
 use super::config::{Config, Limits};
 use super::fronts::Fronts;
-use super::identity;
 use super::party::{Party, read_key};
+use super::{budgets, identity, whereabouts};
 use crate::daemon::{log_to_stderr, start_failure};
 use crate::data_dir::DataDir;
 use crate::follow::Interrupts;
@@ -76,6 +78,13 @@ impl Running {
         }
     }
 
+    fn raft(&self) -> Option<&Member> {
+        match self {
+            Self::Pbft(_) => None,
+            Self::Raft(member) => Some(member),
+        }
+    }
+
     async fn stopped(&self) -> String {
         match self {
             Self::Pbft(member) => member.stopped().await,
@@ -99,6 +108,8 @@ async fn serve(
 ) -> Result<Exit> {
     let signing_key = config.signing_key.as_deref().map(read_key).transpose()?;
     let mut interrupts = Interrupts::new()?;
+    // A hangup that comes during the start is acted on after it.
+    let hangups = signal(SignalKind::hangup()).context("signals cannot be listened for")?;
     let tasks = Tasks::new();
     let clients = tasks.child();
     // Before anything is written: a port that is taken should cost nothing.
@@ -117,9 +128,15 @@ async fn serve(
         () = interrupts.next() => return Ok(Exit::Interrupted),
         member = opened => member?,
     };
+    let certificates = Certificates::new(config, data_dir);
+    if let Some(member) = member.raft() {
+        let certificates = certificates.clone();
+        member.tell_certificates(move || certificates.ends());
+    }
     let ended = tokio::select! {
         biased;
         () = interrupts.next() => Ok(()),
+        never = reload(hangups, &certificates, &fronts, member.raft()) => match never {},
         reason = member.stopped() => {
             let code = if reason.contains("[SYN-") { "" } else { " [SYN-0009]" };
             let message = format!("the store has stopped: {reason}{code}");
@@ -145,8 +162,27 @@ async fn serve(
     ended.map(|()| Exit::Done)
 }
 
+/// Reads the certificates again at each SIGHUP.
+async fn reload(
+    mut hangups: Signal,
+    certificates: &Certificates,
+    fronts: &Fronts,
+    member: Option<&Member>,
+) -> Infallible {
+    while hangups.recv().await.is_some() {
+        certificates.reload(fronts, member);
+    }
+    pending().await
+}
+
 async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Member> {
     let (beginning, network) = identity::find(config, data_dir).await?;
+    let peer_urls = match network.as_ref().map(|network| &network.security) {
+        Some(Security::Certificates(_) | Security::Hosts(_)) => {
+            whereabouts::with_tls(&config.advertise_peer)
+        }
+        _ => config.advertise_peer.clone(),
+    };
     let mut options = synod_member::Options::new(data_dir.store());
     options.beginning = beginning;
     options.network = network;
@@ -162,9 +198,10 @@ async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Memb
         // A full disk ends no member that could work.
         tracing::warn!("{error:#}");
     }
+    whereabouts::warn_of_hidden_clients(config);
     member.announce(Announcement {
         name: config.name.clone(),
-        peer_urls: config.advertise_peer.clone(),
+        peer_urls,
         client_urls: config.advertise_client.clone(),
         native_urls: super::native_urls::of(config),
     });
@@ -189,9 +226,7 @@ async fn serve_clients(
         match Front::new(Arc::clone(&store), Arc::clone(&cluster), options, tasks).await {
             Ok(front) => break front,
             Err(Error::Busy | Error::Unknown { .. }) => {
-                let missing = missing(&*cluster).await.join(", ");
-                tracing::info!(missing, "waiting for a quorum");
-                systemd::status(&format!("waiting for a quorum; missing: {missing}"));
+                tell_why_waiting(config, member, &*cluster).await;
                 tokio::time::sleep(AGAIN).await;
             }
             // A PBFT member whose key the roster does not list, or not yet. It has said so.
@@ -212,6 +247,22 @@ async fn serve_clients(
     tracing::info!(name = config.name, "ready to serve client requests");
     systemd::ready("serving clients");
     pending().await
+}
+
+/// A member that has moved reaches all others and misses nobody, but their answers do not reach it.
+async fn tell_why_waiting(config: &Config, member: &Running, cluster: &dyn Cluster) {
+    let missing = missing(cluster).await.join(", ");
+    match member.raft().and_then(|member| whereabouts::moved(config, member.known_at())) {
+        Some(moved) => {
+            let missing = Some(missing).filter(|missing| !missing.is_empty());
+            tracing::warn!(missing, "waiting for a quorum: {moved}");
+            systemd::status(&format!("waiting for a quorum: {moved}"));
+        }
+        None => {
+            tracing::info!(missing, "waiting for a quorum");
+            systemd::status(&format!("waiting for a quorum; missing: {missing}"));
+        }
+    }
 }
 
 /// The members that there is no connection to, as people know them.

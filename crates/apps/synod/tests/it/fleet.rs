@@ -154,6 +154,10 @@ impl Fleet {
         Ran(command.output().expect("the binary runs"))
     }
 
+    pub(crate) fn pid(&self, name: &str) -> u32 {
+        self.members[name].id()
+    }
+
     pub(crate) fn names(&self) -> Vec<String> {
         self.members.keys().cloned().collect()
     }

@@ -198,6 +198,8 @@ async fn a_clone_is_named_and_refused() {
     expect_told(&fleet, "n6", &format!("the store has stopped: member {second} runs twice"));
     expect_told(&fleet, "n1", "a member runs twice");
     assert_eq!(fleet.status("n1").expect("it answers")["twice"], serde_json::json!([second]));
+    let doctor = fleet.synod("n1", &["doctor"]).stdout();
+    assert!(doctor.contains("is there twice"), "{doctor}");
     fleet.kill("n6");
     // The quorum needs n2.
     fleet.start("n3", &[]);

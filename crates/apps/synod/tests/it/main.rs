@@ -27,6 +27,7 @@ mod lifecycle;
 mod listeners;
 mod migrate;
 mod misbehaving;
+mod operating;
 mod output;
 mod overruled;
 mod pbft;

@@ -141,6 +141,7 @@ async fn telemetry(tour: &mut Tour<'_>) {
 async fn cluster(tour: &mut Tour<'_>) {
     let own = tour.call("GET /status", 200).await["id"].take();
     tour.call("GET /watchers", 200).await;
+    tour.call("GET /checkup", 200).await;
     tour.call("GET /snapshot", 200).await;
     tour.send("POST /leader", json!({ "to": own }), 200).await;
     tour.call("POST /invitations", 422).await;

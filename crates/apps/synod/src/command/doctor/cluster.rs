@@ -1,49 +1,22 @@
 //! Checks of a running cluster, through one of its members.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
-use futures_util::future::join_all;
-use serde::Deserialize;
-use synod_http::{Member, Status};
 use synod_member::split_url;
 
-use super::Finding;
-use crate::client::Client;
+use super::survey::{self, Heard, Surveyed, answers};
+use super::{Finding, upkeep};
 use crate::command::Session;
 use crate::command::endpoint::EndpointArgs;
-use crate::outcome::{Exit, Failure, exit_of};
+use crate::outcome::{Exit, Failure};
 
 /// Clocks of members should differ by less: log lines are compared by them, and certificates looked
 /// at. The protocol itself needs no clock.
-const CLOCK_OFFSET_MAX_MS: i64 = 500;
+const CLOCK_OFFSET_MAX_MS: u64 = 500;
 
-/// How long a member may take to say how it stands, which it knows by itself.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
-
-#[derive(Deserialize)]
-struct Listing {
-    members: Vec<Member>,
-}
-
-/// A member that answered.
-#[derive(Clone)]
-struct Answer {
-    name: String,
-    status: Status,
-    /// Its clock against this machine's, in milliseconds.
-    clock_offset_ms: i64,
-}
-
-/// What became of the members that did not answer.
-#[derive(Default)]
-struct Others {
-    /// Their names, and why the first of them would not answer.
-    closed: Vec<String>,
-    reason: Option<String>,
-    silent: Vec<String>,
-}
+/// A member that is so many entries behind does not just lag by a moment.
+const BEHIND_MAX: u64 = 10_000;
 
 /// Looks at the cluster of the member that `asked` names.
 pub(super) async fn check(session: &Session, asked: &EndpointArgs) -> Result<Vec<Finding>> {
@@ -51,34 +24,15 @@ pub(super) async fn check(session: &Session, asked: &EndpointArgs) -> Result<Vec
         return Err(runs_pbft().into());
     }
     let client = asked.client(session)?;
-    // What this member knows, since there may be no quorum to ask.
-    let listing: Listing = client.get("/v1/members?local=true").await?;
-    let first = ask(&client, "the member asked").await?;
+    let first = survey::ask(&client).await?;
     if first.status.is_pbft() {
         return Err(runs_pbft().into());
     }
-    let (mut answers, mut others) = (Vec::new(), Others::default());
-    let at = |url: &str| asked.client_at(url, session);
-    let each = join_all(listing.members.iter().map(|member| ask_any(member, &first, at))).await;
-    for (member, answer) in listing.members.iter().zip(each) {
-        match answer {
-            Ok(answer) => answers.push(answer),
-            Err(None) => others.silent.push(member.called().to_owned()),
-            Err(Some(reason)) => {
-                others.closed.push(member.called().to_owned());
-                others.reason.get_or_insert(reason);
-            }
-        }
-    }
-    Ok(vec![
-        quorum(&listing.members, &answers, &others),
-        leader(&listing.members, &answers),
-        versions(&answers),
-        clocks(&answers),
-        states(&answers),
-        size(&listing.members),
-        hosts(&listing.members),
-    ])
+    let all = survey::survey(session, asked, &client, &first).await?;
+    let checks = [quorum, leader, versions, clocks, states, size, hosts];
+    let mut findings: Vec<Finding> = checks.iter().map(|check| check(&all)).collect();
+    findings.extend(upkeep::check(&all));
+    Ok(findings)
 }
 
 fn runs_pbft() -> Failure {
@@ -87,117 +41,124 @@ fn runs_pbft() -> Failure {
     Failure::new(Exit::Usage, message)
 }
 
-/// Asks a member wherever its clients connect, unless it was the first to answer. One that is there and
-/// would not answer has said why.
-async fn ask_any(
-    member: &Member,
-    first: &Answer,
-    at: impl Fn(&str) -> Result<Client>,
-) -> Result<Answer, Option<String>> {
-    let name = member.called();
-    if member.id == first.status.id {
-        return Ok(Answer { name: name.to_owned(), ..first.clone() });
-    }
-    let mut refused = None;
-    let is_connected = |missing: &Vec<String>| !missing.contains(&member.id);
-    if member.client_urls.is_empty() && first.status.missing.as_ref().is_some_and(is_connected) {
-        refused = Some("where clients reach it is known once there was a quorum".to_owned());
-    }
-    for url in &member.client_urls {
-        let answer = async { ask(&at(url)?, name).await };
-        match tokio::time::timeout(ANSWER_MAX, answer).await {
-            Ok(Ok(answer)) => return Ok(answer),
-            Ok(Err(error)) if exit_of(&error) == Exit::Denied => refused = Some(error.to_string()),
-            Ok(Err(_)) | Err(_) => {}
-        }
-    }
-    Err(refused)
+/// The names of the members of which such was heard.
+fn named(all: &[Surveyed], is_such: impl Fn(&Heard) -> bool) -> Vec<&str> {
+    all.iter().filter(|one| is_such(&one.heard)).map(Surveyed::name).collect()
 }
 
-/// The clock is compared with the middle of the time that the answer took.
-async fn ask(client: &Client, name: &str) -> Result<Answer> {
-    let before = now_ms();
-    let status: Status = client.get("/v1/status").await?;
-    let middle = i64::midpoint(before, now_ms());
-    let clock_offset_ms = i64::try_from(status.clock_ms).unwrap_or(i64::MAX) - middle;
-    Ok(Answer { name: name.to_owned(), status, clock_offset_ms })
-}
-
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+fn voters(all: &[Surveyed]) -> impl Iterator<Item = &Surveyed> {
+    all.iter().filter(|one| !one.member.is_learner)
 }
 
 /// A member that does not let this command in is there all the same.
-fn quorum(members: &[Member], answers: &[Answer], others: &Others) -> Finding {
-    let voters: Vec<&Member> = members.iter().filter(|member| !member.is_learner).collect();
-    let answers = |voter: &&&Member| answers.iter().any(|answer| answer.status.id == voter.id);
-    let is_closed = |voter: &&&Member| others.closed.iter().any(|name| name == voter.called());
-    let (up, closed) =
-        (voters.iter().filter(answers).count(), voters.iter().filter(is_closed).count());
-    let needed = voters.len() / 2 + 1;
-    let mut told = format!("{up} of {} voters answer, {needed} are needed", voters.len());
-    if !others.silent.is_empty() {
-        told += &format!("; no answer from {}", others.silent.join(", "));
-    }
-    if let Some(reason) = &others.reason {
-        told += &format!("; {} would not answer this command: {reason}", others.closed.join(", "));
-    }
-    match up + closed >= needed {
-        true if others.silent.is_empty() && others.closed.is_empty() => {
-            Finding::good("quorum", told)
+fn quorum(all: &[Surveyed]) -> Finding {
+    let count = |is_such: fn(&Heard) -> bool| voters(all).filter(|one| is_such(&one.heard)).count();
+    let up = count(|heard| matches!(heard, Heard::Answer(_) | Heard::Connected));
+    let (voters, closed) = (count(|_| true), count(|heard| matches!(heard, Heard::Closed(_))));
+    let needed = voters / 2 + 1;
+    let mut told = format!("{up} of {voters} voters answer, {needed} are needed");
+    let has_quorum = up + closed >= needed;
+    let mut is_whole = true;
+    for one in all {
+        if let Heard::Closed(reason) = &one.heard {
+            told += &format!("; this command cannot ask {}: {reason}", one.name());
+            is_whole = false;
         }
-        true => Finding::warning("quorum", told),
-        false => Finding::bad("quorum", told),
+    }
+    if !is_whole {
+        told += ". Ask a member instead, with `synod doctor --endpoint URL`";
+    }
+    if let Some(silent) = all.iter().find(|one| matches!(one.heard, Heard::Nothing)) {
+        let names = named(all, |heard| matches!(heard, Heard::Nothing)).join(", ");
+        told += &format!("; no answer from {names}. {}", remedy(silent.handle(), has_quorum));
+        is_whole = false;
+    }
+    match (has_quorum, is_whole) {
+        (true, true) => Finding::good("quorum", told),
+        (true, false) => Finding::warning("quorum", told),
+        (false, _) => Finding::bad("quorum", told),
     }
 }
 
-fn leader(members: &[Member], answers: &[Answer]) -> Finding {
-    let leaders: BTreeSet<Option<&str>> =
-        answers.iter().map(|answer| answer.status.leader.as_deref()).collect();
+/// What to do about a member that is silent.
+fn remedy(member: &str, has_quorum: bool) -> String {
+    match has_quorum {
+        true => format!(
+            "Start it. If it has moved, run `synod member update {member} URL`; if it is lost, \
+             `synod member remove {member}`"
+        ),
+        false => "Start the missing members. If they have moved, see `synod member readdress --help`; \
+                  if they are lost for good, `synod server --force-new-cluster` begins anew from one \
+                  survivor"
+            .to_owned(),
+    }
+}
+
+fn leader(all: &[Surveyed]) -> Finding {
+    let leaders: BTreeSet<&str> =
+        answers(all).filter_map(|(_, vitals)| vitals.leader.as_deref()).collect();
+    let without =
+        named(all, |heard| matches!(heard, Heard::Answer(vitals) if vitals.leader.is_none()));
     match leaders.into_iter().collect::<Vec<_>>()[..] {
-        [Some(leader)] => {
-            let name = members.iter().find(|member| member.id == leader);
-            let name = name.map_or(leader, Member::called);
-            Finding::good("leader", format!("{name} leads"))
+        [] => {
+            Finding::bad("leader", "no member knows a leader; writes and reads wait for a quorum")
         }
-        [None] => Finding::bad("leader", "no member knows a leader; writes and reads wait"),
-        _ => Finding::warning("leader", "members name different leaders: one was elected just now"),
+        [leader] => {
+            let name = all.iter().find(|one| one.member.id == leader);
+            let told = format!("{} leads", name.map_or(leader, Surveyed::name));
+            if without.is_empty() {
+                return Finding::good("leader", told);
+            }
+            let without = without.join(", ");
+            Finding::warning("leader", format!("{told}, but is not heard by {without}"))
+        }
+        _ => Finding::warning(
+            "leader",
+            "members name different leaders: one was elected just now. Run `synod doctor` again",
+        ),
     }
 }
 
-fn versions(answers: &[Answer]) -> Finding {
+fn versions(all: &[Surveyed]) -> Finding {
     let mut by_version = BTreeMap::<&str, Vec<&str>>::new();
-    for answer in answers {
-        by_version.entry(&answer.status.version).or_default().push(&answer.name);
+    for one in all {
+        let version = match &one.heard {
+            Heard::Answer(vitals) => vitals.version.as_str(),
+            Heard::Connected => "an unknown release",
+            Heard::Closed(_) | Heard::Nothing => continue,
+        };
+        by_version.entry(version).or_default().push(one.name());
     }
-    match by_version.len() {
-        1 => Finding::good("versions", format!("all run {}", answers[0].status.version)),
-        _ => {
-            let each = by_version.iter().map(|(v, names)| format!("{v} on {}", names.join(", ")));
-            let each = each.collect::<Vec<_>>().join("; ");
-            Finding::warning("versions", format!("{each}: finish the upgrade"))
-        }
+    if let [version] = by_version.keys().collect::<Vec<_>>()[..] {
+        return Finding::good("versions", format!("all run {version}"));
     }
+    let each = by_version.iter().map(|(v, names)| format!("{v} on {}", names.join(", ")));
+    let each = each.collect::<Vec<_>>().join("; ");
+    Finding::warning("versions", format!("{each}: finish the upgrade, one member at a time"))
 }
 
-fn clocks(answers: &[Answer]) -> Finding {
-    let offsets = answers.iter().map(|answer| answer.clock_offset_ms);
+fn clocks(all: &[Surveyed]) -> Finding {
+    let offsets = answers(all).map(|(_, vitals)| vitals.clock_offset_ms);
     let (min, max) = (offsets.clone().min().unwrap_or(0), offsets.max().unwrap_or(0));
-    let apart = max - min;
+    let apart = max.abs_diff(min);
     if apart <= CLOCK_OFFSET_MAX_MS {
         return Finding::good("clocks", format!("they differ by {apart} ms"));
     }
-    let each = answers.iter().map(|answer| format!("{} {:+}", answer.name, answer.clock_offset_ms));
+    let each =
+        answers(all).map(|(one, vitals)| format!("{} {:+}", one.name(), vitals.clock_offset_ms));
     let each = each.collect::<Vec<_>>().join(", ");
-    Finding::warning("clocks", format!("they differ by {apart} ms ({each}); synchronise them"))
+    let detail = format!(
+        "they differ by {apart} ms ({each}), which confuses logs and certificates; synchronise them, \
+         such as with `timedatectl set-ntp true`"
+    );
+    Finding::warning("clocks", detail)
 }
 
 /// Members that have applied the same hold the same.
-fn states(answers: &[Answer]) -> Finding {
+fn states(all: &[Surveyed]) -> Finding {
     let mut by_index = BTreeMap::<u64, BTreeSet<&str>>::new();
-    for Answer { status, .. } in answers {
-        by_index.entry(status.applied).or_default().insert(&status.digest);
+    for (_, vitals) in answers(all) {
+        by_index.entry(vitals.applied).or_default().insert(&vitals.digest);
     }
     if let Some((index, _)) = by_index.iter().find(|(_, digests)| digests.len() > 1) {
         let detail = format!(
@@ -206,35 +167,41 @@ fn states(answers: &[Answer]) -> Finding {
         );
         return Finding::bad("states", detail);
     }
-    let newest = answers.iter().map(|answer| answer.status.applied).max().unwrap_or(0);
-    let behind = |answer: &Answer| newest - answer.status.applied;
-    let far = answers.iter().max_by_key(|answer| behind(answer)).filter(|a| behind(a) > 10_000);
-    match far {
-        Some(answer) => {
-            let detail = format!("{} is {} entries behind", answer.name, behind(answer));
+    let newest = by_index.keys().last().copied().unwrap_or(0);
+    let behind = answers(all).map(|(one, vitals)| (newest - vitals.applied, one.name()));
+    match behind.max().filter(|(entries, _)| *entries > BEHIND_MAX) {
+        Some((entries, name)) => {
+            let detail = format!(
+                "{name} is {entries} entries behind; if it does not catch up, check its disk with \
+                 `synod doctor DIR` there"
+            );
             Finding::warning("states", detail)
         }
         None => Finding::good("states", "members that have applied the same hold the same"),
     }
 }
 
-fn size(members: &[Member]) -> Finding {
-    let voters = members.iter().filter(|member| !member.is_learner).count();
+fn size(all: &[Surveyed]) -> Finding {
+    let voters = voters(all).count();
     let told = format!("{voters} voters bear the loss of {}", voters.saturating_sub(1) / 2);
+    let add = "`synod server --join ADDRESS` adds one";
     match voters {
-        1 => Finding::warning("size", format!("{told}; three bear the loss of one")),
+        1 => Finding::warning("size", format!("{told}; three bear the loss of one, and {add}")),
         even if even % 2 == 0 => {
-            let detail = format!("{told}, as {} would with less to wait for", even - 1);
-            Finding::warning("size", detail)
+            let fewer = even.saturating_sub(1);
+            Finding::warning(
+                "size",
+                format!("{told}, as {fewer} would with less to wait for; {add}"),
+            )
         }
         _ => Finding::good("size", told),
     }
 }
 
 /// Members on one host go down together.
-fn hosts(members: &[Member]) -> Finding {
+fn hosts(all: &[Surveyed]) -> Finding {
     let mut by_host = BTreeMap::<&str, BTreeSet<&str>>::new();
-    for member in members.iter().filter(|member| !member.is_learner) {
+    for Surveyed { member, .. } in voters(all) {
         for url in &member.peer_urls {
             if let Ok((host, _, _)) = split_url(url) {
                 by_host.entry(host).or_default().insert(&member.id);
@@ -244,7 +211,11 @@ fn hosts(members: &[Member]) -> Finding {
     let crowded = by_host.iter().max_by_key(|(_, members)| members.len());
     match crowded.filter(|(_, members)| members.len() > 1) {
         Some((host, members)) => {
-            let detail = format!("{} voters are on {host} and go down together", members.len());
+            let detail = format!(
+                "{} voters are on {host} and go down together; add members on other machines with \
+                 `synod server --join`, then `synod member remove` these",
+                members.len()
+            );
             Finding::warning("hosts", detail)
         }
         None => Finding::good("hosts", "each voter has a host of its own"),
@@ -252,72 +223,58 @@ fn hosts(members: &[Member]) -> Finding {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use synod_http::{Member, Vitals};
+
     use super::*;
     use crate::command::doctor::State;
 
-    fn answer(name: &str, applied: u64, digest: &str) -> Answer {
-        let status = Status {
-            version: "1".into(),
-            consensus: None,
-            cluster_id: "c".into(),
-            id: name.into(),
-            leader: Some("n1".into()),
-            term: 1,
-            committed: applied,
-            applied,
-            digest: digest.into(),
-            is_learner: false,
-            feature_level: 1,
-            clock_ms: 0,
-            missing: None,
-            twice: Vec::new(),
-            slow_writes: Vec::new(),
+    /// Members n1, n2 and so on, each on a host of that name.
+    fn cluster<const N: usize>(heard: [Heard; N]) -> Vec<Surveyed> {
+        let one = |(heard, number)| {
+            let name = format!("n{number}");
+            let member = serde_json::json!({
+                "id": name, "name": name, "peer_urls": [format!("http://{name}:1")],
+                "client_urls": [], "is_learner": false,
+            });
+            Surveyed { member: serde_json::from_value::<Member>(member).unwrap(), heard }
         };
-        Answer { name: name.into(), status, clock_offset_ms: 0 }
+        heard.into_iter().zip(1..=N).map(one).collect()
     }
 
-    fn member(id: &str, url: &str) -> Member {
-        let (name, peer_urls) = (id.to_owned(), vec![url.to_owned()]);
-        Member { id: id.into(), name, peer_urls, client_urls: vec![], is_learner: false }
+    pub(crate) fn answering<const N: usize>(vitals: [Vitals; N]) -> Vec<Surveyed> {
+        cluster(vitals.map(|vitals| Heard::Answer(Box::new(vitals))))
     }
 
     #[test]
     fn differing_states_are_found_only_at_the_same_entry() {
-        let (one, two) = (answer("n1", 5, "a"), answer("n2", 6, "b"));
-        assert_eq!(states(&[one, two]).state, State::Good);
-        let (one, two) = (answer("n1", 5, "a"), answer("n2", 5, "b"));
-        assert_eq!(states(&[one, two]).state, State::Bad);
-        let (one, two) = (answer("n1", 5, "a"), answer("n2", 50_000, "b"));
-        assert_eq!(states(&[one, two]).state, State::Warning);
+        let at =
+            |applied, digest: &str| Vitals { applied, digest: digest.into(), ..Vitals::default() };
+        assert_eq!(states(&answering([at(5, "a"), at(6, "b")])).state, State::Good);
+        assert_eq!(states(&answering([at(5, "a"), at(5, "b")])).state, State::Bad);
+        assert_eq!(states(&answering([at(5, "a"), at(50_000, "b")])).state, State::Warning);
     }
 
     #[test]
     fn a_quorum_is_counted_among_voters() {
-        let members = ["n1", "n2", "n3"].map(|id| member(id, &format!("http://{id}:1")));
-        let found = |up: &[&str], closed: &[&str], silent: &[&str]| {
-            let answers: Vec<Answer> = up.iter().map(|name| answer(name, 1, "a")).collect();
-            let [closed, silent] =
-                [closed, silent].map(|names| names.iter().copied().map(str::to_owned).collect());
-            quorum(&members, &answers, &Others { closed, silent, reason: None }).state
-        };
-        assert_eq!(found(&["n1", "n2", "n3"], &[], &[]), State::Good);
-        assert_eq!(found(&["n1", "n2"], &[], &["n3"]), State::Warning);
-        assert_eq!(found(&["n1"], &["n2", "n3"], &[]), State::Warning);
-        assert_eq!(found(&["n1"], &[], &["n2", "n3"]), State::Bad);
-        assert_eq!(size(&members).state, State::Good);
-        assert_eq!(size(&members[..2]).state, State::Warning);
+        let (up, closed) = (|| Heard::Answer(Box::default()), || Heard::Closed("no".into()));
+        let found = |heard: [Heard; 3]| quorum(&cluster(heard)).state;
+        assert_eq!(found([up(), up(), up()]), State::Good);
+        assert_eq!(found([up(), Heard::Connected, Heard::Connected]), State::Good);
+        assert_eq!(found([up(), up(), Heard::Nothing]), State::Warning);
+        assert_eq!(found([up(), closed(), closed()]), State::Warning);
+        assert_eq!(found([up(), Heard::Nothing, Heard::Nothing]), State::Bad);
+        assert_eq!(size(&cluster([up(), up(), up()])).state, State::Good);
+        assert_eq!(size(&cluster([up(), up()])).state, State::Warning);
     }
 
     #[test]
     fn voters_on_one_host_and_clocks_apart_are_told() {
-        let apart = [member("n1", "http://a:1"), member("n2", "http://b:1")];
-        assert_eq!(hosts(&apart).state, State::Good);
-        let together = [member("n1", "http://a:1"), member("n2", "http://a:2")];
-        assert_eq!(hosts(&together).state, State::Warning);
-        let mut answers = [answer("n1", 1, "a"), answer("n2", 1, "a")];
-        assert_eq!(clocks(&answers).state, State::Good);
-        answers[1].clock_offset_ms = -2000;
-        assert_eq!(clocks(&answers).state, State::Warning);
+        let ahead = |clock_offset_ms| Vitals { clock_offset_ms, ..Vitals::default() };
+        let mut all = answering([ahead(0), ahead(5)]);
+        assert_eq!((hosts(&all).state, clocks(&all).state), (State::Good, State::Good));
+        all[1].member.peer_urls = vec!["http://n1:2".into()];
+        assert_eq!(hosts(&all).state, State::Warning);
+        assert_eq!(clocks(&answering([ahead(0), ahead(-2000)])).state, State::Warning);
     }
 }

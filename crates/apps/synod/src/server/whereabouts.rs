@@ -1,0 +1,47 @@
+//! Whether others find this member where it says it is.
+
+use std::net::IpAddr;
+
+use synod_member::{is_same_place, split_url};
+
+use super::config::Config;
+
+/// Whether only its own machine reaches `url`.
+pub(crate) fn is_loopback(url: &str) -> bool {
+    split_url(url).is_ok_and(|(host, _, _)| {
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    })
+}
+
+/// Warns if the member is a part of a network, and tells clients of its loopback address alone.
+pub(super) fn warn_of_hidden_clients(config: &Config) {
+    let clients = &config.advertise_client;
+    let is_hidden = !clients.is_empty() && clients.iter().all(|url| is_loopback(url));
+    if is_hidden && !config.advertise_peer.iter().all(|url| is_loopback(url)) {
+        tracing::warn!(
+            "clients on other machines cannot reach this member: it advertises {} to them. To serve \
+             them, listen for clients on an address of this machine, with certificates \
+             (--listen-client, --client-cert, --client-key and --client-ca)",
+            clients.join(" ")
+        );
+    }
+}
+
+/// What to tell the operator of a member without a quorum, if it was last known at other URLs than it has now.
+pub(super) fn moved(config: &Config, known_at: &[String]) -> Option<String> {
+    let (name, urls) = (&config.name, &config.advertise_peer);
+    let is_here = |known: &String| urls.iter().any(|url| is_same_place(url, known));
+    (!known_at.is_empty() && !known_at.iter().any(is_here)).then(|| {
+        let (old, new) = (known_at.join(" "), urls.join(" "));
+        format!(
+            "the other members look for this one at {old}, but it is at {new}. Tell them with `synod \
+             member update {name} {new}` on one of them. If they have moved too, stop all members and \
+             run `synod member readdress NAME=URL...` on each"
+        )
+    })
+}
+
+/// The peer URLs of a member that speaks TLS with its peers.
+pub(super) fn with_tls(urls: &[String]) -> Vec<String> {
+    urls.iter().map(|url| url.replacen("http://", "https://", 1)).collect()
+}
