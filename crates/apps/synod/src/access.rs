@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_loopback_is_loopback() {
+    fn only_loopback_is_here() {
         for member in ["127.0.0.1:1", "127.1.2.3:1", "[::1]:1", "localhost:1"] {
             assert!(is_loopback(member), "{member}");
         }

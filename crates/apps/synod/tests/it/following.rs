@@ -233,7 +233,8 @@ fn up_calls_no_process_ready_whose_end_the_store_has_not_heard_of() {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
     let shim = status.lines().find_map(|line| line.strip_prefix("PPid:")).expect("it has a parent");
     let shim: u32 = shim.trim().parse().expect("a number");
-    assert!(home.processes().contains(&shim));
+    let directory = fs::read_link(format!("/proc/{shim}/cwd")).expect("it runs");
+    assert!(directory.starts_with(home.data_dir()), "a shim works in its instance's directory");
     kill(shim, "STOP");
     kill(pid, "KILL");
     let up = home.run(["up", "--detach", "--wait", "1s"]);
