@@ -4,6 +4,9 @@
 //! mistake. Here that is done on purpose: the state is read back, checked, and written anew for a
 //! cluster with other members.
 
+mod detached;
+mod export;
+
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec;
@@ -18,6 +21,7 @@ use synod_keyspace::{Held, Keyspaces, SnapshotCursor, Stats};
 use synod_wal::{DiskOp, FRAME_HEADER_LEN, FileName, FrameKind, Record, Wal};
 use thiserror::Error as ThisError;
 
+pub use self::detached::Detached;
 use crate::format::{Format, Fresh};
 use crate::frame::claimed_len;
 use crate::options::Options;
@@ -112,6 +116,7 @@ impl Backup {
         &self.membership
     }
 
+    /// The length of the file that it was read from; zero for the backup of a directory.
     #[must_use]
     pub fn file_len(&self) -> u64 {
         self.len

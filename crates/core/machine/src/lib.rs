@@ -54,7 +54,7 @@ mod trim;
 mod warning;
 mod watch;
 
-pub use backup::{Backup, BackupError, snapshot_records};
+pub use backup::{Backup, BackupError, Detached, snapshot_records};
 pub use directory::Directory;
 pub use format::{Fresh, Identity};
 pub use image::{Image, ReadError};

@@ -11,12 +11,13 @@ use synod_base::{LogPosition, Membership, SnapshotMeta, Time};
 use synod_keyspace::{Keyspaces, Request};
 use synod_wal::{Entry, FileName, RecoverError, Recovered, Recovery};
 
+use crate::backup::Detached;
 use crate::base::Base;
 use crate::directory::Directory;
 use crate::image::{Image, read_around};
 use crate::kept::KeptSnapshots;
 use crate::machine::Machine;
-use crate::records::Found;
+use crate::records::{Found, RecordFile};
 use crate::report::{OpenError, RecoveryReport};
 use crate::state::NewerFeatures;
 
@@ -167,6 +168,7 @@ impl<'a, I: Image> Opening<'a, I> {
         report.missing = marker.filter(|marker| newest < Some(*marker)).map(FileName::Snapshot);
         report.replayed =
             entries.len() as u64 + base.state.applied.index.get() - report.snapshot.get();
+        report.last = entries.last().map_or(base.state.applied, |entry| entry.position);
         (report.log_damage, report.unknown) = (damage, unknown);
 
         directory.settle_format(&mut wal);
@@ -175,6 +177,26 @@ impl<'a, I: Image> Opening<'a, I> {
             applied_bytes + entries.iter().map(|entry| entry.payload.len() as u64).sum::<u64>();
         let machine = Machine::new(now, directory, base, kept, wal, log_bytes);
         Started { machine, entries, report }
+    }
+
+    /// A file of records that the snapshot needs and that is damaged. No entry can be applied then.
+    #[must_use]
+    pub fn damaged_records(&self) -> Option<FileName> {
+        self.base.damaged.first().map(RecordFile::name)
+    }
+
+    /// The snapshots that were damaged and done without.
+    #[must_use]
+    pub fn damaged_snapshots(&self) -> &[FileName] {
+        &self.report.damaged
+    }
+
+    /// Gives the state away instead of starting a machine with it.
+    #[must_use]
+    pub fn detach(self) -> Detached {
+        let Self { directory, mut base, found, .. } = self;
+        found.finish(&mut base.state.records);
+        Detached::new(directory.identity().cluster, base.state)
     }
 
     fn compare(&mut self) {

@@ -90,6 +90,8 @@ pub struct RecoveryReport {
     pub snapshot: LogIndex,
     /// Entries found in the log behind it.
     pub replayed: u64,
+    /// The last entry that the directory has, in its log or its snapshot.
+    pub last: LogPosition,
     /// Snapshots that were damaged and done without.
     pub damaged: Vec<FileName>,
     /// The newest snapshot, when the log says that it was durable and it is not there.

@@ -15,7 +15,7 @@
 //! answers them is [`synod_machine`]. This crate is the glue between the two: `proposal`, `persist` and
 //! `apply` are the way of a write; `requests` and `read` hold what waits for Raft; `lease` has the leader's
 //! timers; `recovery` and `replay` are the start. `flight` records what a replica is told, so that a failure
-//! in the field can be looked at step by step.
+//! in the field can be looked at step by step. `salvage` makes a backup of a directory whose cluster is gone.
 
 #![no_std]
 
@@ -34,12 +34,14 @@ mod recovery;
 mod replay;
 mod replica;
 mod requests;
+mod salvage;
 
 pub use flight::{Divergence, FlightRecorder, RecordedImage, Recording, Step};
 pub use input::Input;
 pub use options::Options;
 pub use output::{Output, Outputs};
 pub use replica::Replica;
+pub use salvage::{Salvage, SalvageError, SalvageReport, salvage};
 pub use synod_machine::{
     Answer, Backup, BackupError, ChangeRefusal, Consistency, DiskJob, Error, Failure, Fresh,
     Identity, Image, Lane, LeaseStatus, OpenError, ReadError, RecoveryReport, Token, Warning,

@@ -28,20 +28,30 @@ pub(crate) fn apply_committed(
         if position.index > committed.index && (!is_alone || is_change) {
             break;
         }
-        let request = match payload {
-            Payload::Command(command) => decode(position.index, &command.bytes)?,
-            Payload::Membership(membership) => {
-                opening.set_membership(membership);
-                nothing(opening.keyspaces())
-            }
-            Payload::Noop => nothing(opening.keyspaces()),
-        };
-        opening.apply(position, &request, entry.payload.len());
+        apply_entry(opening, Entry { position, payload }, entry.payload.len())?;
     }
     opening.end_batch()?;
     if opening.applied() > before {
         recovery.move_base(opening.applied());
     }
+    Ok(())
+}
+
+/// Applies the next entry, which has `len` bytes in the log.
+pub(crate) fn apply_entry(
+    opening: &mut Opening<'_, impl Image>,
+    Entry { position, payload }: Entry,
+    len: usize,
+) -> Result<(), OpenError> {
+    let request = match payload {
+        Payload::Command(command) => decode(position.index, &command.bytes)?,
+        Payload::Membership(membership) => {
+            opening.set_membership(membership);
+            nothing(opening.keyspaces())
+        }
+        Payload::Noop => nothing(opening.keyspaces()),
+    };
+    opening.apply(position, &request, len);
     Ok(())
 }
 

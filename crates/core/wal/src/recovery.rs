@@ -244,6 +244,25 @@ impl Recovery {
         }
     }
 
+    /// Ends the recovery for a reader that takes the entries and never votes with this log. Damage that may have
+    /// hit term and vote is then damage like any other.
+    ///
+    /// # Errors
+    /// When something is damaged, and damage is to be refused.
+    ///
+    /// # Panics
+    /// When a file is still asked for.
+    pub fn finish_without_vote(mut self) -> Result<Recovered, RecoverError> {
+        assert!(self.next_file().is_none(), "every file was read");
+        self.check_newest();
+        self.check_joins_base();
+        self.replay.hard_state.get_or_insert_default();
+        match self.replay.take_damage() {
+            (Some(lasting), _) => self.finish_damaged(lasting),
+            (None, past) => self.finish_whole(past),
+        }
+    }
+
     fn reach(&self, sequence: u64) -> Option<Reach> {
         self.acknowledged
             .filter(|acknowledged| acknowledged.segment == sequence)

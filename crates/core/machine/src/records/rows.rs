@@ -64,6 +64,11 @@ impl Records {
         self.files.values().copied().collect()
     }
 
+    /// What the files lack, for who takes the state elsewhere and writes nothing here.
+    pub(crate) fn into_unwritten(self) -> Vec<DiskOp> {
+        self.unwritten
+    }
+
     /// Those that still grow.
     pub(crate) fn growing(files: &[RecordFile]) -> impl Iterator<Item = &RecordFile> {
         let is_last = |(nth, file): &(usize, &RecordFile)| {

@@ -12,6 +12,7 @@ mod records;
 mod repair;
 mod replay;
 mod replication;
+mod salvage;
 mod setbacks;
 mod snapshots;
 mod storm;

@@ -1,0 +1,112 @@
+//! Everything that one data directory holds, as a backup.
+//!
+//! A member learns from a quorum which entries at the end of its log are committed. When the quorum is gone for good,
+//! any of them may have been acknowledged. So all are applied: a write whose outcome was unknown may take effect, and
+//! one that was acknowledged must. The directory is only read.
+
+use alloc::vec::Vec;
+
+use synod_base::{LogIndex, LogPosition, Membership, Time};
+use synod_machine::{Backup, BackupError, Directory, Fresh, Identity, Image, OpenError, Opening};
+use synod_wal::{FileName, OnDamage, RecoverError, Recovered, Recovery};
+use thiserror::Error as ThisError;
+
+use crate::options::Options;
+use crate::replay::{apply_committed, apply_entry, decode_entry};
+
+/// The state after the last entry of a directory's log.
+#[derive(Debug)]
+pub struct Salvage {
+    /// Its membership is the newest that the log names.
+    pub backup: Backup,
+    pub report: SalvageReport,
+}
+
+/// How far a salvaged state reaches, and what is in doubt about it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SalvageReport {
+    /// Whose data the directory holds.
+    pub identity: Identity,
+    /// The last entry that was applied.
+    pub last: LogPosition,
+    /// The newest time that an entry names, since the Unix epoch; zero when none does.
+    pub time: Time,
+    /// How many entries at the end are not known to be committed.
+    pub uncertain: u64,
+    /// What was found damaged in the log.
+    pub log_damage: Option<RecoverError>,
+    /// The member once had entries up to here and has lost them; zero for none.
+    pub lost: LogPosition,
+    /// Snapshots that were damaged and done without.
+    pub damaged: Vec<FileName>,
+}
+
+/// Why a directory gives no backup.
+#[derive(Clone, Debug, PartialEq, Eq, ThisError)]
+pub enum SalvageError {
+    /// A file of streams' records is damaged. The files count as one, in the order of their records.
+    #[error("the files of streams' records are damaged")]
+    Backup(#[from] BackupError),
+    /// The directory has no data, or its member never received any.
+    #[error("it holds no intact snapshot, and no log from the first entry on")]
+    Empty,
+    /// The directory is of another release, or can't be read.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// The snapshot needs a file that is damaged.
+    #[error("{0} is damaged or missing, and only another member or a backup has its records")]
+    Records(FileName),
+}
+
+/// Applies the whole log of a directory to its newest intact snapshot. A damaged log is applied up to the damage.
+///
+/// # Errors
+/// When the directory is empty, of another release or unreadable, or records of streams are damaged.
+pub fn salvage(options: &Options, image: impl Image + 'static) -> Result<Salvage, SalvageError> {
+    let identity = Identity::read(&image)?.ok_or(SalvageError::Empty)?;
+    let unused = Fresh { identity, membership: Membership::default() };
+    let directory = Directory::read(options.into(), unused, &image)?;
+    let open_log = |base: LogPosition, _: &Membership| {
+        Recovery::new(directory.log_config(), base, directory.files(), OnDamage::Repair)
+    };
+    let (mut opening, recovery) = Opening::new(Time::ZERO, &directory, &image, open_log)?;
+    if let Some(file) = opening.damaged_records() {
+        return Err(SalvageError::Records(file));
+    }
+    let report = apply_log(&mut opening, recovery, identity)?;
+    if report.last.index == LogIndex::ZERO {
+        return Err(SalvageError::Empty);
+    }
+    let state = opening.detach();
+    Ok(Salvage { backup: state.into_backup(image)?, report })
+}
+
+fn apply_log(
+    opening: &mut Opening<'_, impl Image>,
+    mut recovery: Recovery,
+    identity: Identity,
+) -> Result<SalvageReport, OpenError> {
+    while opening.read_segment(&mut recovery)? {
+        apply_committed(opening, &mut recovery, identity.member)?;
+    }
+    let mut committed = recovery.committed().index.max(opening.applied().index);
+    let Recovered { entries, damage, unknown, .. } = recovery.finish_without_vote()?;
+    for entry in entries {
+        apply_entry(opening, decode_entry(&entry)?, entry.payload.len())?;
+        // What a sole voter has on its disk is committed.
+        if opening.membership().is_only_voter(identity.member) {
+            committed = committed.max(entry.position.index);
+        }
+    }
+    opening.end_batch()?;
+    let last = opening.applied();
+    Ok(SalvageReport {
+        identity,
+        last,
+        time: opening.keyspaces().clock(),
+        uncertain: last.index.get().saturating_sub(committed.get()),
+        log_damage: damage,
+        lost: unknown,
+        damaged: opening.damaged_snapshots().to_vec(),
+    })
+}
