@@ -9,6 +9,7 @@ mod certificates;
 mod config;
 mod etcd;
 mod etcd_flags;
+mod force;
 mod fronts;
 mod identity;
 mod native_urls;

@@ -12,9 +12,10 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use synod_base::{ClusterId, MemberId};
 use synod_sys::file::{Durability, replace};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::pem::{key_in, pem};
-use crate::{Error, Hash, MemberIdentity, identity, sha256};
+use crate::{Credentials, Error, Hash, MemberIdentity, MemberKey, identity, sha256};
 
 const WHAT: &str = "the cluster's authority";
 
@@ -55,12 +56,24 @@ impl ClusterCa {
     pub fn load(path: &Path) -> Result<Self, Error> {
         let pem = std::fs::read_to_string(path)
             .map_err(|source| Error::File { path: path.into(), source })?;
-        let key = key_in(&pem, WHAT)?;
+        Self::from_pem(&pem)
+    }
+
+    /// Reads what [`to_pem`](Self::to_pem) gave.
+    ///
+    /// # Errors
+    /// When the text holds something else, or the key is not that of the certificate.
+    pub fn from_pem(pem: &str) -> Result<Self, Error> {
+        let key = key_in(pem, WHAT)?;
         let certificate =
             CertificateDer::from_pem_slice(pem.as_bytes()).map_err(Error::invalid(WHAT))?;
         let uri = identity::uri(&certificate)?;
         let cluster = identity::parse_cluster_uri(&uri)
             .ok_or_else(|| Error::invalid(WHAT)(format!("{uri} does not name a cluster")))?;
+        let (_, parsed) = X509Certificate::from_der(&certificate).map_err(Error::invalid(WHAT))?;
+        if *parsed.public_key().subject_public_key.data != *key.public_key_raw() {
+            return Err(Error::invalid(WHAT)("its key is not that of its certificate"));
+        }
         let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(Error::invalid(WHAT))?;
         Ok(Self { cluster, certificate, issuer })
     }
@@ -70,11 +83,17 @@ impl ClusterCa {
     /// # Errors
     /// When the file can't be written; an older one stays then.
     pub fn save(&self, path: &Path) -> Result<(), Error> {
-        let pem = pem("CERTIFICATE", &self.certificate) + &self.issuer.key().serialize_pem();
-        replace(path, pem.as_bytes(), Durability::Durable)
+        replace(path, self.to_pem().as_bytes(), Durability::Durable)
             .map_err(|source| Error::File { path: path.into(), source })
     }
 
+    /// Certificate and key as text. It is a secret.
+    #[must_use]
+    pub fn to_pem(&self) -> String {
+        pem("CERTIFICATE", &self.certificate) + &self.issuer.key().serialize_pem()
+    }
+
+    /// The cluster that it was made for. It also serves the clusters that are restored from that one.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
@@ -98,11 +117,37 @@ impl ClusterCa {
         request: &[u8],
         hosts: &[String],
     ) -> Result<Vec<CertificateDer<'static>>, Error> {
+        self.issue_to(MemberIdentity { cluster: self.cluster, member }, request, hosts)
+    }
+
+    /// A new key with its certificate, for a member on this machine.
+    ///
+    /// # Errors
+    /// When the system has no randomness, or a host is no host name.
+    pub fn credentials(
+        &self,
+        identity: MemberIdentity,
+        hosts: &[String],
+    ) -> Result<Credentials, Error> {
+        let key = MemberKey::create()?;
+        let certificates = self.issue_to(identity, &key.request()?, hosts)?;
+        key.with_certificates(certificates)
+    }
+
+    /// As [`issue`](Self::issue), for a member of any cluster: a restored one has another id.
+    ///
+    /// # Errors
+    /// As `issue`.
+    pub fn issue_to(
+        &self,
+        identity: MemberIdentity,
+        request: &[u8],
+        hosts: &[String],
+    ) -> Result<Vec<CertificateDer<'static>>, Error> {
         let request = CertificateSigningRequestDer::from(request);
         let request = CertificateSigningRequestParams::from_der(&request)
             .map_err(Error::invalid("the certificate request"))?;
-        let identity = MemberIdentity { cluster: self.cluster, member };
-        let mut params = params(&format!("Synod member {member}"), identity.uri())?;
+        let mut params = params(&format!("Synod member {}", identity.member), identity.uri())?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];

@@ -39,6 +39,12 @@ impl Beginning {
         self.fresh.identity
     }
 
+    /// Where the members are reached.
+    #[must_use]
+    pub fn addresses(&self) -> &Addresses {
+        &self.addresses
+    }
+
     /// A member that was added to a running cluster, whose members are reached at `addresses`.
     #[must_use]
     pub fn joining(identity: Identity, addresses: Addresses) -> Self {

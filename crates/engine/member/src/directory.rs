@@ -55,6 +55,25 @@ impl<'a> Directory<'a> {
     }
 }
 
+/// [`Image::read`] for the directory `path`.
+pub(crate) fn read_file(
+    path: &Path,
+    file: FileName,
+    offset: u64,
+    len: usize,
+) -> Result<Vec<u8>, ReadError> {
+    let unreadable =
+        |error: io::Error, is_damage| ReadError { file, reason: error.to_string(), is_damage };
+    // A file that can't be opened has no parts that are well.
+    let opened = File::open(path.join(file.to_string()));
+    let opened = opened.and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
+    let (content, file_len) = opened.map_err(|error| unreadable(error, false))?;
+    read(&content, file_len, offset, len).map_err(|error| {
+        let is_damage = synod_sys::file::is_damage(&error);
+        unreadable(error, is_damage)
+    })
+}
+
 fn read(file: &File, file_len: u64, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     // What a damaged length claims is not believed beyond the file's end.
     let rest = usize::try_from(file_len.saturating_sub(offset)).unwrap_or(usize::MAX);
@@ -69,16 +88,7 @@ impl Image for Directory<'_> {
     }
 
     fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError> {
-        let unreadable =
-            |error: io::Error, is_damage| ReadError { file, reason: error.to_string(), is_damage };
-        // A file that can't be opened has no parts that are well.
-        let opened = File::open(self.path.join(file.to_string()));
-        let opened = opened.and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
-        let (content, file_len) = opened.map_err(|error| unreadable(error, false))?;
-        read(&content, file_len, offset, len).map_err(|error| {
-            let is_damage = synod_sys::file::is_damage(&error);
-            unreadable(error, is_damage)
-        })
+        read_file(self.path, file, offset, len)
     }
 
     fn is_on_disk(&self, file: FileName, offset: u64, bytes: &[u8]) -> bool {

@@ -8,7 +8,9 @@
 use std::time::{Duration, SystemTime};
 
 use synod_base::{ClusterId, Decode, DecodeError, Encode, MemberId, Reader, decode_all};
-use synod_crypto::{Credentials, HostCredentials, JoinToken, JoinTokens, MemberKey, Trust};
+use synod_crypto::{
+    Credentials, HostCredentials, JoinToken, JoinTokens, MemberIdentity, MemberKey, Trust,
+};
 use synod_net::{JoinError, JoinSecurity};
 use synod_replica::Identity;
 use synod_store::{
@@ -177,11 +179,15 @@ async fn let_in(desk: &Desk, asked: Asked) -> Result<Joined, No> {
         false => place(desk, &store, &asked).await?.member(),
     };
     let records = Roster::read(&store, Consistency::Linearizable).await?.records.into_iter();
-    let addresses = records.filter(|(id, _)| *id != member).map(|(id, of)| (id, of.peer_urls));
+    // A restored cluster still has the records of the old one's members.
+    let members: Vec<MemberId> = desk.leader.view().await?.membership.members().collect();
+    let others = records.filter(|(id, _)| *id != member && members.contains(id));
+    let addresses = others.map(|(id, of)| (id, of.peer_urls));
     let certificates = match (desk.authority(), asked.key) {
         (Some(authority), Some(key)) if desk.is_guarded => {
             let hosts: Vec<String> = asked.peer_urls.iter().filter_map(|url| host(url)).collect();
-            authority.issue(member, &key, &hosts).map_err(|error| error.to_string())?
+            let identity = MemberIdentity { cluster: desk.cluster, member };
+            authority.issue_to(identity, &key, &hosts).map_err(|error| error.to_string())?
         }
         _ => Vec::new(),
     };

@@ -37,6 +37,10 @@ pub enum RestoreError {
     NotEmpty,
 }
 
+/// How far a new cluster moves the revisions of the old one on. No cluster makes so many within months, and there is
+/// room for millions of restores.
+pub const REVISIONS_SKIPPED: u64 = 1 << 40;
+
 /// Bytes of a snapshot that are hashed at a time.
 const HASHED_AT_ONCE: usize = 1 << 20;
 

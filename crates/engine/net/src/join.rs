@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use synod_base::MemberId;
 use synod_crypto::{HostCredentials, Trust, member_client};
 use tokio::io::AsyncWriteExt;
 
-use crate::dial::{DialError, Guard, dial, parse_answer};
+use crate::dial::{DialError, Guard, Link, dial, parse_answer};
 use crate::frame::Kind;
 use crate::hello::Hello;
 use crate::peer::question_frame;
@@ -72,12 +73,18 @@ pub async fn ask_to_join(
     answer.ok_or_else(|| JoinError::Declined(address.to_owned()))
 }
 
-async fn ask(
+/// Whether `member` runs at `address` (`host:port`). The caller comes as a stranger, so the member notes nothing of
+/// it. Needs a tokio runtime, and takes some seconds at most. Cancel safe.
+pub async fn is_up(member: MemberId, address: &str, security: JoinSecurity) -> bool {
+    knock(address, security, Some(member)).await.is_ok()
+}
+
+/// Connects as a stranger to the member `to`, or to any.
+async fn knock(
     address: &str,
     security: JoinSecurity,
-    topic: u16,
-    question: &[u8],
-) -> Result<Option<Vec<u8>>, DialError> {
+    to: Option<MemberId>,
+) -> Result<Link, DialError> {
     let guard = match security {
         JoinSecurity::Hosts(credentials) => Guard::Hosts(credentials.client().into()),
         JoinSecurity::LoopbackOnly => Guard::LoopbackOnly,
@@ -86,8 +93,17 @@ async fn ask(
             Guard::Members(member_client(trust, None).map_err(std::io::Error::other)?.into())
         }
     };
-    let hello = Hello { from: None, to: None, feature_level: 0 };
-    let mut link = dial(address, &guard, &hello).await?;
+    let hello = Hello { from: None, to: to.map(|to| (to, None)), feature_level: 0 };
+    dial(address, &guard, &hello).await
+}
+
+async fn ask(
+    address: &str,
+    security: JoinSecurity,
+    topic: u16,
+    question: &[u8],
+) -> Result<Option<Vec<u8>>, DialError> {
+    let mut link = knock(address, security, None).await?;
     link.writer.write_all(&question_frame(1, topic, question).into_vec()).await?;
     link.writer.flush().await?;
     let (header, payload) = link.inbox.next().await?;

@@ -78,7 +78,7 @@ mod transport;
 
 pub use frame::Frame;
 pub use handler::{Handler, Messages, Question};
-pub use join::{JoinError, JoinSecurity, ask_to_join};
+pub use join::{JoinError, JoinSecurity, ask_to_join, is_up};
 pub use notebook::Notebook;
 pub use options::{Options, Security};
 pub use peer::PeerStatus;

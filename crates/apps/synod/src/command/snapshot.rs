@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use http::header::CONTENT_LENGTH;
 use http_body_util::BodyExt;
 use serde_json::json;
-use synod_member::{Backup, InitialCluster, RestoreError};
+use synod_member::{Backup, InitialCluster, REVISIONS_SKIPPED, RestoreError};
 
 use super::endpoint::EndpointArgs;
 use super::{Output, Session};
@@ -18,9 +18,6 @@ use crate::client::Client;
 use crate::outcome::{Exit, Failure};
 use crate::server::keep_name;
 use crate::view::Table;
-
-/// No cluster makes so many revisions within months, and there is room for millions of restores.
-const REVISIONS_SKIPPED: u64 = 1 << 40;
 
 /// Back up the store, and restore a cluster from a backup.
 ///

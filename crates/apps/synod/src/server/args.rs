@@ -9,6 +9,7 @@ use synod_keyspace::HistoryBudget;
 use synod_member::{FEATURE_LEVEL, InitialCluster};
 
 use super::config::{Config, Join, Limits, Listen, Openness, PeerTls, Start, Timing, Tls, usage};
+use super::force;
 use super::party::{Given, Party};
 use super::{budgets, identity};
 use crate::data_dir::DataDir;
@@ -101,6 +102,15 @@ pub(crate) struct ServerArgs {
     #[arg(long, conflicts_with = "roster")]
     moved: bool,
 
+    /// Begin a new cluster from this data directory, when most members are lost for good
+    ///
+    /// The member applies its whole log and becomes the only voter of a cluster with a new id.
+    /// Writes that it never received are lost, so choose the survivor for which `synod doctor DIR`
+    /// prints the highest position. The old store is kept. The flag acts once, and is refused while
+    /// a quorum of the old members answers.
+    #[arg(long)]
+    force_new_cluster: bool,
+
     /// Keep the cluster at or below this feature level, so that you can roll back to the release
     /// that introduced the level
     #[arg(long, value_name = "LEVEL", default_value_t = FEATURE_LEVEL,
@@ -180,6 +190,7 @@ impl ServerArgs {
         let given =
             Given { peer: self.listen_peer.as_deref(), native: self.listen_native.as_deref() };
         match (self.consensus, &self.roster, &self.signing_key) {
+            (Consensus::Pbft, ..) if self.force_new_cluster => Err(force::refusal_of_pbft()),
             (Consensus::Pbft, Some(roster), Some(key)) => Party::read(roster, key, given).map(Some),
             (Consensus::Raft, Some(_), _) => {
                 Err(usage("--roster is for PBFT; add --consensus pbft, or leave it out".into()))
@@ -243,6 +254,7 @@ impl ServerArgs {
             peer_tls: self.peer_tls(),
             makes_authority: self.init,
             is_moved: self.moved,
+            forces_new_cluster: self.force_new_cluster,
             openness: if self.insecure_listen { Openness::Wanted } else { Openness::Refused },
             timing: Timing::default(),
             limits: Limits {

@@ -31,6 +31,8 @@ pub(crate) struct Config {
     pub(crate) makes_authority: bool,
     /// The operator vouches that the data directory, if it is a copy, is the newest.
     pub(crate) is_moved: bool,
+    /// Whether to begin a new cluster with what the data directory holds.
+    pub(crate) forces_new_cluster: bool,
     /// Whether listeners beyond loopback may do without TLS.
     pub(crate) openness: Openness,
     pub(crate) timing: Timing,

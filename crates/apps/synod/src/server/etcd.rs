@@ -55,6 +55,7 @@ pub(crate) fn config(given: &Given) -> Result<Config, Failure> {
         peer_tls,
         makes_authority: false,
         is_moved: given.is_set("moved")?,
+        forces_new_cluster: given.is_set("force-new-cluster")?,
         openness: Openness::Warned,
         timing: Timing {
             heartbeat: millis("heartbeat-interval", usual.heartbeat)?,

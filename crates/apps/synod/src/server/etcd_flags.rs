@@ -67,7 +67,7 @@ const FLAGS: &[(&str, bool, Fate)] = &[
     ("enable-pprof", true, Noted("profiles are taken from outside")),
     ("enable-v2", true, Refused("false", NEVER_V2)),
     ("feature-gates", false, Noted("states are compared and watches report progress anyway")),
-    ("force-new-cluster", true, Refused("false", "use `synod snapshot restore` instead")),
+    ("force-new-cluster", true, Honoured),
     ("grpc-keepalive-interval", false, Honoured),
     ("grpc-keepalive-min-time", false, Noted(CONNECTIONS)),
     ("grpc-keepalive-timeout", false, Honoured),
@@ -336,12 +336,11 @@ mod tests {
     }
 
     /// E16, etcd GHSA-3wh4-j44w-pg92: lists of revoked certificates were passed over where HTTP had a
-    /// port of its own. E17, etcd #20071: `--force-new-cluster` left old members in place.
+    /// port of its own.
     #[test]
     fn what_would_do_harm_is_refused_with_a_remedy() {
         for (arg, part) in [
             ("--client-crl-file=/x", "revoked"),
-            ("--force-new-cluster", "snapshot restore"),
             ("--enable-v2=true", "v2"),
             ("--no-such-flag=1", "no flag --no-such-flag"),
             ("word", "not a flag"),
@@ -350,7 +349,7 @@ mod tests {
             let error = read(&[arg], &[]).expect_err(arg).to_string();
             assert!(error.contains(part), "{arg}: {error}");
         }
-        assert!(read(&["--enable-v2=false", "--force-new-cluster=false"], &[]).is_ok());
+        assert!(read(&["--enable-v2=false"], &[]).is_ok());
         let given = read(&["--heartbeat-interval=ten"], &[]).unwrap();
         assert!(given.number::<u64>("heartbeat-interval").is_err());
     }

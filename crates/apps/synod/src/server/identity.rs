@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use synod_crypto::{ClusterCa, Credentials, HostCredentials, MemberKey, Trust, member_client};
+use synod_crypto::{ClusterCa, Credentials, HostCredentials, MemberIdentity, Trust, member_client};
 use synod_member::{
     Beginning, Identity, JoinFailure, JoinRequest, Network, host_and_port, identity, join,
     split_url,
@@ -55,7 +55,8 @@ pub(crate) async fn find(
         Start::New(cluster) => {
             let beginning = cluster.beginning(&config.name).map_err(|e| usage(e.to_string()))?;
             if config.makes_authority {
-                make_authority(config, data_dir, beginning.identity())?;
+                let authority = ClusterCa::create(beginning.identity().cluster)?;
+                certify(data_dir, &authority, beginning.identity(), &config.advertise_peer)?;
             }
             beginning
         }
@@ -80,7 +81,8 @@ pub(crate) fn keep_name(data_dir: &DataDir, name: &str) -> Result<()> {
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
-pub(super) fn authority_file(data_dir: &DataDir) -> PathBuf {
+/// Where a member keeps the authority, if it has it.
+pub(crate) fn authority_file(data_dir: &DataDir) -> PathBuf {
     data_dir.path().join("authority.pem")
 }
 
@@ -96,19 +98,18 @@ pub(crate) fn tls_of_member(data_dir: &DataDir) -> Result<Arc<ClientConfig>> {
     Ok(member_client(trust, Some(&credentials))?)
 }
 
-fn make_authority(config: &Config, data_dir: &DataDir, identity: Identity) -> Result<()> {
-    let authority = ClusterCa::create(identity.cluster)?;
-    let key = MemberKey::create()?;
-    let hosts: Vec<String> = config
-        .advertise_peer
-        .iter()
-        .filter_map(|url| split_url(url).ok())
-        .map(|(host, _, _)| host.to_owned())
-        .collect();
-    let certificates = authority.issue(identity.member, &key.request()?, &hosts)?;
-    key.with_certificates(certificates)?.save(&credentials_file(data_dir))?;
-    authority.save(&authority_file(data_dir))?;
-    Ok(())
+/// Gives the data directory `authority`, and a certificate of it for the member that is reached at `urls`.
+pub(crate) fn certify(
+    data_dir: &DataDir,
+    authority: &ClusterCa,
+    Identity { cluster, member }: Identity,
+    urls: &[String],
+) -> Result<()> {
+    let hosts = urls.iter().filter_map(|url| split_url(url).ok());
+    let hosts: Vec<String> = hosts.map(|(host, _, _)| host.to_owned()).collect();
+    let credentials = authority.credentials(MemberIdentity { cluster, member }, &hosts)?;
+    credentials.save(&credentials_file(data_dir))?;
+    Ok(authority.save(&authority_file(data_dir))?)
 }
 
 async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result<Beginning> {
@@ -169,7 +170,7 @@ fn host_credentials(config: &Config) -> Result<Option<HostCredentials>> {
     Ok(config.peer_tls.as_ref().map(open).transpose()?)
 }
 
-fn network(config: &Config, data_dir: &DataDir) -> Result<Option<Network>> {
+pub(super) fn network(config: &Config, data_dir: &DataDir) -> Result<Option<Network>> {
     let listen = match config.listen_peer[..] {
         [] => return Ok(None),
         [ref listen] => listen.address,

@@ -19,6 +19,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::certificates::Certificates;
 use super::config::{Config, Limits};
+use super::force;
 use super::fronts::Fronts;
 use super::party::{Party, read_key};
 use super::{budgets, identity, whereabouts};
@@ -50,6 +51,9 @@ pub(super) fn run(config: &Config, party: Option<Party>) -> Result<Exit> {
     });
     let data_dir = DataDir::resolve(Some(config.data_dir.clone()))?;
     data_dir.refuse_etcds()?;
+    if config.forces_new_cluster && data_dir.pbft().exists() {
+        return Err(force::refusal_of_pbft().into());
+    }
     data_dir.refuse_other_consensus(party.is_some())?;
     data_dir.create()?;
     let _lock = start_failure::lock_for_member(&data_dir)?;
@@ -176,6 +180,7 @@ async fn reload(
 }
 
 async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Member> {
+    force::run(config, data_dir).await?;
     let (beginning, network) = identity::find(config, data_dir).await?;
     let peer_urls = match network.as_ref().map(|network| &network.security) {
         Some(Security::Certificates(_) | Security::Hosts(_)) => {

@@ -17,6 +17,7 @@ mod exec;
 mod faults;
 mod fleet;
 mod following;
+mod forced;
 mod gone_back;
 mod guarded;
 mod here;

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use synod_base::LogPosition;
 use synod_member::{Inspection, OpenError};
 
 use super::Finding;
@@ -37,7 +38,10 @@ pub(super) fn check(directory: &Path) -> Result<Vec<Finding>> {
         Err(OpenError::Lock(held)) => {
             vec![Finding::good("data", format!("in use, so it was not read: {held}"))]
         }
-        Err(error) => vec![Finding::bad("data", format!("{:#}", anyhow::Error::new(error)))],
+        Err(error) => {
+            let refused = Finding::bad("data", format!("{:#}", anyhow::Error::new(error)));
+            [refused].into_iter().chain(salvageable(&data_dir)).collect()
+        }
     };
     findings.push(sync(data_dir.path())?);
     Ok(findings)
@@ -55,6 +59,7 @@ fn found(inspection: &Inspection) -> Vec<Finding> {
             report.replayed
         ),
     )];
+    findings.push(Finding::good("position", position(report.last)));
     if let Some(damage) = &report.log_damage {
         let detail = format!("{damage}; the other members bring back what is missing");
         findings.push(Finding::warning("log", detail));
@@ -64,6 +69,18 @@ fn found(inspection: &Inspection) -> Vec<Finding> {
         findings.push(Finding::warning("snapshots", detail));
     }
     findings
+}
+
+/// How far a directory is of use that a start refuses.
+fn salvageable(data_dir: &DataDir) -> Option<Finding> {
+    let last = synod_member::salvage(&data_dir.store()).ok()?.report.last;
+    let remedy = "if no other member is left, `synod server --force-new-cluster` keeps that much";
+    Some(Finding::warning("position", format!("{}; {remedy}", position(last))))
+}
+
+/// Of several survivors, the one with the highest term has the most, and then the one with the highest index.
+fn position(LogPosition { term, index }: LogPosition) -> String {
+    format!("the last entry is (term {term}, index {index})")
 }
 
 /// How long the disk takes to keep a write.

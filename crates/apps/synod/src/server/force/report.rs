@@ -1,0 +1,113 @@
+//! What an operator has to know of a cluster that was forced to begin anew.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
+
+use synod_base::{LogPosition, MemberId};
+use synod_member::{Identity, SalvageReport};
+
+pub(super) struct Report {
+    pub(super) found: SalvageReport,
+    pub(super) new: Identity,
+    pub(super) certificates: Certificates,
+    /// Old voters that still answer, and where.
+    pub(super) up: Vec<(MemberId, String)>,
+    /// Where the old store is.
+    pub(super) kept: PathBuf,
+}
+
+/// Who has signed the member's new certificate.
+#[derive(Clone, Copy)]
+pub(super) enum Certificates {
+    NewAuthority,
+    /// The cluster makes no certificates.
+    None,
+    SameAuthority,
+}
+
+impl Report {
+    fn last_entry(&self) -> String {
+        let last = position(self.found.last);
+        match self.found.time.as_nanos() {
+            0 => last,
+            nanos => {
+                let time = UNIX_EPOCH + Duration::from_nanos(nanos);
+                format!("{last}, written {}", humantime::format_rfc3339_seconds(time))
+            }
+        }
+    }
+
+    fn uncertain(&self) -> String {
+        match self.found.uncertain {
+            0 => "none: every entry is known to be committed".to_owned(),
+            1 => "the last entry may never have been acknowledged; it was applied".to_owned(),
+            count => format!(
+                "the last {count} entries may never have been acknowledged; they were applied"
+            ),
+        }
+    }
+
+    fn log(&self) -> String {
+        let SalvageReport { log_damage, lost, damaged, .. } = &self.found;
+        let mut text = match log_damage {
+            None => "not damaged".to_owned(),
+            // The rest of its text is advice for an ordinary start.
+            Some(damage) => {
+                format!("DAMAGED: {}", damage.to_string().split(';').next().unwrap_or_default())
+            }
+        };
+        if *lost != LogPosition::ZERO {
+            text += &format!("; it once reached {}, and those entries are lost", position(*lost));
+        }
+        for file in damaged {
+            text += &format!("; {file} is DAMAGED, and was done without");
+        }
+        text
+    }
+
+    fn certificates(&self) -> Option<&'static str> {
+        match self.certificates {
+            Certificates::NewAuthority => Some(
+                "the directory had no authority.pem, so a NEW AUTHORITY was made; back it up, and \
+                 give its certificate to whoever trusted the old one",
+            ),
+            Certificates::None => None,
+            Certificates::SameAuthority => Some("a new member.pem, signed by the same authority"),
+        }
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (old, new) = (self.found.identity, self.new);
+        writeln!(f, "forced the new cluster {}; its only voter is {}", new.cluster, new.member)?;
+        let mut line = |label: &str, text: &str| writeln!(f, "  {label:14}{text}");
+        line("source:", &format!("member {} of cluster {}", old.member, old.cluster))?;
+        line("last entry:", &self.last_entry())?;
+        line("uncertain:", &self.uncertain())?;
+        line("missing:", "later writes, if the old cluster acknowledged any without this member")?;
+        line("log:", &self.log())?;
+        line("revisions:", "raised by 2^40; clients have to read again")?;
+        if let Some(certificates) = self.certificates() {
+            line("certificates:", certificates)?;
+        }
+        if !self.up.is_empty() {
+            line(
+                "still up:",
+                &format!("{}; stop it, it may hold later writes", members(&self.up)),
+            )?;
+        }
+        line("old store:", &format!("kept in {}", self.kept.display()))?;
+        line("next:", "remove --force-new-cluster, and add members with empty directories")
+    }
+}
+
+fn position(LogPosition { term, index }: LogPosition) -> String {
+    format!("(term {term}, index {index})")
+}
+
+pub(super) fn members(up: &[(MemberId, String)]) -> String {
+    let each: Vec<String> = up.iter().map(|(id, url)| format!("member {id} at {url}")).collect();
+    each.join(" and ")
+}

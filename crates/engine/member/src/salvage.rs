@@ -1,0 +1,77 @@
+//! Reading all that a data directory holds, for when its cluster has no quorum.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use synod_base::{MemberId, Membership};
+use synod_net::JoinSecurity;
+use synod_replica::{Image, ReadError, Salvage, SalvageError};
+use synod_wal::FileName;
+use thiserror::Error as ThisError;
+use tokio::task::JoinSet;
+
+use crate::addresses::AddressFile;
+use crate::directory::{Directory, read_file};
+use crate::url::host_and_port;
+
+/// Why a data directory gives no backup. Nothing was changed in it.
+#[derive(Debug, ThisError)]
+pub enum SalvageFailure {
+    #[error(transparent)]
+    Data(#[from] SalvageError),
+    #[error("the directory can't be read")]
+    Directory(#[from] io::Error),
+}
+
+/// The state after the last entry of the log in `path`, whether that entry is committed or not. It takes no lock and
+/// writes nothing. While the member runs, a file may go before it is read: then this fails.
+///
+/// # Errors
+/// When the directory is empty, of another release or unreadable, or records of streams are damaged.
+pub fn salvage(path: &Path) -> Result<Salvage, SalvageFailure> {
+    let image = Cached { path: path.to_owned(), files: Directory::new(path)?.files() };
+    Ok(synod_replica::salvage(&synod_replica::Options::default(), image)?)
+}
+
+/// The voters that answer where the directory `path` knows them, each with the URL at which it does. Needs a tokio
+/// runtime.
+///
+/// # Errors
+/// When the addresses can't be read.
+pub async fn voters_up(
+    path: &Path,
+    membership: &Membership,
+    security: &JoinSecurity,
+) -> io::Result<Vec<(MemberId, String)>> {
+    let known = AddressFile::new(path).read()?.unwrap_or_default();
+    let mut asked = JoinSet::new();
+    for (member, urls) in known.into_iter().filter(|(member, _)| membership.is_voter(*member)) {
+        for url in urls {
+            let security = security.clone();
+            asked.spawn(async move {
+                let is_up = synod_net::is_up(member, &host_and_port(&url)?, security).await;
+                is_up.then_some((member, url))
+            });
+        }
+    }
+    let mut up: Vec<_> = asked.join_all().await.into_iter().flatten().collect();
+    up.sort();
+    up.dedup_by_key(|(member, _)| *member);
+    Ok(up)
+}
+
+/// The directory as the kernel shows it. What is read is written elsewhere, so the disk need not have it.
+struct Cached {
+    path: PathBuf,
+    files: Vec<FileName>,
+}
+
+impl Image for Cached {
+    fn files(&self) -> Vec<FileName> {
+        self.files.clone()
+    }
+
+    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError> {
+        read_file(&self.path, file, offset, len)
+    }
+}
