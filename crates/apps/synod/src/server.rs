@@ -12,6 +12,7 @@ mod etcd_flags;
 mod force;
 mod fronts;
 mod identity;
+mod joined;
 mod native_urls;
 mod party;
 mod probes;
@@ -19,7 +20,7 @@ mod run;
 mod whereabouts;
 
 pub(crate) use args::ServerArgs;
-pub(crate) use identity::{credentials_file, keep_name, tls_of_member};
+pub(crate) use identity::{authority_file, certify, credentials_file, keep_name, tls_of_member};
 pub(crate) use whereabouts::is_loopback;
 
 use std::io::Write;

@@ -2,22 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use synod_base::{LogIndex, MemberId};
+use synod_base::{LogPosition, MemberId};
 use synod_store::{
-    BoxFuture, Bytes, ChangeError, Checked, Cluster, Consistency, Error, Measured, MemberInfo,
+    BoxFuture, ChangeError, Checked, Cluster, Consistency, Error, Measured, MemberInfo,
     MemberStatus, NewMember, SnapshotStream, Watched,
 };
-use synod_task::TaskKind;
-use synod_wal::FileName;
-use tokio::sync::mpsc;
 
+use crate::authority;
+use crate::backup::Backups;
 use crate::desk::Desk;
 use crate::gauges::Gauges;
 use crate::join;
@@ -26,18 +21,10 @@ use crate::question::{Question, Reply};
 use crate::roster::{Record, Roster};
 use crate::store::MemberStore;
 
-/// Bytes of a snapshot handed out at a time.
-const PART_BYTES: usize = 256 << 10;
-/// Parts read ahead.
-const PARTS_MAX: usize = 4;
-
-/// Hands out a snapshot. Nobody loses anything with it but who reads.
-const SNAPSHOT: TaskKind = TaskKind::errand("snapshot");
-
 /// The cluster that a member belongs to. Clones are the same.
 #[derive(Clone)]
 pub struct MemberCluster {
-    data_dir: PathBuf,
+    backups: Backups,
     /// Where members were at the start: a new cluster has written nothing down yet.
     known: BTreeMap<MemberId, Vec<String>>,
     desk: Desk,
@@ -48,7 +35,9 @@ pub struct MemberCluster {
 
 impl fmt::Debug for MemberCluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemberCluster").field("data_dir", &self.data_dir).finish_non_exhaustive()
+        f.debug_struct("MemberCluster")
+            .field("data_dir", &self.backups.data_dir)
+            .finish_non_exhaustive()
     }
 }
 
@@ -60,37 +49,13 @@ impl MemberCluster {
         gauges: Gauges,
     ) -> Self {
         let leader = desk.leader.clone();
-        Self { data_dir, known, desk, gauges, store: MemberStore::new(leader.clone()), leader }
+        let store = MemberStore::new(leader.clone());
+        let backups = Backups { data_dir, store: store.clone(), leader: leader.clone() };
+        Self { backups, known, desk, gauges, store, leader }
     }
 
     async fn change(&self, question: Question) -> Result<(), ChangeError> {
         self.leader.ask(question).await.map(drop)
-    }
-
-    /// Cuts a snapshot and opens its file, before a newer one takes its place, and those of the records that
-    /// belong to it. Answers also how much of each that is.
-    async fn cut(&self) -> Result<Vec<(File, u64)>, Error> {
-        loop {
-            let index = self.store.snapshot().await?;
-            match self.open(index) {
-                Ok(files) => return Ok(files),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(unreadable(&error)),
-            }
-        }
-    }
-
-    fn open(&self, index: LogIndex) -> io::Result<Vec<(File, u64)>> {
-        let open = |name: FileName| File::open(self.data_dir.join(name.to_string()));
-        let snapshot = open(FileName::Snapshot(index))?;
-        let records = synod_replica::snapshot_records(|offset, len| {
-            let mut bytes = vec![0; len];
-            snapshot.read_exact_at(&mut bytes, offset).map(|()| bytes)
-        });
-        let records = records.map_err(io::Error::other)?;
-        let len = snapshot.metadata()?.len();
-        let records = records.into_iter().map(|(name, len)| Ok((open(name)?, len)));
-        std::iter::once(Ok((snapshot, len))).chain(records).collect()
     }
 }
 
@@ -180,53 +145,24 @@ impl Cluster for MemberCluster {
         Box::pin(join::invite(&self.desk, valid_for))
     }
 
+    fn share_authority(&self, to: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+        Box::pin(authority::share(&self.desk, to))
+    }
+
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
         Box::pin(async move {
-            let files = self.cut().await?;
-            let len = files.iter().map(|(_, len)| len).sum();
-            let (sender, parts) = mpsc::channel(PARTS_MAX);
-            self.leader.tasks.spawn(SNAPSHOT, hand_out(files, sender));
-            Ok(SnapshotStream { len, parts })
+            match self.backups.log_end_without_quorum().await? {
+                Some(_) => self.backups.with_log().await,
+                None => self.backups.of_applied().await,
+            }
         })
     }
-}
 
-/// Reads the files, one after the other, for as long as somebody wants them.
-async fn hand_out(files: Vec<(File, u64)>, sender: mpsc::Sender<Result<Bytes, Error>>) {
-    for (file, len) in files {
-        if !hand_out_file(Arc::new(file), len, &sender).await {
-            return;
-        }
+    fn log_end_without_quorum(&self) -> BoxFuture<'_, Result<Option<LogPosition>, Error>> {
+        Box::pin(self.backups.log_end_without_quorum())
     }
-}
 
-/// Answers whether it came to the end.
-async fn hand_out_file(
-    file: Arc<File>,
-    len: u64,
-    sender: &mpsc::Sender<Result<Bytes, Error>>,
-) -> bool {
-    let mut offset = 0;
-    while offset < len {
-        let left = usize::try_from(len - offset).unwrap_or(usize::MAX);
-        let (file, from, part_len) = (Arc::clone(&file), offset, left.min(PART_BYTES));
-        let read = tokio::task::spawn_blocking(move || {
-            let mut part = vec![0; part_len];
-            file.read_exact_at(&mut part, from).map(|()| part)
-        });
-        let part = match read.await.unwrap_or_else(|panic| Err(panic.into())) {
-            Ok(part) => Ok(part.into()),
-            Err(error) => Err(unreadable(&error)),
-        };
-        offset += part_len as u64;
-        let is_over = part.is_err();
-        if sender.send(part).await.is_err() || is_over {
-            return false;
-        }
+    fn snapshot_with_log(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
+        Box::pin(self.backups.with_log())
     }
-    true
-}
-
-fn unreadable(error: &std::io::Error) -> Error {
-    Error::Unknown { reason: format!("the snapshot can't be read: {error}") }
 }

@@ -8,6 +8,7 @@ use synod_net::Question;
 use synod_store::{Error, MemberStatus};
 use tokio::sync::{Mutex, watch};
 
+use crate::authority::{self, Custody};
 use crate::checkup::Surroundings;
 use crate::doubt::Start;
 use crate::join;
@@ -21,6 +22,8 @@ pub(crate) mod topic {
     pub(crate) const CHECKUP: u16 = 16;
     /// Becoming a member.
     pub(crate) const JOIN: u16 = 2;
+    /// Taking the cluster's authority.
+    pub(crate) const AUTHORITY: u16 = 5;
 }
 
 /// Answers questions. Clones are the same.
@@ -32,6 +35,7 @@ pub(crate) struct Desk {
     pub(crate) is_guarded: bool,
     /// Signs certificates, on the members that have it.
     pub(crate) authority: watch::Sender<Option<Arc<ClusterCa>>>,
+    pub(crate) custody: Custody,
     pub(crate) start: Start,
     pub(crate) surroundings: Arc<Surroundings>,
     /// Held while one is let in that shows a token.
@@ -72,6 +76,10 @@ impl Desk {
             }
             (topic::JOIN, _) => {
                 let answer = join::answer(self, &question.bytes).await;
+                question.answer(&answer);
+            }
+            (topic::AUTHORITY, Some(from)) => {
+                let answer = authority::on_shared(self, from, question.bytes.clone()).await;
                 question.answer(&answer);
             }
             (topic, from) => tracing::warn!(topic, ?from, "a question that nobody answers here"),

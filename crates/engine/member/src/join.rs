@@ -284,7 +284,8 @@ async fn place(desk: &Desk, store: &MemberStore, asked: &Asked) -> Result<Place,
 
 /// Makes a token, notes it, and answers its text.
 pub(crate) async fn invite(desk: &Desk, valid_for: Duration) -> Result<String, ChangeError> {
-    let what = "invitations here: the member that was started with --init makes them";
+    let what = "invitations here: the member that was started with --init makes them, and those \
+                that got its authority from `synod member share-authority`";
     let authority = desk.authority().ok_or(Error::Unsupported { what: what.into() })?;
     let create = |tokens: &mut JoinTokens| {
         let token = tokens.create(&authority, SystemTime::now(), valid_for);

@@ -21,6 +21,8 @@
 //! names the file.
 
 mod addresses;
+mod authority;
+mod backup;
 mod beginning;
 mod changes;
 mod checkup;

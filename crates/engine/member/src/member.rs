@@ -20,6 +20,7 @@ use thiserror::Error as ThisError;
 use tokio::sync::watch;
 
 use crate::addresses::{self, AddressFile};
+use crate::authority::{Custody, signer};
 use crate::beginning::Beginning;
 use crate::checkup::Surroundings;
 use crate::clock::Clock;
@@ -56,6 +57,8 @@ pub struct Options {
     pub network: Option<Network>,
     /// The operator vouches that the directory, if it is a copy, holds all that the member ever had.
     pub is_moved: bool,
+    /// Where the authority is written if another member hands it over; it is not taken unless set.
+    pub authority_file: Option<PathBuf>,
     /// Where watches run as tasks.
     pub tasks: Tasks,
 }
@@ -86,6 +89,7 @@ impl Options {
             flight_recorder_bytes: None,
             beginning: None,
             network: None,
+            authority_file: None,
             is_moved: false,
             tasks: Tasks::new(),
         }
@@ -174,6 +178,7 @@ impl Member {
             beginning,
             network,
             is_moved,
+            authority_file,
             tasks,
         } = options;
         let in_directory = |source| OpenError::Directory { path: data_dir.clone(), source };
@@ -208,6 +213,7 @@ impl Member {
         let desk = Arc::new(OnceLock::new());
         let inbound = Inbound::new(mailbox.clone(), group, Arc::clone(&desk));
         let (authority, is_guarded) = guard(network.as_ref());
+        let custody = Custody::new(network.as_ref(), authority_file);
         let told: Vec<MemberId> = known.iter().map(|(member, _)| *member).collect();
         let notebook =
             network.as_ref().map(|_| open_notebook(&data_dir, &replica, &told, is_moved));
@@ -236,6 +242,7 @@ impl Member {
             is_guarded,
             authority: watch::Sender::new(authority),
             start: Start { is_new: report.is_new, told },
+            custody,
             surroundings,
             letting_in: Arc::default(),
         };
@@ -323,7 +330,12 @@ impl Member {
     /// # Errors
     /// When the certificate is not usable, or another member's. The old one stays then.
     pub fn renew(&self, security: Security) -> Result<(), BindError> {
-        self.transport.as_ref().map_or(Ok(()), |transport| transport.handle().renew(security))
+        if let Some(transport) = &self.transport {
+            let signer = signer(&security);
+            transport.handle().renew(security)?;
+            self.desk.custody.trust(signer);
+        }
+        Ok(())
     }
 
     /// Signs the certificates of members that join here with `authority` from now on.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use synod_base::{ClusterId, Digest, LogIndex, MemberId, Term};
+use synod_base::{ClusterId, Digest, LogIndex, LogPosition, MemberId, Term};
 use thiserror::Error as ThisError;
 use tokio::sync::mpsc;
 
@@ -72,8 +72,27 @@ pub trait Cluster: Send + Sync + 'static {
     /// where members have certificates.
     fn invite(&self, valid_for: Duration) -> BoxFuture<'_, Result<String, ChangeError>>;
 
-    /// A snapshot of everything the group holds, as the bytes of its file.
+    /// Hands the authority that signs the members' certificates to another member, which can then invite and admit.
+    /// Only a member that holds the authority can, and only in its own process.
+    fn share_authority(&self, _to: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+        let what = "sharing an authority here; ask the member that has authority.pem";
+        Box::pin(async move { Err(Error::Unsupported { what: what.into() }.into()) })
+    }
+
+    /// A snapshot of everything the group holds, as the bytes of its file. A member that no quorum answers gives
+    /// [one with its log](Self::snapshot_with_log).
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>>;
+
+    /// Where the log of the member that was asked ends, if no quorum answers it for some seconds. `None` also where
+    /// only the member itself can tell.
+    fn log_end_without_quorum(&self) -> BoxFuture<'_, Result<Option<LogPosition>, Error>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// A snapshot of the state after the last entry in this member's log, whether that is committed or not.
+    fn snapshot_with_log(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
+        self.snapshot()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,14 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Router;
-use axum::body::Body as Bytes;
 use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, State};
 use axum::middleware::from_fn_with_state;
-use axum::response::{IntoResponse, Response};
-use futures_util::stream;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use axum::response::Response;
 use http::request::Parts;
-use http::{HeaderValue, Request, StatusCode};
+use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
@@ -24,6 +21,7 @@ use synod_store::{
 };
 
 use crate::api::{no_such_endpoint, no_such_method};
+use crate::backup;
 use crate::extract::{BODY_BYTES_MAX, Body, Params};
 use crate::guard::{self, Terms};
 use crate::json::Json;
@@ -263,6 +261,8 @@ routes! {
         update_member: put "/v1/members/{member}" => update;
         /// Remove a member
         remove_member: delete "/v1/members/{member}" => remove;
+        /// Hand the authority that signs certificates to a member
+        share_authority: post "/v1/members/{member}/authority" => share_authority;
         /// Promote a learner to a voter
         promote_member: post "/v1/members/{member}/promote" => promote;
         /// List the keys that are watched on the member that answers
@@ -360,18 +360,13 @@ async fn invite(State(api): State<ClusterApi>) -> Result<(StatusCode, Json<Invit
     Ok((StatusCode::CREATED, Json(Invitation { token, seconds: INVITED_FOR.as_secs() })))
 }
 
-/// Its length is told first, so that whoever reads knows whether it is whole.
+async fn share_authority(State(api): State<ClusterApi>, Id(id): Id) -> Result<StatusCode, Problem> {
+    api.cluster.share_authority(id).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
 async fn snapshot(State(api): State<ClusterApi>) -> Result<Response, Problem> {
-    let snapshot = api.cluster.snapshot().await?;
-    let parts = stream::unfold(snapshot.parts, async |mut parts| {
-        let part = parts.recv().await?.map(|part| part.to_vec());
-        Some((part, parts))
-    });
-    let mut response = Bytes::from_stream(parts).into_response();
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_LENGTH, snapshot.len.into());
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-    Ok(response)
+    backup::answer(api.cluster).await
 }
 
 /// The member of the path.

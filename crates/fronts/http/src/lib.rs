@@ -16,6 +16,7 @@
 mod api;
 mod app_body;
 mod apps;
+mod backup;
 mod checkup;
 mod cluster;
 mod events;
@@ -45,6 +46,7 @@ mod usage;
 mod watchers;
 
 pub use api::{Api, CONNECTIONS_MAX, Parts};
+pub use backup::WITHOUT_QUORUM;
 pub use checkup::{CertificateEnd, CheckedMember, Checkup, DiskSpace, Vitals};
 pub use cluster::{ClusterApi, Member, SlowWrite, Status};
 pub use events::ForPrograms;

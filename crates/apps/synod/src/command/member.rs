@@ -57,6 +57,14 @@ enum MemberVerb {
     },
     /// Print a join token for one new member, valid for an hour; for clusters started with --init
     Invite,
+    /// Hand the certificate authority to another member, which can then invite and admit members
+    ///
+    /// Ask a member that has authority.pem. It sends the key over the members' encrypted connection,
+    /// and the receiver needs no restart.
+    ShareAuthority {
+        /// The receiving member's name or id
+        member: String,
+    },
     /// Remove a member
     Remove {
         /// The member's name or id
@@ -126,6 +134,14 @@ pub(crate) async fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
             Done { value: made, text }
         }
         MemberVerb::Readdress { .. } => unreachable!("it asks no member"),
+        MemberVerb::ShareAuthority { member } => {
+            let id = find(&client, member).await?;
+            let path = format!("/v1/members/{id}/authority");
+            let _: Value = client.call(Method::POST, &path, None::<&()>).await?;
+            let text =
+                format!("member {id} holds the authority now, and can invite and admit members");
+            Done { value: json!({ "id": id, "done": "shared" }), text }
+        }
         MemberVerb::Remove { member } => {
             let id = find(&client, member).await?;
             let _: Value =
@@ -172,7 +188,10 @@ fn point_to_roster(session: &Session, verb: &MemberVerb) -> Result<(), Failure> 
                 .say("unverified: this member runs PBFT; `synod roster show` asks all members");
             return Ok(());
         }
-        MemberVerb::Add { .. } | MemberVerb::Invite | MemberVerb::Promote { .. } => {
+        MemberVerb::Add { .. }
+        | MemberVerb::Invite
+        | MemberVerb::Promote { .. }
+        | MemberVerb::ShareAuthority { .. } => {
             "A quorum of operators adds a member with `synod roster add-member`"
         }
         MemberVerb::Remove { .. } => {

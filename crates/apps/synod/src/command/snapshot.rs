@@ -1,22 +1,20 @@
 //! `synod snapshot …`: a backup of everything the store holds, and a new cluster from one.
 
-use std::fs::File;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+mod save;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use http::header::CONTENT_LENGTH;
-use http_body_util::BodyExt;
 use serde_json::json;
-use synod_member::{Backup, InitialCluster, REVISIONS_SKIPPED, RestoreError};
+use synod_crypto::ClusterCa;
+use synod_member::{Backup, InitialCluster, InitialClusterError, REVISIONS_SKIPPED, RestoreError};
 
 use super::endpoint::EndpointArgs;
 use super::{Output, Session};
-use crate::client::Client;
+use crate::data_dir::DataDir;
 use crate::outcome::{Exit, Failure};
-use crate::server::keep_name;
+use crate::server::{authority_file, certify, credentials_file, keep_name};
 use crate::view::Table;
 
 /// Back up the store, and restore a cluster from a backup.
@@ -36,8 +34,12 @@ pub(crate) struct SnapshotArgs {
 #[derive(Debug, Subcommand)]
 enum SnapshotVerb {
     /// Save the whole store to a file
+    ///
+    /// A member without a quorum saves what it alone holds, including its whole log, and the command
+    /// warns.
     Save {
-        /// The file to write; an existing file is replaced only when the new one is complete
+        /// The file to write, or - for standard output; an existing file is replaced only when the
+        /// new one is complete
         file: PathBuf,
     },
     /// Verify a snapshot file and summarize its content
@@ -71,6 +73,11 @@ struct RestoreArgs {
     #[arg(long, default_value = "synod", value_name = "TOKEN")]
     initial_cluster_token: String,
 
+    /// Give this member a certificate from this authority.pem, and a copy of the file; use it for all
+    /// members of a cluster that was created with `synod server --init`
+    #[arg(long, value_name = "FILE")]
+    authority: Option<PathBuf>,
+
     /// Advance revisions and event positions by this count, and mark earlier revisions as compacted
     ///
     /// The count must exceed the revisions that the old cluster made after the snapshot. Its
@@ -84,9 +91,7 @@ pub(crate) async fn run(session: &Session, args: &SnapshotArgs) -> Result<Exit> 
     match &args.verb {
         SnapshotVerb::Save { file } => {
             let client = args.asked.client(session)?;
-            let bytes = save(&client, file).await?;
-            session.terminal.say(&format!("{bytes} bytes are in {}", file.display()));
-            Ok(Exit::Done)
+            save::run(session, &client, file).await
         }
         SnapshotVerb::Status { file, output } => status(session, file, *output),
         SnapshotVerb::Restore(args) => restore(session, args),
@@ -133,6 +138,7 @@ fn status(session: &Session, file: &Path, output: Output) -> Result<Exit> {
 }
 
 fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
+    let authority = args.authority.as_deref().map(read_authority).transpose()?;
     let mut backup = read(&args.file)?;
     if args.skip_revisions > 0 {
         backup.skip_revisions(args.skip_revisions);
@@ -140,15 +146,21 @@ fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
     // The new cluster must not be taken for the old one, though it may have the same members; all
     // of them begin with the same, or do not find each other.
     let token = format!("{} after {}", args.initial_cluster_token, backup.digest());
-    let beginning = InitialCluster::parse(&token, &args.initial_cluster)
-        .and_then(|cluster| cluster.beginning(&args.name))
-        .map_err(|error| {
-            let message = format!("{error}; --initial-cluster NAME=URL,... names them");
-            Failure::new(Exit::Usage, message)
-        })?;
+    let unfit = |error: InitialClusterError| {
+        Failure::new(Exit::Usage, format!("{error}; --initial-cluster NAME=URL,... names them"))
+    };
+    let cluster = InitialCluster::parse(&token, &args.initial_cluster).map_err(unfit)?;
+    let beginning = cluster.beginning(&args.name).map_err(unfit)?;
     let identity = beginning.identity();
     session.data_dir.create()?;
     let store = session.data_dir.store();
+    refuse_leftovers(&session.data_dir, authority.is_some())?;
+    // The certificate comes first: a store without it would start, and not ask who its peers are.
+    if let Some(authority) = &authority {
+        let own = cluster.members().filter(|(name, _)| *name == args.name);
+        let urls: Vec<String> = own.flat_map(|(_, urls)| urls).collect();
+        certify(&session.data_dir, authority, identity, &urls)?;
+    }
     synod_member::restore(&store, backup, beginning).map_err(|error| match error {
         RestoreError::NotEmpty => {
             let message = format!("{}: {error}", store.display());
@@ -167,94 +179,33 @@ fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// What is in the store may be secret, so the file is for its owner alone.
-async fn save(client: &Client, path: &Path) -> Result<u64> {
-    let directory = match path.parent() {
-        Some(parent) if parent != Path::new("") => parent,
-        _ => Path::new("."),
+fn read_authority(file: &Path) -> Result<ClusterCa, Failure> {
+    ClusterCa::load(file).map_err(|error| {
+        let message = format!(
+            "--authority {}: {:#}; name a copy of the authority.pem that `synod server --init` made",
+            file.display(),
+            anyhow::Error::new(error)
+        );
+        Failure::new(Exit::Usage, message)
+    })
+}
+
+/// Refuses a directory whose member would lose its certificate, or whose certificates the new member can't use.
+fn refuse_leftovers(data_dir: &DataDir, has_authority: bool) -> Result<(), Failure> {
+    let store = data_dir.store();
+    let mut files = std::fs::read_dir(&store).into_iter().flatten().flatten();
+    if files.any(|file| file.file_name() != "lock") {
+        let message = format!("{}: {}", store.display(), RestoreError::NotEmpty);
+        return Err(Failure::new(Exit::Conflict, message));
+    }
+    let certificates = [authority_file(data_dir), credentials_file(data_dir)];
+    let Some(file) = certificates.iter().find(|file| !has_authority && file.exists()) else {
+        return Ok(());
     };
-    if !directory.is_dir() {
-        let message = format!("there is no directory {}; make it first", directory.display());
-        return Err(Failure::new(Exit::NotFound, message).into());
-    }
-    let answer = client.raw("/v1/snapshot").await?;
-    let expected: Option<u64> = answer
-        .headers()
-        .get(CONTENT_LENGTH)
-        .and_then(|len| len.to_str().ok())
-        .and_then(|len| len.parse().ok());
-    let name = path.file_name().with_context(|| format!("{} names no file", path.display()))?;
-    // Beside it may lie other backups, whatever they are called.
-    let draft = format!(".{}.{}", name.to_string_lossy(), std::process::id());
-    let draft = path.with_file_name(draft);
-    // In a container every command has the same number, also one that was killed here.
-    let _ = std::fs::remove_file(&draft);
-    let written = write(answer.into_body(), &draft).await;
-    let whole = written.and_then(|written| match expected {
-        Some(expected) if expected != written => {
-            let message = format!(
-                "the member stopped after {written} of {expected} bytes; {} is as it was",
-                path.display()
-            );
-            Err(Failure::new(Exit::Unreachable, message).into())
-        }
-        _ => Ok(written),
-    });
-    if whole.is_err() {
-        // It is of no use, and may not even be there.
-        let _ = std::fs::remove_file(&draft);
-        return whole;
-    }
-    std::fs::rename(&draft, path).with_context(|| format!("cannot write {}", path.display()))?;
-    synod_sys::file::sync_directory(directory).context("the file's name may not be durable")?;
-    whole
-}
-
-async fn write(mut body: hyper::body::Incoming, path: &Path) -> Result<u64> {
-    let cannot = || format!("cannot write {}", path.display());
-    let mut options = File::options();
-    options.write(true).create_new(true).mode(0o600);
-    let mut file = options.open(path).with_context(cannot)?;
-    let mut written = 0;
-    while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame.context("the member stopped while answering")?.into_data() {
-            file.write_all(&data).with_context(cannot)?;
-            written += data.len() as u64;
-        }
-    }
-    file.sync_all().with_context(cannot)?;
-    Ok(written)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
-    use tokio::time::{advance, pause, resume};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_member_may_take_long_to_write_its_snapshot() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        let member = tokio::spawn(async move {
-            let (mut socket, _) = listener.accept().await.unwrap();
-            assert!(socket.read(&mut [0; 1024]).await.unwrap() > 0);
-            pause();
-            advance(Duration::from_secs(3600)).await;
-            resume();
-            socket.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ndata").await.unwrap();
-        });
-        let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join("backup");
-        let client = Client::over(&url, None).unwrap();
-        assert_eq!(save(&client, &file).await.unwrap(), 4);
-        assert_eq!(std::fs::read(file).unwrap(), b"data");
-        member.await.unwrap();
-        let error = save(&client, &directory.path().join("missing/backup")).await.unwrap_err();
-        assert!(error.to_string().contains("missing; make it first"), "{error}");
-    }
+    let message = format!(
+        "{} is of a cluster with certificates; nothing was restored. Add --authority FILE for every \
+         member, or name an empty directory to restore without certificates",
+        file.display()
+    );
+    Err(Failure::new(Exit::Conflict, message))
 }

@@ -5,7 +5,7 @@
 //! the member's own, and on the member that was started with `--init` the authority's. In the place of
 //! etcd the operator's are used instead.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,8 @@ use synod_net::{JoinError, Security};
 use synod_sys::file::{Durability, replace};
 use tokio_rustls::rustls::ClientConfig;
 
-use super::config::{Config, Join, Openness, PeerTls, Start, usage};
+use super::config::{Config, Join, Listen, Openness, PeerTls, Start, usage};
+use super::joined;
 use crate::data_dir::DataDir;
 use crate::outcome::{Exit, Failure};
 
@@ -60,7 +61,10 @@ pub(crate) async fn find(
             }
             beginning
         }
-        Start::Join(cluster) => join_any(config, data_dir, cluster).await?,
+        Start::Join(cluster) => match joined::resume(config, data_dir, cluster.token.as_ref())? {
+            Some(beginning) => beginning,
+            None => join_any(config, data_dir, cluster).await?,
+        },
     };
     Ok((Some(beginning), network(config, data_dir)?))
 }
@@ -118,6 +122,7 @@ async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result
                        --initial-cluster-state existing it names those that run, too";
         return Err(usage(message.to_owned()).into());
     }
+    try_peer_port(config)?;
     let hosts = host_credentials(config)?;
     let mut last = None;
     let (mut tries, begun) = (0, Instant::now());
@@ -137,6 +142,7 @@ async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result
             match join(&address, request).await {
                 Ok((beginning, credentials)) => {
                     if let Some(credentials) = credentials {
+                        joined::keep(config, data_dir, cluster.token.as_ref(), &beginning)?;
                         credentials.save(&credentials_file(data_dir))?;
                     }
                     return Ok(beginning);
@@ -163,6 +169,17 @@ async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result
     let reason = last.map_or_else(|| "no member was named".to_owned(), |error| error.to_string());
     Err(Failure::new(Exit::Unreachable, format!("the cluster could not be joined: {reason}"))
         .into())
+}
+
+/// A port that is taken should cost no token, and leave no learner at an address that is somebody else's.
+fn try_peer_port(config: &Config) -> Result<(), Failure> {
+    config.listen_peer.iter().try_for_each(|Listen { address, .. }| {
+        TcpListener::bind(address).map(drop).map_err(|error| {
+            let message =
+                format!("can't listen for peers on {address}: {error}; nothing was joined");
+            Failure::new(Exit::Conflict, message)
+        })
+    })
 }
 
 fn host_credentials(config: &Config) -> Result<Option<HostCredentials>> {

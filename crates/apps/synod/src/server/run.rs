@@ -21,6 +21,7 @@ use super::certificates::Certificates;
 use super::config::{Config, Limits};
 use super::force;
 use super::fronts::Fronts;
+use super::joined;
 use super::party::{Party, read_key};
 use super::{budgets, identity, whereabouts};
 use crate::daemon::{log_to_stderr, start_failure};
@@ -192,6 +193,7 @@ async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Memb
     options.beginning = beginning;
     options.network = network;
     options.is_moved = config.is_moved;
+    options.authority_file = Some(identity::authority_file(data_dir));
     options.tasks = tasks.child();
     options.replica.raft.heartbeat_interval = config.timing.heartbeat;
     options.replica.raft.election_timeout = config.timing.election;
@@ -248,6 +250,7 @@ async fn serve_clients(
         tasks.spawn(TaskKind::errand("budgets"), work);
     }
     fronts.serve(front, &api, native);
+    joined::forget(data_dir);
     // Tools wait for these words.
     tracing::info!(name = config.name, "ready to serve client requests");
     systemd::ready("serving clients");

@@ -38,6 +38,7 @@ mod refusals;
 mod rehearsal;
 mod rehearse;
 mod resources;
+mod restored;
 mod sagas;
 mod slow_link;
 mod strangers;

@@ -153,6 +153,7 @@ async fn cluster(tour: &mut Tour<'_>) {
     let id = added["id"].as_str().expect("an id");
     tour.call("GET /members?local=true", 200).await;
     tour.send(&format!("PUT /members/{id}"), json!({ "peer_urls": urls }), 204).await;
+    tour.call(&format!("POST /members/{id}/authority"), 422).await;
     tour.call(&format!("POST /members/{id}/promote"), 409).await;
     tour.call(&format!("DELETE /members/{id}"), 204).await;
 }

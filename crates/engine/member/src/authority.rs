@@ -1,0 +1,112 @@
+//! The cluster's authority, on the members that hold it, and its way from one member to another.
+//!
+//! Its key is in neither the log nor a backup. It travels as a question on the members' own connection, which is TLS
+//! with a certificate at each end. A cluster without such certificates has no authority, and sends nothing.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use synod_base::{MemberId, decode_all, encode_to_vec};
+use synod_crypto::{ClusterCa, Hash, sha256};
+use synod_net::{AskError, Security};
+use synod_store::{ChangeError, Consistency, Error};
+use tokio::sync::watch;
+
+use crate::desk::{Desk, topic};
+use crate::member::Network;
+use crate::roster::Roster;
+use crate::store::MemberStore;
+
+/// The receiver writes one small file.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Which authority a member takes from another, and where it puts it. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Custody {
+    /// The digest of the authority that has signed this member's certificate.
+    trusted: watch::Sender<Option<Hash>>,
+    file: Option<PathBuf>,
+}
+
+impl Custody {
+    pub(crate) fn new(network: Option<&Network>, file: Option<PathBuf>) -> Self {
+        let trusted = network.and_then(|network| signer(&network.security));
+        Self { trusted: watch::Sender::new(trusted), file }
+    }
+
+    /// The member shows another certificate from now on.
+    pub(crate) fn trust(&self, signer: Option<Hash>) {
+        self.trusted.send_replace(signer);
+    }
+
+    /// Checks the authority, and writes it durably.
+    fn take(&self, pem: &[u8]) -> Result<ClusterCa, String> {
+        let authority = ClusterCa::from_pem(&String::from_utf8_lossy(pem));
+        let authority = authority.map_err(|error| error.to_string())?;
+        if *self.trusted.borrow() != Some(authority.digest()) {
+            return Err("it is not the authority that has signed the members' certificates".into());
+        }
+        let file = self.file.as_ref().ok_or("this member has no file for it")?;
+        authority.save(file).map_err(|error| {
+            let cause = std::error::Error::source(&error).map(ToString::to_string);
+            format!("cannot write {error}: {}", cause.unwrap_or_default())
+        })?;
+        Ok(authority)
+    }
+}
+
+/// The digest of the authority behind the certificate that a member shows.
+pub(crate) fn signer(security: &Security) -> Option<Hash> {
+    match security {
+        Security::Certificates(own) => Some(sha256(own.authority_certificate())),
+        _ => None,
+    }
+}
+
+/// Answers a member that hands the authority over: with the reason if it was not taken.
+pub(crate) async fn on_shared(desk: &Desk, from: MemberId, pem: Vec<u8>) -> Vec<u8> {
+    let custody = desk.custody.clone();
+    let taken = tokio::task::spawn_blocking(move || custody.take(&pem)).await;
+    let refusal = match taken.unwrap_or_else(|panic| Err(panic.to_string())) {
+        Ok(authority) => {
+            desk.authority.send_replace(Some(Arc::new(authority)));
+            tracing::info!(peer = %from, "this member holds the authority now");
+            None
+        }
+        Err(reason) => {
+            tracing::warn!(peer = %from, %reason, "the authority was not taken");
+            Some(reason)
+        }
+    };
+    encode_to_vec(&refusal)
+}
+
+/// Hands the authority to the member `to`, which has it on its disk when this returns.
+pub(crate) async fn share(desk: &Desk, to: MemberId) -> Result<(), ChangeError> {
+    let unsupported = |what: &'static str| Error::Unsupported { what: what.into() };
+    let peers = desk.leader.peers().filter(|_| desk.is_guarded);
+    let peers = peers.ok_or(unsupported("an authority: its cluster was not made with --init"))?;
+    let authority = desk.authority().ok_or(unsupported(
+        "sharing the authority from this member, which has no authority.pem; ask one that has",
+    ))?;
+    // A member that was removed must not get the key from one that has not heard of that yet.
+    Roster::read(&MemberStore::new(desk.leader.clone()), Consistency::Linearizable).await?;
+    let view = desk.leader.view().await?;
+    if !view.membership.members().any(|member| member == to) {
+        return Err(ChangeError::MemberNotFound(to));
+    }
+    if to == view.status.id {
+        return Ok(());
+    }
+    let answer = peers.ask(to, topic::AUTHORITY, authority.to_pem().as_bytes(), PATIENCE).await;
+    let reason = match answer.map(|answer| decode_all::<Option<String>>(&answer)) {
+        Ok(Ok(None)) => return Ok(()),
+        Ok(Ok(Some(reason))) => reason,
+        Ok(Err(error)) => format!("its answer can't be read: {error}"),
+        Err(AskError::Declined) => "it is starting, or runs an older release".to_owned(),
+        Err(error) => format!("{error}; try again when it is up"),
+    };
+    let reason = format!("member {to} has not confirmed that it holds the authority: {reason}");
+    Err(Error::Unknown { reason }.into())
+}

@@ -1,0 +1,170 @@
+//! The backups that a running member hands out.
+//!
+//! With a quorum a backup is a snapshot that the member cuts. Without one the member can't apply the end of its log,
+//! and after a restart none of it, although it may hold acknowledged writes. So it reads its own directory as
+//! `--force-new-cluster` would, and holds a second state in memory meanwhile.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use synod_base::{LogIndex, LogPosition};
+use synod_replica::Salvage;
+use synod_store::{Bytes, Consistency, Error, SnapshotStream};
+use synod_task::TaskKind;
+use synod_wal::FileName;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::leader::Leader;
+use crate::roster::Roster;
+use crate::salvage::salvage;
+use crate::store::MemberStore;
+
+/// How long a quorum may take to answer: enough for an election or two.
+const QUORUM_MAX: Duration = Duration::from_secs(5);
+
+/// Bytes of a snapshot handed out at a time.
+const PART_BYTES: usize = 256 << 10;
+/// Parts read ahead.
+const PARTS_MAX: usize = 4;
+
+/// Hands out a snapshot. Nobody loses anything with it but who reads.
+const SNAPSHOT: TaskKind = TaskKind::errand("snapshot");
+
+#[derive(Clone)]
+pub(crate) struct Backups {
+    pub(crate) data_dir: PathBuf,
+    pub(crate) store: MemberStore,
+    pub(crate) leader: Leader,
+}
+
+impl Backups {
+    /// When this answers `None`, the member has applied all that was acknowledged before.
+    pub(crate) async fn log_end_without_quorum(&self) -> Result<Option<LogPosition>, Error> {
+        let view = self.leader.view().await?;
+        if view.membership.is_only_voter(view.status.id) {
+            return Ok(None);
+        }
+        let read = Roster::read(&self.store, Consistency::Linearizable);
+        match tokio::time::timeout(QUORUM_MAX, read).await {
+            Ok(Ok(_)) => Ok(None),
+            Ok(Err(Error::Busy | Error::Unknown { .. })) | Err(_) => {
+                Ok(Some(self.leader.view().await?.status.last))
+            }
+            Ok(Err(error)) => Err(error),
+        }
+    }
+
+    /// A snapshot of what the member has applied.
+    pub(crate) async fn of_applied(&self) -> Result<SnapshotStream, Error> {
+        let files = self.cut().await?;
+        let len = files.iter().map(|(_, len)| len).sum();
+        let (sender, parts) = mpsc::channel(PARTS_MAX);
+        self.leader.tasks.spawn(SNAPSHOT, hand_out(files, sender));
+        Ok(SnapshotStream { len, parts })
+    }
+
+    /// A snapshot of the state after the last entry of the log.
+    pub(crate) async fn with_log(&self) -> Result<SnapshotStream, Error> {
+        let (path, (begun, stream)) = (self.data_dir.clone(), oneshot::channel());
+        // A reader that stalls keeps this thread waiting, and the runtime would wait for one of its own at its end.
+        let thread = std::thread::Builder::new().name("synod-backup".into());
+        thread.spawn(move || hand_out_log(&path, begun)).map_err(|error| unreadable(&error))?;
+        stream.await.unwrap_or_else(|error| Err(unreadable(&error)))
+    }
+
+    /// Cuts a snapshot and opens its file, before a newer one takes its place, and those of the records that
+    /// belong to it. Answers also how much of each that is.
+    async fn cut(&self) -> Result<Vec<(File, u64)>, Error> {
+        loop {
+            let index = self.store.snapshot().await?;
+            match self.open(index) {
+                Ok(files) => return Ok(files),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(unreadable(&error)),
+            }
+        }
+    }
+
+    fn open(&self, index: LogIndex) -> io::Result<Vec<(File, u64)>> {
+        let open = |name: FileName| File::open(self.data_dir.join(name.to_string()));
+        let snapshot = open(FileName::Snapshot(index))?;
+        let records = synod_replica::snapshot_records(|offset, len| {
+            let mut bytes = vec![0; len];
+            snapshot.read_exact_at(&mut bytes, offset).map(|()| bytes)
+        });
+        let records = records.map_err(io::Error::other)?;
+        let len = snapshot.metadata()?.len();
+        let records = records.into_iter().map(|(name, len)| Ok((open(name)?, len)));
+        std::iter::once(Ok((snapshot, len))).chain(records).collect()
+    }
+}
+
+/// Applies the log in `path`, and encodes the state for as long as somebody wants it.
+fn hand_out_log(path: &Path, begun: oneshot::Sender<Result<SnapshotStream, Error>>) {
+    let Salvage { backup, report } = match salvage(path) {
+        Ok(salvage) => salvage,
+        Err(error) => return drop(begun.send(Err(unreadable(&error)))),
+    };
+    tracing::warn!(
+        term = %report.last.term,
+        index = %report.last.index,
+        uncertain = report.uncertain,
+        damage = ?report.log_damage,
+        "no quorum answers: a backup is made of this member's whole log, and later writes may be missing"
+    );
+    let (len, file) = backup.into_file(synod_machine::Options::default());
+    let (sender, parts) = mpsc::channel(PARTS_MAX);
+    // If nobody waits any more, the first part finds that out.
+    let _ = begun.send(Ok(SnapshotStream { len, parts }));
+    for part in file {
+        let part = part.map(Bytes::from).map_err(|error| unreadable(&error));
+        let is_over = part.is_err();
+        if sender.blocking_send(part).is_err() || is_over {
+            return;
+        }
+    }
+}
+
+/// Reads the files, one after the other, for as long as somebody wants them.
+async fn hand_out(files: Vec<(File, u64)>, sender: mpsc::Sender<Result<Bytes, Error>>) {
+    for (file, len) in files {
+        if !hand_out_file(Arc::new(file), len, &sender).await {
+            return;
+        }
+    }
+}
+
+/// Answers whether it came to the end.
+async fn hand_out_file(
+    file: Arc<File>,
+    len: u64,
+    sender: &mpsc::Sender<Result<Bytes, Error>>,
+) -> bool {
+    let mut offset = 0;
+    while offset < len {
+        let left = usize::try_from(len - offset).unwrap_or(usize::MAX);
+        let (file, from, part_len) = (Arc::clone(&file), offset, left.min(PART_BYTES));
+        let read = tokio::task::spawn_blocking(move || {
+            let mut part = vec![0; part_len];
+            file.read_exact_at(&mut part, from).map(|()| part)
+        });
+        let part = match read.await.unwrap_or_else(|panic| Err(panic.into())) {
+            Ok(part) => Ok(part.into()),
+            Err(error) => Err(unreadable(&error)),
+        };
+        offset += part_len as u64;
+        let is_over = part.is_err();
+        if sender.send(part).await.is_err() || is_over {
+            return false;
+        }
+    }
+    true
+}
+
+fn unreadable(error: &impl std::fmt::Display) -> Error {
+    Error::Unknown { reason: format!("the snapshot can't be read: {error}") }
+}
