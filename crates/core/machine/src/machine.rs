@@ -208,6 +208,11 @@ impl<M> Machine<M> {
         self.wal.commit(committed);
     }
 
+    /// Tells the log which of its entries are committed: [`Wal::note_committed`].
+    pub fn note_committed(&mut self, committed: LogPosition) {
+        self.wal.note_committed(committed);
+    }
+
     /// Sends the next batch to the disk, unless one is on its way or a snapshot comes first.
     pub fn flush_log(&mut self) {
         if self.cut().holds_log_back() {

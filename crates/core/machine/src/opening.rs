@@ -161,7 +161,7 @@ impl<'a, I: Image> Opening<'a, I> {
     #[must_use]
     pub fn start<M>(self, now: Time, recovered: Recovered) -> Started<M> {
         let Self { directory, mut base, found, mut report, applied_bytes, .. } = self;
-        let Recovered { mut wal, entries, marker, damage, unknown, .. } = recovered;
+        let Recovered { mut wal, entries, marker, damage, unknown, committed, .. } = recovered;
         let snapshots = directory.snapshots();
         report.copied.extend(found.finish(&mut base.state.records));
         let newest = snapshots.last().copied();
@@ -170,6 +170,7 @@ impl<'a, I: Image> Opening<'a, I> {
             entries.len() as u64 + base.state.applied.index.get() - report.snapshot.get();
         report.last = entries.last().map_or(base.state.applied, |entry| entry.position);
         (report.log_damage, report.unknown) = (damage, unknown);
+        report.committed = committed;
 
         directory.settle_format(&mut wal);
         let kept = KeptSnapshots::over(snapshots, &report.damaged, base.file.take());

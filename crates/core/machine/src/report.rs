@@ -103,4 +103,6 @@ pub struct RecoveryReport {
     pub log_damage: Option<RecoverError>,
     /// The last entry that the member may have acknowledged and lost; zero for none.
     pub unknown: LogPosition,
+    /// The last entry known to be committed. Those behind it may never have been acknowledged.
+    pub committed: LogPosition,
 }

@@ -13,7 +13,8 @@ use crate::context::Context;
 use crate::journal::{Journal, is_plausible};
 use crate::{AppendOutcome, Body, Entry};
 
-/// Takes what the leader of the present term sends, once it is known to be [sound](is_sound).
+/// Takes what the leader of the present term sends, once it is known to be [sound](is_sound) and no
+/// [denial](crate::Denial).
 pub(crate) struct Follower<'a> {
     pub(crate) leader: MemberId,
     /// A change that this member began as a leader ends with the fate of its entries.
@@ -32,10 +33,6 @@ impl Follower<'_> {
     ) {
         if prev.index > self.journal.commit() && !self.holds(prev) {
             return self.send_mismatch(prev, round);
-        }
-        if self.denies_committed(prev, &entries) {
-            mark!(RaftMessageAbsurd);
-            return;
         }
         let end = LogIndex::new(prev.index.get() + entries.len() as u64);
         self.take_entries(entries);
@@ -63,20 +60,6 @@ impl Follower<'_> {
 
     fn holds(&self, position: LogPosition) -> bool {
         self.journal.log().position_of(position.index) == Some(position)
-    }
-
-    /// Whether a leader has something else where this member knows what is committed. None that was
-    /// elected by Raft's rules does (§5.4).
-    fn denies_committed(&self, prev: LogPosition, entries: &[Entry]) -> bool {
-        let told = match self.journal.commit().get().checked_sub(prev.index.get()) {
-            None => None,
-            Some(0) => Some(prev),
-            Some(behind) => {
-                let place = usize::try_from(behind - 1).unwrap_or(usize::MAX);
-                entries.get(place).map(|entry| entry.position)
-            }
-        };
-        told.is_some_and(|told| self.journal.log().position_of(self.journal.commit()) != Some(told))
     }
 
     /// Appends what is not in the log yet. The logs meet before the first entry.

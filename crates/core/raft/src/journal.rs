@@ -21,6 +21,8 @@ pub(crate) struct Journal {
     durability: Durability,
     snapshot: Option<SnapshotMeta>,
     commit: LogIndex,
+    /// An entry of the log that an earlier life knew to be committed; zero for none.
+    recalled: LogPosition,
     shared: LogIndex,
     unknown: LogPosition,
 }
@@ -42,6 +44,7 @@ impl Journal {
             durability: Durability::new(last.index),
             snapshot: restored.snapshot,
             commit: base.index,
+            recalled: LogPosition::ZERO,
             shared: LogIndex::ZERO,
             unknown: restored.unknown,
         };
@@ -89,6 +92,21 @@ impl Journal {
 
     pub(crate) const fn commit(&self) -> LogIndex {
         self.commit
+    }
+
+    /// The last entry that this life or an earlier one has known to be committed.
+    pub(crate) fn known_committed(&self) -> LogPosition {
+        if self.recalled.index > self.commit {
+            return self.recalled;
+        }
+        self.log.position_of(self.commit).expect("the last committed entry is known")
+    }
+
+    /// An entry that damage has taken needs no guarding: it comes back from the leader.
+    pub(crate) fn recall_committed(&mut self, committed: LogPosition) {
+        if self.log.position_of(committed.index) == Some(committed) {
+            self.recalled = committed;
+        }
     }
 
     /// Everybody who was a member then had the log up to here, durably.

@@ -17,6 +17,7 @@ mod change;
 mod codec;
 mod commitment;
 mod context;
+mod denial;
 mod durability;
 mod election;
 mod entry;
@@ -44,6 +45,7 @@ mod token;
 mod transfer;
 mod waiting;
 
+pub use denial::Denial;
 pub use entry::{Command, Entry, Payload};
 pub use input::Input;
 pub use message::{AppendOutcome, Body, Message};

@@ -163,6 +163,15 @@ impl Progress {
         self.probe_at(next);
     }
 
+    /// The member knows more to be committed than the leader has. The next probe carries entries, by which it
+    /// can [tell](crate::Denial).
+    pub(crate) fn on_ahead(&mut self, now: Time, patience: Duration) {
+        if matches!(self.state, State::Probe { sent: Some(sent), .. } if now.since(sent) >= patience)
+        {
+            self.probe_at(self.next);
+        }
+    }
+
     /// A message of this member came although a probe is unanswered: it may be lost.
     pub(crate) fn on_contact(&mut self, now: Time, patience: Duration) {
         self.heard = now;

@@ -9,6 +9,7 @@
     reason = "a method's path fits one lifetime of its handler, and a closure fits all"
 )]
 
+use core::iter;
 use core::time::Duration;
 
 use synod_base::{Bytes, LogIndex, LogPosition, MemberId, Ticket, Time, checksum, mark};
@@ -27,8 +28,8 @@ use crate::snapshot_receive::{Receiver, Receiving, is_credible};
 use crate::timers::Timer;
 use crate::transfer::{Handover, Transfer};
 use crate::{
-    AppendOutcome, Body, Entry, Input, Membership, Message, Options, Output, Outputs, ProgressView,
-    Refusal, Restored, Role, SnapshotMeta, Status, Token, commitment,
+    AppendOutcome, Body, Denial, Entry, Input, Membership, Message, Options, Output, Outputs,
+    ProgressView, Refusal, Restored, Role, SnapshotMeta, Status, Token, commitment,
 };
 
 /// One member of a Raft cluster.
@@ -44,6 +45,7 @@ pub struct Raft {
     transfer: Transfer,
     receiving: Receiving,
     applying: Applying,
+    denial: Option<Denial>,
 }
 
 impl Raft {
@@ -82,11 +84,25 @@ impl Raft {
             transfer: Transfer::default(),
             receiving: Receiving::new(),
             applying: Applying::new(base.index),
+            denial: None,
             context,
         };
         raft.elect(|elector| elector.start());
         let outputs = raft.flush(now);
         (raft, outputs)
+    }
+
+    /// An earlier life knew this entry to be committed. No leader makes the member drop it. It is applied only
+    /// when a leader confirms it.
+    pub fn recall_committed(&mut self, committed: LogPosition) {
+        self.journal.recall_committed(committed);
+    }
+
+    /// The first leader that was seen to lack committed entries. Its message was dropped, and the member is to be
+    /// stopped: the cluster has lost writes.
+    #[must_use]
+    pub const fn denial(&self) -> Option<Denial> {
+        self.denial
     }
 
     /// Takes one input and does what follows from it: [`take`](Self::take), then
@@ -338,9 +354,20 @@ impl Raft {
             mark!(RaftMessageAbsurd);
         } else if checksum(offset, &bytes) != digest || !self.follow(from) {
             mark!(RaftChunkDamaged);
-        } else {
+        } else if !self.denies_committed(from, [snapshot.position]) {
             self.receiver().on_chunk(snapshot, offset, bytes);
         }
+    }
+
+    /// Whether these positions of the leader's log contradict what is committed. If so, that is noted.
+    fn denies_committed(
+        &mut self,
+        leader: MemberId,
+        told: impl IntoIterator<Item = LogPosition>,
+    ) -> bool {
+        let denial = Denial::find(&self.journal, leader, told);
+        self.denial = self.denial.or(denial);
+        denial.is_some()
     }
 }
 
@@ -503,7 +530,11 @@ impl Raft {
         prev: LogPosition,
         entries: &[Entry],
     ) -> Option<Follower<'_>> {
-        if !is_sound(prev, entries, self.journal.term()) || !self.follow(leader) {
+        let told = iter::once(prev).chain(entries.iter().map(|entry| entry.position));
+        if !is_sound(prev, entries, self.journal.term())
+            || !self.follow(leader)
+            || self.denies_committed(leader, told)
+        {
             mark!(RaftMessageAbsurd);
             return None;
         }

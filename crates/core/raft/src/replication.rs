@@ -50,6 +50,7 @@ impl Replicator<'_> {
         match outcome {
             AppendOutcome::Matched { last } if last > log.last().index => {
                 mark!(RaftMessageAbsurd);
+                progress.on_ahead(self.context.now, self.context.patience());
             }
             AppendOutcome::Matched { last } => {
                 self.leading.is_tally_stale |= progress.on_matched(last);

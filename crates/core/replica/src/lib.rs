@@ -22,6 +22,7 @@
 extern crate alloc;
 
 mod apply;
+mod denial;
 mod flight;
 mod input;
 mod lease;

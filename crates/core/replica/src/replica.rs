@@ -10,11 +10,13 @@ use synod_machine::{
     RecordsPlace, RecoveryReport, SpareLog, Token, WatchRequest,
 };
 use synod_raft::{
-    Body, Entry, Input as RaftInput, Message, Output as RaftOutput, Raft, Refusal, Role, Status,
+    Body, Denial, Entry, Input as RaftInput, Message, Output as RaftOutput, Raft, Refusal, Role,
+    Status,
 };
 use synod_wal::{FileName, Record, Wal};
 
 use crate::apply::{Applier, Applying};
+use crate::denial::explain;
 use crate::input::Input;
 use crate::lease::LeaseTimers;
 use crate::options::Options;
@@ -62,7 +64,8 @@ impl Replica {
         let (machine, restored, report) = recover(now, &options, fresh, image)?;
         let applied = machine.applied();
         let recovered = restored.entries.last().map_or(applied.index, Entry::index);
-        let (raft, outputs) = Raft::open_at(now, options.raft, seed, restored, applied);
+        let (mut raft, outputs) = Raft::open_at(now, options.raft, seed, restored, applied);
+        raft.recall_committed(report.committed);
         let mut replica = Self {
             machine,
             raft,
@@ -110,6 +113,7 @@ impl Replica {
         if !self.is_halted() {
             self.machine.flush_state(now);
             self.begin_snapshot_when_due();
+            self.machine.note_committed(self.machine.applied());
             self.machine.flush_log();
         }
         self.machine.take_outputs()
@@ -287,6 +291,24 @@ impl Replica {
             }
             _ => self.raft.take(now, RaftInput::Receive { from, message }),
         }
+        if let Some(denial) = self.raft.denial() {
+            self.on_denial(now, denial);
+        }
+    }
+
+    /// Stops before anything of the leader's reaches the log. What is committed is applied first: after a start,
+    /// the state does not know its revisions yet.
+    fn on_denial(&mut self, now: Time, denial: Denial) {
+        let last = denial.last.min(self.raft.status().durable);
+        let unapplied = (self.applied().get() + 1..=last.get())
+            .map_while(|index| self.raft.entry(LogIndex::new(index)).cloned());
+        let entries: Vec<Entry> = unapplied.collect();
+        if !self.machine.awaits_records() {
+            let Self { machine, proposals, leases, .. } = self;
+            // An entry that can't be applied only shortens the list of revisions.
+            let _ = (Applier { machine, proposals, leases }).apply_all(now, entries);
+        }
+        self.halt(&explain(denial, self.machine.keyspaces()));
     }
 
     /// Each timer knows whether it is due.

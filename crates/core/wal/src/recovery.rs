@@ -31,6 +31,9 @@ pub struct Recovered {
     /// The member may have acknowledged entries up to here that it no longer has; zero when the log
     /// reaches as far.
     pub unknown: LogPosition,
+    /// The last entry known to be committed, the base at least. Later ones may be committed too, and a damaged
+    /// log may end before it.
+    pub committed: LogPosition,
     /// What was found damaged. The log is cut before it, unless nothing of it was needed.
     pub damage: Option<RecoverError>,
 }
@@ -445,12 +448,13 @@ impl Recovery {
         let unknown = if feared > last { feared } else { LogPosition::ZERO };
         mark!(WalDamageRepaired);
         self.open = None;
+        let committed = self.last_committed();
         let first = if joins { self.first() } else { self.base.index.next() };
         let (mut wal, replay) = self.resume(first, last, hard_state, unknown);
         wal.restart();
         let marker = replay.marker;
         let entries = if joins { replay.into_entries() } else { Vec::new() };
-        Ok(Recovered { wal, hard_state, entries, marker, unknown, damage: Some(damage) })
+        Ok(Recovered { wal, hard_state, entries, marker, unknown, committed, damage: Some(damage) })
     }
 
     fn finish_whole(self, harmless: Option<RecoverError>) -> Result<Recovered, RecoverError> {
@@ -464,7 +468,7 @@ impl Recovery {
         let hard_state = self.replay.hard_state.expect("only damage makes it doubtful");
         let reached = if is_replaced { base } else { last };
         let unknown = self.replay.unknown();
-        let first = self.first();
+        let (first, committed) = (self.first(), self.last_committed());
         let (mut wal, replay) = self.resume(first, last, hard_state, unknown);
         if is_replaced {
             mark!(WalSnapshotWins);
@@ -477,7 +481,12 @@ impl Recovery {
         let marker = replay.marker;
         let entries = if is_replaced { Vec::new() } else { replay.into_entries() };
         let unknown = wal.unknown();
-        Ok(Recovered { wal, hard_state, entries, marker, unknown, damage: harmless })
+        Ok(Recovered { wal, hard_state, entries, marker, unknown, committed, damage: harmless })
+    }
+
+    /// The last entry that the ring, a segment's end or the base shows to be committed.
+    fn last_committed(&self) -> LogPosition {
+        self.ring.unwrap_or_default().committed.max(self.replay.committed).max(self.base)
     }
 
     /// The first entry that the log holds.

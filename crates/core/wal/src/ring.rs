@@ -15,6 +15,9 @@
 //!
 //! Slots overwrite each other in turn, so that a slot torn or rotten leaves the seven before it. A
 //! ring that is lost proves nothing and breaks nothing.
+//!
+//! The second half of a slot has a frame of its own, which names the last entry known to be committed. It
+//! costs no further write. Release 0.1.0 reads the first frame only, and leaves zeros in the second half.
 
 use alloc::vec::Vec;
 
@@ -28,6 +31,9 @@ use crate::{DiskOp, FileName, RecoverError};
 
 const SLOTS: u64 = 8;
 const SLOT_BYTES: usize = 512;
+
+/// Where in a slot the frame begins that names what is committed.
+const COMMITTED_AT: usize = SLOT_BYTES / 2;
 
 /// The length of the ring's file.
 pub(crate) const RING_BYTES: u64 = SLOTS * SLOT_BYTES as u64;
@@ -56,6 +62,8 @@ pub(crate) struct Acknowledged {
 pub(crate) struct Ring {
     /// Slots written so far.
     pub(crate) written: u64,
+    /// The last entry that is known to be committed. The next slot names it.
+    pub(crate) committed: LogPosition,
 }
 
 impl Ring {
@@ -76,6 +84,12 @@ impl Ring {
         let before = Before { chain: 0, states: acknowledged.states };
         let stream = FrameStream::ring(cluster);
         stream.encode_chained(&mut bytes, offset, before, &head, payload_of(&slot));
+        if self.committed != LogPosition::ZERO {
+            bytes.resize(COMMITTED_AT, 0);
+            let LogPosition { index, term } = self.committed;
+            let head = FrameHead { index, term, ..head };
+            stream.encode(&mut bytes, offset + COMMITTED_AT as u64, &head, |_| ());
+        }
         bytes.resize(SLOT_BYTES, 0);
         DiskOp::Write { file: FileName::Ring, offset, bytes }
     }
@@ -106,8 +120,18 @@ impl Ring {
             }
         }
         let written = newest.map_or(0, |slot| slot.sequence);
-        Ok((Self { written }, newest.map(|slot| slot.acknowledged)))
+        let ring = Self { written, committed: read_committed(cluster, bytes) };
+        Ok((ring, newest.map(|slot| slot.acknowledged)))
     }
+}
+
+/// The last entry that any slot calls committed; zero when none does.
+fn read_committed(cluster: ClusterId, bytes: &[u8]) -> LogPosition {
+    let named = (COMMITTED_AT..bytes.len()).step_by(SLOT_BYTES).filter_map(|offset| {
+        let frame = FrameStream::ring(cluster).decode(&bytes[offset..], offset as u64).ok()?;
+        Some(frame.head.position())
+    });
+    named.max().unwrap_or_default()
 }
 
 /// Where everything before was acknowledged, as the ring's file has it: a segment's sequence number
@@ -202,6 +226,21 @@ mod tests {
             let (_, older) = Ring::read(CLUSTER, &file).expect("supported");
             assert_eq!(older, (count > 1).then(|| acknowledged(count - 1)));
         }
+    }
+
+    #[test]
+    fn what_is_committed_leaves_the_first_frame_as_it_is() {
+        let committed = LogPosition::new(Term::new(4), LogIndex::new(8));
+        let [without, with] = [LogPosition::ZERO, committed].map(|committed| {
+            let mut ring = Ring { written: SLOTS - 1, committed };
+            let op = ring.write(CLUSTER, GroupId::new(1), acknowledged(1));
+            let DiskOp::Write { offset: 0, bytes, .. } = op else { panic!("a write: {op:?}") };
+            let (read, newest) = Ring::read(CLUSTER, &bytes).expect("supported");
+            assert_eq!((read.committed, newest), (committed, Some(acknowledged(1))));
+            bytes
+        });
+        assert_eq!(with[..COMMITTED_AT], without[..COMMITTED_AT]);
+        assert_eq!(with.len(), SLOT_BYTES);
     }
 
     #[test]

@@ -214,6 +214,14 @@ impl Wal {
         self.committed = committed;
     }
 
+    /// The entries up to here are committed. The ring says so with its next slot, for
+    /// [`Recovered::committed`](crate::Recovered::committed). Nothing is written for this alone.
+    pub fn note_committed(&mut self, committed: LogPosition) {
+        if let Some(ring) = &mut self.ring {
+            ring.committed = ring.committed.max(committed);
+        }
+    }
+
     /// Has operations executed before anything that is appended from now on.
     pub fn precede(&mut self, ops: Vec<DiskOp>) {
         self.queued.extend(ops);

@@ -3,6 +3,7 @@
 mod backup;
 mod cluster;
 mod crash;
+mod denial;
 mod faults;
 mod flight;
 mod leases;

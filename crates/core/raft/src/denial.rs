@@ -1,0 +1,51 @@
+//! Noticing a leader that lacks committed entries.
+//!
+//! No leader that was elected by Raft's rules does (§5.4). But the rules trust disks: voters that got an old copy
+//! of theirs back elect one. A member that still has the entries must keep them, since it may be the only one.
+
+use synod_base::{LogIndex, LogPosition, MemberId};
+
+use crate::journal::Journal;
+
+/// A leader has other entries where this member knows what is committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Denial {
+    pub leader: MemberId,
+    /// The first entry that the leader is seen to lack.
+    pub first: LogIndex,
+    /// Whether the leader is seen to have all entries before `first`.
+    pub has_earlier: bool,
+    /// The last entry that this member knows to be committed.
+    pub last: LogIndex,
+}
+
+impl Denial {
+    /// Compares positions of the leader's log, which follow each other, with what is committed.
+    pub(crate) fn find(
+        journal: &Journal,
+        leader: MemberId,
+        told: impl IntoIterator<Item = LogPosition>,
+    ) -> Option<Self> {
+        let committed = journal.known_committed();
+        let mut has_earlier = false;
+        for told in told {
+            // Terms never fall along a log, so entries that have left memory can be denied too.
+            if told.index > committed.index {
+                let (first, last) = (committed.index, committed.index);
+                let denial = Self { leader, first, has_earlier, last };
+                return (told.term < committed.term).then_some(denial);
+            }
+            let own = journal.log().position_of(told.index);
+            if own.map_or(told.term > committed.term, |own| own != told) {
+                return Some(Self {
+                    leader,
+                    first: told.index,
+                    has_earlier,
+                    last: committed.index,
+                });
+            }
+            has_earlier = own.is_some();
+        }
+        None
+    }
+}
