@@ -29,7 +29,7 @@ impl Feed<'_> {
             State::Probe { sent: Some(_), .. } | State::Snapshot(Some(_)) => {}
         }
         if let State::Snapshot(Some(send)) = &mut self.progress.state {
-            send.read_on(self.context);
+            send.read_on(&self.progress.pace, self.context);
         }
     }
 
@@ -39,6 +39,8 @@ impl Feed<'_> {
         let Progress { matched, told_commit, .. } = *self.progress;
         self.progress.told_commit = told_commit.max(self.journal.commit().min(matched));
         let prev = self.journal.log().position_of(matched).unwrap_or(LogPosition::ZERO);
+        let load = self.progress.load();
+        self.progress.pace.time(self.round, load, self.context.now);
         self.send_entries(prev, Vec::new());
     }
 
@@ -117,7 +119,9 @@ impl Feed<'_> {
     /// The entries of one message, and their bytes.
     fn next_entries(&self) -> (Vec<Entry>, usize) {
         let log = self.journal.log();
-        log.copy(self.progress.next, log.last().index, self.context.options.append_bytes_max)
+        let most = self.context.options.append_bytes_max;
+        let bytes_max = self.progress.pace.message_bytes(self.progress.load(), most);
+        log.copy(self.progress.next, log.last().index, bytes_max)
     }
 
     /// The position before the next entry, unless it is gone.

@@ -21,6 +21,7 @@ use synod_base::{Bytes, MemberId, Term, Time, Xoshiro256, mark};
 
 use crate::context::Context;
 use crate::journal::Journal;
+use crate::pace::Pace;
 use crate::role::RoleState;
 use crate::waiting::NEVER;
 use crate::{Body, Command, Entry, Options, Payload, Refusal, Token};
@@ -61,6 +62,8 @@ struct Stream {
     gone_back: (u64, Time),
     /// The first that had not been seen in the log when that was last looked at.
     looked: u64,
+    /// What the link to the leader bears. Commands are timed until they are seen in the log.
+    pace: Pace,
 }
 
 /// Gives proposals a place in the log, here or at the leader.
@@ -140,8 +143,11 @@ impl Proposals {
 
 impl Stream {
     fn new(random: &mut Xoshiro256) -> Self {
-        let id = random.next_u64();
-        Self { id, term: Term::ZERO, count: 0, next: 0, gone_back: (0, Time::ZERO), looked: 0 }
+        Self::in_term(random.next_u64(), Term::ZERO)
+    }
+
+    const fn in_term(id: u64, term: Term) -> Self {
+        Self { id, term, count: 0, next: 0, gone_back: (0, Time::ZERO), looked: 0, pace: Pace::NEW }
     }
 }
 
@@ -170,6 +176,8 @@ impl Forwarder<'_> {
 
     /// Gives what waits a place in the log, or to the leader.
     pub(crate) fn flush(&mut self) {
+        let (_, unseen) = self.proposals.unseen();
+        self.proposals.stream.pace.on_answered(unseen, self.context.now, &self.context.options);
         let Proposals { waiting, stream, .. } = &*self.proposals;
         if waiting.is_empty() && stream.next == stream.count {
             return;
@@ -332,11 +340,10 @@ impl Forwarder<'_> {
     fn number_waiting(&mut self) {
         let (term, proposals) = (self.journal.term(), &mut *self.proposals);
         if proposals.stream.term != term {
-            let id = proposals.stream.id;
-            let gone_back = (0, Time::ZERO);
-            proposals.stream = Stream { id, term, count: 0, next: 0, gone_back, looked: 0 };
+            proposals.stream = Stream::in_term(proposals.stream.id, term);
         }
         while proposals.placed_bytes < self.context.options.in_flight_bytes_max
+            && proposals.stream.pace.has_room(proposals.placed_bytes)
             && let Some(mut proposal) = proposals.take_waiting()
         {
             proposal.term = term;
@@ -348,16 +355,20 @@ impl Forwarder<'_> {
     /// Sends what has a number and was not sent, or is to be sent again.
     fn send_stream(&mut self, leader: MemberId) {
         let (at, unseen) = self.proposals.unseen();
-        let Proposals { placed, stream, .. } = &mut *self.proposals;
+        let Proposals { placed, placed_bytes, stream, .. } = &mut *self.proposals;
+        let bytes_max = stream.pace.message_bytes(0, self.context.options.append_bytes_max);
         stream.next = stream.next.max(unseen);
         let skipped = usize::try_from(stream.next - unseen).expect("no more than there are");
         let mut rest = placed.range(at + skipped..).peekable();
+        if rest.peek().is_some() {
+            stream.pace.time(stream.count, *placed_bytes, self.context.now);
+        }
         while rest.peek().is_some() {
             let mut commands = Vec::new();
             let mut bytes = 0;
             while let Some(proposal) = rest.next_if(|proposal| {
                 let len = proposal.command.bytes.len();
-                commands.is_empty() || bytes + len <= self.context.options.append_bytes_max
+                commands.is_empty() || bytes + len <= bytes_max
             }) {
                 bytes += proposal.command.bytes.len();
                 commands.push(proposal.command.clone());

@@ -31,6 +31,7 @@ mod membership_history;
 mod message;
 mod options;
 mod output;
+mod pace;
 mod progress;
 mod quorum;
 mod raft;

@@ -15,9 +15,9 @@ pub struct Options {
     pub election_timeout: Duration,
     /// How often a leader speaks when there is nothing to say. Well below the election timeout.
     pub heartbeat_interval: Duration,
-    /// Bytes of entries per message, but at least one entry.
+    /// Bytes of entries per message, but at least one entry. A slow link gets fewer.
     pub append_bytes_max: usize,
-    /// Bytes of entries on their way to one follower.
+    /// Bytes of entries on their way to one follower. A slow link gets fewer.
     pub in_flight_bytes_max: usize,
     /// Messages with entries on their way to one follower.
     pub in_flight_max: usize,

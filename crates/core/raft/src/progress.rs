@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use synod_base::{LogIndex, MemberId, Time, mark};
 
+use crate::pace::Pace;
 use crate::snapshot_send::SnapshotSend;
 use crate::{Options, ProgressState, ProgressView};
 
@@ -30,6 +31,8 @@ pub(crate) struct Progress {
     pub(crate) catches_up_from: Option<LogIndex>,
     /// When it was heard last.
     pub(crate) heard: Time,
+    /// What the link to it bears. Heartbeats are timed, since their answers wait for no disk.
+    pub(crate) pace: Pace,
 }
 
 /// How entries are sent to it.
@@ -92,6 +95,7 @@ impl Progress {
             state: State::Probe { sent: None, is_retry: false },
             catches_up_from: None,
             heard: Time::ZERO,
+            pace: Pace::NEW,
         }
     }
 
@@ -107,6 +111,24 @@ impl Progress {
     /// Whether it is replicated to, and its window has room for another message.
     pub(crate) fn has_room(&self, options: &Options) -> bool {
         matches!(&self.state, State::Replicate(window) if window.has_room(options))
+            && self.pace.has_room(self.load())
+    }
+
+    /// Bytes of entries or of a snapshot that are on their way to it.
+    pub(crate) fn load(&self) -> usize {
+        match &self.state {
+            State::Replicate(window) => window.bytes,
+            State::Snapshot(Some(send)) => send.load(),
+            State::Probe { .. } | State::Snapshot(None) => 0,
+        }
+    }
+
+    /// Tells the pace how long the messages took that an acknowledgement up to `last` answers.
+    pub(crate) fn time_flights(&mut self, last: LogIndex, now: Time, options: &Options) {
+        let State::Replicate(window) = &self.state else { return };
+        for flight in window.flights.iter().take_while(|flight| flight.last <= last) {
+            self.pace.on_carried(flight.bytes, now.since(flight.sent), options);
+        }
     }
 
     /// Entries up to `last` were replicated to it.

@@ -46,6 +46,7 @@ impl Replicator<'_> {
         }
         let is_round_news = round > progress.round;
         progress.round = progress.round.max(round);
+        progress.pace.on_answered(round, self.context.now, &self.context.options);
         let log = self.journal.log();
         match outcome {
             AppendOutcome::Matched { last } if last > log.last().index => {
@@ -53,6 +54,7 @@ impl Replicator<'_> {
                 progress.on_ahead(self.context.now, self.context.patience());
             }
             AppendOutcome::Matched { last } => {
+                progress.time_flights(last, self.context.now, &self.context.options);
                 self.leading.is_tally_stale |= progress.on_matched(last);
             }
             AppendOutcome::Mismatch { prev, hint, is_damaged } => {
@@ -103,6 +105,7 @@ impl Replicator<'_> {
             // Its log stands at or behind a snapshot of what is committed.
             self.leading.is_tally_stale |= progress.on_matched(snapshot.index);
         } else if let State::Snapshot(Some(send)) = &mut progress.state {
+            send.time_chunks(snapshot, next, &mut progress.pace, self.context);
             send.on_response(snapshot, next, self.journal, self.context);
         }
     }

@@ -5,7 +5,7 @@
 //! survives lost chunks, and goes on where it was after the link was down.
 //!
 //! How many are on their way follows the link: more while answers come as fast as they can, fewer
-//! when chunks queue up, since heartbeats wait in the same queue.
+//! when chunks queue up, since heartbeats wait in the same queue. Their bytes follow the follower's [`Pace`].
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -14,6 +14,7 @@ use synod_base::{Bytes, LogPosition, MemberId, Time, checksum, mark};
 
 use crate::context::Context;
 use crate::journal::Journal;
+use crate::pace::Pace;
 use crate::{Body, Options, Output, SnapshotMeta};
 
 /// How often the wait for an answer is doubled when none comes.
@@ -63,15 +64,41 @@ impl SnapshotSend {
         self.meta.position
     }
 
+    /// Bytes that were sent and not answered.
+    pub(crate) fn load(&self) -> usize {
+        usize::try_from(self.sent.saturating_sub(self.held)).unwrap_or(usize::MAX)
+    }
+
+    /// Tells the pace how long the chunks took that end before `next`.
+    pub(crate) fn time_chunks(
+        &self,
+        snapshot: LogPosition,
+        next: u64,
+        pace: &mut Pace,
+        context: &Context,
+    ) {
+        if self.meta.position != snapshot {
+            return;
+        }
+        let mut start = self.held;
+        for (end, sent) in self.ends.iter().take_while(|(end, _)| *end <= next) {
+            let bytes = usize::try_from(end.saturating_sub(start)).unwrap_or_default();
+            pace.on_carried(bytes, context.now.since(*sent), &context.options);
+            start = *end;
+        }
+    }
+
     /// Asks for the next chunk if the window has room.
-    pub(crate) fn read_on(&mut self, context: &mut Context) {
-        if !self.is_reading && self.sent < self.meta.len && self.ends.len() < self.window {
+    pub(crate) fn read_on(&mut self, pace: &Pace, context: &mut Context) {
+        let has_room = self.ends.len() < self.window && pace.has_room(self.load());
+        if !self.is_reading && self.sent < self.meta.len && has_room {
             self.is_reading = true;
+            let len = pace.message_bytes(0, context.options.snapshot_chunk_bytes as usize).max(1);
             context.out.push(Output::ReadSnapshot {
                 to: self.to,
                 snapshot: self.meta.position,
                 offset: self.sent,
-                len: context.options.snapshot_chunk_bytes.max(1),
+                len: u32::try_from(len).expect("no more than a chunk"),
             });
         }
     }

@@ -5,3 +5,4 @@ mod handlers;
 mod network;
 mod nonsense;
 mod safety;
+mod slow_link;

@@ -94,8 +94,7 @@ fn a_leader_sends_a_snapshot_where_entries_are_gone() {
     let outcome =
         AppendOutcome::Mismatch { prev: index(0), hint: LogPosition::ZERO, is_damaged: false };
     let outputs = bench.receive(3, 1, Body::AppendResponse { outcome, round: 0 });
-    let read =
-        Output::ReadSnapshot { to: member(3), snapshot: at(1, 1), offset: 0, len: 256 << 10 };
+    let read = Output::ReadSnapshot { to: member(3), snapshot: at(1, 1), offset: 0, len: 32 << 10 };
     assert!(outputs.contains(&read), "{outputs:?}");
     let bytes = Some(Bytes::from("abc"));
     let input = Input::SnapshotChunk { to: member(3), snapshot: at(1, 1), offset: 0, bytes };
