@@ -366,7 +366,8 @@ impl Replica {
                 | Notice::RecordsRead { .. }
                 | Notice::RecordsWanted { .. }
                 | Notice::RetentionDue
-                | Notice::SnapshotDamaged(_) => None,
+                | Notice::SnapshotDamaged(_)
+                | Notice::SnapshotLoaded => None,
             };
             self.tell(now, told);
         }

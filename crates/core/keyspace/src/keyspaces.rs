@@ -226,6 +226,11 @@ impl Keyspaces {
         self.sessions.expire(now, &self.config.sessions);
     }
 
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
     /// What entries may ask for.
     #[must_use]
     pub fn feature_level(&self) -> u32 {

@@ -30,6 +30,7 @@ mod format;
 mod frame;
 mod image;
 mod kept;
+mod load;
 mod machine;
 mod notice;
 mod opening;

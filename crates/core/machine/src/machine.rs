@@ -1,6 +1,7 @@
 //! The machine: its parts, and which of them each call concerns.
 
-use alloc::string::String;
+use alloc::format;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::mem;
 
@@ -13,6 +14,7 @@ use crate::cutter::{Cut, Cutter};
 use crate::directory::Directory;
 use crate::format::Identity;
 use crate::kept::KeptSnapshots;
+use crate::load::{Loading, PutOff, Reached};
 use crate::notice::{Notice, RecordsPlace};
 use crate::options::Options;
 use crate::outbox::Outbox;
@@ -25,7 +27,8 @@ use crate::retire::{Retiring, due_drops, remove_retired};
 use crate::room::{Room, SpareLog};
 use crate::scan::{Scanner, Scans};
 use crate::seal::Seal;
-use crate::setback::Setbacks;
+use crate::setback::{RECORDS_PAUSE, Setbacks};
+use crate::snapshot::SnapshotReader;
 use crate::state::{NewerFeatures, State};
 use crate::stream::{Streamer, Streams};
 use crate::trim::{Readers, Trimmer};
@@ -49,6 +52,7 @@ pub struct Machine<M> {
     cutter: Cutter,
     kept: KeptSnapshots,
     receiver: Receiver,
+    loading: Option<Loading>,
     streams: Streams,
     setbacks: Setbacks,
 
@@ -105,7 +109,15 @@ impl<M> Machine<M> {
     /// Whether every query is answered and everything appended is durable. A snapshot may still be on its way.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.scans.is_empty() && self.pages.is_empty() && self.wal.is_settled()
+        let is_put_off = self.loading.as_ref().is_some_and(|loading| !loading.put_off.is_empty());
+        !is_put_off && self.scans.is_empty() && self.pages.is_empty() && self.wal.is_settled()
+    }
+
+    /// Whether a snapshot was installed and is not in memory yet. Until [`Notice::SnapshotLoaded`] the state is empty,
+    /// nothing may be applied, and queries wait.
+    #[must_use]
+    pub fn is_loading(&self) -> bool {
+        self.loading.is_some()
     }
 
     /// Why it has stopped for good, if it has.
@@ -120,6 +132,9 @@ impl<M> Machine<M> {
     /// When [`on_timeout`](Self::on_timeout) is due, if ever.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
+        if self.is_loading() {
+            return None;
+        }
         let timers = [
             self.setbacks.next_timeout(),
             self.repairs.next_timeout(),
@@ -133,6 +148,9 @@ impl<M> Machine<M> {
 
     /// Each timer knows whether it is due.
     pub fn on_timeout(&mut self, now: Time) {
+        if self.is_loading() {
+            return;
+        }
         self.feeder().on_timeout(now);
         if self.scanner().on_timeout(now) {
             self.spare(now);
@@ -183,6 +201,9 @@ impl<M> Machine<M> {
         self.halted = Some(reason.into());
         let stopped = || Error::Stopped { reason: reason.into() };
         for token in self.scans.drain().chain(self.pages.drain()).chain(self.cutter.drain()) {
+            self.out.reply(token, Err(stopped()));
+        }
+        for token in self.loading.take().into_iter().flat_map(Loading::into_tokens) {
             self.out.reply(token, Err(stopped()));
         }
         self.receiver = Receiver::default();
@@ -269,8 +290,13 @@ impl<M> Machine<M> {
     pub fn on_disk_read(&mut self, now: Time, ticket: Ticket, bytes: Option<Bytes>) {
         if self.streams.is_read_by(ticket) {
             self.streamer().on_read(ticket, bytes);
+        } else if self.loading.as_ref().is_some_and(|loading| loading.is_read_by(ticket)) {
+            self.load_part(now, bytes);
         } else if !self.repairer().on_read(now, ticket, bytes.as_ref()) {
-            self.page_reader().on_records_read(ticket, bytes);
+            match &mut self.loading {
+                Some(loading) => loading.put_off.push(PutOff::RecordsRead(ticket, bytes)),
+                None => self.page_reader().on_records_read(ticket, bytes),
+            }
         }
     }
 
@@ -348,6 +374,9 @@ impl<M> Machine<M> {
 
     /// Answers a query from the present state.
     pub fn serve(&mut self, now: Time, token: Token, query: Query) {
+        if let Some(loading) = &mut self.loading {
+            return loading.put_off.push(PutOff::Query(token, query));
+        }
         match query {
             Query::LeaseKeys(lease) => {
                 let keys = self.state.keyspaces.lease_keys(lease);
@@ -371,11 +400,18 @@ impl<M> Machine<M> {
 
     /// The watcher can take so many more batches.
     pub fn on_watch_credit(&mut self, now: Time, watch: WatchId, batches: u32) {
-        self.feeder().on_credit(now, watch, batches);
+        match &mut self.loading {
+            Some(loading) => loading.put_off.push(PutOff::Credit(watch, batches)),
+            None => self.feeder().on_credit(now, watch, batches),
+        }
     }
 
     pub fn close_watch(&mut self, watch: WatchId) {
-        self.watches.remove(watch);
+        match &mut self.loading {
+            // Its opening may be put off too.
+            Some(loading) => loading.put_off.push(PutOff::CloseWatch(watch)),
+            None => self.watches.remove(watch),
+        }
     }
 
     /// The commands that drop the records which the keyspaces' bounds let go.
@@ -460,6 +496,10 @@ impl<M> Machine<M> {
     /// Takes the next bytes of another member's snapshot; those at offset zero begin it anew.
     /// [`Notice::IncomingReceived`] tells what came of it.
     pub fn write_chunk(&mut self, now: Time, meta: &SnapshotMeta, offset: u64, bytes: &[u8]) {
+        if self.is_loading() {
+            // One at a time: the file that is being read must stay.
+            return self.receiver.refuse(now + RECORDS_PAUSE, &self.kept, &mut self.out);
+        }
         self.intake().write(now, meta, None, offset, bytes);
     }
 
@@ -475,7 +515,7 @@ impl<M> Machine<M> {
         self.intake().write(now, meta, Some(digest), offset, bytes);
     }
 
-    /// Replaces the state by the one that was received.
+    /// Replaces the state by the one that was received, or begins [loading](Self::is_loading) that.
     ///
     /// # Panics
     /// Unless [`Notice::IncomingReceived`] has called the snapshot at this entry intact.
@@ -531,6 +571,7 @@ impl<M> Machine<M> {
             cutter: Cutter::new(log_bytes),
             kept,
             receiver: Receiver::default(),
+            loading: None,
             streams: Streams::default(),
             setbacks: Setbacks::default(),
             retiring: Retiring::default(),
@@ -576,20 +617,77 @@ impl<M> Machine<M> {
         self.cut().abandon();
         self.write_records();
         self.repairs.on_replaced();
-        let SnapshotMeta { position: applied, membership, .. } = file.meta;
-        let records = Records::new(&file.records, contents);
-        let state = State { keyspaces, records, applied, membership, clock_moved: now };
-        let before = mem::replace(&mut self.state, state);
-        self.state.records.retire_others(before.records.into_keys());
+        let before = Reached::by(&self.state.keyspaces);
+        // Proposals are checked against the level and the limits of the old state until the new one is there.
+        let empty = Keyspaces::new(*self.state.keyspaces.config());
+        let state = State {
+            keyspaces: empty,
+            records: Records::new(&file.records, contents),
+            applied: LogPosition::ZERO,
+            membership: file.meta.membership.clone(),
+            clock_moved: now,
+        };
+        let old_files = mem::replace(&mut self.state, state).records.into_keys();
+        self.state.records.retire_others(old_files);
+        let position = file.meta.position;
+        if let Some(keyspaces) = keyspaces {
+            return self.go_on_from(now, keyspaces, position, &before);
+        }
+        let Options { group, held, .. } = self.options;
+        let reader = SnapshotReader::new(self.identity.cluster, group, position.index, held);
+        self.loading = Some(Loading::begin(file, reader, before, &mut self.out));
+    }
+
+    /// The disk has read a part of the snapshot that is being loaded.
+    fn load_part(&mut self, now: Time, bytes: Option<Bytes>) {
+        let loading = self.loading.as_mut().expect("the part was asked for");
+        let keyspaces = match loading.on_read(bytes, &mut self.out) {
+            Ok(Some(keyspaces)) => keyspaces,
+            Ok(None) => return,
+            Err(what) => {
+                let file = loading.name();
+                let reason = format!(
+                    "{file} was received and can't be loaded ({what}); start the member again"
+                );
+                return self.out.notify(Notice::Fatal { reason });
+            }
+        };
+        if let Err(newer) = NewerFeatures::check(keyspaces.feature_level(), &self.options) {
+            return self.out.notify(Notice::Fatal { reason: newer.to_string() });
+        }
+        let Loading { file, before, put_off, .. } = self.loading.take().expect("it was there");
+        self.go_on_from(now, keyspaces, file.meta.position, &before);
+        put_off.into_iter().for_each(|call| self.call_again(now, call));
+        self.out.notify(Notice::SnapshotLoaded);
+    }
+
+    fn call_again(&mut self, now: Time, call: PutOff) {
+        match call {
+            PutOff::CloseWatch(watch) => self.close_watch(watch),
+            PutOff::Credit(watch, batches) => self.on_watch_credit(now, watch, batches),
+            PutOff::Query(token, query) => self.serve(now, token, query),
+            PutOff::RecordsRead(ticket, bytes) => self.on_disk_read(now, ticket, bytes),
+        }
+    }
+
+    /// The keyspaces of a snapshot take the place of the empty ones.
+    fn go_on_from(
+        &mut self,
+        now: Time,
+        keyspaces: Keyspaces,
+        applied: LogPosition,
+        before: &Reached,
+    ) {
+        (self.state.keyspaces, self.state.applied) = (keyspaces, applied);
         self.retiring.schedule(now, &self.state.keyspaces);
-        self.tell_of_records(&before.keyspaces);
-        self.feeder().reseat(now, &before.keyspaces);
+        self.tell_of_records(before);
+        self.feeder().reseat(now, before);
         self.spare(now);
         self.trimmer.schedule(now, &mut self.state.keyspaces);
     }
 
     /// Records came with the state that replaced the one `before`.
-    fn tell_of_records(&mut self, before: &Keyspaces) {
+    fn tell_of_records(&mut self, before: &Reached) {
         for (keyspace, _) in self.state.keyspaces.names() {
             let last = self.state.keyspaces.position(keyspace).expect("it has this name");
             if before.position(keyspace).unwrap_or_default() < last {

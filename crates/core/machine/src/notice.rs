@@ -33,6 +33,8 @@ pub enum Notice {
     SnapshotCut(SnapshotMeta),
     /// The kept snapshot at this entry is damaged. Another is due as soon as a later entry is applied.
     SnapshotDamaged(LogIndex),
+    /// The snapshot that was [being loaded](crate::Machine::is_loading) is the state: entries can be applied again.
+    SnapshotLoaded,
 }
 
 /// A byte in a file of records. These files are the same on every member.

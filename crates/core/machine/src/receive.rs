@@ -1,9 +1,11 @@
 //! Receiving a snapshot from the leader, and going on from it.
 //!
-//! The chunks are checked and the state is rebuilt as they arrive, beside the state that is in use;
-//! the bytes go to a file of their own. Once all of it matches what the leader announced, the file
-//! is synced and gets its name, and only then does the protocol core hear of it and have it
-//! installed: the state is swapped and the log restarted behind it.
+//! The chunks are checked as they arrive, and go to a file of their own. Once all of it matches what
+//! the leader announced, the file is synced and gets its name, and only then does the protocol core
+//! hear of it and have it installed: the state is swapped and the log restarted behind it.
+//!
+//! A small state is rebuilt as its chunks arrive, beside the one in use. So is a sealed one. A large
+//! one is [loaded](crate::load) when it is installed, so that memory never holds two.
 //!
 //! A crash may come between any two of these steps. Before the renaming it leaves a draft, which
 //! goes; after it, a snapshot that the log may not agree with, and then the snapshot counts.
@@ -26,6 +28,9 @@ use crate::records::{Fetch, GrowingContents, RecordFile, Records, syncs};
 use crate::setback::RECORDS_PAUSE;
 use crate::snapshot::{SnapshotFile, SnapshotReader};
 use crate::state::NewerFeatures;
+
+/// The state of a snapshot up to so many bytes is built beside the one in use: then no read has to wait for it.
+const BESIDE_BYTES_MAX: u64 = 16 << 20;
 
 /// The snapshot that is coming in, if one is.
 #[derive(Debug, Default)]
@@ -63,7 +68,8 @@ struct Received {
 /// The state that a snapshot has brought.
 #[derive(Debug)]
 pub(crate) struct Arrival {
-    pub(crate) keyspaces: Keyspaces,
+    /// `None` when they are still to be loaded from the file.
+    pub(crate) keyspaces: Option<Keyspaces>,
     pub(crate) contents: GrowingContents,
     pub(crate) file: SnapshotFile,
 }
@@ -255,8 +261,9 @@ impl<M> Intake<'_, M> {
     fn begin_receiving(&mut self, meta: SnapshotMeta, seal: Option<[u8; 32]>) {
         self.receiver.drop_incoming(self.out);
         let (cluster, group) = (self.cluster, self.options.group);
-        let reader = SnapshotReader::new(cluster, group, meta.position.index, self.options.held)
-            .expecting(seal);
+        let reader = SnapshotReader::new(cluster, group, meta.position.index, self.options.held);
+        let is_beside = seal.is_some() || meta.len <= BESIDE_BYTES_MAX;
+        let reader = if is_beside { reader.expecting(seal) } else { reader.without_state() };
         let file = FileName::SnapshotIncoming(meta.position.index);
         let first = self.out.send_job(vec![DiskOp::Create { file, len: 0 }]);
         let incoming =
@@ -266,14 +273,17 @@ impl<M> Intake<'_, M> {
 
     fn end_receiving(&mut self, incoming: Incoming) {
         let from = incoming.draft();
-        let Incoming { meta, first, reader, records, is_broken, .. } = incoming;
-        let whole = reader.finish().filter(|(_, file)| !is_broken && file.meta == meta);
-        let Some((keyspaces, file)) = whole else {
+        let Incoming { meta, first, mut reader, records, is_broken, .. } = incoming;
+        let keyspaces = reader.take_state();
+        let whole = reader.into_file().filter(|file| !is_broken && file.meta == meta);
+        let Some(file) = whole else {
             mark!(ReplicaSnapshotRejected);
             self.out.send_job(vec![DiskOp::Remove { file: from }]);
             return self.reject(meta.position);
         };
-        if let Err(newer) = NewerFeatures::check(keyspaces.feature_level(), self.options) {
+        if let Some(keyspaces) = &keyspaces
+            && let Err(newer) = NewerFeatures::check(keyspaces.feature_level(), self.options)
+        {
             return self.out.notify(Notice::Fatal { reason: newer.to_string() });
         }
         let to = FileName::Snapshot(meta.position.index);

@@ -194,7 +194,9 @@ pub(crate) struct SnapshotReader {
     header: Option<SnapshotHeader>,
     records: Vec<RecordFile>,
     chunks: u64,
-    /// The state being rebuilt; `None` once it is whole.
+    /// Whether the trailer was read.
+    is_whole: bool,
+    /// The state being rebuilt; `None` once it is whole, or when only the frames are checked.
     restore: Option<Restore>,
     keyspaces: Option<Keyspaces>,
     /// For a file from a member that may lie: the digest that its seal must have, and its chunks. They are not
@@ -212,6 +214,7 @@ impl SnapshotReader {
             header: None,
             records: Vec::new(),
             chunks: 0,
+            is_whole: false,
             restore: Some(Restore::new(held)),
             keyspaces: None,
             unproven: None,
@@ -221,6 +224,11 @@ impl SnapshotReader {
     /// With a digest, the reader takes only a snapshot whose seal has it.
     pub(crate) fn expecting(self, seal: Option<[u8; 32]>) -> Self {
         Self { unproven: seal.map(|digest| (digest, Vec::new())), ..self }
+    }
+
+    /// The reader checks the frames, and builds no state of them.
+    pub(crate) fn without_state(self) -> Self {
+        Self { restore: None, ..self }
     }
 
     /// Where the next frame begins.
@@ -238,6 +246,7 @@ impl SnapshotReader {
             Err(Flaw::Unsupported { .. }) => return Err("a frame that this release can't read"),
         };
         match (frame.head.kind, &self.header) {
+            _ if self.is_whole => return Err("a frame behind the end"),
             (FrameKind::SnapshotHeader, None) => {
                 let header: SnapshotHeader = decode(frame.payload)?;
                 let place = (header.cluster, header.group, header.position.index);
@@ -254,28 +263,14 @@ impl SnapshotReader {
                 self.records = decode::<RecordFiles>(frame.payload)?.0;
             }
             (FrameKind::SnapshotChunk, Some(_)) => {
-                let restore = self.restore.as_mut().ok_or("a frame behind the end")?;
                 self.chunks += 1;
-                match &mut self.unproven {
-                    Some((_, chunks)) => chunks.push(frame.payload.to_vec()),
-                    None => restore.push(frame.payload).map_err(|_| NO_STATE)?,
+                match (&mut self.unproven, &mut self.restore) {
+                    (Some((_, chunks)), _) => chunks.push(frame.payload.to_vec()),
+                    (None, Some(restore)) => restore.push(frame.payload).map_err(|_| NO_STATE)?,
+                    (None, None) => {}
                 }
             }
-            (FrameKind::SnapshotTrailer, Some(_)) => {
-                let trailer: SnapshotTrailer = decode(frame.payload)?;
-                let mut restore = self.restore.take().ok_or("a frame behind the end")?;
-                for chunk in self.take_proven()? {
-                    restore.push(&chunk).map_err(|_| NO_STATE)?;
-                }
-                if trailer.chunks != self.chunks {
-                    return Err("chunks are missing");
-                }
-                let keyspaces = restore.finish().map_err(|_| "the state is not whole")?;
-                if keyspaces.digest() != trailer.digest || keyspaces.applied_index() != self.index {
-                    return Err("the state does not match its digest");
-                }
-                self.keyspaces = Some(keyspaces);
-            }
+            (FrameKind::SnapshotTrailer, Some(_)) => self.on_trailer(decode(frame.payload)?)?,
             _ => return Err("a frame out of place"),
         }
         if let Some(header) = &self.header {
@@ -284,6 +279,25 @@ impl SnapshotReader {
         let end = frame.end;
         self.frames.add(&bytes[..end]);
         Ok(end)
+    }
+
+    fn on_trailer(&mut self, trailer: SnapshotTrailer) -> Result<(), &'static str> {
+        let proven = self.take_proven()?;
+        if trailer.chunks != self.chunks {
+            return Err("chunks are missing");
+        }
+        if let Some(mut restore) = self.restore.take() {
+            for chunk in proven {
+                restore.push(&chunk).map_err(|_| NO_STATE)?;
+            }
+            let keyspaces = restore.finish().map_err(|_| "the state is not whole")?;
+            if keyspaces.digest() != trailer.digest || keyspaces.applied_index() != self.index {
+                return Err("the state does not match its digest");
+            }
+            self.keyspaces = Some(keyspaces);
+        }
+        self.is_whole = true;
+        Ok(())
     }
 
     /// The chunks that have waited for the seal, if it is the expected one.
@@ -300,12 +314,23 @@ impl SnapshotReader {
 
     /// Whether the trailer was read: nothing may follow.
     pub(crate) fn is_whole(&self) -> bool {
-        self.keyspaces.is_some()
+        self.is_whole
+    }
+
+    /// The state, once the trailer was read, if one was built.
+    pub(crate) fn take_state(&mut self) -> Option<Keyspaces> {
+        self.keyspaces.take()
+    }
+
+    /// The file, once the trailer was read.
+    pub(crate) fn into_file(self) -> Option<SnapshotFile> {
+        let header = self.header.filter(|_| self.is_whole)?;
+        Some(self.frames.into_file(header, self.records))
     }
 
     /// The state and the file, once the trailer was read.
-    pub(crate) fn finish(self) -> Option<(Keyspaces, SnapshotFile)> {
-        Some((self.keyspaces?, self.frames.into_file(self.header?, self.records)))
+    pub(crate) fn finish(mut self) -> Option<(Keyspaces, SnapshotFile)> {
+        Some((self.take_state()?, self.into_file()?))
     }
 }
 

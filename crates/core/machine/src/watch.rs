@@ -14,6 +14,7 @@ use core::mem;
 use synod_base::{KeyspaceId, Revision, Time, mark};
 use synod_keyspace::{Cursor, Keyspaces, PollBudget, WatchIndex};
 
+use crate::load::Reached;
 use crate::outbox::Outbox;
 use crate::output::{Answer, Error, Output};
 use crate::request::{Token, WatchId, WatchRequest};
@@ -161,13 +162,13 @@ impl<M> Feeder<'_, M> {
     ///
     /// A watch that rested had seen all of the state `before`, however old its cursor is. Whether
     /// events between the two states concerned it, nobody can tell once they are compacted.
-    pub(crate) fn reseat(&mut self, now: Time, before: &Keyspaces) {
+    pub(crate) fn reseat(&mut self, now: Time, before: &Reached) {
         let ids: Vec<WatchId> = self.watches.watches.keys().copied().collect();
         for id in ids {
             mark!(ReplicaWatchReseated);
             if let Some(watch) = self.watches.watches.get_mut(&id) {
                 if watch.caught_up
-                    && let Ok(seen) = before.revision(watch.cursor.keyspace)
+                    && let Some(seen) = before.revision(watch.cursor.keyspace)
                 {
                     watch.cursor.next = watch.cursor.next.max(seen.next());
                 }

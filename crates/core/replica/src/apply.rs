@@ -25,7 +25,7 @@ pub(crate) struct Applying {
     bytes: usize,
     /// About as many as the core hands out at once.
     bytes_max: usize,
-    /// Committed entries that wait while the machine awaits a file of records.
+    /// Committed entries that wait while the machine awaits a file of records, or loads a snapshot.
     held: Vec<Vec<Entry>>,
 }
 

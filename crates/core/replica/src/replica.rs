@@ -190,6 +190,13 @@ impl Replica {
         self.is_halted() || (is_answered && self.machine.is_settled())
     }
 
+    /// Whether a large snapshot from the leader is being read into memory. [`keyspaces`](Self::keyspaces) are empty
+    /// meanwhile, and nothing counts as applied.
+    #[must_use]
+    pub fn is_loading(&self) -> bool {
+        self.machine.is_loading()
+    }
+
     /// Whether it has stopped for good.
     #[must_use]
     pub fn is_halted(&self) -> bool {
@@ -303,7 +310,7 @@ impl Replica {
         let unapplied = (self.applied().get() + 1..=last.get())
             .map_while(|index| self.raft.entry(LogIndex::new(index)).cloned());
         let entries: Vec<Entry> = unapplied.collect();
-        if !self.machine.awaits_records() {
+        if self.can_apply() {
             let Self { machine, proposals, leases, .. } = self;
             // An entry that can't be applied only shortens the list of revisions.
             let _ = (Applier { machine, proposals, leases }).apply_all(now, entries);
@@ -395,7 +402,7 @@ impl Replica {
     fn carry_out(&mut self, now: Time, outputs: synod_raft::Outputs) {
         for output in outputs {
             match output {
-                RaftOutput::Apply { entries } if self.machine.awaits_records() => {
+                RaftOutput::Apply { entries } if !self.can_apply() => {
                     self.applying.hold(entries);
                 }
                 RaftOutput::Apply { entries } => self.apply(now, entries),
@@ -426,6 +433,10 @@ impl Replica {
                 return;
             }
         }
+    }
+
+    fn can_apply(&self) -> bool {
+        !self.machine.awaits_records() && !self.machine.is_loading()
     }
 
     fn apply(&mut self, now: Time, entries: Vec<Entry>) {
@@ -517,7 +528,7 @@ impl Replica {
             Notice::IncomingRefused { until } => {
                 self.raft.take(now, RaftInput::SnapshotRefused { until });
             }
-            Notice::RecordsArrived => self.apply_held(now),
+            Notice::RecordsArrived | Notice::SnapshotLoaded => self.apply_held(now),
             Notice::RecordsRead { to, place: RecordsPlace { keyspace, first, offset }, bytes } => {
                 self.tell(to, Body::Records { keyspace, first, offset, bytes });
             }

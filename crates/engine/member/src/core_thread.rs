@@ -44,6 +44,8 @@ pub(crate) struct CoreThread {
     heard: Heard,
     waiters: Waiters,
     slow_writes: SlowWrites,
+    /// Questions about the keyspaces that came while a snapshot was loaded. Each holds its place in the mailbox.
+    put_off: Vec<Message>,
     /// When to end although requests wait, once a shutdown was asked for.
     ends_at: Option<Time>,
     /// When the core thread looks at the timers next.
@@ -94,6 +96,7 @@ impl CoreThread {
             heard: Heard::default(),
             waiters: Waiters::default(),
             slow_writes: SlowWrites::default(),
+            put_off: Vec::new(),
             ends_at: None,
             returns_at: None,
         }
@@ -116,6 +119,11 @@ impl Core for CoreThread {
         {
             self.on_message(now, wall, message);
             room -= 1;
+        }
+        if !self.replica.is_loading() {
+            for message in std::mem::take(&mut self.put_off) {
+                self.on_message(now, wall, message);
+            }
         }
         let mut outputs = self.replica.flush(now);
         if let Some(flight) = &mut self.flight {
@@ -167,6 +175,9 @@ impl CoreThread {
 
     fn on_message(&mut self, now: Time, wall: Time, message: Message) {
         let input = match message {
+            Message::Extent(..) | Message::Stats(..) if self.replica.is_loading() => {
+                return self.put_off.push(message);
+            }
             Message::Change(change, answer, place) => Input::ChangeMembership {
                 token: self.waiters.add(Waiter::Change(answer), place),
                 change,

@@ -43,6 +43,11 @@ impl Protocol {
         }
     }
 
+    /// Whether the keyspaces are empty because a snapshot is being loaded.
+    pub(crate) fn is_loading(&self) -> bool {
+        matches!(self, Self::Raft(replica) if replica.is_loading())
+    }
+
     pub(crate) fn keyspaces(&self) -> &Keyspaces {
         match self {
             Self::Pbft(driver) => driver.replica().keyspaces(),

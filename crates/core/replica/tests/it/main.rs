@@ -8,6 +8,7 @@ mod faults;
 mod flight;
 mod leases;
 mod levels;
+mod loading;
 mod messages;
 mod records;
 mod repair;
