@@ -89,8 +89,8 @@ fn apply_log(
     while opening.read_segment(&mut recovery)? {
         apply_committed(opening, &mut recovery, identity.member)?;
     }
-    let mut committed = recovery.committed().index.max(opening.applied().index);
-    let Recovered { entries, damage, unknown, .. } = recovery.finish_without_vote()?;
+    let Recovered { entries, damage, unknown, committed, .. } = recovery.finish_without_vote()?;
+    let mut committed = committed.index;
     for entry in entries {
         apply_entry(opening, decode_entry(&entry)?, entry.payload.len())?;
         // What a sole voter has on its disk is committed.
