@@ -82,6 +82,8 @@ else
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
             -o Dpkg::Options::=--force-confold patroni python3-etcd postgresql redis-server
     fi
+    # For the machines of the runbook.
+    command -v ip >/dev/null || apt-get install -y -qq --no-install-recommends iproute2
     # `cargo xtask disks` makes file systems, and cuts their power.
     command -v xfs_io >/dev/null || apt-get install -y -qq --no-install-recommends xfsprogs
     # The console is tested in it.

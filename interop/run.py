@@ -27,6 +27,7 @@ import patroni_failover
 import prometheus
 import python_clients
 import restarts
+import runbook
 import rust_etcd_client
 import walk
 import web_restarts
@@ -45,6 +46,8 @@ def suites(synod, clients):
     for name in ["python-etcd3", "python-aetcd"]:
         needs = [clients / name, clients / f"{name}-tests", new / "etcdctl"]
         yield name, needs, partial(python_clients.run, synod, clients, name)
+    tools = [Path(shutil.which(name) or name) for name in ("ip", "nsenter", "openssl", "setpriv")]
+    yield "runbook", [new / "etcdctl", *tools], partial(runbook.run, synod, new / "etcdctl")
     yield "patroni", patroni_failover.needs(), partial(patroni_failover.run, synod)
     for version, tools in [("3.4", old), ("3.5", new)]:
         run = partial(walk.compare, synod, etcd, "etcdctl.sh", tools)
