@@ -36,6 +36,8 @@ pub(super) fn run(synod: &Path, folder: &Path, steps: &[Step]) -> anyhow::Result
         desk.take(Step::Type(1, Project::Beta, Verb::Down))?;
         desk.take(Step::Settle)?;
     }
+    // A daemon that is still ending would write into the folder while that is removed.
+    desk.take(Step::Reboot)?;
     found.sort();
     found.dedup();
     Ok(found)
