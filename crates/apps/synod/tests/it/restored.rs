@@ -45,7 +45,8 @@ async fn a_cluster_with_certificates_is_restored_at_new_addresses() {
     let (name, password) = ("reader".to_owned(), "secret".to_owned());
     let user = AuthUserAddRequest { name, password, ..Default::default() };
     users(&old, "n1").user_add(user).await.expect("added");
-    let manifest = "app = \"guest\"\n[service.api]\nrun = \"$OBEDIENT\"\n";
+    let manifest =
+        "app = \"guest\"\n[service.api]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
     let manifest = home.manifest("guest.toml", manifest);
     home.run(["up", text(&manifest), "--detach", "--store", &old.store_url()]).expect_code(0);
     old.synod("n1", &["snapshot", "save", text(&new.path("backup"))]).expect_code(0);
@@ -68,8 +69,10 @@ async fn a_cluster_with_certificates_is_restored_at_new_addresses() {
     let listed = users(&new, "n2").user_list(AuthUserListRequest {}).await.expect("listed");
     assert_eq!(listed.into_inner().users, ["reader"]);
     let home = Home::new();
-    let other =
-        home.manifest("other.toml", "app = \"other\"\n[service.api]\nrun = \"$OBEDIENT\"\n");
+    let other = home.manifest(
+        "other.toml",
+        "app = \"other\"\n[service.api]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n",
+    );
     home.run(["up", text(&other), "--detach", "--store", &new.store_url()]).expect_code(0);
     assert!(home.run(["ps", "guest"]).stdout().contains("api"), "the app is in the store");
     new.fail_to_start("n3", &["--join", &new.peer_url("n1")]).expect_stderr("token is needed");
