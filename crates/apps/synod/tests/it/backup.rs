@@ -112,3 +112,13 @@ async fn a_restore_that_was_cut_does_not_begin_with_nothing() {
     assert_ne!(refused.0.status.code(), Some(0));
     refused.expect_stderr("`synod snapshot restore`");
 }
+
+#[test]
+fn a_backup_takes_the_place_of_nothing_but_a_file() {
+    let fleet = Fleet::new(1);
+    let pipe = fleet.path("pipe");
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().expect("it runs").success());
+    let ran = fleet.synod("n1", &["snapshot", "save", pipe.to_str().expect("text")]);
+    ran.expect_code(2);
+    ran.expect_stderr("is not a regular file");
+}

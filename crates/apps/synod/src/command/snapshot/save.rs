@@ -65,6 +65,11 @@ async fn to_file(client: &Client, path: &Path) -> Result<Saved> {
         let message = format!("there is no directory {}; make it first", directory.display());
         return Err(Failure::new(Exit::NotFound, message).into());
     }
+    if std::fs::metadata(path).is_ok_and(|there| !there.is_file()) {
+        let message =
+            format!("{} is not a regular file; name one, or - for standard output", path.display());
+        return Err(Failure::new(Exit::Usage, message).into());
+    }
     let name = path.file_name().with_context(|| format!("{} names no file", path.display()))?;
     let answer = ask(client).await?;
     // Beside it may lie other backups, whatever they are called.
@@ -72,11 +77,15 @@ async fn to_file(client: &Client, path: &Path) -> Result<Saved> {
     let draft = path.with_file_name(draft);
     // In a container every command has the same number, also one that was killed here.
     let _ = std::fs::remove_file(&draft);
-    let saved = write(answer, &draft).await.inspect_err(|_| {
+    let named = write(answer, &draft).await.and_then(|saved| {
+        std::fs::rename(&draft, path)
+            .with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(saved)
+    });
+    let saved = named.inspect_err(|_| {
         // It is of no use, and may not even be there.
         let _ = std::fs::remove_file(&draft);
     })?;
-    std::fs::rename(&draft, path).with_context(|| format!("cannot write {}", path.display()))?;
     synod_sys::file::sync_directory(directory).context("the file's name may not be durable")?;
     Ok(saved)
 }
