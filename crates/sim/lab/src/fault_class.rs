@@ -87,8 +87,11 @@ impl FaultClass {
                 | Operator::Remove { .. }
                 | Operator::Replace { .. },
             )
+            | Fault::Cloned { .. }
             | Fault::Comeback { .. }
+            | Fault::Copied { .. }
             | Fault::Forged { .. }
+            | Fault::PutBack { .. }
             | Fault::Reborn { .. }
             | Fault::Wipe { .. } => Self::Membership,
             Fault::Operator(

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub enum Profile {
     /// PBFT, with as many lying members as it must bear.
     Byzantine,
+    /// Members that get old copies of their directories back, or are cloned.
+    Copies,
     /// Losing power, failing and rotting disks, tiny segments and snapshots.
     Disk,
     /// What the keyspace offers beyond single keys: spans, earlier revisions, lease ids that are used again.
@@ -35,8 +37,9 @@ pub enum Profile {
 }
 
 impl Profile {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Byzantine,
+        Self::Copies,
         Self::Disk,
         Self::Keyspace,
         Self::Liveness,
@@ -54,6 +57,7 @@ impl Profile {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Byzantine => "byzantine",
+            Self::Copies => "copies",
             Self::Disk => "disk",
             Self::Keyspace => "keyspace",
             Self::Liveness => "liveness",
@@ -71,6 +75,7 @@ impl Profile {
     pub(crate) const fn dice_seed(self, seed: u64) -> u64 {
         let offset = match self {
             Self::Byzantine => 3 << 56,
+            Self::Copies => 4 << 56,
             Self::Disk => 0,
             Self::Keyspace => 1 << 56,
             Self::Liveness => 1,
@@ -95,8 +100,8 @@ impl fmt::Display for Profile {
 /// There is no such profile.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "no profile is called {0:?}; there are byzantine, disk, keyspace, liveness, membership, \
-     paxos, safety, snapshots, storage, strangers and streams"
+    "no profile is called {0:?}; there are byzantine, copies, disk, keyspace, liveness, \
+     membership, paxos, safety, snapshots, storage, strangers and streams"
 )]
 pub struct UnknownProfile(String);
 

@@ -45,6 +45,8 @@ fn clause(fault: &Fault) -> String {
             let sign = if *by_us < 0 { "back" } else { "ahead" };
             format!("n{member}'s clock jumps {} {sign}", Seconds(by_us.unsigned_abs()))
         }
+        Fault::Cloned { member } => format!("n{member} is cloned"),
+        Fault::Copied { member } => format!("n{member}'s directory is copied"),
         Fault::Comeback { member } => format!("n{member} is started again, though removed"),
         Fault::Crash { member, keep, down_us } => {
             let kept = match keep {
@@ -88,6 +90,7 @@ fn clause(fault: &Fault) -> String {
             format!("{} apart for {}", groups.join(" | "), Seconds(*for_us))
         }
         Fault::Pause { member, for_us } => format!("n{member} pauses for {}", Seconds(*for_us)),
+        Fault::PutBack { member, .. } => format!("n{member} comes back with its old copy"),
         Fault::Reborn { member, .. } => format!("n{member} comes back with an empty disk"),
         Fault::Rot { member, is_unreadable: true, .. } => {
             format!("n{member}'s disk can't read a sector")

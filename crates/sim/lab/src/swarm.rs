@@ -10,6 +10,7 @@
 //! the members get somewhere worth being thrown back from.
 
 mod byzantine;
+mod copies;
 mod dials;
 mod episodes;
 mod lease_ids;
@@ -68,7 +69,8 @@ impl Swarm {
             Profile::Byzantine => (Protocol::Pbft, Mode::Safety),
             Profile::Liveness => (Protocol::Raft, Mode::Liveness),
             Profile::Paxos => (Protocol::Paxos, Mode::Safety),
-            Profile::Disk
+            Profile::Copies
+            | Profile::Disk
             | Profile::Keyspace
             | Profile::Membership
             | Profile::Safety
@@ -118,6 +120,7 @@ impl Setting {
         let profile = swarm.profile;
         let drawn_members = match profile {
             Profile::Byzantine => dice.weighted(&[(4, 58), (5, 5), (6, 5), (7, 32)]),
+            Profile::Copies => dice.weighted(&[(3, 65), (4, 10), (5, 25)]),
             Profile::Disk => dice.weighted(&[(1, 12), (2, 4), (3, 54), (4, 5), (5, 25)]),
             Profile::Keyspace => dice.weighted(&[(1, 20), (3, 65), (5, 15)]),
             Profile::Liveness => dice.weighted(&[(3, 40), (4, 8), (5, 44), (6, 3), (7, 5)]),
@@ -141,7 +144,8 @@ impl Setting {
             Profile::Byzantine => dice.between(6, 20),
             Profile::Liveness => dice.between(12, 40),
             Profile::Paxos => dice.between(10, 40),
-            Profile::Disk
+            Profile::Copies
+            | Profile::Disk
             | Profile::Keyspace
             | Profile::Membership
             | Profile::Safety
@@ -190,6 +194,10 @@ const fn likelihood(profile: Profile, class: FaultClass) -> u32 {
         (Profile::Byzantine, F::Crash | F::Partition) => 50,
         (Profile::Byzantine, F::Membership) => 25,
         (Profile::Byzantine, _) => 30,
+        (Profile::Copies, F::Membership) => 100,
+        (Profile::Copies, F::Crash) => 80,
+        (Profile::Copies, F::Disk | F::Operator | F::Partition | F::Rot) => 40,
+        (Profile::Copies, _) => 20,
         (Profile::Disk, F::Crash) => 92,
         (Profile::Disk, F::Rot) => 60,
         (Profile::Disk, F::Disk) => 70,

@@ -118,6 +118,8 @@ pub(crate) struct Member {
     pub(crate) membership: Membership,
     pub(crate) shadow: Shadow,
     is_damaged: bool,
+    /// Its disk when it was last copied.
+    copied: Option<Shadow>,
 }
 
 /// All members, and what they have agreed on.
@@ -195,6 +197,21 @@ impl Cluster {
         if let Some(member) = self.members.get_mut(&id) {
             member.state = None;
             member.is_damaged |= is_damaged;
+        }
+    }
+
+    pub(crate) fn copy(&mut self, id: MemberId) {
+        if let Some(member) = self.members.get_mut(&id) {
+            member.copied = Some(member.shadow.clone());
+        }
+    }
+
+    /// A member holds only what it held when it was copied.
+    pub(crate) fn put_back(&mut self, id: MemberId) {
+        if let Some(member) = self.members.get_mut(&id)
+            && let Some(copied) = member.copied.take()
+        {
+            member.shadow = copied;
         }
     }
 

@@ -359,6 +359,7 @@ impl Oracles {
     /// What follows from an observation for what all oracles share.
     fn follow(&mut self, seen: &Observation<'_>) -> Result<(), Violation> {
         match *seen {
+            Observation::Copied { member } => self.cluster.copy(member),
             Observation::Crashed { member, is_damaged } => self.cluster.crash(member, is_damaged),
             Observation::DiskDone { member, lane, ticket } => {
                 self.cluster.done(member, lane, ticket).map_err(|misplaced| Violation {
@@ -376,6 +377,7 @@ impl Oracles {
             Observation::DiskIssued { member, job } => self.cluster.issue(member, job),
             Observation::Forgotten { member } => self.cluster.forget(member),
             Observation::Lost { member } => self.cluster.crash(member, true),
+            Observation::PutBack { member } => self.cluster.put_back(member),
             Observation::Released { from, message, .. } => self.cluster.release(from, message),
             Observation::Returned { op, outcome, .. } => self.calls.on_returned(op, outcome),
             Observation::Started { member, replica } => self.on_started(member, replica)?,

@@ -55,14 +55,14 @@ enum Step {
 }
 
 /// A job on its way.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Job {
     ticket: Ticket,
     steps: Vec<Step>,
 }
 
 /// A member's disk.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Shadow {
     cluster: Option<ClusterId>,
     pub(crate) durable: Image,

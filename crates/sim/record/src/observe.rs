@@ -17,6 +17,8 @@ pub type NodeId = u32;
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Observation<'a> {
+    /// The member's directory was copied, with everything that was written to it.
+    Copied { member: MemberId },
     /// The member lost power or was stopped; what it had not made durable may be gone. When
     /// `is_damaged`, acknowledged bytes were damaged on purpose.
     Crashed { member: MemberId, is_damaged: bool },
@@ -32,6 +34,8 @@ pub enum Observation<'a> {
     Invoked { client: ClientId, op: OpId, call: &'a Call },
     /// The member will never come back.
     Lost { member: MemberId },
+    /// The member is down, and its directory is again what was copied last.
+    PutBack { member: MemberId },
     /// A message leaves for the network: what it had to wait for is durable.
     Released { from: MemberId, to: MemberId, message: &'a Message },
     /// A call ended.

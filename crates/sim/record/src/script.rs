@@ -193,9 +193,13 @@ pub struct ClockDials {
 pub enum Fault {
     /// The member's wall clock jumps.
     ClockJump { member: Member, by_us: i64 },
+    /// A clone of the member runs at another address, and calls the others until one refuses it.
+    Cloned { member: Member },
     /// A member that was removed, and has ended when it heard so, is started again. Its directory was edited:
     /// it says that every other member is another than it was.
     Comeback { member: Member },
+    /// Somebody copies the member's directory, for a later `PutBack`.
+    Copied { member: Member },
     /// The member loses power and comes back.
     Crash { member: Member, keep: Keep, down_us: u64 },
     /// Two members that are down swap disks, which both must notice (they stay down if they do).
@@ -234,6 +238,9 @@ pub enum Fault {
     /// Members of different groups do not reach each other for this long. Those in no group form
     /// one of their own.
     Partition { groups: Vec<Vec<Member>>, for_us: u64 },
+    /// The member is stopped, and started from the copy that was made of its directory. An image does not look
+    /// like a copy. An operator replaces the member if it is refused.
+    PutBack { member: Member, is_image: bool, down_us: u64 },
     /// The member loses its disk and is started again as the one that it was, with an empty one. Others have
     /// to see that. An operator replaces it when it has ended.
     Reborn { member: Member, down_us: u64 },

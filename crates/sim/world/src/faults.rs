@@ -22,6 +22,7 @@ pub(crate) fn members_max(script: &Script) -> usize {
     for timed in &script.faults {
         members += match &timed.what {
             Fault::Operator(Operator::Add)
+            | Fault::PutBack { .. }
             | Fault::Reborn { .. }
             | Fault::Wipe { .. }
             | Fault::Rot { .. }
@@ -66,7 +67,9 @@ impl<G: Guest> World<'_, G> {
         }
         match what {
             Fault::ClockJump { member, by_us } => self.member(*member).clock.jump(*by_us),
+            Fault::Cloned { member } => return self.clone_member(*member),
             Fault::Comeback { member } => return self.come_back(*member),
+            Fault::Copied { member } => return self.copy_directory(*member),
             Fault::Crash { member, keep, down_us } => {
                 return self.crash_for(*member, *keep, *down_us, false);
             }
@@ -94,6 +97,11 @@ impl<G: Guest> World<'_, G> {
             Fault::Pause { member, for_us } => {
                 let member = self.member(*member);
                 member.paused = member.paused.max(until(*for_us));
+            }
+            Fault::PutBack { member, is_image, down_us } => {
+                return self.postpone_or(fault, at_us, *member, |world| {
+                    world.put_back(*member, *is_image, *down_us)
+                });
             }
             Fault::Reborn { member, down_us } => {
                 return self
@@ -164,7 +172,7 @@ impl<G: Guest> World<'_, G> {
     ) -> bool {
         let is_wipe = matches!(
             self.hub.script.faults[fault as usize].what,
-            Fault::Reborn { .. } | Fault::Wipe { .. }
+            Fault::PutBack { .. } | Fault::Reborn { .. } | Fault::Wipe { .. }
         );
         let is_snapshot =
             matches!(self.hub.script.faults[fault as usize].what, Fault::SnapshotRot { .. });
@@ -347,7 +355,9 @@ pub(crate) fn told(what: &Fault, ends: &str) -> (u32, String) {
 fn concerned(fault: &Fault) -> Option<u32> {
     match fault {
         Fault::ClockJump { member, .. }
+        | Fault::Cloned { member }
         | Fault::Comeback { member }
+        | Fault::Copied { member }
         | Fault::Crash { member, .. }
         | Fault::DiskFull { member, .. }
         | Fault::DiskStuck { member, .. }
@@ -355,6 +365,7 @@ fn concerned(fault: &Fault) -> Option<u32> {
         | Fault::Forged { member, .. }
         | Fault::Lie { member, .. }
         | Fault::Pause { member, .. }
+        | Fault::PutBack { member, .. }
         | Fault::Reborn { member, .. }
         | Fault::Rot { member, .. }
         | Fault::SectorSwap { member, .. }
@@ -389,7 +400,9 @@ pub(crate) fn lasting(fault: &Fault) -> Option<u64> {
 fn label(fault: &Fault) -> (u32, String) {
     match fault {
         Fault::ClockJump { member, by_us } => (*member, format!("clock jumps by {by_us} us")),
+        Fault::Cloned { member } => (*member, "a clone runs elsewhere".into()),
         Fault::Comeback { member } => (*member, "starts again, though removed".into()),
+        Fault::Copied { member } => (*member, "directory is copied".into()),
         Fault::Crash { member, keep, .. } => {
             let keeps = match keep {
                 Keep::All => "everything",
@@ -426,6 +439,7 @@ fn label(fault: &Fault) -> (u32, String) {
             (0, format!("partition {groups}"))
         }
         Fault::Pause { member, .. } => (*member, "pause".into()),
+        Fault::PutBack { member, .. } => (*member, "crash, and starts from its old copy".into()),
         Fault::Reborn { member, .. } => (*member, "crash, and starts with an empty disk".into()),
         Fault::Rot { member, is_unreadable: true, .. } => {
             (*member, "crash, and a sector can't be read".into())

@@ -1,7 +1,7 @@
 //! What runs in the world: a protocol's members, and the clients that know how to speak to them.
 
 use synod_base::{Bytes, LogIndex, MemberId, Revision, Term, Ticket, Time, Xoshiro256};
-use synod_raft::{Change, Membership};
+use synod_raft::{Change, Membership, Raft};
 use synod_record::{Call, EndFile, EndMember, NodeId, OpId, Script};
 use synod_replica::{DiskJob, Failure, Lane};
 use synod_wal::{FileName, ModelDisk};
@@ -45,6 +45,16 @@ pub(crate) trait Guest: Sized {
     /// The newest one of these that nobody can take back.
     fn committed_membership(&self) -> Option<&Membership> {
         self.membership()
+    }
+
+    /// Its Raft; `None` under another protocol.
+    fn raft(&self) -> Option<&Raft> {
+        None
+    }
+
+    /// The message as Raft's; `None` under another protocol.
+    fn raft_message(_message: &Self::Message) -> Option<&synod_raft::Message> {
+        None
     }
 
     /// The newest revision of the state that it has.

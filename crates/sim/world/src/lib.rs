@@ -18,6 +18,7 @@
 mod atlas;
 mod byzantine;
 mod clock;
+mod copies;
 mod disks;
 mod drive;
 mod faults;

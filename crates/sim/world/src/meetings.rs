@@ -13,6 +13,7 @@ use synod_base::{LogIndex, MemberId, Time};
 use synod_meeting::{Acquaintances, Incarnation, Judgement, Opinions, Standing, Verdict};
 use synod_record::{Fault, Keep, Observation, Script, What};
 
+use crate::copies::needs_notes;
 use crate::drive::Drive;
 use crate::guest::Guest;
 use crate::hub::Happening;
@@ -45,7 +46,7 @@ struct Place {
     opinions: Opinions,
     /// Its directory was empty when it was opened.
     is_new: bool,
-    /// It came back without its data, under its old id.
+    /// It came back without its data or with old data, under its old id.
     is_forgetful: bool,
     /// As it was before it was edited.
     original: Option<Acquaintances>,
@@ -54,10 +55,11 @@ struct Place {
 impl Meetings {
     pub(crate) fn new(script: &Script, members_max: usize) -> Self {
         let is_needed = script.faults.iter().any(|timed| {
-            matches!(
-                timed.what,
-                Fault::Comeback { .. } | Fault::Forged { .. } | Fault::Reborn { .. }
-            )
+            needs_notes(&timed.what)
+                || matches!(
+                    timed.what,
+                    Fault::Comeback { .. } | Fault::Forged { .. } | Fault::Reborn { .. }
+                )
         });
         let places = if is_needed { members_max } else { 0 };
         Self {
@@ -69,6 +71,23 @@ impl Meetings {
 
     fn place(&mut self, number: u32) -> &mut Place {
         &mut self.places[number as usize - 1]
+    }
+
+    /// Whom the directory of a member says that it has met.
+    pub(crate) fn known(&mut self, number: u32) -> &mut Option<Acquaintances> {
+        &mut self.place(number).known
+    }
+
+    pub(crate) fn is_forgetful(&self, number: u32) -> bool {
+        self.places[number as usize - 1].is_forgetful
+    }
+
+    pub(crate) fn set_forgetful(&mut self, number: u32, is_forgetful: bool) {
+        self.place(number).is_forgetful = is_forgetful;
+    }
+
+    pub(crate) fn disconnect(&mut self, from: u32, to: u32) {
+        self.connections.remove(&(from, to));
     }
 
     /// Notes a removal before it is made, behind this entry.
@@ -109,7 +128,14 @@ impl<G: Guest> World<'_, G> {
         }
     }
 
-    fn epoch_of(&self, number: u32) -> u32 {
+    /// Whether both are up, and each reaches the other.
+    pub(crate) fn can_call(&self, from: u32, to: u32) -> bool {
+        let reaches = |from, to| self.hub.network.reaches(self.hub.now, from, to);
+        let is_up = |number: u32| self.members[number as usize - 1].is_up();
+        from != to && is_up(from) && is_up(to) && reaches(from, to) && reaches(to, from)
+    }
+
+    pub(crate) fn epoch_of(&self, number: u32) -> u32 {
         self.members[number as usize - 1].epoch
     }
 
@@ -120,20 +146,14 @@ impl<G: Guest> World<'_, G> {
         }
         self.learn_removals(number);
         for other in (1..).take(self.members.len()) {
-            let reaches = |from, to| self.hub.network.reaches(self.hub.now, from, to);
-            let is_up = self.members[other as usize - 1].is_up();
-            if other != number
-                && is_up
-                && reaches(number, other)
-                && reaches(other, number)
-                && !self.is_connected(number, other)
-            {
+            if self.can_call(number, other) && !self.is_connected(number, other) {
                 self.call(number, other);
             }
             if self.epoch_of(number) != epoch {
                 return;
             }
         }
+        self.keep_notes(number);
         let pause_us = self.hub.script.tuning.election_timeout_us / 4 + 1;
         self.hub.after_us(pause_us, Happening::Knock { member: number, epoch });
     }
@@ -175,7 +195,9 @@ impl<G: Guest> World<'_, G> {
                 let place = self.meetings.place(from);
                 place.known.as_mut().expect("it has entered").meet(callee, own);
                 place.opinions.on_answer(callee, None);
-                self.meetings.connections.insert((from, to), lives);
+                if self.exchange_reports(from, to) {
+                    self.meetings.connections.insert((from, to), lives);
+                }
             }
             Judgement::Refused(verdict) => {
                 self.meetings.place(from).opinions.on_answer(callee, Some(verdict));
@@ -208,7 +230,7 @@ impl<G: Guest> World<'_, G> {
         }
     }
 
-    fn end(&mut self, number: u32, verdict: Verdict) {
+    pub(crate) fn end(&mut self, number: u32, verdict: Verdict) {
         let id = self.member(number).id();
         let is_forgetful = self.meetings.place(number).is_forgetful;
         if !is_forgetful && !self.meetings.gone.contains(&id) {
@@ -240,6 +262,7 @@ impl<G: Guest> World<'_, G> {
         }
         self.crash(number, Keep::Nothing, true);
         *self.meetings.place(number) = Place { is_forgetful: true, ..Place::default() };
+        self.notebooks.forget(number);
         let member = self.member(number);
         member.drive = Drive::default();
         member.damaged = Some(LogIndex::new(u64::MAX));

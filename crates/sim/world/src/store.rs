@@ -205,6 +205,14 @@ impl Guest for Store {
         Some(self.replica.raft().committed_membership())
     }
 
+    fn raft(&self) -> Option<&synod_raft::Raft> {
+        Some(self.replica.raft())
+    }
+
+    fn raft_message(message: &Message) -> Option<&Message> {
+        Some(message)
+    }
+
     fn end(&self, drive: &Drive) -> Option<EndMember> {
         let request = RangeRequest::new(KEYSPACE, KeyRange::all());
         let keyspaces = self.replica.keyspaces();

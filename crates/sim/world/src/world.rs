@@ -10,6 +10,7 @@ use synod_record::{
 use synod_replica::Lane;
 
 use crate::clock::Clock;
+use crate::copies::Notebooks;
 use crate::drive::{Failure, READ_US};
 use crate::guest::{Clients, Effect, Guest, Packet, Setup, Take};
 use crate::hub::{Happening, Hub};
@@ -45,6 +46,7 @@ pub(crate) struct World<'r, G: Guest> {
     pub(crate) operators: Operators,
     pub(crate) judge: Judge,
     pub(crate) meetings: Meetings,
+    pub(crate) notebooks: Notebooks,
     pub(crate) members_max: usize,
     /// What the group has agreed on, and who said so first.
     decided: Option<(u64, u32)>,
@@ -96,6 +98,7 @@ impl<'r, G: Guest> World<'r, G> {
             operators: Operators::default(),
             judge: Judge::default(),
             meetings: Meetings::new(script, members_max),
+            notebooks: Notebooks::new(script, members_max),
             members_max,
             decided: None,
             effects: Vec::new(),
@@ -246,13 +249,16 @@ impl<'r, G: Guest> World<'r, G> {
             if let Take::DiskDone { lane: Lane::Log, ticket } = take {
                 self.release_held(number, ticket, cause);
             }
-            guest.take(&mut self.hub.scene(number), local, wall, take);
+            if self.notebooks.admits(number, &take) {
+                guest.take(&mut self.hub.scene(number), local, wall, take);
+            }
         }
         let mut effects = std::mem::take(&mut self.effects);
         guest.flush(&mut self.hub.scene(number), local, &mut effects);
         self.at_work = None;
         let after = before.is_some().then(|| guest.standing());
         let member = &mut self.members[number as usize - 1];
+        self.notebooks.on_step(number, &*guest, member.durable, &mut effects);
         member.was_alone |= guest.membership().is_some_and(|all| all.voters() == [member.id()]);
         if let Some(newest) = member.damaged {
             let standing = guest.standing();
@@ -400,6 +406,7 @@ impl<'r, G: Guest> World<'r, G> {
                 let (epoch, at) = (member.epoch, now);
                 member.is_due = true;
                 self.hub.at(at, Happening::Process { member: number, epoch });
+                self.open_notebook(number);
                 self.enter(number);
             }
             Err(refused) => self.on_refusal(number, &refused),

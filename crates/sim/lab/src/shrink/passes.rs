@@ -72,7 +72,9 @@ fn members_min(script: &Script) -> u32 {
 fn stays_without(fault: &mut Fault, gone: u32) -> bool {
     match fault {
         Fault::ClockJump { member, .. }
+        | Fault::Cloned { member }
         | Fault::Comeback { member }
+        | Fault::Copied { member }
         | Fault::Crash { member, .. }
         | Fault::DiskFull { member, .. }
         | Fault::DiskStuck { member, .. }
@@ -86,6 +88,7 @@ fn stays_without(fault: &mut Fault, gone: u32) -> bool {
             | Operator::Snapshot { member },
         )
         | Fault::Pause { member, .. }
+        | Fault::PutBack { member, .. }
         | Fault::Reborn { member, .. }
         | Fault::Rot { member, .. }
         | Fault::SectorSwap { member, .. }
@@ -237,6 +240,7 @@ fn length(fault: &mut Fault) -> Option<&mut u64> {
         | Fault::Link { for_us: length, .. }
         | Fault::Partition { for_us: length, .. }
         | Fault::Pause { for_us: length, .. }
+        | Fault::PutBack { down_us: length, .. }
         | Fault::Reborn { down_us: length, .. }
         | Fault::Rot { down_us: length, .. }
         | Fault::SectorSwap { down_us: length, .. }
@@ -244,7 +248,9 @@ fn length(fault: &mut Fault) -> Option<&mut u64> {
         | Fault::TimerStarvation { for_us: length, .. } => Some(length),
         Fault::Lie { for_us, .. } => for_us.as_mut(),
         Fault::ClockJump { .. }
+        | Fault::Cloned { .. }
         | Fault::Comeback { .. }
+        | Fault::Copied { .. }
         | Fault::DiskSwap { .. }
         | Fault::FaultyClient { .. }
         | Fault::Operator(_)

@@ -13,8 +13,8 @@ use synod_record::{Fault, Operator, Timed};
 
 use super::Setting;
 use super::membership;
-use super::strangers;
 use super::timeline::Timeline;
+use super::{copies, strangers};
 use crate::dice::Dice;
 use crate::{FaultClass, Profile};
 
@@ -65,6 +65,9 @@ pub(super) fn faults(setting: &Setting, dice: &mut Dice) -> Vec<Timed<Fault>> {
     }
     if setting.profile == Profile::Strangers && setting.has(FaultClass::Membership) {
         strangers::place(&mut timeline, dice);
+    }
+    if setting.profile == Profile::Copies && setting.has(FaultClass::Membership) {
+        copies::place(&mut timeline, dice);
     }
     let kinds = weights(setting, dice);
     let unit = setting.unit_us;

@@ -39,7 +39,8 @@ pub(super) fn calls(
     let drawn = match setting.profile {
         Profile::Liveness => dice.size(20, 200),
         Profile::Byzantine | Profile::Paxos => dice.size(2, 60),
-        Profile::Disk
+        Profile::Copies
+        | Profile::Disk
         | Profile::Keyspace
         | Profile::Membership
         | Profile::Safety

@@ -39,6 +39,21 @@ fn liars_break_nothing_and_are_met_with_every_defence() {
 }
 
 #[test]
+fn old_copies_and_clones_are_refused_and_nobody_else_is() {
+    let swarm = Swarm { operations: Some(100), ..Swarm::new(Profile::Copies) };
+    let mut unseen = vec!["clone is refused", "ends: Replaced"];
+    for seed in 1..=24 {
+        let (trial, run) = run_script(&swarm.script(seed), Recording::Trace);
+        assert_eq!(trial.violation, None, "seed {seed}");
+        for event in run.trace.expect("it was asked for").events {
+            let What::Fault { label } = event.what else { continue };
+            unseen.retain(|words| label != *words);
+        }
+    }
+    assert_eq!(unseen, [""; 0]);
+}
+
+#[test]
 fn streams_are_written_and_read_back() {
     let swarm = Swarm { operations: Some(100), ..Swarm::new(Profile::Streams) };
     let (mut stored, mut read) = (0, 0);

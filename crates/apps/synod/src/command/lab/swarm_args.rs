@@ -20,8 +20,8 @@ pub(crate) struct SwarmArgs {
     #[arg(long, value_enum, value_name = "NAME")]
     protocol: Option<Protocol>,
 
-    /// What to test: byzantine, disk, keyspace, liveness, membership, paxos, safety, snapshots, storage,
-    /// strangers or streams [default: safety]
+    /// What to test: byzantine, copies, disk, keyspace, liveness, membership, paxos, safety, snapshots,
+    /// storage, strangers or streams [default: safety]
     #[arg(long, value_name = "NAME")]
     profile: Option<Profile>,
 
