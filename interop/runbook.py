@@ -100,6 +100,10 @@ def lost_quorum(machines: Machines) -> tuple[list[str], int]:
     """Half of the keys are in no backup and no snapshot, only in the log."""
     machines.must("n1", "/etc/cron.daily/synod-backup")
     put(machines, "later")
+    # Somebody was too hasty. That is refused, and the next start is an ordinary one.
+    hasty = "systemctl stop synod-server; echo ONCE=--force-new-cluster > /run/synod-server; systemctl start synod-server"
+    assert machines.run("n1", hasty)[0] != 0, "a cluster with a quorum was forced"
+    machines.must("n1", "systemctl start synod-server")
     machines.lose("n2")
     machines.lose("n3")
     return ["n1", "n4", "n5"], 200

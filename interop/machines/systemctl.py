@@ -16,7 +16,7 @@ PID = Path("/run/synod-server.pid")
 
 def settings(key: str) -> list[str]:
     """The values of a key of the unit."""
-    return re.findall(rf"^{key}=[-+]?(.*)", UNIT, re.MULTILINE)
+    return re.findall(rf"^{key}=[-+]*(.*)", UNIT, re.MULTILINE)
 
 
 def variables() -> dict[str, str]:
@@ -45,6 +45,7 @@ def start(waits: bool) -> int:
         while waits:
             if ended in select.select([told.fileno(), ended], [], [])[0]:
                 print("Job for synod-server.service failed because the control process exited with error code.")
+                subprocess.call(settings("ExecStopPost")[0].split())
                 return 1
             if b"READY=1" in told.recv(65536):
                 return max((subprocess.call(line.split()) for line in settings("ExecStartPost")), default=0)

@@ -204,8 +204,8 @@ fn is_trusted(found: &Metadata) -> bool {
 fn foreign(path: &Path, found: &Metadata) -> Failure {
     let path = path.display();
     let message = format!(
-        "{path} belongs to user {}, and was not used; name another directory with --data-dir, or make \
-         this one yours with `chown -hR {} {path}`, if you know what is in it",
+        "{path} belongs to user {}, and was not used; run the command as that user, name another \
+         directory with --data-dir, or make this one yours with `chown -hR {} {path}`, if you know what is in it",
         found.uid(),
         user::id()
     );
