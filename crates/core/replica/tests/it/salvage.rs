@@ -52,8 +52,9 @@ fn begin(backup: Backup) -> Cluster {
     let identity = Identity { cluster: ClusterId::new(0xc1), member: member(7) };
     let fresh = Fresh { identity, membership: Membership::new([member(7)]) };
     let mut disk = ModelDisk::new();
-    let ops = backup.begin(&options(), fresh).flat_map(|ops| ops.expect("it can be read"));
-    ops.for_each(|op| disk.execute(&op));
+    for ops in backup.begin(&options(), fresh) {
+        ops.expect("it can be read").iter().for_each(|op| disk.execute(op));
+    }
     let mut cluster = Cluster::new(0, options());
     cluster.add_with_disk(member(7), &Membership::default(), disk);
     cluster.elect();

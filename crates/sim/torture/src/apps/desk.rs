@@ -231,9 +231,10 @@ impl Desk {
                 self.terminals.remove(&terminal);
             }
         }
-        for (pid, _) in self.paused.extract_if(.., |_, until| *until <= at) {
+        for (&pid, _) in self.paused.iter().filter(|(_, until)| **until <= at) {
             processes::signal(pid, Signal::CONT);
         }
+        self.paused.retain(|_, until| *until > at);
         Ok(())
     }
 

@@ -85,7 +85,7 @@ async fn live(project: Project, part: Part, version: Version) -> anyhow::Result<
     if Part::SERVICES.contains(&part) && !is_broken {
         match TcpListener::bind(format!("127.0.0.1:{}", std::env::var("PORT")?)).await {
             Ok(listener) => {
-                drop(tokio::spawn(async move { while listener.accept().await.is_ok() {} }))
+                drop(tokio::spawn(async move { while listener.accept().await.is_ok() {} }));
             }
             Err(_) => is_second_owner = true,
         }

@@ -29,7 +29,8 @@ fn differs(wishes: &Wishes<'_>, part: Part, now: Ms) -> Option<&'static str> {
     let running: Vec<&Life> = lives().filter(|life| life.ended == OPEN).collect();
     let allowed = wishes.allowed(Some(part), now);
     let is_current = |life: &Life| life.start.version.number >= wishes.oldest(part, now, now);
-    if !running.is_empty() && !(allowed.present && Part::OF_APP.contains(&part)) {
+    let may_run = allowed.present && Part::OF_APP.contains(&part);
+    if !running.is_empty() && !may_run {
         return Some("still runs");
     }
     if !Part::OF_APP.contains(&part) || wishes.may_be_broken(now, now) {
