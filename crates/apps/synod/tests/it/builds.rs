@@ -77,19 +77,17 @@ fn an_interrupted_build_is_killed_and_changes_nothing() {
     home.expect_nothing_running();
 }
 
-/// The first two builds play somebody who saves a file meanwhile. Each also writes two files of its own: one anew,
-/// and one as it was.
+/// The first two builds play somebody who saves a file meanwhile. Each writes one of its own, too.
 #[test]
 fn what_is_saved_while_a_build_runs_is_built_by_the_next_up() {
     let home = Home::new();
     let manifest = built_by(
         &home,
-        "cat input >> ../builds.txt; date +%N > made; test $(cat input) = old || touch same; \
+        "cat input >> ../builds.txt; date +%N > made; \
          case $(cat input) in old) echo new > input;; new) echo newer > input;; esac",
     );
     fs::write(home.path("src/input"), "old\n").expect("a file");
     fs::write(home.path("src/made"), "").expect("a file");
-    fs::write(home.path("src/same"), "").expect("a file");
     let builds = || fs::read_to_string(home.path("builds.txt")).unwrap_or_default();
     home.up(&manifest);
     assert_eq!(builds(), "old\n");
@@ -274,4 +272,19 @@ fn a_build_that_lost_its_command_ends_before_the_next_one_begins() {
     up.wait().expect("it ends");
     home.up(&manifest).expect_stderr("ending the build that an earlier command has left");
     assert!(home.path("tidied").exists());
+}
+
+#[test]
+fn a_file_that_builds_begin_to_write_with_the_same_bytes_costs_one_more_build() {
+    let home = Home::new();
+    let manifest = built_by(&home, "cat input >> ../builds.txt; grep -q old input || touch same");
+    fs::write(home.path("src/same"), "").expect("a file");
+    fs::write(home.path("src/input"), "old\n").expect("a file");
+    home.up(&manifest);
+    fs::write(home.path("src/input"), "newer\n").expect("a file");
+    for _ in 0..3 {
+        home.up(&manifest);
+    }
+    let builds = fs::read_to_string(home.path("builds.txt")).expect("it was built");
+    assert_eq!(builds, "old\nnewer\nnewer\n");
 }
