@@ -41,7 +41,7 @@ steps = [{ name = "boss", approval = "Refund it?" }, { name = "pay", call = "lis
 "#;
 
 /// The operations that the home cannot bring to a success.
-const UNPROVEN: [&str; 6] = [
+const UNPROVEN: [&str; 7] = [
     // Always refused: the app of an instance is not down.
     "clear_events",
     // The console's front serves these two.
@@ -50,6 +50,7 @@ const UNPROVEN: [&str; 6] = [
     // These need a real cluster. The tour sees their handlers refuse.
     "create_invitation",
     "promote_member",
+    "share_authority",
     "skip_revisions",
 ];
 
