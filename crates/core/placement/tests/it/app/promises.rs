@@ -21,7 +21,16 @@ pub(super) fn check_plan(app: &App, world: &World, plan: &Plan) {
 fn check_start(app: &App, world: &World, instance: &Instance) {
     let Instance { id, slot, .. } = instance;
     let is_new = is_new(app, &world.job, *slot);
-    assert!(needs_hold(app, &world.job, is_new), "{id} starts without what it needs");
+    let mut job = world.job.clone();
+    if job.spec.kind == Kind::Service && instance.restarts > 0 {
+        // What has crashed does not wait for a task that fails.
+        job.spec.needs.retain(|need| {
+            let needed = app.worlds.get(need.service.as_str()).map(World::summary);
+            !needed
+                .is_some_and(|task| (task.kind, task.state) == (Kind::Task, ServiceState::Failed))
+        });
+    }
+    assert!(needs_hold(app, &job, is_new), "{id} starts without what it needs");
     let is_taken = fixed_ports(&world.job).into_iter().any(|number| app.is_taken(number));
     assert!(!is_taken, "{id} starts while its port is taken");
 }
