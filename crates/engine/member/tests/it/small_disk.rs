@@ -75,6 +75,12 @@ async fn write_and_restart(disk: &Path) {
             while let Err(error) = put(&store, &key, &value).await {
                 assert!(Instant::now() < give_up, "the member works on: {error}");
             }
+            if n % 900 == 899 {
+                // The writer waits for a snapshot. Else the log of a busy machine can take the snapshot's room.
+                while let Err(error) = store.snapshot().await {
+                    assert!(Instant::now() < give_up, "no room is made: {error}");
+                }
+            }
         }
         member.shutdown().await;
     }
