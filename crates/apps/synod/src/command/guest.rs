@@ -47,9 +47,11 @@ pub(super) async fn run(
     terminal.say(&format!("ending {program}; Ctrl-C again kills it"));
     if has_group {
         signal_group(pid, Signal::TERM)?;
+        heir.spare();
     } else if term.recv().now_or_never().is_some() {
         // Unlike Ctrl-C this was for the command line alone.
         Process::find(pid).map(|process| process.signal(Signal::TERM)).transpose()?;
+        heir.spare();
     }
     let ended = async {
         let _ = child.wait().await;

@@ -15,6 +15,7 @@ use synod_sys::signal::Signal;
 use super::Session;
 
 const DONE: &str = "done";
+const TOLD: &str = "told";
 
 /// The process that waits, as the command line has it.
 pub(super) struct Heir {
@@ -49,6 +50,12 @@ impl Heir {
         Ok(())
     }
 
+    /// Tells it that the process has got its TERM. A second one would cut its clean-up short.
+    pub(super) fn spare(&self) {
+        // If somebody killed it, the test goes on without.
+        let _ = self.child.stdin.as_ref().map(|mut stdin| writeln!(stdin, "{TOLD}"));
+    }
+
     /// Tells it that everything has ended.
     pub(super) fn dismiss(mut self) {
         // If somebody killed it, the test went on without.
@@ -66,7 +73,7 @@ pub(super) fn is_left() -> Result<bool> {
         if line == DONE {
             return Ok(false);
         }
-        left = line.parse().ok().and_then(Process::find);
+        left = if line == TOLD { None } else { line.parse().ok().and_then(Process::find) };
     }
     if let Some(process) = left.filter(Process::is_running) {
         // It leads a group, unless it shares that of a terminal.
