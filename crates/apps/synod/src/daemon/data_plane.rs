@@ -46,6 +46,8 @@ const AGAIN_MAX: Duration = Duration::from_secs(5);
 /// One that served for so long did not fail at its start. After a few that did, callers do not wait.
 const SERVED_WELL: Duration = Duration::from_secs(10);
 const FAILURES_MAX: u32 = 3;
+/// How long those who were accepted in its place may take to ask, once it has come.
+const STAND_IN_MAX: Duration = Duration::from_secs(2);
 /// How long one that begins may keep a daemon that ends.
 const BEGIN_MAX: Duration = Duration::from_secs(5);
 /// How long the port that the gateway has left may be in use afterwards.
@@ -330,6 +332,10 @@ impl Steer {
             if let Ok(steering) =
                 Steering::connect(&self.home.socket(self.number), self.number).await
             {
+                if let Some(stand_in) = stand_in {
+                    let retired = timeout(STAND_IN_MAX, stand_in.retire());
+                    self.tasks.spawn(RETIRED, async { drop(retired.await) });
+                }
                 return steering;
             }
             sleep(pause).await;

@@ -222,7 +222,13 @@ fn while_nobody_moves_requests_connections_wait_and_then_hear_why() {
     kill(first, "KILL");
     assert_eq!(get(port, HOST, "/").expect("it waits").0, 200);
     // One that hangs counts as dead.
-    kill(planes(&home)[0], "STOP");
+    let second = planes(&home)[0];
+    kill(second, "STOP");
+    // Until then one of its threads could accept the request, and take it along.
+    until("its stop", || {
+        let stat = fs::read_to_string(format!("/proc/{second}/stat"));
+        stat.map_or(true, |stat| stat.contains(") T "))
+    });
     assert_eq!(get(port, HOST, "/").expect("it waits").0, 200);
     // After one that fails again and again they are told.
     until("a reason", || {

@@ -12,7 +12,7 @@ use crate::{Inherited, Options, Proxy};
 
 /// Answers every request with 503 and the reason, and closes other connections, until it is dropped.
 pub struct StandIn {
-    _proxy: Proxy,
+    proxy: Proxy,
 }
 
 impl StandIn {
@@ -46,7 +46,13 @@ impl StandIn {
         for (name, socket) in listeners {
             proxy.accept_on(&name, socket)?;
         }
-        Ok(Self { _proxy: proxy })
+        Ok(Self { proxy })
+    }
+
+    /// Accepts nothing more, and completes when the connections that it has accepted have ended. Dropping it instead
+    /// resets those whose request it has not read yet.
+    pub async fn retire(self) {
+        self.proxy.retire().await;
     }
 }
 

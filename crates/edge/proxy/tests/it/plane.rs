@@ -1,11 +1,18 @@
-//! A data plane without a daemon.
+//! A data plane without a daemon, and a daemon without a data plane.
 
 use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
-use synod_proxy::{Absence, Plane, Reviver};
+use synod_proxy::{Absence, OnFailedConnection, Plane, Reviver, View};
 use synod_task::Tasks;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 use tokio::time::Instant;
+
+use crate::world::{any_port, read_to_end, soon, split};
 
 /// Nothing runs that needs a data plane.
 struct Idle {
@@ -54,4 +61,25 @@ async fn one_that_another_has_taken_the_name_of_waits_for_no_daemon() {
     let begun = Instant::now();
     first.run(&Idle::new(Absence::Held)).await.expect("it ends");
     assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
+}
+
+#[tokio::test]
+async fn a_stand_in_that_retires_answers_whom_it_has_accepted() {
+    let (view, tasks) = (View::new(OnFailedConnection::new(|_| ())), Tasks::new());
+    view.move_gateway(std::net::TcpListener::bind(any_port()).expect("a port"));
+    let address = view.gateway().expect("it listens");
+    let stand_in = view.stand_in("it does not come", &tasks).expect("descriptors");
+    let ask = async |mut socket: TcpStream| {
+        let request = b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
+        socket.write_all(request).await.expect("it is open");
+        split(&read_to_end(&mut socket).await).0
+    };
+    let silent = TcpStream::connect(address).await.expect("it listens");
+    // Connections are accepted in turn.
+    assert_eq!(ask(TcpStream::connect(address).await.expect("it listens")).await, 503);
+    let mut retired = pin!(stand_in.retire());
+    assert!(poll_fn(|cx| Poll::Ready(retired.as_mut().poll(cx).is_pending())).await);
+    tokio::task::yield_now().await;
+    assert_eq!(ask(silent).await, 503);
+    soon(retired).await;
 }
