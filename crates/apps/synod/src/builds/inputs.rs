@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::fs::{self, Metadata};
+use std::fs::{self, File, Metadata};
+use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -162,6 +163,13 @@ fn is_input(path: &Path) -> bool {
     !sources::is_written(path) || path.extension().is_some_and(|ending| ending == "lock")
 }
 
+/// As git tells it: by a zero byte near the beginning.
+fn is_binary(path: &Path) -> bool {
+    let mut head = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(8000).read_to_end(&mut head));
+    read.is_ok() && head.contains(&0)
+}
+
 /// Of the files that `command` reads.
 fn digest(command: &str, files: &Stamps) -> String {
     let lists = Build::lists(command);
@@ -211,9 +219,9 @@ struct Touched {
 }
 
 impl Touched {
-    /// People save a file during many builds in a row, but hardly during each since the first.
+    /// People save text during many builds in a row, but hardly a binary file during each since the first.
     const DOUBT: u8 = 10;
-    const DOUBT_SINCE_FIRST_BUILD: u8 = 2;
+    const DOUBT_OF_FIRST_BINARY: u8 = 2;
 
     fn is_output(&self, last: Option<&Self>) -> bool {
         self.doubt == 0 || last.is_some_and(|last| last.bytes == self.bytes)
@@ -263,7 +271,7 @@ impl Record {
                 let doubt = match was {
                     _ if old.is_none() || programs.contains(path) => 0,
                     Some(was) => was.doubt.saturating_sub(1),
-                    None if last.is_none() => Touched::DOUBT_SINCE_FIRST_BUILD,
+                    None if last.is_none() && is_binary(path) => Touched::DOUBT_OF_FIRST_BINARY,
                     None => Touched::DOUBT,
                 };
                 let now = Touched {

@@ -77,26 +77,22 @@ fn an_interrupted_build_is_killed_and_changes_nothing() {
     home.expect_nothing_running();
 }
 
-/// The first two builds play somebody who saves a file meanwhile. Each writes one of its own, too.
+/// The first three builds play somebody who saves a file meanwhile. Each writes one of its own, too.
 #[test]
 fn what_is_saved_while_a_build_runs_is_built_by_the_next_up() {
     let home = Home::new();
     let manifest = built_by(
         &home,
-        "cat input >> ../builds.txt; date +%N > made; \
-         case $(cat input) in old) echo new > input;; new) echo newer > input;; esac",
+        "cat input >> ../builds.txt; head -c 1 /dev/zero >> made; \
+         case $(cat input) in [123]) echo $(($(cat input) + 1)) > input;; esac",
     );
-    fs::write(home.path("src/input"), "old\n").expect("a file");
+    fs::write(home.path("src/input"), "1\n").expect("a file");
     fs::write(home.path("src/made"), "").expect("a file");
-    let builds = || fs::read_to_string(home.path("builds.txt")).unwrap_or_default();
-    home.up(&manifest);
-    assert_eq!(builds(), "old\n");
-    home.up(&manifest);
-    assert_eq!(builds(), "old\nnew\n");
-    home.up(&manifest);
-    assert_eq!(builds(), "old\nnew\nnewer\n");
-    home.up(&manifest);
-    assert_eq!(builds(), "old\nnew\nnewer\n", "what builds write is no reason to build");
+    // What builds write is no reason for a fifth.
+    for built in ["1\n", "1\n2\n", "1\n2\n3\n", "1\n2\n3\n4\n", "1\n2\n3\n4\n"] {
+        home.up(&manifest);
+        assert_eq!(fs::read_to_string(home.path("builds.txt")).expect("it was built"), built);
+    }
 }
 
 #[test]
