@@ -21,16 +21,19 @@
 extern crate alloc;
 
 mod acquaintances;
+mod hearsay;
 mod incarnation;
 mod memory;
 mod opinions;
 mod probation;
 mod reach;
+mod report;
 mod runs;
 
 pub use acquaintances::{Acquaintances, Judgement};
 pub use incarnation::{Incarnation, Verdict};
-pub use memory::{GoneBack, Memory, Report};
+pub use memory::Memory;
 pub use opinions::{Opinions, Standing};
 pub use reach::Reach;
+pub use report::{GoneBack, Report};
 pub use runs::{Runs, Sighting};

@@ -15,40 +15,29 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
-use synod_base::{Decode, DecodeError, Encode, LogIndex, LogPosition, MemberId, Reader};
+use synod_base::{LogIndex, LogPosition, MemberId, Membership};
 use synod_raft::{Body, Message, Raft};
 
-use crate::Reach;
+use crate::hearsay::Hearsay;
 use crate::probation::Probation;
+use crate::{GoneBack, Reach, Report};
 
 /// What one member knows of how far it and the others have come.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Memory {
     member: MemberId,
     reach: Reach,
+    membership: Membership,
     /// The member's own note is among them, for the others to take over.
     notes: BTreeMap<MemberId, Reach>,
     removed: BTreeSet<MemberId>,
     probation: Probation,
+    hearsay: Hearsay,
+    lost: Option<LogPosition>,
     is_silenced: bool,
     has_news: bool,
-}
-
-/// What a member tells another one.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
-    /// Its term, and its last entry or the last that it knows to have lost. Its disk may not have them yet.
-    pub reach: Reach,
-    pub notes: Vec<(MemberId, Reach)>,
-}
-
-/// A member has less than it once had.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GoneBack {
-    pub member: MemberId,
-    pub has: Reach,
-    pub had: Reach,
 }
 
 impl Memory {
@@ -58,21 +47,29 @@ impl Memory {
         let mut memory = Self {
             member: raft.status().id,
             reach: Reach::default(),
+            membership: raft.membership().clone(),
             notes: BTreeMap::new(),
             removed: BTreeSet::new(),
             probation: Probation::default(),
+            hearsay: Hearsay::default(),
+            lost: None,
             is_silenced: false,
             has_news: false,
         };
         memory.observe(raft, false);
-        memory.adopt(notes);
+        // A copy of a running member's directory can have newer notes than its log.
+        let (own, last) = (memory.member, raft.status().last);
+        let is_true = |(member, note): &&(MemberId, Reach)| *member != own || note.position <= last;
+        let mut notes: Vec<_> = notes.iter().filter(is_true).collect();
+        // The newest is the one to look out for.
+        notes.sort_by_key(|(_, note)| Reverse(note.position));
+        notes.into_iter().for_each(|(member, note)| memory.note(*member, *note));
         memory
     }
 
     /// The member's directory is a copy. The member takes no part until the other `voters` have reported.
     pub fn begin_probation(&mut self, voters: impl IntoIterator<Item = MemberId>) {
-        let others = voters.into_iter().filter(|voter| *voter != self.member);
-        self.probation = Probation::new(others.collect());
+        self.probation = Probation::new(self.member, voters.into_iter().collect());
     }
 
     /// Whether the directory is a copy that may still lack something that the member has promised.
@@ -94,6 +91,11 @@ impl Memory {
     pub fn observe(&mut self, raft: &Raft, is_synced: bool) {
         let status = raft.status();
         self.reach = Reach { term: status.term, position: status.last.max(status.unknown) };
+        if self.membership != *raft.membership() {
+            self.membership = raft.membership().clone();
+            self.probation.on_membership_changed();
+        }
+        self.lost = self.hearsay.compare(raft).or(self.lost);
         if !is_synced {
             return;
         }
@@ -126,14 +128,17 @@ impl Memory {
 
     #[must_use]
     pub fn report(&self) -> Report {
-        let notes = self.notes.iter().map(|(member, note)| (*member, *note)).collect();
-        Report { reach: self.reach, notes }
+        Report {
+            reach: self.reach,
+            notes: self.notes().collect(),
+            voters: [self.membership.voters(), self.membership.outgoing()].concat(),
+            removed: self.removed.iter().copied().collect(),
+        }
     }
 
-    /// The notes on the others, to be written down.
+    /// The notes, to be written down. Each names a committed entry.
     pub fn notes(&self) -> impl Iterator<Item = (MemberId, Reach)> {
-        let others = self.notes.iter().filter(|(member, _)| **member != self.member);
-        others.map(|(member, note)| (*member, *note))
+        self.notes.iter().map(|(member, note)| (*member, *note))
     }
 
     /// Compares this member with what `from` remembers of it.
@@ -141,9 +146,24 @@ impl Memory {
     /// # Errors
     /// When this member has gone back. It is silent from then on.
     pub fn hear(&mut self, from: MemberId, report: &Report) -> Result<(), GoneBack> {
-        report.judge(self.member, self.reach).inspect_err(|_| self.silence())?;
-        self.probation.on_report(from, report.reach);
+        let judged = report.judge(self.member, &self.report());
+        judged
+            .and_then(|()| self.judge_sole_voter(from, report))
+            .inspect_err(|_| self.silence())?;
+        self.probation.on_report(from, report);
         Ok(())
+    }
+
+    /// A sole voter elects itself at once, so its term and last entry look newer than any note, however old it is.
+    fn judge_sole_voter(&self, from: MemberId, report: &Report) -> Result<(), GoneBack> {
+        let (member, has) = (self.member, self.reach);
+        let Some(had) = report.note_on(member) else { return Ok(()) };
+        let is_shorter =
+            self.membership.is_only_voter(member) && has.position.index < had.position.index;
+        match is_shorter || self.probation.is_surprised_by(from, &self.membership) {
+            true => Err(GoneBack { member, has, had }),
+            false => Ok(()),
+        }
     }
 
     /// Takes over the notes on others, from a member that this one has called at its known address.
@@ -170,50 +190,17 @@ impl Memory {
         core::mem::take(&mut self.has_news)
     }
 
+    /// A committed entry that the cluster has lost, if one was found since this was asked last.
+    pub fn take_loss(&mut self) -> Option<LogPosition> {
+        self.lost.take()
+    }
+
     fn note(&mut self, member: MemberId, reach: Reach) {
         let noted = self.notes.get(&member).copied().unwrap_or_default();
         if !noted.covers(reach) && !self.removed.contains(&member) {
             self.notes.insert(member, noted.join(reach));
+            self.hearsay.on_note(reach.position);
             self.has_news = true;
         }
-    }
-}
-
-impl Report {
-    /// Compares the note on `member` with what that member `has`, which it read after this report was made.
-    ///
-    /// # Errors
-    /// When it has less.
-    pub fn judge(&self, member: MemberId, has: Reach) -> Result<(), GoneBack> {
-        match self.notes.iter().find(|(noted, _)| *noted == member) {
-            Some(&(_, had)) if !has.covers(had) => Err(GoneBack { member, has, had }),
-            _ => Ok(()),
-        }
-    }
-}
-
-impl Encode for Report {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.reach.encode(out);
-        self.notes.encode(out);
-    }
-}
-
-impl Decode for Report {
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { reach: Decode::decode(input)?, notes: Decode::decode(input)? })
-    }
-}
-
-impl Encode for GoneBack {
-    fn encode(&self, out: &mut Vec<u8>) {
-        (self.member, (self.has, self.had)).encode(out);
-    }
-}
-
-impl Decode for GoneBack {
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (member, (has, had)) = Decode::decode(input)?;
-        Ok(Self { member, has, had })
     }
 }

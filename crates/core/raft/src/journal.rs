@@ -105,7 +105,7 @@ impl Journal {
     /// An entry that damage has taken needs no guarding: it comes back from the leader.
     pub(crate) fn recall_committed(&mut self, committed: LogPosition) {
         if self.log.position_of(committed.index) == Some(committed) {
-            self.recalled = committed;
+            self.recalled = self.recalled.max(committed);
         }
     }
 

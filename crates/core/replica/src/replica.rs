@@ -83,6 +83,12 @@ impl Replica {
         Ok((replica, outputs))
     }
 
+    /// As [`Raft::recall_committed`], for what is known apart from the log. The log itself tells of a commit only with
+    /// its next batch.
+    pub fn recall_committed(&mut self, committed: LogPosition) {
+        self.raft.recall_committed(committed);
+    }
+
     /// Takes one input and answers what it wants done: [`take`](Self::take), then
     /// [`flush`](Self::flush).
     pub fn step(&mut self, now: Time, input: Input) -> Outputs {

@@ -20,7 +20,12 @@ pub fn samples() -> Vec<Vec<u8>> {
     frame.copy(&hello);
     frame.seal(Kind::Hello, 0, GroupId::default());
     let reach = Reach::default();
-    let report = Report { reach, notes: vec![(member, reach)] };
+    let report = Report {
+        reach,
+        notes: vec![(member, reach)],
+        voters: vec![MemberId::new(1)],
+        removed: vec![MemberId::new(3)],
+    };
     vec![
         frame.into_vec(),
         hello,

@@ -98,6 +98,13 @@ impl Notebook {
         if memory.take_news() {
             self.news.notify_one();
         }
+        if let Some(entry) = memory.take_loss() {
+            tracing::error!(
+                "the cluster has lost committed writes: a member once had entry {entry}, and the \
+                 leader's log has none such. Most voters got old data back; a member that still has \
+                 the writes stops and names them when it is started [SYN-0017]"
+            );
+        }
         result
     }
 

@@ -1,4 +1,4 @@
-//! The notes on other members, in the data directory.
+//! The notes on the members, in the data directory.
 //!
 //! They change several times a second, so they are overwritten in place: that takes one sync, and no new space on
 //! a full disk. Two slots take turns, each with a checksum. Notes only rise, so whatever slot is intact is true.

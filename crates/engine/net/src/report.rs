@@ -75,7 +75,7 @@ impl Reporter {
             Sighting::Single => false,
             Sighting::Twin => true,
         };
-        let judged = own.report.judge(caller, theirs.report.reach).map_err(Refusal::GoneBack);
+        let judged = own.report.judge(caller, &theirs.report).map_err(Refusal::GoneBack);
         Ok(judged.and_then(|()| self.hear(caller, &theirs.report)).map(|()| has_twin))
     }
 

@@ -1,0 +1,34 @@
+//! Committed entries that a member has only heard of.
+//!
+//! If most voters go back in time together, they elect a leader that lacks committed entries. A member that has these
+//! entries stops (Raft's `Denial`). One that lacks them too has nothing to keep, but it may be the only one that knows.
+
+use synod_base::LogPosition;
+use synod_raft::Raft;
+
+/// A noted entry that the member's own log has yet to confirm.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Hearsay(Option<LogPosition>);
+
+impl Hearsay {
+    /// An entry of a later term does not take the place of an earlier one: it may come from the leader that lacks it.
+    pub(crate) fn on_note(&mut self, noted: LogPosition) {
+        if self.0.is_none_or(|heard| heard.term == noted.term && heard < noted) {
+            self.0 = Some(noted);
+        }
+    }
+
+    /// Returns the entry, once, if the member's committed log has no room for it.
+    pub(crate) fn compare(&mut self, raft: &Raft) -> Option<LogPosition> {
+        let (heard, commit) = (self.0?, raft.status().commit);
+        // An entry that has left memory can't be compared any more.
+        let own = raft.position_of(commit.min(heard.index));
+        let is_lost = own.is_some_and(|own| {
+            own.term > heard.term || own.index == heard.index && own.term != heard.term
+        });
+        if is_lost || commit >= heard.index {
+            self.0 = None;
+        }
+        is_lost.then_some(heard)
+    }
+}
