@@ -13,6 +13,7 @@ use synod_base::MemberId;
 use synod_sys::file::{Durability, replace};
 
 use crate::beginning::Addresses;
+use crate::roster::Record;
 use crate::url::is_same_place;
 
 const FILE_NAME: &str = "peers.json";
@@ -31,6 +32,8 @@ pub(crate) struct Peer {
     /// Where the operator has said that it is no more. The store goes on naming these URLs until the member itself
     /// has had a quorum to correct them.
     pub(crate) former_urls: Vec<String>,
+    /// The last `member update` of it that was seen.
+    pub(crate) updated: Option<u64>,
 }
 
 /// A [`Peer`] in the file.
@@ -42,6 +45,8 @@ struct Line {
     peer_urls: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     former_urls: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    updated: Option<u64>,
 }
 
 impl Peer {
@@ -52,16 +57,17 @@ impl Peer {
         self.peer_urls = urls;
     }
 
-    /// Takes the store's word, unless the operator has said that it is out of date.
-    pub(crate) fn follow(&mut self, name: &str, urls: &[String]) {
-        if !name.is_empty() {
-            name.clone_into(&mut self.name);
+    /// Takes the store's word, unless the operator has said that it is out of date, and has not repeated it since.
+    pub(crate) fn follow(&mut self, record: &Record) {
+        if !record.name.is_empty() {
+            self.name.clone_from(&record.name);
         }
         let is_former = |url: &String| self.former_urls.iter().any(|at| is_same_place(at, url));
-        if !urls.iter().any(is_former) {
-            self.peer_urls = urls.to_vec();
+        if record.updated > self.updated || !record.peer_urls.iter().any(is_former) {
+            self.peer_urls.clone_from(&record.peer_urls);
             self.former_urls.clear();
         }
+        self.updated = self.updated.max(record.updated);
     }
 }
 
@@ -86,18 +92,18 @@ impl AddressFile {
             Err(error) => return Err(error),
         };
         let lines: Vec<Line> = serde_json::from_slice(&text)?;
-        let peer = |Line { id, name, peer_urls, former_urls }| {
+        let peer = |Line { id, name, peer_urls, former_urls, updated }| {
             let member = u64::from_str_radix(&id, 16);
             let member = member.map_err(|_| io::Error::other(format!("{id:?} is no member")))?;
-            Ok((MemberId::new(member), Peer { name, peer_urls, former_urls }))
+            Ok((MemberId::new(member), Peer { name, peer_urls, former_urls, updated }))
         };
         lines.into_iter().map(peer).collect::<io::Result<_>>().map(Some)
     }
 
     pub(crate) fn write_peers(&self, peers: &Peers) -> io::Result<()> {
         let line = |(id, peer): (&MemberId, &Peer)| {
-            let Peer { name, peer_urls, former_urls } = peer.clone();
-            Line { id: id.to_string(), name, peer_urls, former_urls }
+            let Peer { name, peer_urls, former_urls, updated } = peer.clone();
+            Line { id: id.to_string(), name, peer_urls, former_urls, updated }
         };
         let lines: Vec<Line> = peers.iter().map(line).collect();
         let text = serde_json::to_vec_pretty(&lines).expect("strings become JSON");
@@ -118,6 +124,20 @@ pub(crate) fn peers(addresses: impl IntoIterator<Item = (MemberId, Vec<String>)>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_update_takes_a_member_back_to_where_it_was() {
+        let (old, new) = (vec!["http://a:1".to_owned()], vec!["http://b:1".to_owned()]);
+        let mut record = Record { peer_urls: old.clone(), updated: Some(5), ..Record::default() };
+        let mut peer = Peer::default();
+        peer.follow(&record);
+        peer.move_to(new.clone());
+        peer.follow(&record);
+        assert_eq!(peer.peer_urls, new);
+        record.updated = Some(9);
+        peer.follow(&record);
+        assert_eq!(peer.peer_urls, old);
+    }
 
     #[test]
     fn addresses_are_read_back_and_damage_is_told() {

@@ -38,7 +38,9 @@ impl Leader {
         })?);
         let peer_urls = new.peer_urls;
         let wants_vote = !new.is_learner;
-        let record = Record { peer_urls: peer_urls.clone(), wants_vote, ..Record::default() };
+        let added_to = Some(view.cluster.get());
+        let record =
+            Record { peer_urls: peer_urls.clone(), wants_vote, added_to, ..Record::default() };
         // The record comes first: a member whose address nobody knows could not be reached. One
         // without a member does no harm.
         roster::write(&store, id, &record, Vec::new()).await?;
@@ -100,6 +102,7 @@ impl Leader {
             check_peer_urls(&view, &roster, Some(id), &peer_urls)?;
             let mut record = roster.records.remove(&id).unwrap_or_default();
             record.peer_urls.clone_from(&peer_urls);
+            record.updated = Some(roster.revision.get());
             // The member itself may write its record meanwhile.
             if roster::write(&store, id, &record, vec![unchanged(id, roster.revision)]).await? {
                 return Ok(());

@@ -11,6 +11,7 @@ use synod_store::{
     MemberStatus, NewMember, SnapshotStream, Watched,
 };
 
+use crate::addresses::{Peer, Peers};
 use crate::authority;
 use crate::backup::Backups;
 use crate::desk::Desk;
@@ -25,8 +26,8 @@ use crate::store::MemberStore;
 #[derive(Clone)]
 pub struct MemberCluster {
     backups: Backups,
-    /// Where members were at the start: a new cluster has written nothing down yet.
-    known: BTreeMap<MemberId, Vec<String>>,
+    /// The members as they were noted at the start. Without a quorum the records may not be applied yet.
+    known: Peers,
     desk: Desk,
     gauges: Gauges,
     store: MemberStore,
@@ -42,12 +43,7 @@ impl fmt::Debug for MemberCluster {
 }
 
 impl MemberCluster {
-    pub(crate) fn new(
-        data_dir: PathBuf,
-        known: BTreeMap<MemberId, Vec<String>>,
-        desk: Desk,
-        gauges: Gauges,
-    ) -> Self {
+    pub(crate) fn new(data_dir: PathBuf, known: Peers, desk: Desk, gauges: Gauges) -> Self {
         let leader = desk.leader.clone();
         let store = MemberStore::new(leader.clone());
         let backups = Backups { data_dir, store: store.clone(), leader: leader.clone() };
@@ -82,9 +78,10 @@ impl Cluster for MemberCluster {
             let view = self.leader.view().await?;
             let mut records: BTreeMap<_, _> = roster.records;
             let info = |id| {
-                let record = records.remove(&id).unwrap_or_else(|| Record {
-                    peer_urls: self.known.get(&id).cloned().unwrap_or_default(),
-                    ..Record::default()
+                let record = records.remove(&id).unwrap_or_else(|| {
+                    let Peer { name, peer_urls, .. } =
+                        self.known.get(&id).cloned().unwrap_or_default();
+                    Record { name, peer_urls, ..Record::default() }
                 });
                 MemberInfo {
                     id,

@@ -1,6 +1,5 @@
 //! Opening and shutting down a member.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use synod_base::MemberId;
 use synod_crypto::{ClusterCa, MemberIdentity};
-use synod_meeting::Memory;
+use synod_meeting::{Memory, Reach};
 use synod_net::{BindError, Notebook, Security, Transport};
 use synod_raft::Role;
 use synod_replica::{FlightRecorder, Identity, RecoveryReport, Replica};
@@ -19,7 +18,7 @@ use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
 use tokio::sync::watch;
 
-use crate::addresses::{self, AddressFile};
+use crate::addresses::{self, AddressFile, Peers};
 use crate::authority::{Custody, signer};
 use crate::beginning::Beginning;
 use crate::checkup::Surroundings;
@@ -149,7 +148,7 @@ pub struct Member {
     gauges: Gauges,
     data_dir: PathBuf,
     /// Where the others were at the start.
-    known: BTreeMap<MemberId, Vec<String>>,
+    known: Peers,
     tasks: Tasks,
     feature_level: u32,
     threads: Threads,
@@ -190,17 +189,17 @@ impl Member {
         let seed = random_seed().map_err(OpenError::System)?;
         // What the directory says is newer than what the member was once told.
         let file = AddressFile::new(&data_dir);
-        let (known, is_noted) = match file.read().map_err(in_directory)? {
-            Some(known) => (known, true),
-            None => (addresses, false),
-        };
+        let noted = file.read_peers().map_err(in_directory)?;
+        let is_noted = noted.is_some();
+        let noted = noted.unwrap_or_else(|| addresses::peers(addresses));
+        let known = addresses::addresses(&noted);
         let (group, feature_level) = (replica.group, replica.feature_level);
         let now = clock.now();
         let mut flight = flight_recorder_bytes.map(|bytes| Flight {
             recorder: FlightRecorder::new(bytes, now, &replica, &fresh, seed, &directory),
             file: data_dir.join(flight::FILE_NAME),
         });
-        let (replica, outputs) = Replica::open(now, replica, fresh, seed, &directory)
+        let (mut replica, outputs) = Replica::open(now, replica, fresh, seed, &directory)
             .map_err(|source| OpenError::Data { path: data_dir.clone(), source })?;
         if let Some(flight) = &mut flight {
             flight.recorder.opened(now, &replica, &outputs);
@@ -216,7 +215,7 @@ impl Member {
         let custody = Custody::new(network.as_ref(), authority_file);
         let told: Vec<MemberId> = known.iter().map(|(member, _)| *member).collect();
         let notebook =
-            network.as_ref().map(|_| open_notebook(&data_dir, &replica, &told, is_moved));
+            network.as_ref().map(|_| open_notebook(&data_dir, &mut replica, &told, is_moved));
         let notebook = notebook.transpose().map_err(in_directory)?;
         // Nothing was written yet: a member that nobody could reach leaves its directory as it was.
         let transport = network
@@ -255,7 +254,6 @@ impl Member {
         };
         let (threads, gauges) =
             Threads::start(&data_dir, &mailbox, peers, outputs, core).map_err(OpenError::System)?;
-        let known = known.into_iter().collect();
         let _lock = lock;
         Ok(Self {
             mailbox,
@@ -264,7 +262,7 @@ impl Member {
             desk,
             gauges,
             data_dir,
-            known,
+            known: noted,
             tasks,
             feature_level,
             threads,
@@ -306,7 +304,7 @@ impl Member {
             leader: self.leader.clone(),
             peers: self.transport.as_ref().map(Transport::handle),
             file,
-            known: noted.unwrap_or_else(|| addresses::peers(self.known.clone())),
+            known: noted.unwrap_or_else(|| self.known.clone()),
         };
         self.tasks.spawn(TaskKind::lasting("presence"), presence.run());
     }
@@ -314,7 +312,7 @@ impl Member {
     /// Where the others looked for this member when it last heard from them.
     #[must_use]
     pub fn known_at(&self) -> &[String] {
-        self.known.get(&self.identity.member).map_or(&[], Vec::as_slice)
+        self.known.get(&self.identity.member).map_or(&[], |own| &own.peer_urls)
     }
 
     /// Has each checkup name the certificates that `ends` tells of. It may block. Only the first call counts.
@@ -417,13 +415,16 @@ pub(crate) fn claim_directory(
 
 fn open_notebook(
     data_dir: &Path,
-    replica: &Replica,
+    replica: &mut Replica,
     told: &[MemberId],
     is_moved: bool,
 ) -> io::Result<Arc<Notebook>> {
-    let raft = replica.raft();
-    let voters = voters(replica.identity().member, raft.membership(), told);
-    Notebook::open(data_dir, voters, is_moved, |notes| Memory::new(raft, notes)).map(Arc::new)
+    let voters = voters(replica.identity().member, replica.raft().membership(), told);
+    let remember = |notes: &[(MemberId, Reach)]| {
+        notes.iter().for_each(|(_, note)| replica.recall_committed(note.position));
+        Memory::new(replica.raft(), notes)
+    };
+    Notebook::open(data_dir, voters, is_moved, remember).map(Arc::new)
 }
 
 /// Tells the operator what a start had to do without.

@@ -104,20 +104,23 @@ impl Presence {
     /// are forgotten: they were removed, or belong to the cluster that this one was restored from.
     async fn note_addresses(&mut self, roster: &Roster) -> Result<(), Error> {
         let before = self.known.clone();
-        let is_awaited =
-            |id: &MemberId| roster.records.get(id).is_some_and(|record| record.name.is_empty());
         let view = self.leader.view().await?;
+        let is_awaited = |id: &MemberId| {
+            roster.records.get(id).is_some_and(|record| {
+                record.name.is_empty() && record.added_to.is_none_or(|to| to == view.cluster.get())
+            })
+        };
         let members: Vec<MemberId> = view.membership.members().collect();
         let committed: Vec<MemberId> = view.committed_membership.members().collect();
         let removed = roster.removed.iter().filter(|id| !committed.contains(id));
         let removed: BTreeSet<MemberId> = removed.copied().collect();
         for (id, record) in &roster.records {
-            self.known.entry(*id).or_default().follow(&record.name, &record.peer_urls);
+            self.known.entry(*id).or_default().follow(record);
         }
         // Its own is for its next start, to see whether it runs there already.
         let (name, peer_urls) =
             (self.announcement.name.clone(), self.announcement.peer_urls.clone());
-        self.known.insert(self.id, Peer { name, peer_urls, former_urls: Vec::new() });
+        self.known.insert(self.id, Peer { name, peer_urls, ..Peer::default() });
         if !members.is_empty() {
             let is_known = |id: &MemberId| members.contains(id) || is_awaited(id);
             self.known.retain(|id, _| is_known(id) && !removed.contains(id));

@@ -25,6 +25,7 @@ pub(crate) fn view(replica: &Replica, heard: &Heard, now: Time) -> View {
     let status = replica.status();
     let active = heard.lately(now).chain([status.id]).collect();
     View {
+        cluster: replica.identity().cluster,
         status,
         membership: replica.raft().membership().clone(),
         committed_membership: replica.raft().committed_membership().clone(),

@@ -35,6 +35,12 @@ pub(crate) struct Record {
     /// It is a learner only until it has caught up.
     #[serde(default)]
     pub(crate) wants_vote: bool,
+    /// The cluster that added it. A restored one inherits the record, but not the member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) added_to: Option<u64>,
+    /// The revision at which an operator last set its peer URLs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) updated: Option<u64>,
 }
 
 /// The records, and the revision that they were read at.

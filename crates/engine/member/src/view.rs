@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use synod_base::{Digest, LogIndex, MemberId, Time};
+use synod_base::{ClusterId, Digest, LogIndex, MemberId, Time};
 use synod_replica::{Membership, Status};
 
 /// A leader hears from each follower with every heartbeat, so who was silent for this long is down
@@ -29,6 +29,7 @@ impl Heard {
 /// A member's view of itself and the others.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
+    pub(crate) cluster: ClusterId,
     pub(crate) status: Status,
     pub(crate) membership: Membership,
     /// The newest one that no other leader can take back.

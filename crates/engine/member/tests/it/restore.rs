@@ -3,7 +3,7 @@
 use std::fs;
 
 use synod_member::{Announcement, InitialCluster, Member, RestoreError, read_backup, restore};
-use synod_store::{Cluster, Consistency};
+use synod_store::{Cluster, Consistency, NewMember};
 
 use crate::subject::{open, options, put, value};
 
@@ -20,6 +20,9 @@ async fn a_backup_begins_another_cluster() {
     for n in 0..100 {
         newest = put(&old.store(), &format!("key-{n}"), &"x".repeat(1000)).await.unwrap();
     }
+    // It never starts.
+    let learner = NewMember { peer_urls: vec!["http://127.0.0.1:3".into()], is_learner: true };
+    let learner = old.cluster().add_member(learner).await.unwrap().id;
     let mut snapshot = old.cluster().snapshot().await.unwrap();
     let mut bytes = Vec::new();
     while let Some(part) = snapshot.parts.recv().await {
@@ -69,8 +72,9 @@ async fn a_backup_begins_another_cluster() {
         while !known().contains(moved) {
             tokio::task::yield_now().await;
         }
-        let old = old.identity().member.to_string();
-        assert!(!known().contains(&old), "{old} is looked for: {}", known());
+        for old in [old.identity().member, learner].map(|id| id.to_string()) {
+            assert!(!known().contains(&old), "{old} is looked for: {}", known());
+        }
         new.shutdown().await;
     }
 }
