@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use synod_base::{Decode, MemberId, Reader};
-use synod_net::{AskError, Handle};
+use synod_net::{AskError, Handle, PeerStatus};
 use synod_store::{CertificateEnd, Checked, DiskSpace, Error, Vitals};
 use synod_wal::FileName;
 use tokio::task::JoinSet;
@@ -67,16 +67,18 @@ impl Desk {
         let looked = tokio::task::spawn_blocking(move || surroundings.look());
         let (disk, certificates) = looked.await.unwrap_or_default();
         let peers = self.leader.peers().map(Handle::peers).unwrap_or_default();
-        let missing = peers.iter().filter(|peer| peer.connected.is_none());
-        let missing = missing.map(|peer| peer.member).collect();
-        let twice =
-            peers.iter().filter(|peer| peer.is_seen_twice).map(|peer| peer.member).collect();
+        let such = |is_such: fn(&&PeerStatus) -> bool| {
+            peers.iter().filter(is_such).map(|peer| peer.member).collect()
+        };
+        let outsiders = self.leader.peers().map(Handle::outsiders).unwrap_or_default();
         Ok(Vitals {
             status: self.status().await?,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             clock_ms: now_ms(),
-            missing,
-            twice,
+            missing: such(|peer| peer.connected.is_none()),
+            twice: such(|peer| peer.is_seen_twice),
+            displaced: such(|peer| peer.is_displaced),
+            outsiders: outsiders.iter().map(ToString::to_string).collect(),
             disk,
             certificates,
             has_authority: self.is_guarded.then(|| self.authority().is_some()),

@@ -62,13 +62,18 @@ pub(crate) enum DialError {
     Io(io::Error),
     #[error("{0} is not on this machine, and without certificates members talk only within one")]
     NotLoopback(SocketAddr),
+    #[error(
+        "a member of another cluster answers there. If that cluster was restored or forced from this \
+         one, stop this member: it may hold writes that are missing there, and may accept more [SYN-0019]"
+    )]
+    OtherCluster,
     #[error("refused: {0}")]
     Refused(#[from] Refusal),
     #[error("no answer in time")]
     TimedOut,
     #[error(transparent)]
     WrongKey(#[from] WrongKey),
-    #[error("the address leads to another member or cluster")]
+    #[error("the address leads to another member")]
     WrongMember,
 }
 
@@ -146,9 +151,7 @@ async fn greet(
             let stream = config.connector().connect(any_name(), stream).await?;
             let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             let shown = shown.and_then(|shown| MemberIdentity::of(shown).ok());
-            if !is_expected(hello, shown) {
-                return Err(DialError::WrongMember);
-            }
+            check_shown(hello, shown.ok_or(DialError::WrongMember)?)?;
             let (reader, writer) = tokio::io::split(stream);
             (Box::new(reader), Box::new(writer))
         }
@@ -167,6 +170,9 @@ async fn greet(
     let answer = answer.map_err(|error| invalid(error.to_string()))?;
     let (welcome, len_max) = match guard {
         Guard::Keys(_) => (answer.map_err(Refusal::into_hearsay)?, KEYED_PAYLOAD_BYTES_MAX),
+        _ if answer.as_ref().is_err_and(Refusal::is_of_other_cluster) => {
+            return Err(DialError::OtherCluster);
+        }
         _ => (answer?, PAYLOAD_BYTES_MAX),
     };
     inbox.allow(len_max);
@@ -186,11 +192,14 @@ fn host(address: &str) -> io::Result<ServerName<'static>> {
 }
 
 /// Whether who has `shown` a certificate is the one that `hello` is for.
-fn is_expected(hello: &Hello, shown: Option<MemberIdentity>) -> bool {
-    shown.is_some_and(|shown| {
-        hello.from.is_none_or(|(from, _)| from.cluster == shown.cluster)
-            && hello.to.is_none_or(|(to, _)| to == shown.member)
-    })
+fn check_shown(hello: &Hello, shown: MemberIdentity) -> Result<(), DialError> {
+    if hello.from.is_some_and(|(from, _)| from.cluster != shown.cluster) {
+        return Err(DialError::OtherCluster);
+    }
+    match hello.to.is_none_or(|(to, _)| to == shown.member) {
+        true => Ok(()),
+        false => Err(DialError::WrongMember),
+    }
 }
 
 /// The answer in a frame: the question's number, and the bytes if there are some.

@@ -36,6 +36,9 @@ pub(crate) struct Welcome {
 pub(crate) const JOINING: &str = "with --join (by the name etcd: `etcdctl member add`, then \
                                   --initial-cluster-state existing)";
 
+/// How the refusal of a member of another cluster begins. It is text, because release 0.1.0 knows no code for it.
+const OTHER_CLUSTER: &str = "this is cluster";
+
 /// Why a member does not want to talk.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
@@ -94,6 +97,10 @@ impl Refusal {
         })
     }
 
+    pub(crate) fn is_of_other_cluster(&self) -> bool {
+        matches!(self, Self::Unfit(reason) if reason.starts_with(OTHER_CLUSTER))
+    }
+
     /// What it says for good of `member`, if it is about that one.
     pub(crate) fn verdict_on(&self, member: MemberId) -> Option<Verdict> {
         match self {
@@ -120,14 +127,14 @@ impl Hello {
         own: MemberIdentity,
         certified: Option<Option<MemberIdentity>>,
     ) -> Result<(), String> {
+        if let Some((from, _)) = self.from.filter(|(from, _)| from.cluster != own.cluster) {
+            let (own, from) = (own.cluster, from.cluster);
+            return Err(format!("{OTHER_CLUSTER} {own}, and you belong to {from}"));
+        }
         if let Some((to, _)) = self.to.filter(|(to, _)| *to != own.member) {
             return Err(format!("this is member {}, not {to}: correct its address", own.member));
         }
         let Some((from, _)) = self.from else { return Ok(()) };
-        if from.cluster != own.cluster {
-            let (own, from) = (own.cluster, from.cluster);
-            return Err(format!("this is cluster {own}, and you belong to {from}"));
-        }
         if from.member == own.member {
             return Err(format!("both sides are member {}: one has the other's data", own.member));
         }

@@ -71,6 +71,7 @@ mod notebook;
 mod notes_file;
 mod options;
 mod outbox;
+mod outsiders;
 mod peer;
 mod renewable;
 mod report;

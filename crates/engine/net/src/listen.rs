@@ -27,6 +27,7 @@ use crate::keyring::{Keyring, Pin, WrongKey};
 use crate::lobby::{self, Lobby};
 use crate::notebook::Notebook;
 use crate::outbox::Writer;
+use crate::outsiders::Outsiders;
 use crate::renewable::Renewable;
 use crate::report::{REPORTS, Reporter};
 
@@ -98,6 +99,7 @@ pub(crate) struct Listen<H> {
     pub(crate) door: Door,
     pub(crate) handler: Arc<H>,
     pub(crate) newest: Newest,
+    pub(crate) outsiders: Arc<Outsiders>,
     pub(crate) warnings: Limit,
     /// Of members that came back without their data.
     pub(crate) replacements: Limit,
@@ -225,6 +227,8 @@ impl<H: Handler> Listen<H> {
                 let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 let shown = shown.map(MemberIdentity::of).transpose();
                 let shown = shown.map_err(|error| invalid(error.to_string()))?;
+                // One of another cluster hangs up when it has seen this member's certificate.
+                self.note_outsider(shown, address);
                 let (reader, writer) = tokio::io::split(stream);
                 (Box::new(reader), Box::new(writer), Proof::Certificate(shown))
             }
@@ -240,6 +244,9 @@ impl<H: Handler> Listen<H> {
         }
         let hello: Hello =
             decode_all(&inbox.bytes()[payload]).map_err(|e| invalid(e.to_string()))?;
+        if !is_unfit && matches!(proof, Proof::Nothing) {
+            self.note_outsider(hello.from.map(|(from, _)| from), address);
+        }
         let judged = match is_unfit {
             true => Err(Denial::Refused(Refusal::Unfit(self.door.demand(&hello).to_owned()))),
             false => self.judge(&hello, proof),
@@ -258,6 +265,12 @@ impl<H: Handler> Listen<H> {
             self.examine(reporter, (from, address), welcome, &mut session).await?;
         }
         Ok(session)
+    }
+
+    fn note_outsider(&self, caller: Option<MemberIdentity>, address: SocketAddr) {
+        if let Some(caller) = caller {
+            self.outsiders.on_call(self.identity.cluster, caller, address.ip());
+        }
     }
 
     /// Exchanges reports with a member that was welcomed, and refuses it if they speak against it.

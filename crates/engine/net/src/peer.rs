@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
@@ -45,6 +45,8 @@ pub struct PeerStatus {
     pub waiting_bytes: usize,
     /// Two processes have called as this member within the last ten minutes.
     pub is_seen_twice: bool,
+    /// A member of another cluster answers at its address.
+    pub is_displaced: bool,
 }
 
 pub(crate) struct Peer {
@@ -60,6 +62,7 @@ pub(crate) struct Peer {
     questions: Mutex<HashMap<u64, oneshot::Sender<Option<Vec<u8>>>>>,
     last_question: AtomicU64,
     connected: Mutex<Option<u32>>,
+    is_displaced: AtomicBool,
     dropped: AtomicU64,
     drop_warnings: Limit,
     dial_warnings: Limit,
@@ -84,6 +87,7 @@ impl Peer {
             questions: Mutex::default(),
             last_question: AtomicU64::new(0),
             connected: Mutex::default(),
+            is_displaced: AtomicBool::new(false),
             dropped: AtomicU64::new(0),
             drop_warnings: Limit::default(),
             dial_warnings: Limit::default(),
@@ -103,6 +107,7 @@ impl Peer {
             dropped: self.dropped.load(Ordering::Relaxed),
             waiting_bytes,
             is_seen_twice: notebook.is_some_and(|notebook| notebook.is_seen_twice(self.member)),
+            is_displaced: self.is_displaced.load(Ordering::Relaxed),
         }
     }
 
@@ -158,7 +163,10 @@ impl Peer {
         let (mut pause, mut last_reason) = (PAUSE_MIN, String::new());
         for address in self.addresses.iter().cycle() {
             hello.to = Some((self.member, incarnations.and_then(|known| known.of(self.member))));
-            match self.connect(address, &guard, &hello, incarnations).await {
+            let connected = self.connect(address, &guard, &hello, incarnations).await;
+            let is_displaced = matches!(connected, Err(DialError::OtherCluster));
+            self.is_displaced.store(is_displaced, Ordering::Relaxed);
+            match connected {
                 Ok(link) => {
                     tracing::info!(peer = %self.member, address, "connected to the peer");
                     let since = Instant::now();
@@ -187,7 +195,8 @@ impl Peer {
                         _ if matches!(guard, Guard::Keys(_)) => self.warn(address, &reason),
                         _ if reason == last_reason => {}
                         // The others wait for a network or a start, this one for an operator.
-                        DialError::Refused(Refusal::GoneBack(_) | Refusal::Replaced(_)) => {
+                        DialError::OtherCluster
+                        | DialError::Refused(Refusal::GoneBack(_) | Refusal::Replaced(_)) => {
                             tracing::error!(%peer, address, reason, "no connection to the peer");
                         }
                         _ => tracing::warn!(%peer, address, reason, "no connection to the peer"),

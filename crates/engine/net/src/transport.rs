@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, RwLock, Weak};
 use std::thread::JoinHandle;
@@ -25,6 +25,7 @@ use crate::incarnations::Incarnations;
 use crate::keyring::Keyring;
 use crate::listen::{CONNECTIONS_MAX, Door, Entrance, Listen, Newest};
 use crate::lobby::Lobby;
+use crate::outsiders::Outsiders;
 use crate::peer::{Peer, PeerStatus};
 use crate::renewable::Renewable;
 use crate::report::Reporter;
@@ -103,6 +104,7 @@ struct Shared {
     handler: Weak<dyn Handler>,
     reporter: Option<Reporter>,
     newest: Newest,
+    outsiders: Arc<Outsiders>,
     guard: Guard,
     /// What the listener shows and trusts, where members have certificates.
     shown: Option<Renewable<ServerConfig>>,
@@ -154,6 +156,7 @@ impl Transport {
             options.notebook.clone().zip(incarnations.clone()).map(|(notebook, incarnations)| {
                 Reporter { notebook, incarnations, handler: weak.clone() }
             });
+        let outsiders = Arc::default();
         let listen = Arc::new(Listen {
             identity: options.identity,
             incarnations: incarnations.clone(),
@@ -163,6 +166,7 @@ impl Transport {
             door,
             handler: Arc::clone(&handler),
             newest: Arc::clone(&newest),
+            outsiders: Arc::clone(&outsiders),
             warnings: Default::default(),
             replacements: Default::default(),
             twins: Default::default(),
@@ -185,6 +189,7 @@ impl Transport {
             handler,
             reporter,
             newest,
+            outsiders,
             guard,
             shown,
             runtime,
@@ -385,6 +390,12 @@ impl Handle {
             Ok(Err(_)) => Err(AskError::Lost),
             Ok(Ok(answer)) => answer.ok_or(AskError::Declined),
         }
+    }
+
+    /// The hosts from which members of other clusters have called lately.
+    #[must_use]
+    pub fn outsiders(&self) -> Vec<IpAddr> {
+        self.0.outsiders.hosts()
     }
 
     /// How each peer stands, by id.

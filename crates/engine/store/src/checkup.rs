@@ -29,6 +29,10 @@ pub struct Vitals {
     pub missing: Vec<MemberId>,
     /// The members as which two processes have called lately.
     pub twice: Vec<MemberId>,
+    /// The members at whose addresses another cluster answers.
+    pub displaced: Vec<MemberId>,
+    /// The hosts from which members of other clusters have called lately.
+    pub outsiders: Vec<String>,
     /// `None` where the file system does not tell.
     pub disk: Option<DiskSpace>,
     /// The certificates that it shows or trusts.
@@ -62,6 +66,8 @@ impl Encode for Vitals {
         self.clock_ms.encode(out);
         self.missing.encode(out);
         self.twice.encode(out);
+        self.displaced.encode(out);
+        self.outsiders.encode(out);
         self.disk.encode(out);
         self.certificates.encode(out);
         self.has_authority.encode(out);
@@ -76,6 +82,8 @@ impl Decode for Vitals {
             clock_ms: Decode::decode(input)?,
             missing: Decode::decode(input)?,
             twice: Decode::decode(input)?,
+            displaced: Decode::decode(input)?,
+            outsiders: Decode::decode(input)?,
             disk: Decode::decode(input)?,
             certificates: Decode::decode(input)?,
             has_authority: Decode::decode(input)?,

@@ -44,6 +44,10 @@ pub struct Vitals {
     pub missing: Vec<String>,
     /// The members as which two processes have called lately.
     pub twice: Vec<String>,
+    /// The members at whose addresses another cluster answers.
+    pub displaced: Vec<String>,
+    /// The hosts from which members of other clusters have called lately.
+    pub outsiders: Vec<String>,
     /// Null where the file system does not tell.
     pub disk: Option<DiskSpace>,
     /// The certificates that it shows or trusts.
@@ -96,6 +100,8 @@ impl Vitals {
             clock_offset_ms,
             missing: vitals.missing.iter().map(ToString::to_string).collect(),
             twice: vitals.twice.iter().map(ToString::to_string).collect(),
+            displaced: vitals.displaced.iter().map(ToString::to_string).collect(),
+            outsiders: vitals.outsiders,
             disk: vitals.disk.map(|disk| DiskSpace {
                 free_bytes: disk.free,
                 size_bytes: disk.size,

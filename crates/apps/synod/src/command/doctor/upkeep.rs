@@ -3,6 +3,8 @@
 //! A check gives one finding for each trouble, or one that says that all is well. It gives none where it does not
 //! apply, as for the certificates of a cluster without any.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use synod_http::{CertificateEnd, DiskSpace};
 
 use super::Finding;
@@ -21,6 +23,8 @@ pub(super) fn check(all: &[Surveyed]) -> Vec<Finding> {
     let now = now_ms().unsigned_abs() / 1000;
     let mut findings = addresses(all);
     findings.extend(twins(all));
+    findings.extend(other_clusters(all));
+    findings.extend(names(all));
     findings.extend(disks(all));
     findings.extend(certificates(all, now));
     findings.extend(authority(all));
@@ -82,6 +86,47 @@ fn twins(all: &[Surveyed]) -> impl Iterator<Item = Finding> {
             one.member.peer_urls.join(" "),
         );
         (!others.is_empty()).then(|| Finding::warning("clones", detail))
+    })
+}
+
+/// After a restore or a forced start, members of the old cluster that come back meet the new one.
+fn other_clusters(all: &[Surveyed]) -> Vec<Finding> {
+    let hosts: BTreeSet<&str> =
+        answers(all).flat_map(|(_, vitals)| &vitals.outsiders).map(String::as_str).collect();
+    let calling = (!hosts.is_empty()).then(|| {
+        format!(
+            "members of another cluster call from {}. If this cluster was restored or forced from \
+             theirs, they may hold writes that are missing here, and accept more. Stop them",
+            Vec::from_iter(hosts).join(", ")
+        )
+    });
+    let is_displaced =
+        |one: &&Surveyed| answers(all).any(|(_, vitals)| vitals.displaced.contains(&one.member.id));
+    let displaced = all.iter().filter(is_displaced).map(|one| {
+        format!(
+            "another cluster answers at {}, the address of {}. If it was restored or forced from this \
+             one, it never sees what is written here. Stop the members of this cluster",
+            one.member.peer_urls.join(" "),
+            one.name(),
+        )
+    });
+    let finding = |told| Finding::bad("clusters", format!("{told}; see `synod explain SYN-0019`"));
+    calling.into_iter().chain(displaced).map(finding).collect()
+}
+
+/// Commands can't tell members of one name apart.
+fn names(all: &[Surveyed]) -> impl Iterator<Item = Finding> {
+    let mut ids = BTreeMap::<&str, Vec<&str>>::new();
+    for Surveyed { member, .. } in all.iter().filter(|one| !one.member.name.is_empty()) {
+        ids.entry(&member.name).or_default().push(&member.id);
+    }
+    ids.into_iter().filter(|(_, ids)| ids.len() > 1).map(|(name, ids)| {
+        let detail = format!(
+            "the members {} are all called {name}. Restart one with another --name, or remove it if it \
+             is lost: `synod member remove ID`",
+            ids.join(" and ")
+        );
+        Finding::warning("names", detail)
     })
 }
 
@@ -221,6 +266,15 @@ mod tests {
         let found: Vec<Finding> = twins(&answering([witness, Vitals::default()])).collect();
         assert_eq!(found.len(), 1);
         assert!(found[0].detail.starts_with("n2 is there twice"), "{}", found[0].detail);
+    }
+
+    #[test]
+    fn members_of_one_name_are_told() {
+        let mut all = answering([Vitals::default(), Vitals::default()]);
+        assert_eq!(names(&all).count(), 0);
+        all[1].member.name = "n1".into();
+        let found: Vec<String> = names(&all).map(|finding| finding.detail).collect();
+        assert!(found[0].starts_with("the members n1 and n2 are all called n1"), "{found:?}");
     }
 
     #[test]
