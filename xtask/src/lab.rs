@@ -9,14 +9,15 @@ use anyhow::Context;
 use crate::overlaid;
 use crate::verify::cargo;
 
-/// The seeds that must find nothing, by profile: 27,000 of the store, and Paxos beside them.
-const SEEDS: [&str; 10] = [
+/// The seeds that must find nothing, by profile: 28,000 of the store, and Paxos beside them.
+const SEEDS: [&str; 11] = [
     "safety=1..8000",
     "liveness=1..5000",
     "disk=1..4000",
     "membership=1..3000",
     "storage=1..1000",
     "strangers=1..1000",
+    "copies=1..1000",
     "streams=1..3000",
     "keyspace=1..1000",
     "snapshots=1..1000",

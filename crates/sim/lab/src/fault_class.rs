@@ -90,9 +90,11 @@ impl FaultClass {
             | Fault::Cloned { .. }
             | Fault::Comeback { .. }
             | Fault::Copied { .. }
+            | Fault::Forced { .. }
             | Fault::Forged { .. }
             | Fault::PutBack { .. }
             | Fault::Reborn { .. }
+            | Fault::Restored { .. }
             | Fault::Wipe { .. } => Self::Membership,
             Fault::Operator(
                 Operator::Restart { .. } | Operator::Snapshot { .. } | Operator::Transfer { .. },

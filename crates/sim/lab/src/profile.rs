@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub enum Profile {
     /// PBFT, with as many lying members as it must bear.
     Byzantine,
-    /// Members that get old copies of their directories back, or are cloned.
+    /// Members that get old copies of their directories back or are cloned, and clusters that begin anew from them.
     Copies,
     /// Losing power, failing and rotting disks, tiny segments and snapshots.
     Disk,

@@ -46,6 +46,8 @@ fn clause(fault: &Fault) -> String {
             format!("n{member}'s clock jumps {} {sign}", Seconds(by_us.unsigned_abs()))
         }
         Fault::Cloned { member } => format!("n{member} is cloned"),
+        Fault::Forced { member, .. } => format!("a new cluster is forced from n{member}"),
+        Fault::Restored { member } => format!("a new cluster is restored from n{member}"),
         Fault::Copied { member } => format!("n{member}'s directory is copied"),
         Fault::Comeback { member } => format!("n{member} is started again, though removed"),
         Fault::Crash { member, keep, down_us } => {

@@ -49,6 +49,7 @@ mod shadow;
 mod spans;
 mod state_machine_safety;
 mod stream_order;
+mod succession;
 mod truth;
 mod watches;
 

@@ -37,6 +37,7 @@ use crate::sessions::Sessions;
 use crate::spans::Spans;
 use crate::state_machine_safety::StateMachineSafety;
 use crate::stream_order::StreamOrder;
+use crate::succession::Succession;
 use crate::truth::{Change, Truth};
 use crate::watches::Watches;
 
@@ -154,6 +155,7 @@ oracles! {
     record_files: RecordFiles, D;
     record_reads: RecordReads, S;
     watches: Watches, W;
+    succession: Succession, S;
     final_scan: FinalScan, S;
     bounds: Bounds, V;
     linearizability: Linearizability, L;
@@ -210,6 +212,7 @@ impl Oracles {
             record_files: RecordFiles::default(),
             record_reads: RecordReads,
             watches: Watches::default(),
+            succession: Succession,
             final_scan: FinalScan::default(),
             bounds: Bounds,
             linearizability: Linearizability::new(options.linearizability_visits_max),

@@ -23,7 +23,9 @@ pub use call::{
 pub use knowledge::{Knowledge, revision_at};
 pub use layout::{key_name, key_named, serial_in, value_of};
 pub use lie::{Lie, Trick};
-pub use observe::{EndFile, EndMember, EndState, NodeId, Observation, Observer, Violation};
+pub use observe::{
+    EndFile, EndMember, EndState, NodeId, Observation, Observer, Successor, Violation,
+};
 pub use script::{
     ClientCall, ClockDials, DiskDials, Fate, FateOf, Fault, Keep, LinkState, MessageKey, Mode,
     NetworkDials, Operator, Protocol, Script, Timed, Tuning,

@@ -44,6 +44,8 @@ pub enum Observation<'a> {
     Started { member: MemberId, replica: &'a Replica },
     /// The member took the inputs that came before and was flushed: this is what it wants done.
     Stepped { member: MemberId, replica: &'a Replica, outputs: &'a [Output] },
+    /// Another cluster began with the data of this member, which is at `revision`; or why it could not.
+    Succeeded { member: MemberId, revision: Revision, successor: &'a Result<Successor, String> },
     /// The member is about to take an input. Several may come before a `Stepped`, and all of them
     /// before what they bring about.
     Taken { member: MemberId, replica: &'a Replica, input: &'a Input },
@@ -57,6 +59,21 @@ pub enum Observation<'a> {
     WatchOpened { client: ClientId, start: Revision },
     /// A client's watch was told that history below this revision is gone.
     WatchCompacted { client: ClientId, compacted: Revision },
+}
+
+/// A cluster that was forced or restored from another one.
+#[derive(Clone, Debug)]
+pub struct Successor {
+    /// The last entry of the old cluster that it says it has.
+    pub last: LogPosition,
+    /// How many entries up to there it says may never have been committed; `None` if it was restored.
+    pub uncertain: Option<u64>,
+    /// The old cluster's revision at that entry.
+    pub inherited: Revision,
+    /// Its own revision as it begins.
+    pub revision: Revision,
+    /// Every live key of the keyspace, by name.
+    pub reads: Vec<Read>,
 }
 
 /// What a run came to: for the final scan.

@@ -224,6 +224,8 @@ pub enum Fault {
     },
     /// One more client than the script has does this from now on. Only under PBFT.
     FaultyClient { trick: Trick },
+    /// A new cluster is forced from the member's directory, as a crash would leave it. The old cluster goes on.
+    Forced { member: Member, keep: Keep },
     /// The member is restarted with an edited directory, and takes every other one for another than it was.
     /// After a while somebody puts it in order.
     Forged { member: Member, for_us: u64 },
@@ -244,6 +246,8 @@ pub enum Fault {
     /// The member loses its disk and is started again as the one that it was, with an empty one. Others have
     /// to see that. An operator replaces it when it has ended.
     Reborn { member: Member, down_us: u64 },
+    /// A new cluster is restored from a backup of the member. The old cluster goes on.
+    Restored { member: Member },
     /// The member loses power; before it comes back, acknowledged bytes of its log or newest
     /// snapshot rot, or a sector of them can't be read any more, within what the others can repair; or
     /// the file that says whose disk it is is gone.

@@ -4,6 +4,7 @@
 //! (`synod-meeting`). The world adds the truth, as two oracles:
 //!
 //! - `expelled`: only a member that was put back may be refused, and of a member and its clone only the clone.
+//!   Nobody says that the cluster has lost writes, since only a minority is put back.
 //! - `unseen`: a member that lacks a write which it had acknowledged gets no connection with the member that
 //!   knew of that, and a clone is not admitted again once it and its original have called in turns.
 
@@ -126,8 +127,10 @@ impl<G: Guest> World<'_, G> {
     /// A member was opened.
     pub(crate) fn open_notebook(&mut self, number: u32) {
         let place = number as usize - 1;
-        let raft = self.members[place].guest.as_ref().and_then(|guest| guest.raft());
-        let (Some(notebook), Some(raft)) = (self.notebooks.0.get_mut(place), raft) else { return };
+        let guest = self.members[place].guest.as_mut().expect("it was opened");
+        let Some(notebook) = self.notebooks.0.get_mut(place) else { return };
+        notebook.written.iter().for_each(|(_, note)| guest.recall_committed(note.position));
+        let Some(raft) = guest.raft() else { return };
         let mut memory = Memory::new(raft, &notebook.written);
         if notebook.is_copy {
             let membership = raft.membership();
@@ -140,6 +143,10 @@ impl<G: Guest> World<'_, G> {
     /// What a member that is up does now and then.
     pub(crate) fn keep_notes(&mut self, number: u32) {
         let Some(memory) = self.notebooks.memory(number) else { return };
+        if let Some(entry) = memory.take_loss() {
+            let what = format!("n{number} says that the cluster has lost entry {entry}");
+            return self.hub.fail("expelled", vec![number], what);
+        }
         let is_lost = |id: &MemberId| self.members.iter().any(|at| at.id() == *id && at.is_lost);
         if memory.awaited().iter().any(is_lost) {
             // That voter never comes. The operator vouches only for a member that has caught up before.

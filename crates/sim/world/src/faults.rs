@@ -82,6 +82,7 @@ impl<G: Guest> World<'_, G> {
                 let unwritten = if *is_kept { Unwritten::Kept } else { Unwritten::Dropped };
                 self.member(*member).drive.fail_next_sync(unwritten, *down_us);
             }
+            Fault::Forced { member, keep } => return self.force(*member, *keep),
             Fault::Forged { member, for_us } => return self.forge(*member, *for_us),
             Fault::Lie { member, lie: Lie::Equivocate { to }, for_us } => {
                 self.member(*member).deceived = (to.clone(), until(for_us.unwrap_or(u64::MAX)));
@@ -107,6 +108,7 @@ impl<G: Guest> World<'_, G> {
                 return self
                     .postpone_or(fault, at_us, *member, |world| world.reborn(*member, *down_us));
             }
+            Fault::Restored { member } => return self.restore(*member),
             Fault::Rot { member, place, down_us, is_unreadable } => {
                 return self.postpone_or(fault, at_us, *member, |world| {
                     if *is_unreadable {
@@ -362,11 +364,13 @@ fn concerned(fault: &Fault) -> Option<u32> {
         | Fault::DiskFull { member, .. }
         | Fault::DiskStuck { member, .. }
         | Fault::DiskSyncError { member, .. }
+        | Fault::Forced { member, .. }
         | Fault::Forged { member, .. }
         | Fault::Lie { member, .. }
         | Fault::Pause { member, .. }
         | Fault::PutBack { member, .. }
         | Fault::Reborn { member, .. }
+        | Fault::Restored { member }
         | Fault::Rot { member, .. }
         | Fault::SectorSwap { member, .. }
         | Fault::SegmentLost { member, .. }
@@ -420,6 +424,7 @@ fn label(fault: &Fault) -> (u32, String) {
         }
         Fault::DiskSyncError { member, .. } => (*member, "sync will fail".into()),
         Fault::FaultyClient { trick } => (0, format!("client {trick}")),
+        Fault::Forced { member, .. } => (*member, "a copy is forced to begin anew".into()),
         Fault::Forged { member, .. } => (*member, "edited directory".into()),
         Fault::Lie { member, lie, .. } => (*member, format!("liar: {lie}")),
         Fault::Link { from, to, state, .. } => {
@@ -441,6 +446,7 @@ fn label(fault: &Fault) -> (u32, String) {
         Fault::Pause { member, .. } => (*member, "pause".into()),
         Fault::PutBack { member, .. } => (*member, "crash, and starts from its old copy".into()),
         Fault::Reborn { member, .. } => (*member, "crash, and starts with an empty disk".into()),
+        Fault::Restored { member } => (*member, "its backup is restored".into()),
         Fault::Rot { member, is_unreadable: true, .. } => {
             (*member, "crash, and a sector can't be read".into())
         }

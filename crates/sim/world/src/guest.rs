@@ -1,8 +1,10 @@
 //! What runs in the world: a protocol's members, and the clients that know how to speak to them.
 
-use synod_base::{Bytes, LogIndex, MemberId, Revision, Term, Ticket, Time, Xoshiro256};
+use synod_base::{
+    Bytes, LogIndex, LogPosition, MemberId, Revision, Term, Ticket, Time, Xoshiro256,
+};
 use synod_raft::{Change, Membership, Raft};
-use synod_record::{Call, EndFile, EndMember, NodeId, OpId, Script};
+use synod_record::{Call, EndFile, EndMember, NodeId, OpId, Script, Successor};
 use synod_replica::{DiskJob, Failure, Lane};
 use synod_wal::{FileName, ModelDisk};
 
@@ -67,6 +69,19 @@ pub(crate) trait Guest: Sized {
     fn restored(_drive: &Drive, _script: &Script) -> Option<Result<Vec<EndFile>, String>> {
         None
     }
+
+    /// The cluster that is forced from this disk, or why it can't be; `None` where there is nothing to force.
+    fn force(_disk: ModelDisk, _script: &Script) -> Option<Result<Successor, String>> {
+        None
+    }
+
+    /// The same for the cluster that is restored from a backup of this disk.
+    fn restore(_disk: &ModelDisk, _script: &Script) -> Option<Result<Successor, String>> {
+        None
+    }
+
+    /// The member's notes name this entry as committed.
+    fn recall_committed(&mut self, _committed: LogPosition) {}
 
     /// Tells the observer of a message that leaves.
     fn on_released(scene: &mut Scene<'_>, to: MemberId, message: &Self::Message);

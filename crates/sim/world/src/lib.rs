@@ -36,6 +36,7 @@ mod queue;
 mod run;
 mod slab;
 mod store;
+mod successors;
 mod tape;
 mod world;
 

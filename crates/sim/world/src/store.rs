@@ -1,14 +1,17 @@
 //! The store as a guest: [`Replica`] behind a front that speaks with clients.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use synod_base::{LogIndex, MemberId, Time, Xoshiro256, checksum, decode_all, encode_to_vec};
+use synod_base::{
+    LogIndex, LogPosition, MemberId, Time, Xoshiro256, checksum, decode_all, encode_to_vec,
+};
 use synod_keyspace::{
     Command, HistoryBudget, KeyRange, Origin, PollBudget, RangeRequest, Request, SessionBudget,
 };
 use synod_raft::{Message, Role};
-use synod_record::{EndFile, EndMember, NodeId, Observation, Script};
+use synod_record::{EndFile, EndMember, NodeId, Observation, Script, Successor};
 use synod_replica::{
     Answer, Consistency, Fresh, Identity, Image, Input, Lane, OpenError, Options, Output, Outputs,
     ReadError, Replica, Token, WatchId,
@@ -72,22 +75,22 @@ struct Stream {
     credit: u64,
 }
 
-struct Directory<'a>(&'a ModelDisk);
+struct Directory<D>(D);
 
-impl Image for Directory<'_> {
+impl<D: Borrow<ModelDisk>> Image for Directory<D> {
     fn files(&self) -> Vec<FileName> {
-        self.0.files()
+        self.0.borrow().files()
     }
 
     fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError> {
-        let is_damage = self.0.files().contains(&file);
+        let is_damage = self.0.borrow().files().contains(&file);
         let reason = if is_damage { "input/output error" } else { "there is no such file" };
         let error = || ReadError { file, reason: reason.into(), is_damage };
-        self.0.read(file, offset, len).ok_or_else(error)
+        self.0.borrow().read(file, offset, len).ok_or_else(error)
     }
 
     fn is_on_disk(&self, file: FileName, offset: u64, bytes: &[u8]) -> bool {
-        self.0.is_on_disk(file, offset, bytes.len())
+        self.0.borrow().is_on_disk(file, offset, bytes.len())
     }
 }
 
@@ -232,6 +235,18 @@ impl Guest for Store {
 
     fn restored(drive: &Drive, script: &Script) -> Option<Result<Vec<EndFile>, String>> {
         restored::restored(&drive.model, script)
+    }
+
+    fn force(disk: ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
+        restored::force(disk, script)
+    }
+
+    fn restore(disk: &ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
+        restored::restore(disk, script)
+    }
+
+    fn recall_committed(&mut self, committed: LogPosition) {
+        self.replica.recall_committed(committed);
     }
 
     fn revision(&self) -> synod_base::Revision {

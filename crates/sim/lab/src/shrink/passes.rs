@@ -76,6 +76,8 @@ fn stays_without(fault: &mut Fault, gone: u32) -> bool {
         | Fault::Comeback { member }
         | Fault::Copied { member }
         | Fault::Crash { member, .. }
+        | Fault::Forced { member, .. }
+        | Fault::Restored { member }
         | Fault::DiskFull { member, .. }
         | Fault::DiskStuck { member, .. }
         | Fault::DiskSyncError { member, .. }
@@ -252,6 +254,8 @@ fn length(fault: &mut Fault) -> Option<&mut u64> {
         | Fault::Comeback { .. }
         | Fault::Copied { .. }
         | Fault::DiskSwap { .. }
+        | Fault::Forced { .. }
+        | Fault::Restored { .. }
         | Fault::FaultyClient { .. }
         | Fault::Operator(_)
         | Fault::SnapshotRot { .. }

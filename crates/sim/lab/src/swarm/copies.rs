@@ -1,6 +1,6 @@
-//! Members that get old copies of their directories back, or are cloned.
+//! Members that get old copies of their directories back or are cloned, and clusters that begin anew from them.
 
-use synod_record::Fault;
+use synod_record::{Fault, Keep};
 
 use super::timeline::Timeline;
 use crate::FaultClass;
@@ -25,5 +25,16 @@ pub(super) fn place(timeline: &mut Timeline<'_>, dice: &mut Dice) {
                 timeline.crash(back + 1, other, away_us, dice);
             }
         }
+    }
+    for _ in 0..dice.between(2, 6) {
+        let (at, member) = (dice.between(unit * 2, end - unit), timeline.member(dice));
+        let keep = dice
+            .weighted(&[(Keep::All, 1), (Keep::Nothing, 1), (Keep::Subset, 2)])
+            .expect("some have a weight");
+        let is_forced = dice.percent(75);
+        timeline.add(
+            at,
+            if is_forced { Fault::Forced { member, keep } } else { Fault::Restored { member } },
+        );
     }
 }

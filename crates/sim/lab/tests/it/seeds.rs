@@ -41,7 +41,7 @@ fn liars_break_nothing_and_are_met_with_every_defence() {
 #[test]
 fn old_copies_and_clones_are_refused_and_nobody_else_is() {
     let swarm = Swarm { operations: Some(100), ..Swarm::new(Profile::Copies) };
-    let mut unseen = vec!["clone is refused", "ends: Replaced"];
+    let mut unseen = vec!["a new cluster has begun", "clone is refused", "ends: Replaced"];
     for seed in 1..=24 {
         let (trial, run) = run_script(&swarm.script(seed), Recording::Trace);
         assert_eq!(trial.violation, None, "seed {seed}");

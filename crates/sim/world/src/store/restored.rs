@@ -1,21 +1,50 @@
-//! Another cluster that begins with a backup of this one.
+//! Another cluster that begins with a backup of this one, or with the directory of a member.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use synod_base::{ClusterId, MemberId, Time};
+use synod_base::{ClusterId, MemberId, Revision, Time};
+use synod_keyspace::{KeyRange, RangeRequest};
 use synod_raft::Membership;
-use synod_record::{EndFile, Script};
-use synod_replica::{Backup, Fresh, Identity, Replica, snapshot_records};
+use synod_record::{EndFile, Script, Successor};
+use synod_replica::{
+    Backup, Fresh, Identity, Replica, Salvage, SalvageError, salvage, snapshot_records,
+};
 use synod_wal::{FileName, ModelDisk};
 
+use super::calls::{KEYSPACE, read_of};
 use super::{Directory, end_file, options};
+
+/// As in production.
+const REVISIONS_SKIPPED: u64 = 1 << 40;
 
 /// The files of records of a member that begins with the newest snapshot on a disk, as a backup has it. Nothing
 /// when there is no snapshot.
 pub(super) fn restored(disk: &ModelDisk, script: &Script) -> Option<Result<Vec<EndFile>, String>> {
+    let begun = newest_backup(disk)?.and_then(|backup| begin(backup, script));
+    Some(begun.map(|(replica, disk)| {
+        replica.record_files().map(|(name, len)| end_file(&disk, name, len, true)).collect()
+    }))
+}
+
+/// The cluster that is restored from the newest snapshot on a disk. Nothing when there is none.
+pub(super) fn restore(disk: &ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
+    Some(newest_backup(disk)?.and_then(|backup| succeed(backup, None, script)))
+}
+
+/// The cluster that is forced from a disk. Nothing when it has no entry yet.
+pub(super) fn force(disk: ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
+    match salvage(&options(script), Directory(disk)) {
+        Ok(Salvage { backup, report }) => Some(succeed(backup, Some(report.uncertain), script)),
+        Err(SalvageError::Empty) => None,
+        Err(error) => Some(Err(error.to_string())),
+    }
+}
+
+fn newest_backup(disk: &ModelDisk) -> Option<Result<Backup, String>> {
     let is_snapshot = |file: &FileName| matches!(file, FileName::Snapshot(_));
     let newest = disk.files().into_iter().filter(is_snapshot).max()?;
-    Some(begin(backup(disk, newest), script))
+    Some(read(backup(disk, newest)))
 }
 
 /// The snapshot with the files of records that it names behind it.
@@ -28,12 +57,34 @@ fn backup(disk: &ModelDisk, snapshot: FileName) -> Vec<u8> {
     bytes.flatten().collect()
 }
 
-fn begin(bytes: Vec<u8>, script: &Script) -> Result<Vec<EndFile>, String> {
+fn read(bytes: Vec<u8>) -> Result<Backup, String> {
     let read = move |offset: u64, len: usize| {
         let from = usize::try_from(offset).map_or(bytes.len(), |from| from.min(bytes.len()));
         Ok::<_, String>(bytes[from..from.saturating_add(len).min(bytes.len())].to_vec())
     };
-    let backup = Backup::read(read).map_err(|error| error.to_string())?;
+    Backup::read(read).map_err(|error| error.to_string())
+}
+
+fn succeed(
+    mut backup: Backup,
+    uncertain: Option<u64>,
+    script: &Script,
+) -> Result<Successor, String> {
+    let last = backup.position();
+    let revisions: BTreeMap<String, Revision> =
+        backup.keyspaces().map(|(name, stats)| (name.to_owned(), stats.revision)).collect();
+    backup.skip_revisions(REVISIONS_SKIPPED);
+    let (replica, _) = begin(backup, script)?;
+    let keyspaces = replica.keyspaces();
+    let name = keyspaces.names().find(|(id, _)| *id == KEYSPACE);
+    let inherited = name.map_or(Revision::ZERO, |(_, name)| revisions[name]);
+    let found = keyspaces.range(&RangeRequest::new(KEYSPACE, KeyRange::all())).ok();
+    let revision = found.as_ref().map_or(Revision::ZERO, |found| found.revision);
+    let reads = found.iter().flat_map(|found| &found.kvs).filter_map(|kv| read_of(kv)).collect();
+    Ok(Successor { last, uncertain, inherited, revision, reads })
+}
+
+fn begin(backup: Backup, script: &Script) -> Result<(Replica, ModelDisk), String> {
     let member = MemberId::new(1);
     let identity = Identity { cluster: ClusterId::new(script.seed | 1 << 63), member };
     let fresh = Fresh { identity, membership: Membership::new([member]) };
@@ -44,5 +95,5 @@ fn begin(bytes: Vec<u8>, script: &Script) -> Result<Vec<EndFile>, String> {
     let now = Time::ZERO + Duration::from_secs(1);
     let opened = Replica::open(now, options, fresh, script.seed, &Directory(&disk));
     let (replica, _) = opened.map_err(|error| error.to_string())?;
-    Ok(replica.record_files().map(|(name, len)| end_file(&disk, name, len, true)).collect())
+    Ok((replica, disk))
 }
