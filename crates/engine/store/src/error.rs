@@ -8,8 +8,8 @@ use thiserror::Error as ThisError;
 /// Why a call on the port failed.
 #[derive(Clone, Debug, ThisError)]
 pub enum Error {
-    /// The store's queues are full. Nothing was done; try again later.
-    #[error("the store is busy")]
+    /// The store's queues are full, or it has no leader. Nothing was done; try again later.
+    #[error("the store is busy, or has no quorum")]
     Busy,
     /// The store does not let the caller do that. Nothing was done.
     #[error("permission denied ({reason})")]

@@ -48,15 +48,18 @@ fn acquire(data_dir: &DataDir, rival: &str, remedy: &str) -> Result<LockFile> {
 /// What else a daemon writes when it starts, at most.
 const MORE_BYTES: u64 = 1 << 20;
 
-/// Says why the directory's own store does not work, if it has no room for what it goes on with: on a full disk it
-/// waits for some.
+/// Says why the directory's own store does not work, if it has stopped or has no room for what it goes on with: on a
+/// full disk it waits for some.
 pub(crate) fn store(data_dir: &DataDir, error: anyhow::Error) -> anyhow::Error {
-    let is_busy = |cause: &(dyn std::error::Error + 'static)| {
-        matches!(cause.downcast_ref(), Some(synod_store::Error::Busy))
+    let is_busy = match error.chain().find_map(|cause| cause.downcast_ref()) {
+        Some(synod_store::Error::Stopped { .. }) => {
+            return Failure::new(Exit::Failed, format!("{error:#} [SYN-0009]")).into();
+        }
+        cause => matches!(cause, Some(synod_store::Error::Busy)),
     };
     let options = synod_member::Options::new(data_dir.store());
     let (path, needed) = (options.data_dir, options.replica.segment_bytes.into());
-    if !error.chain().any(is_busy)
+    if !is_busy
         || !matches!(StoreChoice::of(data_dir), Ok(StoreChoice::Own))
         || synod_sys::file::has_room(&path, needed + MORE_BYTES)
     {
