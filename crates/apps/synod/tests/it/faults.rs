@@ -1,5 +1,6 @@
 //! Full disks.
 
+use crate::advice::follows;
 use crate::home::Home;
 
 #[test]
@@ -19,6 +20,7 @@ fn a_full_disk_stops_the_store_with_a_clear_error_and_loses_nothing() {
     let stderr = String::from_utf8_lossy(&ran.stderr);
     assert_eq!(ran.status.code(), Some(1), "{stderr}");
     assert!(stderr.contains("store"), "the error names the file: {stderr}");
-    // With space again, the same command works.
+    assert!(stderr.contains("SYN-0009"), "{stderr}");
+    follows("SYN-0009", &["free disk space", "synod up FILE"]);
     home.up(&manifest);
 }

@@ -147,6 +147,14 @@ impl Fleet {
         });
     }
 
+    /// Adds a member through another one, and waits until it votes.
+    pub(crate) fn join(&mut self, name: &str, through: &str) {
+        self.start(name, &["--join", &self.peer_url(through)]);
+        self.wait_until_ready(name);
+        let votes = || self.status(name).filter(|status| status["is_learner"] == false);
+        self.eventually(name, "it votes", votes);
+    }
+
     /// Runs a command against a member.
     pub(crate) fn synod(&self, name: &str, args: &[&str]) -> Ran {
         let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
@@ -238,6 +246,10 @@ impl Fleet {
             }
             std::thread::sleep(Duration::from_millis(20));
         }
+    }
+
+    pub(crate) fn wait_until_told(&self, name: &str, part: &str) {
+        self.eventually(name, part, || self.told(name).contains(part).then_some(()));
     }
 
     pub(crate) fn address(&self, name: &str) -> String {

@@ -43,15 +43,6 @@ fn home_in(store: &str) -> Home {
     home
 }
 
-/// Adds a member through n1, and waits until it votes.
-fn join(fleet: &mut Fleet, name: &str) {
-    let through = format!("{}:2380", fleet.address("n1"));
-    fleet.start(name, &["--join", &through]);
-    fleet.wait_until_ready(name);
-    let votes = || fleet.status(name).filter(|status| status["is_learner"] == false);
-    fleet.eventually(name, "it votes", votes);
-}
-
 fn wait_until_learned(home: &Home, fleet: &Fleet, kind: Kind, name: &str) {
     let address = format!("{}:{}\"", fleet.address(name), kind.port);
     fleet.eventually(name, "the daemon writes it down", || {
@@ -70,7 +61,7 @@ fn members_are_replaced(kind: Kind) {
     let mut fleet = Fleet::new(1);
     let home = home_in(&kind.url(&fleet, "n1"));
     let before = home.instance("api");
-    join(&mut fleet, "n2");
+    fleet.join("n2", "n1");
     wait_until_learned(&home, &fleet, kind, "n2");
     fleet.synod("n2", &["member", "remove", "n1"]).expect_code(0);
     fleet.kill("n1");

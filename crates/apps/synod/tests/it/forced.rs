@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+use crate::advice::follows;
 use crate::fleet::{Etcd, Fleet};
+use crate::operating::wait_for_finding;
 
 const FORCE: &str = "--force-new-cluster";
 
@@ -128,9 +130,9 @@ async fn under_the_name_etcd_the_flag_leaves_one_member() {
     assert_eq!(member_names(&fleet, "n1"), ["n1"]);
 }
 
-/// The refusal's advice is followed, too.
 #[test]
 fn it_is_refused_while_a_quorum_answers() {
+    follows("SYN-0016", &["without `--force-new-cluster`", "synod member remove NAME"]);
     let mut fleet = Fleet::new(3);
     let old = cluster_id(&fleet, "n1");
     fleet.kill("n1");
@@ -143,6 +145,37 @@ fn it_is_refused_while_a_quorum_answers() {
     fleet.wait_until_ready("n1");
     assert_eq!(cluster_id(&fleet, "n1"), old);
     fleet.synod("n1", &["member", "remove", "n3"]).expect_code(0);
+}
+
+#[test]
+fn both_clusters_say_so_when_an_old_member_comes_back() {
+    follows("SYN-0019", &["synod doctor DIR", "store/forced.txt", "--join"]);
+    for has_certificates in [false, true] {
+        let mut fleet = Fleet::empty();
+        let join = |fleet: &mut Fleet, name| match has_certificates {
+            true => join_with_token(fleet, name, "n1"),
+            false => fleet.join(name, "n1"),
+        };
+        fleet.start("n1", if has_certificates { &["--init"] } else { &[] });
+        fleet.wait_until_ready("n1");
+        join(&mut fleet, "n2");
+        fleet.kill("n1");
+        fleet.kill("n2");
+        fleet.start("n1", &[FORCE]);
+        fleet.wait_until_ready("n1");
+        fleet.start("n2", &[]);
+        for (name, part) in [("n1", "another cluster call from"), ("n2", "the address of n1")] {
+            fleet.wait_until_told(name, "[SYN-0019]");
+            wait_for_finding(&fleet, name, ["clusters", "bad", part]);
+        }
+
+        fleet.stop("n2");
+        assert!(position(&fleet, &fleet.data_dir("n2")).starts_with("(term "));
+        assert!(fleet.data_dir("n1").join("store/forced.txt").exists());
+        fs::rename(fleet.data_dir("n2"), fleet.path("aside")).expect("it is moved");
+        join(&mut fleet, "n2");
+        assert_eq!(member_names(&fleet, "n2"), ["n1", "n2"]);
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use crate::advice::follows;
 use crate::fleet::{Etcd, Fleet};
 
 const WAITS: &str = "[SYN-0018]";
@@ -21,13 +22,15 @@ fn put_back(fleet: &Fleet, name: &str, copied: &Path) {
     copy(copied, &fleet.data_dir(name));
 }
 
+/// Makes a disk image of what was put back: the file that tells a copy is as it was.
+fn keep_birthmark(fleet: &Fleet, name: &str) {
+    let mark = |name: &str| fleet.path(name).join("store/birthmark");
+    fs::rename(mark(&format!("{name}-before")), mark(name)).expect("it is moved");
+}
+
 /// Moves a stopped member's directory as to another disk.
 fn move_directory(fleet: &Fleet, name: &str) {
     put_back(fleet, name, &fleet.path(&format!("{name}-before")));
-}
-
-fn expect_told(fleet: &Fleet, name: &str, part: &str) {
-    fleet.eventually(name, part, || fleet.told(name).contains(part).then_some(()));
 }
 
 fn id(fleet: &Fleet, name: &str) -> String {
@@ -60,8 +63,8 @@ async fn fleet_with_an_old_copy() -> Fleet {
     fleet
 }
 
-/// Follows SYN-0004 and SYN-0017.
 fn replace(fleet: &mut Fleet, name: &str) {
+    follows("SYN-0017", &["synod member remove NAME", "--join"]);
     fleet.eventually("n1", "the removal is taken", || {
         fleet.synod("n1", &["member", "remove", name]).0.status.success().then_some(())
     });
@@ -94,20 +97,19 @@ async fn an_old_copy_waits_for_who_remembers_and_is_refused() {
     fleet.start("n2", &[]);
     fleet.start("n3", &[]);
     // By the second reminder n3 has told, and the two would have elected a leader.
-    expect_told(&fleet, "n2", &format!("{WAITS} waits_for=\"{first}\""));
+    fleet.wait_until_told("n2", &format!("{WAITS} waits_for=\"{first}\""));
     for name in ["n2", "n3"] {
         assert!(fleet.status(name).expect("it answers")["leader"].is_null(), "{name}");
     }
     fleet.start("n1", &[]);
-    expect_told(&fleet, "n2", &format!("the store has stopped: member {second} {GONE_BACK}"));
-    expect_told(&fleet, "n1", &format!("member {second} {GONE_BACK}"));
+    fleet.wait_until_told("n2", &format!("the store has stopped: member {second} {GONE_BACK}"));
+    fleet.wait_until_told("n1", &format!("member {second} {GONE_BACK}"));
     fleet.kill("n2");
     fleet.fail_to_start("n2", &["--moved"]).expect_stderr("was lost or replaced");
     replace(&mut fleet, "n2");
     assert_eq!(count_keys(&fleet, "n2").await, 20);
 }
 
-/// The file that tells a copy is as it was, as on a disk image.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_image_is_refused_by_a_member_that_only_heard_of_the_writes() {
     let mut fleet = fleet_with_an_old_copy().await;
@@ -120,11 +122,10 @@ async fn an_old_image_is_refused_by_a_member_that_only_heard_of_the_writes() {
     fleet.stop("n1");
     assert_ne!(fs::read(&notes).ok(), before);
     put_back(&fleet, "n2", &fleet.path("old"));
-    let mark = |name| fleet.path(name).join("store/birthmark");
-    fs::rename(mark("n2-before"), mark("n2")).expect("it is moved");
+    keep_birthmark(&fleet, "n2");
     fleet.start("n3", &[]);
     fleet.start("n2", &[]);
-    expect_told(&fleet, "n2", GONE_BACK);
+    fleet.wait_until_told("n2", GONE_BACK);
     assert!(!fleet.told("n2").contains(WAITS));
 }
 
@@ -143,9 +144,9 @@ async fn an_old_copy_that_nobody_remembers_elects_only_who_has_the_writes() {
     assert_eq!(count_keys(&fleet, "n3").await, 20);
 }
 
-/// Follows SYN-0018.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_moved_directory_goes_on_when_all_have_told_or_the_operator_vouches() {
+    follows("SYN-0018", &["start those voters", "--moved"]);
     let mut fleet = Fleet::new(3);
     write(&fleet, "n1", 5).await;
     for name in fleet.names() {
@@ -155,14 +156,14 @@ async fn a_moved_directory_goes_on_when_all_have_told_or_the_operator_vouches() 
         move_directory(&fleet, name);
     }
     fleet.start("n1", &[]);
-    expect_told(&fleet, "n1", WAITS);
+    fleet.wait_until_told("n1", WAITS);
     fleet.stop("n1");
     fleet.start("n1", &["--moved"]);
     fleet.start_as_etcd("n2", &["n1", "n2", "n3"], &["--moved"]);
     assert_eq!(count_keys(&fleet, "n1").await, 5);
     fleet.start("n3", &[]);
     assert_eq!(count_keys(&fleet, "n3").await, 5);
-    expect_told(&fleet, "n3", "the member takes part");
+    fleet.wait_until_told("n3", "the member takes part");
     // Each directory is the original from now on.
     fleet.converge();
     for name in fleet.names() {
@@ -183,6 +184,91 @@ async fn a_sole_voter_runs_from_a_copy() {
     assert_eq!(count_keys(&fleet, "n1").await, 5);
 }
 
+/// The copy leads at once, in a later term than the others remember.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_the_first_member_from_before_others_joined_is_refused() {
+    // Whether it is an image, and how much it writes while the others are away.
+    for (is_image, written) in [(true, 0), (false, 60)] {
+        let mut fleet = Fleet::new(1);
+        fleet.stop("n1");
+        copy(&fleet.data_dir("n1"), &fleet.path("old"));
+        fleet.start("n1", &[]);
+        for name in ["n2", "n3"] {
+            fleet.join(name, "n1");
+        }
+        write(&fleet, "n1", 20).await;
+        for name in ["n1", "n2", "n3"] {
+            fleet.stop(name);
+        }
+        put_back(&fleet, "n1", &fleet.path("old"));
+        if is_image {
+            keep_birthmark(&fleet, "n1");
+        }
+        fleet.start("n1", &[]);
+        write(&fleet, "n1", written).await;
+        fleet.wait_until_ready("n1");
+        fleet.stop("n1");
+        for name in ["n1", "n2", "n3"] {
+            fleet.start(name, &[]);
+        }
+        fleet.wait_until_told("n1", "the store has stopped: member");
+        assert!(fleet.told("n1").contains(GONE_BACK), "{}", fleet.told("n1"));
+        assert_eq!(count_keys(&fleet, "n2").await, 20);
+    }
+}
+
+/// n2 and n3 get old images back while n1 is away, and write more than they have lost. No batch of n1's log tells that
+/// its last write is committed.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_keeps_and_names_a_last_write_that_the_others_have_lost() {
+    let mut fleet = Fleet::new(3);
+    fleet.converge();
+    for name in ["n2", "n3"] {
+        fleet.stop(name);
+        copy(&fleet.data_dir(name), &fleet.path(&format!("{name}-old")));
+    }
+    fleet.start("n2", &[]);
+    Etcd::new(&[fleet.client_url("n1")]).put("lost", "value").await;
+    fleet.converge();
+    // Without a quorum no leader is elected, which would append.
+    fleet.kill("n2");
+    fleet.stop("n1");
+    for name in ["n2", "n3"] {
+        put_back(&fleet, name, &fleet.path(&format!("{name}-old")));
+        keep_birthmark(&fleet, name);
+        fleet.start(name, &[]);
+    }
+    write(&fleet, "n2", 20).await;
+    // It stops as often as it is started, and is never taken for the one that went back.
+    for start in 1..=2 {
+        fleet.start("n1", &[]);
+        let stops = || fleet.told("n1").matches("This member keeps them").count();
+        fleet.eventually("n1", "it stops", || (stops() >= start).then_some(()));
+        fleet.kill("n1");
+    }
+    assert!(!fleet.told("n1").contains(GONE_BACK), "{}", fleet.told("n1"));
+    for name in ["n2", "n3"] {
+        fleet.stop(name);
+    }
+    fleet.start("n1", &["--force-new-cluster"]);
+    fleet.wait_until_ready("n1");
+    assert_eq!(Etcd::new(&[fleet.client_url("n1")]).values("lost").await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moved_directory_waits_for_no_voter_that_was_removed_meanwhile() {
+    let mut fleet = Fleet::new(5);
+    write(&fleet, "n1", 5).await;
+    fleet.stop("n2");
+    move_directory(&fleet, "n2");
+    fleet.eventually("n1", "the removal is taken", || {
+        fleet.synod("n1", &["member", "remove", "n5"]).0.status.success().then_some(())
+    });
+    fleet.wait_until_told("n5", "was removed from the cluster");
+    fleet.start("n2", &[]);
+    assert_eq!(count_keys(&fleet, "n2").await, 5);
+}
+
 /// No leader is up, so neither twin gets ahead of the other.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clone_is_named_and_refused() {
@@ -193,10 +279,10 @@ async fn a_clone_is_named_and_refused() {
     }
     copy(&fleet.data_dir("n2"), &fleet.data_dir("n6"));
     fleet.start("n6", &[]);
-    expect_told(&fleet, "n6", "connected to the peer");
+    fleet.wait_until_told("n6", "connected to the peer");
     fleet.start("n2", &[]);
-    expect_told(&fleet, "n6", &format!("the store has stopped: member {second} runs twice"));
-    expect_told(&fleet, "n1", "a member runs twice");
+    fleet.wait_until_told("n6", &format!("the store has stopped: member {second} runs twice"));
+    fleet.wait_until_told("n1", "a member runs twice");
     assert_eq!(fleet.status("n1").expect("it answers")["twice"], serde_json::json!([second]));
     let doctor = fleet.synod("n1", &["doctor"]).stdout();
     assert!(doctor.contains("is there twice"), "{doctor}");
@@ -242,8 +328,7 @@ async fn a_damaged_member_is_replaced_as_its_error_advises() {
     for part in ["[SYN-0004]", "`synod member remove`", "never put an old copy"] {
         refused.expect_stderr(part);
     }
-    let page = fleet.synod("n1", &["explain", "SYN-0004"]).stdout();
-    assert!(page.contains("synod member remove NAME") && page.contains("--join"), "{page}");
+    follows("SYN-0004", &["synod member remove NAME", "--join"]);
     replace(&mut fleet, "n2");
     assert_eq!(count_keys(&fleet, "n2").await, 5);
 }

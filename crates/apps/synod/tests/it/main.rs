@@ -1,5 +1,6 @@
 //! End to end: the real binary, real processes, a daemon per test.
 
+mod advice;
 mod as_etcd;
 mod backup;
 mod builds;

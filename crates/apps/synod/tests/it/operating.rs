@@ -30,7 +30,11 @@ fn at_home(fleet: &Fleet, name: &str, args: &[&str]) -> Ran {
 }
 
 /// Waits until the doctor on a member finds `state` in a check, with `part` in the detail. Returns all findings.
-fn wait_for_finding(fleet: &Fleet, name: &str, [check, state, part]: [&str; 3]) -> Vec<Value> {
+pub(crate) fn wait_for_finding(
+    fleet: &Fleet,
+    name: &str,
+    [check, state, part]: [&str; 3],
+) -> Vec<Value> {
     fleet.eventually(name, &format!("{check} is {state}: {part}"), || {
         let ran = at_home(fleet, name, &["doctor", "--output", "json"]);
         let findings: Vec<Value> = serde_json::from_slice(&ran.0.stdout).ok()?;
@@ -49,12 +53,8 @@ fn wait_until_silent(fleet: &Fleet) {
     });
 }
 
-fn wait_until_told(fleet: &Fleet, name: &str, part: &str) {
-    fleet.eventually(name, part, || fleet.told(name).contains(part).then_some(()));
-}
-
 fn wait_until_serving(fleet: &Fleet, name: &str) {
-    wait_until_told(fleet, name, "ready to serve client requests");
+    fleet.wait_until_told(name, "ready to serve client requests");
 }
 
 /// Sends SIGHUP, and waits for one more line with `part`.
@@ -66,7 +66,7 @@ fn reload(fleet: &Fleet, name: &str, part: &str) {
 }
 
 /// A file with a new authority's certificate, and one of it for all of the fleet's first three hosts, with its key.
-fn pem(fleet: &Fleet, file: &str) -> String {
+pub(crate) fn pem(fleet: &Fleet, file: &str) -> String {
     let authority = ClusterCa::create(ClusterId::new(1)).expect("an authority");
     issue(&authority, 1, &THREE.map(|name| fleet.address(name)), &fleet.path(file));
     text(&fleet.path(file))
@@ -97,7 +97,7 @@ async fn a_member_takes_a_quota_a_retention_and_a_port_for_metrics() {
     let mut fleet = Fleet::empty();
     let metrics = format!("{}:2381", fleet.address("n1"));
     fleet.start("n1", &["--quota", "3MiB", "--retention", "5", "--listen-metrics", &metrics]);
-    wait_until_told(&fleet, "n1", "quota and history are set");
+    fleet.wait_until_told("n1", "quota and history are set");
     let get = |path| ask_at("GET", &metrics, &metrics, path).expect("it answers");
     assert!(get("/metrics").1.contains("etcd_server_quota_backend_bytes 3145728\n"));
     assert_eq!(get("/v1/snapshot").0, 404, "the port serves no data");
@@ -161,7 +161,7 @@ fn members_with_the_operators_certificates_meet_once_sighup_gives_them_one_ca() 
         fleet.start(name, &[&own[..], &["--initial-cluster", &founders]].concat());
         file
     });
-    wait_until_told(&fleet, "n2", "invalid peer certificate");
+    fleet.wait_until_told("n2", "invalid peer certificate");
     fs::copy(first, second).expect("it is copied");
     reload(&fleet, "n2", "reloaded files=");
     fleet.wait_until_ready("n2");
@@ -263,8 +263,8 @@ fn a_member_at_a_new_address_names_the_command_that_tells_the_others() {
     fleet.stop("n3");
     let (old, new) = (fleet.peer_url("n3"), fleet.peer_url("n13"));
     fleet.start("n3", &["--listen-peer", &new]);
-    wait_until_told(&fleet, "n3", &format!("look for this one at {old}"));
-    wait_until_told(&fleet, "n3", &format!("`synod member update n3 {new}`"));
+    fleet.wait_until_told("n3", &format!("look for this one at {old}"));
+    fleet.wait_until_told("n3", &format!("`synod member update n3 {new}`"));
     wait_for_finding(&fleet, "n3", ["addresses", "warning", &format!("cannot reach it at {old}")]);
     fleet.synod("n1", &["member", "update", "n3", &new]).expect_code(0);
     fleet.wait_until_ready("n3");

@@ -13,6 +13,7 @@ use serde_json::Value;
 use synod_remote::{Options, Remote};
 use synod_store::{Append, Error, Op, Record, SYNOD, Store, Txn};
 
+use crate::advice::follows;
 use crate::cluster::Load;
 use crate::fleet::Fleet;
 use crate::home::{Home, Ran, kill};
@@ -92,6 +93,7 @@ fn a_running_app_is_taken_over_whole() {
     assert_eq!(before.len(), 5, "{before:#?}");
     let environment = home.get("old.localhost", "/env/WORKER").1;
 
+    follows("SYN-0012", &["synod daemon restart"]);
     home.run(["daemon", "restart"]).expect_code(0);
     assert_eq!(instances(&home), before, "same processes, same ports, nothing restarted");
     assert_eq!(home.get("old.localhost", "/env/MARK"), (200, "two".into()));
