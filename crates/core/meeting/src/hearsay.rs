@@ -32,3 +32,42 @@ impl Hearsay {
         is_lost.then_some(heard)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use synod_base::{HardState, LogIndex, MemberId, Membership, Term, Time};
+    use synod_raft::{Options, Restored};
+
+    use super::*;
+
+    fn entry((term, index): (u64, u64)) -> LogPosition {
+        LogPosition::new(Term::new(term), LogIndex::new(index))
+    }
+
+    fn committed_up_to(last: LogPosition) -> Raft {
+        let restored = Restored {
+            id: MemberId::new(1),
+            hard_state: HardState { term: last.term, vote: None },
+            snapshot: None,
+            membership: Membership::new([1, 2, 3].map(MemberId::new)),
+            entries: Vec::new(),
+            unknown: LogPosition::ZERO,
+        };
+        Raft::open_at(Time::ZERO, Options::default(), 0, restored, last).0
+    }
+
+    #[test]
+    fn an_entry_is_lost_when_a_later_term_is_committed_in_its_place() {
+        for (committed, is_lost) in
+            [((2, 10), false), ((2, 30), false), ((3, 31), false), ((3, 11), true), ((3, 30), true)]
+        {
+            let mut hearsay = Hearsay::default();
+            [(2, 20), (2, 30), (3, 50)].into_iter().for_each(|at| hearsay.on_note(entry(at)));
+            let raft = committed_up_to(entry(committed));
+            assert_eq!(hearsay.compare(&raft), is_lost.then(|| entry((2, 30))), "{committed:?}");
+            assert_eq!(hearsay.compare(&raft), None);
+        }
+    }
+}
