@@ -41,6 +41,8 @@ shut_down() {
 greets() { inside curl --silent --fail http://hello.localhost:8080 | grep -q '^Hello from api-'; }
 instances() { as_shop 'synod ps --output json' | grep -o '"pid": *[0-9]*' | sort; }
 is_back() { [ "$(inside systemctl show synod@shop | grep -cx -e NRestarts=1 -e SubState=running)" = 2 ]; }
+member_pid() { inside systemctl show --property=MainPID synod-server; }
+has_logged() { inside journalctl --unit synod-server --grep "$1"; }
 check() {
     echo "== $1"
     shift
@@ -76,6 +78,18 @@ check "leaves the app serving" greets
 check "a member starts" inside systemctl enable --now synod-server
 check "and serves as soon as systemd says so" inside curl --silent --fail http://127.0.0.1:2379/health
 check "root can look after it" inside synod --data-dir /var/lib/synod member list
+member=$(member_pid)
+check "it reloads" inside systemctl reload synod-server
+check "says so" eventually has_logged "nothing to reload"
+check "and runs on" test "$(member_pid)" = "$member"
+inside sh -c 'echo ONCE=--force-new-cluster > /run/synod-server'
+check "a flag for one start" inside systemctl restart synod-server
+check "acts" eventually has_logged "forced the new cluster"
+check "and is forgotten" inside test ! -e /run/synod-server
+inside sh -c 'echo ONCE=--force-new-cluster --no-such-flag > /run/synod-server'
+inside systemctl restart synod-server 2>/dev/null || true
+check "a force that failed is forgotten too" inside test ! -s /run/synod-server
+check "and the member starts without it" inside systemctl start synod-server
 
 shut_down
 boot

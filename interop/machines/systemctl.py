@@ -3,6 +3,7 @@
 import os
 import re
 import select
+import shlex
 import shutil
 import signal
 import socket
@@ -45,7 +46,8 @@ def start(waits: bool) -> int:
         while waits:
             if ended in select.select([told.fileno(), ended], [], [])[0]:
                 print("Job for synod-server.service failed because the control process exited with error code.")
-                subprocess.call(settings("ExecStopPost")[0].split())
+                cleanup = shlex.split(settings("ExecStopPost")[0].replace("$$", "$"))
+                subprocess.call(cleanup, env={**os.environ, "SERVICE_RESULT": "exit-code"})
                 return 1
             if b"READY=1" in told.recv(65536):
                 return max((subprocess.call(line.split()) for line in settings("ExecStartPost")), default=0)
