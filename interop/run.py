@@ -126,7 +126,9 @@ def main(synod, clients, *wanted):
         for done in as_completed(running):
             has_passed, said, minutes = done.result()
             has_failed |= not has_passed
-            word = "passed" if has_passed else "FAILED"
+            is_skipped = str(said).startswith("SKIPPED")
+            has_skipped |= is_skipped
+            word = "FAILED" if not has_passed else "not run" if is_skipped else "passed"
             print(f"{running[done]:<14} {word} {minutes:4.1f} min  {said}", flush=True)
     if has_skipped and os.environ.get("CI") != "true":
         return 1 if has_failed else 77
