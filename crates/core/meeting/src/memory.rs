@@ -29,6 +29,8 @@ use crate::{GoneBack, Reach, Report};
 pub struct Memory {
     member: MemberId,
     reach: Reach,
+    /// Where its log ended on the disk when it started.
+    found: LogPosition,
     membership: Membership,
     /// The member's own note is among them, for the others to take over.
     notes: BTreeMap<MemberId, Reach>,
@@ -47,6 +49,7 @@ impl Memory {
         let mut memory = Self {
             member: raft.status().id,
             reach: Reach::default(),
+            found: raft.position_of(raft.status().durable).unwrap_or_default(),
             membership: raft.membership().clone(),
             notes: BTreeMap::new(),
             removed: BTreeSet::new(),
@@ -68,8 +71,21 @@ impl Memory {
     }
 
     /// The member's directory is a copy. The member takes no part until the other `voters` have reported.
-    pub fn begin_probation(&mut self, voters: impl IntoIterator<Item = MemberId>) {
-        self.probation = Probation::new(self.member, voters.into_iter().collect());
+    /// `sole_from` is what an earlier start of this copy answered to [`sole_from`](Self::sole_from).
+    pub fn begin_probation(
+        &mut self,
+        voters: impl IntoIterator<Item = MemberId>,
+        sole_from: Option<LogPosition>,
+    ) {
+        let end = sole_from.unwrap_or(self.found);
+        self.probation = Probation::new(self.member, voters.into_iter().collect(), end);
+    }
+
+    /// Where the log of a sole voter's copy ended, while it has heard no report. That has to outlast restarts. Once it
+    /// is over, the directory has to be marked as the original before a note leaves.
+    #[must_use]
+    pub fn sole_from(&self) -> Option<LogPosition> {
+        self.probation.sole_from()
     }
 
     /// Whether the directory is a copy that may still lack something that the member has promised.
@@ -93,7 +109,11 @@ impl Memory {
         self.reach = Reach { term: status.term, position: status.last.max(status.unknown) };
         if self.membership != *raft.membership() {
             self.membership = raft.membership().clone();
-            self.probation.on_membership_changed();
+            // A voter of release 0.1.0 never reports.
+            if self.membership.voters().len() > 1 {
+                self.probation.end_as_sole_voter();
+                self.has_news = true;
+            }
         }
         self.lost = self.hearsay.compare(raft).or(self.lost);
         if !is_synced {
@@ -147,20 +167,20 @@ impl Memory {
     /// When this member has gone back. It is silent from then on.
     pub fn hear(&mut self, from: MemberId, report: &Report) -> Result<(), GoneBack> {
         let judged = report.judge(self.member, &self.report());
-        judged
-            .and_then(|()| self.judge_sole_voter(from, report))
-            .inspect_err(|_| self.silence())?;
+        judged.and_then(|()| self.judge_sole_voter(report)).inspect_err(|_| self.silence())?;
         self.probation.on_report(from, report);
         Ok(())
     }
 
     /// A sole voter elects itself at once, so its term and last entry look newer than any note, however old it is.
-    fn judge_sole_voter(&self, from: MemberId, report: &Report) -> Result<(), GoneBack> {
+    fn judge_sole_voter(&self, report: &Report) -> Result<(), GoneBack> {
         let (member, has) = (self.member, self.reach);
-        let Some(had) = report.note_on(member) else { return Ok(()) };
-        let is_shorter =
-            self.membership.is_only_voter(member) && has.position.index < had.position.index;
-        match is_shorter || self.probation.is_surprised_by(from, &self.membership) {
+        // It has had every committed entry, whoever the note is on.
+        let had = report.notes.iter().fold(Reach::default(), |had, (_, note)| had.join(*note));
+        if let Some(end) = self.sole_from().filter(|end| *end < had.position) {
+            return Err(GoneBack { member, has: Reach::of_entry(end), had });
+        }
+        match self.membership.is_only_voter(member) && has.position.index < had.position.index {
             true => Err(GoneBack { member, has, had }),
             false => Ok(()),
         }
@@ -176,7 +196,9 @@ impl Memory {
 
     /// Forgets members that were removed for good.
     pub fn remove(&mut self, members: &BTreeSet<MemberId>) {
+        self.has_news |= !members.is_subset(&self.removed);
         self.removed.extend(members);
+        self.probation.excuse(members.iter().copied());
         self.notes.retain(|member, _| !members.contains(member));
     }
 

@@ -43,7 +43,7 @@ impl Report {
         if has.term >= had.term && has_entry { Ok(()) } else { Err(GoneBack { member, has, had }) }
     }
 
-    pub(crate) fn note_on(&self, member: MemberId) -> Option<Reach> {
+    fn note_on(&self, member: MemberId) -> Option<Reach> {
         self.notes.iter().find(|(noted, _)| *noted == member).map(|(_, note)| *note)
     }
 }

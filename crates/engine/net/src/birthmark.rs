@@ -5,17 +5,23 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use synod_base::{decode_all, encode_to_vec};
+use synod_base::{LogPosition, decode_all, encode_to_vec};
 use synod_sys::birth::Birth;
+use synod_sys::file::{Durability, replace};
 
 const FILE_NAME: &str = "birthmark";
 const DRAFT_NAME: &str = ".birthmark";
+
+/// How the mark of a sole voter's copy begins.
+const SOLE: &[u8] = b"sole copy";
 
 /// Where a directory comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// A mark that is damaged counts as a copy's.
     Copy,
+    /// A copy that has run as a sole voter. Its log ended here before that.
+    SoleCopy(LogPosition),
     Original,
     /// It is new, restored, or of a release that made no marks.
     Unmarked,
@@ -28,6 +34,9 @@ pub(crate) fn read(directory: &Path) -> io::Result<Origin> {
     };
     let (birth, mut bytes) = (Birth::of(&file)?, Vec::new());
     let noted = file.read_to_end(&mut bytes).ok().and_then(|_| decode_all(&bytes).ok());
+    if let Some(end) = bytes.strip_prefix(SOLE).and_then(|end| decode_all(end).ok()) {
+        return Ok(Origin::SoleCopy(end));
+    }
     let is_own = noted.is_some_and(|(inode, time_ns)| birth.matches(Birth { inode, time_ns }));
     Ok(if is_own { Origin::Original } else { Origin::Copy })
 }
@@ -42,4 +51,10 @@ pub(crate) fn write(directory: &Path) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(draft, directory.join(FILE_NAME))?;
     synod_sys::file::sync_directory(directory)
+}
+
+/// Marks the directory as a sole voter's copy, whose log ended at `end`.
+pub(crate) fn write_sole_copy(directory: &Path, end: LogPosition) -> io::Result<()> {
+    let mark = [SOLE, &encode_to_vec(&end)].concat();
+    replace(&directory.join(FILE_NAME), &mark, Durability::Durable)
 }

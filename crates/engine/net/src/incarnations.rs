@@ -102,6 +102,13 @@ impl Incarnations {
         }
     }
 
+    /// The members that are known to be removed.
+    pub(crate) fn removed(&self) -> BTreeSet<MemberId> {
+        let known = self.known();
+        let removed = known.iter().filter(|(_, met)| met.end() == Some(Verdict::Removed));
+        removed.map(|(member, _)| member).collect()
+    }
+
     /// What `peer`, which was asked, says of this member.
     pub(crate) fn on_answer(&self, peer: MemberId, answer: Option<Verdict>) {
         self.opinions().on_answer(peer, answer);
@@ -140,6 +147,15 @@ impl Incarnations {
     fn opinions(&self) -> MutexGuard<'_, Opinions> {
         self.opinions.lock().expect("nobody panics with it")
     }
+}
+
+/// Why `member` does not start from `directory` any more, if the others have refused it there.
+///
+/// # Errors
+/// When the directory can't be read.
+pub fn refusal(member: MemberId, directory: &Path) -> io::Result<Option<String>> {
+    let verdict = read(&directory.join(FILE_NAME))?.get(&member).and_then(|own| own.end());
+    Ok(verdict.map(|verdict| Refusal::of(member, verdict).to_string()))
 }
 
 /// A member per line: its id, and its incarnation.

@@ -79,6 +79,7 @@ mod transport;
 
 pub use frame::Frame;
 pub use handler::{Handler, Messages, Question};
+pub use incarnations::refusal;
 pub use join::{JoinError, JoinSecurity, ask_to_join, is_up};
 pub use notebook::Notebook;
 pub use options::{Options, Security};

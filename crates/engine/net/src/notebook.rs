@@ -42,7 +42,7 @@ pub struct Notebook {
 
 struct Files {
     notes: NotesFile,
-    is_marked: bool,
+    origin: Origin,
 }
 
 /// The processes that run as another member.
@@ -70,8 +70,9 @@ impl Notebook {
         let mut memory = remember(&noted);
         let origin = birthmark::read(directory)?;
         match (origin, is_moved) {
-            (Origin::Copy, false) => memory.begin_probation(voters),
-            (Origin::Copy, true) => {
+            (Origin::Copy, false) => memory.begin_probation(voters, None),
+            (Origin::SoleCopy(end), false) => memory.begin_probation(voters, Some(end)),
+            (Origin::Copy | Origin::SoleCopy(_), true) => {
                 tracing::info!("the data directory is a copy, and --moved vouches for it");
             }
             (_, true) => tracing::warn!(
@@ -79,13 +80,19 @@ impl Notebook {
             ),
             (_, false) => {}
         }
+        if origin == Origin::Copy && memory.sole_from().is_some() {
+            tracing::warn!(
+                "the data directory is a copy, and its member is the only voter, so it serves at once. \
+                 If the copy is old, stop the member: later writes and members are missing [SYN-0018]"
+            );
+        }
         Ok(Self {
             directory: directory.to_owned(),
             run: u64::from_le_bytes(synod_sys::random::bytes()?),
             memory: Mutex::new(memory),
             news: Notify::new(),
             edition: watch::Sender::new(()),
-            files: Mutex::new(Some(Files { notes, is_marked: origin == Origin::Original })),
+            files: Mutex::new(Some(Files { notes, origin })),
             others: Mutex::default(),
             warnings: Limit::default(),
         })
@@ -160,16 +167,18 @@ impl Notebook {
     }
 
     fn write(&self, files: &mut Files) -> io::Result<()> {
-        let (notes, is_on_probation) = {
+        let (notes, is_on_probation, sole_from) = {
             let memory = lock(&self.memory);
-            (memory.notes().collect(), memory.is_on_probation())
+            (memory.notes().collect(), memory.is_on_probation(), memory.sole_from())
         };
-        files.notes.write(notes)?;
-        if !files.is_marked && !is_on_probation {
+        if !is_on_probation && files.origin != Origin::Original {
             birthmark::write(&self.directory)?;
-            files.is_marked = true;
+            files.origin = Origin::Original;
+        } else if let Some(end) = sole_from.filter(|_| files.origin == Origin::Copy) {
+            birthmark::write_sole_copy(&self.directory, end)?;
+            files.origin = Origin::SoleCopy(end);
         }
-        Ok(())
+        files.notes.write(notes)
     }
 
     /// Writes for the last time.

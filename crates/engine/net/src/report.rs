@@ -88,10 +88,15 @@ impl Reporter {
     }
 
     fn hear(&self, from: MemberId, report: &Report) -> Result<(), Refusal> {
-        let (heard, was_last) = self.notebook.with(|memory| {
-            let was_awaited = memory.awaited().contains(&from);
-            (memory.hear(from, report), was_awaited && memory.awaited().is_empty())
+        let (heard, was_last, was_sole) = self.notebook.with(|memory| {
+            let (has_waited, was_sole) =
+                (!memory.awaited().is_empty(), memory.sole_from().is_some());
+            (memory.hear(from, report), has_waited && memory.awaited().is_empty(), was_sole)
         });
+        if was_sole && heard.is_ok() {
+            // The other member is about to learn of more than the copy began with.
+            self.notebook.save();
+        }
         if was_last {
             tracing::info!("no voter remembers more than this copy holds: the member takes part");
         }

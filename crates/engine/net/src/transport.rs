@@ -392,6 +392,14 @@ impl Handle {
         }
     }
 
+    /// The voters that this member waits for, because its directory is a copy.
+    #[must_use]
+    pub fn awaited(&self) -> Vec<MemberId> {
+        let notebook = self.0.reporter.as_ref().map(|reporter| &reporter.notebook);
+        let awaited = notebook.map(|notebook| notebook.with(|memory| memory.awaited().clone()));
+        awaited.into_iter().flatten().collect()
+    }
+
     /// The hosts from which members of other clusters have called lately.
     #[must_use]
     pub fn outsiders(&self) -> Vec<IpAddr> {
@@ -415,7 +423,8 @@ impl std::fmt::Debug for Handle {
 impl Shared {
     /// Marks a directory that has no mark yet, and starts what looks after the notebook.
     fn keep_notes(&self) {
-        let Some(Reporter { notebook, .. }) = &self.reporter else { return };
+        let Some(Reporter { notebook, incarnations, .. }) = &self.reporter else { return };
+        notebook.with(|memory| memory.remove(&incarnations.removed()));
         notebook.save();
         let _runtime = self.runtime.enter();
         self.tasks.spawn(TaskKind::lasting("notes"), Arc::clone(notebook).publish());

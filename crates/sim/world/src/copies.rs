@@ -134,7 +134,7 @@ impl<G: Guest> World<'_, G> {
         let mut memory = Memory::new(raft, &notebook.written);
         if notebook.is_copy {
             let membership = raft.membership();
-            memory.begin_probation([membership.voters(), membership.outgoing()].concat());
+            memory.begin_probation([membership.voters(), membership.outgoing()].concat(), None);
         }
         notebook.memory = Some(memory);
         notebook.runs.clear();
@@ -153,7 +153,7 @@ impl<G: Guest> World<'_, G> {
             if self.meetings.is_forgetful(number) {
                 return self.end(number, Verdict::Replaced);
             }
-            memory.begin_probation([]);
+            memory.begin_probation([], None);
         }
         if self.member(number).damaged.is_none() {
             self.meetings.set_forgetful(number, false);
