@@ -77,6 +77,7 @@ impl Desk {
             clock_ms: now_ms(),
             missing: such(|peer| peer.connected.is_none()),
             twice: such(|peer| peer.is_seen_twice),
+            awaited: self.leader.peers().map(Handle::awaited).unwrap_or_default(),
             displaced: such(|peer| peer.is_displaced),
             outsiders: outsiders.iter().map(ToString::to_string).collect(),
             disk,

@@ -120,7 +120,17 @@ impl Cluster for MemberCluster {
         id: MemberId,
         peer_urls: Vec<String>,
     ) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(self.change(Question::UpdateMember(id, peer_urls)))
+        Box::pin(async move {
+            let changed = self.change(Question::UpdateMember(id, peer_urls.clone())).await;
+            // A member that applies a new address of the leader hangs up on it, before the answer has come.
+            if let Err(ChangeError::Store(Error::Unknown { .. })) = changed
+                && let Ok(roster) = Roster::read(&self.store, Consistency::Serializable).await
+                && roster.records.get(&id).is_some_and(|record| record.peer_urls == peer_urls)
+            {
+                return Ok(());
+            }
+            changed
+        })
     }
 
     fn transfer_leadership(

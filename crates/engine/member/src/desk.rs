@@ -1,10 +1,11 @@
 //! Questions of other members, and of those who want to become one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use synod_base::{ClusterId, encode_to_vec};
+use synod_base::{ClusterId, decode_all, encode_to_vec};
 use synod_crypto::ClusterCa;
-use synod_net::Question;
+use synod_net::{JoinSecurity, Question};
 use synod_store::{Error, MemberStatus};
 use tokio::sync::{Mutex, watch};
 
@@ -20,10 +21,23 @@ pub(crate) mod topic {
     pub(crate) const LEADER: u16 = 1;
     /// How the member that is asked stands.
     pub(crate) const CHECKUP: u16 = 16;
+    /// Which cluster the member that is asked belongs to.
+    pub(crate) const CLUSTER: u16 = 17;
     /// Becoming a member.
     pub(crate) const JOIN: u16 = 2;
     /// Taking the cluster's authority.
     pub(crate) const AUTHORITY: u16 = 5;
+}
+
+/// The cluster of the member at `address` (`host:port`), if it says so within `patience`. Release 0.1.0 does not. Needs
+/// a tokio runtime.
+pub async fn cluster_at(
+    address: &str,
+    security: JoinSecurity,
+    patience: Duration,
+) -> Option<ClusterId> {
+    let answer = synod_net::ask_to_join(address, security, topic::CLUSTER, &[], patience).await;
+    decode_all(&answer.ok()?).ok()
 }
 
 /// Answers questions. Clones are the same.
@@ -70,6 +84,7 @@ impl Desk {
                     question.answer(&encode_to_vec(&vitals));
                 }
             }
+            (topic::CLUSTER, _) => question.answer(&encode_to_vec(&self.cluster)),
             (topic::LEADER, Some(_)) => {
                 let answer = self.leader.answer(&question.bytes).await;
                 question.answer(&answer);

@@ -18,6 +18,8 @@ pub struct Inspection {
     pub identity: Identity,
     /// What was read back, and what is damaged.
     pub report: RecoveryReport,
+    /// Why the member does not start from it any more, if the others have refused it.
+    pub refusal: Option<String>,
 }
 
 /// Whose data the directory `path` holds; `None` when it is empty or missing. It may be in use.
@@ -46,5 +48,7 @@ pub fn inspect(path: &Path) -> Result<Inspection, OpenError> {
     // What it wants done is not done.
     let (replica, _) = Replica::open(Time::ZERO, Default::default(), fresh, 0, &directory)
         .map_err(|source| OpenError::Data { path: path.to_owned(), source })?;
-    Ok(Inspection { identity: replica.identity(), report: replica.recovery_report().clone() })
+    let identity = replica.identity();
+    let refusal = synod_net::refusal(identity.member, path).map_err(in_directory)?;
+    Ok(Inspection { identity, report: replica.recovery_report().clone(), refusal })
 }

@@ -66,6 +66,7 @@ mod writer;
 
 pub use beginning::{Addresses, Beginning, InitialCluster, InitialClusterError};
 pub use cluster::MemberCluster;
+pub use desk::cluster_at;
 pub use inspect::{Inspection, identity, inspect};
 pub use join::{JoinFailure, JoinRequest, join};
 pub use member::{Member, Network, OpenError, Options};

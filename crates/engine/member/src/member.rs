@@ -38,7 +38,7 @@ use crate::presence::{Announcement, Presence, reach};
 use crate::protocol::Protocol;
 use crate::store::{MemberStore, store_error};
 use crate::threads::Threads;
-use crate::url::host_and_port;
+use crate::url::{host_and_port, is_same_place};
 
 /// Where and how a member runs.
 #[derive(Clone)]
@@ -313,6 +313,14 @@ impl Member {
     #[must_use]
     pub fn known_at(&self) -> &[String] {
         self.known.get(&self.identity.member).map_or(&[], |own| &own.peer_urls)
+    }
+
+    /// The name of another member that was last known at one of these URLs.
+    #[must_use]
+    pub fn other_known_at(&self, urls: &[String]) -> Option<&str> {
+        let is_there = |known: &String| urls.iter().any(|url| is_same_place(url, known));
+        let mut others = self.known.iter().filter(|(id, _)| **id != self.identity.member);
+        others.find(|(_, peer)| peer.peer_urls.iter().any(is_there)).map(|(_, peer)| &*peer.name)
     }
 
     /// Has each checkup name the certificates that `ends` tells of. It may block. Only the first call counts.

@@ -107,7 +107,7 @@ impl Presence {
         let view = self.leader.view().await?;
         let is_awaited = |id: &MemberId| {
             roster.records.get(id).is_some_and(|record| {
-                record.name.is_empty() && record.added_to.is_none_or(|to| to == view.cluster.get())
+                record.name.is_empty() && record.added_to == Some(view.cluster.get())
             })
         };
         let members: Vec<MemberId> = view.membership.members().collect();

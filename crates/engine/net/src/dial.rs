@@ -63,8 +63,8 @@ pub(crate) enum DialError {
     #[error("{0} is not on this machine, and without certificates members talk only within one")]
     NotLoopback(SocketAddr),
     #[error(
-        "a member of another cluster answers there. If that cluster was restored or forced from this \
-         one, stop this member: it may hold writes that are missing there, and may accept more [SYN-0019]"
+        "a member of another cluster answers there. If one cluster was restored or forced from the \
+         other, stop the members of the old one: the new one never sees their writes [SYN-0019]"
     )]
     OtherCluster,
     #[error("refused: {0}")]
@@ -73,7 +73,7 @@ pub(crate) enum DialError {
     TimedOut,
     #[error(transparent)]
     WrongKey(#[from] WrongKey),
-    #[error("the address leads to another member")]
+    #[error("the address leads to another member: correct it, or the directories were exchanged")]
     WrongMember,
 }
 

@@ -46,21 +46,22 @@ pub(crate) enum Refusal {
     #[error(
         "member {member} has gone back in time: its data directory is an old copy or a clone that ends at \
          {has}, and the member had reached {had}; unless the member runs elsewhere, remove it (`synod \
-         member remove {member}`), then empty the directory and start a new one {JOINING} [SYN-0017]",
+         member remove {member}`), then move the directory aside and start a new one {JOINING}. Keep \
+         the directory if it has served clients since [SYN-0017]",
         member = .0.member, has = .0.has, had = .0.had
     )]
     GoneBack(GoneBack),
     /// The cluster goes on without the member.
     #[error(
         "member {0} was removed from the cluster for good; to run a new one here, empty the data \
-         directory (an authority.pem in it belongs to another member first) and start {JOINING}"
+         directory and start {JOINING}. If it has the cluster's only authority.pem, keep that file"
     )]
     Removed(MemberId),
     /// A member has come back without what it had promised.
     #[error(
         "the data directory of member {0} was lost or replaced, and what it had acknowledged with it; \
          remove the member (`synod member remove {0}`), then empty the directory and start a new one \
-         {JOINING}; if it is to begin a new cluster, end the old members first"
+         {JOINING}; if it is to begin a new cluster, end the old members first [SYN-0017]"
     )]
     Replaced(MemberId),
     /// Another process runs as the same member, at the member's known address.

@@ -33,9 +33,9 @@ impl Outsiders {
         {
             tracing::error!(
                 %member, %cluster, %host,
-                "a member of another cluster calls here. If this cluster was restored or forced from \
-                 that one, the member may hold writes that are missing here, and may accept more; stop \
-                 it [SYN-0019]"
+                "a member of another cluster calls here. If one cluster was restored or forced from \
+                 the other, stop the members of the old one: the new one never sees their writes \
+                 [SYN-0019]"
             );
         }
     }

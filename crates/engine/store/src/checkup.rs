@@ -29,6 +29,8 @@ pub struct Vitals {
     pub missing: Vec<MemberId>,
     /// The members as which two processes have called lately.
     pub twice: Vec<MemberId>,
+    /// The voters that it waits for, because its directory is a copy.
+    pub awaited: Vec<MemberId>,
     /// The members at whose addresses another cluster answers.
     pub displaced: Vec<MemberId>,
     /// The hosts from which members of other clusters have called lately.
@@ -66,6 +68,7 @@ impl Encode for Vitals {
         self.clock_ms.encode(out);
         self.missing.encode(out);
         self.twice.encode(out);
+        self.awaited.encode(out);
         self.displaced.encode(out);
         self.outsiders.encode(out);
         self.disk.encode(out);
@@ -82,6 +85,7 @@ impl Decode for Vitals {
             clock_ms: Decode::decode(input)?,
             missing: Decode::decode(input)?,
             twice: Decode::decode(input)?,
+            awaited: Decode::decode(input)?,
             displaced: Decode::decode(input)?,
             outsiders: Decode::decode(input)?,
             disk: Decode::decode(input)?,

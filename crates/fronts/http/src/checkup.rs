@@ -44,6 +44,8 @@ pub struct Vitals {
     pub missing: Vec<String>,
     /// The members as which two processes have called lately.
     pub twice: Vec<String>,
+    /// The voters that it waits for, because its directory is a copy.
+    pub awaited: Vec<String>,
     /// The members at whose addresses another cluster answers.
     pub displaced: Vec<String>,
     /// The hosts from which members of other clusters have called lately.
@@ -100,6 +102,7 @@ impl Vitals {
             clock_offset_ms,
             missing: vitals.missing.iter().map(ToString::to_string).collect(),
             twice: vitals.twice.iter().map(ToString::to_string).collect(),
+            awaited: vitals.awaited.iter().map(ToString::to_string).collect(),
             displaced: vitals.displaced.iter().map(ToString::to_string).collect(),
             outsiders: vitals.outsiders,
             disk: vitals.disk.map(|disk| DiskSpace {

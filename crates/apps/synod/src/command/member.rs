@@ -20,7 +20,7 @@ use crate::view::Table;
 /// List and change the members of a cluster.
 ///
 /// Name any member with --endpoint, or run the command on a member's machine with its --data-dir. A
-/// change that would leave too few running voters for a quorum is refused. To replace a lost
+/// removal that would leave too few running voters for a quorum is refused. To replace a lost
 /// member, remove it, then start a new member with `synod server --join`.
 #[derive(Debug, Args)]
 pub(crate) struct MemberArgs {
@@ -159,7 +159,10 @@ pub(crate) async fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
             let body = json!({ "peer_urls": peer_urls });
             let _: Value =
                 client.call(Method::PUT, &format!("/v1/members/{id}"), Some(&body)).await?;
-            Done::of(&id, "updated")
+            let mut done = Done::of(&id, "updated");
+            done.text +=
+                "; it counts as down until it runs there, so start it before you update another";
+            done
         }
         MemberVerb::Transfer { member } => {
             let to = match member {

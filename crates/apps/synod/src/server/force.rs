@@ -11,15 +11,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use synod_base::{MemberId, Membership};
-use synod_crypto::{ClusterCa, Trust};
+use synod_crypto::ClusterCa;
 use synod_member::{Backup, Beginning, Identity, REVISIONS_SKIPPED, Salvage};
-use synod_net::{JoinSecurity, Security};
 use synod_sys::file::{Durability, replace};
 use synod_sys::lock::LockFile;
 
 use self::report::{Certificates, Report};
 use super::config::Config;
-use super::identity::{self, authority_file, credentials_file};
+use super::identity::{self, authority_file, credentials_file, stranger};
 use crate::daemon::start_failure;
 use crate::data_dir::DataDir;
 use crate::outcome::{Exit, Failure};
@@ -55,7 +54,7 @@ pub(super) fn refusal_of_pbft() -> Failure {
 }
 
 /// What was done and what may be lost. While the file is there, the flag does nothing.
-fn report_file(data_dir: &DataDir) -> PathBuf {
+pub(super) fn report_file(data_dir: &DataDir) -> PathBuf {
     data_dir.store().join("forced.txt")
 }
 
@@ -90,12 +89,15 @@ async fn prepare(config: &Config, data_dir: &DataDir) -> Result<()> {
     let up = up.with_context(|| format!("cannot read the addresses in {}", store.display()))?;
     refuse_quorum(backup.membership(), found.identity.member, &up)?;
 
+    let revisions = backup.keyspaces().map(|(name, stats)| (name.to_owned(), stats.revision));
+    let revisions = revisions.collect();
     let beginning = Beginning::alone().context("the system has no randomness")?;
     let new = beginning.identity();
     stage::write(data_dir, |staged| {
         restore(staged, backup, beginning)?;
         let certificates = certify(config, data_dir, staged, new)?;
-        let report = Report { found, new, certificates, up, kept: stage::kept(data_dir, new) };
+        let report =
+            Report { found, revisions, new, certificates, up, kept: stage::kept(data_dir, new) };
         Ok(replace(&report_file(staged), report.to_string().as_bytes(), Durability::Durable)?)
     })
 }
@@ -103,17 +105,6 @@ async fn prepare(config: &Config, data_dir: &DataDir) -> Result<()> {
 fn restore(staged: &DataDir, mut backup: Backup, beginning: Beginning) -> Result<()> {
     backup.skip_revisions(REVISIONS_SKIPPED);
     Ok(synod_member::restore(&staged.store(), backup, beginning)?)
-}
-
-/// How to make sure of the old members without speaking as one of them.
-fn stranger(security: Option<Security>) -> JoinSecurity {
-    match security {
-        Some(Security::Certificates(own)) => {
-            JoinSecurity::Trust(Trust::Authority(own.authority_certificate().clone()))
-        }
-        Some(Security::Hosts(credentials)) => JoinSecurity::Hosts(credentials),
-        _ => JoinSecurity::None,
-    }
 }
 
 /// This member counts, since an ordinary start would bring it back. Alone it is never in its own way.

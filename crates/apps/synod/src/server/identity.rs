@@ -13,20 +13,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use synod_crypto::{ClusterCa, Credentials, HostCredentials, MemberIdentity, Trust, member_client};
 use synod_member::{
-    Beginning, Identity, JoinFailure, JoinRequest, Network, host_and_port, identity, join,
-    split_url,
+    Beginning, Identity, JoinFailure, JoinRequest, Network, cluster_at, host_and_port, identity,
+    join, split_url,
 };
-use synod_net::{JoinError, Security};
+use synod_net::{JoinError, JoinSecurity, Security};
 use synod_sys::file::{Durability, replace};
 use tokio_rustls::rustls::ClientConfig;
 
 use super::config::{Config, Join, Listen, Openness, PeerTls, Start, usage};
-use super::joined;
+use super::{force, joined};
 use crate::data_dir::DataDir;
 use crate::outcome::{Exit, Failure};
 
 /// The pause before a cluster that does not answer is asked again.
 const AGAIN: Duration = Duration::from_secs(1);
+/// How long the restart of a member waits for the cluster that its --join names.
+const ASK_MAX: Duration = Duration::from_secs(1);
 /// How often it is asked: members that are started together may come up in any order.
 const TRIES: u32 = 30;
 /// How long a cluster is asked that answers that it can't let anybody in now. One that joins before this one
@@ -39,9 +41,10 @@ pub(crate) async fn find(
     data_dir: &DataDir,
 ) -> Result<(Option<Beginning>, Option<Network>)> {
     let known = identity(&data_dir.store()).map_err(crate::daemon::start_failure::open)?;
-    if known.is_some() {
+    if let Some(known) = known {
+        refuse_other_cluster(config, data_dir, known).await?;
         tracing::info!(
-            "the data directory says which member this is; --initial-cluster and --join are not looked at"
+            "the data directory says which member this is; --initial-cluster and --join change nothing"
         );
         if config.makes_authority && !credentials_file(data_dir).exists() {
             tracing::warn!(
@@ -67,6 +70,45 @@ pub(crate) async fn find(
         },
     };
     Ok((Some(beginning), network(config, data_dir)?))
+}
+
+/// A directory with data never joins. Were it started all the same, the operator who means to add its machine to a new
+/// cluster would bring the old one back.
+async fn refuse_other_cluster(config: &Config, data_dir: &DataDir, own: Identity) -> Result<()> {
+    let Start::Join(Join { peers, token, may_add: true }) = &config.start else { return Ok(()) };
+    // The flags of a forced member still name the old cluster.
+    if force::report_file(data_dir).exists() {
+        return Ok(());
+    }
+    let security = match token {
+        Some(token) => JoinSecurity::Trust(Trust::Digest(token.authority())),
+        None => stranger(network(config, data_dir)?.map(|network| network.security)),
+    };
+    for address in peers.iter().map(|url| host_and_port(url).unwrap_or_else(|| url.clone())) {
+        let found = cluster_at(&address, security.clone(), ASK_MAX).await;
+        if let Some(other) = found.filter(|found| *found != own.cluster) {
+            let message = format!(
+                "{} holds a member of cluster {}, but --join leads to cluster {other} at {address}; \
+                 nothing was changed. To join that cluster, move the directory aside. To run the \
+                 member that it holds, leave out --join [SYN-0019]",
+                data_dir.path().display(),
+                own.cluster
+            );
+            return Err(Failure::new(Exit::Conflict, message).into());
+        }
+    }
+    Ok(())
+}
+
+/// How to make sure of members without speaking as one of them.
+pub(super) fn stranger(security: Option<Security>) -> JoinSecurity {
+    match security {
+        Some(Security::Certificates(own)) => {
+            JoinSecurity::Trust(Trust::Authority(own.authority_certificate().clone()))
+        }
+        Some(Security::Hosts(credentials)) => JoinSecurity::Hosts(credentials),
+        _ => JoinSecurity::None,
+    }
 }
 
 /// What the member of this directory was called when it last started.

@@ -260,7 +260,7 @@ async fn serve_clients(
 /// A member that has moved reaches all others and misses nobody, but their answers do not reach it.
 async fn tell_why_waiting(config: &Config, member: &Running, cluster: &dyn Cluster) {
     let missing = missing(cluster).await.join(", ");
-    match member.raft().and_then(|member| whereabouts::moved(config, member.known_at())) {
+    match member.raft().and_then(|member| whereabouts::moved(config, member)) {
         Some(moved) => {
             let missing = Some(missing).filter(|missing| !missing.is_empty());
             tracing::warn!(missing, "waiting for a quorum: {moved}");

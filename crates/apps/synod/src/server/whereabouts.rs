@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use synod_member::{is_same_place, split_url};
+use synod_member::{Member, is_same_place, split_url};
 
 use super::config::Config;
 
@@ -28,11 +28,18 @@ pub(super) fn warn_of_hidden_clients(config: &Config) {
 }
 
 /// What to tell the operator of a member without a quorum, if it was last known at other URLs than it has now.
-pub(super) fn moved(config: &Config, known_at: &[String]) -> Option<String> {
-    let (name, urls) = (&config.name, &config.advertise_peer);
+pub(super) fn moved(config: &Config, member: &Member) -> Option<String> {
+    let (name, urls, known_at) = (&config.name, &config.advertise_peer, member.known_at());
     let is_here = |known: &String| urls.iter().any(|url| is_same_place(url, known));
     (!known_at.is_empty() && !known_at.iter().any(is_here)).then(|| {
         let (old, new) = (known_at.join(" "), urls.join(" "));
+        if let Some(other) = member.other_known_at(urls) {
+            return format!(
+                "this directory belongs to the member at {old}, but it was started at {new}, the \
+                 address of member {other}. If the directories were exchanged, stop both members and \
+                 exchange them back. If the addresses were, see `synod member readdress --help`"
+            );
+        }
         format!(
             "the other members look for this one at {old}, but it is at {new}. Tell them with `synod \
              member update {name} {new}` on one of them. If they have moved too, stop all members and \

@@ -91,7 +91,13 @@ async fn one_directory_begins_a_new_cluster_once() {
     assert_eq!(count_keys(&fleet, "n1").await, 40);
     assert_eq!(member_names(&fleet, "n1"), ["n1"]);
     let told = fleet.told("n1");
-    let parts = [&*format!("{last}, written 20"), "uncertain:", "later writes", "not damaged"];
+    let parts = [
+        &*format!("{last}, written 20"),
+        "uncertain:",
+        "later writes",
+        "not damaged",
+        "41 of etcd",
+    ];
     assert!(parts.iter().all(|part| told.contains(part)), "{told}");
     assert_eq!(position(&fleet, &kept(&fleet, "n1")), last, "the old store is kept");
     let backup = fleet.path("backup");
@@ -164,12 +170,15 @@ fn both_clusters_say_so_when_an_old_member_comes_back() {
         fleet.start("n1", &[FORCE]);
         fleet.wait_until_ready("n1");
         fleet.start("n2", &[]);
-        for (name, part) in [("n1", "another cluster call from"), ("n2", "the address of n1")] {
+        for (name, part) in [("n1", "another cluster have called"), ("n2", "the address of n1")] {
             fleet.wait_until_told(name, "[SYN-0019]");
             wait_for_finding(&fleet, name, ["clusters", "bad", part]);
         }
 
         fleet.stop("n2");
+        let refused = fleet.fail_to_start("n2", &["--join", &fleet.peer_url("n1")]);
+        refused.expect_code(4);
+        refused.expect_stderr("move the directory aside");
         assert!(position(&fleet, &fleet.data_dir("n2")).starts_with("(term "));
         assert!(fleet.data_dir("n1").join("store/forced.txt").exists());
         fs::rename(fleet.data_dir("n2"), fleet.path("aside")).expect("it is moved");

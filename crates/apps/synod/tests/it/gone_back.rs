@@ -6,6 +6,7 @@ use std::process::Command;
 
 use crate::advice::follows;
 use crate::fleet::{Etcd, Fleet};
+use crate::operating::wait_for_finding;
 
 const WAITS: &str = "[SYN-0018]";
 const GONE_BACK: &str = "has gone back in time";
@@ -73,26 +74,26 @@ fn replace(fleet: &mut Fleet, name: &str) {
     fleet.wait_until_ready(name);
 }
 
-/// Kills n1 and n2, once n1 has written down that n2 has the keys.
-async fn kill_when_noted(fleet: &mut Fleet) {
-    let notes = fleet.data_dir("n1").join("store/notes");
-    // Notes are written in turns, so the second change from here on is newer than the keys.
+/// Writes until `name` has written notes down that are newer than all writes before.
+async fn write_until_noted(fleet: &Fleet, name: &str) {
+    let notes = fleet.data_dir(name).join("store/notes");
+    // Notes are written in turns, so only the second change from here on is certain to be newer.
     for _ in 0..2 {
         let before = fs::read(&notes).ok();
-        Etcd::new(&[fleet.client_url("n1")]).put("other", "value").await;
+        Etcd::new(&[fleet.client_url(name)]).put("other", "value").await;
         // Without notes the test goes on, and fails at what is lost.
         let has_changed = || (before.is_none() || fs::read(&notes).ok() != before).then_some(());
-        fleet.eventually("n1", "it takes notes", has_changed);
+        fleet.eventually(name, "it takes notes", has_changed);
     }
-    fleet.kill("n1");
-    fleet.kill("n2");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_copy_waits_for_who_remembers_and_is_refused() {
     let mut fleet = fleet_with_an_old_copy().await;
     let (first, second) = (id(&fleet, "n1"), id(&fleet, "n2"));
-    kill_when_noted(&mut fleet).await;
+    write_until_noted(&fleet, "n1").await;
+    fleet.kill("n1");
+    fleet.kill("n2");
     put_back(&fleet, "n2", &fleet.path("old"));
     fleet.start("n2", &[]);
     fleet.start("n3", &[]);
@@ -101,11 +102,14 @@ async fn an_old_copy_waits_for_who_remembers_and_is_refused() {
     for name in ["n2", "n3"] {
         assert!(fleet.status(name).expect("it answers")["leader"].is_null(), "{name}");
     }
+    wait_for_finding(&fleet, "n3", ["copies", "warning", "until it has heard from n1"]);
     fleet.start("n1", &[]);
     fleet.wait_until_told("n2", &format!("the store has stopped: member {second} {GONE_BACK}"));
     fleet.wait_until_told("n1", &format!("member {second} {GONE_BACK}"));
     fleet.kill("n2");
     fleet.fail_to_start("n2", &["--moved"]).expect_stderr("was lost or replaced");
+    let doctor = fleet.synod("n1", &["doctor", fleet.data_dir("n2").to_str().expect("text")]);
+    assert!(doctor.stdout().contains("does not start from here"), "{}", doctor.stdout());
     replace(&mut fleet, "n2");
     assert_eq!(count_keys(&fleet, "n2").await, 20);
 }
@@ -217,19 +221,93 @@ async fn a_copy_of_the_first_member_from_before_others_joined_is_refused() {
     }
 }
 
+/// The copy and its original both elect themselves in the same term.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_a_sole_voter_is_refused_by_its_learner_only_if_it_is_old() {
+    for is_old in [false, true] {
+        let mut fleet = Fleet::new(1);
+        fleet.synod("n1", &["member", "add", "--learner", &fleet.peer_url("n2")]).expect_code(0);
+        fleet.start("n2", &["--join", &fleet.peer_url("n1")]);
+        fleet.wait_until_ready("n2");
+        fleet.stop("n1");
+        copy(&fleet.data_dir("n1"), &fleet.path("old"));
+        fleet.start("n1", &[]);
+        write_until_noted(&fleet, "n2").await;
+        for name in ["n2", "n1"] {
+            fleet.stop(name);
+        }
+        put_back(&fleet, "n1", &fleet.path(if is_old { "old" } else { "n1-before" }));
+        fleet.start("n1", &[]);
+        write(&fleet, "n1", 20).await;
+        fleet.kill("n1");
+        for name in ["n1", "n2"] {
+            fleet.start(name, &[]);
+        }
+        if is_old {
+            fleet.wait_until_told("n1", GONE_BACK);
+            continue;
+        }
+        write_until_noted(&fleet, "n2").await;
+        fleet.kill("n1");
+        fleet.start("n1", &[]);
+        assert_eq!(count_keys(&fleet, "n2").await, 20);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exchanged_directories_are_named_and_work_when_exchanged_back() {
+    let mut fleet = Fleet::new(3);
+    write(&fleet, "n1", 5).await;
+    fleet.converge();
+    for is_exchanged in [true, false] {
+        for name in ["n2", "n3"] {
+            fleet.stop(name);
+        }
+        for (from, to) in [("n2", "aside"), ("n3", "n2"), ("aside", "n3")] {
+            fs::rename(fleet.path(from), fleet.path(to)).expect("it is moved");
+        }
+        for name in ["n2", "n3"] {
+            fleet.start(name, &[]);
+        }
+        if is_exchanged {
+            fleet.wait_until_told(
+                "n2",
+                "the address of member n2. If the directories were exchanged",
+            );
+        }
+    }
+    assert_eq!(count_keys(&fleet, "n2").await, 5);
+}
+
 /// n2 and n3 get old images back while n1 is away, and write more than they have lost. No batch of n1's log tells that
 /// its last write is committed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_keeps_and_names_a_last_write_that_the_others_have_lost() {
     let mut fleet = Fleet::new(3);
-    fleet.converge();
-    for name in ["n2", "n3"] {
-        fleet.stop(name);
-        copy(&fleet.data_dir(name), &fleet.path(&format!("{name}-old")));
+    let term = |fleet: &Fleet| fleet.status("n1").expect("it answers")["term"].clone();
+    // The images must be of the write's term. Otherwise they may use that term again, and no position tells.
+    for round in 0.. {
+        fleet.synod("n1", &["member", "transfer", "n1"]);
+        write(&fleet, "n1", 1).await;
+        fleet.converge();
+        let before = term(&fleet);
+        for name in ["n2", "n3"] {
+            let image = fleet.path(&format!("{name}-old"));
+            fleet.stop(name);
+            fs::remove_dir_all(&image).unwrap_or_default();
+            copy(&fleet.data_dir(name), &image);
+            // The later image would remember more of the earlier one.
+            fs::remove_file(image.join("store/notes")).expect("it has notes");
+            fleet.start(name, &[]);
+            fleet.converge();
+        }
+        Etcd::new(&[fleet.client_url("n1")]).put("lost", "value").await;
+        if term(&fleet) == before {
+            break;
+        }
+        assert!(round < 5, "the leader does not stay");
     }
-    fleet.start("n2", &[]);
-    Etcd::new(&[fleet.client_url("n1")]).put("lost", "value").await;
-    fleet.converge();
+    fleet.kill("n3");
     // Without a quorum no leader is elected, which would append.
     fleet.kill("n2");
     fleet.stop("n1");
@@ -265,7 +343,15 @@ async fn a_moved_directory_waits_for_no_voter_that_was_removed_meanwhile() {
         fleet.synod("n1", &["member", "remove", "n5"]).0.status.success().then_some(())
     });
     fleet.wait_until_told("n5", "was removed from the cluster");
-    fleet.start("n2", &[]);
+    // No leader tells anybody of the removal again.
+    write_until_noted(&fleet, "n1").await;
+    for name in ["n1", "n3", "n4"] {
+        fleet.stop(name);
+        move_directory(&fleet, name);
+    }
+    for name in ["n1", "n2", "n3", "n4"] {
+        fleet.start(name, &[]);
+    }
     assert_eq!(count_keys(&fleet, "n2").await, 5);
 }
 

@@ -60,6 +60,9 @@ fn found(inspection: &Inspection) -> Vec<Finding> {
         ),
     )];
     findings.push(Finding::good("position", position(report.last)));
+    if let Some(refusal) = &inspection.refusal {
+        findings.push(Finding::bad("member", format!("it does not start from here: {refusal}")));
+    }
     if let Some(damage) = &report.log_damage {
         let detail = format!("{damage}; the other members bring back what is missing");
         findings.push(Finding::warning("log", detail));

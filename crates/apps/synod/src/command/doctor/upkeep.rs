@@ -23,6 +23,7 @@ pub(super) fn check(all: &[Surveyed]) -> Vec<Finding> {
     let now = now_ms().unsigned_abs() / 1000;
     let mut findings = addresses(all);
     findings.extend(twins(all));
+    findings.extend(copies(all));
     findings.extend(other_clusters(all));
     findings.extend(names(all));
     findings.extend(disks(all));
@@ -89,29 +90,43 @@ fn twins(all: &[Surveyed]) -> impl Iterator<Item = Finding> {
     })
 }
 
+/// A member that waits answers, but is of no use to a quorum.
+fn copies(all: &[Surveyed]) -> impl Iterator<Item = Finding> {
+    answers(all).filter(|(_, vitals)| !vitals.awaited.is_empty()).map(move |(one, vitals)| {
+        let awaited = vitals.awaited.iter().map(|id| {
+            all.iter().find(|other| other.member.id == *id).map_or(&**id, Surveyed::name)
+        });
+        let detail = format!(
+            "{} runs from a copy of its directory, and does not vote until it has heard from {}. Start \
+             or remove those, or see `synod explain SYN-0018` about --moved",
+            one.name(),
+            awaited.collect::<Vec<_>>().join(", "),
+        );
+        Finding::warning("copies", detail)
+    })
+}
+
 /// After a restore or a forced start, members of the old cluster that come back meet the new one.
-fn other_clusters(all: &[Surveyed]) -> Vec<Finding> {
+fn other_clusters(all: &[Surveyed]) -> Option<Finding> {
     let hosts: BTreeSet<&str> =
         answers(all).flat_map(|(_, vitals)| &vitals.outsiders).map(String::as_str).collect();
     let calling = (!hosts.is_empty()).then(|| {
-        format!(
-            "members of another cluster call from {}. If this cluster was restored or forced from \
-             theirs, they may hold writes that are missing here, and accept more. Stop them",
-            Vec::from_iter(hosts).join(", ")
-        )
+        let hosts = Vec::from_iter(hosts).join(", ");
+        format!("members of another cluster have called from {hosts} in the last ten seconds")
     });
     let is_displaced =
         |one: &&Surveyed| answers(all).any(|(_, vitals)| vitals.displaced.contains(&one.member.id));
     let displaced = all.iter().filter(is_displaced).map(|one| {
-        format!(
-            "another cluster answers at {}, the address of {}. If it was restored or forced from this \
-             one, it never sees what is written here. Stop the members of this cluster",
-            one.member.peer_urls.join(" "),
-            one.name(),
-        )
+        let urls = one.member.peer_urls.join(" ");
+        format!("another cluster answers at {urls}, the address of {}", one.name())
     });
-    let finding = |told| Finding::bad("clusters", format!("{told}; see `synod explain SYN-0019`"));
-    calling.into_iter().chain(displaced).map(finding).collect()
+    let signs: Vec<String> = calling.into_iter().chain(displaced).collect();
+    let detail = format!(
+        "{}. If one cluster was restored or forced from the other, stop the members of the old one \
+         before anything else: the new one never sees their writes. See `synod explain SYN-0019`",
+        signs.join("; ")
+    );
+    (!signs.is_empty()).then(|| Finding::bad("clusters", detail))
 }
 
 /// Commands can't tell members of one name apart.

@@ -4,11 +4,13 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
-use synod_base::{LogPosition, MemberId};
+use synod_base::{LogPosition, MemberId, Revision};
 use synod_member::{Identity, SalvageReport};
 
 pub(super) struct Report {
     pub(super) found: SalvageReport,
+    /// Of each keyspace, at the last entry.
+    pub(super) revisions: Vec<(String, Revision)>,
     pub(super) new: Identity,
     pub(super) certificates: Certificates,
     /// Old voters that still answer, and where.
@@ -46,6 +48,12 @@ impl Report {
                 "the last {count} entries may never have been acknowledged; they were applied"
             ),
         }
+    }
+
+    fn revisions(&self) -> String {
+        let each = self.revisions.iter().map(|(name, revision)| format!("{revision} of {name}"));
+        let each = each.collect::<Vec<_>>().join(", ");
+        format!("were {each}; raised by 2^40, so clients have to read again")
     }
 
     fn log(&self) -> String {
@@ -88,7 +96,7 @@ impl fmt::Display for Report {
         line("uncertain:", &self.uncertain())?;
         line("missing:", "later writes, if the old cluster acknowledged any without this member")?;
         line("log:", &self.log())?;
-        line("revisions:", "raised by 2^40; clients have to read again")?;
+        line("revisions:", &self.revisions())?;
         if let Some(certificates) = self.certificates() {
             line("certificates:", certificates)?;
         }
