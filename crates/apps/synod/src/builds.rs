@@ -22,7 +22,7 @@ use synod_manifest::{App, Service};
 use synod_sys::lock::{Error as LockError, LockFile};
 
 use crate::data_dir::DataDir;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::outcome::{Exit, Failure};
 use crate::sources;
 use crate::terminal::Terminal;

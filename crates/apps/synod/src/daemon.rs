@@ -33,7 +33,7 @@ use synod_task::Tasks;
 use tokio::runtime::Runtime;
 
 use crate::data_dir::DataDir;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::launch::{DirectoryHeld, Report, succession};
 use crate::outcome::{Exit, exit_of};
 use crate::systemd;

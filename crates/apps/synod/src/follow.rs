@@ -4,21 +4,20 @@ mod beside;
 mod last_lines;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use jiff::Timestamp;
 use synod_agent::offline;
 use synod_jobs::{AppState, AppStatus, InstanceReport};
 use synod_manifest::Kind;
 use synod_placement::{Desired, ExitCause, Instance, JobState, NEVER_MS, Phase, ServiceState};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::beside::{Beside, News};
 use crate::client::{Client, Health, Lines};
 use crate::command::stalled::stalled;
 use crate::data_dir::DataDir;
+use crate::interrupts::Interrupts;
 use crate::launch::GLANCE_MAX;
 use crate::log_lines;
 use crate::needs::needed;
@@ -83,60 +82,6 @@ pub(crate) struct Follow {
     terminal: Terminal,
     /// Where the processes of ready instances are looked up.
     data_dir: Option<DataDir>,
-}
-
-/// Ctrl-C, and the polite signal that ends processes.
-pub(crate) struct Interrupts {
-    int: Signal,
-    term: Signal,
-    /// One came that nobody has acted on.
-    is_pending: bool,
-}
-
-impl Interrupts {
-    pub(crate) fn new() -> Result<Self> {
-        let listen = |kind| signal(kind).context("signals cannot be listened for");
-        let (int, term) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-        Ok(Self { int, term, is_pending: false })
-    }
-
-    /// What `asked` comes to, which the daemon is asked for. It takes long while the store is away. The first
-    /// interrupt meanwhile is kept for what follows, and the second one leaves.
-    pub(crate) async fn beside<T>(
-        &mut self,
-        terminal: &Terminal,
-        asked: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        tokio::pin!(asked);
-        tokio::select! {
-            biased;
-            answer = &mut asked => return answer,
-            () = self.next() => {}
-        }
-        terminal.say("waiting for the daemon's answer; Ctrl-C again leaves");
-        tokio::select! {
-            biased;
-            answer = &mut asked => {
-                self.is_pending = true;
-                answer
-            }
-            () = self.next() => {
-                let message = "left before the daemon answered: it may still do what it was asked to";
-                Err(Failure::new(Exit::Interrupted, message).into())
-            }
-        }
-    }
-
-    /// The next one. Cancel safety: none is lost.
-    pub(crate) async fn next(&mut self) {
-        if std::mem::take(&mut self.is_pending) {
-            return;
-        }
-        tokio::select! {
-            _ = self.int.recv() => {}
-            _ = self.term.recv() => {}
-        }
-    }
 }
 
 impl Follow {

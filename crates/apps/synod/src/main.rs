@@ -14,6 +14,7 @@ mod data_dir;
 mod disks;
 mod follow;
 mod group;
+mod interrupts;
 mod launch;
 mod log_lines;
 mod lost_data;

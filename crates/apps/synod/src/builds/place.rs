@@ -14,7 +14,7 @@ use synod_manifest::{App, Build, Service, Template};
 use super::When;
 use super::inputs::{Inputs, Record, Unread};
 use super::run::run;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::terminal::Terminal;
 
 /// A directory in which an app builds, with the services of each command.

@@ -13,8 +13,8 @@ use synod_sys::signal::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 
-use crate::follow::Interrupts;
 use crate::group::until_empty;
+use crate::interrupts::Interrupts;
 use crate::outcome::{Exit, Failure};
 use crate::terminal::Terminal;
 

@@ -20,7 +20,7 @@ pub(crate) use shown::Event;
 use super::subscription::moved;
 use super::{Output, Session};
 use crate::client::escaped;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::outcome::{Exit, Failure};
 
 /// Publish, list and replay events.

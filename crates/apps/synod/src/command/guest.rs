@@ -12,8 +12,8 @@ use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::heir::Heir;
-use crate::follow::Interrupts;
 use crate::group::until_empty;
+use crate::interrupts::Interrupts;
 use crate::terminal::Terminal;
 
 /// How long it may take to end when it is cut off.

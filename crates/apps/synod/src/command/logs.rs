@@ -16,7 +16,7 @@ use super::trace::named_lines::NamedLines;
 use super::trace::records::{self, Records};
 use super::{Output, Session, named};
 use crate::client::Client;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::launch::{self, GLANCE_MAX};
 use crate::manifest_file::Own;
 use crate::outcome::{Exit, Failure, exit_of};

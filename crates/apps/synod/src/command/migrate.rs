@@ -37,7 +37,7 @@ use self::seen::Seen;
 use self::side::{Side, Stop};
 use super::Session;
 use crate::client::Client;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::outcome::{Exit, Failure, exit_of};
 
 /// How far the target's revisions go on past the source's: further than it comes while it moves.

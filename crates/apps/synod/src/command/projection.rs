@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::named::{self, Named};
 use super::{Output, Session};
 use crate::client::Client;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::launch;
 use crate::outcome::{Exit, Failure};
 use crate::view::Table;

@@ -12,7 +12,7 @@ use synod_task::Tasks;
 use super::Session;
 use crate::daemon::{log_to_stderr, runtime};
 use crate::data_dir::DataDir;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::launch::succession;
 use crate::outcome::Exit;
 

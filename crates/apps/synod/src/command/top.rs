@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::{Output, Session, named};
 use crate::client::Client;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::launch::{self, GLANCE_MAX};
 use crate::outcome::{Exit, Failure};
 use crate::terminal::{Terminal, Tone};

@@ -17,7 +17,7 @@ use synod_telemetry::{TraceId, TracePage, TraceSummary};
 use self::whose::Whose;
 use super::{Output, Session};
 use crate::client::{Client, escaped};
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::launch;
 use crate::log_lines::moment_us;
 use crate::outcome::Exit;

@@ -27,7 +27,7 @@ use super::{
     timeline, trusted_proxies,
 };
 use crate::data_dir::DataDir;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::outcome::{Exit, Failure};
 
 /// How long each part gets to finish what it holds.

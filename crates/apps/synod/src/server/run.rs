@@ -26,7 +26,7 @@ use super::party::{Party, read_key};
 use super::{budgets, identity, whereabouts};
 use crate::daemon::{log_to_stderr, start_failure};
 use crate::data_dir::DataDir;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::outcome::{Exit, Failure};
 use crate::systemd;
 

@@ -13,7 +13,7 @@ use super::{ConsoleArgs, print, user};
 use crate::command::Session;
 use crate::command::trust::read_roster;
 use crate::daemon::console::listen_anywhere;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::outcome::Exit;
 
 /// Serves the page until Ctrl-C. Its link and session end with the command.

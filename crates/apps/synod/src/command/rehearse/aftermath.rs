@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::performance::Scene;
 use super::relay;
 use crate::client::{Client, escaped};
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 
 /// From one look to the next.
 const LOOK: Duration = Duration::from_millis(100);

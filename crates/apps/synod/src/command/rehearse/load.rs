@@ -15,7 +15,7 @@ use super::performance::Scene;
 use super::relay;
 use crate::command::guest;
 use crate::daemon::programs;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::outcome::{Exit, Failure};
 
 /// Who calls, as the report says it, and what the task is called.

@@ -12,7 +12,7 @@ use super::performance::{Performance, Played};
 use super::{RehearseArgs, command_line};
 use crate::command::trace::waterfall;
 use crate::command::{Output, Session};
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::outcome::{Exit, Failure};
 use crate::terminal::Tone;
 

@@ -17,7 +17,7 @@ use super::{UpArgs, apply};
 use crate::builds::{self, Stamps, When};
 use crate::client::Client;
 use crate::command::Session;
-use crate::follow::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::outcome::{Exit, exit_of};
 use crate::terminal::Tone;
 use crate::watcher::Watcher;
