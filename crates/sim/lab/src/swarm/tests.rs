@@ -102,6 +102,6 @@ fn every_kind_of_fault_and_call_occurs() {
             }
         }
     }
-    assert_eq!(faults.len(), 30, "23 kinds of faults and 7 of operators' actions");
+    assert_eq!(faults.len(), 32, "25 kinds of faults and 7 of operators' actions");
     assert_eq!(calls.len(), 23);
 }
