@@ -368,7 +368,7 @@ async fn a_clone_is_named_and_refused() {
     fleet.wait_until_told("n6", "connected to the peer");
     fleet.start("n2", &[]);
     fleet.wait_until_told("n6", &format!("the store has stopped: member {second} runs twice"));
-    fleet.wait_until_told("n1", "a member runs twice");
+    fleet.wait_until_told("n1", &format!("member {second} runs twice"));
     assert_eq!(fleet.status("n1").expect("it answers")["twice"], serde_json::json!([second]));
     let doctor = fleet.synod("n1", &["doctor"]).stdout();
     assert!(doctor.contains("is there twice"), "{doctor}");
