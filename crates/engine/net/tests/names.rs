@@ -2,6 +2,7 @@
 //!
 //! Only these tests see them: each runs itself once more, in namespaces of its own.
 
+use std::io::Write;
 use std::net::UdpSocket;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -43,8 +44,10 @@ fn within(test: &str, body: fn()) {
         command.args(arguments).env(SETTINGS, settings.path()).stdin(Stdio::null()).output()
     };
     if !unshare(Path::new("true"), &[]).is_ok_and(|probe| probe.status.success()) {
-        eprintln!("skipped: no namespaces can be made here");
-        return;
+        // Not by a macro, whose words are kept back when a test passes.
+        return std::io::stderr()
+            .write_all(b"\nSKIPPED: no namespaces can be made here\n\n")
+            .unwrap();
     }
     let ran = unshare(&std::env::current_exe().unwrap(), &["--exact", test, "--nocapture"]);
     let ran = ran.unwrap();

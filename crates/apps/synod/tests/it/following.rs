@@ -9,6 +9,7 @@ use crate::as_etcd::issue;
 use crate::fleet::Fleet;
 use crate::guarded::{Guarded, PASSWORD};
 use crate::home::{Home, Ran, kill};
+use crate::skipped::skipped;
 
 const APP: &str = r#"
 app = "guest"
@@ -317,7 +318,7 @@ fn clients_reach_a_member_although_the_first_address_of_its_name_is_dead() {
         home.shell("unshare --mount --net --map-root-user bash -eu script")
     };
     if !within("").0.status.success() {
-        return eprintln!("skipped: no namespaces can be made here");
+        return skipped("no namespaces can be made here");
     }
     within(BY_NAME).expect_code(0);
     // The store was in that network.

@@ -6,12 +6,13 @@ use std::process::Command;
 use synod_manual::{Code, Page};
 
 use crate::home::Home;
+use crate::skipped::skipped;
 
 #[test]
 fn the_tutorial_does_what_it_says() {
     if Command::new("curl").arg("--version").output().is_err() {
         assert!(std::env::var_os("CI").is_none(), "CI needs curl");
-        return eprintln!("== SKIPPED: the tutorial needs curl");
+        return skipped("the tutorial needs curl");
     }
     let home = Home::new();
     home.run(["daemon", "start"]).expect_code(0);

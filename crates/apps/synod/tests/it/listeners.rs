@@ -6,10 +6,10 @@
 mod world;
 
 use std::env;
-use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use crate::home::kill;
+use crate::skipped::skipped;
 use world::Shop;
 
 #[test]
@@ -31,9 +31,7 @@ fn every_order_reaches_its_listener_in_order_though_service_and_daemon_are_kille
 #[test]
 fn every_order_survives_kills_at_random() {
     let Some(seconds) = env::var("SYNOD_TORTURE_EVENTS").ok() else {
-        // Not by a macro, whose words are kept back when a test passes.
-        let skipped = "\nSKIPPED: no time to kill; see `cargo xtask torture-events`\n\n";
-        return io::stderr().write_all(skipped.as_bytes()).expect("stderr is there");
+        return skipped("no time to kill; see `cargo xtask torture-events`");
     };
     let ends = Instant::now() + Duration::from_secs(seconds.parse().expect("seconds"));
     let seed = env::var("SYNOD_TORTURE_SEED").ok().and_then(|seed| seed.parse().ok());

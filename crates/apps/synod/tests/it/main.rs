@@ -41,6 +41,7 @@ mod rehearse;
 mod resources;
 mod restored;
 mod sagas;
+mod skipped;
 mod slow_link;
 mod strangers;
 mod surroundings;

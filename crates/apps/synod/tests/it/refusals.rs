@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use crate::home::{Home, Ran};
+use crate::skipped::skipped;
 
 #[test]
 fn a_bad_manifest_names_line_column_and_the_nearest_key() {
@@ -47,8 +48,7 @@ fn a_disk_without_room_for_the_store_is_named() {
         command.arg("--detach").env("SYNOD_DATA_DIR", &dir).env("SYNOD_GATEWAY_PORT", "0").output()
     };
     if !on_small_disk("true").is_ok_and(|probe| probe.status.success()) {
-        eprintln!("skipped: no disk can be mounted here");
-        return;
+        return skipped("no disk can be mounted here");
     }
     let ran = Ran(on_small_disk(env!("CARGO_BIN_EXE_synod")).expect("it runs"));
     ran.expect_code(1);

@@ -12,6 +12,7 @@ use synod_crypto::ClusterCa;
 use crate::as_etcd::issue;
 use crate::fleet::Fleet;
 use crate::home::ask_at;
+use crate::skipped::skipped;
 
 #[cfg(target_os = "linux")]
 #[test]
@@ -70,8 +71,7 @@ fn refused_tls_clients_are_logged_once_with_the_reason_and_probes_are_not() {
 #[test]
 fn interrupted_system_calls_are_tried_again() {
     if !Command::new("strace").arg("true").output().is_ok_and(|ran| ran.status.success()) {
-        eprintln!("skipped: strace does not work here");
-        return;
+        return skipped("strace does not work here");
     }
     let mut fleet = Fleet::empty();
     let (program, calls) = (fleet.path("interrupted"), "fallocate,flock,fstatfs");

@@ -5,7 +5,6 @@
 
 use std::env;
 use std::fs;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -17,6 +16,7 @@ use crate::advice::follows;
 use crate::cluster::Load;
 use crate::fleet::Fleet;
 use crate::home::{Home, Ran, kill};
+use crate::skipped::skipped;
 
 /// Everything that can run: with and without ports, in several instances, to completion.
 fn app(mark: &str) -> String {
@@ -47,10 +47,7 @@ fn write(home: &Home, mark: &str) -> PathBuf {
 fn released() -> Option<PathBuf> {
     let program = env::var_os("SYNOD_RELEASED").map(PathBuf::from);
     if program.is_none() {
-        // Not by a macro, whose words are kept back when a test passes.
-        let skipped =
-            "\nSKIPPED: no first release to take over from; see `cargo xtask takeover`\n\n";
-        io::stderr().write_all(skipped.as_bytes()).expect("stderr is there");
+        skipped("no first release to take over from; see `cargo xtask takeover`");
     }
     program
 }

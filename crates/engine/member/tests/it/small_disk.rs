@@ -47,8 +47,8 @@ fn on_disk(bytes: u64, name: &str, work: impl AsyncFnOnce(&Path)) {
         command.args(arguments).env(DISK, directory.path()).stdin(Stdio::null()).output()
     };
     if !unshare(Path::new("true"), &[]).is_ok_and(|probe| probe.status.success()) {
-        eprintln!("skipped: no disk can be mounted here");
-        return;
+        // Not by a macro, whose words are kept back when a test passes.
+        return std::io::stderr().write_all(b"\nSKIPPED: no disk can be mounted here\n\n").unwrap();
     }
     let test = format!("small_disk::{name}");
     let ran = unshare(&std::env::current_exe().unwrap(), &["--exact", &test, "--nocapture"]);

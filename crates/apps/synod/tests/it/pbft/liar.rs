@@ -1,19 +1,17 @@
 //! A build that lies, among three honest ones. `cargo xtask liar` makes it and names it in `SYNOD_LIAR`.
 
-use std::io::{self, Write};
 use std::path::Path;
 use std::{env, fs};
 
 use serde_json::json;
 
 use super::parties::Parties;
+use crate::skipped::skipped;
 
 #[test]
 fn a_member_that_lies_is_outvoted_named_and_convicted() {
     let Some(liar) = env::var_os("SYNOD_LIAR") else {
-        // Not by a macro, whose words are kept back when a test passes.
-        let skipped = "\nSKIPPED: no build that lies; see `cargo xtask liar`\n\n";
-        return io::stderr().write_all(skipped.as_bytes()).expect("stderr is there");
+        return skipped("no build that lies; see `cargo xtask liar`");
     };
     let mut parties = Parties::led_by(Path::new(&liar));
     parties.done("writer", "kv put price 42");
