@@ -10,7 +10,7 @@ use super::Migration;
 use super::side::Stop;
 use crate::outcome::{Exit, Failure};
 
-/// From one question to the next, and how long an answer may take.
+/// From one question to the next, and after how long without an answer the source counts as silent.
 const ASK: Duration = Duration::from_secs(1);
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
@@ -20,9 +20,11 @@ const ELECTION_MAX: Duration = Duration::from_secs(5);
 impl Migration<'_> {
     /// Asks the source for a sign of life now and then. Ends a cut-over that waits for one in vain.
     pub(super) async fn feel_pulse(&self) -> Stop {
+        let ask = || (SystemTime::now(), Box::pin(self.source.store.newest()));
+        let (mut asked, mut question) = ask();
         loop {
-            let asked = SystemTime::now();
-            let answer = timeout(ANSWER_MAX, self.source.store.newest()).await;
+            // A late answer counts, so the question stays: a new one would begin a slow login anew.
+            let answer = timeout(ANSWER_MAX, &mut question).await;
             // Also a refusal is an answer.
             let answers =
                 matches!(answer, Ok(Ok(_) | Err(Error::Denied { .. } | Error::Refused(_))));
@@ -41,7 +43,10 @@ impl Migration<'_> {
             {
                 return Stop::Failed(lost.into());
             }
-            sleep(ASK).await;
+            if answer.is_ok() {
+                sleep(ASK).await;
+                (asked, question) = ask();
+            }
         }
     }
 
