@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
+use crate::gone_back::copy;
 use crate::home::{Home, PATIENCE, get, kill};
 
 /// Says back what it is told, over HTTP, after an upgrade, and over plain TCP.
@@ -365,18 +366,14 @@ fn what_is_gone_is_not_called_ready_by_the_next_daemon() {
 #[test]
 fn the_gateway_follows_a_store_that_was_put_back() {
     let home = talk();
-    let (store, copy) = (home.data_dir().join("store"), home.path("copy"));
-    let copy_to = |from: &Path, to: &Path| {
-        let copied = Command::new("cp").arg("-a").args([from, to]).status();
-        assert!(copied.expect("cp").success());
-    };
+    let (store, old) = (home.data_dir().join("store"), home.path("old"));
     home.run(["daemon", "stop"]).expect_code(0);
-    copy_to(&store, &copy);
+    copy(&store, &old);
     home.run(["daemon", "start"]).expect_code(0);
     (0..3).for_each(|_| home.run(["restart", "talk/echo"]).expect_code(0));
     home.run(["daemon", "stop"]).expect_code(0);
     fs::remove_dir_all(&store).expect("the store of before");
-    copy_to(&copy, &store);
+    copy(&old, &store);
     home.up(&home.path("talk.toml"));
     until("an answer", || home.get(HOST, "/").0 == 200);
 }

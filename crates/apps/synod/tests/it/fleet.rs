@@ -74,9 +74,9 @@ impl Fleet {
 
     /// Starts a member by the name of etcd, with etcd's flags, as one of a cluster of these.
     pub(crate) fn start_as_etcd(&mut self, name: &str, members: &[&str], more: &[&str]) {
-        let etcd = self.dir.path().join("etcd");
+        let etcd = self.path("etcd");
         if !etcd.exists() {
-            std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_synod"), &etcd).expect("a link");
+            self.use_etcd(Path::new(env!("CARGO_BIN_EXE_synod")));
         }
         let peer = self.peer_url(name);
         let pairs: Vec<String> =
@@ -92,6 +92,11 @@ impl Fleet {
         }
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
         self.members.insert(name.to_owned(), child.expect("the binary starts"));
+    }
+
+    /// Has [`start_as_etcd`](Self::start_as_etcd) start a real etcd.
+    pub(crate) fn use_etcd(&self, program: &Path) {
+        std::os::unix::fs::symlink(program, self.path("etcd")).expect("a link");
     }
 
     /// Starts a member that will not come up, and returns what it said.
@@ -314,6 +319,15 @@ impl Etcd {
 
     /// The values of all keys with this prefix.
     pub(crate) async fn values(&mut self, prefix: &str) -> BTreeMap<String, String> {
+        self.values_after(prefix, 0).await
+    }
+
+    /// The same of those that were written after a revision.
+    pub(crate) async fn values_after(
+        &mut self,
+        prefix: &str,
+        revision: i64,
+    ) -> BTreeMap<String, String> {
         let mut range_end = prefix.as_bytes().to_vec();
         *range_end.last_mut().expect("a prefix") += 1;
         let (key, range_end) = (prefix.as_bytes().to_vec().into(), range_end.into());
@@ -321,7 +335,8 @@ impl Etcd {
         let at = self.next % self.members.len();
         let answer = self.members[at].range(request).await.expect("it can be read").into_inner();
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
-        answer.kvs.iter().map(|kv| (text(&kv.key), text(&kv.value))).collect()
+        let later = answer.kvs.iter().filter(|kv| kv.mod_revision > revision);
+        later.map(|kv| (text(&kv.key), text(&kv.value))).collect()
     }
 }
 

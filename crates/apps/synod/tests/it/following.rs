@@ -1,6 +1,8 @@
 //! Daemons and commands follow the members of a cluster.
 
 use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use synod_base::ClusterId;
 use synod_crypto::ClusterCa;
@@ -87,6 +89,42 @@ fn a_daemon_follows_members_that_are_replaced() {
 #[test]
 fn a_daemon_follows_members_of_etcd_that_are_replaced() {
     members_are_replaced(ETCD);
+}
+
+#[test]
+fn a_daemon_follows_members_of_a_real_etcd() {
+    let Some(etcd) = std::env::var_os("SYNOD_ETCD") else {
+        return skipped("no etcd to follow; name one in SYNOD_ETCD");
+    };
+    let etcd = Path::new(&etcd);
+    let mut fleet = Fleet::empty();
+    fleet.use_etcd(etcd);
+    let etcdctl = |fleet: &Fleet, name: &str, args: &[&str]| {
+        let mut command = Command::new(etcd.with_file_name("etcdctl"));
+        command.args(["--endpoints", &fleet.client_url(name)]).args(args);
+        fleet.eventually(name, &args.join(" "), || {
+            let ran = Ran(command.output().expect("etcdctl lies beside etcd"));
+            // An attempt that timed out may have acted.
+            let was_done =
+                ["already exists", "member not found"].map(|part| ran.stderr().contains(part));
+            (ran.0.status.success() || was_done.contains(&true)).then(|| ran.stdout())
+        })
+    };
+    fleet.start_as_etcd("n1", &["n1"], &[]);
+    etcdctl(&fleet, "n1", &["put", "key", "value"]);
+    let listed = etcdctl(&fleet, "n1", &["member", "list"]);
+    let (first, _) = listed.split_once(',').expect(&listed);
+    let home = home_in(&ETCD.url(&fleet, "n1"));
+
+    etcdctl(&fleet, "n1", &["member", "add", "n2", "--peer-urls", &fleet.peer_url("n2")]);
+    fleet.start_as_etcd("n2", &["n1", "n2"], &["--initial-cluster-state", "existing"]);
+    wait_until_learned(&home, &fleet, ETCD, "n2");
+    etcdctl(&fleet, "n2", &["member", "remove", first]);
+    fleet.kill("n1");
+    wait_until_ps_works(&home, &fleet);
+    home.run(["daemon", "stop"]).expect_code(0);
+    home.run(["daemon", "start"]).expect_code(0);
+    wait_until_ps_works(&home, &fleet);
 }
 
 fn a_new_list_is_given(kind: Kind) {

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::advice::follows;
 use crate::fleet::{Etcd, Fleet};
+use crate::gone_back::copy;
 use crate::operating::wait_for_finding;
 
 const FORCE: &str = "--force-new-cluster";
@@ -185,6 +186,32 @@ fn both_clusters_say_so_when_an_old_member_comes_back() {
         join(&mut fleet, "n2");
         assert_eq!(member_names(&fleet, "n2"), ["n1", "n2"]);
     }
+}
+
+/// n1 has missed five writes when it begins the new cluster.
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_that_the_new_cluster_lacks_are_read_from_a_copy_of_an_old_directory() {
+    follows("SYN-0019", &["copy the directory", "--force-new-cluster", "mod_revision"]);
+    let mut fleet = Fleet::new(3);
+    put_keys(&fleet, "n1", 0..20).await;
+    fleet.converge();
+    fleet.kill("n1");
+    put_keys(&fleet, "n2", 20..25).await;
+    fleet.kill("n2");
+    fleet.kill("n3");
+    fleet.start("n1", &[FORCE]);
+    fleet.wait_until_ready("n1");
+    assert_eq!(count_keys(&fleet, "n1").await, 20);
+    let report =
+        fs::read_to_string(fleet.data_dir("n1").join("store/forced.txt")).expect("it is there");
+    let (before, _) = report.split_once(" of etcd").expect(&report);
+    let revision = before.rsplit(' ').next().and_then(|word| word.parse().ok()).expect(&report);
+
+    copy(&fleet.data_dir("n2"), &fleet.data_dir("n9"));
+    fleet.start("n9", &[FORCE]);
+    fleet.wait_until_told("n9", "ready to serve");
+    let lost = Etcd::new(&[fleet.client_url("n9")]).values_after("key-", revision).await;
+    assert!(lost.keys().eq(["key-020", "key-021", "key-022", "key-023", "key-024"]), "{lost:?}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::operating::wait_for_finding;
 const WAITS: &str = "[SYN-0018]";
 const GONE_BACK: &str = "has gone back in time";
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").args([from, to]).status().expect("cp is there");
     assert!(copied.success());
 }
