@@ -2,10 +2,13 @@
 
 mod changing;
 mod deliveries;
+mod pending_work;
 mod pulling;
 mod rebuilding;
 mod removing;
 mod restarting;
+mod retention_holds;
 mod room;
 mod time;
+mod timer_order;
 mod world;

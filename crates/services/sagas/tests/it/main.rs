@@ -9,4 +9,5 @@ mod nested;
 mod steps;
 mod storage;
 mod trial;
+mod triggers;
 mod world;
