@@ -44,6 +44,7 @@ mod rebuilding;
 mod refusals;
 mod rehearsal;
 mod rehearse;
+mod released;
 mod resources;
 mod restored;
 mod saga_recovery;

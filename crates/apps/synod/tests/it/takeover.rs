@@ -1,7 +1,7 @@
-//! What the first release left, taken over by this build.
+//! Upgrades from a release to this build.
 //!
-//! `cargo xtask takeover` makes that release and names it in `SYNOD_RELEASED`. Without it the tests that
-//! need it say that they are skipped; the data directory that it wrote is in `testdata/released`.
+//! `cargo xtask takeover` builds each release and names it in `SYNOD_RELEASED`. Without it, the tests that
+//! need a released binary are skipped.
 
 use std::env;
 use std::fs;
@@ -16,6 +16,7 @@ use crate::advice::follows;
 use crate::cluster::Load;
 use crate::fleet::Fleet;
 use crate::home::{Home, Ran, kill};
+use crate::released::copy_golden;
 use crate::skipped::skipped;
 
 /// Everything that can run: with and without ports, in several instances, to completion.
@@ -47,7 +48,7 @@ fn write(home: &Home, mark: &str) -> PathBuf {
 fn released() -> Option<PathBuf> {
     let program = env::var_os("SYNOD_RELEASED").map(PathBuf::from);
     if program.is_none() {
-        skipped("no first release to take over from; see `cargo xtask takeover`");
+        skipped("no release to take over from; see `cargo xtask takeover`");
     }
     program
 }
@@ -189,30 +190,11 @@ fn members_of_the_first_release_go_on_and_are_replaced_one_by_one() {
     home.run(["down"]).expect_code(0);
 }
 
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a directory");
-    for entry in fs::read_dir(from).expect("it is committed").flatten() {
-        let target = to.join(entry.file_name());
-        if entry.path().is_dir() {
-            copy(&entry.path(), &target);
-        } else {
-            fs::copy(entry.path(), &target).expect("a copy");
-        }
-    }
-}
-
 #[test]
 fn a_data_directory_of_the_first_release_opens_whole() {
     let home = Home::new();
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../testdata/released/data");
-    copy(&released, &home.data_dir());
-    for entry in fs::read_dir(home.data_dir().join("store")).expect("a store").flatten() {
-        if entry.path().extension().is_some_and(|extension| extension == "log") {
-            // The end that was never written is not committed.
-            let log = fs::File::options().write(true).open(entry.path()).expect("a log");
-            log.set_len(64 << 20).expect("a sparse file");
-        }
-    }
+    copy_golden(&released, &home.data_dir());
     home.run(["daemon", "start"]).expect_code(0);
     let ps = home.ps();
     let state = |service: &str| {

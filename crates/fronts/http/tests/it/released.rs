@@ -35,6 +35,19 @@ fn without_retries(mut answer: Value) -> Value {
     answer
 }
 
+/// Blanks human-readable text, which may be reworded.
+fn without_text(value: Value) -> Value {
+    let field = |(name, value): (String, Value)| {
+        let is_text = value.is_string() && ["detail", "reason", "title", "why"].contains(&&*name);
+        (name, if is_text { json!("") } else { without_text(value) })
+    };
+    match value {
+        Value::Array(items) => items.into_iter().map(without_text).collect(),
+        Value::Object(fields) => Value::Object(fields.into_iter().map(field).collect()),
+        other => other,
+    }
+}
+
 /// Fills the store with the app `shop`, as the first release had it while it ran.
 pub(crate) async fn fill(home: &Home) {
     for line in released("running.txt").lines() {
@@ -79,6 +92,7 @@ async fn requests_of_the_first_release_are_answered_as_they_were() {
         };
         assert_eq!(json!(answer.status.as_u16()).to_string(), words[2], "{request}");
         let read = |bytes: &[u8]| without_revision(serde_json::from_slice(bytes).expect("JSON"));
-        assert_eq!(without_retries(read(&answer.body)), read(expected.as_bytes()), "{request}");
+        let actual = without_text(without_retries(read(&answer.body)));
+        assert_eq!(actual, without_text(read(expected.as_bytes())), "{request}");
     }
 }

@@ -61,7 +61,7 @@ fn check_value<T: Stored>(key: &str, value: &str) {
 #[test]
 fn every_stored_value_is_read_and_written_again_as_it_was() {
     let mut count = 0;
-    for line in released("store.txt").lines() {
+    for line in (released("store.txt") + &released("0.2.0/store.txt")).lines() {
         let (key, value) = line.split_once(' ').unwrap();
         match Key::parse(key.as_bytes()) {
             Some(Key::App { .. }) => check_value::<AppRecord>(key, value),
