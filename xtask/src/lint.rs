@@ -1,5 +1,5 @@
 //! The usual linters for what is not Rust: suites, examples and pages. TypeScript checks the console's types,
-//! and mypy those of the app that `synod init --example` writes.
+//! and mypy those of the Python code that has annotations.
 //!
 //! `interop/install.sh` fetches them, as it does the clients.
 
@@ -10,6 +10,10 @@ use anyhow::Context;
 
 use crate::verify::Ended;
 use crate::{build, interop};
+
+/// The folders that mypy checks.
+const TYPED_PYTHON: [&str; 4] =
+    ["examples/hello/api", "examples/hello/web", "interop/balance", "testdata/released/0.2.0"];
 
 /// Runs all, also when the first finds something.
 pub(crate) fn run(root: &Path) -> anyhow::Result<Ended> {
@@ -35,7 +39,7 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<Ended> {
     let mut javascript = Command::new(node);
     javascript.arg(modules.join("eslint/bin/eslint.js"));
     javascript.args(["--config", "interop/eslint.config.mjs", "."]).env("ESLINT_MODULES", modules);
-    let annotations = ["examples/hello/api", "examples/hello/web"].map(|service| {
+    let annotations = TYPED_PYTHON.map(|service| {
         let mut command = Command::new("python3");
         command.args([
             "-m",

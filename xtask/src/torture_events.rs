@@ -1,30 +1,47 @@
-//! Whether every order reaches everybody who listens, while processes are killed at random.
+//! Injects faults into apps that use events and sagas.
 //!
-//! The test is in `crates/apps/synod/tests/it/listeners.rs`; here it gets its time.
+//! Two tests run in turn: `crates/apps/synod/tests/it/listeners.rs` kills processes and checks the order of
+//! deliveries, and `interop/balance` injects the other faults and checks the balance of money and goods.
 
-use std::path::Path;
-use std::process::Stdio;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use anyhow::Context;
 use clap::Args;
 
+use crate::build;
 use crate::verify::cargo;
 
-/// How long `verify` takes for it.
-const BRIEFLY: u64 = 60;
+/// The duration in `verify --all`, in seconds.
+const BRIEFLY: u64 = 120;
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct Options {
-    /// For how many seconds processes are killed.
+    /// The duration of each of the two tests.
     #[arg(long, default_value_t = 600)]
     seconds: u64,
-    /// Which processes, and when: what an earlier run printed.
+    /// Repeats the faults of an earlier run, which printed its seed.
     #[arg(long)]
     seed: Option<u64>,
+    /// Runs only the balance test, with only these faults.
+    #[arg(long, value_name = "NAME")]
+    fault: Vec<String>,
+    /// Runs only the balance test, on this binary.
+    #[arg(long, value_name = "FILE")]
+    synod: Option<PathBuf>,
 }
 
-/// Kills processes for a while. Says whether nothing was lost.
+/// Returns whether the tests passed.
 pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
+    let balance_only = options.synod.is_some() || !options.fault.is_empty();
+    Ok((balance_only || deliveries(root, options)?) && balance(root, options)?)
+}
+
+pub(crate) fn run_briefly(root: &Path) -> anyhow::Result<bool> {
+    run(root, &Options { seconds: BRIEFLY, ..Options::default() })
+}
+
+fn deliveries(root: &Path, options: &Options) -> anyhow::Result<bool> {
     let mut command = cargo();
     command
         .current_dir(root)
@@ -35,10 +52,21 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     if let Some(seed) = options.seed {
         command.env("SYNOD_TORTURE_SEED", seed.to_string());
     }
-    Ok(command.status().context("cargo can't be started")?.success())
+    Ok(command.status().context("failed to start cargo")?.success())
 }
 
-/// The same for a minute.
-pub(crate) fn run_briefly(root: &Path) -> anyhow::Result<bool> {
-    run(root, &Options { seconds: BRIEFLY, seed: None })
+fn balance(root: &Path, options: &Options) -> anyhow::Result<bool> {
+    let synod = match &options.synod {
+        Some(file) => file.clone(),
+        None => build::program(root, "synod", "release")?,
+    };
+    let mut command = Command::new("unshare");
+    command
+        .args(["--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc", "python3"])
+        .args([root.join("interop/balance/torture.py"), synod])
+        .arg(format!("--seconds={}", options.seconds))
+        .args(options.seed.map(|seed| format!("--seed={seed}")))
+        .args(options.fault.iter().map(|fault| format!("--fault={fault}")))
+        .stdin(Stdio::null());
+    Ok(command.status().context("failed to start unshare, which util-linux provides")?.success())
 }
