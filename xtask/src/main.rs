@@ -16,7 +16,6 @@ mod figures;
 mod fuzz;
 mod interop;
 mod lab;
-mod lately;
 mod layers;
 mod liar;
 mod lint;
@@ -88,11 +87,11 @@ enum Command {
     },
     /// Builds a tarball and a Debian package into `target/package`.
     Package(package::Options),
-    /// Builds the first release once, from its own commit, and prints where its program is.
+    /// Builds each release once, from its own commit, and prints the paths of the binaries.
     Released,
     /// Runs thousands of seeds of the simulator, and some of them twice.
     Seeds,
-    /// Has this build take over an app that the first release started, which is built once for it.
+    /// Has this build take over the running apps and clusters of each release.
     Takeover,
     /// Tortures members as real processes, and checks what their clients were told; with `--apps`, apps and
     /// their commands. `torture --help` says more.
@@ -102,8 +101,7 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Kills services, the daemon and members at random, and checks that every order has reached everybody who
-    /// listens once.
+    /// Injects faults into apps with events and sagas, and checks deliveries, money and goods.
     TortureEvents(torture_events::Options),
     /// Lists the Chinese pages whose original has changed since they were translated.
     Translations,
@@ -163,13 +161,15 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
         Command::Package(options) => {
             Ok(ExitCode::from(u8::from(package::run(&root, options)? == verify::Ended::Failed)))
         }
-        Command::Released => Ok(match released::program(&root)? {
-            Some(program) => {
+        Command::Released => {
+            for commit in released::RELEASES {
+                let Some(program) = released::program(&root, commit)? else {
+                    return Ok(ExitCode::FAILURE);
+                };
                 println!("{}", program.display());
-                ExitCode::SUCCESS
             }
-            None => ExitCode::FAILURE,
-        }),
+            Ok(ExitCode::SUCCESS)
+        }
         Command::Seeds => Ok(ExitCode::from(u8::from(!lab::seeds(&root, true)?))),
         Command::Takeover => {
             let has_passed = takeover::run(&root)? == verify::Ended::Passed;

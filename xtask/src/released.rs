@@ -1,7 +1,4 @@
-//! The first release, to see that today's build takes over what it left.
-//!
-//! It is built once, from its own commit, and kept in `target/released`. `SYNOD_RELEASED` names a
-//! program that was built elsewhere.
+//! Builds the binaries of earlier releases from their commits, and caches them in `target/released`.
 
 use std::env;
 use std::fs;
@@ -12,30 +9,33 @@ use anyhow::{Context, ensure};
 
 use crate::build;
 
-/// The commit of the release whose data and running instances every later build takes over.
-const COMMIT: &str = "50ea9545fcf195ae63b82a468e0111839e773465";
+/// The commit of release 0.1.0.
+pub(crate) const FIRST: &str = "50ea9545fcf195ae63b82a468e0111839e773465";
+/// The commits of all releases, oldest first.
+pub(crate) const RELEASES: [&str; 2] = [FIRST, "171bce08a9da9f808eb72763e01d3356f7d16786"];
 
-/// The released program; `None`, with a word on standard error, where this clone lacks its commit.
-pub(crate) fn program(root: &Path) -> anyhow::Result<Option<PathBuf>> {
-    if let Some(named) = env::var_os("SYNOD_RELEASED").map(PathBuf::from) {
-        ensure!(named.is_file(), "SYNOD_RELEASED={} is no program", named.display());
+/// Returns the binary of a release. Prints a warning and returns `None` if this clone lacks the commit.
+pub(crate) fn program(root: &Path, commit: &str) -> anyhow::Result<Option<PathBuf>> {
+    if let Some(named) = env::var_os("SYNOD_RELEASED").filter(|_| commit == FIRST) {
+        ensure!(Path::new(&named).is_file(), "SYNOD_RELEASED={} is not a file", named.display());
         return Ok(Some(std::path::absolute(named)?));
     }
-    if let Some(program) = built(root) {
+    let kept = folder(root, commit)?;
+    let program = kept.join("synod");
+    if program.is_file() {
         return Ok(Some(program));
     }
-    let kept = folder(root)?;
-    let program = kept.join("synod");
-    if !has_commit(root) {
+    if !has_commit(root, commit) {
         eprintln!(
-            "== THE RELEASED PROGRAM IS MISSING: this clone has no commit {COMMIT}; get it with \
-             `git fetch --unshallow`, or name a build of it in SYNOD_RELEASED"
+            "== THE RELEASED PROGRAM IS MISSING: this clone has no commit {commit}; get it with \
+             `git fetch --unshallow`, or copy a build of it to {}",
+            program.display()
         );
         return Ok(None);
     }
-    eprintln!("== building the release of {} once, for {}", &COMMIT[..7], program.display());
+    eprintln!("== building the release of {} once, for {}", &commit[..7], program.display());
     let source = kept.join("source");
-    export(root, &source)?;
+    export(root, commit, &source)?;
     // In a folder of its own: cargo takes crates of one name and version in two workspaces for the
     // same, and would use today's. Optimized it would leave the same, and take much longer.
     let built = build::program_in(&source, &kept.join("target"), "synod", "dev")?;
@@ -48,32 +48,27 @@ pub(crate) fn program(root: &Path) -> anyhow::Result<Option<PathBuf>> {
     Ok(Some(program))
 }
 
-/// The program, if it was built here before.
-pub(crate) fn built(root: &Path) -> Option<PathBuf> {
-    folder(root).ok().map(|kept| kept.join("synod")).filter(|program| program.is_file())
-}
-
-fn folder(root: &Path) -> anyhow::Result<PathBuf> {
+fn folder(root: &Path, commit: &str) -> anyhow::Result<PathBuf> {
     let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
-    Ok(std::path::absolute(target)?.join("released").join(&COMMIT[..7]))
+    Ok(std::path::absolute(target)?.join("released").join(&commit[..7]))
 }
 
-fn has_commit(root: &Path) -> bool {
-    let name = format!("{COMMIT}^{{commit}}");
+fn has_commit(root: &Path, commit: &str) -> bool {
+    let name = format!("{commit}^{{commit}}");
     let mut git = Command::new("git");
     git.current_dir(root).args(["cat-file", "-e", &name]).stderr(Stdio::null());
     git.status().is_ok_and(|status| status.success())
 }
 
 /// Writes the commit's files into a folder of their own.
-fn export(root: &Path, source: &Path) -> anyhow::Result<()> {
+fn export(root: &Path, commit: &str, source: &Path) -> anyhow::Result<()> {
     match fs::remove_dir_all(source) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
         _ => fs::create_dir_all(source)?,
     }
     let mut archive = Command::new("git")
         .current_dir(root)
-        .args(["archive", "--format=tar", COMMIT])
+        .args(["archive", "--format=tar", commit])
         .stdout(Stdio::piped())
         .spawn()
         .context("git can't be started")?;

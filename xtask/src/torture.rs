@@ -24,7 +24,7 @@ pub(crate) fn run(root: &Path, arguments: &[OsString]) -> anyhow::Result<ExitCod
 /// Upgrades a cluster of the first release under load, and tortures it for a moment.
 pub(crate) fn run_short(root: &Path) -> anyhow::Result<Ended> {
     let mut arguments = SHORT.map(OsString::from).to_vec();
-    if let Some(released) = released::program(root)? {
+    if let Some(released) = released::program(root, released::FIRST)? {
         arguments.push("--from".into());
         arguments.push(released.into());
     }
@@ -35,7 +35,7 @@ pub(crate) fn run_short(root: &Path) -> anyhow::Result<Ended> {
 /// Takes the steps of each known case. This build must pass them, and the first release must fail them as their
 /// comments say, which shows that the rules still see these faults.
 pub(crate) fn run_app_cases(root: &Path) -> anyhow::Result<bool> {
-    let released = released::program(root)?;
+    let released = released::program(root, released::FIRST)?;
     let mut has_passed = true;
     for case in std::fs::read_dir(root.join("crates/sim/torture/cases"))? {
         let case = case?.path();

@@ -9,8 +9,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::{
-    disks, fuzz, interop, lab, layers, liar, lint, package, released, takeover, torture,
-    torture_events,
+    disks, fuzz, interop, lab, layers, liar, lint, package, takeover, torture, torture_events,
 };
 
 /// One step's command: arguments for cargo, and the environment it needs.
@@ -85,9 +84,6 @@ pub(crate) fn run(root: &Path, all: bool) -> ExitCode {
         run_cargo(DENY),
         run_cargo(CLIPPY),
     ];
-    if all || takeover::is_due(root) {
-        steps.push(("released", timed(|| released_step(root))));
-    }
     steps.extend([
         (TEST.name, timed(|| test_step(root, is_ci))),
         ("fuzz", timed(|| suite_step("fuzz", || fuzz::run_briefly(root)))),
@@ -98,6 +94,7 @@ pub(crate) fn run(root: &Path, all: bool) -> ExitCode {
         ("kills", timed(|| suite_step("kills", || lab::kills(root)))),
     ]);
     if all {
+        steps.push(("takeover", timed(|| takeover_step(root))));
         // What real processes meet depends on the machine, and no change is to wait for luck.
         let torture = || suite_step("events", || torture_events::run_briefly(root));
         steps.push(("events", timed(torture)));
@@ -189,14 +186,10 @@ fn suite_step(name: &str, suite: impl FnOnce() -> anyhow::Result<bool>) -> Ended
     }
 }
 
-/// Runs all tests, also those that need an etcd or the first release, if these are there.
+/// Runs all tests, also those that need an etcd, if one is installed.
 fn test_step(root: &Path, is_ci: bool) -> Ended {
-    let programs = [("SYNOD_ETCD", interop::etcd(root)), ("SYNOD_RELEASED", released::built(root))];
-    let own: Vec<_> = programs
-        .iter()
-        .filter(|(name, _)| env::var_os(name).is_none())
-        .filter_map(|(name, program)| Some((*name, program.as_ref()?.as_os_str())))
-        .collect();
+    let etcd = interop::etcd(root).filter(|_| env::var_os("SYNOD_ETCD").is_none());
+    let own: Vec<_> = etcd.iter().map(|etcd| ("SYNOD_ETCD", etcd.as_os_str())).collect();
     cargo_step_in(root, &TEST, is_ci, &own)
 }
 
@@ -206,17 +199,10 @@ fn interop_step(root: &Path) -> Ended {
     or_failed(interop::run(root, &[]))
 }
 
-/// Builds the first release, from which the tests take over.
-fn released_step(root: &Path) -> Ended {
-    eprintln!("\n== released");
-    match released::program(root) {
-        Ok(Some(_)) => Ended::Passed,
-        Ok(None) => Ended::Skipped,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            Ended::Failed
-        }
-    }
+/// Builds the releases, and takes over from each.
+fn takeover_step(root: &Path) -> Ended {
+    eprintln!("\n== takeover");
+    or_failed(takeover::run(root))
 }
 
 /// Kills, cuts and replaces members of a cluster while clients work.
