@@ -10,6 +10,7 @@
 //! [`Message::read`] takes any of the first three from an HTTP request.
 
 mod attribute;
+mod canonical;
 mod check;
 mod data;
 mod headers;
@@ -24,6 +25,7 @@ mod tests;
 use std::borrow::Cow;
 
 pub use attribute::Value;
+pub use canonical::{json_digest, same_json};
 pub use data::Data;
 pub use headers::Message;
 pub use invalid::Invalid;
