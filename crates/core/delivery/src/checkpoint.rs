@@ -33,6 +33,12 @@ impl Checkpoint {
         first.map_or(self.done, |first| Position::new(first.get().saturating_sub(1)))
     }
 
+    /// The records that are failing or held, oldest first. Each blocks the later records of its key.
+    pub fn blocking(&self) -> impl Iterator<Item = (Position, &Open)> {
+        let open = self.open.iter().map(|(position, open)| (*position, open));
+        open.filter(|(_, open)| open.is_held || open.since_ms.is_some())
+    }
+
     /// Whether everything that `other` has finished is finished here, too.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {

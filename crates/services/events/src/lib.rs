@@ -8,6 +8,7 @@
 
 mod answers;
 mod beginning;
+mod blocked;
 mod carrier;
 mod courier;
 mod deliveries;
@@ -31,6 +32,7 @@ mod types;
 
 pub use answers::answer_to;
 pub use beginning::last_position;
+pub use blocked::{BlockCause, Blocked};
 pub use carrier::by_http;
 pub use courier::{Ack, AtWork, Clock, Failure, Pulled, sleep_until};
 pub use deliveries::{Companion, Deliveries, Resident};

@@ -27,7 +27,7 @@ use crate::stored::{
     DeadLetter, copy, dead_letter, dead_letters, dead_letters_from, read, read_checkpoint,
     subscription, write_checkpoint,
 };
-use crate::{Companion, Deliveries, Keyspaces, Post};
+use crate::{Blocked, Companion, Deliveries, Keyspaces, Post};
 
 /// How often a change starts again when others change the same meanwhile.
 pub(crate) const ATTEMPTS: usize = 32;
@@ -80,6 +80,9 @@ pub struct SubscriptionStatus {
     /// Events that `[events]` removed before they were delivered, since somebody moved the position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removed: Option<RemovedEvents>,
+    /// Present while an event is failing or holds its key, or pending events cannot be sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<Blocked>,
 }
 
 /// Events that were removed before they were delivered.
@@ -445,12 +448,15 @@ fn status(
     };
     let (read, open) = line.map_or_else(stored, |line| (line.read, line.open));
     let held = checkpoint.open.iter().filter(|(_, open)| open.is_held);
+    let lag = last.get().saturating_sub(read.get()) + open;
+    let waits = line.and_then(|line| line.waits.as_deref()).filter(|_| lag > 0);
+    let blocked = Blocked::of(checkpoint, waits, line.and_then(|line| line.failure.as_ref()));
     SubscriptionStatus {
         name: spec.name.clone(),
         on: spec.on.clone(),
         to: to(spec),
         position: checkpoint.position().get(),
-        lag: last.get().saturating_sub(read.get()) + open,
+        lag,
         open,
         held: held.map(|(position, _)| position.get()).collect(),
         dead,
@@ -458,5 +464,6 @@ fn status(
         failure: line.and_then(|line| line.failure.clone()),
         at_work: line.map(|line| line.at_work.clone()).unwrap_or_default(),
         removed: checkpoint.removed.map(Into::into),
+        blocked,
     }
 }

@@ -1,0 +1,85 @@
+//! The definition of a blocked subscription, shared by every command, the console and the metrics.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use synod_delivery::Checkpoint;
+
+use crate::Failure;
+
+/// Why a subscription, or one of its keys, makes no progress.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Blocked {
+    /// The kind of obstacle.
+    pub cause: BlockCause,
+    /// The oldest event that is failing or holds its key. A skip applies to this event by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<u64>,
+    /// When that event first failed, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
+    /// A description for people.
+    pub reason: String,
+}
+
+/// The kind of obstacle that blocks a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum BlockCause {
+    /// An event has failed and is being retried.
+    Failing,
+    /// A dead letter holds its key until it is retried or skipped.
+    Held,
+    /// Events are pending and cannot be sent, for example because no instance is ready.
+    Waiting,
+}
+
+impl Blocked {
+    /// `waits` is the reason why pending events cannot be sent, if there is one.
+    pub(crate) fn of(
+        checkpoint: &Checkpoint,
+        waits: Option<&str>,
+        failure: Option<&Failure>,
+    ) -> Option<Self> {
+        let oldest = checkpoint.blocking().next();
+        let (cause, reason) = match (waits, oldest) {
+            (None, None) => return None,
+            (Some(waits), _) => (BlockCause::Waiting, waits.to_owned()),
+            (None, Some((position, open))) if open.is_held => {
+                (BlockCause::Held, format!("event {position} holds its key as a dead letter"))
+            }
+            (None, Some((position, _))) => {
+                let reason = match failure.filter(|failure| failure.position == position.get()) {
+                    Some(Failure { attempt, reason, .. }) => {
+                        format!("event {position}, attempt {attempt}: {reason}")
+                    }
+                    None => format!("event {position} has failed and is being retried"),
+                };
+                (BlockCause::Failing, reason)
+            }
+        };
+        let position = oldest.map(|(position, _)| position.get());
+        Some(Self { cause, position, since_ms: oldest.and_then(|(_, open)| open.since_ms), reason })
+    }
+
+    /// How to unblock the subscription `name`, if an event blocks it.
+    #[must_use]
+    pub fn remedy(&self, name: &str) -> Option<String> {
+        let position = self.position?;
+        let fix = match self.cause {
+            BlockCause::Held => format!("run `synod subscription dead {name} --retry {position}`"),
+            BlockCause::Failing | BlockCause::Waiting => "fix the consumer".to_owned(),
+        };
+        Some(format!(
+            "{fix}, or run `synod subscription skip {name}` to keep event {position} as a dead letter and continue"
+        ))
+    }
+}
+
+impl fmt::Display for Blocked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.reason)
+    }
+}
