@@ -36,7 +36,7 @@ pub use blocked::{BlockCause, Blocked};
 pub use carrier::by_http;
 pub use courier::{Ack, AtWork, Clock, Failure, Pulled, sleep_until};
 pub use deliveries::{Companion, Deliveries, Resident};
-pub use event::{Data, Event, Invalid, Message, Value, json_of};
+pub use event::{Data, Event, Invalid, Message, Value, json_digest, json_of, same_json};
 pub use keyspaces::Keyspaces;
 pub use later::{Later, cancel, later, none_waits, note, waiting};
 pub use moving::{Goal, Moved};
