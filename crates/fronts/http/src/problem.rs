@@ -50,6 +50,7 @@ pub(crate) enum Kind {
     MessageTaken,
     MethodNotAllowed,
     NotRebuilt,
+    NothingToSkip,
     OriginNotAllowed,
     OutcomeUnknown,
     PreconditionFailed,
@@ -154,6 +155,9 @@ impl Kind {
             }
             Self::NotRebuilt => {
                 (S::CONFLICT, "not-rebuilt", "The read model cannot be rebuilt now", None)
+            }
+            Self::NothingToSkip => {
+                (S::CONFLICT, "nothing-to-skip", "No such event blocks the subscription", None)
             }
             Self::OriginNotAllowed => {
                 (S::FORBIDDEN, "origin-not-allowed", "The origin is not allowed", None)

@@ -176,7 +176,7 @@ async fn obey(session: &Session, asked: &Asked, args: &EventArgs) -> Result<Exit
 }
 
 /// Asks whoever sits there.
-async fn is_sure(question: &str) -> Result<bool> {
+pub(super) async fn is_sure(question: &str) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
         let message = "nobody can be asked here: give --yes; nothing was removed";
         return Err(Failure::new(Exit::Usage, message).into());
