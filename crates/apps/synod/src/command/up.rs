@@ -59,6 +59,11 @@ pub(crate) struct UpArgs {
     #[arg(long)]
     build: bool,
 
+    /// Take the app over from another node, although its `data` directories stay there, or from
+    /// another manifest with the same app name
+    #[arg(long)]
+    force: bool,
+
     /// Rebuild and replace the affected services whenever a file is saved; the old instance serves
     /// meanwhile
     #[arg(long, conflicts_with_all = ["detach", "plan"])]
@@ -101,7 +106,7 @@ pub(crate) async fn run(session: &Session, args: &UpArgs) -> Result<Exit> {
         super::daemon::restart(session).await?;
     }
     if args.plan {
-        return plan::run(session, app).await;
+        return plan::run(session, app, args.force).await;
     }
     let when = if args.build { When::Always } else { When::Changed };
     let mut interrupts = Interrupts::new()?;
@@ -112,7 +117,9 @@ pub(crate) async fn run(session: &Session, args: &UpArgs) -> Result<Exit> {
     let mut begun = Timestamp::now();
     // What is saved while it builds is not applied yet.
     let before = saves::Before::new(session, args, &app);
-    let started = start_or_change(session, app.clone(), turn, when, None, &mut interrupts).await?;
+    let started =
+        start_or_change(session, app.clone(), turn, when, None, args.force, &mut interrupts)
+            .await?;
     let Started { client, sources, .. } = started;
     super::console::mention(&client, &name, &session.terminal).await;
     let Some(mut follow) = open(session, &client, &name).await? else {
@@ -184,7 +191,7 @@ pub(crate) async fn start(
     orphan_after: Option<Duration>,
     interrupts: &mut Interrupts,
 ) -> Result<Client> {
-    Ok(start_or_change(session, app, turn, when, orphan_after, interrupts).await?.client)
+    Ok(start_or_change(session, app, turn, when, orphan_after, false, interrupts).await?.client)
 }
 
 async fn start_or_change(
@@ -193,13 +200,14 @@ async fn start_or_change(
     turn: Turn,
     when: When,
     orphan_after: Option<Duration>,
+    force: bool,
     interrupts: &mut Interrupts,
 ) -> Result<Started> {
     let seen = app.clone();
     let orphan_after_ms =
         orphan_after.map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
     let (builds, sources) = Default::default();
-    let wanted = Apply { app, builds, sources, orphan_after_ms, force: false, on_save: false };
+    let wanted = Apply { app, builds, sources, orphan_after_ms, force, on_save: false };
     apply(session, wanted, &seen, turn, when, interrupts).await
 }
 

@@ -22,7 +22,9 @@ pub(super) async fn ask(
     call: &mut Call,
 ) -> Result<Plan> {
     match send(session, client, path, call).await {
-        Err(error) if exit_of(&error) == Exit::Conflict => {
+        Err(error)
+            if exit_of(&error) == Exit::Conflict && error.to_string().contains("[SYN-0002]") =>
+        {
             let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
             let known = apps.iter().find(|known| known.app == call.apply.app.name);
             match known {

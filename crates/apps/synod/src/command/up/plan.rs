@@ -22,7 +22,7 @@ use crate::store_choice::StoreChoice;
 use crate::surroundings::{self, Call};
 use crate::{builds, launch, lost_data, sources};
 
-pub(super) async fn run(session: &Session, app: App) -> Result<Exit> {
+pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit> {
     let Session { data_dir, terminal } = session;
     let stale = builds::stale(&app, data_dir);
     let surroundings = Some(surroundings::gather(&app, terminal)?);
@@ -33,7 +33,7 @@ pub(super) async fn run(session: &Session, app: App) -> Result<Exit> {
         let mut builds = builds::digests(&app)?;
         builds.retain(|name, _| stale.iter().all(|(service, _)| service != name));
         let sources = sources::find(&app, data_dir).sources;
-        let (force, on_save) = (false, false);
+        let on_save = false;
         let apply = Apply { app, builds, sources, orphan_after_ms: None, force, on_save };
         plan(session, Call { apply, surroundings }).await?
     } else {
