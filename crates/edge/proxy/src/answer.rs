@@ -8,7 +8,9 @@ use synod_routing::{Cause, grpc_message, grpc_status};
 
 use crate::body::Content;
 
-const X_SYNOD_CAUSE: HeaderName = HeaderName::from_static("x-synod-cause");
+/// Marks a response that the gateway generated. Clients rely on it to know that a request was not sent.
+pub(crate) const CAUSE_HEADER: &str = "x-synod-cause";
+const X_SYNOD_CAUSE: HeaderName = HeaderName::from_static(CAUSE_HEADER);
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 

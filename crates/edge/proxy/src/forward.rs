@@ -200,6 +200,7 @@ async fn handle(
         Err(held)
     });
     let (response, lease) = answered.map_err(|cause| {
+        let cause = reported_cause(cause, outbound.interrupted.take());
         // The endpoint's failure may only be the echo of the client's.
         let refusal = downstream.link.as_ref().and_then(|link| link.body_refusal(number));
         refusal.map_or(cause, Cause::Refused)
@@ -229,6 +230,14 @@ async fn handle(
         body = body.with_grpc_trailers();
     }
     Ok(Response::from_parts(parts, Content::Upstream(body)))
+}
+
+/// A request must not be reported as unsent if an earlier, `interrupted` attempt may have reached an instance.
+fn reported_cause(last: Cause, interrupted: Option<Box<Cause>>) -> Cause {
+    match (&last, interrupted) {
+        (Cause::Timeout { .. } | Cause::UpstreamFailed { .. }, _) | (_, None) => last,
+        (_, Some(earlier)) => *earlier,
+    }
 }
 
 fn is_unsized(body: &impl Body) -> bool {
@@ -313,6 +322,8 @@ struct Outbound<'a> {
     /// What went out of the body, for an endpoint that may say that it did nothing with it.
     kept: Option<Kept>,
     want: Want,
+    /// The failure of an attempt that was retried although an instance may have received it.
+    interrupted: Option<Box<Cause>>,
 }
 
 impl<'a> Outbound<'a> {
@@ -335,7 +346,18 @@ impl<'a> Outbound<'a> {
         let is_repeatable = asked.progress.is_empty() && !is_upgrade && parts.method.is_safe();
         let want = if is_repeatable { Want::Any } else { Want::Sound };
         let Parts { method, uri, .. } = parts;
-        Self { method, uri, headers, host, asked, is_upgrade, is_repeatable, kept: None, want }
+        Self {
+            method,
+            uri,
+            headers,
+            host,
+            asked,
+            is_upgrade,
+            is_repeatable,
+            kept: None,
+            want,
+            interrupted: None,
+        }
     }
 
     /// Sends the request to an endpoint of the cluster and waits for the head of its answer.
@@ -435,7 +457,9 @@ impl<'a> Outbound<'a> {
             // None of it was sent.
             Some(request) => self.take_back(request),
             None if is_unprocessed(error.error()) && self.rewind() => {}
-            None if is_repeatable && is_connection_end(error.error()) => {}
+            None if is_repeatable && is_connection_end(error.error()) => {
+                self.interrupted = Some(Box::new(cause.clone()));
+            }
             None => {
                 if is_connection_end(error.error()) {
                     to.tell_failure();

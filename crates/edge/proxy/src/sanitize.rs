@@ -12,6 +12,8 @@ use synod_routing::{
     header_rule, is_usual_name, nomination,
 };
 
+use crate::answer::CAUSE_HEADER;
+
 pub(crate) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -145,13 +147,15 @@ pub(crate) fn strip_response(parts: &mut response::Parts) -> Result<(), FramingF
     Ok(())
 }
 
-/// Removes the headers of an answer that speak of the service's connection.
+/// Removes the headers of an answer that speak of the service's connection, and the cause of a gateway error
+/// that the service relays from a request of its own.
 pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     while strip_nominated(headers).is_err() {
         headers.remove(header::CONNECTION);
     }
-    strip(headers, |_, rule| {
+    strip(headers, |name, rule| {
         matches!(rule, HeaderRule::Connection | HeaderRule::HopByHop | HeaderRule::Te)
+            || name == CAUSE_HEADER
     });
 }
 

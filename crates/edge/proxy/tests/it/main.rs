@@ -2,6 +2,7 @@
 
 mod agreement;
 mod bad_requests;
+mod causes;
 mod failures;
 mod forwarding;
 mod fronts;

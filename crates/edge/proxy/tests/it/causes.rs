@@ -1,0 +1,47 @@
+//! The gateway reports a request as unsent only if no instance received it.
+
+use synod_proxy::Options;
+use synod_routing::Protocol;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpListener;
+
+use crate::world::{OK, World, any_port, config, read_to_end, read_until, serve, soon};
+
+const LAST_GET: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+
+#[tokio::test]
+async fn a_cause_that_an_instance_relays_is_removed() {
+    let relay = serve(|_| async {
+        let response = http::Response::builder().status(503).header("retry-after", "7");
+        response.header("x-synod-cause", "no_endpoints").body("relayed".into()).unwrap()
+    })
+    .await;
+    for protocol in [Protocol::Http1, Protocol::Http2] {
+        let world = World::with(config(&[relay], protocol, None), Options::default());
+        let response = world.raw(LAST_GET).await;
+        assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+        assert!(response.contains("retry-after: 7") && response.contains("relayed"), "{response}");
+        assert!(!response.contains("x-synod-cause"), "{response}");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_retry_reports_the_attempt_that_reached_an_instance() {
+    let listener = TcpListener::bind(any_port()).await.unwrap();
+    let routes = config(&[listener.local_addr().unwrap()], Protocol::Http1, None);
+    let world = World::with(routes, Options { held_max: 0, ..Options::default() });
+    let mut client = world.connect().await;
+    client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+    let (mut instance, _) = soon(listener.accept()).await.unwrap();
+    read_until(&mut instance, "\r\n\r\n").await;
+    instance.write_all(OK).await.unwrap();
+    read_until(&mut client, "ok").await;
+
+    // The instance receives the second request on the pooled connection, and crashes.
+    client.write_all(LAST_GET).await.unwrap();
+    read_until(&mut instance, "\r\n\r\n").await;
+    drop((listener, instance));
+    let response = read_to_end(&mut client).await;
+    assert_eq!(world.proxy.counts()["main"].retries, 1);
+    assert!(response.contains("x-synod-cause: upstream_failed"), "{response}");
+}
