@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// How long an instance that goes on failing is not told of again.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// An instance that took no connection, or ended one before it answered.
+/// An instance that refused a connection, closed one before it responded, or returned a 5xx status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailedConnection<'a> {
     /// How people know its service: `<app>/<service>`.

@@ -449,7 +449,13 @@ impl<'a> Outbound<'a> {
         let may_be_unprocessed = to.bucket.protocol() == Protocol::Http2;
         let request = self.request(to, is_repeatable || may_be_unprocessed)?;
         let mut error = match lease.send(request).await {
-            Ok(response) => return Ok(response),
+            Ok(response) => {
+                if response.status().is_server_error() {
+                    // Triggers its health checks, which run only rarely while they pass.
+                    to.tell_failure();
+                }
+                return Ok(response);
+            }
             Err(error) => error,
         };
         let cause = failure(to, error.error());

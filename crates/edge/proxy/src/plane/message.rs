@@ -51,7 +51,7 @@ pub(super) enum ToDaemon {
     Closed {
         name: String,
     },
-    /// An instance took no connection.
+    /// An instance took no connection, or failed a request.
     Failed {
         service: String,
         instance: String,

@@ -11,7 +11,7 @@ use synod_routing::{ClusterIndex, Config, Listener, Protocol};
 use tokio::net::TcpListener;
 
 use crate::world::{
-    StillClock, World, any_port, cluster, config, read_to_end, read_until, scripted,
+    StillClock, World, any_port, cluster, config, read_to_end, read_until, scripted, serve,
 };
 
 type Told = Arc<Mutex<Vec<(String, SocketAddr)>>>;
@@ -65,4 +65,18 @@ async fn one_that_refuses_plain_connections_is_told_of() {
     let (world, told) = world(Config::new(1, listeners, vec![cluster]).unwrap());
     read_to_end(&mut world.connect().await).await;
     assert_eq!(*told.lock(), [("shop/db stock-0".to_owned(), endpoint)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn server_errors_are_reported_once_and_other_statuses_never() {
+    let _clock = StillClock::new();
+    let endpoint = serve(|request| async move {
+        http::Response::builder().status(&request.uri().path()[1..]).body("".into()).unwrap()
+    })
+    .await;
+    let (world, reports) = world(config(&[endpoint], Protocol::Http1, None));
+    for (status, expected) in [(200, 0), (404, 0), (503, 1), (500, 1)] {
+        assert_eq!(world.get("a", &format!("/{status}")).await.0, status);
+        assert_eq!(reports.lock().len(), expected, "after {status}");
+    }
 }
