@@ -14,6 +14,11 @@ pub struct Node {
     pub attributes: BTreeMap<String, String>,
 }
 
+impl Node {
+    /// The attribute that identifies a node's network namespace. Nodes with equal values share loopback addresses.
+    pub const NETWORK: &str = "network";
+}
+
 /// A node and what was put on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeLoad {

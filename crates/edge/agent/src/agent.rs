@@ -408,14 +408,21 @@ impl Drop for SendOnDrop {
     }
 }
 
+/// Identifies this process's network namespace among those of all machines. Linux only.
+fn network_id() -> Option<String> {
+    let namespace = std::fs::read_link("/proc/self/ns/net").ok()?;
+    Some(format!("{}/{}", synod_sys::process::boot()?, namespace.display()))
+}
+
 /// Keeps the node's record under its lease, also when that is replaced.
 async fn announce(name: String, lease: Arc<NodeLease>, writer: StatusWriter) {
     let containment = synod_sys::cgroup::containment().to_string();
-    let attributes = BTreeMap::from([
+    let mut attributes = BTreeMap::from([
         ("arch".to_owned(), std::env::consts::ARCH.to_owned()),
         ("containment".to_owned(), containment),
         ("os".to_owned(), std::env::consts::OS.to_owned()),
     ]);
+    attributes.extend(network_id().map(|id| (Node::NETWORK.to_owned(), id)));
     let node = Node { name, eligible: true, capacity: CAPACITY, attributes };
     let mut current = lease.subscribe();
     loop {

@@ -203,8 +203,17 @@ fn cluster(mirror: &Mirror, app: &App, service: &Service, port: &Port) -> Cluste
     let mut endpoints = Vec::new();
     let mut leaving = Vec::new();
     let mut serving = BTreeSet::new();
+    let mut unreachable = Vec::new();
     for registration in mirror.registrations(&app.name, &service.name) {
         let Some(address) = address(registration, service, port) else { continue };
+        if !mirror.can_reach(registration) {
+            let Registration { instance, node, .. } = registration;
+            serving.insert(instance.as_str());
+            unreachable.push(format!(
+                "{instance} runs on node {node}, which this gateway cannot reach (use that node's gateway)"
+            ));
+            continue;
+        }
         match registration.health {
             Health::Draining => leaving.push(address),
             Health::Failing => {}
@@ -214,8 +223,9 @@ fn cluster(mirror: &Mirror, app: &App, service: &Service, port: &Port) -> Cluste
             }
         }
     }
-    let absent = absent(mirror, app, service, &serving);
     let is_replaced = endpoints.is_empty() && is_replaced(mirror, app, service);
+    let mut absent = absent(mirror, app, service, &serving);
+    absent.extend(unreachable);
     let protocol = match port.protocol {
         Spoken::Grpc => Protocol::Http2,
         Spoken::Http => Protocol::Http1,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use synod_jobs::AppRecord;
 use synod_jobs::keys::{self, Key};
 use synod_layer::{News, Record};
-use synod_placement::{Instance, InstanceStatus, Job};
+use synod_placement::{Instance, InstanceStatus, Job, Node};
 use synod_registry::{AddressKey, Registration, RegistrationKey};
 use synod_store::{Error, EventKind, KeyValue, Revision, Store};
 
@@ -15,7 +15,10 @@ use super::address_book::AddressBook;
 
 /// A copy of the objects, at one revision. Pairs are app and name.
 pub(super) struct Mirror {
+    /// The name of the gateway's own node.
+    node: String,
     revision: Revision,
+    nodes: BTreeMap<String, Node>,
     apps: BTreeMap<String, AppRecord>,
     jobs: BTreeMap<(String, String), Job>,
     instances: BTreeMap<(String, String), Instance>,
@@ -30,7 +33,9 @@ impl Mirror {
     /// A copy of nothing, for the gateway of a node.
     pub(super) fn new(store: &Arc<dyn Store>, node: &str) -> Self {
         Self {
+            node: node.to_owned(),
             revision: Revision::ZERO,
+            nodes: BTreeMap::new(),
             apps: BTreeMap::new(),
             jobs: BTreeMap::new(),
             instances: BTreeMap::new(),
@@ -57,7 +62,9 @@ impl Mirror {
     fn clear(&mut self) {
         // All of them: one that is added does not compile until it has its place here.
         let Self {
+            node: _,
             revision: _,
+            nodes,
             apps,
             jobs,
             instances,
@@ -66,6 +73,7 @@ impl Mirror {
             addresses,
             unreadable,
         } = self;
+        nodes.clear();
         apps.clear();
         jobs.clear();
         instances.clear();
@@ -110,6 +118,15 @@ impl Mirror {
         from_first
             .take_while(move |(key, _)| key.app == app && key.service == service)
             .map(|(_, registration)| registration)
+    }
+
+    /// Whether the instance's address leads to it from this node. The loopback address of another machine would lead
+    /// to whatever listens on that port here.
+    pub(super) fn can_reach(&self, instance: &Registration) -> bool {
+        let network = |node: &str| self.nodes.get(node)?.attributes.get(Node::NETWORK);
+        instance.node == self.node
+            || !instance.address.is_loopback()
+            || network(&self.node).is_some_and(|own| network(&instance.node) == Some(own))
     }
 
     /// Deletes the addresses that nobody asks for any more: those of apps that are gone, also on other nodes, and
@@ -169,7 +186,10 @@ impl Mirror {
                 Some(Key::Status { app, id }) => {
                     set(&mut self.statuses, pair(app, id), is_put.then(|| decode(kv)))
                 }
-                Some(Key::Node { .. }) | None => return false,
+                Some(Key::Node { node }) => {
+                    set(&mut self.nodes, node.to_owned(), is_put.then(|| decode(kv)))
+                }
+                None => return false,
             }
         };
         match read {

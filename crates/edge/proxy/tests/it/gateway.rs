@@ -94,7 +94,7 @@ fn registration(service: &str, address: SocketAddr, health: Health) -> Op {
         app: "shop".into(),
         service: service.into(),
         instance: format!("{service}-0-1"),
-        node: "local".into(),
+        node: NODE.into(),
         version: "v1".into(),
         address: address.ip(),
         ports: BTreeMap::from([("http".to_owned(), port)]),
@@ -644,4 +644,25 @@ async fn a_gateway_overtaken_by_compaction_forgets_what_is_gone() {
     world.store.compact(SYNOD, newest).await.unwrap();
     world.applied(newest).await;
     assert_eq!(world.get("stock.shop.localhost", "/").await.0, 503);
+}
+
+#[tokio::test]
+async fn loopback_endpoints_of_another_node_are_used_only_in_the_same_network() {
+    let world = World::of_node("n2", Arc::new(MemoryStore::default()), Duration::ZERO).await;
+    world.put("apps/shop", &shop(&[])).await;
+    world.register("web", says("web").await, Health::Passing).await;
+    for (own, other, expected) in [
+        (json!({}), json!({}), (503, "web-0-1 runs on node n1")),
+        (json!({"network": "a"}), json!({}), (503, "web-0-1 runs on node n1")),
+        (json!({"network": "a"}), json!({"network": "a"}), (200, "web")),
+        (json!({"network": "a"}), json!({"network": "b"}), (503, "web-0-1 runs on node n1")),
+    ] {
+        for (name, attributes) in [("n2", own), (NODE, other)] {
+            let node =
+                json!({"name": name, "eligible": true, "capacity": 1, "attributes": attributes});
+            world.put(&keys::node(name), &node).await;
+        }
+        let (status, body) = world.get("web.shop.localhost", "/").await;
+        assert!(status == expected.0 && body.contains(expected.1), "{status} {body}");
+    }
 }
