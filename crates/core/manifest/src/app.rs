@@ -67,6 +67,9 @@ pub struct Service {
     pub user: Option<String>,
     /// The absolute paths of files and directories that an instance depends on, beside what `run` names.
     pub watch: Vec<PathBuf>,
+    /// Whether a service's standard input is at end of file instead of open. Always false for a task, whose input
+    /// is never open.
+    pub close_stdin: bool,
     /// When an instance is up to its work.
     pub health: Health,
     /// What follows an exit.

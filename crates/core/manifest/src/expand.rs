@@ -65,6 +65,9 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
     if let Some(user) = &service.user {
         writeln!(out, "user = {}", plain(user))?;
     }
+    if service.close_stdin {
+        writeln!(out, "stdin = \"closed\"")?;
+    }
     if let Some(build) = &service.build {
         let command = plain(&build.command);
         let timeout = format_duration(build.timeout);

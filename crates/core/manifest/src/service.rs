@@ -33,6 +33,7 @@ pub(crate) const SERVICE_KEYS: Keys = Keys {
         "ports",
         "restart",
         "run",
+        "stdin",
         "stop",
         "update",
         "user",
@@ -110,6 +111,8 @@ pub(crate) fn read_service<'a>(
     let env_files = paths("env_file", base);
     let watch = paths("watch", dir.as_deref().unwrap_or(base));
     let user = section.get("user").map(|node| read_user(reader, node));
+    let close_stdin =
+        section.get("stdin").map_or(Some(false), |node| read_stdin(reader, node, kind));
     let health = match section.get("health") {
         Some(node) => read_health(reader, node, scope.service),
         None => Some(defaults::health(scope.service)),
@@ -138,6 +141,7 @@ pub(crate) fn read_service<'a>(
         env_files: env_files?,
         user: user.map_or(Some(None), |user| user.map(Some))?,
         watch: watch?,
+        close_stdin: close_stdin?,
         health: health?,
         restart: restart?,
         stop: stop?,
@@ -236,6 +240,20 @@ fn read_user(reader: &Reader<'_>, node: &Node) -> Option<String> {
         return None;
     }
     Some(user)
+}
+
+/// Returns the value of [`Service::close_stdin`].
+fn read_stdin(reader: &Reader<'_>, node: &Node, kind: Kind) -> Option<bool> {
+    let (message, help) = match (reader.string(node)?.as_str(), kind) {
+        ("closed", _) => return Some(kind == Kind::Service),
+        ("open", Kind::Service) => return Some(false),
+        ("open", Kind::Task) => {
+            ("the standard input of a task is always closed".to_owned(), "remove stdin")
+        }
+        (other, _) => (format!("unknown value {other:?}"), "write \"open\" or \"closed\""),
+    };
+    reader.report_help(node, message, help);
+    None
 }
 
 fn read_instances(scope: Scope<'_>, node: &Node) -> Option<u32> {

@@ -94,6 +94,7 @@ async fn declare_app(store: &MemoryStore) {
         },
         stop: Stop { signal: "KILL".into(), grace: Duration::from_secs(10) },
         update_order: None,
+        close_stdin: false,
         env_files: Vec::new(),
         user: None,
         watch: Vec::new(),

@@ -283,6 +283,7 @@ mod tests {
             },
             stop: Stop { signal: "TERM".into(), grace: Duration::ZERO },
             update_order: None,
+            close_stdin: false,
             env_files: Vec::new(),
             user: None,
             watch: Vec::new(),

@@ -37,6 +37,8 @@ const DOUBT_PAUSE: Duration = Duration::from_millis(100);
 /// A service that has no probe counts as ready once it has run for so long: most of what cannot
 /// start ends sooner, and must not be taken for ready in between.
 const UNPROBED_MIN: Duration = Duration::from_millis(500);
+/// The other common reason why a program never listens.
+const STDIN_HINT: &str = "; if it waits for the end of its standard input, set stdin = \"closed\"";
 
 /// What the probes say of an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -235,7 +237,8 @@ impl Prober {
             return Some(format!("{role}: {text}"));
         }
         let has_time = self.started.elapsed() < LISTENS_MAX;
-        (!has_time).then(|| format!("{role}: {text}; a service finds its port in $PORT"))
+        let stdin = if self.target.close_stdin { "" } else { STDIN_HINT };
+        (!has_time).then(|| format!("{role}: {text}; a service finds its port in $PORT{stdin}"))
     }
 
     async fn ask(&self, probe: &Probe) -> Result<Option<IpAddr>, Trouble> {

@@ -26,8 +26,8 @@ pub use synod_layer::FIRST;
 use synod_layer::Unreadable;
 
 /// The newest format that this build reads: the second one has services that own directories, and
-/// subscriptions, schedules and sagas, and says which of two instances goes first.
-pub const NEWEST: u32 = 2;
+/// subscriptions, schedules and sagas, and says which of two instances goes first. The third has `stdin`.
+pub const NEWEST: u32 = 3;
 
 /// A value that is written down in a form of its own.
 pub trait Record: Sized {

@@ -31,6 +31,7 @@ pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, Cor
         env_files,
         user,
         watch: _,
+        close_stdin,
         health,
         restart: _,
         stop,
@@ -51,6 +52,7 @@ pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, Cor
         data.as_ref().map(|data| ("data", text(data))),
         (!env_files.is_empty()).then(|| ("env_file", text(env_files))),
         user.as_ref().map(|user| ("user", text(user))),
+        close_stdin.then(|| ("stdin", text(close_stdin))),
     ];
     let fields = fields.into_iter().chain(added.into_iter().flatten());
     let fields = fields.map(|(name, text)| Ok((name, text.map_err(corrupt)?)));
@@ -90,6 +92,7 @@ pub(crate) fn changed(old: &Service, new: &Service) -> Vec<String> {
         env_files,
         user,
         watch,
+        close_stdin,
         health,
         restart,
         stop,
@@ -109,6 +112,7 @@ pub(crate) fn changed(old: &Service, new: &Service) -> Vec<String> {
         ("env_file", *env_files != new.env_files),
         ("user", *user != new.user),
         ("watch", *watch != new.watch),
+        ("stdin", *close_stdin != new.close_stdin),
         ("health", *health != new.health),
         ("restart", *restart != new.restart),
         ("stop", *stop != new.stop),

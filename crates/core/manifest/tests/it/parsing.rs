@@ -190,3 +190,20 @@ fn restart_and_stop_are_read() {
     assert_eq!((api.stop.signal.as_str(), api.stop.grace), ("INT", Duration::ZERO));
     assert_eq!(api.build.unwrap().timeout, Duration::from_secs(3600));
 }
+
+#[test]
+fn stdin_of_a_service_can_be_closed() {
+    assert!(service("stdin = 'closed'").close_stdin);
+    for lines in ["", "stdin = 'open'", "kind = 'task'\nstdin = 'closed'"] {
+        assert!(!service(lines).close_stdin, "{lines}");
+    }
+    let manifest = |lines| format!("app = 'a'\n[service.s]\nrun = 'x'\n{lines}");
+    let closed = app(&manifest("stdin = 'closed'"));
+    assert_eq!(app(&synod_manifest::expand(&closed)), closed);
+    for (lines, message) in [
+        ("stdin = 'null'", "unknown value \"null\""),
+        ("kind = 'task'\nstdin = 'open'", "the standard input of a task is always closed"),
+    ] {
+        assert_eq!(read(&manifest(lines)).unwrap_err()[0].message, message);
+    }
+}

@@ -85,6 +85,7 @@ pub(crate) fn job(kind: Kind, instances: u32, port: Option<u16>) -> Job {
         },
         stop: Stop { signal: "TERM".into(), grace: Duration::from_secs(10) },
         update_order: None,
+        close_stdin: false,
         env_files: Vec::new(),
         user: None,
         watch: Vec::new(),

@@ -185,6 +185,7 @@ impl InstanceTask {
             logs: LogReader::new(&self.context.data_dir),
             data_dir: self.context.data_dir.clone(),
             mark: record.remains.mark.clone(),
+            close_stdin: record.service.close_stdin,
         };
         let service = &record.service;
         let (prober, mut verdict) =

@@ -46,6 +46,8 @@ pub(crate) struct Target {
     pub(crate) data_dir: PathBuf,
     /// What marks the instance's processes.
     pub(crate) mark: String,
+    /// Whether the manifest closes its standard input.
+    pub(crate) close_stdin: bool,
 }
 
 impl Target {

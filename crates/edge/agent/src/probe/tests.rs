@@ -31,6 +31,7 @@ async fn server(answers: &'static [&'static str]) -> Target {
         logs: LogReader::new(std::path::Path::new("/nonexistent")),
         data_dir: "/nonexistent".into(),
         mark: String::new(),
+        close_stdin: false,
     }
 }
 
@@ -248,7 +249,8 @@ async fn a_server_that_does_not_listen_yet_is_no_trouble_until_it_takes_long() {
         seen = looking => seen,
     };
     assert_eq!((early.ready, early.reason), (false, None));
-    assert!(late.reason.unwrap().contains("$PORT"));
+    let reason = late.reason.unwrap();
+    assert!(reason.contains("$PORT") && reason.contains("stdin = \"closed\""), "{reason}");
 }
 
 #[tokio::test]

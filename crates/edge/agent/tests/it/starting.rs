@@ -263,3 +263,13 @@ async fn a_task_that_is_stopped_for_its_next_version_finishes_what_it_has_begun(
     assert_eq!(world.until_exited("web-0-1").await.exit.unwrap().cause, ExitCause::Code(0));
     world.end().await;
 }
+
+#[tokio::test]
+async fn a_service_with_closed_stdin_reads_end_of_file() {
+    let world = World::new().await;
+    let mut service = world.script("cat; echo end of input; exec sleep 1000");
+    service.close_stdin = true;
+    world.assign("web-0-1", &service).await;
+    world.until_printed("end of input").await;
+    world.end().await;
+}

@@ -120,6 +120,7 @@ impl World {
             },
             stop: Stop { signal: "TERM".into(), grace: Duration::from_secs(20) },
             update_order: None,
+            close_stdin: false,
             env_files: Vec::new(),
             user: None,
             watch: Vec::new(),

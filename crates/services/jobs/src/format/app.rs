@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 use synod_manifest::{App, Retention, Route, RouteTarget, Saga, Schedule, Service, Subscription};
 
-use super::{FIRST, NEWEST, Record, Stored, fields, service, words};
+use super::{FIRST, Record, Stored, fields, service, words};
 use crate::{AppRecord, AppState, Apply, Sources};
 
 impl Stored for AppRecord {
@@ -20,10 +20,8 @@ impl Stored for AppRecord {
 fn format(app: &App) -> u32 {
     let keeps_all = app.retention == Retention::default();
     let has_events = !app.subscriptions.is_empty() || !app.schedules.is_empty() || !keeps_all;
-    if has_events || !app.sagas.is_empty() {
-        return NEWEST;
-    }
-    app.services.values().map(service::format).max().unwrap_or(FIRST)
+    let least = if has_events || !app.sagas.is_empty() { 2 } else { FIRST };
+    app.services.values().map(service::format).fold(least, u32::max)
 }
 
 /// The body of `POST /v1/apply`. It names its format only past the first: a daemon of the first

@@ -30,6 +30,8 @@ fields!(Service {
     user: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     watch: Vec<PathBuf>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    close_stdin: bool,
     health: Health,
     restart: Restart,
     stop: Stop,
@@ -40,6 +42,9 @@ fields!(Service {
 /// The oldest format that can say all of a service. Who does not know what the second one added would
 /// run two instances at once on the same files, or one with other rights, variables or probes.
 pub(super) fn format(service: &Service) -> u32 {
+    if service.close_stdin {
+        return 3;
+    }
     let Health { ready, live, start } = &service.health;
     let mut probes = [ready, live, start].into_iter().flatten();
     let mut texts = service.run.iter().chain(service.env.values());

@@ -123,6 +123,7 @@ pub(crate) fn service(name: &str) -> Service {
         restart: Restart { backoff_min, backoff_max, reset, ok_exit: vec![0], tries: None },
         stop: Stop { signal: "TERM".into(), grace: Duration::from_secs(10) },
         update_order: None,
+        close_stdin: false,
         env_files: Vec::new(),
         user: None,
         watch: Vec::new(),

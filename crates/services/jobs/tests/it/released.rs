@@ -169,3 +169,18 @@ async fn what_the_first_release_would_run_wrong_it_cannot_read() {
     cluster.jobs.apply(&app("shop", [database])).await.unwrap();
     assert!(cluster.dump("jobs/shop/db").await[0].1.starts_with(r#"{"app":"shop","#));
 }
+
+/// Release 0.2.0 would ignore the field, so it must refuse the app.
+#[tokio::test(start_paused = true)]
+async fn closing_stdin_replaces_instances_and_needs_the_third_format() {
+    let cluster = Cluster::new();
+    let mut web = service("web");
+    cluster.jobs.apply(&app("shop", [web.clone()])).await.unwrap();
+    web.close_stdin = true;
+    let wanted = app("shop", [web]);
+    let plan = cluster.jobs.apply(&wanted).await.unwrap();
+    let update = synod_jobs::Change::Update { fields: vec!["stdin".into()], restarts: true };
+    assert_eq!(plan.service("web").unwrap().change, update);
+    assert!(cluster.jobs.plan(&wanted).await.unwrap().is_empty());
+    assert_eq!(serde_json::to_value(&wanted).unwrap()["format"], 3);
+}

@@ -117,7 +117,7 @@ impl InstanceTask {
             orphan_after_ms: assignment.app.orphan_after_ms,
             credentials: run_as.and_then(RunAs::credentials).cloned().map(Into::into),
             // Some programs end with their input: watchers, and servers with a prompt.
-            open_input: service.kind == Kind::Service,
+            open_input: service.kind == Kind::Service && !service.close_stdin,
             is_service: service.kind == Kind::Service,
             open_files: Some(around.open_files.unwrap_or_else(given_open_files)),
             umask: around.umask,
