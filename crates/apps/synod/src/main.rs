@@ -31,6 +31,7 @@ mod store_url;
 mod surroundings;
 mod systemd;
 mod terminal;
+mod test_only;
 mod view;
 mod watcher;
 

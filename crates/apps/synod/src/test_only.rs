@@ -1,0 +1,36 @@
+//! Records the apps that a data directory has run only in tests.
+//!
+//! An app's events and its services' `data` belong together. A test may therefore replace `data`
+//! with a throwaway copy only in a data directory that holds none of the real app's events.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+
+use crate::data_dir::DataDir;
+
+/// Marks the app as test-only, unless it has run here on its real data. Returns whether it is marked.
+pub(crate) fn mark(data_dir: &DataDir, app: &str) -> Result<bool> {
+    let marker = marker(data_dir, app);
+    // Logs outlive `down`, in every release.
+    if !data_dir.path().join("logs").join(app).exists() {
+        fs::create_dir_all(&marker)
+            .with_context(|| format!("cannot create {}", marker.display()))?;
+    }
+    Ok(marker.exists())
+}
+
+/// Records that the app runs here on its real data.
+pub(crate) fn clear(data_dir: &DataDir, app: &str) -> Result<()> {
+    let marker = marker(data_dir, app);
+    match fs::remove_dir(&marker) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("cannot remove {}", marker.display())),
+    }
+}
+
+fn marker(data_dir: &DataDir, app: &str) -> PathBuf {
+    data_dir.path().join("test-only").join(app)
+}
