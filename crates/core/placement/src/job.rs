@@ -33,6 +33,23 @@ pub struct Surroundings {
     pub node: String,
 }
 
+impl Surroundings {
+    /// Never the id of a saved environment, which is hexadecimal.
+    const DAEMON: &str = "daemon";
+
+    /// The environment of whichever daemon runs on `node`.
+    #[must_use]
+    pub fn of_daemon(node: &str) -> Self {
+        Self { id: Self::DAEMON.to_owned(), node: node.to_owned() }
+    }
+
+    /// Whether this came from [`Surroundings::of_daemon`], and so refers to no saved environment.
+    #[must_use]
+    pub fn is_of_daemon(&self) -> bool {
+        self.id == Self::DAEMON
+    }
+}
+
 /// What should become of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobState {

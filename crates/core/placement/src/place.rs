@@ -36,7 +36,7 @@ impl fmt::Display for Reasons {
             return f.write_str("no node is there");
         }
         if self.others == self.nodes {
-            let text = "the node where `synod up` was called is away; `synod up` on another takes the app over";
+            let text = "the node where `synod up` was called is away; `synod up` on another takes the app over, but not its `data`";
             return f.write_str(text);
         }
         write!(f, "0 of {} nodes fit: ", self.nodes)?;

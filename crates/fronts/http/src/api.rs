@@ -180,7 +180,7 @@ impl Api {
 
     /// The apps, for one whose surroundings came along.
     pub(crate) fn jobs_for(&self, caller: Option<CallerEnvironment>) -> Result<Jobs, Problem> {
-        let Some(environment) = caller else { return Ok(self.jobs().clone()) };
+        let Some(environment) = caller else { return Ok(self.jobs().on_node(&self.health().node)) };
         let call = self.surroundings().call(&self.health().node, environment);
         let call = call.map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
         Ok(self.jobs().called_by(Arc::new(call)))

@@ -34,7 +34,8 @@ pub(crate) struct ApplyBody {
     /// What the instances inherit; the daemon's own environment where it is missing.
     #[serde(default)]
     surroundings: Option<CallerEnvironment>,
-    /// Whether the manifest takes the place of another one that has the app's name.
+    /// Whether the manifest takes the place of another one that has the app's name, and whether the app may
+    /// move away from the node that has its data.
     #[serde(default)]
     force: bool,
     /// Whether what was stopped or taken down stays so.

@@ -23,6 +23,7 @@ pub(crate) struct Problem {
 pub(crate) enum Kind {
     AppNameTaken,
     AppNotFound,
+    AppOnOtherNode,
     AppRuns,
     BadQuery,
     BeingRemoved,
@@ -91,6 +92,9 @@ impl Kind {
                 (S::CONFLICT, "app-name-taken", "The app's name is taken", Some("SYN-0002"))
             }
             Self::AppNotFound => (S::NOT_FOUND, "app-not-found", "There is no such app", None),
+            Self::AppOnOtherNode => {
+                (S::CONFLICT, "app-on-other-node", "The app's data is on another node", None)
+            }
             Self::AppRuns => (S::CONFLICT, "app-runs", "The app runs", None),
             Self::BadQuery => (S::BAD_REQUEST, "bad-query", "The query is not understood", None),
             Self::BeingRemoved => {

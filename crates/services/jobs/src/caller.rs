@@ -37,22 +37,23 @@ pub trait Caller: Send + Sync {
 /// instances, if anything does.
 ///
 /// Only what replaces instances anyway, or what the manifest names, changes the surroundings: a new
-/// terminal is no reason for a restart.
-pub(crate) fn surround(job: &mut Job, old: &Job, caller: Option<&dyn Caller>) -> Vec<String> {
+/// terminal is no reason for a restart. `job` arrives with the surroundings of this apply, and `moves` says whether
+/// they are on another node than `old`.
+pub(crate) fn surround(
+    job: &mut Job,
+    old: &Job,
+    caller: Option<&dyn Caller>,
+    moves: bool,
+) -> Vec<String> {
     let made = |job: &Job| (job.version.clone(), job.restart_nonce);
     let is_new = made(old) != made(job);
     let is_replaced = old.state != JobState::Run || is_new;
     let known = old.surroundings.as_ref();
-    let Some(caller) = caller else {
-        job.surroundings = known.filter(|_| !is_replaced).cloned();
-        return Vec::new();
-    };
-    let own = caller.surroundings();
-    let known = known.filter(|known| known.node != own.node || caller.has(known));
-    let reasons = if known.is_some_and(|known| known.node != own.node) {
+    let known = known.filter(|known| !moves && caller.is_none_or(|caller| caller.has(known)));
+    let reasons = if moves {
         vec!["the node".to_owned()]
     } else {
-        let variables = caller.changed(&job.spec, known).into_iter();
+        let variables = caller.into_iter().flat_map(|caller| caller.changed(&job.spec, known));
         variables.map(|name| format!("variable {name}")).collect()
     };
     // Also where it was to end: what others need runs until they are gone, and would stay.
@@ -61,7 +62,7 @@ pub(crate) fn surround(job: &mut Job, old: &Job, caller: Option<&dyn Caller>) ->
     }
     // What was applied without any, as by an earlier release, gets these for its next instances.
     let stays = known.filter(|_| !is_replaced && reasons.is_empty());
-    job.surroundings = Some(stays.unwrap_or(own).clone());
+    job.surroundings = stays.cloned().or(job.surroundings.take());
     reasons
 }
 

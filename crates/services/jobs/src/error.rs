@@ -66,6 +66,13 @@ pub enum ApplyError {
     /// A value in the store cannot be read.
     #[error(transparent)]
     Corrupt(#[from] Corrupt),
+    /// The app would move away from the node that has its data.
+    #[error(
+        "cannot move app `{app}` to this node: service `{service}` has its `data` on node {node}, where it may \
+         still be running, and would start here with an empty or outdated directory; nothing was changed. Run \
+         `synod up` on that node, or stop the service there, copy its data and run `synod up --force`"
+    )]
+    DataOnOtherNode { app: String, service: String, node: String },
     /// Another manifest has the app's name.
     #[error(
         "app `{app}` is already there from {}, so it cannot be applied from {}; \

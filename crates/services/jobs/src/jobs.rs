@@ -39,29 +39,38 @@ const ATTEMPTS: usize = 16;
 pub struct Jobs {
     store: Arc<dyn Store>,
     caller: Option<Arc<dyn Caller>>,
+    /// The node on which apps are applied, if there is no caller to name it.
+    node: Option<Arc<str>>,
 }
 
 impl Jobs {
     /// Works on `store`.
     #[must_use]
     pub fn new(store: Arc<dyn Store>) -> Self {
-        Self { store, caller: None }
+        Self { store, caller: None, node: None }
     }
 
     /// The same for somebody whose surroundings instances shall find, too. Without, they find those of
     /// the daemon that starts them.
     #[must_use]
     pub fn called_by(&self, caller: Arc<dyn Caller>) -> Self {
-        Self { store: self.store.clone(), caller: Some(caller) }
+        Self { store: self.store.clone(), caller: Some(caller), node: None }
+    }
+
+    /// The same for a request without surroundings that `node` received. A new app runs on that node, with its
+    /// daemon's environment; an existing app stays on its node.
+    #[must_use]
+    pub fn on_node(&self, node: &str) -> Self {
+        Self { store: self.store.clone(), caller: None, node: Some(node.into()) }
     }
 
     /// What [`Jobs::apply`] would change now.
     ///
     /// # Errors
-    /// When the app's name belongs to another manifest, or the store fails.
+    /// When the app's name belongs to another manifest, its data is on another node, or the store fails.
     pub async fn plan(&self, apply: &Apply) -> Result<Plan, ApplyError> {
         let found = self.read_for(apply).await?;
-        Ok(Desire::new(apply, &found, self.caller.as_deref())?.plan)
+        Ok(Desire::new(apply, &found, self.caller.as_deref(), self.node.as_deref())?.plan)
     }
 
     /// Makes the manifest the app's truth. Services that did not change are not touched.
@@ -71,11 +80,11 @@ impl Jobs {
     /// Cancel safety: when dropped, it may or may not have happened.
     ///
     /// # Errors
-    /// When the app's name belongs to another manifest, or the store fails.
+    /// When the app's name belongs to another manifest, its data is on another node, or the store fails.
     pub async fn apply(&self, apply: &Apply) -> Result<Plan, ApplyError> {
         for _ in 0..ATTEMPTS {
             let found = self.read_for(apply).await?;
-            let desire = Desire::new(apply, &found, self.caller.as_deref())?;
+            let desire = Desire::new(apply, &found, self.caller.as_deref(), self.node.as_deref())?;
             self.keep_surroundings(&desire).await?;
             let mut change = Change::of(&apply.app.name, &found);
             if let Some(record) = &desire.record {

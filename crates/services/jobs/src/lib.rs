@@ -18,6 +18,7 @@ mod caller;
 mod control;
 mod error;
 pub mod format;
+mod home;
 mod jobs;
 mod kept_directories;
 pub mod keys;

@@ -45,7 +45,8 @@ pub struct Apply {
     pub sources: BTreeMap<String, Sources>,
     /// How long instances outlive a daemon that is gone, in milliseconds; `None` for ever.
     pub orphan_after_ms: Option<u64>,
-    /// Whether this manifest takes the place of another one that has the app's name.
+    /// Whether this manifest takes the place of another one that has the app's name, and whether the app may
+    /// move away from the node that has its data.
     pub force: bool,
     /// Whether a saved file is the reason, and not a person who wants the app to run: then what was stopped
     /// stays stopped, and an app that was taken down stays down.

@@ -22,7 +22,7 @@ impl Residents {
     /// Follows the apps of `node`. Reads nothing until it is asked.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, node: &str) -> Self {
-        let ranges = [KeyRange::prefix(keys::APPS), KeyRange::prefix(keys::JOBS)];
+        let ranges = [keys::APPS, keys::INSTANCES, keys::JOBS].map(KeyRange::prefix);
         let follow = Follow::new(store, SYNOD, ranges);
         let (mirror, known) = Default::default();
         Self { node: node.to_owned(), mirror, follow, known }
@@ -50,16 +50,10 @@ impl Residents {
                 return Some((name.clone(), self.known.get(name)?.clone()));
             }
             let record = state.record.as_ref().map(|record| &record.value)?;
-            let is_here = record.state == AppState::Run && lives_on(state, &self.node);
+            let is_here =
+                record.state == AppState::Run && state.home().is_none_or(|home| home == self.node);
             is_here.then(|| (name.clone(), record.clone()))
         };
         self.mirror.apps.iter().filter_map(read).collect()
     }
-}
-
-/// Instances run where `up` was called. What the first release applied does not say where that was; such a store
-/// has one node.
-fn lives_on(state: &MirroredApp, node: &str) -> bool {
-    let mut surroundings = state.jobs.values().filter_map(|job| job.value.surroundings.as_ref());
-    surroundings.next().is_none_or(|surroundings| surroundings.node == node)
 }

@@ -1,1 +1,33 @@
-//! End-to-end tests.
+//! Two daemons that share one store.
+
+use crate::fleet::Fleet;
+use crate::home::Home;
+
+const APP: &str = r#"
+app = "shop"
+
+[service.db]
+run = "$OBEDIENT"
+ports.http = "auto"
+data = "${daemon.dir}/db"
+"#;
+
+#[test]
+fn an_app_with_data_moves_to_another_daemon_only_with_force() {
+    let fleet = Fleet::new(1);
+    let (first, second) = (Home::new(), Home::new());
+    let (manifest, store) = (first.manifest("shop.toml", APP), fleet.store_url());
+    let manifest = manifest.to_str().expect("text");
+    let up = ["up", manifest, "--detach", "--store", &store];
+    first.run(up).expect_code(0);
+
+    for args in [&up[..], &["up", manifest, "--plan"]] {
+        let refused = second.run(args);
+        refused.expect_code(4);
+        refused.expect_stderr("`synod up --force`");
+    }
+    assert!(!second.data_dir().join("db").exists());
+
+    second.run(["up", manifest, "--detach", "--force"]).expect_code(0);
+    assert!(second.data_dir().join("db").exists());
+}

@@ -63,7 +63,7 @@ impl KeptSurroundings {
     /// # Errors
     /// When its surroundings are gone, or can't be read.
     pub(crate) fn of(&self, job: Option<&Surroundings>) -> io::Result<Arc<CallerEnvironment>> {
-        match job {
+        match job.filter(|surroundings| !surroundings.is_of_daemon()) {
             Some(surroundings) => Ok(Arc::new(self.read(&surroundings.id)?)),
             None => Ok(self.own.clone()),
         }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use synod_manifest::{App, Need, Service};
-use synod_placement::{Desired, Directories, Instance, Job, JobState, Observed};
+use synod_placement::{Desired, Directories, Instance, Job, JobState, Observed, Surroundings};
 use synod_store::Revision;
 
 use super::Snapshot;
 use crate::caller::{passed_over, surround, surround_anew};
 use crate::kept_directories::succeed;
 use crate::keys::Corrupt;
-use crate::mirror::{MirroredApp, Stored};
+use crate::mirror::MirroredApp;
 use crate::plan::{Change, Plan, Row, Target};
 use crate::version::{changed, version};
 use crate::{AppRecord, AppState, Apply, ApplyError, Caller, Sources};
@@ -34,7 +34,14 @@ impl Desire {
         apply: &Apply,
         snapshot: &Snapshot,
         caller: Option<&dyn Caller>,
+        node: Option<&str>,
     ) -> Result<Self, ApplyError> {
+        let default = node.map(|node| snapshot.found.default_surroundings(node));
+        let target = caller.map(Caller::surroundings).or(default.as_ref());
+        // Before the path is compared: the command line retries a path conflict with `force`.
+        if let Some(target) = target.filter(|_| !apply.force) {
+            snapshot.found.check_move(&apply.app, &target.node)?;
+        }
         let old = snapshot.found.record.as_ref().map(|record| &*record.value);
         if let Some(old) = old.filter(|old| !apply.force && old.app.path != apply.app.path) {
             return Err(ApplyError::PathConflict {
@@ -57,7 +64,7 @@ impl Desire {
         };
         let mut desire = Self { plan, record: None, jobs: Vec::new(), instances: Vec::new() };
         let builds = builds(apply, old);
-        desire.services(apply, &builds, snapshot, caller)?;
+        desire.services(apply, &builds, snapshot, caller, target)?;
         desire.routes(apply, old);
         desire.record(apply, builds, old);
         Ok(desire)
@@ -69,13 +76,14 @@ impl Desire {
         builds: &BTreeMap<String, String>,
         snapshot: &Snapshot,
         caller: Option<&dyn Caller>,
+        target: Option<&Surroundings>,
     ) -> Result<(), Corrupt> {
         let there = &snapshot.found.jobs;
         for (name, spec) in &apply.app.services {
             let build = builds.get(name).map(String::as_str);
-            let record = snapshot.found.record.as_ref().map(|record| &*record.value);
             let old = there.get(name);
-            let (mut change, mut job) = service(apply, spec, build, record, old, caller)?;
+            let (mut change, mut job) =
+                service(apply, spec, build, &snapshot.found, caller, target)?;
             if let (None, Some(job), Some(directories)) =
                 (old, &mut job, snapshot.directories.get(name))
             {
@@ -188,10 +196,12 @@ fn service(
     apply: &Apply,
     spec: &Service,
     build: Option<&str>,
-    record: Option<&AppRecord>,
-    old: Option<&Stored<Job>>,
+    found: &MirroredApp,
     caller: Option<&dyn Caller>,
+    target: Option<&Surroundings>,
 ) -> Result<(Change, Option<Job>), Corrupt> {
+    let record = found.record.as_ref().map(|record| &*record.value);
+    let old = found.jobs.get(&spec.name);
     let mut job = Job {
         app: apply.app.name.clone(),
         spec: spec.clone(),
@@ -199,7 +209,7 @@ fn service(
         restart_nonce: old.map_or(0, |old| old.value.restart_nonce),
         asked_nonce: old.map_or(0, |old| old.value.asked_nonce),
         state: JobState::Run,
-        surroundings: caller.map(|caller| caller.surroundings().clone()),
+        surroundings: target.cloned(),
         directories: Directories::default(),
     };
     let Some(old) = old.map(|old| &*old.value) else {
@@ -219,7 +229,8 @@ fn service(
     let address = new_address(apply, record, &old.spec, spec);
     let is_outdated = file.is_some() || address.is_some();
     job.restart_nonce += u64::from(is_outdated && !replaces);
-    let around = surround(&mut job, old, caller);
+    let moves = target.is_some_and(|target| found.other_node(old, &target.node).is_some());
+    let around = surround(&mut job, old, caller, moves);
     job.directories = succeed(&job, old);
     if *old == job {
         return Ok((Change::Unchanged, None));

@@ -13,7 +13,7 @@ use crate::agent::Agent;
 use crate::cluster::{Cluster, app, service, text};
 
 /// One whose variable `TOKEN` has a value, with a node that compares and keeps it.
-struct Around {
+pub(crate) struct Around {
     surroundings: Surroundings,
     is_changed: bool,
     has_room: bool,
@@ -21,7 +21,7 @@ struct Around {
 }
 
 impl Around {
-    fn new(id: &str, node: &str) -> Self {
+    pub(crate) fn new(id: &str, node: &str) -> Self {
         let surroundings = Surroundings { id: id.into(), node: node.into() };
         Self { surroundings, is_changed: false, has_room: true, kept: AtomicUsize::new(0) }
     }

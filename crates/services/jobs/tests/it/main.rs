@@ -7,6 +7,7 @@ mod caller;
 mod cluster;
 mod corrupt;
 mod epoch;
+mod home;
 mod meddler;
 mod races;
 mod rebuilding;

@@ -93,7 +93,7 @@ async fn of_store(session: &Session, call: Call) -> Result<Plan> {
     kept.close().await;
     plan.map(|plan| Plan { notes, ..plan }).map_err(|error| {
         let exit = match error {
-            ApplyError::PathConflict { .. } => Exit::Conflict,
+            ApplyError::PathConflict { .. } | ApplyError::DataOnOtherNode { .. } => Exit::Conflict,
             _ => Exit::Failed,
         };
         Failure::new(exit, error.to_string()).into()

@@ -1,0 +1,62 @@
+//! The node that an app runs on.
+//!
+//! Each job names its node in its surroundings. Jobs that releases up to 0.2.0 applied without surroundings name
+//! none until the next apply; their instances show where they run.
+
+use synod_manifest::App;
+use synod_placement::{Job, JobState, Surroundings};
+
+use crate::ApplyError;
+use crate::mirror::MirroredApp;
+
+impl MirroredApp {
+    /// The one node that is responsible for the app, unless neither a job nor an instance names any.
+    pub(crate) fn home(&self) -> Option<&str> {
+        let placed = self.instances.values().filter_map(|instance| instance.value.node.as_deref());
+        self.home_surroundings().map(|home| home.node.as_str()).or_else(|| placed.min())
+    }
+
+    fn home_surroundings(&self) -> Option<&Surroundings> {
+        let jobs = self.jobs.values().map(|job| &job.value);
+        // Stopped and removed jobs may still name the node that the app has left.
+        let pinned = jobs.filter(|job| job.surroundings.is_some());
+        pinned.min_by_key(|job| job.state != JobState::Run)?.surroundings.as_ref()
+    }
+
+    /// The surroundings for jobs that are applied on `node` without any. They keep the app on one node.
+    pub(crate) fn default_surroundings(&self, node: &str) -> Surroundings {
+        let elsewhere = self.home_surroundings().filter(|home| home.node != node);
+        elsewhere.cloned().unwrap_or_else(|| Surroundings::of_daemon(node))
+    }
+
+    /// A node other than `node` on which the job runs.
+    pub(crate) fn other_node<'a>(&'a self, job: &'a Job, node: &str) -> Option<&'a str> {
+        if let Some(surroundings) = &job.surroundings {
+            return Some(surroundings.node.as_str()).filter(|other| *other != node);
+        }
+        let instances = self.instances_of(&job.spec.name).into_iter();
+        instances.filter_map(|one| one.instance.node.as_deref()).find(|other| *other != node)
+    }
+
+    /// Fails if running `app` on `node` would start services without the data that they have on another node.
+    pub(crate) fn check_move(&self, app: &App, node: &str) -> Result<(), ApplyError> {
+        if app.services.values().all(|service| service.data.is_none()) {
+            return Ok(());
+        }
+        let is_here = self.home() == Some(node);
+        for job in self.jobs.values().map(|job| &job.value) {
+            let is_leftover = is_here && job.state == JobState::Remove;
+            if job.spec.data.is_some()
+                && !is_leftover
+                && let Some(other) = self.other_node(job, node)
+            {
+                return Err(ApplyError::DataOnOtherNode {
+                    app: app.name.clone(),
+                    service: job.spec.name.clone(),
+                    node: other.to_owned(),
+                });
+            }
+        }
+        Ok(())
+    }
+}
