@@ -31,6 +31,9 @@ pub trait Caller: Send + Sync {
 
     /// What a job refers to them by.
     fn surroundings(&self) -> &Surroundings;
+
+    /// The same caller, with the daemon's variables added where the caller has none of that name.
+    fn with_daemon_environment(&self) -> &dyn Caller;
 }
 
 /// Gives a job that takes the place of `old` its surroundings, and says what about them replaces its
@@ -60,8 +63,13 @@ pub(crate) fn surround(
     if !reasons.is_empty() && !is_new {
         job.restart_nonce += 1;
     }
-    // What was applied without any, as by an earlier release, gets these for its next instances.
-    let stays = known.filter(|_| !is_replaced && reasons.is_empty());
+    // Instances that run with the daemon's environment, as those of 0.1.0 do, get the caller's variables at their
+    // next start. They must not lose the daemon's, since the plan reports no change.
+    let has_daemons = old.surroundings.as_ref().is_none_or(Surroundings::is_of_daemon);
+    let merged = caller
+        .filter(|_| has_daemons)
+        .map(|caller| caller.with_daemon_environment().surroundings());
+    let stays = merged.or(known).filter(|_| !is_replaced && reasons.is_empty());
     job.surroundings = stays.cloned().or(job.surroundings.take());
     reasons
 }

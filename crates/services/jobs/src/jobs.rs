@@ -296,11 +296,14 @@ impl Jobs {
     /// A job may refer to surroundings only once they are there.
     async fn keep_surroundings(&self, desire: &Desire) -> Result<(), ApplyError> {
         let Some(caller) = &self.caller else { return Ok(()) };
-        let own = Some(caller.surroundings());
-        if desire.jobs.iter().all(|job| job.surroundings.as_ref() != own) {
-            return Ok(());
+        for caller in [&**caller, caller.with_daemon_environment()] {
+            let own = Some(caller.surroundings());
+            if desire.jobs.iter().any(|job| job.surroundings.as_ref() == own) {
+                let kept = caller.keep().await;
+                kept.map_err(|error| ApplyError::Unkept { reason: error.to_string() })?;
+            }
         }
-        caller.keep().await.map_err(|error| ApplyError::Unkept { reason: error.to_string() })
+        Ok(())
     }
 
     /// Changes the record and the jobs of an app that is there.

@@ -53,9 +53,24 @@ impl KeptSurroundings {
     /// # Errors
     /// When the system has no randomness.
     pub fn call(&self, node: &str, environment: CallerEnvironment) -> io::Result<Call> {
+        let mut merged = environment.clone();
+        for (name, value) in &self.own.environment {
+            merged.environment.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+        let merged = Some(Box::new(self.new_call(node, merged)?));
+        Ok(Call { merged, ..self.new_call(node, environment)? })
+    }
+
+    fn new_call(&self, node: &str, environment: CallerEnvironment) -> io::Result<Call> {
         let id = synod_sys::random::hex(ID_BYTES)?;
         let surroundings = Surroundings { id, node: node.to_owned() };
-        Ok(Call { kept: self.clone(), environment, surroundings, last_read: Mutex::default() })
+        Ok(Call {
+            kept: self.clone(),
+            environment,
+            surroundings,
+            merged: None,
+            last_read: Mutex::default(),
+        })
     }
 
     /// What the instances of a job inherit.
@@ -136,6 +151,8 @@ pub struct Call {
     kept: KeptSurroundings,
     environment: CallerEnvironment,
     surroundings: Surroundings,
+    /// The same with the daemon's variables added; `None` if this has them already.
+    merged: Option<Box<Call>>,
     /// Most services of an app were made by the same `up`.
     last_read: Mutex<Option<(String, Arc<CallerEnvironment>)>>,
 }
@@ -184,5 +201,56 @@ impl Caller for Call {
 
     fn surroundings(&self) -> &Surroundings {
         &self.surroundings
+    }
+
+    fn with_daemon_environment(&self) -> &dyn Caller {
+        self.merged.as_deref().unwrap_or(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use synod_jobs::{Apply, Jobs, keys};
+    use synod_store::testing::MemoryStore;
+    use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD, Store};
+
+    use super::*;
+
+    fn shell(pairs: &[(&str, &str)]) -> CallerEnvironment {
+        let environment = pairs.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+        CallerEnvironment { environment, ..CallerEnvironment::default() }
+    }
+
+    fn apply(program: &str) -> Apply {
+        let text = format!("app = 'a'\nservice.s.run = '{program}'");
+        let options = synod_manifest::Options::default();
+        let app = synod_manifest::parse(&text, Path::new("/app.toml"), &options).unwrap();
+        let (builds, sources) = Default::default();
+        Apply { app, builds, sources, orphan_after_ms: None, force: false, on_save: false }
+    }
+
+    #[tokio::test]
+    async fn a_service_keeps_the_daemons_variables_until_it_is_replaced() {
+        for names_node in [false, true] {
+            let (dir, store) = (tempfile::tempdir().unwrap(), Arc::new(MemoryStore::new()));
+            let own = Arc::new(shell(&[("DB_PASS", "x"), ("MODE", "old")]));
+            let kept = KeptSurroundings { own, ..KeptSurroundings::new(dir.path()) };
+            let environment_after = async |jobs: Jobs, program: &str| {
+                jobs.apply(&apply(program)).await.unwrap();
+                let request = RangeRequest::new(SYNOD, KeyRange::key(keys::job("a", "s")));
+                let found = store.range(request, Consistency::Linearizable).await.unwrap();
+                let job: Job = keys::decode(&found.kvs[0]).unwrap();
+                kept.of(job.surroundings.as_ref()).unwrap()
+            };
+            let jobs = Jobs::new(store.clone());
+            let first = if names_node { jobs.on_node("n") } else { jobs.clone() };
+            assert_eq!(environment_after(first, "one").await, kept.own);
+
+            let caller = shell(&[("MODE", "new")]);
+            let up = || jobs.called_by(Arc::new(kept.call("n", caller.clone()).unwrap()));
+            let merged = shell(&[("DB_PASS", "x"), ("MODE", "new")]);
+            assert_eq!(*environment_after(up(), "one").await, merged);
+            assert_eq!(*environment_after(up(), "two").await, caller);
+        }
     }
 }

@@ -53,6 +53,10 @@ impl Caller for Around {
     fn surroundings(&self) -> &Surroundings {
         &self.surroundings
     }
+
+    fn with_daemon_environment(&self) -> &dyn Caller {
+        self
+    }
 }
 
 /// Applies `order` for a caller; returns what changed, the job, and whether the surroundings were kept.
