@@ -3,7 +3,8 @@
 //! A token is a MAC over who the instance is. So the next daemon knows those that it takes up without having kept
 //! them, and nobody can make one who can't read the key. It opens something only while its instance is there.
 //!
-//! A command that tests an app has a token of the whole app: instances may come and go meanwhile.
+//! A command that tests an app has a token of the whole app: instances may come and go meanwhile. That token names
+//! the command's process and expires with it, so it is useless for a later app of the same name.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -13,6 +14,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use ring::hmac;
 use synod_sys::file::{Durability, replace};
+use synod_sys::process::{self, Process};
 use tokio::sync::watch;
 
 const KEY_BYTES: usize = 32;
@@ -24,6 +26,7 @@ pub struct Passes(Arc<Shared>);
 struct Shared {
     url: String,
     key: hmac::Key,
+    boot: String,
     holders: RwLock<HashMap<Vec<u8>, Arc<Holder>>>,
     /// Whether every instance that runs is known.
     are_complete: watch::Sender<bool>,
@@ -62,7 +65,8 @@ impl Passes {
         };
         let (holders, are_complete) = Default::default();
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
-        Ok(Self(Arc::new(Shared { url, key, holders, are_complete })))
+        let boot = process::boot().unwrap_or_default();
+        Ok(Self(Arc::new(Shared { url, key, boot, holders, are_complete })))
     }
 
     /// The instance that has this token, if it is there.
@@ -80,21 +84,44 @@ impl Passes {
         self.0.are_complete.send_replace(true);
     }
 
-    /// What a command is told that asks for an app as a whole.
+    /// The variables that give access to a whole app for as long as this process runs.
     #[must_use]
     pub fn of_app(&self, app: &str) -> BTreeMap<String, String> {
+        // Without /proc no instance starts either; the token is then never valid.
+        let owner = Process::current().unwrap_or(Process { pid: 0, start: 0 });
+        self.told(&self.app_token(app, owner))
+    }
+
+    /// The same for a daemon of release 0.2.0. Later daemons reject this token, because it never expires.
+    #[must_use]
+    pub fn of_app_for_old_daemon(&self, app: &str) -> BTreeMap<String, String> {
         let tag = hmac::sign(&self.0.key, &named(app));
         self.told(&format!("{app}.{}", hex(tag.as_ref())))
     }
 
-    /// The app that this token is for as a whole. Whether it is there is for the caller to see.
+    fn app_token(&self, app: &str, owner: Process) -> String {
+        let claim = format!("{app}.{}.{}", owner.pid, owner.start);
+        let tag = hmac::sign(&self.0.key, &self.signed_bytes(&claim));
+        format!("{claim}.{}", hex(tag.as_ref()))
+    }
+
+    /// Process ids and start times repeat after a reboot, so the boot id is signed too.
+    fn signed_bytes(&self, claim: &str) -> Vec<u8> {
+        named(&format!("{claim}\0{}", self.0.boot))
+    }
+
+    /// The app that this token is for as a whole, unless it has expired. The caller checks that the app exists.
     #[must_use]
     pub fn app(&self, token: &[u8]) -> Option<String> {
-        let (app, tag) = std::str::from_utf8(token).ok()?.split_once('.')?;
+        let (claim, tag) = std::str::from_utf8(token).ok()?.rsplit_once('.')?;
         let pairs = tag.as_bytes().chunks(2);
         let tag = pairs.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
         let tag: Vec<u8> = tag.collect::<Option<_>>()?;
-        hmac::verify(&self.0.key, &named(app), &tag).ok().map(|()| app.to_owned())
+        hmac::verify(&self.0.key, &self.signed_bytes(claim), &tag).ok()?;
+        let (app, owner) = claim.split_once('.')?;
+        let (pid, start) = owner.split_once('.')?;
+        let owner = Process { pid: pid.parse().ok()?, start: start.parse().ok()? };
+        owner.is_running().then(|| app.to_owned())
     }
 
     fn told(&self, token: &str) -> BTreeMap<String, String> {
@@ -140,6 +167,7 @@ impl Drop for Pass {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
+    use std::process::{Command, Stdio};
 
     use super::*;
 
@@ -154,6 +182,33 @@ mod tests {
         for wrong in ["", "shop", "shop.", &token[..token.len() - 2], &format!("bank.{tag}")] {
             assert_eq!(passes.app(wrong.as_bytes()), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_token_of_an_app_expires_with_its_process() {
+        let dir = tempfile::tempdir().unwrap();
+        let passes = Passes::new(dir.path(), String::new()).unwrap();
+        let mut command = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+        let token = passes.app_token("shop", Process::find(command.id()).unwrap());
+        assert_eq!(passes.app(token.as_bytes()).as_deref(), Some("shop"));
+        // Closes its standard input.
+        command.wait().unwrap();
+        assert_eq!(passes.app(token.as_bytes()), None);
+        assert_eq!(
+            passes.app(passes.of_app_for_old_daemon("shop")["SYNOD_TOKEN"].as_bytes()),
+            None
+        );
+    }
+
+    /// Instances outlive an upgrade, and keep the token that release 0.2.0 gave them.
+    #[test]
+    fn the_token_of_an_instance_is_stable_across_releases() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("pass.key"), [1; KEY_BYTES]).unwrap();
+        let holder =
+            Holder { app: "shop".into(), service: "web".into(), instance: "web-0-1".into() };
+        let pass = Passes::new(dir.path(), String::new()).unwrap().admit(holder, 7);
+        assert_eq!(pass.token, "894e9490eb257a0ad0c2a62649bcf1256d7ddab8b78960c8624887bc3f358f10");
     }
 
     #[test]

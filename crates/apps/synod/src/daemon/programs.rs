@@ -24,16 +24,21 @@ const PORTS: Range<u16> = 30_000..32_768;
 /// The file with the port, beside the store.
 const PORT: &str = "programs.port";
 
+/// An empty file that says that the daemon accepts app tokens that expire. A daemon of release 0.2.0, which may still
+/// run after an upgrade, does not create it.
+const EXPIRING_TOKENS: &str = "programs.expiring-tokens";
+
 fn port(data_dir: &DataDir) -> Option<u16> {
     fs::read_to_string(data_dir.path().join(PORT)).ok()?.trim().parse().ok()
 }
 
-/// What a command is told that asks as programs of an app do.
+/// What a command is told that asks as programs of an app do. The token expires when this process exits.
 pub(crate) fn told(data_dir: &DataDir, app: &str) -> Result<BTreeMap<String, String>> {
     let port = port(data_dir).context("no daemon listens for programs")?;
     let url = format!("http://{}:{port}", Ipv4Addr::LOCALHOST);
     let passes = Passes::new(data_dir.path(), url).context("the key of tokens is not usable")?;
-    Ok(passes.of_app(app))
+    let is_current = data_dir.path().join(EXPIRING_TOKENS).exists();
+    Ok(if is_current { passes.of_app(app) } else { passes.of_app_for_old_daemon(app) })
 }
 
 /// Listens where the last daemon did, which the instances that run were told. Its data plane has kept the socket;
@@ -86,6 +91,8 @@ impl Programs {
         let address = listener.address().context("a TCP listener has an address")?;
         let passes = Passes::new(data_dir.path(), format!("http://{address}"))
             .context("the key of instances' tokens is not usable")?;
+        let marker = data_dir.path().join(EXPIRING_TOKENS);
+        fs::write(&marker, "").with_context(|| format!("cannot write {}", marker.display()))?;
         Ok(Self { listener, passes, thread })
     }
 

@@ -95,7 +95,7 @@ async fn check(
         };
     }
     let Some(source) = source else {
-        let detail = "no instance that runs here has this token: it ends with the instance that it was given to";
+        let detail = "no instance that runs here has this token: it ends with the instance or command that it was given to";
         return Problem::new(Kind::Unauthorized, detail).into_response();
     };
     let instance = Some(source.instance.clone()).filter(|instance| !instance.is_empty());
