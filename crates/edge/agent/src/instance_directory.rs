@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `assignment.json` | agent | what it started, enough to take it up again or clean up after it |
 //! | `environment.json` | agent | the instance's whole environment; like all of these for its user's eyes only |
+//! | `references.json` | agent | the values of the service's `${env.NAME}`, if it has any, for masking check output |
 //! | `start.json` | shim | its process and the instance's |
 //! | `exit.json` | shim | how the instance ended; synced, so that nothing is lost without a daemon |
 //! | `shim.sock` | shim | where it is spoken to |
@@ -127,6 +128,14 @@ impl InstanceDirectory {
 
     pub(crate) fn environment(&self) -> io::Result<Option<BTreeMap<String, String>>> {
         self.read("environment.json")
+    }
+
+    pub(crate) fn write_references(&self, values: &BTreeMap<&str, &str>) -> io::Result<()> {
+        self.write("references.json", values, Durability::Volatile)
+    }
+
+    pub(crate) fn references(&self) -> io::Result<Option<BTreeMap<String, String>>> {
+        self.read("references.json")
     }
 
     /// A power cut ends the processes too, so this record need not outlive one.

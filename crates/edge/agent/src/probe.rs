@@ -9,6 +9,7 @@
 mod ask;
 mod exec;
 mod grpc;
+mod mask;
 mod roster;
 mod waits;
 

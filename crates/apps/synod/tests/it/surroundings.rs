@@ -61,7 +61,8 @@ fn check_secrets(home: &Home) {
         let Ok(metadata) = path.metadata() else { continue };
         let mode = metadata.permissions().mode() & 0o777;
         let is_meant = path.parent().is_some_and(|parent| parent.ends_with("surroundings"))
-            || path.ends_with("environment.json");
+            || path.ends_with("environment.json")
+            || path.ends_with("references.json");
         assert!(is_meant && mode == 0o600, "{} has mode {mode:o}", path.display());
     }
     for pid in home.processes() {
@@ -147,4 +148,25 @@ fn instances_have_the_environment_of_the_up_that_made_them() {
 
     home.run(["down", "--all"]).expect_code(0);
     assert!(!home.data_dir().join("surroundings").exists(), "nothing is kept for nobody");
+}
+
+#[test]
+fn the_output_of_a_failed_check_is_stored_without_the_callers_values() {
+    let home = Home::new();
+    let manifest = r#"
+        app = "env"
+        [service.web]
+        run = "$OBEDIENT"
+        env = { LOGIN = "me ${env.PASSWORD}", HOST = "database" }
+        health.ready = "exec:set -- $LOGIN; echo $HOST denied $2 $TOKEN; exit 1"
+    "#;
+    home.manifest("env.toml", manifest);
+    fs::write(home.path(".env"), "PASSWORD=hush-file\n").expect("written");
+    up(&home, &["--detach", "--wait", "1ms"], &[("TOKEN", "hush-shell")]);
+    home.wait_for("web", "the check has failed", |rows| {
+        rows.iter().any(|row| row.to_string().contains("denied"))
+    });
+    let status = home.ps().to_string();
+    assert!(status.contains("database denied ${PASSWORD} ${TOKEN}"), "{status}");
+    check_secrets(&home);
 }

@@ -13,6 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 
+use super::mask::Mask;
 use super::{exec, grpc};
 use crate::beside::beside;
 use crate::log::{LogQuery, LogReader};
@@ -127,13 +128,40 @@ impl Target {
         let failed = |error| Trouble::unasked(format!("`{command}` can't be run: {error}"));
         let mut shell = shell.map_err(failed)?;
         Remains::mark_probe(&self.mark, &mut shell);
-        exec::run(command, shell).await
+        self.mask_failure(exec::run(command, shell).await).await
+    }
+
+    async fn mask_failure(&self, result: Result<(), Trouble>) -> Result<(), Trouble> {
+        let Err(Trouble { failure, text }) = result else { return Ok(()) };
+        Err(Trouble { failure, text: self.mask(text).await })
+    }
+
+    /// Removes the caller's values from text that the instance or a check produced.
+    async fn mask(&self, output: String) -> String {
+        let (data_dir, app) = (self.data_dir.clone(), self.app.clone());
+        let instance = self.instance.clone();
+        let mask = move || Mask::load(&data_dir, &app, &instance).map(|mask| mask.apply(&output));
+        let masked = spawn_blocking(mask).await.unwrap_or_else(|lost| Err(lost.into()));
+        masked.unwrap_or_else(|error| {
+            format!("(output hidden: cannot read the instance's environment: {})", error.kind())
+        })
+    }
+
+    /// The beginning of a response's body, as it goes behind the status.
+    async fn quote(&self, response: &[u8]) -> String {
+        let text = String::from_utf8_lossy(response);
+        let body = text.split_once("\r\n\r\n").map_or("", |(_, body)| body.trim());
+        let Some(line) = body.lines().next() else { return String::new() };
+        // Mask first: a value that is cut in half would not be found.
+        let line = self.mask(line.to_owned()).await;
+        let quoted: String = line.chars().take(QUOTE_CHARS_MAX).collect();
+        format!(": {quoted}")
     }
 
     async fn check(&self, port: &str, service: &str) -> Result<Option<IpAddr>, Trouble> {
         let (stream, address) = self.connect(port).await?;
         let number = self.ports.get(port).copied().unwrap_or_default();
-        grpc::check(stream, number, service).await?;
+        self.mask_failure(grpc::check(stream, number, service).await).await?;
         Ok(Some(address))
     }
 
@@ -167,7 +195,8 @@ impl Target {
                 let mut rest = stream.take(ANSWER_BYTES_MAX as u64);
                 let reading = rest.read_to_end(&mut answer);
                 let _ = tokio::time::timeout(std::time::Duration::from_millis(50), reading).await;
-                return Err(Trouble::declined(format!("answered {status}{}", quote(&answer))));
+                let quote = self.quote(&answer).await;
+                return Err(Trouble::declined(format!("answered {status}{quote}")));
             }
             let mut chunk = [0; 1024];
             let count = stream.read(&mut chunk).await.map_err(failed)?;
@@ -230,16 +259,4 @@ fn status(answer: &[u8]) -> Result<Option<u16>, String> {
         Some(status) => Ok(Some(status)),
         None => Err("got no HTTP answer".into()),
     }
-}
-
-/// The beginning of an answer's body, as it goes behind the status.
-fn quote(answer: &[u8]) -> String {
-    let text = String::from_utf8_lossy(answer);
-    let body = text.split_once("\r\n\r\n").map_or("", |(_, body)| body.trim());
-    let line = body.lines().next().unwrap_or_default();
-    if line.is_empty() {
-        return String::new();
-    }
-    let quoted: String = line.chars().take(QUOTE_CHARS_MAX).collect();
-    format!(": {quoted}")
 }

@@ -5,6 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::instance_directory::InstanceDirectory;
 use crate::log::LogReader;
 
 /// A server that answers each connection with the next of some texts, the last one for ever.
@@ -280,4 +281,16 @@ async fn a_server_on_the_other_loopback_address_is_found() {
     let found = target.ask(&ProbeAction::Tcp { port: "http".into() }).await;
     assert_eq!(found.unwrap(), Some(Ipv6Addr::LOCALHOST.into()));
     assert_eq!(target.locate().await, Some(Ipv6Addr::LOCALHOST.into()));
+}
+
+#[tokio::test]
+async fn a_response_body_is_masked_before_it_is_shortened() {
+    let (dir, secret) = (tempfile::tempdir().unwrap(), "s3cret".repeat(30));
+    let response: &str = format!("HTTP/1.1 500 Oh\r\n\r\nbad key {secret}").leak();
+    let target = Target { data_dir: dir.path().into(), ..server(vec![response].leak()).await };
+    let directory = InstanceDirectory::new(dir.path(), &target.app, &target.instance);
+    directory.create().unwrap();
+    directory.write_environment(&BTreeMap::from([("KEY".into(), secret)])).unwrap();
+    let reason = target.ask(&http()).await.unwrap_err().text;
+    assert!(reason.ends_with("answered 500: bad key ${KEY}"), "{reason}");
 }

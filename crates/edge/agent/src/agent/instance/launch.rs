@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use synod_jobs::Assignment;
@@ -27,7 +28,7 @@ use crate::run_as::RunAs;
 use crate::shim::protocol::ShimStatus;
 use crate::shim::spec::ShimSpec;
 use crate::start_check::{StartError, find_program};
-use crate::surroundings::CallerEnvironment;
+use crate::surroundings::{CallerEnvironment, Reference, references};
 
 /// How long a start waits for addresses that nothing refers to but every instance is told.
 const ADDRESSES_MAX: Duration = Duration::from_secs(1);
@@ -57,10 +58,10 @@ impl InstanceTask {
         };
         self.admit(&service.name, assignment.instance.created_ms);
         let prepared = self.prepare(assignment, run_as.as_ref()).await;
-        let Some((spec, record)) = prepared.map_err(|error| failed(&error))? else {
+        let Some((spec, record, caller)) = prepared.map_err(|error| failed(&error))? else {
             return Err(not_started());
         };
-        let started = self.start(&spec, &record, data).await;
+        let started = self.start(&spec, &record, &caller, data).await;
         match started {
             Ok((link, status)) => Ok((link, status, record)),
             Err(error) => {
@@ -75,7 +76,7 @@ impl InstanceTask {
         &mut self,
         assignment: &Assignment,
         run_as: Option<&RunAs>,
-    ) -> Result<Option<(ShimSpec, AssignmentRecord)>, StartError> {
+    ) -> Result<Option<(ShimSpec, AssignmentRecord, Arc<CallerEnvironment>)>, StartError> {
         let service = &assignment.job.spec;
         let Some(ports) = self.take_ports(&service.ports).await? else { return Ok(None) };
         let around = self.context.surroundings.of(assignment.job.surroundings.as_ref());
@@ -123,7 +124,7 @@ impl InstanceTask {
             umask: around.umask,
             is_alone: false,
         };
-        Ok(Some((spec, record)))
+        Ok(Some((spec, record, around)))
     }
 
     /// Chooses the ports. Waits while another instance has a fixed one, as after a service was renamed. `None`
@@ -217,10 +218,18 @@ impl InstanceTask {
         &mut self,
         spec: &ShimSpec,
         record: &AssignmentRecord,
+        caller: &CallerEnvironment,
         data: Option<OwnedDirectory>,
     ) -> Result<(ShimLink, ShimStatus), std::io::Error> {
         self.status.reason = None;
         self.write_records(record, &spec.environment)?;
+        // A value from `.env` may be only a part of a variable or of an argument.
+        let values: BTreeMap<_, _> = references(&record.service)
+            .filter_map(|one| Some((one.name, caller.value(Reference { default: None, ..one })?)))
+            .collect();
+        if !values.is_empty() {
+            self.directory.write_references(&values)?;
+        }
         self.context.driver.start(spec, &record.remains.mark, data).await
     }
 

@@ -1,0 +1,131 @@
+//! Removes the caller's values from the output of a failed check.
+//!
+//! That output becomes the instance's reason, which is written to the store, its backups and the timeline.
+
+use std::cmp::Reverse;
+use std::io;
+use std::path::Path;
+
+use synod_manifest::Segment;
+
+use crate::assignment_record::AssignmentRecord;
+use crate::instance_directory::InstanceDirectory;
+use crate::surroundings::instance_environment;
+
+/// Shorter values, such as ports and `false`, occur in any message by chance.
+const VALUE_BYTES_MIN: usize = 6;
+
+/// Variables that describe the instance or its user. Messages are much clearer with their values.
+const PUBLIC: [&str; 11] = [
+    "HOME",
+    "LOGNAME",
+    "OLDPWD",
+    "OTEL_SERVICE_NAME",
+    "PWD",
+    "SHELL",
+    "SYNOD_APP",
+    "SYNOD_DATA",
+    "SYNOD_INSTANCE",
+    "SYNOD_SERVICE",
+    "USER",
+];
+
+/// Texts to hide, longest first, each with its replacement.
+pub(super) struct Mask(Vec<(String, String)>);
+
+impl Mask {
+    /// Reads the variables of an instance. Blocks.
+    pub(super) fn load(data_dir: &Path, app: &str, instance: &str) -> io::Result<Self> {
+        let directory = InstanceDirectory::new(data_dir, app, instance);
+        let mut environment = instance_environment(data_dir, app, instance)?.unwrap_or_default();
+        environment.retain(|name, _| !PUBLIC.contains(&name.as_str()));
+        let record: Option<AssignmentRecord> = directory.assignment()?;
+        for (name, text) in record.iter().flat_map(|record| &record.service.env) {
+            // The manifest is in the store anyway.
+            if !text.segments.iter().any(|segment| matches!(segment, Segment::Env { .. })) {
+                environment.remove(name);
+            }
+        }
+        let references = directory.references()?.unwrap_or_default();
+        Ok(Self::new(references.into_iter().chain(environment)))
+    }
+
+    fn new(variables: impl IntoIterator<Item = (String, String)>) -> Self {
+        let mut texts = Vec::new();
+        for (name, value) in variables {
+            // A reason is one trimmed line of the output.
+            let lines = value.lines().map(str::trim).filter(|line| line.len() >= VALUE_BYTES_MIN);
+            texts.extend(lines.map(|line| (line.to_owned(), format!("${{{name}}}"))));
+            // Client libraries quote parts of a URL, some after decoding them.
+            if let Some(password) = url_password(&value) {
+                let forms = [password.to_owned(), percent_decode(password)];
+                texts.extend(forms.map(|form| (form, "***".to_owned())));
+            }
+        }
+        texts.sort_by_key(|(text, _)| Reverse(text.len()));
+        Self(texts)
+    }
+
+    /// Replaces every occurrence, also where two overlap.
+    pub(super) fn apply(&self, output: &str) -> String {
+        let (mut masked, mut hidden_until) = (String::new(), 0);
+        for (at, character) in output.char_indices() {
+            match self.0.iter().find(|(text, _)| output[at..].starts_with(text)) {
+                Some((text, replacement)) if at + text.len() > hidden_until => {
+                    masked.push_str(replacement);
+                    hidden_until = at + text.len();
+                }
+                _ if at >= hidden_until => masked.push(character),
+                _ => {}
+            }
+        }
+        masked
+    }
+}
+
+fn url_password(value: &str) -> Option<&str> {
+    let (user_info, _) = value.split_once("://")?.1.rsplit_once('@')?;
+    Some(user_info.split_once(':')?.1).filter(|password| !password.is_empty())
+}
+
+fn percent_decode(text: &str) -> String {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+    for part in parts {
+        let escaped = part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        let (first, rest) = escaped.map_or((b'%', part), |byte| (byte, &part[2..]));
+        bytes.push(first);
+        bytes.extend(rest.bytes());
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_and_url_passwords_are_replaced() {
+        let variables = [
+            ("A", "abcdef"),
+            ("B", "defghi"),
+            ("EMPTY", ""),
+            ("KEY", "line-one\n  line-two\n"),
+            ("PORT", "5432"),
+            ("URL", "postgres://me:p%40ß%@db/shop"),
+            ("NO_PASSWORD", "redis://me:@cache"),
+        ];
+        let mask = Mask::new(variables.map(|(name, value)| (name.into(), value.into())));
+        for (output, expected) in [
+            ("db:5432 - no response", "db:5432 - no response"),
+            ("ä abcdef, abcdef", "ä ${A}, ${A}"),
+            ("abcdefghi", "${A}${B}"),
+            ("bad key line-two", "bad key ${KEY}"),
+            ("cannot open postgres://me:p%40ß%@db/shop", "cannot open ${URL}"),
+            ("nonnumeric port: 'p%40ß%@db'", "nonnumeric port: '***@db'"),
+            ("nonnumeric port: 'p@ß%@db'", "nonnumeric port: '***@db'"),
+        ] {
+            assert_eq!(mask.apply(output), expected);
+        }
+    }
+}
