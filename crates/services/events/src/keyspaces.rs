@@ -1,6 +1,7 @@
 //! The keyspace of each app.
 
 mod renewal;
+mod reserve;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,6 +17,11 @@ const QUOTA_BYTES: u64 = 256 << 20;
 /// How much of that programs may fill, and dead letters. The rest is for how far subscriptions and schedules are: an app
 /// that is full goes on, and nothing is delivered twice.
 const FILLED_MAX: u64 = QUOTA_BYTES / 16 * 15;
+
+/// Bounds on the writes admitted between two checks of the size. Sagas grow without being admitted, and a small request
+/// may store much more than its input.
+const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
+const CHARGED_BYTES_MIN: u64 = 4 << 10;
 
 /// Which apps have a keyspace stands at `events/<app>`, so that each daemon looks after what is due there.
 const APPS: &str = "events/";
@@ -71,7 +77,7 @@ impl Keyspaces {
     ) -> Result<(), Error> {
         let bytes: usize = ops.into_iter().map(written).sum();
         let bytes = bytes as u64;
-        if bytes == 0 || self.take(keyspace, bytes) {
+        if bytes == 0 || self.take(keyspace, bytes.max(CHARGED_BYTES_MIN)) {
             return Ok(());
         }
         let used = self.store.stats(keyspace).await?.live_bytes;
@@ -81,7 +87,7 @@ impl Keyspaces {
         }
         // Others may write at the same time, so it is asked again when half of it is used up.
         let mut room = self.room.lock().unwrap_or_else(PoisonError::into_inner);
-        room.insert(keyspace, (FILLED_MAX - used - bytes) / 2);
+        room.insert(keyspace, UNCHECKED_BYTES_MAX.min((FILLED_MAX - used - bytes) / 2));
         Ok(())
     }
 

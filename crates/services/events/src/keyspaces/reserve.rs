@@ -1,0 +1,43 @@
+//! Space for work that has already started.
+//!
+//! New work is admitted up to [`FILLED_MAX`]. A running saga still grows with each response, so no fixed reserve is
+//! enough for all of them. The store's quota is therefore raised when such a write does not fit.
+
+use synod_keyspace::{Command, Error as Refused, Origin};
+use synod_store::{Error, KeyspaceId, Store, Txn, TxnResponse};
+
+use super::{FILLED_MAX, Keyspaces, QUOTA_BYTES};
+
+/// Free space after the quota was raised. It exceeds the largest transaction.
+const RESERVE_BYTES: u64 = QUOTA_BYTES - FILLED_MAX;
+
+/// Concurrent writes may use up a new reserve first.
+const RAISES_MAX: usize = 8;
+
+impl Keyspaces {
+    /// Returns how many bytes of new work an app's keyspace still admits.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn free_bytes(store: &dyn Store, keyspace: KeyspaceId) -> Result<u64, Error> {
+        Ok(FILLED_MAX.saturating_sub(store.stats(keyspace).await?.live_bytes))
+    }
+
+    /// Commits a transaction that continues or undoes admitted work, even if the app's keyspace is full.
+    ///
+    /// # Errors
+    /// When the store fails, or rejects the transaction for another reason.
+    pub async fn commit_reserved(store: &dyn Store, txn: Txn) -> Result<TxnResponse, Error> {
+        for _ in 0..RAISES_MAX {
+            match store.txn(txn.clone()).await {
+                Err(Error::Refused(Refused::QuotaExceeded { keyspace, used, .. })) => {
+                    let quota_bytes = Some(used + RESERVE_BYTES);
+                    let raise = Command::SetBudgets { keyspace, quota_bytes, history: None };
+                    store.apply_once(Origin::default(), raise).await?;
+                }
+                result => return result,
+            }
+        }
+        store.txn(txn).await
+    }
+}
