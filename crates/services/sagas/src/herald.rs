@@ -1,47 +1,48 @@
-//! Begins the sagas that events begin.
+//! Starts the sagas that have `on`.
 //!
-//! How far the events were heard is stored after what they have begun. After a crash between both they are heard again, and
-//! begin nothing twice: the id of a saga comes from its event.
+//! Each commit starts a batch of sagas and advances the checkpoint. A saga's id comes from its event, so an event that is
+//! read again starts nothing twice. While the app's keyspace is full, events wait on disk.
 
-use std::collections::BTreeMap;
+pub(crate) mod backlog;
+pub(crate) mod checkpoint;
+mod starts;
+mod triggers;
+
 use std::convert::Infallible;
 use std::future;
 use std::sync::Arc;
+use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use serde_json::json;
-use serde_json::value::RawValue;
-use synod_events::{Clock, Event, Resident, json_of, last_position};
-use synod_layer::{Backoff, Corrupt, FIRST, decode, encode};
-use synod_manifest::App;
-use synod_store::{Appended, DeleteRange, KeyRange, KeyspaceId, Op, Position, Put, Store, Txn};
+use futures_util::future::join_all;
+use synod_events::{Clock, Keyspaces, Resident};
+use synod_keyspace::Error as Refused;
+use synod_layer::Backoff;
+use synod_manifest::{App, Retention};
+use synod_store::{
+    Consistency, Error, KeyspaceId, Op, Pick, Position, RecordsRequest, RecordsResponse, Store, Txn,
+};
 use synod_task::Tasks;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
-use crate::definition::Definition;
-use crate::record::{HEARD, Record};
-use crate::sagas::{INPUT_BYTES, SagaError, begin_from};
-use crate::{ear, id};
+use crate::nested_ends;
+use crate::sagas::SagaError;
+use checkpoint::Checkpoint;
+use starts::Start;
 
-/// So many events are heard again at most when nothing has begun for long.
-const AGAIN_MAX: u64 = 1000;
+const PAGE_BYTES: usize = 256 << 10;
+/// How long a read waits for new events.
+const WAIT: Duration = Duration::from_secs(60);
+/// How long the checkpoint may lag behind events that start nothing. Retention waits for the checkpoint.
+const SAVE_DELAY: Duration = Duration::from_secs(1);
+/// How often a full keyspace is checked for space.
+const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How far the events of an app were heard.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Heard {
-    /// Up to here they have begun what they begin.
-    to: u64,
-    /// What was the last one when each of these sagas was declared: it begins with later ones.
-    from: BTreeMap<String, u64>,
-    /// The type of events that each was declared with. With another type it is declared anew.
-    #[serde(default)]
-    on: BTreeMap<String, String>,
-}
-
-/// Begins the sagas of one app that events begin.
+/// Starts the sagas of one app.
 pub(crate) struct Herald {
     store: Arc<dyn Store>,
     app: watch::Receiver<Arc<App>>,
+    name: String,
     keyspace: KeyspaceId,
     now_ms: Clock,
     ends: Tasks,
@@ -50,150 +51,164 @@ pub(crate) struct Herald {
 impl Herald {
     pub(crate) fn new(store: Arc<dyn Store>, resident: &Resident) -> Self {
         let (app, now_ms) = (resident.app.clone(), Arc::clone(&resident.now_ms));
-        Self { store, app, keyspace: resident.keyspace, now_ms, ends: resident.ends.child() }
+        let name = app.borrow().name.clone();
+        Self { store, app, name, keyspace: resident.keyspace, now_ms, ends: resident.ends.child() }
     }
 
-    /// Begins them until the app or the daemon ends.
+    /// Runs until the app or the daemon ends.
     pub(crate) async fn run(self) {
         let mut apps = self.app.clone();
+        let mut backfill = std::pin::pin!(self.backfill());
         loop {
-            let app = Arc::clone(&apps.borrow_and_update());
-            let begun = app.sagas.values().filter(|saga| saga.on.is_some());
-            let begun = begun.map(|saga| Definition::new(saga.clone(), &app.sagas));
-            let sagas: Vec<_> = begun.map(Arc::new).collect();
+            apps.mark_unchanged();
             tokio::select! {
                 biased;
                 () = self.ends.cancelled() => return,
-                // What was under way is begun again.
                 changed = apps.changed() => if changed.is_err() { return },
-                never = self.serve(&sagas) => match never {},
+                never = &mut backfill => match never {},
+                never = self.serve() => match never {},
             }
         }
     }
 
-    async fn serve(&self, sagas: &[Arc<Definition>]) -> Infallible {
-        let mut backoff = Backoff::default();
-        loop {
-            let Err(error) = self.hear(sagas).await;
-            tracing::warn!(%error, "the events that begin sagas can't be heard yet");
+    /// Copies the ends of nested sagas once, as soon as the app has retention.
+    async fn backfill(&self) -> Infallible {
+        let (mut apps, mut backoff) = (self.app.clone(), Backoff::default());
+        let has_retention =
+            apps.wait_for(|app| app.retention != Retention::default()).await.is_ok();
+        while has_retention
+            && let Err(error) = nested_ends::backfill(&*self.store, self.keyspace).await
+        {
+            tracing::warn!(app = self.name, %error, "cannot copy the ends of nested sagas; retrying");
             backoff.rest().await;
         }
+        future::pending().await
     }
 
-    async fn hear(&self, sagas: &[Arc<Definition>]) -> Result<Infallible, SagaError> {
-        let mut stored = self.heard().await?;
-        let mut heard = self.meet(sagas, stored.clone()).await?;
+    async fn serve(&self) -> Infallible {
+        let mut backoff = Backoff::default();
         loop {
-            if heard.from != stored.from
-                || heard.on != stored.on
-                || heard.to > stored.to + AGAIN_MAX
-            {
-                self.store(&heard).await?;
-                stored = heard.clone();
-            }
-            if sagas.is_empty() {
-                return future::pending().await;
-            }
-            let after = Position::new(heard.to);
-            let found = ear::read(Arc::clone(&self.store), self.keyspace, after).await;
-            let mut has_begun = false;
-            for record in &found.records {
-                for saga in sagas.iter().filter(|saga| begins(saga, &heard, record)) {
-                    self.begin(saga, record).await?;
-                    has_begun = true;
-                }
-            }
-            heard.to = found.next.get();
-            if has_begun {
-                self.store(&heard).await?;
-                stored = heard.clone();
+            if let Err(error) = self.follow().await {
+                tracing::warn!(app = self.name, %error, "cannot start sagas from events; retrying");
+                backoff.rest().await;
             }
         }
     }
 
-    /// Sagas that are new here, or have another type, begin with events that are yet to come.
-    async fn meet(&self, sagas: &[Arc<Definition>], mut heard: Heard) -> Result<Heard, SagaError> {
-        let on =
-            sagas.iter().filter_map(|saga| Some((saga.spec.name.clone(), saga.spec.on.clone()?)));
-        let before = std::mem::replace(&mut heard.on, on.collect());
-        heard.from.retain(|name, _| {
-            heard.on.get(name).is_some_and(|on| before.get(name).is_none_or(|before| before == on))
-        });
-        if sagas.iter().all(|saga| heard.from.contains_key(&saga.spec.name)) {
-            return Ok(heard);
-        }
-        let last = last_position(&*self.store, self.keyspace).await?.get();
-        if heard.from.is_empty() {
-            heard.to = last;
-        }
-        for saga in sagas {
-            heard.from.entry(saga.spec.name.clone()).or_insert(last);
-        }
-        Ok(heard)
-    }
-
-    async fn heard(&self) -> Result<Heard, SagaError> {
-        let found = synod_layer::list(&*self.store, self.keyspace, &[KeyRange::key(HEARD)]).await?;
-        let Some(kv) = found.kvs.first() else { return Ok(Heard::default()) };
-        Ok(decode(FIRST, &kv.value).map_err(|error| Corrupt::new(HEARD, &error))?)
-    }
-
-    async fn store(&self, heard: &Heard) -> Result<(), SagaError> {
-        let op = if heard.from.is_empty() {
-            Op::Delete(DeleteRange::new(self.keyspace, KeyRange::key(HEARD)))
-        } else {
-            let value = encode(FIRST, heard).expect("text and numbers have a JSON form");
-            Op::Put(Put::new(self.keyspace, HEARD, value))
-        };
-        self.store.txn(Txn::new(vec![op])).await?;
-        Ok(())
-    }
-
-    async fn begin(&self, saga: &Arc<Definition>, record: &Appended) -> Result<(), SagaError> {
-        let Ok(event) = Event::from_record(record) else { return Ok(()) };
-        let name = &saga.spec.name;
-        let id = if saga.expects() {
-            let Some(correlation) = ear::correlation(&event) else {
-                tracing::warn!(
-                    saga = name,
-                    event = event.id(),
-                    "it has neither a subject nor a `correlationid`, so nothing can follow it"
-                );
-                return Ok(());
+    /// Processes events from the stored checkpoint on. Returns when another writer has changed the checkpoint.
+    async fn follow(&self) -> Result<(), SagaError> {
+        let mut checkpoint = checkpoint::sync(&self.store, &self.name, self.keyspace).await?;
+        let triggers = checkpoint.parse()?;
+        let (mut after, mut saved) = (checkpoint.triggers.to, Instant::now());
+        while !checkpoint.triggers.is_empty() {
+            let wait = if after > checkpoint.triggers.to { SAVE_DELAY } else { WAIT };
+            let page = self.read(after, wait).await?;
+            after = page.next.get();
+            let starts = starts::find(&triggers, &page.records);
+            let is_late = after > checkpoint.triggers.to && saved.elapsed() >= SAVE_DELAY;
+            let is_committed = if !starts.is_empty() {
+                self.start_all(&mut checkpoint, &starts, after).await?
+            } else if is_late || checkpoint.triggers.expires_at(after) {
+                self.commit(&mut checkpoint, Vec::new(), after).await?
+            } else {
+                continue;
             };
-            id::of_key(name, &correlation)
-        } else {
-            id::of_event(name, event.subject(), record.position)
-        };
-        let (input, now_ms) = (input(record), (self.now_ms)());
-        let record = Record::new(Arc::clone(saga), input, record.position, now_ms);
-        let record = record.about(&id, event.subject());
-        match begin_from(&*self.store, self.keyspace, &id, record).await {
-            // It has begun before, and is forgotten.
-            Ok(_) | Err(SagaError::Gone { .. }) => Ok(()),
-            Err(error) => Err(error),
+            if !is_committed {
+                return Ok(());
+            }
+            saved = Instant::now();
+        }
+        future::pending().await
+    }
+
+    async fn read(&self, mut after: u64, wait: Duration) -> Result<RecordsResponse, Error> {
+        loop {
+            let (keyspace, pick) = (self.keyspace, Pick::After(Position::new(after)));
+            let request = RecordsRequest { keyspace, pick, bytes_max: PAGE_BYTES, wait };
+            match self.store.records(request, Consistency::Linearizable).await {
+                Err(Error::Refused(Refused::RecordsGone { oldest })) => {
+                    tracing::warn!(
+                        app = self.name,
+                        first = after + 1,
+                        last = oldest.get() - 1,
+                        "retention removed the events at these positions before they could start \
+                         sagas; publish them again if they need one"
+                    );
+                    after = oldest.get() - 1;
+                }
+                page => return page,
+            }
         }
     }
-}
 
-/// Whether an event begins a saga. Its own ones don't.
-fn begins(saga: &Definition, heard: &Heard, record: &Appended) -> bool {
-    let name = &saga.spec.name;
-    let is_new = heard.from.get(name).is_some_and(|from| *from < record.position.get());
-    is_new
-        && saga.spec.on.as_ref().is_some_and(|on| *on.as_bytes() == *record.record.kind)
-        && Event::from_record(record).is_ok_and(|event| event.source() != id::source(name))
-}
-
-/// What a saga is given that an event begins: the event, or where it is when it is too long.
-fn input(record: &Appended) -> Box<RawValue> {
-    let mut json = Vec::new();
-    json_of(record, &mut json);
-    if json.len() > INPUT_BYTES {
-        let position = record.position.to_string();
-        json = json!({ "position": position, "type": record.record.kind.to_text_lossy() })
-            .to_string()
-            .into_bytes();
+    /// Starts the sagas of the events up to position `last`, waiting for space. Returns false after a conflict.
+    async fn start_all(
+        &self,
+        checkpoint: &mut Checkpoint,
+        mut left: &[Start],
+        last: u64,
+    ) -> Result<bool, Error> {
+        while let Some(next) = left.first() {
+            let free_bytes = Keyspaces::free_bytes(&*self.store, self.keyspace).await?;
+            let ops = starts::batch(left, self.keyspace, free_bytes, (self.now_ms)());
+            left = &left[ops.len()..];
+            let is_committed = if ops.is_empty() {
+                self.pause(checkpoint, next).await?
+            } else {
+                let to = left.first().map_or(last, |start| start.event.position.get() - 1);
+                self.commit(checkpoint, ops, to).await?
+            };
+            if !is_committed {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
-    serde_json::from_slice(&json).expect("events are JSON")
+
+    /// Records that `next` waits for space, and sleeps until the next check. Returns false after a conflict.
+    async fn pause(&self, checkpoint: &mut Checkpoint, next: &Start) -> Result<bool, Error> {
+        if !checkpoint.triggers.is_paused {
+            let (mut triggers, position) = (checkpoint.triggers.clone(), next.event.position.get());
+            triggers.advance(position - 1);
+            triggers.is_paused = true;
+            if !checkpoint.commit(&*self.store, triggers, Txn::new(Vec::new())).await? {
+                return Ok(false);
+            }
+            tracing::warn!(
+                app = self.name,
+                saga = next.definition.spec.name,
+                position,
+                "the app's storage is full, so events from this position on wait to start their \
+                 sagas, and retention keeps them; finish running sagas (`synod saga ls`) or delete keys"
+            );
+        }
+        sleep(SPACE_INTERVAL).await;
+        Ok(true)
+    }
+
+    /// Commits a batch of starts and advances the checkpoint to position `to`. Returns false after a conflict.
+    async fn commit(
+        &self,
+        checkpoint: &mut Checkpoint,
+        ops: Vec<Op>,
+        to: u64,
+    ) -> Result<bool, Error> {
+        let (store, mut triggers) = (&*self.store, checkpoint.triggers.clone());
+        triggers.advance(to);
+        triggers.is_paused = false;
+        match checkpoint.commit(store, triggers.clone(), Txn::new(ops.clone())).await {
+            Err(Error::Refused(Refused::StreamRevision { .. })) => {}
+            result => return result,
+        }
+        // A saga of the batch has already ended, and the error does not say which.
+        let start = |op| store.txn(Txn::new(vec![op]).when(checkpoint.unchanged()));
+        let singles: Vec<_> = ops.into_iter().map(start).collect();
+        for result in join_all(singles).await {
+            match result {
+                Ok(_) | Err(Error::Refused(Refused::StreamRevision { .. })) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        checkpoint.commit(store, triggers, Txn::new(Vec::new())).await
+    }
 }

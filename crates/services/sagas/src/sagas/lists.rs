@@ -1,5 +1,7 @@
 //! Which sagas there are: the stuck ones first, then those that run, and then the newest that have ended.
 
+pub(super) mod pending;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use synod_store::{
 
 use super::{SagaError, Sagas};
 use crate::definition::Definitions;
-use crate::ended::KINDS;
+use crate::ended::{self, KINDS};
 use crate::record::{Record, SAGAS, STUCK, key};
 use crate::view::View;
 
@@ -165,7 +167,9 @@ impl Sagas {
                 let Ok(event) = Event::from_record(record) else { continue };
                 let saga = event.source().rsplit('/').next().unwrap_or_default();
                 let Some(id) = event.attribute("correlationid") else { continue };
-                if let Data::Json(view) = event.data()
+                // Clients can publish the type, but cannot write to the saga's stream.
+                if *record.stream == *ended::stream(&id).as_bytes()
+                    && let Data::Json(view) = event.data()
                     && seen.insert(id.to_string())
                     && which.wants(state, saga)
                     && self.range(keyspace, KeyRange::key(key(&id)), 1).await?.is_empty()

@@ -1,0 +1,113 @@
+//! Loads and stores an app's [`Triggers`]. Both `up` and the herald write them, so every write compares the revision.
+
+use std::sync::Arc;
+
+use synod_events::{Keyspaces, last_position};
+use synod_jobs::{Jobs, ReadError};
+use synod_layer::{Corrupt, FIRST, decode, encode};
+use synod_store::{
+    Check, Compare, DeleteRange, KeyRange, KeyspaceId, Op, Ordering, Put, Revision, SYNOD, Store,
+    Txn,
+};
+
+use super::triggers::{Trigger, Triggers};
+use crate::record::HEARD;
+use crate::sagas::SagaError;
+
+/// The triggers as they are stored.
+pub(crate) struct Checkpoint {
+    pub(crate) triggers: Triggers,
+    keyspace: KeyspaceId,
+    /// `None` while the key is absent.
+    revision: Option<Revision>,
+}
+
+pub(crate) async fn load(store: &dyn Store, keyspace: KeyspaceId) -> Result<Checkpoint, SagaError> {
+    let found = synod_layer::list(store, keyspace, &[KeyRange::key(HEARD)]).await?;
+    let kv = found.kvs.first();
+    let triggers = kv.map(|kv| decode(FIRST, &kv.value)).transpose();
+    let triggers = triggers.map_err(|error| Corrupt::new(HEARD, &error))?.unwrap_or_default();
+    Ok(Checkpoint { triggers, keyspace, revision: kv.map(|kv| kv.mod_revision) })
+}
+
+/// Updates the stored triggers to the app's stored manifest, and returns them.
+pub(crate) async fn sync(
+    store: &Arc<dyn Store>,
+    app: &str,
+    keyspace: KeyspaceId,
+) -> Result<Checkpoint, SagaError> {
+    let (jobs, store) = (Jobs::new(Arc::clone(store)), &**store);
+    loop {
+        let mut checkpoint = load(store, keyspace).await?;
+        let manifest = async { Ok((jobs.version(app).await?, jobs.app(app).await?)) };
+        let (version, manifest) = match manifest.await {
+            Err(ReadError::NotFound(_)) => return Ok(checkpoint),
+            found => found?,
+        };
+        if checkpoint.triggers.is_empty() && manifest.sagas.values().all(|saga| saga.on.is_none()) {
+            return Ok(checkpoint);
+        }
+        let last = last_position(store, keyspace).await?.get();
+        let mut triggers = checkpoint.triggers.clone();
+        let dropped = triggers.declare(&manifest.sagas, last);
+        if to_bytes(&triggers) == to_bytes(&checkpoint.triggers) {
+            return Ok(checkpoint);
+        }
+        let range = KeyRange::key(synod_jobs::keys::app(app));
+        let check = Check::ModRevision(Ordering::Equal, version);
+        let txn = Txn::new(Vec::new()).when(Compare { keyspace: SYNOD, range, check });
+        let first = triggers.to + 1;
+        if checkpoint.commit(store, triggers, txn).await? {
+            for saga in dropped {
+                tracing::warn!(
+                    app,
+                    saga,
+                    first,
+                    last,
+                    "events at these positions cannot start the saga, because the previous \
+                     release did not store its definition; publish them again if they need it"
+                );
+            }
+            return Ok(checkpoint);
+        }
+    }
+}
+
+impl Checkpoint {
+    pub(super) fn parse(&self) -> Result<Vec<Trigger>, Corrupt> {
+        self.triggers.parse().map_err(|error| Corrupt::new(HEARD, &error))
+    }
+
+    /// Returns the condition that the stored triggers are still these.
+    pub(super) fn unchanged(&self) -> Compare {
+        let check =
+            self.revision.map_or(Check::Absent, |at| Check::ModRevision(Ordering::Equal, at));
+        Compare { keyspace: self.keyspace, range: KeyRange::key(HEARD), check }
+    }
+
+    /// Stores `triggers` atomically with `txn`. Returns false after a conflict.
+    pub(super) async fn commit(
+        &mut self,
+        store: &dyn Store,
+        triggers: Triggers,
+        mut txn: Txn,
+    ) -> Result<bool, synod_store::Error> {
+        let keyspace = self.keyspace;
+        let write = |key: &str, value: Vec<u8>| match triggers.is_empty() {
+            true => Op::Delete(DeleteRange::new(keyspace, KeyRange::key(key))),
+            false => Op::Put(Put::new(keyspace, key, value)),
+        };
+        txn.then.push(write(HEARD, to_bytes(&triggers)));
+        let response = Keyspaces::commit_reserved(store, txn.when(self.unchanged())).await?;
+        if response.succeeded {
+            let changed = response.changed.iter().find(|(changed, _)| *changed == keyspace);
+            self.revision = changed.map(|(_, revision)| *revision).filter(|_| !triggers.is_empty());
+            self.triggers = triggers;
+        }
+        Ok(response.succeeded)
+    }
+}
+
+fn to_bytes(triggers: &Triggers) -> Vec<u8> {
+    encode(FIRST, triggers).expect("text and numbers have a JSON form")
+}

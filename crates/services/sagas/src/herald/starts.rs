@@ -1,0 +1,98 @@
+//! Turns events into the writes that start their sagas.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde_json::json;
+use serde_json::value::RawValue;
+use synod_events::json_of;
+use synod_store::{Appended, Check, Compare, KeyRange, KeyspaceId, Op, Put, Txn};
+
+use super::triggers::Trigger;
+use crate::definition::Definition;
+use crate::record::{Record, key};
+use crate::sagas::INPUT_BYTES;
+use crate::{ear, ended, id};
+
+/// Bounds on one commit. The last saga may exceed the bytes.
+const BATCH_LEN: usize = 128;
+const BATCH_BYTES: u64 = 1 << 20;
+
+/// A saga that an event starts.
+pub(super) struct Start {
+    id: String,
+    subject: Option<String>,
+    pub(super) definition: Arc<Definition>,
+    pub(super) event: Arc<Appended>,
+}
+
+/// Returns the sagas that these events start, in their order. Of several starts with one id, the first counts.
+pub(super) fn find(triggers: &[Trigger], events: &[Arc<Appended>]) -> Vec<Start> {
+    let mut ids = BTreeSet::new();
+    let starts = events
+        .iter()
+        .flat_map(|event| triggers.iter().filter_map(move |trigger| Start::new(trigger, event)));
+    starts.filter(|start| ids.insert(start.id.clone())).collect()
+}
+
+/// Returns one operation for each of the first starts that fit into a commit and into `free_bytes`. An operation does
+/// nothing if its saga runs, and fails the transaction if its saga has ended.
+pub(super) fn batch(
+    starts: &[Start],
+    keyspace: KeyspaceId,
+    free_bytes: u64,
+    now_ms: u64,
+) -> Vec<Op> {
+    let (mut ops, mut bytes) = (Vec::new(), 0);
+    for Start { id, subject, definition, event } in starts.iter().take(BATCH_LEN) {
+        let record = Record::new(Arc::clone(definition), input(event), event.position, now_ms);
+        let (key, value) = (key(id), record.about(id, subject.as_deref()).write());
+        bytes += (key.len() + value.len()) as u64;
+        if bytes > free_bytes {
+            break;
+        }
+        let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: Check::Absent };
+        let start = vec![ended::never(keyspace, id), Op::Put(Put::new(keyspace, key, value))];
+        ops.push(Op::Txn(Txn::new(start).when(is_new)));
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    ops
+}
+
+impl Start {
+    fn new(trigger: &Trigger, record: &Arc<Appended>) -> Option<Self> {
+        let event = trigger.matches(record)?;
+        let definition = Arc::clone(&trigger.definition);
+        let name = &definition.spec.name;
+        let id = if definition.expects() {
+            let Some(correlation) = ear::correlation(&event) else {
+                tracing::warn!(
+                    saga = name,
+                    event = event.id(),
+                    "it has neither a subject nor a `correlationid`, so nothing can follow it"
+                );
+                return None;
+            };
+            id::of_key(name, &correlation)
+        } else {
+            id::of_event(name, event.subject(), record.position)
+        };
+        let subject = event.subject().map(str::to_owned);
+        Some(Self { id, subject, definition, event: Arc::clone(record) })
+    }
+}
+
+/// Returns the saga's input: the event, or its position if it is too long.
+fn input(record: &Appended) -> Box<RawValue> {
+    let mut json = Vec::new();
+    json_of(record, &mut json);
+    if json.len() > INPUT_BYTES {
+        let position = record.position.to_string();
+        json = json!({ "position": position, "type": record.record.kind.to_text_lossy() })
+            .to_string()
+            .into_bytes();
+    }
+    serde_json::from_slice(&json).expect("events are JSON")
+}

@@ -1,0 +1,166 @@
+//! Summaries of an app's unfinished sagas, and of the events that have yet to start one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use synod_manifest::{Action, SagaStep};
+use synod_saga::{Stage, State};
+use synod_store::{Consistency, Error, KeyRange, KeyValue, KeyspaceId, RangeRequest, Store};
+
+use crate::definition::Definitions;
+use crate::herald::{backlog, checkpoint};
+use crate::record::{Record, SAGAS, STUCK};
+use crate::sagas::{SagaError, Sagas};
+
+/// Sagas that are parsed before other tasks get a turn.
+const PAGE_LEN: usize = 64;
+
+/// The numbers of an app's unfinished sagas, including nested ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SagaCounts {
+    /// Unfinished sagas that are not stuck.
+    pub running: u64,
+    pub stuck: u64,
+    /// Whether events wait to start their sagas because the app's keyspace is full.
+    pub are_starts_paused: bool,
+}
+
+/// An unfinished saga.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunningSaga {
+    pub id: String,
+    /// The name of its definition.
+    pub saga: String,
+    pub is_stuck: bool,
+    /// The services that it may still call, to finish or to be undone.
+    pub services: BTreeSet<String>,
+}
+
+/// Acknowledged events that have yet to start their sagas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TriggerBacklog {
+    /// The number of events, by saga name. No count is zero.
+    pub events: BTreeMap<String, u64>,
+    /// The services that those sagas call, by saga name.
+    pub services: BTreeMap<String, BTreeSet<String>>,
+    /// Whether the backlog was too long to read, so that the counts are lower bounds.
+    pub is_partial: bool,
+}
+
+impl Sagas {
+    /// Counts the unfinished sagas without reading them.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn counts(&self, keyspace: KeyspaceId) -> Result<SagaCounts, SagaError> {
+        let count = |prefix: &str| {
+            let mut request = RangeRequest::new(keyspace, KeyRange::prefix(prefix));
+            request.count_only = true;
+            self.store.range(request, Consistency::Linearizable)
+        };
+        let all = count(SAGAS).await?.count as u64;
+        let stuck = count(STUCK).await?.count as u64;
+        let are_starts_paused = checkpoint::load(&*self.store, keyspace).await?.triggers.is_paused;
+        Ok(SagaCounts { running: all.saturating_sub(stuck), stuck, are_starts_paused })
+    }
+
+    /// Reads all unfinished sagas, in the order of their ids.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn running(&self, keyspace: KeyspaceId) -> Result<Vec<RunningSaga>, SagaError> {
+        let (mut pages, mut found) =
+            (RunningPages::read(&*self.store, keyspace).await?, Vec::new());
+        while let Some(page) = pages.next().await {
+            found.extend(page.into_iter().map(|(id, record)| RunningSaga {
+                id,
+                saga: record.definition.spec.name.clone(),
+                is_stuck: record.saga.state() == State::Stuck,
+                services: needed_services(&record),
+            }));
+        }
+        Ok(found)
+    }
+
+    /// Counts the events that have yet to start their sagas. Reads a bounded number of bytes.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn backlog(&self, keyspace: KeyspaceId) -> Result<TriggerBacklog, SagaError> {
+        let (sagas, is_partial) = backlog::count(&*self.store, keyspace).await?;
+        let mut found = TriggerBacklog { is_partial, ..TriggerBacklog::default() };
+        for (definition, count) in sagas {
+            let (spec, nested) = (&definition.spec, &definition.nested);
+            *found.events.entry(spec.name.clone()).or_default() += count;
+            let steps = nested.values().chain([spec]).flat_map(|saga| &saga.steps);
+            let services = steps.flat_map(|step| services(step, true, true));
+            found.services.entry(spec.name.clone()).or_default().extend(services);
+        }
+        Ok(found)
+    }
+
+    /// Puts the `on` keys of the app's stored manifest in force for all events published from now on.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn sync_triggers(&self, app: &str, keyspace: KeyspaceId) -> Result<(), SagaError> {
+        checkpoint::sync(&self.store, app, keyspace).await.map(drop)
+    }
+}
+
+fn needed_services(record: &Record) -> BTreeSet<String> {
+    let (definition, journal) = (&record.definition, record.saga.journal());
+    let is_past_pivot =
+        definition.plan.pivot().is_some_and(|pivot| journal.steps[pivot].stage == Stage::Done);
+    let mut needed = BTreeSet::new();
+    for (step, entry) in definition.spec.steps.iter().zip(&journal.steps) {
+        let is_ahead = matches!(entry.stage, Stage::Waiting | Stage::Ready);
+        let may_call = entry.stage == Stage::Open || is_ahead && journal.turned.is_none();
+        let has_effect = matches!(entry.stage, Stage::Done | Stage::Undoing) || entry.may_be_done;
+        let may_undo = !is_past_pivot && (may_call || has_effect);
+        let (mut left, mut seen) = (vec![step], BTreeSet::new());
+        while let Some(step) = left.pop() {
+            needed.extend(services(step, may_call, may_undo));
+            if let Action::Saga(name) = &step.action
+                && let Some(nested) = definition.nested.get(name)
+                && seen.insert(name)
+            {
+                left.extend(&nested.steps);
+            }
+        }
+    }
+    needed
+}
+
+fn services(step: &SagaStep, may_call: bool, may_undo: bool) -> impl Iterator<Item = String> {
+    let call = match &step.action {
+        Action::Call(to) if may_call => Some(to),
+        _ => None,
+    };
+    call.into_iter().chain(step.undo.as_ref().filter(|_| may_undo)).map(|to| to.service.clone())
+}
+
+/// Parses the unfinished sagas a page at a time. Skips corrupt records, which the conductor reports.
+pub(crate) struct RunningPages {
+    left: std::vec::IntoIter<Arc<KeyValue>>,
+    definitions: Definitions,
+}
+
+impl RunningPages {
+    pub(crate) async fn read(store: &dyn Store, keyspace: KeyspaceId) -> Result<Self, Error> {
+        let found = synod_layer::list(store, keyspace, &[KeyRange::prefix(SAGAS)]).await?;
+        Ok(Self { left: found.kvs.into_iter(), definitions: Definitions::default() })
+    }
+
+    pub(crate) async fn next(&mut self) -> Option<Vec<(String, Record)>> {
+        if self.left.as_slice().is_empty() {
+            return None;
+        }
+        tokio::task::yield_now().await;
+        let records = self.left.by_ref().take(PAGE_LEN).filter_map(|kv| {
+            let id = kv.key.to_text_lossy().strip_prefix(SAGAS)?.to_owned();
+            Some((id, Record::read(&kv, &mut self.definitions).ok()?))
+        });
+        Some(records.collect())
+    }
+}
