@@ -100,6 +100,8 @@ async fn apps(tour: &mut Tour<'_>) {
     tour.call("POST /apps/bank/projections/list/rebuild", 202).await;
     assert_ne!(tour.call("GET /apps/bank/projections", 200).await, json!([]));
     tour.call("GET /apps/bank", 200).await;
+    tour.call("GET /apps/bank/pending", 200).await;
+    tour.call("GET /apps/bank/quota", 200).await;
     tour.call("POST /apps/bank/projections/list/abort", 200).await;
     tour.call("POST /apps/bank/projections/list/prune", 200).await;
     tour.send("POST /apps/bank/services/list/restart", json!({ "builds": {} }), 202).await;
