@@ -243,6 +243,10 @@ async fn apply(
     (call.apply.builds, call.apply.sources) = (built.programs.clone(), found.sources.clone());
     let redone = session.steadily(async || redo(session, &client, seen, &mut call).await).await?;
     taken_down::forget(data_dir, &seen.name)?;
+    // Only a test's instances stop with their daemon.
+    if call.apply.orphan_after_ms.is_none() {
+        crate::test_only::clear(data_dir, &seen.name)?;
+    }
     let applied = session.steadily(async || ask(session, &client, "/v1/apply", &mut call).await);
     let mut plan = interrupts.beside(terminal, applied).await?;
     crashed::name_redone(&redone, &mut plan);
