@@ -75,13 +75,22 @@ pub(crate) async fn apply(
         let detail = "the daemon ended with its last app, and nothing was changed; try again";
         return Err(Problem::new(Kind::Ended, detail));
     }
-    if api.keyspaces().has(&apply.app.name).await? {
-        api.keyspaces().open(&apply.app.name).await?;
+    let name = &apply.app.name;
+    let has_keyspace = api.keyspaces().has(name).await?;
+    if has_keyspace {
+        let keyspace = api.keyspaces().open(name).await?;
+        // Stores the definitions that the backlog needs, which 0.2.0 did not.
+        if let Err(error) = api.sagas().sync_triggers(name, keyspace).await {
+            tracing::warn!(app = name, %error, "cannot store the current saga triggers");
+        }
     }
     let notes = notes(&api, &apply.app).await;
     let plan = Plan { notes, ..api.jobs_for(caller)?.apply(&apply).await? };
     // Before the answer: whatever is published after it reaches those who are new.
     api.subscriptions().begin(&apply.app).await?;
+    if has_keyspace || apply.app.sagas.values().any(|saga| saga.on.is_some()) {
+        api.sagas().sync_triggers(name, api.keyspaces().of(name).await?).await?;
+    }
     Ok(Json(plan))
 }
 
