@@ -9,7 +9,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
 use synod_base::{KeyspaceId, LeaseId, LogIndex, MemberId, Position, Revision};
@@ -127,6 +127,8 @@ struct Shared {
     /// Set once, before the core thread ends.
     stop_reason: OnceLock<String>,
     ended: watch::Sender<bool>,
+    /// The failed operation, while the log waits for disk space.
+    disk_full: Mutex<Option<String>>,
 }
 
 /// A place among the requests that wait. Dropping it frees the place.
@@ -158,6 +160,7 @@ impl Mailbox {
             is_closed: AtomicBool::new(false),
             stop_reason: OnceLock::new(),
             ended: watch::Sender::new(false),
+            disk_full: Mutex::default(),
         };
         (Self { sender, shared: Arc::new(shared), combiner: Arc::default() }, receiver)
     }
@@ -199,7 +202,27 @@ impl Mailbox {
                 self.combiner.work_here_together();
             }
         }
-        answered.await.unwrap_or_else(|_| Err(self.unanswered()))
+        match answered.await {
+            Ok(Err(Error::Unknown { reason })) => Err(self.unknown_outcome(reason)),
+            Ok(result) => result,
+            Err(_) => Err(self.unanswered()),
+        }
+    }
+
+    /// Records the operation for which the log lacks disk space, or `None` once it stops waiting.
+    pub(crate) fn set_disk_full(&self, failure: Option<String>) {
+        *self.shared.disk_full.lock().unwrap_or_else(PoisonError::into_inner) = failure;
+    }
+
+    /// Adds a full disk to the reason. The outcome stays unknown: the write commits if space is freed.
+    fn unknown_outcome(&self, reason: String) -> Error {
+        let reason = match &*self.shared.disk_full.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(failure) => {
+                format!("{reason}; the store's disk is full ({failure}); free disk space and retry")
+            }
+            None => reason,
+        };
+        Error::Unknown { reason }
     }
 
     /// Room for so many bytes of another member, unless too many wait.

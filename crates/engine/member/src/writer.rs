@@ -105,16 +105,18 @@ fn create_with_patience(
 ) -> Result<(), Failure> {
     let started = Instant::now();
     let mut result = files.execute(DiskOp::Create { file, len });
-    while let Err(Failure { is_full: true, .. }) = result
+    while let Err(Failure { is_full: true, reason, .. }) = &result
         && started.elapsed() < ROOM_PATIENCE
         && !mailbox.has_ended()
     {
+        mailbox.set_disk_full(Some(reason.clone()));
         mailbox.send_to_core_thread(Message::Disk(Input::LogFull));
         thread::sleep(ROOM_PAUSE);
         if synod_sys::file::has_room(&files.directory, len) {
             result = files.execute(DiskOp::Create { file, len });
         }
     }
+    mailbox.set_disk_full(None);
     result
 }
 

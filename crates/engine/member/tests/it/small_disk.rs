@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use synod_keyspace::HistoryBudget;
 use synod_member::{Member, OpenError, Options};
-use synod_store::{SYNOD, Store};
+use synod_store::{Error, SYNOD, Store};
 
 use crate::subject::{put, value};
 
@@ -31,6 +31,34 @@ fn a_member_outlives_snapshots_that_do_not_fit() {
 #[test]
 fn a_member_starts_on_150_mb_that_were_filled_and_emptied() {
     on_disk(150_000_000, "a_member_starts_on_150_mb_that_were_filled_and_emptied", fill_and_empty);
+}
+
+#[test]
+fn a_write_that_times_out_names_the_full_disk() {
+    on_disk(8 << 20, "a_write_that_times_out_names_the_full_disk", async |disk: &Path| {
+        let mut options = Options::new(disk.join("data"));
+        options.replica.segment_bytes = 1 << 20;
+        options.replica.raft.wait_max = Duration::from_millis(200);
+        let member = Member::open(options).expect("a start on a small disk");
+        let (store, body) = (member.store(), "x".repeat(64 << 10));
+        let deadline = Instant::now() + PATIENCE;
+        let write_until_committed = async || {
+            while let Err(error) = put(&store, "key", "value").await {
+                assert!(Instant::now() < deadline, "{error}");
+            }
+        };
+        write_until_committed().await;
+        drop(fill(disk));
+        for n in 0_u32.. {
+            match put(&store, &format!("key-{n}"), &body).await {
+                Err(Error::Unknown { reason }) if reason.contains("disk is full") => break,
+                other => assert!(Instant::now() < deadline, "{other:?}"),
+            }
+        }
+        std::fs::remove_file(disk.join("ballast")).unwrap();
+        write_until_committed().await;
+        member.shutdown().await;
+    });
 }
 
 /// Runs the test of this `name` once more, and there runs `work` on a disk of so many bytes.
