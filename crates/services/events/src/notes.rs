@@ -3,31 +3,13 @@
 //! A subscription is known by its name. Whoever gives it another one leaves behind what it had not delivered, and whoever
 //! puts an old one back has it go on where it was.
 
-use std::sync::Arc;
-use std::time::Duration;
+mod delayed;
+mod pending;
+mod undelivered;
 
-use synod_delivery::Checkpoint;
-use synod_keyspace::Error as Refused;
 use synod_manifest::{App, StartAt, Subscription};
-use synod_store::{
-    Appended, Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest, Revision,
-};
 
-use crate::courier::LineStatus;
-use crate::types::Types;
 use crate::{SubscriptionError, Subscriptions};
-
-/// More events than that are not counted, nor are more pages read for it.
-const COUNT_MAX: u64 = 1000;
-const PAGES_MAX: usize = 40;
-const PAGE_BYTES: usize = 256 << 10;
-
-/// Events that a subscription has yet to deliver: how many, and where the first one is.
-#[derive(Default)]
-pub(crate) struct Waiting {
-    pub(crate) count: u64,
-    from: Position,
-}
 
 impl Subscriptions {
     /// What it means for events that wait when `now` takes the place of `before`, in sentences for people.
@@ -42,7 +24,7 @@ impl Subscriptions {
         let nothing = Default::default();
         let (known, wanted) =
             (before.map_or(&nothing, |app| &app.subscriptions), &now.subscriptions);
-        if known.is_empty() && wanted.is_empty() {
+        if known.is_empty() && wanted.is_empty() && before.is_none_or(|app| app.sagas.is_empty()) {
             return Ok(Vec::new());
         }
         if !self.keyspaces().has(&now.name).await? {
@@ -50,7 +32,7 @@ impl Subscriptions {
         }
         let keyspace = self.keyspaces().of(&now.name).await?;
         // Else nobody delivers, and what is stored is all.
-        let live = if before.is_some() { self.live(&now.name).await } else { Vec::new() };
+        let live = if known.is_empty() { Vec::new() } else { self.live(&now.name).await };
         let mut notes = Vec::new();
         let is_new = |spec: &&Subscription| !known.contains_key(&spec.name);
         for gone in known.values().filter(|spec| !wanted.contains_key(&spec.name)) {
@@ -83,6 +65,15 @@ impl Subscriptions {
         }
         for spec in wanted.values() {
             let name = &spec.name;
+            if let Some(old) = known.get(name).filter(|old| old.on != spec.on)
+                && let Some(excluded) = self.excluded(&live, keyspace, old, spec).await?
+            {
+                let from = excluded.from;
+                notes.push(format!(
+                    "subscription {name} changes `on` and will not deliver {excluded}: keep the old types in `on` \
+                     until they are delivered, or restore them and run `synod event replay {name} --from {from}`"
+                ));
+            }
             match known.get(name) {
                 Some(old) if old.from != spec.from && spec.from == StartAt::Start => {
                     notes.push(format!(
@@ -102,77 +93,15 @@ impl Subscriptions {
                 }
             }
         }
+        notes.extend(match before {
+            Some(before) => delayed::notes(&*self.store, keyspace, before, now).await?,
+            None => self.replaced_while_down(keyspace, now).await?,
+        });
         Ok(notes)
-    }
-
-    /// What a subscription that has begun has yet to deliver, if anything.
-    async fn waiting(
-        &self,
-        live: &[LineStatus],
-        keyspace: KeyspaceId,
-        spec: &Subscription,
-    ) -> Result<Option<Waiting>, SubscriptionError> {
-        let checkpoint = match live.iter().find(|line| line.name == spec.name) {
-            Some(line) => line.checkpoint.clone(),
-            None => match self.stored(keyspace, &spec.name).await? {
-                (Revision::ZERO, _) => return Ok(None),
-                (_, checkpoint) => checkpoint,
-            },
-        };
-        let Checkpoint { done, open, behind, .. } = &checkpoint;
-        let count = open.len() as u64 + behind.values().map(|one| one.count).sum::<u64>();
-        let more = self.wanted(keyspace, spec, *done, Position::new(u64::MAX)).await?;
-        let from = if count > 0 { checkpoint.position().next() } else { more.from };
-        let count = count + more.count;
-        Ok((count > 0).then_some(Waiting { count, from }))
-    }
-
-    /// The events after a position and up to another that a subscription is about. Not all of very many are counted.
-    pub(crate) async fn wanted(
-        &self,
-        keyspace: KeyspaceId,
-        spec: &Subscription,
-        mut after: Position,
-        to: Position,
-    ) -> Result<Waiting, Error> {
-        let (types, mut waiting) = (Types::new(&spec.on), Waiting::default());
-        for _ in 0..PAGES_MAX {
-            if after >= to {
-                break;
-            }
-            let (pick, wait) = (Pick::After(after), Duration::ZERO);
-            let request = RecordsRequest { keyspace, pick, bytes_max: PAGE_BYTES, wait };
-            let found = match self.store.records(request, Consistency::Linearizable).await {
-                Err(Error::Refused(Refused::RecordsGone { oldest })) => {
-                    after = Position::new(oldest.get() - 1);
-                    continue;
-                }
-                found => found?,
-            };
-            let is_wanted =
-                |one: &&Arc<Appended>| one.position <= to && types.contain(&one.record.kind);
-            for record in found.records.iter().filter(is_wanted) {
-                if waiting.count == 0 {
-                    waiting.from = record.position;
-                }
-                waiting.count += 1;
-            }
-            after = found.next;
-            if found.records.is_empty() || waiting.count >= COUNT_MAX {
-                break;
-            }
-        }
-        Ok(waiting)
     }
 }
 
-impl std::fmt::Display for Waiting {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { count, from } = self;
-        match count {
-            1 => write!(f, "the event at position {from}"),
-            2..COUNT_MAX => write!(f, "{count} events, the first one at position {from}"),
-            _ => write!(f, "{COUNT_MAX} events or more, the first one at position {from}"),
-        }
-    }
+/// Formats a count with its noun.
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -1,0 +1,107 @@
+//! Describes an app's undelivered events, dead letters and delayed events, also while the app is down.
+
+use synod_layer::list;
+use synod_manifest::App;
+use synod_store::{Consistency, Error, KeyRange, KeyspaceId, RangeRequest};
+
+use super::counted;
+use crate::rebuilds::beside::is_beside;
+use crate::stored::SUBSCRIPTIONS;
+use crate::timers::TIMERS;
+use crate::types::Types;
+use crate::{SubscriptionError, Subscriptions};
+
+impl Subscriptions {
+    /// Describes the events that are not delivered yet. `app` is `None` for an app that is down.
+    ///
+    /// # Errors
+    /// When the store fails, or a value in it can't be read.
+    pub async fn pending_notes(
+        &self,
+        keyspace: KeyspaceId,
+        app: Option<&App>,
+    ) -> Result<Vec<String>, SubscriptionError> {
+        let mut notes = Vec::new();
+        match app {
+            Some(app) if app.subscriptions.is_empty() => {}
+            Some(app) => {
+                let live = self.live(&app.name).await;
+                for (name, spec) in &app.subscriptions {
+                    if let Some(waiting) = self.waiting(&live, keyspace, spec).await? {
+                        notes.push(format!("subscription {name} has not delivered {waiting}"));
+                    }
+                    notes.extend(self.dead_letter_note(keyspace, name).await?);
+                }
+            }
+            None => {
+                for name in self.stored_names(keyspace).await? {
+                    notes.extend(self.stored_backlog_note(keyspace, &name).await?);
+                    notes.extend(self.dead_letter_note(keyspace, &name).await?);
+                }
+            }
+        }
+        let delayed = self.count_delayed(keyspace).await?;
+        notes.extend((delayed > 0).then(|| counted(delayed, "delayed event")));
+        Ok(notes)
+    }
+
+    /// Counts the events that are scheduled for later.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn count_delayed(&self, keyspace: KeyspaceId) -> Result<u64, Error> {
+        let mut request = RangeRequest::new(keyspace, KeyRange::prefix(TIMERS));
+        request.count_only = true;
+        Ok(self.store.range(request, Consistency::Linearizable).await?.count)
+    }
+
+    /// Describes the subscriptions that an app left behind when it went down, if `now` may have renamed one.
+    pub(super) async fn replaced_while_down(
+        &self,
+        keyspace: KeyspaceId,
+        now: &App,
+    ) -> Result<Vec<String>, SubscriptionError> {
+        let (mut names, mut notes) = (self.stored_names(keyspace).await?, Vec::new());
+        if now.subscriptions.keys().all(|name| names.contains(name)) {
+            return Ok(notes);
+        }
+        names.retain(|name| !now.subscriptions.contains_key(name));
+        for name in names {
+            if let Some(note) = self.stored_backlog_note(keyspace, &name).await? {
+                notes.push(format!(
+                    "the former {note}: if it was renamed, run `synod event replay NAME --from POSITION`"
+                ));
+            }
+        }
+        Ok(notes)
+    }
+
+    /// Without the manifest the subscription's `on` is unknown, so events of every type count.
+    async fn stored_backlog_note(
+        &self,
+        keyspace: KeyspaceId,
+        name: &str,
+    ) -> Result<Option<String>, SubscriptionError> {
+        let (_, checkpoint) = self.stored(keyspace, name).await?;
+        let waiting = self.unfinished(keyspace, &checkpoint, &Types::new(&["*".into()])).await?;
+        Ok(waiting
+            .map(|waiting| format!("subscription {name} may still have to deliver {waiting}")))
+    }
+
+    async fn dead_letter_note(
+        &self,
+        keyspace: KeyspaceId,
+        name: &str,
+    ) -> Result<Option<String>, Error> {
+        let dead = self.count_dead(keyspace, name).await?;
+        Ok((dead > 0).then(|| format!("subscription {name} has {}", counted(dead, "dead letter"))))
+    }
+
+    /// Returns the subscriptions that have a checkpoint, except those of rebuilds.
+    async fn stored_names(&self, keyspace: KeyspaceId) -> Result<Vec<String>, Error> {
+        let found = list(&*self.store, keyspace, &[KeyRange::prefix(SUBSCRIPTIONS)]).await?;
+        let names =
+            found.kvs.iter().map(|kv| kv.key.to_text_lossy().split_off(SUBSCRIPTIONS.len()));
+        Ok(names.filter(|name| !is_beside(name)).collect())
+    }
+}
