@@ -14,7 +14,7 @@ use synod_proxy::ServedSoFar;
 use synod_registry::{Addresses, Registry};
 use synod_sagas::Sagas;
 use synod_serve::Metrics;
-use synod_store::{Cluster, Store};
+use synod_store::{Cluster, KeyspaceId, Store};
 use synod_task::Tasks;
 use synod_telemetry::Telemetry;
 use tokio::sync::{Notify, OwnedSemaphorePermit, RwLock, Semaphore};
@@ -25,7 +25,10 @@ use crate::guard::{self, Terms};
 use crate::health::{Health, Rejected};
 use crate::problem::{Kind, Problem};
 use crate::routes::routes;
-use crate::{apps, events, health, logs, metrics, projections, services, targets, traces, usage};
+use crate::{
+    apps, events, health, logs, metrics, pending, projections, quota, services, targets, traces,
+    usage,
+};
 
 /// Blocking queries and streams that may be open at once. Each holds a watch or a thread and a few
 /// descriptors; people and their tools open a handful.
@@ -158,6 +161,14 @@ impl Api {
         self.subscriptions().keyspaces()
     }
 
+    /// Returns an app's keyspace without creating one.
+    pub(crate) async fn existing_keyspace(&self, app: &str) -> Result<Option<KeyspaceId>, Problem> {
+        if !self.keyspaces().has(app).await? {
+            return Ok(None);
+        }
+        Ok(Some(self.keyspaces().of(app).await?))
+    }
+
     pub(crate) fn jobs(&self) -> &Jobs {
         &self.shared.parts.jobs
     }
@@ -261,6 +272,12 @@ routes! {
         show_environment: get "/v1/apps/{app}/environment" => apps::environment;
         /// Show an app as it was last applied
         show_manifest: get "/v1/apps/{app}/manifest" => apps::manifest;
+        /// Describe an app's undelivered events and unfinished sagas
+        ///
+        /// The app may be down.
+        show_pending_work: get "/v1/apps/{app}/pending" => pending::show;
+        /// Show how much of its quota an app uses
+        show_quota: get "/v1/apps/{app}/quota" => quota::show;
         /// Stream what an app's instances printed
         read_logs: get "/v1/apps/{app}/logs" => logs::read, lines::<synod_agent::log::LogLine>();
         /// Replace the instances of every service

@@ -16,6 +16,7 @@ use crate::app_body::ApplyBody;
 use crate::extract::{AppName, Body, ServiceName};
 use crate::json::Json;
 use crate::ndjson;
+use crate::pending::change_notes;
 use crate::problem::{Kind, Problem};
 
 /// The services that something was begun with.
@@ -53,14 +54,8 @@ pub(crate) async fn plan(
     Ok(Json(plan))
 }
 
-/// What the change means for events that wait. Without that it is done all the same.
 async fn notes(api: &Api, app: &App) -> Vec<String> {
-    let before = api.jobs().app(&app.name).await.ok();
-    let notes = api.subscriptions().notes(before.as_ref(), app).await;
-    notes.unwrap_or_else(|error| {
-        tracing::warn!(app = app.name, %error, "what waits for its subscriptions is not known");
-        Vec::new()
-    })
+    change_notes(api.jobs(), api.subscriptions(), api.sagas(), app).await
 }
 
 pub(crate) async fn apply(

@@ -1,4 +1,6 @@
-//! `/metrics`: services, instances, the store and the daemon itself, for Prometheus.
+//! `/metrics`: services, instances, events, sagas, the store and the daemon itself, for Prometheus.
+
+mod work;
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -17,6 +19,7 @@ pub(crate) async fn page(State(api): State<Api>) -> Result<Response, Problem> {
     let usage = usage::read(&api, None, &served).await?;
     requests(&mut page, &served.services);
     instances(&mut page, &usage);
+    work::write(&mut page, &api, &usage).await;
     store(&mut page, &api).await?;
     page.connections(&api.connections().read());
     page.process();

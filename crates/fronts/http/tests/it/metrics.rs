@@ -2,6 +2,7 @@
 
 use http::StatusCode;
 use serde_json::json;
+use synod_store::{Bytes, Op, Put, Store, Txn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -29,6 +30,23 @@ async fn requests_instances_and_the_store_are_on_the_page() {
     ] {
         assert!(page.lines().any(|found| found == line), "no {line} in\n{page}");
     }
+}
+
+#[tokio::test]
+async fn a_full_quota_is_reported() {
+    let home = Home::new().await;
+    home.apply_shop().await;
+    let keyspace = home.subscriptions.keyspaces().of("shop").await.expect("a keyspace");
+    assert_eq!(home.get("/v1/apps/shop/quota").await.json()["is_full"], false);
+    let value = Bytes::from(vec![0_u8; 1 << 20]);
+    for n in 0..237 {
+        let put = Put::new(keyspace, format!("keys/{n}"), value.clone());
+        home.store.txn(Txn::new(vec![Op::Put(put)])).await.expect("it fits");
+    }
+    assert_eq!(home.get("/v1/apps/shop/quota").await.json()["is_full"], true);
+    let page = String::from_utf8(home.get("/metrics").await.body.into()).expect("text");
+    assert!(page.contains("synod_quota_full{app=\"shop\"} 1\n"), "{page}");
+    home.get("/v1/apps/other/quota").await.problem(404, "app-not-found");
 }
 
 #[tokio::test]

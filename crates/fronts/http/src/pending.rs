@@ -1,0 +1,82 @@
+//! Acknowledged work that is not finished, and how a new manifest affects it.
+
+mod saga_notes;
+
+use axum::extract::State;
+use serde::{Deserialize, Serialize};
+use synod_events::Subscriptions;
+use synod_jobs::{Jobs, ReadError};
+use synod_manifest::App;
+use synod_sagas::{SagaError, Sagas};
+
+use crate::api::Api;
+use crate::extract::AppName;
+use crate::json::Json;
+use crate::problem::Problem;
+
+/// An app's undelivered events, dead letters, delayed events and unfinished sagas.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PendingWork {
+    /// Descriptions for people. The list is empty if nothing is pending.
+    pub notes: Vec<String>,
+}
+
+pub(crate) async fn show(
+    State(api): State<Api>,
+    AppName(name): AppName,
+) -> Result<Json<PendingWork>, Problem> {
+    let keyspace = api.existing_keyspace(&name).await?;
+    let app = match api.jobs().app(&name).await {
+        Err(ReadError::NotFound(_)) if keyspace.is_some() => None,
+        app => Some(app?),
+    };
+    let Some(keyspace) = keyspace else { return Ok(Json(PendingWork::default())) };
+    let running = api.sagas().running(keyspace).await?;
+    let mut notes = saga_notes::pending(&running, &api.sagas().backlog(keyspace).await?);
+    notes.extend(api.subscriptions().pending_notes(keyspace, app.as_ref()).await?);
+    Ok(Json(PendingWork { notes }))
+}
+
+/// Describes how applying `app` affects pending events and unfinished sagas.
+///
+/// A failed check becomes a note, because it must not prevent the deploy.
+pub async fn change_notes(
+    jobs: &Jobs,
+    subscriptions: &Subscriptions,
+    sagas: &Sagas,
+    app: &App,
+) -> Vec<String> {
+    let before = jobs.app(&app.name).await.ok();
+    let events = subscriptions.notes(before.as_ref(), app).await;
+    let sagas = affected_sagas(subscriptions, sagas, before.as_ref(), app).await;
+    [
+        events.unwrap_or_else(|error| vec![format!("cannot check for pending events: {error}")]),
+        sagas.unwrap_or_else(|error| vec![format!("cannot check for unfinished sagas: {error}")]),
+    ]
+    .concat()
+}
+
+async fn affected_sagas(
+    subscriptions: &Subscriptions,
+    sagas: &Sagas,
+    before: Option<&App>,
+    now: &App,
+) -> Result<Vec<String>, SagaError> {
+    // Most deploys affect no saga, and need not read them all.
+    let is_harmless = before.is_some_and(|before| {
+        before.services.keys().all(|name| now.services.contains_key(name))
+            && before.sagas.iter().all(|(name, saga)| now.sagas.get(name) == Some(saga))
+    });
+    let keyspaces = subscriptions.keyspaces();
+    if is_harmless || !keyspaces.has(&now.name).await? {
+        return Ok(Vec::new());
+    }
+    let keyspace = keyspaces.of(&now.name).await?;
+    let (running, backlog) = (sagas.running(keyspace).await?, sagas.backlog(keyspace).await?);
+    let mut notes = saga_notes::missing_services(&running, &backlog, now);
+    if let Some(before) = before {
+        notes.extend(saga_notes::changed_definitions(&running, &backlog, before, now));
+    }
+    Ok(notes)
+}
