@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use synod_agent::offline;
 use synod_sys::lock::{Holder, LockFile};
 
+use super::stalled::{disk, summary};
 use super::{Output, Session, block_on};
 use crate::client::Client;
 use crate::daemon::{RunArgs, settings};
@@ -100,6 +101,9 @@ async fn status(session: &Session, output: Output) -> Result<Exit> {
     let client = Client::new(&session.data_dir.socket());
     let dir = session.data_dir.path().display();
     let Session { data_dir, terminal } = session;
+    if let Some(cause) = disk::full(data_dir) {
+        terminal.say(&format!("warning: {}", summary(&cause)));
+    }
     let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
     if is_there.is_err() && output == Output::Json {
         let status = json!({ "running": true, "answers": false, "data_dir": dir.to_string() });

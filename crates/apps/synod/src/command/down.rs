@@ -1,9 +1,12 @@
 //! `synod down`.
 
+pub(super) mod pending;
+
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
+use futures_util::future::join_all;
 use http::Method;
 use serde_json::Value;
 use synod_agent::offline;
@@ -36,7 +39,8 @@ pub(crate) enum FirstInterrupt {
 /// Stop an app, or all apps.
 ///
 /// Stops every instance and returns when all have exited. The app's logs, events and `data`
-/// directories are kept. A daemon that runs in the background exits with the last app.
+/// directories are kept, and its undelivered events and unfinished sagas are listed. A daemon that
+/// runs in the background exits with the last app.
 #[derive(Debug, Args)]
 pub(crate) struct DownArgs {
     /// The app's name or its manifest [default: the app of the nearest app.toml, in this directory
@@ -124,6 +128,12 @@ async fn stop_named(
         let app = session.steadily(async || named::app(client, args.app.as_deref()).await);
         vec![interrupts.beside(&session.terminal, app).await?]
     };
+    let warned = async {
+        join_all(apps.iter().map(|app| pending::warn_before_stop(client, app, &session.terminal)))
+            .await;
+        Ok(())
+    };
+    interrupts.beside(&session.terminal, warned).await?;
     if args.all || patience.is_none() {
         // They end side by side.
         let begun = async {

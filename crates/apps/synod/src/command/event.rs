@@ -17,6 +17,7 @@ use published::{PublishArgs, Published};
 use reading::Filter;
 pub(crate) use shown::Event;
 
+use super::down::pending;
 use super::subscription::moved;
 use super::{Output, Session};
 use crate::client::escaped;
@@ -122,6 +123,13 @@ async fn obey(session: &Session, asked: &Asked, args: &EventArgs) -> Result<Exit
         }
         EventVerb::Clear { yes } => {
             let app = &asked.app;
+            // The daemon refuses to clear a running app.
+            if !asked.is_there
+                && let Some(warning) =
+                    pending::warning(app, "clearing deletes", asked.get("/pending").await)
+            {
+                terminal.error(&warning);
+            }
             if !yes && !is_sure(&format!("Remove all events and keys of {app} for good?")).await? {
                 return Err(Failure::new(Exit::Failed, "nothing was removed").into());
             }

@@ -11,7 +11,7 @@ use synod_jobs::AppOverview;
 use synod_manifest::Kind;
 use synod_placement::{JobSummary, ServiceState};
 
-use super::stalled::stalled;
+use super::stalled::{disk, stalled, summary};
 use super::{Output, Session, named};
 use crate::client::{Client, Health};
 use crate::launch::{self, GLANCE_MAX};
@@ -37,6 +37,9 @@ pub(crate) struct PsArgs {
 pub(crate) async fn run(session: &Session, args: &PsArgs) -> Result<Exit> {
     let client = Client::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
+    if let Some(cause) = disk::full(data_dir) {
+        terminal.say(&format!("warning: {}", summary(&cause)));
+    }
     let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
     let view = if matches!(is_there, Ok(true)) {
         let mut view = of_daemon(&client, &args.only).await?;

@@ -16,7 +16,7 @@ use synod_manifest::App;
 
 use super::Session;
 use super::check::hint;
-use super::down::{FirstInterrupt, stop_app};
+use super::down::{FirstInterrupt, pending, stop_app};
 use crate::builds::{self, Turn, When};
 use crate::client::Client;
 use crate::daemon::taken_down;
@@ -159,6 +159,7 @@ pub(crate) async fn run(session: &Session, args: &UpArgs) -> Result<Exit> {
             follow.show_logs(begun).await?;
         }
     }
+    pending::warn_before_stop(&client, &name, &session.terminal).await;
     session.terminal.say("stopping; Ctrl-C again kills");
     let first = FirstInterrupt::Kills;
     match stop_app(session, &client, &name, &mut interrupts, first, None, Some(follow)).await {

@@ -5,7 +5,6 @@ mod failing;
 mod logged;
 mod past;
 mod request;
-mod sagas;
 mod trace;
 
 use anyhow::Result;
@@ -16,7 +15,7 @@ use synod_agent::offline;
 use synod_cause::{Cause, Reason, SLOW_MS, causes, of_answer};
 use synod_jobs::AppStatus;
 
-use super::{Output, Session, ps};
+use super::{Output, Session, ps, stalled};
 use crate::client::Client;
 use crate::launch::{self, GLANCE_MAX};
 use crate::log_lines::moment_ms;
@@ -54,6 +53,7 @@ pub(crate) async fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
     let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
     if !matches!(is_there, Ok(true)) {
         let mut found = facts::without_daemon(session, what).await?;
+        found.extend(stalled::disk::full(data_dir));
         if is_there.is_ok() && offline::apps(data_dir.path())?.is_empty() {
             terminal.say("nothing runs; `synod up FILE` starts an app");
             return show(terminal, args.output, &found, "everything that runs");
@@ -84,10 +84,10 @@ pub(crate) async fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
             let apps = client.apps(Some(&app)).await?;
             let mut facts = facts::of_apps(&client, &reader, &apps).await?;
             failing::add(&client, &reader, &mut facts, service.as_deref()).await?;
-            match &service {
-                Some(service) => causes(&facts, Some((&app, service))),
-                None => [causes(&facts, None), sagas::stuck(&client, &apps).await].concat(),
-            }
+            let service = service.as_deref();
+            let mut found = causes(&facts, service.map(|service| (app.as_str(), service)));
+            found.extend(stalled::causes(&client, &app, service).await);
+            found
         }
         None => {
             let apps = client.apps(None).await?;
@@ -97,6 +97,7 @@ pub(crate) async fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
             of_all(&client, &reader, &apps).await?
         }
     };
+    let found: Vec<_> = stalled::disk::full(data_dir).into_iter().chain(found).collect();
     show(terminal, args.output, &found, what.unwrap_or("everything that runs"))
 }
 
@@ -108,7 +109,11 @@ pub(crate) async fn of_all(
 ) -> Result<Vec<Cause>> {
     let mut facts = facts::of_apps(client, reader, apps).await?;
     failing::add(client, reader, &mut facts, None).await?;
-    Ok([causes(&facts, None), sagas::stuck(client, apps).await].concat())
+    let mut found = causes(&facts, None);
+    for status in apps {
+        found.extend(stalled::causes(client, &status.app, None).await);
+    }
+    Ok(found)
 }
 
 fn of_its_trace(trace: &str) -> Reason {

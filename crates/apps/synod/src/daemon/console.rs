@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use super::kept::Kept;
 use crate::client::Client;
-use crate::command::why;
+use crate::command::{stalled, why};
 use crate::data_dir::DataDir;
 
 /// Below the ports of services and programs, and those that the system gives to outgoing connections.
@@ -74,12 +74,17 @@ fn bind(port: u16) -> io::Result<Vec<Listener>> {
 /// Answers as `synod why` does, by the same code, which asks this daemon.
 pub(super) fn why(data_dir: &DataDir, tasks: Tasks) -> Why {
     let (client, reader) = (Client::new(&data_dir.socket()), LogReader::new(data_dir.path()));
+    let data_dir = data_dir.clone();
     Arc::new(move |trace| {
+        let data_dir = data_dir.clone();
         let (client, reader, tasks) = (client.clone(), reader.clone(), tasks.clone());
         let find = async move {
             match trace {
                 Some(trace) => why::of_trace(&client, &reader, &trace.to_string()).await,
-                None => why::of_all(&client, &reader, &client.apps(None).await?).await,
+                None => {
+                    let found = why::of_all(&client, &reader, &client.apps(None).await?).await?;
+                    Ok(stalled::disk::full(&data_dir).into_iter().chain(found).collect())
+                }
             }
         };
         let find = async move {

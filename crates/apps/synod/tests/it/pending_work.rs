@@ -1,1 +1,152 @@
-//! End-to-end tests.
+//! Commands name the work that they affect, and the work that is stuck.
+
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+use std::time::Instant;
+
+use crate::console::Link;
+use crate::home::{Home, PATIENCE};
+
+const WEB: &str = "app = 'shop'\n[service.web]\nrun = '$OBEDIENT'\nports.http = 'auto'\n";
+
+const CHECKOUT: &str = r#"
+[service.pay]
+run = "$OBEDIENT"
+ports.http = "auto"
+
+[saga.checkout]
+steps = [{ name = "pay", call = "pay:/", undo = "pay:/" }, { name = "boss", approval = "Ok?" }]
+"#;
+
+/// The service responds with 404 at this path, and the saga's event never comes.
+const STUCK: &str = r#"
+[subscription.orders]
+on = "order"
+to = "web:/env/UNSET"
+
+[subscription.mail]
+on = "order"
+to = "web:/env/UNSET"
+give_up = "0s"
+
+[saga.delivery]
+on = "shipped"
+expect = ["arrived"]
+within = "1s"
+"#;
+
+#[track_caller]
+fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "no {part:?} in:\n{text}");
+    }
+}
+
+/// Runs a command that must succeed, and returns both of its outputs.
+#[track_caller]
+fn output(home: &Home, command: &str) -> String {
+    let ran = home.run(command.split(' '));
+    ran.expect_code(0);
+    ran.stdout() + &ran.stderr()
+}
+
+fn metrics(home: &Home) -> String {
+    let mut socket = UnixStream::connect(home.data_dir().join("api.sock")).unwrap();
+    write!(socket, "GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
+        .unwrap();
+    let mut page = String::new();
+    socket.read_to_string(&mut page).unwrap();
+    page
+}
+
+#[test]
+fn up_down_and_clear_name_the_work_that_they_affect() {
+    let home = Home::new();
+    home.up(&home.manifest("app.toml", &format!("{WEB}{CHECKOUT}[subscription.jobs]\non = 'old'")));
+    home.run(["saga", "start", "checkout", "--key", "1", "--wait", "0s"]);
+    for command in ["event publish old"; 3].into_iter().chain(["event publish old --in 1h"]) {
+        output(&home, command);
+    }
+    assert_eq!(output(&home, "up --plan").trim(), "app shop: nothing to change");
+
+    home.manifest("app.toml", &format!("{WEB}[subscription.jobs]\non = 'new'"));
+    let affected = [
+        "service pay is not in the manifest, but is needed by 1 unfinished saga (checkout.1)",
+        "saga checkout is removed; its old definition still applies to 1 unfinished saga",
+        "subscription jobs changes `on` and will not deliver",
+        "1 delayed event of type old",
+    ];
+    assert_contains(&output(&home, "up --plan"), &affected);
+    output(&home, "daemon stop");
+    assert_contains(&output(&home, "up --plan"), &affected);
+    assert_contains(&output(&home, "up --detach"), &affected);
+
+    output(&home, "event publish new");
+    let pending = ["1 unfinished saga (checkout.1)", "subscription jobs", "1 delayed event"];
+    assert_contains(&output(&home, "down"), &pending);
+    assert_contains(&output(&home, "event clear --yes"), &pending);
+    assert!(!output(&home, "event clear --yes").contains("warning"));
+}
+
+#[test]
+fn stuck_work_shows_in_ps_why_the_console_and_the_metrics() {
+    let home = Home::new();
+    let link =
+        Link::within(&home.up(&home.manifest("app.toml", &format!("{WEB}{STUCK}"))).stderr());
+    output(&home, "event publish shipped --subject 1");
+    for _ in 0..3 {
+        output(&home, "event publish order");
+    }
+    let findings = [
+        "subscription shop/orders is blocked, and 3 events are pending",
+        "synod subscription skip orders",
+        "subscription shop/mail has 3 dead letters",
+        "shop has a saga that is stuck",
+    ];
+    home.run_until_said(&["ps"], &findings);
+    // The lag counts the saga's own event until the subscription has read it.
+    wait_for(|| output(&home, "why"), &findings);
+    assert_contains(&output(&home, "why shop"), &findings);
+    assert_contains(&output(&home, "why web"), &findings[..3]);
+    let gauges = [
+        r#"synod_subscription_blocked{app="shop",subscription="orders"} 1"#,
+        r#"synod_subscription_lag_events{app="shop",subscription="orders"} 3"#,
+        r#"synod_subscription_dead_letters{app="shop",subscription="mail"} 3"#,
+        r#"synod_sagas_stuck{app="shop"} 1"#,
+        r#"synod_quota_full{app="shop"} 0"#,
+    ];
+    assert_contains(&metrics(&home), &gauges);
+    let cookie = link.open();
+    wait_for(|| link.ask("GET /?app=shop", &[&cookie]), &findings);
+}
+
+#[track_caller]
+fn wait_for(read: impl Fn() -> String, parts: &[&str]) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let text = read();
+        if parts.iter().all(|part| text.contains(part)) || Instant::now() > deadline {
+            return assert_contains(&text, parts);
+        }
+    }
+}
+
+#[test]
+fn status_commands_name_a_full_disk() {
+    let home = Home::new();
+    std::fs::create_dir_all(home.data_dir()).unwrap();
+    let on_small_disk = |command: &str| {
+        let mount = r#"mount -t tmpfs -o size=1m,mode=700 tmpfs "$SYNOD_DATA_DIR""#;
+        home.shell(&format!("unshare --mount --map-root-user sh -c '{mount} && {command} 2>&1'"))
+            .stdout()
+    };
+    if on_small_disk("echo mounted").is_empty() {
+        // The test harness captures what `eprintln!` prints.
+        return std::io::stderr().write_all(b"\nSKIPPED: no disk can be mounted here\n\n").unwrap();
+    }
+    let finding = format!("the disk of the data directory {} is full", home.data_dir().display());
+    for command in ["synod ps", "synod daemon status", "synod why"] {
+        assert_contains(&on_small_disk(command), &[&finding]);
+    }
+    assert!(!output(&home, "ps").contains(&finding));
+}

@@ -6,8 +6,6 @@ use std::fmt::Write;
 use askama::Template;
 use synod_agent::log::trace_id;
 use synod_cause::{Cause, Reason};
-use synod_manifest::App;
-use synod_sagas::Which;
 use synod_story::plain;
 
 use super::changes::{self, Entry};
@@ -66,9 +64,8 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
         .into_iter()
         .partition(|cause| cause.app.as_ref().is_none_or(|app| *app == frame.app));
     let elsewhere = others.into_iter().filter_map(|cause| cause.app).collect();
-    let mut problems: Vec<_> =
+    let problems: Vec<_> =
         causes.into_iter().map(|cause| Problem::new(cause, &frame, &heads)).collect();
-    problems.extend(undelivered(&console, &frame, &app).await?);
     let port = console.parts.gateway_port;
     let routes = app.routes.values().filter(|route| !route.host.contains('*'));
     let links =
@@ -100,39 +97,14 @@ async fn standing(console: &Console, frame: &Frame, rows: &[Row]) -> Result<Stri
         write!(standing, "{} fails,", row.name)?;
     }
     if let Some(keyspace) = console.keyspace(&frame.app).await? {
-        let which = Which { state: Some("stuck".into()), saga: None, limit: 6 };
-        write!(standing, "{}", console.parts.sagas.list(keyspace, &which).await?.len())?;
+        let sagas = console.parts.sagas.counts(keyspace).await?;
+        write!(standing, "{} {},", sagas.stuck, sagas.are_starts_paused)?;
+        let app = console.jobs.app(&frame.app).await?;
+        for one in console.parts.subscriptions.list(&app).await? {
+            write!(standing, "{} {} {},", one.name, one.blocked.is_some(), one.dead)?;
+        }
     }
     Ok(standing)
-}
-
-/// Subscriptions that have dead letters, or get none of their events through.
-async fn undelivered(console: &Console, frame: &Frame, app: &App) -> Result<Vec<Problem>, Trouble> {
-    if app.subscriptions.is_empty() {
-        return Ok(Vec::new());
-    }
-    let all = console.parts.subscriptions.list(app).await?;
-    let problems = all.into_iter().filter(|one| one.dead > 0).map(|one| {
-        let letters = if one.dead == 1 {
-            "a dead letter".to_owned()
-        } else {
-            format!("{} dead letters", one.dead)
-        };
-        let link = frame.link("/subscription").with("name", &one.name);
-        let step = |failure: synod_events::Failure| Step {
-            text: failure.reason,
-            at: Some(At::ms(failure.at_ms)),
-            more: Some((link.clone(), "Dead letters")),
-        };
-        Problem {
-            wrong: format!("subscription {} has {letters}", one.name),
-            why: one.failure.map(step).into_iter().collect(),
-            link: Some(link),
-            remedy: Prose("fix its listener, and then retry or skip each".into()),
-            change: None,
-        }
-    });
-    Ok(problems.collect())
 }
 
 impl Problem {
@@ -146,6 +118,10 @@ impl Problem {
             more: command.and_then(|command: String| page_of(&command, of_app.clone())),
         };
         let link = match service {
+            _ if cause.rule.starts_with("subscription-") => {
+                let command = cause.why.first().and_then(|reason| reason.command.as_deref());
+                command.and_then(|command| page_of(command, of_app.clone())).map(|(link, _)| link)
+            }
             Some(service) => Some(of_app.clone().at("/service").with("name", service)),
             None => (cause.rule == "saga-stuck").then(|| of_app.clone().at("/sagas")),
         };
@@ -178,6 +154,10 @@ fn page_of(command: &str, of_app: Link) -> Option<(Link, &'static str)> {
             (link.at("/logs"), "Logs")
         }
         ["saga", .., "show", id] => (of_app.at("/saga").with("id", id), "Saga"),
+        ["subscription", .., verb @ ("show" | "dead"), name] => {
+            let label = if verb == "dead" { "Dead letters" } else { "Subscription" };
+            (of_app.at("/subscription").with("name", name), label)
+        }
         ["trace", "show", id] | ["why", id] => {
             (of_app.at("/trace").with("id", trace_id(id)?), "Trace")
         }

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use anyhow::Result;
 use synod_agent::KeptSurroundings;
 use synod_events::{Keyspaces, Subscriptions};
+use synod_http::change_notes;
 use synod_jobs::{Apply, ApplyError, Change, Jobs, Plan, Row, Target};
 use synod_manifest::App;
+use synod_sagas::Sagas;
 use synod_sys::lock::LockFile;
 use synod_task::Tasks;
 
@@ -79,8 +81,8 @@ async fn of_store(session: &Session, call: Call) -> Result<Plan> {
     // Nobody asks it for the time here.
     let keyspaces = Keyspaces::new(kept.store.clone());
     let subscriptions = Subscriptions::new(kept.store.clone(), keyspaces, Arc::new(|| 0));
-    let before = jobs.app(&apply.app.name).await.ok();
-    let notes = subscriptions.notes(before.as_ref(), &apply.app).await.unwrap_or_default();
+    let sagas = Sagas::new(kept.store.clone(), Arc::new(|| 0));
+    let notes = change_notes(&jobs, &subscriptions, &sagas, &apply.app).await;
     let plan = match jobs.plan(&apply).await {
         Err(ApplyError::PathConflict { existing, .. })
             if has_moved(session, &existing, &apply.app)? =>

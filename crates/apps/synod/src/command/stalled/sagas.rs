@@ -2,7 +2,6 @@
 
 use serde::Deserialize;
 use synod_cause::{Cause, Reason};
-use synod_jobs::AppStatus;
 
 use crate::client::Client;
 
@@ -20,16 +19,9 @@ struct Stuck {
     why: Option<String>,
 }
 
-/// A cause for each app that has any. A store that is etcd has no sagas, and refuses the question.
-pub(super) async fn stuck(client: &Client, apps: &[AppStatus]) -> Vec<Cause> {
-    let mut causes = Vec::new();
-    for AppStatus { app, .. } in apps {
-        let path = format!("/v1/apps/{app}/sagas?state=stuck&limit={}", NAMED_MAX + 1);
-        if let Ok(Listed { sagas }) = client.get(&path).await {
-            causes.extend(cause(app, &sagas));
-        }
-    }
-    causes
+pub(super) async fn stuck(client: &Client, app: &str) -> Option<Cause> {
+    let path = format!("/v1/apps/{app}/sagas?state=stuck&limit={}", NAMED_MAX + 1);
+    cause(app, &client.get::<Listed>(&path).await.ok()?.sagas)
 }
 
 fn cause(app: &str, sagas: &[Stuck]) -> Option<Cause> {
@@ -50,7 +42,7 @@ fn cause(app: &str, sagas: &[Stuck]) -> Option<Cause> {
         rule: "saga-stuck",
         wrong: format!("{app} has {count} stuck"),
         why: sagas.iter().take(NAMED_MAX).map(reason).collect(),
-        remedy: "mend what keeps it and call `synod saga retry`, or decide by `skip` or `give-up`"
+        remedy: "fix the cause and run `synod saga retry ID`, or decide with `skip` or `give-up`"
             .into(),
     })
 }
