@@ -111,6 +111,7 @@ impl From<ApplyError> for Problem {
         match error {
             ApplyError::Conflict { .. } => Self::new(Kind::ChangedMeanwhile, detail),
             ApplyError::Corrupt(_) => Self::new(Kind::UnreadableValue, detail),
+            ApplyError::DataOnOtherNode { .. } => Self::new(Kind::AppOnOtherNode, detail),
             ApplyError::PathConflict { .. } => Self::new(Kind::AppNameTaken, detail),
             ApplyError::Store(error) => error.into(),
             ApplyError::TakenDown { .. } => Self::new(Kind::BeingRemoved, detail),
