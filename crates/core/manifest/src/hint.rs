@@ -3,6 +3,7 @@
 mod background;
 mod protocol;
 mod root;
+mod saga_cycle;
 mod unread;
 
 use std::path::Path;
@@ -13,6 +14,7 @@ use crate::{App, Kind, Service};
 use background::background;
 use protocol::protocol;
 use root::root;
+use saga_cycle::saga_cycle;
 use unread::unread;
 
 /// Programs that keep files which only one process at a time may use.
@@ -56,6 +58,7 @@ pub fn hints(app: &App, is_root: bool, text_at: &dyn Fn(&Path) -> Option<String>
         hints.extend(protocol(service));
         hints.extend(is_root.then(|| root(service, &commands)).flatten());
     }
+    hints.extend(app.sagas.values().filter_map(|saga| saga_cycle(app, saga)));
     hints
 }
 

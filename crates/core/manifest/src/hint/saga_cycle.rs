@@ -1,0 +1,49 @@
+//! Cycles through `synod.saga.done`, which no step of the manifest shows.
+
+use crate::{Action, App, Saga, SagaStep};
+
+const DONE: &str = "synod.saga.done";
+
+/// Warns if the end of every other saga starts `saga`, and `saga` starts another one.
+pub(super) fn saga_cycle(app: &App, saga: &Saga) -> Option<String> {
+    saga.on.as_ref().filter(|on| *on == DONE)?;
+    let name = &saga.name;
+    let other = &app.sagas.values().find(|other| other.name != *name && starts(saga, other))?.name;
+    Some(format!(
+        "sagas {name} and {other} start each other in an endless loop, because {name} has \
+         `on = \"{DONE}\"`, which {other} publishes too: use a subscription instead, or start \
+         {name} with the type of a `publish` step"
+    ))
+}
+
+fn starts(saga: &Saga, other: &Saga) -> bool {
+    let step_starts = |step: &SagaStep| match &step.action {
+        Action::Publish(kind) => other.on.as_ref() == Some(kind),
+        Action::Saga(name) => other.name == *name,
+        _ => false,
+    };
+    other.on.as_deref() == Some(DONE) || saga.steps.iter().any(step_starts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DONE;
+    use crate::hint::tests::of;
+
+    #[test]
+    fn sagas_that_start_each_other_by_their_ends_are_valid_and_get_a_warning() {
+        for (step, other_on, count) in [
+            ("sleep = '1s'", DONE, 2),
+            ("publish = 'ping'", "ping", 1),
+            ("saga = 'b'", "ping", 1),
+            ("publish = 'pong'", "ping", 0),
+        ] {
+            let hints = of(&format!(
+                "run = 'x'\n[saga.a]\non = '{DONE}'\nsteps = [{{ name = 's', {step} }}]\n\
+                 [saga.b]\non = '{other_on}'\nsteps = [{{ name = 's', sleep = '1s' }}]"
+            ));
+            let found = hints.iter().filter(|hint| hint.contains("start each other"));
+            assert_eq!(found.count(), count, "{step}: {hints:?}");
+        }
+    }
+}
