@@ -53,17 +53,20 @@ pub(crate) fn due_drops(now: Time, state: &State) -> Vec<Command> {
     // The agreed clock stands still while nobody writes.
     let clock = state.keyspaces.clock() + now.since(state.clock_moved);
     let due = state.keyspaces.retentions().filter_map(|(keyspace, retention, from)| {
-        let (below, bytes) = spare(&state.records, keyspace, retention, clock)?;
+        let hold = state.keyspaces.retention_hold(keyspace);
+        let (below, bytes) = spare(&state.records, keyspace, retention, hold, clock)?;
         Some(Command::DropRecords { keyspace, from, below, bytes })
     });
     due.collect()
 }
 
-/// Up to where files may go, and how many bytes of records they have. The last one never goes.
+/// Up to where files may go, and how many bytes of records they have. The last one never goes, nor one with
+/// records after `hold`.
 fn spare(
     records: &Records,
     keyspace: KeyspaceId,
     retention: &Retention,
+    hold: Option<Position>,
     clock: Time,
 ) -> Option<(Position, u64)> {
     let files: Vec<&RecordFile> = records.of(keyspace).collect();
@@ -78,7 +81,8 @@ fn spare(
         let is_spare = is_old
             || retention.bytes > 0 && left >= retention.bytes
             || retention.records > 0 && records >= retention.records;
-        if !is_spare {
+        let is_held = hold.is_some_and(|hold| hold.get() < next.key().1.get() - 1);
+        if !is_spare || is_held {
             break;
         }
         bytes += file.weight;

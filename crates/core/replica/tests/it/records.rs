@@ -267,6 +267,30 @@ fn a_long_stream_is_read_from_anywhere_without_reading_the_others() {
 }
 
 #[test]
+fn retention_keeps_the_records_after_the_lowest_hold() {
+    let mut world = World::new(Options { feature_level: LEVEL, ..without_snapshots() });
+    world.settled(Command::RaiseFeatures { level: LEVEL }).expect("accepted");
+    world.settled(put("retention-holds/a", "40")).expect("accepted");
+    world.settled(put("retention-holds/b", "0")).expect("accepted");
+    let retention = Some(Retention { records: 1, ..Retention::default() });
+    let set = Command::SetRetention { keyspace: SYNOD, quota_bytes: None, retention };
+    world.settled(set).expect("accepted");
+    for nth in 0..80 {
+        world.settled(append("stream", &format!("{nth:0100}"))).expect("accepted");
+    }
+    let oldest = |world: &World| world.replica.keyspaces().oldest_record(SYNOD).expect("known");
+    for (hold, needed) in [("20", 21), ("80", 41)] {
+        let before = oldest(&world);
+        world.settled(put("retention-holds/b", hold)).expect("accepted");
+        while oldest(&world) == before {
+            world.run_timeout();
+            world.settle();
+        }
+        assert!(oldest(&world).get() <= needed, "{}", oldest(&world));
+    }
+}
+
+#[test]
 fn old_records_go_in_whole_files_once_no_snapshot_needs_them() {
     let mut world = World::new(Options { feature_level: LEVEL, ..without_snapshots() });
     world.settled(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");

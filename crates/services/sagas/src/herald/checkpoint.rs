@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use synod_events::{Keyspaces, last_position};
 use synod_jobs::{Jobs, ReadError};
+use synod_keyspace::RETENTION_HOLDS;
 use synod_layer::{Corrupt, FIRST, decode, encode};
 use synod_store::{
     Check, Compare, DeleteRange, KeyRange, KeyspaceId, Op, Ordering, Put, Revision, SYNOD, Store,
@@ -85,7 +86,7 @@ impl Checkpoint {
         Compare { keyspace: self.keyspace, range: KeyRange::key(HEARD), check }
     }
 
-    /// Stores `triggers` atomically with `txn`. Returns false after a conflict.
+    /// Stores `triggers` and their retention hold atomically with `txn`. Returns false after a conflict.
     pub(super) async fn commit(
         &mut self,
         store: &dyn Store,
@@ -98,6 +99,8 @@ impl Checkpoint {
             false => Op::Put(Put::new(keyspace, key, value)),
         };
         txn.then.push(write(HEARD, to_bytes(&triggers)));
+        let hold = format!("{RETENTION_HOLDS}triggers");
+        txn.then.push(write(&hold, triggers.to.to_string().into_bytes()));
         let response = Keyspaces::commit_reserved(store, txn.when(self.unchanged())).await?;
         if response.succeeded {
             let changed = response.changed.iter().find(|(changed, _)| *changed == keyspace);
