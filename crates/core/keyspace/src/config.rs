@@ -32,8 +32,9 @@ impl Default for Config {
 }
 
 /// The newest feature level that this release understands. What each brought is said by
-/// [`Command::feature_level`](crate::Command::feature_level).
-pub const FEATURE_LEVEL: u32 = 4;
+/// [`Command::feature_level`](crate::Command::feature_level). Level 5 has no new command: a restored state
+/// may hold the position gaps of earlier restores.
+pub const FEATURE_LEVEL: u32 = 5;
 
 /// The most operations in one list from feature level 2 on. Groups begin with what
 /// [`Limits::default`] says.

@@ -328,6 +328,7 @@ impl Keyspace {
         if self.streams.kept != Kept::default() {
             self.streams.kept.encode(&mut item);
         }
+        self.streams.earlier_gaps.iter().for_each(|gap| gap.encode(&mut item));
         item
     }
 

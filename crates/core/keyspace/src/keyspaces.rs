@@ -417,9 +417,23 @@ impl Keyspaces {
         for keyspace in &mut self.keyspaces {
             keyspace.skip_revisions(by, self.applied, self.clock);
             if has_streams {
-                keyspace.streams.skip_positions(keyspace.id, by);
+                keyspace.streams.skip_positions(keyspace.id, by, self.config.feature_level);
             }
         }
+    }
+
+    /// Writes a key in a new revision, ignoring the quota. The key keeps its lease. This is not a command: it prepares the
+    /// state that a new cluster starts with.
+    ///
+    /// # Errors
+    /// When the keyspace is unknown.
+    pub fn put_initial(&mut self, id: KeyspaceId, key: &Bytes, value: Bytes) -> Result<(), Error> {
+        let (index, time) = (self.applied, self.clock);
+        let keyspace = self.keyspace_known(id)?;
+        let lease = keyspace.index.newest(key).and_then(|kv| kv.lease);
+        keyspace.put(index, key, value, lease);
+        keyspace.commit(time);
+        Ok(())
     }
 
     /// Frees up to `events_max` compacted events, in idle time. Returns whether more could be
@@ -475,7 +489,7 @@ impl Keyspaces {
         // The cluster may have begun with a backup that was made before the keyspace first was.
         let left_out = self.keyspaces.first().map(|first| first.streams.kept.left_out());
         if let Some(by) = left_out.filter(|by| *by > 0) {
-            keyspace.streams.skip_positions(id, by);
+            keyspace.streams.skip_positions(id, by, self.config.feature_level);
         }
         self.push_keyspace(keyspace);
         id

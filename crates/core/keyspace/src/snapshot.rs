@@ -24,7 +24,7 @@ use crate::keyspace::Keyspace;
 use crate::lease::AttachmentKey;
 use crate::session::Memory;
 use crate::snapshot::record::Record;
-use crate::streams::{Kept, NameHash};
+use crate::streams::{Gap, Kept, NameHash};
 use crate::{Config, HistoryBudget, KeyValue, Keyspaces};
 
 pub use restore::{Restore, RestoreError};
@@ -100,6 +100,7 @@ struct Meta {
     /// The record before the newest ones of its streams, and the last one.
     records: (Position, Position),
     kept: Kept,
+    earlier_gaps: Vec<Gap>,
 }
 
 impl Meta {
@@ -113,6 +114,7 @@ impl Meta {
             compaction: keyspace.compaction,
             records: keyspace.streams.recent.span(),
             kept: keyspace.streams.kept,
+            earlier_gaps: keyspace.streams.earlier_gaps.clone(),
         }
     }
 
@@ -241,6 +243,9 @@ impl Keyspaces {
                     }
                     if meta.kept != Kept::default() {
                         chunk.add(Record::Kept(&meta.kept));
+                    }
+                    for gap in &meta.earlier_gaps {
+                        chunk.add(Record::EarlierGap(*gap));
                     }
                     Place::Revisions(nth, meta.first(), None)
                 }

@@ -13,7 +13,7 @@ use synod_base::{
 
 use by_hash::ByHash;
 pub use kept::Retention;
-pub(crate) use kept::{Kept, STREAMS_MAX};
+pub(crate) use kept::{Gap, Kept, STREAMS_MAX};
 pub(crate) use recent::{Outline, RECENT_MAX, Recent};
 
 use crate::ledger::Ledger;
@@ -54,6 +54,8 @@ pub(crate) struct Streams {
     pub(crate) heads: Ledger<NameHash, Head, ByHash<Head>>,
     pub(crate) recent: Recent,
     pub(crate) kept: Kept,
+    /// The gaps before the one in `kept` that had remembered records before them at the last restore, newest first.
+    pub(crate) earlier_gaps: Vec<Gap>,
     digest: Digest,
 }
 
@@ -77,7 +79,7 @@ impl Streams {
 
     /// Where the record is that has this name.
     fn find(&self, once: NameHash) -> Option<Position> {
-        self.recent.find(once).map(|position| self.kept.gap.place(position))
+        self.recent.find(once).map(|position| self.gaps().fold(position, |at, gap| gap.place(at)))
     }
 
     fn check_expected(&self, append: &Append) -> Result<(), Error> {

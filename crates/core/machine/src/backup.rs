@@ -139,6 +139,11 @@ impl Backup {
         self.keyspaces.skip_revisions(by);
     }
 
+    /// Returns the state that the new cluster starts with. Every member must make the same changes.
+    pub fn state_mut(&mut self) -> &mut Keyspaces {
+        &mut self.keyspaces
+    }
+
     /// What makes a data directory that a member of a new cluster starts from: lists of operations
     /// to be executed in order, or an error when the backup can't be read any more. Every member of the new cluster
     /// is given the same state.

@@ -11,13 +11,15 @@ use synod_base::{
 use crate::lease::AttachmentKey;
 use crate::session::Reply;
 use crate::snapshot::{Header, Meta};
-use crate::streams::{Head, Kept, NameHash, Outline};
+use crate::streams::{Gap, Head, Kept, NameHash, Outline};
 use crate::{Config, Held, HistoryBudget, KeyValue, Lease, OnExpiry};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Record<'a> {
     Attachment(&'a AttachmentKey, OnExpiry),
     Counter(&'a (KeyspaceId, Bytes), u64),
+    /// The next older gap in the keyspace's positions. Needs feature level 5.
+    EarlierGap(Gap),
     End(Digest),
     Header(&'a Header),
     /// The keyspace's own bounds on history, where it has any.
@@ -55,6 +57,7 @@ pub(super) enum Record<'a> {
 pub(super) enum Found {
     Attachment(AttachmentKey, OnExpiry),
     Counter((KeyspaceId, Bytes), u64),
+    EarlierGap(Gap),
     End(Digest),
     Header(Header),
     HistoryBudget(HistoryBudget),
@@ -179,6 +182,10 @@ impl Record<'_> {
                 out.push(17);
                 kept.encode(out);
             }
+            Self::EarlierGap(gap) => {
+                out.push(18);
+                gap.encode(out);
+            }
         }
     }
 }
@@ -203,6 +210,7 @@ impl Found {
                 compaction: Revision::decode(input)?,
                 records: (Position::ZERO, Position::ZERO),
                 kept: Kept::default(),
+                earlier_gaps: Vec::new(),
             }),
             3 => Self::Revision {
                 index: LogIndex::decode(input)?,
@@ -237,7 +245,8 @@ impl Found {
             15 => Self::Outline(Outline::decode(input)?),
             16 => Self::Stream(NameHash::decode(input)?, Head::decode(input)?),
             17 => Self::Kept(Kept::decode(input)?),
-            _ => return Err(at.error("a snapshot record's tag (0 to 17)")),
+            18 => Self::EarlierGap(Gap::decode(input)?),
+            _ => return Err(at.error("a snapshot record's tag (0 to 18)")),
         })
     }
 }

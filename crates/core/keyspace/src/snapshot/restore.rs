@@ -114,6 +114,7 @@ impl Restore {
                 self.draft()?.keyspace.history_budget = Some(budget);
             }
             Found::Kept(kept) => self.draft()?.keyspace.streams.kept = kept,
+            Found::EarlierGap(gap) => self.draft()?.keyspace.streams.earlier_gaps.push(gap),
             Found::Revision { index, time, count } => self.draft()?.row(index, time, count)?,
             Found::Order(key) => self.draft()?.order(key)?,
             Found::Key(key) => self.draft()?.key(key)?,

@@ -61,7 +61,7 @@ pub(crate) struct Kept {
 
 /// Positions that no record has: a cluster that began with a backup goes on behind all that the old one may have given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Gap {
+pub(crate) struct Gap {
     /// The last position before it.
     last: Position,
     len: u64,
@@ -120,10 +120,27 @@ impl Streams {
         is_due
     }
 
-    /// Leaves out so many positions. What was remembered of records before an earlier gap is forgotten.
-    pub(crate) fn skip_positions(&mut self, keyspace: KeyspaceId, by: u64) {
+    /// Returns the gaps, newest first.
+    pub(super) fn gaps(&self) -> impl Iterator<Item = Gap> {
+        core::iter::once(self.kept.gap).chain(self.earlier_gaps.iter().copied())
+    }
+
+    /// Skips `by` positions. Below feature level 5 the state has one gap, so the records before the previous gap are no
+    /// longer recognized as duplicates.
+    pub(crate) fn skip_positions(&mut self, keyspace: KeyspaceId, by: u64, feature_level: u32) {
         let last = self.recent.last();
-        self.recent = self.recent.moved(self.kept.gap.end(), by);
+        if feature_level >= 5 {
+            let mut oldest = self.recent.oldest();
+            let needed = self.gaps().take_while(|gap| {
+                let is_needed = oldest <= gap.end();
+                oldest = gap.place(oldest);
+                is_needed
+            });
+            self.earlier_gaps = needed.collect();
+            self.recent = self.recent.moved(Position::ZERO, by);
+        } else {
+            self.recent = self.recent.moved(self.kept.gap.end(), by);
+        }
         self.kept.gap = Gap { last, len: by };
         self.digest = self.recomputed(keyspace);
     }
@@ -170,6 +187,19 @@ impl Decode for Retention {
     }
 }
 
+impl Encode for Gap {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.last.encode(out);
+        self.len.encode(out);
+    }
+}
+
+impl Decode for Gap {
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { last: Position::decode(input)?, len: u64::decode(input)? })
+    }
+}
+
 impl Encode for Kept {
     fn encode(&self, out: &mut Vec<u8>) {
         self.quota_bytes.encode(out);
@@ -178,8 +208,7 @@ impl Encode for Kept {
         self.bytes.encode(out);
         self.swept.encode(out);
         self.forgotten.encode(out);
-        self.gap.last.encode(out);
-        self.gap.len.encode(out);
+        self.gap.encode(out);
     }
 }
 
@@ -192,7 +221,7 @@ impl Decode for Kept {
             bytes: u64::decode(input)?,
             swept: Decode::decode(input)?,
             forgotten: Revision::decode(input)?,
-            gap: Gap { last: Position::decode(input)?, len: u64::decode(input)? },
+            gap: Gap::decode(input)?,
         })
     }
 }

@@ -379,6 +379,44 @@ fn skipped_revisions_leave_the_newest_values_and_no_past() {
     assert_eq!(group.put("k", "c"), after.next());
 }
 
+#[test]
+fn duplicates_keep_their_positions_across_restores_from_level_5_on() {
+    let append = |group: &mut Group, name: usize| {
+        let record = Record { once: Some(name.to_string().into()), ..Record::default() };
+        let txn = Txn::new(vec![Op::Append(Append::new(SYNOD, "s", vec![record]))]);
+        match &group.txn(txn).expect("accepted").responses[..] {
+            [OpResponse::Append { positions, .. }] => positions[0],
+            other => panic!("an append returned {other:?}"),
+        }
+    };
+    for level in [4, 5] {
+        let (mut group, mut positions) = (Group::new(), Vec::new());
+        group.apply(Command::RaiseFeatures { level }).expect("accepted");
+        for (records, skipped) in [(0, 50), (3, 1000), (0, 1), (2, 2), (4, 700)] {
+            for _ in 0..records {
+                positions.push(append(&mut group, positions.len()));
+            }
+            group.state.skip_revisions(skipped);
+            assert_eq!(group.state.digest(), group.state.recomputed_digest());
+            group.state = restore(&chunks(&mut group.state, 100)).expect("whole");
+        }
+        for (name, position) in positions.into_iter().enumerate() {
+            let is_remembered = level == 5 || name >= 5;
+            assert_eq!(append(&mut group, name) == position, is_remembered, "{name} at {level}");
+        }
+    }
+}
+
+#[test]
+fn an_initial_key_gets_a_new_revision_and_survives_a_snapshot() {
+    let mut group = Group::new();
+    let before = group.put("k", "a");
+    group.state.put_initial(SYNOD, &"k".into(), "b".into()).expect("the keyspace exists");
+    group.state = restore(&chunks(&mut group.state, 100)).expect("whole");
+    assert_eq!(group.state.revision(SYNOD), Ok(before.next()));
+    assert_eq!(group.value("k").as_deref(), Some("b"));
+}
+
 /// Whoever remembers a position of the old cluster is told of everything new.
 #[test]
 fn skipped_positions_leave_the_records_and_what_is_remembered_of_them() {
