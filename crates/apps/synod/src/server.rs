@@ -16,6 +16,7 @@ mod joined;
 mod native_urls;
 mod party;
 mod probes;
+pub(crate) mod restored;
 mod run;
 mod whereabouts;
 

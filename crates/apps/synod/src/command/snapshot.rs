@@ -3,6 +3,7 @@
 mod save;
 
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
@@ -14,6 +15,7 @@ use super::endpoint::EndpointArgs;
 use super::{Output, Session};
 use crate::data_dir::DataDir;
 use crate::outcome::{Exit, Failure};
+use crate::server::restored::{mark_sagas, revisions_to_skip};
 use crate::server::{authority_file, certify, credentials_file, keep_name};
 use crate::view::Table;
 
@@ -82,9 +84,11 @@ struct RestoreArgs {
     ///
     /// The count must exceed the revisions that the old cluster made after the snapshot. Its
     /// clients then have to read again, instead of missing changes under revisions that they have
-    /// already seen. Use the same count for all members. 0 keeps revisions and positions.
-    #[arg(long, default_value_t = REVISIONS_SKIPPED, value_name = "COUNT")]
-    skip_revisions: u64,
+    /// already seen. Use the same count for all members. 0 keeps revisions and positions. The
+    /// default is 2^40; for a single member, a count that grows with the clock is added, so that
+    /// a second restore does not reuse the positions of the first.
+    #[arg(long, value_name = "COUNT")]
+    skip_revisions: Option<u64>,
 }
 
 pub(crate) async fn run(session: &Session, args: &SnapshotArgs) -> Result<Exit> {
@@ -140,15 +144,15 @@ fn status(session: &Session, file: &Path, output: Output) -> Result<Exit> {
 fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
     let authority = args.authority.as_deref().map(read_authority).transpose()?;
     let mut backup = read(&args.file)?;
-    if args.skip_revisions > 0 {
-        backup.skip_revisions(args.skip_revisions);
-    }
-    // The new cluster must not be taken for the old one, though it may have the same members; all
-    // of them begin with the same, or do not find each other.
-    let token = format!("{} after {}", args.initial_cluster_token, backup.digest());
     let unfit = |error: InitialClusterError| {
         Failure::new(Exit::Usage, format!("{error}; --initial-cluster NAME=URL,... names them"))
     };
+    let listed = InitialCluster::parse(&args.initial_cluster_token, &args.initial_cluster);
+    let members = listed.map_err(unfit)?.members().count();
+    let warnings = prepare(&mut backup, args.skip_revisions, members)?;
+    // The new cluster must not be taken for the old one, though it may have the same members; all
+    // of them begin with the same, or do not find each other.
+    let token = format!("{} after {}", args.initial_cluster_token, backup.digest());
     let cluster = InitialCluster::parse(&token, &args.initial_cluster).map_err(unfit)?;
     let beginning = cluster.beginning(&args.name).map_err(unfit)?;
     let identity = beginning.identity();
@@ -176,7 +180,33 @@ fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
         identity.member,
         identity.cluster
     ));
+    for warning in warnings {
+        session.terminal.error(&format!("warning: {warning}"));
+    }
     Ok(Exit::Done)
+}
+
+/// Turns the backup into the first state of a cluster with `members` members. Returns warnings.
+fn prepare(backup: &mut Backup, skip: Option<u64>, members: usize) -> Result<Vec<String>> {
+    let mut warnings = mark_sagas(backup)?;
+    let by_clock = revisions_to_skip(SystemTime::now());
+    let skip = match skip {
+        Some(skip) => skip,
+        None if members == 1 => by_clock,
+        // Each member is restored at another time, and all must get the same state.
+        None => {
+            warnings.push(format!(
+                "if another cluster was restored or forced from the same store, this one may reuse \
+                 its revisions and event positions; in that case restore all members again with \
+                 one higher count, such as `--skip-revisions {by_clock}`"
+            ));
+            REVISIONS_SKIPPED
+        }
+    };
+    if skip > 0 {
+        backup.skip_revisions(skip);
+    }
+    Ok(warnings)
 }
 
 fn read_authority(file: &Path) -> Result<ClusterCa, Failure> {

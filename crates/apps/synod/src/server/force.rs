@@ -8,17 +8,19 @@ mod stage;
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use synod_base::{MemberId, Membership};
 use synod_crypto::ClusterCa;
-use synod_member::{Backup, Beginning, Identity, REVISIONS_SKIPPED, Salvage};
+use synod_member::{Backup, Beginning, Identity, Salvage};
 use synod_sys::file::{Durability, replace};
 use synod_sys::lock::LockFile;
 
 use self::report::{Certificates, Report};
 use super::config::Config;
 use super::identity::{self, authority_file, credentials_file, stranger};
+use super::restored::{mark_sagas, revisions_to_skip};
 use crate::daemon::start_failure;
 use crate::data_dir::DataDir;
 use crate::outcome::{Exit, Failure};
@@ -103,7 +105,10 @@ async fn prepare(config: &Config, data_dir: &DataDir) -> Result<()> {
 }
 
 fn restore(staged: &DataDir, mut backup: Backup, beginning: Beginning) -> Result<()> {
-    backup.skip_revisions(REVISIONS_SKIPPED);
+    for warning in mark_sagas(&mut backup)? {
+        tracing::warn!("{warning}");
+    }
+    backup.skip_revisions(revisions_to_skip(SystemTime::now()));
     Ok(synod_member::restore(&staged.store(), backup, beginning)?)
 }
 

@@ -53,7 +53,7 @@ impl Report {
     fn revisions(&self) -> String {
         let each = self.revisions.iter().map(|(name, revision)| format!("{revision} of {name}"));
         let each = each.collect::<Vec<_>>().join(", ");
-        format!("were {each}; raised by 2^40, so clients have to read again")
+        format!("were {each}; raised by at least 2^40, so clients have to read again")
     }
 
     fn log(&self) -> String {
