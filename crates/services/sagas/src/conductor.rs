@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde_json::value::RawValue;
-use synod_events::{Clock, Data, Event, Resident, sleep_until};
+use synod_events::{Clock, Data, Event, Keyspaces, Resident, sleep_until};
 use synod_layer::{Follow, News};
 use synod_manifest::{Action, App, Saga};
 use synod_saga::{Ask, Input, Outcome, Stage, State, Way};
@@ -584,7 +584,7 @@ async fn write(
     keyspace: KeyspaceId,
     txn: Txn,
 ) -> Result<Option<Revision>, Error> {
-    let answer = store.txn(txn).await?;
+    let answer = Keyspaces::commit_reserved(store, txn).await?;
     let changed = answer.changed.iter().find(|(changed, _)| *changed == keyspace);
     Ok(changed.filter(|_| answer.succeeded).map(|(_, revision)| *revision))
 }

@@ -23,7 +23,7 @@ use crate::words::StageForm;
 /// The beginning of the types of what sagas publish of themselves.
 pub(crate) const KINDS: &str = "synod.saga.";
 
-fn stream(id: &str) -> String {
+pub(crate) fn stream(id: &str) -> String {
     format!("\0sagas/{id}")
 }
 
@@ -188,5 +188,9 @@ pub(crate) async fn read(
         Data::Json(json) => Some(json.clone()),
         _ => None,
     });
+    let view = match view {
+        None => crate::nested_ends::read(store, keyspace, id).await?,
+        view => view,
+    };
     Ok(view.map(|view| Ended { view, times: found.revision }))
 }

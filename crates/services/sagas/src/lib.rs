@@ -8,7 +8,8 @@
 //! |---|---|---|
 //! | `sagas/<id>` | a saga that runs: its definition, its input, its journal, and what services answered | who begins it; the conductor; who decides about it |
 //! | `stuck/<id>` | nothing: the saga needs a person, or a service that works again | the conductor |
-//! | `sagas-heard` | up to where events have begun the sagas that they begin | the herald |
+//! | `sagas-heard` | up to where events have begun the sagas that they begin | the herald; `up` |
+//! | `nested-ends/<id>` | a copy of a nested saga's end, while the outermost saga runs | the conductor |
 //!
 //! A saga that has ended is an event, `synod.saga.done` or `synod.saga.undone`, in a stream of its own. So it takes no
 //! memory, and others can listen to it.
@@ -21,6 +22,7 @@ mod ended;
 mod ends;
 mod herald;
 mod id;
+mod nested_ends;
 mod record;
 mod sagas;
 mod trial;
@@ -29,5 +31,6 @@ mod words;
 
 pub use ask::{Post, by_http};
 pub use sagas::{Begin, Decision, SagaError, Sagas, What, Which};
+pub use sagas::{RunningSaga, SagaCounts, TriggerBacklog};
 pub use trial::{Differ, Names, Tried, try_out};
 pub use view::{StepView, View};

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use synod_events::{Clock, Companion, Event, last_position};
+use synod_events::{Clock, Companion, Event, Keyspaces, last_position};
 use synod_jobs::{Jobs, ReadError};
 use synod_keyspace::Error as Refused;
 use synod_layer::{Corrupt, Follow};
@@ -37,6 +37,8 @@ use crate::view::View;
 pub use changes::Decision;
 pub(crate) use changes::take_back_step;
 pub use lists::Which;
+pub(crate) use lists::pending::RunningPages;
+pub use lists::pending::{RunningSaga, SagaCounts, TriggerBacklog};
 use manifests::Manifests;
 
 /// So that what a saga was given and what its steps answer fit into one value.
@@ -341,7 +343,13 @@ pub(crate) async fn begin_from(
     let key = key(id);
     let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: Check::Absent };
     let ops = vec![ended::never(keyspace, id), Op::Put(Put::new(keyspace, key, record.write()))];
-    match store.txn(Txn::new(ops).when(is_new)).await {
+    let txn = Txn::new(ops).when(is_new);
+    // A nested saga is part of work that was already admitted.
+    let result = match id::parent(id) {
+        Some(_) => Keyspaces::commit_reserved(store, txn).await,
+        None => store.txn(txn).await,
+    };
+    match result {
         Ok(done) => Ok(Found::Runs { is_new: done.succeeded }),
         Err(StoreError::Refused(Refused::StreamRevision { .. })) => {
             let ended = ended::read(store, keyspace, id).await?;

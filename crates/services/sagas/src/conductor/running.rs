@@ -289,6 +289,7 @@ impl Running {
         let value = if self.is_over() {
             let event = ended::event(&view(Some(now_ms)), state, now_ms);
             ops.extend([delete(&key), ended::end(keyspace, id, &event)]);
+            ops.extend(crate::nested_ends::on_end(keyspace, id, &self.record, &event));
             None
         } else {
             if is_stuck && !was_marked {

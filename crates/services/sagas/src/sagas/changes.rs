@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::value::RawValue;
+use synod_events::Keyspaces;
 use synod_keyspace::Error as Refused;
 use synod_manifest::{Action, Saga, SagaStep};
 use synod_saga::{self as core, Input, Outcome, Stage, State, Turn, Way};
@@ -92,7 +93,8 @@ impl Sagas {
         let (key, check) = (key(id), Check::ModRevision(Ordering::Equal, version));
         let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
         let put = Op::Put(Put::new(keyspace, key, record.write()));
-        Ok(self.store.txn(Txn::new(vec![put]).when(is_same)).await?.succeeded)
+        let txn = Txn::new(vec![put]).when(is_same);
+        Ok(Keyspaces::commit_reserved(&*self.store, txn).await?.succeeded)
     }
 
     /// Has the saga of a step tried again: one that runs goes on, and one that was undone is followed by a new one.
@@ -267,7 +269,7 @@ async fn take_back(
         record.saga.note(now_ms, Input::Decided(core::Decision::Undo));
         ops.push(Op::Put(Put::new(keyspace, &*key, record.write())));
         let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
-        match store.txn(Txn::new(ops).when(is_same)).await {
+        match Keyspaces::commit_reserved(store, Txn::new(ops).when(is_same)).await {
             Ok(done) if done.succeeded => return Ok(Found::Runs { is_new: false }),
             Ok(_) | Err(StoreError::Refused(Refused::StreamRevision { .. })) => {}
             Err(error) => return Err(error.into()),
