@@ -21,6 +21,7 @@ pub mod heap;
 pub mod limit;
 pub mod lock;
 pub mod memory;
+pub mod namespace;
 pub mod ownership;
 pub mod poll;
 pub mod port;
