@@ -17,7 +17,14 @@ pub struct Outside {
 const INSIDE: char = '\0';
 
 /// Schemes whose URLs name a file or nothing that can be reached.
-const LOCAL_SCHEMES: [&str; 6] = ["data", "file", "sqlite", "sqlite3", "unix", "urn"];
+const LOCAL_SCHEMES: [&str; 5] = ["data", "file", "sqlite", "sqlite3", "urn"];
+
+/// Schemes, or parts of one such as `redis+socket`, whose URLs name a Unix socket.
+const SOCKET_SCHEMES: [&str; 3] = ["ipc", "socket", "unix"];
+
+/// Schemes whose clients connect to this machine's server if the URL has no host.
+const SERVER_SCHEMES: [&str; 9] =
+    ["amqp", "mariadb", "mongodb", "mysql", "mysql2", "postgres", "postgresql", "redis", "rediss"];
 
 /// A word like `redis:6379` is an address from this port on; before it, `postgres:16` is something else.
 const PORT_OF_BARE_NAME_MIN: u16 = 1000;
@@ -96,6 +103,7 @@ fn addresses(name: &str, text: &str) -> Vec<String> {
         match word.split_once("://") {
             Some((before, after)) => found.extend(of_url(before, after)),
             None => {
+                found.extend(word.split([',', '=', ';']).filter_map(socket_path));
                 let words = word.split([',', '=', ';']).map(|word| word.split(['/', '?']).next());
                 found.extend(
                     words.flatten().filter(|word| is_host_and_port(word)).map(str::to_owned),
@@ -175,11 +183,28 @@ fn of_url(before: &str, after: &str) -> Vec<String> {
     let scheme = before.rsplit(|c| !is_part(c)).next().unwrap_or_default();
     let authority = after.split(['/', '?', '#']).next().unwrap_or_default();
     let hosts = authority.rsplit_once('@').map_or(authority, |(_, hosts)| hosts);
+    let is_among = |schemes: &[&str]| scheme.split('+').any(|part| schemes.contains(&part));
+    let (path, query) =
+        after[authority.len()..].split_once('?').unwrap_or((&after[authority.len()..], ""));
+    if is_among(&SOCKET_SCHEMES) {
+        let address = format!("{scheme}://{hosts}{path}");
+        return Vec::from_iter((!address.contains("SYNOD_DATA")).then_some(address));
+    }
+    // A host in the query is found as a setting.
+    if hosts.is_empty() && is_among(&SERVER_SCHEMES) && !query.contains("host=") {
+        return vec![format!("{scheme}://{path}")];
+    }
     if LOCAL_SCHEMES.contains(&scheme) || hosts.is_empty() {
         return Vec::new();
     }
     // Clients of databases take several.
     hosts.split(',').map(|host| format!("{scheme}://{host}")).collect()
+}
+
+/// The socket that a word such as `unix:/run/db` or `/run/db.sock` names.
+fn socket_path(word: &str) -> Option<String> {
+    let is_socket = word.starts_with("unix:/") || word.starts_with('/') && word.ends_with(".sock");
+    is_socket.then(|| word.to_owned())
 }
 
 fn is_host_and_port(word: &str) -> bool {
@@ -236,6 +261,19 @@ mod tests {
         check("${env.BANK:-http://bank}", &["http://bank"]);
         check_named("DB_HOST", "db", &["db"]);
         check_named("PGHOST", "/run/postgresql", &["/run/postgresql"]);
+    }
+
+    #[test]
+    fn unix_sockets_and_default_servers_are_found() {
+        check("postgresql:///shop", &["postgresql:///shop"]);
+        check("mysql+pymysql://u:secret@/shop?password=secret", &["mysql+pymysql:///shop"]);
+        check("unix://:secret@/run/db.sock?db=1", &["unix:///run/db.sock"]);
+        check("redis+socket:///run/redis", &["redis+socket:///run/redis"]);
+        check("--bind=unix:/run/web", &["unix:/run/web"]);
+        check("u:secret@unix(/run/db.sock)/shop", &["/run/db.sock"]);
+        check("unix://$SYNOD_DATA/db.sock", &[]);
+        check("sqlite+aiosqlite:///shop.db", &[]);
+        check("postgresql:///shop?host=${service.t.host}", &[]);
     }
 
     #[test]
