@@ -73,6 +73,12 @@ pub(super) async fn are_safe(
             terminal.data(&format!("{name}: no step calls a service, so nothing was tried"))?;
             continue;
         }
+        let undos: Vec<String> = saga
+            .steps
+            .iter()
+            .filter(|step| matches!(step.action, Action::Call(_)) && step.undo.is_some())
+            .map(|step| step.name.clone())
+            .collect();
         let Tried { harms, unseen, failed } =
             try_out(app, saga, input, Arc::clone(&post), differ).await;
         for (step, how) in &harms {
@@ -91,6 +97,13 @@ pub(super) async fn are_safe(
             terminal.data(&format!(
                 "{name}: the answers of {steps} name nothing, so only their status was compared, and \
                  work that is done twice is not seen; answer with the id of what was made"
+            ))?;
+        }
+        if !undos.is_empty() && failed.is_none() {
+            let steps = undos.join(" and ");
+            terminal.data(&format!(
+                "{name}: the undo of {steps} was not judged: only its status was checked, so check in \
+                 the service's data that a repeated undo changes nothing"
             ))?;
         }
         are_safe &= harms.is_empty() && failed.is_none();
