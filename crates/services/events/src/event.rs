@@ -77,6 +77,15 @@ impl Event {
         check_size(&self.attributes)
     }
 
+    /// Checks that text data can be delivered under its content type. Parsing skips this check, because earlier
+    /// releases stored events that fail it.
+    ///
+    /// # Errors
+    /// When the content type declares a charset in which the text has other bytes than in UTF-8.
+    pub fn check_charset(&self) -> Result<(), Invalid> {
+        self.data.check_charset(self.text("datacontenttype"))
+    }
+
     /// The same with these bytes as data, of this content type.
     ///
     /// # Errors

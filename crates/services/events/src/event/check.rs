@@ -3,8 +3,30 @@
 use super::{Invalid, Value};
 
 /// The most attributes, and how long they may be as headers. Services get them so, and many take no more.
-const ATTRIBUTES_MAX: usize = 64;
+pub(super) const ATTRIBUTES_MAX: usize = 64;
 const ATTRIBUTES_BYTES: usize = 16 << 10;
+
+/// Names that [`check_count`] skips: those that are no attributes, and those that Synod may add to an accepted event.
+const UNCOUNTED: [&str; 8] = [
+    "attempt",
+    "data",
+    "data_base64",
+    "datacontenttype",
+    "position",
+    "revision",
+    "specversion",
+    "time",
+];
+
+/// Rejects too many attributes before they are decoded and compared with each other.
+///
+/// Stored events pass through this check too, so it is slightly more lenient than [`check_size`].
+pub(super) fn check_count<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Invalid> {
+    match names.filter(|name| !UNCOUNTED.contains(name)).nth(ATTRIBUTES_MAX) {
+        Some(_) => Err(Invalid::TooManyAttributes),
+        None => Ok(()),
+    }
+}
 
 /// Refuses attributes that no service would be given.
 pub(super) fn check_size(attributes: &[(Box<str>, Value)]) -> Result<(), Invalid> {

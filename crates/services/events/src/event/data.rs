@@ -3,8 +3,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
+use synod_base::checksum;
 
-use super::Invalid;
+use super::{Invalid, json_digest, same_json};
 
 #[derive(Clone, Debug)]
 pub enum Data {
@@ -27,6 +28,40 @@ impl Data {
             Self::None => &[],
             Self::Text(text) => text.as_bytes(),
         }
+    }
+
+    /// Returns whether a retry has the same data: JSON is compared by value, and anything else by its bytes.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Json(_), Self::Json(_)) => same_json(self.bytes(), other.bytes()),
+            (Self::Json(_), _) | (_, Self::Json(_)) => false,
+            _ => self.bytes() == other.bytes(),
+        }
+    }
+
+    /// Returns a checksum that agrees with [`is_same`](Self::is_same). It is stored, so it must never change.
+    #[must_use]
+    pub fn digest(&self, seed: u64) -> u64 {
+        match self {
+            Self::Json(_) => json_digest(checksum(seed, b"json"), self.bytes()),
+            Self::Binary(_) | Self::None | Self::Text(_) => checksum(seed, self.bytes()),
+        }
+    }
+
+    /// Rejects text whose UTF-8 bytes would be misread in the charset that its content type declares.
+    pub(super) fn check_charset(&self, content_type: Option<&str>) -> Result<(), Invalid> {
+        let Self::Text(text) = self else { return Ok(()) };
+        let Some(charset) = content_type.and_then(charset) else { return Ok(()) };
+        let name = charset.to_ascii_lowercase().replace('-', "");
+        let is_wide = name.starts_with("utf16") || name.starts_with("utf32");
+        if name == "utf8" || text.is_ascii() && !is_wide {
+            return Ok(());
+        }
+        Err(Invalid::data(format!(
+            "would be delivered as UTF-8, but `datacontenttype` declares charset {charset}: declare utf-8, or send \
+             the encoded bytes as `data_base64`"
+        )))
     }
 
     /// From the body of a message that says of which type it is.
@@ -63,8 +98,8 @@ impl Data {
         if Form::of(content_type.unwrap_or("application/json")) == Form::Json {
             return Ok(Self::Json(value.to_owned()));
         }
-        match serde_json::from_str::<String>(value.get()) {
-            Ok(text) => Ok(Self::Text(text.into())),
+        match serde_json::from_str::<Option<String>>(value.get()) {
+            Ok(text) => Ok(text.map_or(Self::None, |text| Self::Text(text.into()))),
             Err(_) => Err(Invalid::data(
                 "must be a text, because `datacontenttype` is not JSON: leave that out, or send bytes as `data_base64`",
             )),
@@ -100,7 +135,7 @@ enum Form {
 
 impl Form {
     fn of(content_type: &str) -> Self {
-        let (essence, parameters) = content_type.split_once(';').unwrap_or((content_type, ""));
+        let (essence, _) = content_type.split_once(';').unwrap_or((content_type, ""));
         let essence = essence.trim();
         let (kind, subtype) = essence.split_once('/').unwrap_or((essence, ""));
         let is = |format: &str| {
@@ -114,13 +149,14 @@ impl Form {
         }
         let is_text = kind.eq_ignore_ascii_case("text") || is("xml") || is("x-www-form-urlencoded");
         // Text in another character set would no longer be what its type says.
-        let charset = parameters
-            .split(';')
-            .filter_map(|parameter| parameter.split_once('='))
-            .find_map(|(name, value)| {
-                name.trim().eq_ignore_ascii_case("charset").then(|| value.trim().trim_matches('"'))
-            });
-        let is_utf8 = charset.is_none_or(|charset| charset.eq_ignore_ascii_case("utf-8"));
+        let is_utf8 =
+            charset(content_type).is_none_or(|charset| charset.eq_ignore_ascii_case("utf-8"));
         if is_text && is_utf8 { Self::Text } else { Self::Other }
     }
+}
+
+fn charset(content_type: &str) -> Option<&str> {
+    let mut parameters = content_type.split(';').filter_map(|parameter| parameter.split_once('='));
+    let (_, value) = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("charset"))?;
+    Some(value.trim().trim_matches('"'))
 }

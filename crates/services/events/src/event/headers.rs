@@ -2,7 +2,7 @@
 
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
-use super::check::{check_name, check_value};
+use super::check::{check_count, check_name, check_value};
 use super::{Data, Event, Invalid, Value};
 
 /// The headers that are attributes begin so.
@@ -61,6 +61,7 @@ impl Event {
     /// # Errors
     /// When it is no event.
     pub fn from_headers(headers: &HeaderMap, body: &[u8]) -> Result<Self, Invalid> {
+        check_count(headers.keys().filter_map(|name| name.as_str().strip_prefix(PREFIX)))?;
         let mut attributes = Vec::with_capacity(8);
         let mut has_version = false;
         for (header, value) in headers {
@@ -133,24 +134,26 @@ fn encode(text: &str) -> HeaderValue {
     HeaderValue::try_from(out).expect("only printable ASCII is left")
 }
 
-/// Undoes [`encode`], and takes quoted strings as well, which earlier publishers send.
-fn decode(value: &[u8]) -> Result<String, &'static str> {
-    let mut out = Vec::with_capacity(value.len());
-    let (mut rest, mut in_quotes) = (value.iter().copied(), false);
+/// Returns the content of a value that is exactly one quoted string (RFC 9110 §5.6.4).
+fn unquote(value: &[u8]) -> Option<Vec<u8>> {
+    let mut rest = value.strip_prefix(b"\"")?.strip_suffix(b"\"")?.iter().copied();
+    let mut content = Vec::with_capacity(value.len());
     while let Some(byte) = rest.next() {
         match byte {
-            b'"' => in_quotes = !in_quotes,
-            b'\\' if in_quotes => out.extend(rest.next()),
-            _ => out.push(byte),
+            b'"' => return None,
+            b'\\' => content.push(rest.next()?),
+            _ => content.push(byte),
         }
     }
-    if in_quotes {
-        return Err(
-            "has a quotation mark that no other one follows: write `%22` for one that is meant",
-        );
-    }
-    let mut decoded = Vec::with_capacity(out.len());
-    let mut rest = &out[..];
+    Some(content)
+}
+
+/// Undoes [`encode`], and accepts a quoted string too. Other quotation marks are part of the value, because some SDKs
+/// do not encode them.
+fn decode(value: &[u8]) -> Result<String, &'static str> {
+    let unquoted = unquote(value);
+    let mut rest = unquoted.as_deref().unwrap_or(value);
+    let mut decoded = Vec::with_capacity(rest.len());
     while let Some((byte, after)) = rest.split_first() {
         rest = after;
         if *byte != b'%' {
@@ -186,13 +189,16 @@ mod tests {
         for (sent, meant) in [
             ("Euro%20%e2%82%ac", Ok("Euro \u{20ac}")),
             ("Euro \u{20ac}", Ok("Euro \u{20ac}")),
-            (r#""a \"b\" \\ c" d"#, Ok(r#"a "b" \ c d"#)),
+            (r#""a \"b\" \\ c""#, Ok(r#"a "b" \ c"#)),
+            (r#"say "hi""#, Ok(r#"say "hi""#)),
+            (r#""a" or "b""#, Ok(r#""a" or "b""#)),
+            (r#""a\""#, Ok(r#""a\""#)),
             ("%41", Ok("A")),
             ("%2541", Ok("%41")),
             ("%C0%A0", Err("UTF-8")),
             ("100%", Ok("100%")),
             ("%4", Ok("%4")),
-            ("5\" pipe", Err("%22")),
+            ("5\" pipe", Ok("5\" pipe")),
         ] {
             match (decode(sent.as_bytes()), meant) {
                 (Ok(found), Ok(meant)) => assert_eq!(found, meant),

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use thiserror::Error as ThisError;
 
+use super::check::ATTRIBUTES_MAX;
+
 /// Why something is no event, and what to do about it.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum Invalid {
@@ -42,6 +44,8 @@ pub enum Invalid {
          {{\"specversion\":\"1.0\",\"id\":\"1\",\"source\":\"/orders\",\"type\":\"order.placed\"}}"
     )]
     Missing { names: String },
+    #[error("the event has more than {ATTRIBUTES_MAX} attributes: move some of them into `data`")]
+    TooManyAttributes,
     /// The whole is not JSON, or not the kind of JSON that it must be.
     #[error("{wanted}: {reason}")]
     Json {

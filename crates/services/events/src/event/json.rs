@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::check::{check_name, check_value};
+use super::check::{ATTRIBUTES_MAX, check_count, check_name, check_value};
 use super::{Data, Event, Invalid, Value};
 
 /// How each event that we write begins. [`json_of`](super::json_of) adds attributes behind it.
@@ -102,6 +102,10 @@ struct Members<'a>(Vec<(String, &'a RawValue)>);
 
 impl Members<'_> {
     fn into_event(self) -> Result<Event, Invalid> {
+        if self.0.len() > ATTRIBUTES_MAX {
+            let set = self.0.iter().filter(|(_, value)| value.get() != "null");
+            check_count(set.map(|(name, _)| name.as_str()))?;
+        }
         let (mut attributes, mut data, mut base64) = (Vec::with_capacity(self.0.len()), None, None);
         let mut has_version = false;
         for (name, value) in self.0 {
@@ -130,13 +134,13 @@ impl Members<'_> {
             }
         }
         let event = Event::complete(attributes, has_version)?;
-        // A `null` there is like nothing there, unlike in `data`.
+        // Some serializers write `null` for the member that is not used.
         let data = match (data, base64.filter(|value| value.get() != "null")) {
-            (Some(_), Some(_)) => {
+            (Some(data), Some(_)) if data.get() != "null" => {
                 return Err(Invalid::data("is there twice: leave out `data` or `data_base64`"));
             }
             (Some(value), None) => Data::from_member(event.text("datacontenttype"), value)?,
-            (None, Some(value)) => Data::from_base64(value)?,
+            (_, Some(value)) => Data::from_base64(value)?,
             (None, None) => Data::None,
         };
         Ok(Event { data, ..event })

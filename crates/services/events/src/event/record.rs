@@ -15,6 +15,9 @@ use super::{Event, Invalid, Value};
 /// Attributes that the store gives. What a publisher says of them is of another place, so it is dropped.
 const GIVEN: [&str; 2] = ["position", "revision"];
 
+/// The store rejects a record with more tags.
+const TAGS_MAX: usize = 16;
+
 impl Event {
     /// The record to append to [`stream`](Self::stream).
     #[must_use]
@@ -22,8 +25,13 @@ impl Event {
         let mut body = Vec::with_capacity(256 + self.body().len());
         self.write_json(&mut body, |name| !GIVEN.contains(&name));
         let mut tags: Vec<Bytes> = self.subject().map(Bytes::from).into_iter().collect();
-        let words = self.text("tags").unwrap_or_default().split(',').map(str::trim);
-        for tag in words.chain(self.text("correlationid")) {
+        let [words, correlation] = ["tags", "correlationid"].map(|name| self.attribute(name));
+        let words = words.as_deref().unwrap_or_default().split(',').map(str::trim);
+        for tag in words.chain(correlation.as_deref()) {
+            if tags.len() > TAGS_MAX {
+                // The record will be rejected, and deduplicating the rest would take quadratic time.
+                break;
+            }
             if !tag.is_empty() && tags.iter().all(|known| **known != *tag.as_bytes()) {
                 tags.push(tag.into());
             }

@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue};
 use synod_store::{Appended, Bytes, KeyspaceId, Position, Revision};
 
-use super::{Data, Event, Message, json_of};
+use super::{Data, Event, Invalid, Message, json_of};
 
 const XML: &str = r#"{"specversion":"1.0","time":"2018-04-05T17:31:00Z","type":"com.example.someevent","source":"/mycontext","id":"B234-1234-1234","number":5,"flag":true,"datacontenttype":"application/xml","data":"<much wow=\"xml\"/>"}"#;
 const BYTES: &str = r#"{"specversion":"1.0","type":"com.example.someevent","source":"/mycontext","id":"A234","datacontenttype":"application/vnd.apache.thrift.binary","data_base64":"AP9/"}"#;
@@ -183,4 +183,48 @@ fn a_record_gives_back_the_event_with_its_place() {
 
     let other = Appended { record: synod_store::Record::default(), ..with_time };
     assert!(!json_of(&other, &mut text) && Event::from_record(&other).is_err());
+}
+
+fn with_members(members: &str) -> Result<Event, Invalid> {
+    let json = format!(r#"{{"specversion":"1.0","id":"1","source":"/a","type":"t"{members}}}"#);
+    Event::from_json(json.as_bytes())
+}
+
+#[test]
+fn attributes_are_counted_before_any_is_decoded() {
+    let extensions =
+        |count, value| (0..count).map(|n| format!(r#","x{n}":{value}"#)).collect::<String>();
+    assert_eq!(with_members(&extensions(62, "{}")), Err(Invalid::TooManyAttributes));
+    assert!(with_members(&extensions(100, "null")).is_ok());
+
+    let largest = with_members(&extensions(61, "1")).unwrap();
+    assert_eq!(largest.check_size(), Ok(()));
+    let added = r#","time":"2018-04-05T17:31:00Z","position":"1","revision":"1","data":1"#;
+    assert!(with_members(&(extensions(61, "1") + added)).is_ok(), "as stored in a dead letter");
+    let headers = largest.with("more", "1").unwrap().headers();
+    assert_eq!(Event::from_headers(&headers, b""), Err(Invalid::TooManyAttributes));
+}
+
+#[test]
+fn tags_are_collected_only_until_the_limit_is_exceeded() {
+    let words: Vec<_> = (0..3000).map(|n| n.to_string()).collect();
+    let event = with_members("").unwrap().with("tags", words.join(",")).unwrap();
+    assert_eq!(event.to_record().tags.len(), 17);
+}
+
+#[test]
+fn numbers_are_tags_too() {
+    let event = with_members(r#","tags":7,"correlationid":8"#).unwrap();
+    assert_eq!(event.to_record().tags, ["7", "8"].map(Bytes::from));
+}
+
+#[test]
+fn null_is_data_only_in_json() {
+    for (members, body) in [
+        (r#","data":null"#, "null"),
+        (r#","data":null,"data_base64":"aGk=""#, "hi"),
+        (r#","data":null,"datacontenttype":"text/plain""#, ""),
+    ] {
+        assert_eq!(with_members(members).unwrap().body(), body.as_bytes());
+    }
 }
