@@ -7,7 +7,7 @@ use synod_store::{
     OpResponse, Put, RangeRequest, Store, Txn,
 };
 
-use crate::timers::TIMERS;
+use crate::timers::{TIMERS, event_json};
 
 /// Events may have 4 MiB, so only a few are read at once.
 const PAGE: usize = 16;
@@ -50,7 +50,7 @@ pub async fn later(
         let place = &last.key[TIMERS.len()..];
         (range, found.next) = (rest(place), Some(place.into()));
         bytes += page.iter().map(|kv| kv.value.len()).sum::<usize>();
-        found.events.extend(page.iter().map(|kv| kv.value.clone()));
+        found.events.extend(page.iter().map(|kv| event_json(&kv.value)));
     }
     Ok(found)
 }

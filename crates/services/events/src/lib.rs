@@ -46,5 +46,5 @@ pub use stored::DeadLetter;
 pub use subscriptions::{
     Decision, RemovedEvents, SubscriptionError, SubscriptionStatus, Subscriptions,
 };
-pub use timers::{not_before_ms, time_ms, timer};
+pub use timers::{indexed, not_before_ms, time_ms, timer};
 pub use types::Types;

@@ -4,20 +4,24 @@
 //! one transaction deletes it there and appends it to its stream, so it comes once whoever dies meanwhile. From then
 //! on it is like any other: it holds up none of those that came before.
 
+mod order;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::fmt::temporal::Pieces;
 use synod_keyspace::Error as Refused;
-use synod_layer::Backoff;
+use synod_layer::{Backoff, list};
 use synod_store::{
     Append, Check, Compare, Consistency, DeleteRange, Error, Expect, KeyRange, KeyValue,
     KeyspaceId, Op, Ordering, Put, RangeRequest, Store, Txn, WatchRequest,
 };
 use tokio::time::timeout;
+
+pub(crate) use order::event_json;
+pub use order::indexed;
 
 use crate::Event;
 use crate::courier::Clock;
@@ -27,8 +31,9 @@ use crate::later::noted;
 pub(crate) const TIMERS: &str = "timers/";
 /// What 14 digits hold, the year 5138. Later ones count as this.
 const DUE_MAX_MS: u64 = 99_999_999_999_999;
-/// How many are published side by side.
-const SIDE_BY_SIDE: usize = 64;
+/// The most timers in one transaction, and their total size unless there is only one.
+const BATCH_MAX: usize = 64;
+const BATCH_BYTES: usize = 256 << 10;
 /// The clock may be set meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
@@ -81,13 +86,21 @@ pub(crate) async fn run(store: Arc<dyn Store>, keyspace: KeyspaceId, now_ms: Clo
 async fn publish_due(store: &dyn Store, keyspace: KeyspaceId, now_ms: &Clock) -> Result<(), Error> {
     let range = KeyRange::prefix(TIMERS);
     let mut request = RangeRequest::new(keyspace, range.clone());
-    request.limit = Some(SIDE_BY_SIDE);
+    request.limit = Some(BATCH_MAX);
     let found = store.range(request, Consistency::Linearizable).await?;
     let now = now_ms();
-    let due = found.kvs.iter().filter(|kv| due_ms(kv) <= now);
-    let published = join_all(due.map(|kv| publish(store, keyspace, kv))).await;
-    if !published.is_empty() {
-        return published.into_iter().collect();
+    let mut due: Vec<_> = found.kvs.iter().filter(|kv| due_ms(kv) <= now).cloned().collect();
+    if let Some(last_ms) = due.last().map(|kv| due_ms(kv)) {
+        if found.more && due.len() == found.kvs.len() {
+            // The page may end within the timers of one millisecond, which can only be sorted together.
+            due.retain(|kv| due_ms(kv) < last_ms);
+            if due.is_empty() {
+                let same_time = KeyRange::prefix(format!("{TIMERS}{last_ms:014}/"));
+                due = list(store, keyspace, &[same_time]).await?.kvs;
+            }
+        }
+        order::sort(&mut due);
+        return publish_in_order(store, keyspace, &due).await;
     }
     let next_ms = found.kvs.first().map(|kv| due_ms(kv));
     let sooner = async {
@@ -110,7 +123,42 @@ async fn publish_due(store: &dyn Store, keyspace: KeyspaceId, now_ms: &Clock) ->
     }
 }
 
-async fn publish(store: &dyn Store, keyspace: KeyspaceId, kv: &KeyValue) -> Result<(), Error> {
+/// Publishes one batch at a time, so that no event overtakes another after a failure.
+async fn publish_in_order(
+    store: &dyn Store,
+    keyspace: KeyspaceId,
+    mut timers: &[Arc<KeyValue>],
+) -> Result<(), Error> {
+    while !timers.is_empty() {
+        let (batch, rest) = timers.split_at(batch_len(timers));
+        let ops = batch.iter().map(|kv| Op::Txn(publication(keyspace, kv))).collect();
+        match store.txn(Txn::new(ops)).await {
+            Ok(_) => {}
+            // The error does not say which event caused it.
+            Err(Error::Refused(_)) => {
+                for kv in batch {
+                    publish(store, keyspace, kv).await?;
+                }
+            }
+            Err(error) => return Err(error),
+        }
+        timers = rest;
+    }
+    Ok(())
+}
+
+fn batch_len(timers: &[Arc<KeyValue>]) -> usize {
+    let mut bytes = 0;
+    let fitting = timers.iter().take(BATCH_MAX).take_while(|kv| {
+        bytes += kv.value.len();
+        bytes <= BATCH_BYTES
+    });
+    fitting.count().max(1)
+}
+
+/// Returns the transaction that replaces a timer with its event. It does nothing if the timer was cancelled, or
+/// published by another daemon.
+fn publication(keyspace: KeyspaceId, kv: &KeyValue) -> Txn {
     let range = KeyRange::Key(kv.key.clone());
     let check = Check::ModRevision(Ordering::Equal, kv.mod_revision);
     let is_same = Compare { keyspace, range: range.clone(), check };
@@ -127,14 +175,17 @@ async fn publish(store: &dyn Store, keyspace: KeyspaceId, kv: &KeyValue) -> Resu
         }
         Err(error) => tracing::error!(key = kv.key.to_text_lossy(), %error, "a timer has no event"),
     }
-    // When the comparison fails, another was faster.
-    match store.txn(Txn::new(ops).when(is_same.clone())).await {
+    Txn::new(ops).when(is_same)
+}
+
+async fn publish(store: &dyn Store, keyspace: KeyspaceId, kv: &KeyValue) -> Result<(), Error> {
+    let mut txn = publication(keyspace, kv);
+    match store.txn(txn.clone()).await {
         Err(Error::Refused(refused)) if is_final(&refused) => {
             // It would stand before all others for ever.
             tracing::error!(key = kv.key.to_text_lossy(), %refused, "an event that is due can't be published, and goes");
-            let keys = [kv.key.clone(), noted(&kv.key).into()];
-            let gone = keys.map(|key| Op::Delete(DeleteRange::new(keyspace, KeyRange::Key(key))));
-            store.txn(Txn::new(gone.into()).when(is_same)).await.map(drop)
+            txn.then.retain(|op| matches!(op, Op::Delete(_)));
+            store.txn(txn).await.map(drop)
         }
         done => done.map(drop),
     }
