@@ -152,13 +152,16 @@ async fn write(
 
 /// The revision that the key must have, if the request says so.
 fn condition(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
-    if headers.get(IF_NONE_MATCH).is_some_and(|value| value == "*") {
-        return Ok(Some(0));
-    }
-    let Some(value) = headers.get(IF_MATCH) else { return Ok(None) };
-    let revision =
-        value.to_str().ok().and_then(|value| value.trim_matches('"').parse::<u64>().ok());
-    let detail = "If-Match takes the ETag of an answer, and If-None-Match an asterisk";
+    let revision = match (headers.get(IF_MATCH), headers.get(IF_NONE_MATCH)) {
+        (None, None) => return Ok(None),
+        (None, Some(value)) => (value == "*").then_some(0),
+        (Some(value), None) => {
+            value.to_str().ok().and_then(|value| value.trim_matches('"').parse().ok())
+        }
+        (Some(_), Some(_)) => None,
+    };
+    let detail =
+        "unsupported precondition: send either If-Match with the key's ETag, or If-None-Match: *";
     revision.map(Some).ok_or_else(|| Problem::new(Kind::BadQuery, detail))
 }
 

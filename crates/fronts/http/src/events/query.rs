@@ -1,5 +1,7 @@
 //! Which events are meant.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use synod_events::Types;
 use synod_store::{Appended, Bytes, Criterion, Expect, Position, Query};
@@ -10,20 +12,29 @@ use crate::problem::{Kind, Problem};
 pub(crate) struct Filter {
     types: Option<Types>,
     tags: Vec<String>,
+    /// A tag that is accepted in place of all of `tags`.
+    whole_tag: Option<String>,
 }
 
 impl Filter {
     /// From lists with commas. Without any, all events are meant.
+    ///
+    /// A type or subject can itself contain commas and outer spaces, so each list also matches as one value.
+    /// Otherwise a caller that checks whether a name is taken would miss it.
     pub(crate) fn new(types: Option<&str>, tags: Option<&str>) -> Self {
-        let words = |text: &str| -> Vec<String> {
-            text.split(',')
-                .map(str::trim)
-                .filter(|word| !word.is_empty())
-                .map(str::to_owned)
-                .collect()
-        };
-        let types = types.map(words).filter(|types| !types.is_empty());
-        Self { types: types.as_deref().map(Types::new), tags: tags.map(words).unwrap_or_default() }
+        let (mut patterns, whole_type) = split(types.unwrap_or_default());
+        let (tags, whole_tag) = split(tags.unwrap_or_default());
+        patterns.extend(whole_type);
+        Self { types: (!patterns.is_empty()).then(|| Types::new(&patterns)), tags, whole_tag }
+    }
+
+    /// From at most one type and one tag.
+    pub(crate) fn unsplit(kind: Option<String>, tag: Option<String>) -> Self {
+        Self {
+            types: kind.map(|kind| Types::new(&[kind])),
+            tags: Vec::from_iter(tag),
+            whole_tag: None,
+        }
     }
 
     pub(crate) fn fits_all(&self) -> bool {
@@ -31,11 +42,20 @@ impl Filter {
     }
 
     pub(crate) fn fits(&self, Appended { record, .. }: &Appended) -> bool {
+        let has = |tag: &String| record.tags.iter().any(|one| **one == *tag.as_bytes());
         // What has no type is a mark and no event.
         !record.kind.is_empty()
             && self.types.as_ref().is_none_or(|types| types.contain(&record.kind))
-            && self.tags.iter().all(|tag| record.tags.iter().any(|one| **one == *tag.as_bytes()))
+            && (self.tags.iter().all(has) || self.whole_tag.as_ref().is_some_and(has))
     }
+}
+
+/// Returns the distinct items of a list, and the whole list if it has items but is not equal to the only one.
+fn split(list: &str) -> (Vec<String>, Option<String>) {
+    let items: BTreeSet<_> =
+        list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+    let whole = (!items.is_empty() && !items.contains(list)).then(|| list.to_owned());
+    (items.into_iter().map(str::to_owned).collect(), whole)
 }
 
 /// That no event which one of these describes came after a position.

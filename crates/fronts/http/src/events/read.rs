@@ -47,6 +47,8 @@ pub(crate) struct Wanted {
     r#type: Option<String>,
     /// All of these tags, separated by commas.
     tag: Option<String>,
+    /// With `false`, `type` and `tag` are one value each, including any commas and spaces.
+    split: Option<bool>,
     /// How long to wait for the first event, with its unit: `30s`.
     wait: Option<String>,
 }
@@ -59,11 +61,13 @@ pub(crate) async fn events(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let is_stream = headers.get_all(ACCEPT).iter().any(|accepted| {
-        accepted.to_str().is_ok_and(|accepted| accepted.contains("text/event-stream"))
+        accepted
+            .to_str()
+            .is_ok_and(|accepted| accepted.to_ascii_lowercase().contains("text/event-stream"))
     });
     // A browser that connects again says how far it had come.
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
-    let after = last.filter(|_| is_stream).or(wanted.after);
+    let after = last.filter(|id| is_stream && !id.is_empty()).or(wanted.after);
     let after = match after.as_deref() {
         None | Some("start") => Position::ZERO,
         Some("end") => {
@@ -86,7 +90,10 @@ pub(crate) async fn events(
             after
         }
     };
-    let filter = Filter::new(wanted.r#type.as_deref(), wanted.tag.as_deref());
+    let filter = match wanted.split {
+        Some(false) => Filter::unsplit(wanted.r#type, wanted.tag),
+        Some(true) | None => Filter::new(wanted.r#type.as_deref(), wanted.tag.as_deref()),
+    };
     let permit = whose.begin_wait(&api)?;
     let mut reader = Reader { api, whose, filter, after };
     if is_stream && wanted.limit.is_some() {
