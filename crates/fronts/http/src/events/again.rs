@@ -9,23 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use serde_json::Value;
 use synod_events::{Event, waiting};
-use synod_keyspace::Error as Refused;
 use synod_store::{
-    Append, Appended, Bytes, Consistency, Error as StoreError, Expect, Op, OpResponse, Pick,
-    Position, Record, RecordsRequest, RecordsResponse, Revision, Txn,
+    Append, Appended, Bytes, Consistency, Pick, Position, Record, RecordsRequest, RecordsResponse,
+    Revision,
 };
 
-use super::Whose;
-use super::commit::{Commit, Failure, MARKS, REQUEST, is_mark};
+use super::commit::{Commit, Failure, REQUEST, is_mark};
+use super::{Whose, lookup};
 use crate::api::Api;
 use crate::problem::{Kind, Problem};
 
 /// How much is read at once.
 const PAGE_BYTES: usize = 256 << 10;
-/// The revision that no stream has.
-const IMPOSSIBLE: Revision = Revision::new(u64::MAX);
 
 /// What is there already of a request.
 pub(super) enum Found {
@@ -63,7 +59,7 @@ pub(super) async fn find(api: &Api, whose: &Whose, commit: &Commit) -> Result<Fo
         None => None,
     };
     if let Some(Some(mark)) = &mark
-        && *mark.record.body != commit.digest.to_le_bytes()
+        && !commit.fingerprint.matches(&mark.record)
     {
         let detail = "the Idempotency-Key was used for another request of this app: choose a new one for each";
         return Err(Failure::Problem(Problem::new(Kind::KeyReused, detail)));
@@ -221,50 +217,22 @@ fn is_same_body(sent: &[u8], stored: &[u8]) -> bool {
     if sent == stored {
         return true;
     }
-    let [sent, stored] = [sent, stored].map(|body| serde_json::from_slice::<Value>(body).ok());
-    let (Some(sent), Some(stored)) = (sent, stored) else { return false };
-    ["data", "data_base64"].iter().all(|part| sent.get(part) == stored.get(part))
-        && sent.get("notbefore").is_none_or(|time| Some(time) == stored.get("notbefore"))
+    let [Ok(sent), Ok(stored)] = [sent, stored].map(Event::from_json) else { return false };
+    sent.data().is_same(stored.data())
+        && sent
+            .attribute("notbefore")
+            .is_none_or(|time| Some(time) == stored.attribute("notbefore"))
 }
 
-/// Where events are that are there already. The store says of several whether all are, so they are looked for by halves:
-/// most often all are known, or the first ones.
+/// Returns the position of each event that is already stored.
 async fn places(
     api: &Api,
     whose: &Whose,
     events: &[(&Bytes, &Record)],
 ) -> Result<Vec<Option<Position>>, Failure> {
-    let mut places = vec![None; events.len()];
-    let mut parts: Vec<_> = std::iter::once(0..events.len()).collect();
-    while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
-        let name = |(_, record): &(&Bytes, &Record)| Record {
-            once: record.once.clone(),
-            ..Record::default()
-        };
-        let records = events[part.clone()].iter().map(name).collect();
-        let txn = Txn::new(vec![Op::Append(Append { records, ..never(whose) })]);
-        match api.store().txn(txn).await {
-            Ok(done) => {
-                if let Some(OpResponse::Append { positions, .. }) = done.responses.first() {
-                    let found = positions.iter().copied().map(Some);
-                    places[part].iter_mut().zip(found).for_each(|(place, found)| *place = found);
-                }
-            }
-            Err(StoreError::Refused(Refused::StreamRevision { .. })) if part.len() > 1 => {
-                let middle = part.start + part.len() / 2;
-                parts.extend([part.start..middle, middle..part.end]);
-            }
-            Err(StoreError::Refused(Refused::StreamRevision { .. })) => {}
-            Err(error) => return Err(Failure::Problem(whose.refused(error))),
-        }
-    }
-    Ok(places)
-}
-
-/// What the store acknowledges only when all of its records are there, and never does.
-fn never(whose: &Whose) -> Append {
-    let (keyspace, stream) = (whose.keyspace, Bytes::from(MARKS));
-    Append { keyspace, stream, expect: Expect::Revision(IMPOSSIBLE), records: Vec::new() }
+    let names: Vec<_> = events.iter().map(|(_, record)| record.once.clone()).collect();
+    let found = lookup::positions(&|txn| api.store().txn(txn), whose.keyspace, &names).await;
+    found.map_err(|error| Failure::Problem(whose.refused(error)))
 }
 
 /// Whether a mark says that a request was done, and not that a message was taken.
@@ -329,15 +297,18 @@ mod tests {
     #[test]
     fn an_event_is_the_same_when_its_data_is() {
         let check = |sent: &str, stored: &str, expect| {
+            let [sent, stored] = [sent, stored].map(|members| {
+                format!(r#"{{"specversion":"1.0","id":"1","source":"/a","type":"t"{members}}}"#)
+            });
             assert_eq!(is_same_body(sent.as_bytes(), stored.as_bytes()), expect, "{sent} {stored}");
         };
-        check(r#"{"time":"a","data":{"a":1,"b":2}}"#, r#"{"time":"b","data":{"b":2,"a":1}}"#, true);
-        check(r#"{"data":1}"#, r#"{"data":2}"#, false);
-        check(r#"{"data":1}"#, "{}", false);
-        check(r#"{"data_base64":"AA=="}"#, r#"{"data_base64":"AQ=="}"#, false);
+        check(r#","trace":"a","data":{"a":1,"b":2}"#, r#","trace":"b","data":{"b":2,"a":1}"#, true);
+        check(r#","data":1"#, r#","data":2"#, false);
+        check(r#","data":1"#, "", false);
+        check(r#","data_base64":"AA==""#, r#","data_base64":"AQ==""#, false);
         // One that is put off would never come.
-        check(r#"{"notbefore":"b"}"#, "{}", false);
-        check(r#"{"notbefore":"b"}"#, r#"{"notbefore":"b","time":"c"}"#, true);
-        check("{}", r#"{"notbefore":"b"}"#, true);
+        check(r#","notbefore":"b""#, "", false);
+        check(r#","notbefore":"b""#, r#","notbefore":"b","trace":"c""#, true);
+        check("", r#","notbefore":"b""#, true);
     }
 }

@@ -8,16 +8,15 @@
 //! right before it. Messages that were taken are marked in the same way. Marks are remembered as long as events are.
 
 use http::HeaderMap;
-use synod_base::checksum;
-use synod_events::{Event, last_position, none_waits, not_before_ms, note, timer};
-use synod_keyspace::{Command, Error as Refused, Limits};
+use synod_events::{Event, indexed, last_position, none_waits, not_before_ms, note, timer};
+use synod_keyspace::{Command, Error as Refused, Limits, OPS_MAX};
 use synod_store::{
-    Append, Bytes, Compare, DeleteRange, Error as StoreError, Expect, KeyRange, Op, OpResponse,
-    Put, Record, Txn, TxnResponse,
+    Append, Bytes, Compare, Error as StoreError, Expect, Op, OpResponse, Record, Txn, TxnResponse,
 };
 
 use super::Whose;
 use super::again::{self, Found, Places};
+use super::fingerprint::Fingerprint;
 use crate::api::Api;
 use crate::problem::{Kind, Problem};
 
@@ -46,9 +45,8 @@ pub(crate) struct Commit {
     pub(super) marks: Vec<Append>,
     /// What is written to keys.
     writes: Vec<Op>,
-    /// Of what tells requests apart: types, streams and data of events, and the keys that are written. Ids are new with
-    /// each attempt of some clients.
-    pub(super) digest: u64,
+    /// Identifies the content of the request. Only computed if the request has a key.
+    pub(super) fingerprint: Fingerprint,
 }
 
 #[derive(Default)]
@@ -80,6 +78,14 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Pro
     }
 }
 
+/// Rejects a request with more events or operations than any transaction can hold, before they are processed.
+pub(super) fn check_count(whose: &Whose, count: usize) -> Result<(), Problem> {
+    if count > OPS_MAX {
+        return Err(whose.refused(Refused::TooManyOps { max: OPS_MAX }.into()));
+    }
+    Ok(())
+}
+
 impl Commit {
     /// Nothing yet, for a request with these headers.
     pub(crate) fn new(headers: &HeaderMap) -> Result<Self, Problem> {
@@ -109,12 +115,11 @@ impl Commit {
         }
         self.is_later.push(due_ms.is_some());
         event.check_size()?;
+        event.check_charset()?;
         let record = event.to_record();
         let stream = event.stream().as_bytes();
         if self.key.is_some() {
-            for part in [stream, event.kind().as_bytes(), event.body()] {
-                self.digest = checksum(self.digest, part);
-            }
+            self.fingerprint.add_event(event, due_ms.is_some());
         }
         if let Some(due_ms) = due_ms {
             // What would be refused then is refused now.
@@ -122,7 +127,7 @@ impl Commit {
             let checked =
                 Command::Txn(Txn::new(vec![Op::Append(append.clone())])).check(&Limits::default());
             checked.map_err(|refused| whose.refused(refused.into()))?;
-            let timer = timer(whose.keyspace, due_ms, event);
+            let timer = indexed(timer(whose.keyspace, due_ms, event), self.later.len());
             self.later.push((append, [note(&timer), timer].map(Op::Put)));
             if expect != Expect::Any {
                 self.expect(whose, event.stream(), expect);
@@ -148,19 +153,19 @@ impl Commit {
 
     /// Writes or deletes a key.
     pub(crate) fn write(&mut self, op: Op) {
-        let (Op::Delete(DeleteRange { range: KeyRange::Key(key), .. }) | Op::Put(Put { key, .. })) =
-            &op
-        else {
-            unreachable!("keys are written one by one")
-        };
-        self.digest = checksum(self.digest, key);
+        if self.key.is_some() {
+            self.fingerprint.add_write(&op);
+        }
         self.writes.push(op);
     }
 
     /// Marks a message as taken by somebody, who must not have taken it before.
     pub(crate) fn take(&mut self, whose: &Whose, by: &str, id: &str) {
-        self.digest = checksum(checksum(self.digest, by.as_bytes()), id.as_bytes());
-        self.marks.push(mark(whose, format!("{TAKEN}{by}\0{id}"), 0));
+        if self.key.is_some() {
+            self.fingerprint.add_taken(by, id);
+        }
+        let record = Record { body: [0_u8; 8][..].into(), ..Record::default() };
+        self.marks.push(mark(whose, format!("{TAKEN}{by}\0{id}"), record));
     }
 
     /// Its one append, if it is one event that comes now and answers none.
@@ -170,9 +175,12 @@ impl Commit {
     }
 
     pub(crate) async fn run(mut self, api: &Api, whose: &Whose) -> Result<Done, Failure> {
+        let ops = self.appends.len() + self.marks.len() + self.timers().count() + self.writes.len();
+        check_count(whose, ops).map_err(Failure::Problem)?;
         if let Some(key) = self.key.take() {
             // Right behind the events.
-            self.marks.insert(0, mark(whose, format!("{REQUEST}{key}"), self.digest));
+            self.marks
+                .insert(0, mark(whose, format!("{REQUEST}{key}"), self.fingerprint.to_record()));
         }
         if self.answered > 0 {
             let last = last_position(api.store(), whose.keyspace).await;
@@ -306,10 +314,9 @@ fn no_position(text: &str) -> Problem {
     Problem::new(Kind::InvalidEvent, detail)
 }
 
-/// Of a kind there is one mark only. It has the digest of its request.
-fn mark(whose: &Whose, once: String, digest: u64) -> Append {
-    let body = digest.to_le_bytes()[..].into();
-    let records = vec![Record { once: Some(once.into()), body, ..Record::default() }];
+/// Of a kind there is one mark only.
+fn mark(whose: &Whose, once: String, record: Record) -> Append {
+    let records = vec![Record { once: Some(once.into()), ..record }];
     let (keyspace, stream) = (whose.keyspace, Bytes::from(MARKS));
     Append { keyspace, stream, expect: Expect::New, records }
 }

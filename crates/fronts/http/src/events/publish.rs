@@ -1,13 +1,14 @@
 //! Events come in.
 
 use axum::extract::{Path, State};
-use http::HeaderMap;
+use http::header::CONTENT_ENCODING;
+use http::{HeaderMap, HeaderValue, Uri};
 use serde::{Deserialize, Serialize};
 use synod_events::{Event, Message};
 use synod_store::{Expect, Revision};
 
 use super::Whose;
-use super::commit::{Commit, Done, Failure};
+use super::commit::{Commit, Done, Failure, check_count};
 use super::groups::Groups;
 use super::query::NoneCame;
 use crate::api::Api;
@@ -41,13 +42,28 @@ enum Places {
 pub(crate) async fn publish(
     State(api): State<Api>,
     whose: Whose,
+    uri: Uri,
     headers: HeaderMap,
     Raw(body): Raw,
 ) -> Result<Json<Published>, Problem> {
-    let (events, is_batch) = read(&headers, &body)?;
+    check_no_condition(&uri)?;
+    let (events, is_batch) = read(&whose, &headers, &body)?;
     let commit = Commit::new(&headers)?;
     let done = append(&api, &whose, commit, &events, Expect::Any).await?;
     Ok(Json(Published { revision: None, ..answer(done, is_batch) }))
+}
+
+/// Rejects the parameters of [`Condition`], which only the route of a stream evaluates.
+fn check_no_condition(uri: &Uri) -> Result<(), Problem> {
+    let mut pairs =
+        uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
+    let Some((name, _)) = pairs.find(|(name, _)| matches!(*name, "if_none" | "revision")) else {
+        return Ok(());
+    };
+    let detail = format!(
+        "POST /v1/events does not support the condition `{name}`: use POST /v1/streams/{{stream}}"
+    );
+    Err(Problem::new(Kind::BadQuery, detail))
 }
 
 /// Appends an event to its stream, with others of the moment if it can.
@@ -118,7 +134,7 @@ pub(crate) async fn publish_to(
     Raw(body): Raw,
 ) -> Result<Json<Published>, Problem> {
     let expect = condition.expect()?;
-    let (mut events, is_batch) = read(&headers, &body)?;
+    let (mut events, is_batch) = read(&whose, &headers, &body)?;
     for event in &mut events {
         if event.subject().is_some_and(|subject| subject != stream) {
             let detail = format!(
@@ -127,17 +143,36 @@ pub(crate) async fn publish_to(
             return Err(Problem::new(Kind::InvalidEvent, detail));
         }
         *event = event.clone().with("subject", stream.as_str())?;
+        // Fails before an overlong name is copied into every event.
+        event.check_size()?;
     }
     let commit = Commit::new(&headers)?;
     let done = append(&api, &whose, commit, &events, expect).await?;
     Ok(Json(answer(done, is_batch)))
 }
 
-fn read(headers: &HeaderMap, body: &[u8]) -> Result<(Vec<Event>, bool), Problem> {
-    Ok(match Message::read(headers, body)? {
-        Message::Batch(events) => (events, true),
-        Message::One(event) => (vec![event], false),
-    })
+fn read(whose: &Whose, headers: &HeaderMap, body: &[u8]) -> Result<(Vec<Event>, bool), Problem> {
+    check_encoding(headers)?;
+    match Message::read(headers, body)? {
+        Message::Batch(events) => check_count(whose, events.len()).map(|()| (events, true)),
+        Message::One(event) => Ok((vec![event], false)),
+    }
+}
+
+/// Rejects a compressed body (RFC 9110 §8.4), which subscribers would receive without its `Content-Encoding`.
+fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
+    // Some clients put the charset of an uncompressed body into this header.
+    const UNENCODED: [&str; 4] = ["", "identity", "utf-8", "utf8"];
+    let is_encoded = |value: &&HeaderValue| {
+        !UNENCODED.iter().any(|name| value.as_bytes().eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let Some(coding) = headers.get_all(CONTENT_ENCODING).iter().find(is_encoded) else {
+        return Ok(());
+    };
+    let detail = format!(
+        "Content-Encoding {coding:?} is not supported for events: send the body uncompressed"
+    );
+    Err(Problem::new(Kind::UnsupportedMediaType, detail))
 }
 
 /// Appends events, the first of which needs something to hold.

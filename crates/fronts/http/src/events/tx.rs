@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use synod_events::{Event, time_ms};
 use synod_store::{DeleteRange, Expect, KeyRange, Op, Put, Revision};
 
-use super::commit::{Commit, Failure};
+use super::commit::{Commit, Failure, check_count};
 use super::query::NoneCame;
 use super::{Whose, keys};
 use crate::api::Api;
@@ -116,6 +116,8 @@ pub(crate) async fn run(
     headers: HeaderMap,
     Body(Request { ops, conditions }): Body<Request>,
 ) -> Result<Json<Done>, Problem> {
+    let is_event = |step: &&Step| matches!(step, Step::Append(_) | Step::Timer(_));
+    check_count(&whose, ops.iter().filter(is_event).count())?;
     let mut commit = Commit::new(&headers)?;
     for condition in conditions {
         match condition {
@@ -123,6 +125,10 @@ pub(crate) async fn run(
                 commit.compares.push(keys::compare(&whose, &key, revision));
             }
             Condition::None(none) => commit.expect(&whose, "", none.expect()?),
+            Condition::Stream(StreamAt { stream, .. }) if stream.is_empty() => {
+                let detail = "a `stream` condition has an empty name: give the name of the stream";
+                return Err(Problem::new(Kind::InvalidBody, detail));
+            }
             Condition::Stream(StreamAt { stream, revision }) => {
                 commit.expect(&whose, &stream, Expect::Revision(Revision::new(revision)));
             }

@@ -33,6 +33,7 @@ impl Part for Bytes {}
 impl Part for HeaderMap {}
 impl Part for Raw {}
 impl Part for Response {}
+impl Part for http::Uri {}
 
 impl<T: JsonSchema> Part for Params<T> {
     fn describe(operation: Operation<'_>) -> Operation<'_> {

@@ -1,5 +1,8 @@
 //! Events, streams and keys of an app, through the API.
 
+mod input;
+mod retries;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -1,0 +1,148 @@
+//! Finds the positions of records by their names.
+//!
+//! The store has no read for this, but transactions that change nothing reveal whether none or all of some names are
+//! stored. Only a range with both kinds is split, so a few known or a few new events take a few transactions.
+
+use std::ops::Range;
+
+use futures_util::future::try_join_all;
+use synod_keyspace::Error as Refused;
+use synod_store::{
+    Append, BoxFuture, Bytes, Error, Expect, KeyspaceId, Op, OpResponse, Position, Record,
+    Revision, Txn, TxnResponse,
+};
+
+use super::commit::MARKS;
+
+/// The number of parts into which a range is split. The largest batch is split three times.
+const FANOUT: usize = 16;
+/// Concurrent transactions share disk syncs.
+const CONCURRENCY: usize = 256;
+/// No stream has this revision. The store skips the check only for an append whose records are all stored.
+const IMPOSSIBLE: Expect = Expect::Revision(Revision::new(u64::MAX));
+
+/// Runs a transaction in the store.
+type Run<'a> = dyn Fn(Txn) -> BoxFuture<'a, Result<TxnResponse, Error>> + Sync + 'a;
+
+/// How many names of a range are stored.
+enum Stored {
+    All(Vec<Position>),
+    None,
+    Some,
+}
+
+/// Returns the position of each name that is stored.
+pub(super) async fn positions(
+    run: &Run<'_>,
+    keyspace: KeyspaceId,
+    names: &[Option<Bytes>],
+) -> Result<Vec<Option<Position>>, Error> {
+    let mut positions = vec![None; names.len()];
+    let mut pending = Vec::from_iter((!names.is_empty()).then_some(0..names.len()));
+    while !pending.is_empty() {
+        let ranges = pending.split_off(pending.len().saturating_sub(CONCURRENCY));
+        let probes = ranges.iter().map(|range| probe(run, keyspace, &names[range.clone()]));
+        let results = try_join_all(probes).await?;
+        for (range, stored) in ranges.into_iter().zip(results) {
+            match stored {
+                Stored::All(found) => {
+                    for (index, position) in range.zip(found) {
+                        positions[index] = Some(position);
+                    }
+                }
+                Stored::None => {}
+                Stored::Some => pending.extend(split(range)),
+            }
+        }
+    }
+    Ok(positions)
+}
+
+fn split(range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    let (len, end) = (range.len().div_ceil(FANOUT), range.end);
+    range.step_by(len).map(move |start| start..end.min(start + len))
+}
+
+async fn probe(
+    run: &Run<'_>,
+    keyspace: KeyspaceId,
+    names: &[Option<Bytes>],
+) -> Result<Stored, Error> {
+    let append = |expect, names: &[Option<Bytes>]| {
+        let records = names.iter().map(|name| Record { once: name.clone(), ..Record::default() });
+        Op::Append(Append { expect, ..Append::new(keyspace, MARKS, records.collect()) })
+    };
+    match run(Txn::new(vec![append(IMPOSSIBLE, names)])).await {
+        Ok(mut response) => {
+            return match response.responses.pop() {
+                Some(OpResponse::Append { positions, .. }) => Ok(Stored::All(positions)),
+                _ => Err(unexpected_response()),
+            };
+        }
+        Err(Error::Refused(Refused::StreamRevision { .. })) if names.len() == 1 => {
+            return Ok(Stored::None);
+        }
+        Err(Error::Refused(Refused::StreamRevision { .. })) => {}
+        Err(error) => return Err(error),
+    }
+    // The store reports the first check that fails, and the second append always fails.
+    match run(Txn::new(vec![append(Expect::New, names), append(IMPOSSIBLE, &[])])).await {
+        Err(Error::Refused(Refused::RecordExists { .. })) => Ok(Stored::Some),
+        Err(Error::Refused(Refused::RecordsFull { .. } | Refused::StreamRevision { .. })) => {
+            Ok(Stored::None)
+        }
+        Err(error) => Err(error),
+        Ok(_) => Err(unexpected_response()),
+    }
+}
+
+fn unexpected_response() -> Error {
+    Error::Unknown {
+        reason: "the store returned an unexpected response to a lookup of event ids".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use synod_events::last_position;
+    use synod_store::testing::MemoryStore;
+    use synod_store::{SYNOD, Store};
+
+    use super::*;
+
+    /// Looks up 140 names, checks the result, and returns the number of transactions.
+    async fn transactions(is_stored: fn(usize) -> bool) -> usize {
+        let store = MemoryStore::new();
+        let names: Vec<_> = (0..140).map(|n| Some(Bytes::from(n.to_string()))).collect();
+        let (mut expected, mut last) = (vec![None; names.len()], Position::ZERO);
+        for index in (0..names.len()).rev().filter(|index| is_stored(*index)) {
+            let record = Record { once: names[index].clone(), ..Record::default() };
+            store
+                .txn(Txn::new(vec![Op::Append(Append::new(SYNOD, "s", vec![record]))]))
+                .await
+                .unwrap();
+            last = last.next();
+            expected[index] = Some(last);
+        }
+        let count = AtomicUsize::new(0);
+        let run = |txn| {
+            count.fetch_add(1, Ordering::Relaxed);
+            store.txn(txn)
+        };
+        assert_eq!(positions(&run, SYNOD, &names).await.unwrap(), expected);
+        assert_eq!(last_position(&store, SYNOD).await.unwrap(), last, "a lookup appends nothing");
+        count.into_inner()
+    }
+
+    #[tokio::test]
+    async fn only_ranges_with_both_known_and_new_names_are_split() {
+        assert_eq!(transactions(|_| true).await, 1);
+        assert_eq!(transactions(|_| false).await, 2);
+        assert!(transactions(|index| index == 0).await <= 3 * FANOUT);
+        assert!(transactions(|index| index != 139).await <= 3 * FANOUT);
+        assert!(transactions(|index| index < 70).await <= 3 * FANOUT);
+        assert!(transactions(|index| index % 2 == 0).await <= 140 + 3 * FANOUT);
+    }
+}

@@ -1,0 +1,92 @@
+//! The difference between a retry and another request with the same key or id.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use synod_base::checksum;
+use synod_events::Keyspaces;
+use synod_store::{Append, Consistency, Op, Pick, Record, RecordsRequest, Store, Txn};
+
+use super::{ask, home};
+use crate::home::{Home, Whole};
+
+async fn tx(home: &Home, key: &str, ops: &str) -> Whole {
+    let headers = [("content-type", "application/json"), ("idempotency-key", key)];
+    ask(home, "POST /tx", &headers, &format!(r#"{{"ops":[{ops}]}}"#)).await
+}
+
+fn event(id: &str, members: &str) -> String {
+    format!(r#"{{"specversion":"1.0","id":"{id}","source":"/web","type":"paid",{members}}}"#)
+}
+
+fn append(id: &str, members: &str) -> String {
+    format!(r#"{{"append":{}}}"#, event(id, members))
+}
+
+#[tokio::test]
+async fn a_key_covers_the_values_that_are_written() {
+    let home = home().await;
+    let put = |value| format!(r#"{{"put":{{"key":"balance","value":{value}}}}}"#);
+    tx(&home, "k", &put("100")).await.json();
+    assert_eq!(tx(&home, "k", &put("100.0")).await.json()["duplicate"], true);
+    tx(&home, "k", &put("999")).await.problem(422, "idempotency-key-reused");
+    tx(&home, "k", r#"{"delete":{"key":"balance"}}"#).await.problem(422, "idempotency-key-reused");
+}
+
+#[tokio::test]
+async fn a_key_covers_the_data_of_events_by_value() {
+    let home = home().await;
+    tx(&home, "k", &append("1", r#""data":{"a":1,"b":2}"#)).await.json();
+    let retry = tx(&home, "k", &append("2", r#""data":{"b": 2, "a": 1}"#)).await.json();
+    assert_eq!(retry["duplicate"], true);
+    for members in
+        [r#""data":{"a":2,"b":1}"#, r#""data":{"a":1,"b":2},"notbefore":"2999-01-01T00:00:00Z""#]
+    {
+        tx(&home, "k", &append("3", members)).await.problem(422, "idempotency-key-reused");
+    }
+}
+
+#[tokio::test]
+async fn an_event_id_covers_every_digit() {
+    let home = home().await;
+    for (id, delay) in [("1", ""), ("2", r#","notbefore":"2999-01-01T00:00:00Z""#)] {
+        let publish = async |amount| {
+            let event = event(id, &format!(r#""data":{amount}{delay}"#));
+            home.post_text("/v1/apps/shop/events", &event).await
+        };
+        publish("100000000000000000000").await.json();
+        publish("1e20").await.json();
+        publish("100000000000000000001").await.problem(409, "event-id-taken");
+    }
+}
+
+#[tokio::test]
+async fn marks_are_compatible_with_0_2_0_in_both_directions() {
+    let home = home().await;
+    let keyspace = Keyspaces::new(Arc::new(home.store.clone())).of("shop").await.unwrap();
+    let ops = append("1", r#""data":{"b": 2.0}"#) + r#",{"put":{"key":"a","value":1}}"#;
+    let parts = ["/web", "paid", r#"{"b": 2.0}"#, "keys/a"];
+    let digest = parts.map(str::as_bytes).into_iter().fold(0, checksum).to_le_bytes();
+    let mark = Record {
+        once: Some("\0request\0old".into()),
+        body: digest[..].into(),
+        ..Record::default()
+    };
+    home.store
+        .txn(Txn::new(vec![Op::Append(Append::new(keyspace, "\0marks", vec![mark]))]))
+        .await
+        .unwrap();
+    assert_eq!(tx(&home, "old", &ops).await.json()["duplicate"], true);
+    tx(&home, "old", &append("1", r#""data":3"#)).await.problem(422, "idempotency-key-reused");
+
+    tx(&home, "new", &ops).await.json();
+    let request = RecordsRequest {
+        keyspace,
+        pick: Pick::Last("\0marks".into()),
+        bytes_max: 1,
+        wait: Duration::ZERO,
+    };
+    let marks = home.store.records(request, Consistency::Linearizable).await.unwrap().records;
+    assert_eq!(marks[0].record.once, Some("\0request\0new".into()));
+    assert_eq!(*marks[0].record.body, digest);
+}
