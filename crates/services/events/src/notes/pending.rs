@@ -52,7 +52,7 @@ impl Subscriptions {
     pub async fn count_delayed(&self, keyspace: KeyspaceId) -> Result<u64, Error> {
         let mut request = RangeRequest::new(keyspace, KeyRange::prefix(TIMERS));
         request.count_only = true;
-        Ok(self.store.range(request, Consistency::Linearizable).await?.count)
+        Ok(self.store.range(request, Consistency::Linearizable).await?.count as u64)
     }
 
     /// Describes the subscriptions that an app left behind when it went down, if `now` may have renamed one.
