@@ -49,8 +49,8 @@ async fn each_time_of_a_schedule_has_one_event_by_its_rule() {
         let mut world = World::new(&schedule(overlap)).await;
         let first = world.next().await;
         assert_eq!(first.name(), "a 2023-11-14T23:00:00Z 1");
-        // The next times come while it is not finished.
-        tokio::time::sleep(Duration::from_secs(2 * 3600)).await;
+        // The next times come while it is not finished. The extra second avoids a tie with the second one.
+        tokio::time::sleep(Duration::from_secs(2 * 3600 + 1)).await;
         first.reply(TAKEN);
         let mut told = Vec::new();
         while told.last().is_none_or(|last| last != "02") {
