@@ -39,6 +39,15 @@ impl Checkpoint {
         open.filter(|(_, open)| open.is_held || open.since_ms.is_some())
     }
 
+    /// Adds to `removed` the records before `oldest` that have yet to be read, given that the driver is at `read`.
+    pub fn note_removed(&mut self, now_ms: u64, read: Position, oldest: Position) {
+        let first = self.behind.values().map(|behind| behind.from).fold(read.next(), Ord::min);
+        if first < oldest {
+            let unread = Removed { first, last: Position::new(oldest.get() - 1), at_ms: now_ms };
+            self.removed = Some(self.removed.map_or(unread, |known| known.and(unread)));
+        }
+    }
+
     /// Whether everything that `other` has finished is finished here, too.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {

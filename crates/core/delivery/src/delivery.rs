@@ -11,6 +11,8 @@ use crate::{Checkpoint, OnDead, Open, Policy};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
+    /// An operator skipped a failing record. Unlike after `Skipped`, an attempt in flight is not waited for.
+    Abandoned(Position),
     /// The subscriber answered, or could not be asked.
     Answered {
         /// What was sent.
@@ -140,6 +142,7 @@ pub struct Delivery {
     /// How many may be. Half as many after each answer that did not come in time, and one more for each record that is
     /// taken: else a slow subscriber would be kept busy by attempts that nobody waits for any more.
     room: usize,
+    is_suspended: bool,
 }
 
 impl Delivery {
@@ -158,6 +161,7 @@ impl Delivery {
             due: BTreeSet::new(),
             sent: 0,
             room: policy.side_by_side,
+            is_suspended: false,
         }
     }
 
@@ -165,6 +169,7 @@ impl Delivery {
     pub fn step(&mut self, now_ms: u64, input: Input) -> Outputs {
         let mut outputs = Outputs::default();
         match input {
+            Input::Abandoned(position) => self.on_abandoned(position),
             Input::Answered { sent, answer } => self.on_answer(now_ms, sent, answer, &mut outputs),
             Input::Finished(position) => self.on_finished(position),
             Input::Read { arrivals, to } => self.on_read(arrivals, to),
@@ -185,6 +190,15 @@ impl Delivery {
         self.policy = policy;
     }
 
+    /// Applies or releases backpressure. While it is suspended, the delivery reads and sends nothing.
+    pub fn set_suspended(&mut self, is_suspended: bool) {
+        self.is_suspended = is_suspended;
+    }
+
+    fn can_send(&self) -> bool {
+        !self.is_suspended && self.sent < self.room
+    }
+
     /// Nothing new is sent any more. The next driver is to know also of what is on its way.
     pub fn leave(&mut self) {
         let mut sent = self.open.iter().filter(|(_, record)| record.state == State::Sent);
@@ -194,7 +208,7 @@ impl Delivery {
     /// When the next attempt is due that waits for nothing but time, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn next_timeout(&self) -> Option<u64> {
-        let (at_ms, _) = self.due.first().filter(|_| self.sent < self.room)?;
+        let (at_ms, _) = self.due.first().filter(|_| self.can_send())?;
         Some(*at_ms)
     }
 
@@ -203,7 +217,7 @@ impl Delivery {
         if !self.left.is_empty() {
             return Wanted::At(self.left.keys().copied().collect());
         }
-        let has_room = !self.is_full() && self.sent < self.room;
+        let has_room = !self.is_full() && self.can_send();
         if has_room { Wanted::After(self.read) } else { Wanted::Nothing }
     }
 
@@ -211,7 +225,7 @@ impl Delivery {
     /// of which too many waited to know them all.
     #[must_use]
     pub fn lacked(&self) -> Option<Position> {
-        let from = self.lanes.hungry().filter(|_| self.left.is_empty() && self.sent < self.room)?;
+        let from = self.lanes.hungry().filter(|_| self.left.is_empty() && self.can_send())?;
         Some(Position::new(from.get() - 1))
     }
 
@@ -239,6 +253,13 @@ impl Delivery {
     #[must_use]
     pub fn is_open(&self, position: Position) -> bool {
         self.open.contains_key(&position) || self.left.contains_key(&position)
+    }
+
+    /// Whether an unfinished record has failed at least once.
+    #[must_use]
+    pub fn has_failed(&self, position: Position) -> bool {
+        self.open.get(&position).is_some_and(|record| record.since_ms.is_some())
+            || self.left.get(&position).is_some_and(|open| open.since_ms.is_some())
     }
 
     /// How many records are not finished, of those that were looked at.
@@ -360,6 +381,14 @@ impl Delivery {
         }
     }
 
+    fn on_abandoned(&mut self, position: Position) {
+        self.left.remove(&position);
+        if let Some(record) = self.open.get(&position) {
+            self.sent -= usize::from(record.state == State::Sent);
+            self.finish(position);
+        }
+    }
+
     fn on_answer(&mut self, now_ms: u64, sent: Sent, answer: Answer, outputs: &mut Outputs) {
         let Sent { position, attempt } = sent;
         let is_it = |record: &&mut Record| record.state == State::Sent && record.attempt == attempt;
@@ -414,7 +443,7 @@ impl Delivery {
     }
 
     fn send_due(&mut self, now_ms: u64, outputs: &mut Outputs) {
-        while self.sent < self.room
+        while self.can_send()
             && let Some((at_ms, position)) = self.due.first().copied()
             && at_ms <= now_ms
         {

@@ -186,6 +186,7 @@ impl From<SubscriptionError> for Problem {
             SubscriptionError::Corrupt(_) => Kind::UnreadableValue,
             SubscriptionError::Gone { .. } => Kind::EventsGone,
             SubscriptionError::NoDeadLetter { .. } => Kind::DeadLetterNotFound,
+            SubscriptionError::NothingToSkip { .. } => Kind::NothingToSkip,
             SubscriptionError::NotPulled { .. } => Kind::EventsNotPulled,
             SubscriptionError::NotServed { .. } => Kind::EventsServedElsewhere,
             SubscriptionError::Store(error) => return error.into(),

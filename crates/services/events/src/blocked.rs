@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use synod_delivery::Checkpoint;
+use synod_store::Position;
 
 use crate::Failure;
 
@@ -38,10 +39,10 @@ pub enum BlockCause {
 
 impl Blocked {
     /// `waits` is the reason why pending events cannot be sent, if there is one.
-    pub(crate) fn of(
+    pub(crate) fn of<'a>(
         checkpoint: &Checkpoint,
         waits: Option<&str>,
-        failure: Option<&Failure>,
+        last_failure: impl Fn(Position) -> Option<&'a Failure>,
     ) -> Option<Self> {
         let oldest = checkpoint.blocking().next();
         let (cause, reason) = match (waits, oldest) {
@@ -51,7 +52,7 @@ impl Blocked {
                 (BlockCause::Held, format!("event {position} holds its key as a dead letter"))
             }
             (None, Some((position, _))) => {
-                let reason = match failure.filter(|failure| failure.position == position.get()) {
+                let reason = match last_failure(position) {
                     Some(Failure { attempt, reason, .. }) => {
                         format!("event {position}, attempt {attempt}: {reason}")
                     }

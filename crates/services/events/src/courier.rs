@@ -172,9 +172,10 @@ impl Courier {
             }
             // The news of the store bring their checkpoints.
             Done::Begun => {}
-            Done::HandedOut { name, gone } => {
+            Done::HandedOut { name, gone, excess } => {
                 if let Some(line) = self.lines.get_mut(&*name) {
                     line.on_gone(now_ms, gone, &mut self.desk);
+                    line.on_excess(now_ms, excess, &self.desk);
                 }
             }
             Done::Read { page, found, has_gap } => {

@@ -24,6 +24,7 @@ mod projections;
 mod rebuilds;
 mod retention;
 mod schedules;
+mod skip;
 mod staff;
 mod stored;
 mod subscriptions;
@@ -42,6 +43,7 @@ pub use later::{Later, cancel, later, none_waits, note, waiting};
 pub use moving::{Goal, Moved};
 pub use post::{Parcel, Post, Reply};
 pub use projections::{Projection, ProjectionError, Projections, Rebuild};
+pub use skip::SkippedEvent;
 pub use stored::DeadLetter;
 pub use subscriptions::{
     Decision, RemovedEvents, SubscriptionError, SubscriptionStatus, Subscriptions,

@@ -6,10 +6,12 @@ use serde::{Deserialize, Serialize};
 use synod_jobs::{ChangeError, Jobs, ReadError, ServiceStatus};
 use synod_manifest::{App, Service, Subscription};
 use synod_placement::JobState;
+use synod_store::Position;
 use thiserror::Error;
 
-use crate::rebuilds::beside::beside;
-use crate::{SubscriptionError, SubscriptionStatus, Subscriptions};
+use crate::beginning::oldest_left;
+use crate::rebuilds::beside::{beside, name, own_name};
+use crate::{SkippedEvent, SubscriptionError, SubscriptionStatus, Subscriptions};
 
 /// What people do with read models. Cheap to clone.
 #[derive(Clone)]
@@ -37,6 +39,9 @@ pub struct Projection {
     /// Why the last rebuild came to nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given_up: Option<String>,
+    /// Retention has removed the app's events before this position, so a rebuild would not receive them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removed_before: Option<u64>,
 }
 
 /// How far a rebuild is.
@@ -110,7 +115,7 @@ impl Projections {
                 let filling = self.stand(app, filling).await?;
                 let (position, end) =
                     (least(&filling), filling.iter().map(|one| one.position + one.lag).max());
-                let reason = waits(service, next).or_else(|| fails(&filling));
+                let reason = obstacle(waits(service, next), &filling);
                 Some(Rebuild {
                     directory: path(next),
                     position,
@@ -126,6 +131,7 @@ impl Projections {
             previous: directories.previous.map(path),
             rebuild,
             given_up: directories.given_up.clone(),
+            removed_before: self.removed_before(&app.name).await?,
         })
     }
 
@@ -136,6 +142,35 @@ impl Projections {
     ) -> Result<Vec<SubscriptionStatus>, SubscriptionError> {
         let subscriptions = subscriptions.map(|one| (one.name.clone(), one)).collect();
         self.subscriptions.list(&App { subscriptions, ..app.clone() }).await
+    }
+
+    /// The position of the app's oldest event, if retention has removed earlier ones.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn removed_before(&self, app: &str) -> Result<Option<u64>, SubscriptionError> {
+        let keyspace = self.subscriptions.keyspaces().of(app).await?;
+        Ok(oldest_left(&*self.subscriptions.store, keyspace).await?.map(Position::get))
+    }
+
+    /// Like [`Subscriptions::skip`], for the running rebuild of the service that `spec` delivers to.
+    ///
+    /// # Errors
+    /// When no rebuild is running, no such event blocks it, or the store fails.
+    pub async fn skip(
+        &self,
+        app: &str,
+        spec: &Subscription,
+        position: Option<Position>,
+    ) -> Result<SkippedEvent, ProjectionError> {
+        let services = self.jobs.status(app).await?.services;
+        let service =
+            spec.to.as_ref().and_then(|to| services.iter().find(|one| one.name == to.service));
+        let Some(directory) = service.and_then(|service| service.directories.next) else {
+            let reason = "it feeds no running rebuild; see `synod projection ls`".to_owned();
+            return Err(SubscriptionError::NothingToSkip { name: spec.name.clone(), reason }.into());
+        };
+        Ok(self.subscriptions.skip(app, &name(&spec.name, directory), position).await?)
     }
 
     /// Begins to rebuild a read model of this `node`, from the first event that is kept.
@@ -174,10 +209,15 @@ fn waits(service: &ServiceStatus, directory: u32) -> Option<String> {
     )
 }
 
-/// What the service says of the event that it does not take.
-fn fails(filling: &[SubscriptionStatus]) -> Option<String> {
-    filling.iter().find_map(|one| {
-        let failure = one.failure.as_ref().filter(|failure| failure.position > one.position)?;
-        Some(format!("event {}: {}", failure.position, failure.reason))
-    })
+/// Why a rebuild makes no progress, and how to skip the event that blocks it. That event may also be the cause of
+/// `waits`, by crashing the instance.
+fn obstacle(waits: Option<String>, filling: &[SubscriptionStatus]) -> Option<String> {
+    let blocked = filling.iter().filter_map(|one| Some((&one.name, one.blocked.as_ref()?)));
+    let Some((name, blocked)) = blocked.min_by_key(|(_, one)| one.position.is_none()) else {
+        return waits;
+    };
+    let reason = waits.unwrap_or_else(|| blocked.reason.clone());
+    let Some(position) = blocked.position else { return Some(reason) };
+    let name = own_name(name);
+    Some(format!("{reason}; `synod subscription skip {name} --rebuild` skips event {position}"))
 }

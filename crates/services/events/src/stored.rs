@@ -13,7 +13,9 @@ use serde_json::value::RawValue;
 use synod_base::Bytes;
 use synod_delivery::{Behind, Checkpoint, Lent, Open, Removed};
 use synod_layer::{Corrupt, FIRST, decode, encode};
-use synod_store::{Appended, KeyRange, KeyValue, Position};
+use synod_store::{Appended, Error, KeyRange, KeyValue, Op, Position, Store, Txn, TxnResponse};
+
+use crate::Keyspaces;
 
 /// The beginning of the keys of checkpoints.
 pub(crate) const SUBSCRIPTIONS: &str = "subscriptions/";
@@ -109,6 +111,12 @@ struct OpenForm {
     /// The instances of which one is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     by: Vec<String>,
+}
+
+/// Commits a transaction that writes a checkpoint. The quota applies only if it also stores dead letters or copies.
+pub(crate) async fn commit_checkpoint(store: &dyn Store, txn: Txn) -> Result<TxnResponse, Error> {
+    let puts = txn.then.iter().filter(|op| matches!(op, Op::Put(_))).count();
+    if puts == 1 { Keyspaces::commit_reserved(store, txn).await } else { store.txn(txn).await }
 }
 
 pub(crate) fn write_checkpoint(checkpoint: &Checkpoint) -> Vec<u8> {

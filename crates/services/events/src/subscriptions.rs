@@ -20,12 +20,12 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::beginning::{begin, last_position};
+use crate::beginning::{begin, last_position, oldest_left};
 use crate::courier::{Ack, Acks, AtWork, Failure, LineStatus, Pull, Pulled, Request};
 use crate::deliveries::Couriers;
 use crate::stored::{
-    DeadLetter, copy, dead_letter, dead_letters, dead_letters_from, read, read_checkpoint,
-    subscription, write_checkpoint,
+    DeadLetter, commit_checkpoint, copy, dead_letter, dead_letters, dead_letters_from, read,
+    read_checkpoint, subscription, write_checkpoint,
 };
 use crate::{Blocked, Companion, Deliveries, Keyspaces, Post};
 
@@ -135,6 +135,9 @@ pub enum SubscriptionError {
     Gone { position: Position },
     #[error("subscription {name} has no dead letter at position {position}")]
     NoDeadLetter { name: String, position: Position },
+    /// No event, or not the named one, blocks the subscription.
+    #[error("subscription {name} has nothing to skip: {reason}")]
+    NothingToSkip { name: String, reason: String },
     /// Nobody delivers its events here.
     #[error(
         "events of {app} are pulled from the daemon of the machine where `synod up` was called, while the app is up"
@@ -234,14 +237,23 @@ impl Subscriptions {
         }
         let keyspace = self.keyspaces.of(&app.name).await?;
         let last = last_position(&*self.store, keyspace).await?;
+        let oldest = oldest_left(&*self.store, keyspace).await?;
         let live = self.live(&app.name).await;
         let mut all = Vec::new();
         for spec in app.subscriptions.values() {
             let line = live.iter().find(|line| line.name == spec.name);
-            let checkpoint = match line {
-                Some(line) => line.checkpoint.clone(),
-                None => self.stored(keyspace, &spec.name).await?.1,
+            let (mut checkpoint, read) = match line {
+                Some(line) => (line.checkpoint.clone(), Some(line.read)),
+                None => {
+                    let (version, stored) = self.stored(keyspace, &spec.name).await?;
+                    let read = (version != Revision::ZERO).then_some(stored.done);
+                    (stored, read)
+                }
             };
+            // A blocked subscription reads nothing, so it has not noticed the gap itself.
+            if let Some((read, oldest)) = read.zip(oldest) {
+                checkpoint.note_removed((self.now_ms)(), read, oldest);
+            }
             let dead = self.count_dead(keyspace, &spec.name).await?;
             all.push(status(spec, &checkpoint, line, last, dead));
         }
@@ -405,7 +417,7 @@ impl Subscriptions {
         ops.extend(needless.map(|copy| Op::Delete(DeleteRange::new(keyspace, copy))));
         ops.push(Op::Put(Put::new(keyspace, key, write_checkpoint(&checkpoint))));
         let txn = Txn { compares, then: ops, otherwise: Vec::new() };
-        Ok(self.store.txn(txn).await?.succeeded)
+        Ok(commit_checkpoint(&*self.store, txn).await?.succeeded)
     }
 
     /// The first position after `done` whose event is still kept, or is to come.
@@ -450,7 +462,7 @@ fn status(
     let held = checkpoint.open.iter().filter(|(_, open)| open.is_held);
     let lag = last.get().saturating_sub(read.get()) + open;
     let waits = line.and_then(|line| line.waits.as_deref()).filter(|_| lag > 0);
-    let blocked = Blocked::of(checkpoint, waits, line.and_then(|line| line.failure.as_ref()));
+    let blocked = Blocked::of(checkpoint, waits, |position| line?.failures.get(&position));
     SubscriptionStatus {
         name: spec.name.clone(),
         on: spec.on.clone(),

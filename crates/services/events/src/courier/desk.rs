@@ -22,6 +22,8 @@ use crate::post::{Parcel, Post, Reply};
 
 /// How much is read at once.
 const PAGE_BYTES: usize = 256 << 10;
+/// The most bytes of events in the response to a pull, unless it has only one event.
+const PULL_BYTES_MAX: usize = 4 << 20;
 /// How long the store is asked to wait for news.
 const WAIT: Duration = Duration::from_secs(60);
 /// How long a store is left alone that failed.
@@ -65,6 +67,8 @@ pub(crate) enum Done {
     HandedOut {
         name: Arc<str>,
         gone: Vec<Position>,
+        /// The attempts that did not fit into the response.
+        excess: Vec<Sent>,
     },
     /// Some of a page may have been removed before.
     Read {
@@ -190,18 +194,24 @@ impl Desk {
 
     /// Gives events to somebody who pulls them.
     pub(super) fn hand_out(&self, name: &Arc<str>, pull: Pull, sent: Vec<Sent>) {
-        let letters = sent.into_iter().map(|sent| (sent, self.letters.get(sent.position)));
+        let letters = sent.iter().map(|sent| (*sent, self.letters.get(sent.position)));
         let letters: Vec<_> = letters.collect();
         let (store, keyspace, name) = (Arc::clone(&self.store), self.keyspace, Arc::clone(name));
         self.work.push(Box::pin(async move {
             let (mut pulled, mut gone) = (Vec::new(), Vec::new());
-            for (Sent { position, attempt }, letter) in letters {
+            let (mut bytes, mut excess) = (0, Vec::new());
+            for (index, (Sent { position, attempt }, letter)) in letters.into_iter().enumerate() {
                 let letter = match letter {
                     None => fetch(&*store, keyspace, position).await,
                     letter => Ok(letter),
                 };
                 match letter {
                     Ok(Some(letter)) => {
+                        bytes += letter.record.record.body.len();
+                        if bytes > PULL_BYTES_MAX && !pulled.is_empty() {
+                            excess = sent[index..].to_vec();
+                            break;
+                        }
                         let event = Arc::clone(&letter.event);
                         pulled.push(Pulled { event, attempt });
                     }
@@ -212,7 +222,7 @@ impl Desk {
             }
             // Also who has left had them: their leases end.
             let _ = pull.answer.send(pulled);
-            Done::HandedOut { name, gone }
+            Done::HandedOut { name, gone, excess }
         }));
     }
 }

@@ -56,6 +56,12 @@ impl Borrowed {
         self.waiting.remove(&position)
     }
 
+    /// Forgets an event that was skipped.
+    pub(super) fn remove(&mut self, position: Position) {
+        self.lent.remove(&position);
+        self.waiting.remove(&position);
+    }
+
     /// Only these instances are there.
     pub(super) fn on_present(&mut self, present: &BTreeSet<String>) {
         for lent in self.lent.values_mut() {

@@ -44,6 +44,8 @@ pub(crate) struct LineStatus {
     /// Why nothing is sent now.
     pub(crate) waits: Option<String>,
     pub(crate) failure: Option<Failure>,
+    /// The last failure of each unfinished event.
+    pub(crate) failures: Arc<BTreeMap<Position, Failure>>,
     pub(crate) at_work: Vec<AtWork>,
 }
 
@@ -101,6 +103,8 @@ pub(super) struct Line {
     /// The subscription is there no longer: what is on its way is the last.
     retires: bool,
     failure: Option<Failure>,
+    /// The last failure of each unfinished event.
+    failures: Arc<BTreeMap<Position, Failure>>,
 }
 
 impl Line {
@@ -134,6 +138,7 @@ impl Line {
             pauses: false,
             retires: false,
             failure: None,
+            failures: Arc::default(),
         }
     }
 
@@ -206,8 +211,10 @@ impl Line {
     pub(super) fn turn(&mut self, now_ms: u64, desk: &mut Desk) -> Option<u64> {
         self.follow(now_ms, desk);
         if self.pauses {
+            self.saving.unthrottle();
             return self.saving.turn(now_ms, &self.spec, &self.delivery, desk);
         }
+        self.delivery.set_suspended(self.saving.is_backlogged());
         if std::mem::take(&mut self.is_renewed) {
             self.step(now_ms, Input::Renewed, desk);
         }
@@ -244,11 +251,30 @@ impl Line {
             return;
         };
         for decision in decisions {
-            self.step(now_ms, decision, desk);
+            match decision {
+                Input::Skipped(position) if self.delivery.has_failed(position) => {
+                    self.abandon(now_ms, position, desk);
+                }
+                decision => self.step(now_ms, decision, desk),
+            }
         }
         if self.delivery.checkpoint() != self.stored.checkpoint {
             self.saving.on_difference();
         }
+    }
+
+    /// Drops a failing event that an operator skipped. The response to an attempt in flight is ignored.
+    fn abandon(&mut self, now_ms: u64, position: Position, desk: &mut Desk) {
+        self.on_their_way.remove(&position);
+        self.borrowed.remove(position);
+        self.pulls.remove(position);
+        // The event may be the probe that the others wait for, so they probe again.
+        for sent in self.away.on_present() {
+            if sent.position != position && !self.pauses {
+                self.post(now_ms, sent, desk);
+            }
+        }
+        self.step(now_ms, Input::Abandoned(position), desk);
     }
 
     /// Goes on from what the manifest and the store say now, if it has to and nothing is on its way.
@@ -268,6 +294,7 @@ impl Line {
         self.types = Types::new(&self.spec.on);
         self.key = attribute(&checkpoint, &self.spec);
         self.delivery = Delivery::new(policy(&self.spec), checkpoint);
+        Arc::make_mut(&mut self.failures).retain(|position, _| self.delivery.is_open(*position));
         self.away = Away::default();
         self.borrowed.begin_anew();
         self.pulls.begin_anew();
@@ -322,7 +349,7 @@ impl Line {
         // Also when what was wanted is not kept any more.
         let to = if page.waits { found.next } else { found.next.max(page.after.next()) };
         if has_gap && let Some((first, last)) = self.missing(page, &arrivals, to) {
-            self.saving.on_removed(now_ms, first, last);
+            self.on_removed(now_ms, first, last);
         }
         if is_again {
             let (after, arrivals) = (page.after, arrivals.clone());
@@ -347,6 +374,15 @@ impl Line {
         let mut missing = positions.into_iter().filter(|one| *one <= to && !is_there(one));
         let first = missing.next()?;
         Some((first, missing.next_back().unwrap_or(first)))
+    }
+
+    fn on_removed(&mut self, now_ms: u64, first: Position, last: Position) {
+        // Events that were read ahead are found missing one by one; the first of a run is enough for the log.
+        if first < last || self.saving.removed().is_none_or(|known| known.last.next() != first) {
+            let subscription = &*self.name;
+            tracing::warn!(subscription, %first, %last, "retention removed undelivered events");
+        }
+        self.saving.on_removed(now_ms, first, last);
     }
 
     pub(super) fn on_saved(&mut self, now_ms: u64, saved: Saved) {
@@ -390,8 +426,20 @@ impl Line {
     pub(super) fn on_gone(&mut self, now_ms: u64, gone: Vec<Position>, desk: &mut Desk) {
         for position in gone {
             let Some(sent) = self.pulls.let_go(position) else { continue };
-            self.saving.on_removed(now_ms, position, position);
+            self.on_removed(now_ms, position, position);
             self.on_answer(now_ms, sent, Answer::Taken, String::new(), desk);
+        }
+    }
+
+    /// Offers the events again that did not fit into the response to a pull.
+    pub(super) fn on_excess(&mut self, now_ms: u64, excess: Vec<Sent>, desk: &Desk) {
+        for sent in excess {
+            let Some(sent) = self.pulls.cancel(sent).filter(|_| !self.pauses) else { continue };
+            if self.spec.to.is_some() {
+                self.send(now_ms, sent, desk);
+            } else {
+                self.pulls.on_ready(sent);
+            }
         }
     }
 
@@ -406,7 +454,7 @@ impl Line {
             return self.away.on_absent(now_ms, sent, reply.reason());
         };
         if *reply == Reply::Gone {
-            self.saving.on_removed(now_ms, sent.position, sent.position);
+            self.on_removed(now_ms, sent.position, sent.position);
         }
         // While nothing new is sent, they are left to whoever goes on.
         for sent in self.away.on_present().filter(|_| !self.pauses).collect::<Vec<_>>() {
@@ -427,14 +475,26 @@ impl Line {
         self.saving.on_progress(position);
         if answer != Answer::Taken {
             tracing::debug!(subscription = &*self.name, %position, attempt, reason, "not taken");
-            let (position, at_ms) = (position.get(), now_ms);
-            self.failure = Some(Failure { position, reason, attempt, at_ms });
+            let failure = Failure { position: position.get(), reason, attempt, at_ms: now_ms };
+            Arc::make_mut(&mut self.failures).insert(position, failure.clone());
+            self.failure = Some(failure);
         }
         self.step(now_ms, Input::Answered { sent, answer }, desk);
     }
 
     fn step(&mut self, now_ms: u64, input: Input, desk: &mut Desk) {
+        let may_finish = match input {
+            Input::Abandoned(at) | Input::Finished(at) | Input::Skipped(at) => Some(at),
+            Input::Answered { sent, .. } => Some(sent.position),
+            _ => None,
+        };
         let Outputs { send, dead } = self.delivery.step(now_ms, input);
+        if let Some(position) = may_finish
+            && self.failures.contains_key(&position)
+            && !self.delivery.is_open(position)
+        {
+            Arc::make_mut(&mut self.failures).remove(&position);
+        }
         for dead in dead {
             let failure = self.failure.clone().expect("it was not taken");
             tracing::warn!(
@@ -494,6 +554,7 @@ impl Line {
             open: self.delivery.count_open(),
             waits: self.waits(),
             failure: self.failure.clone(),
+            failures: Arc::clone(&self.failures),
             // What those had who have ended is about to be tried again.
             at_work: self.lent().filter(|(_, lent)| lent.until_ms > 0).map(at_work).collect(),
         }

@@ -170,6 +170,22 @@ impl Pulls {
         self.leased.remove(&position)?.sent
     }
 
+    /// Cancels the lease of an attempt that did not fit into its response. Returns the attempt to offer again.
+    pub(super) fn cancel(&mut self, sent: Sent) -> Option<Sent> {
+        let current = self.leased.get(&sent.position)?.sent;
+        if current.is_none_or(|current| current == sent) {
+            self.let_go(sent.position)
+        } else {
+            None
+        }
+    }
+
+    /// Forgets an event that was skipped.
+    pub(super) fn remove(&mut self, position: Position) {
+        self.ready.remove(&position);
+        self.leased.remove(&position);
+    }
+
     /// An event whose lease has ended, and why.
     pub(super) fn expired(&mut self, now_ms: u64) -> Option<(Sent, String)> {
         loop {

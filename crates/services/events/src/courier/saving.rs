@@ -3,22 +3,21 @@
 //! One write is on its way at a time, and what happens meanwhile goes into the next one. Each compares the version
 //! that it follows. When another was there first, such as a person who moved the position, that one's word holds.
 
+mod commit;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use synod_delivery::{Checkpoint, Delivery, Input, Lent, Open, Removed};
 use synod_manifest::Subscription;
-use synod_store::{
-    Check, Compare, DeleteRange, Error, KeyRange, KeyspaceId, Op, Ordering, Position, Put,
-    Revision, Store, Txn,
-};
+use synod_store::{Error, Position, Revision};
 
 use super::Stored;
 use super::copies::{Copies, fit};
 use super::desk::{Desk, Done};
-use crate::keyspaces::has_room;
-use crate::letters::{Letter, fetch};
-use crate::stored::{DeadLetter, copy, dead_letter, subscription, write, write_checkpoint};
+use crate::letters::Letter;
+use crate::stored::DeadLetter;
+use commit::Commit;
 
 /// From one write to the next. After a crash, what was delivered since the last one is delivered again.
 const PAUSE_MS: u64 = 50;
@@ -27,8 +26,10 @@ const REST_MS: u64 = 500;
 /// So many events of others are passed over before that is stored, and for so long.
 const PASSED_MAX: u64 = 10_000;
 const PASSED_MS: u64 = 10_000;
-/// The most copies that one write deletes.
-const NEEDLESS_MAX: usize = 500;
+/// The longest interval between writes, however many events are failing.
+const INTERVAL_MAX_MS: u64 = 5000;
+/// Delivery is suspended while this many dead letters are not stored.
+const DRAFTS_MAX: usize = 1000;
 /// How much of events is kept in memory for letters that are yet to be stored. Others are read again.
 const DRAFTS_BYTES: usize = 16 << 20;
 
@@ -38,7 +39,7 @@ pub(super) struct Saving {
     /// The version of the checkpoint that the next one follows.
     version: Revision,
     /// What it says.
-    base: Checkpoint,
+    base: Arc<Checkpoint>,
     /// Up to where events had been looked at.
     looked: Position,
     /// Since when events of others were passed over.
@@ -50,6 +51,8 @@ pub(super) struct Saving {
     is_writing: bool,
     is_overtaken: bool,
     next_ms: u64,
+    /// A write that is not urgent also waits until this time. See [`interval_ms`].
+    throttled_until_ms: u64,
     /// What others are at work on while nobody is here to hear of it.
     lent: BTreeMap<Position, Lent>,
     removed: Option<Removed>,
@@ -82,7 +85,7 @@ const FULL: &str = "there is no room for its dead letters: delete keys of the ap
 pub(crate) struct Saved {
     /// So many dead letters were in it.
     letters: usize,
-    /// There was no room for them.
+    /// Its dead letters or copies did not fit into the quota.
     is_full: bool,
     /// The checkpoint that was in it.
     checkpoint: Checkpoint,
@@ -93,7 +96,8 @@ pub(crate) struct Saved {
 impl Saving {
     pub(super) fn new(stored: &Stored) -> Self {
         let Stored { version, checkpoint } = stored;
-        let (base, looked, removed) = (checkpoint.clone(), checkpoint.done, checkpoint.removed);
+        let (base, looked, removed) =
+            (Arc::new(checkpoint.clone()), checkpoint.done, checkpoint.removed);
         Self { version: *version, base, looked, removed, ..Self::default() }
     }
 
@@ -103,7 +107,7 @@ impl Saving {
             return None;
         }
         let decisions = self.base.decisions(&stored.checkpoint);
-        (self.version, self.base) = (stored.version, stored.checkpoint.clone());
+        (self.version, self.base) = (stored.version, Arc::new(stored.checkpoint.clone()));
         self.is_overtaken = false;
         Some(decisions)
     }
@@ -153,6 +157,16 @@ impl Saving {
         self.dead.push_back(draft);
     }
 
+    /// Whether delivery must wait until dead letters are stored.
+    pub(super) fn is_backlogged(&self) -> bool {
+        self.dead.len() >= DRAFTS_MAX
+    }
+
+    /// Makes the next write urgent, because delivery is stopping.
+    pub(super) fn unthrottle(&mut self) {
+        self.throttled_until_ms = 0;
+    }
+
     /// Whether others have moved the position.
     pub(super) fn is_moved(&self, stored: &Stored) -> bool {
         self.is_behind(stored.version) && stored.checkpoint.moves != self.base.moves
@@ -188,8 +202,10 @@ impl Saving {
         if !self.is_busy() && !has_passed {
             return self.passes_since_ms.map(|since_ms| since_ms + PASSED_MS);
         }
-        if now_ms < self.next_ms {
-            return Some(self.next_ms);
+        let throttled_until_ms = if self.is_backlogged() { 0 } else { self.throttled_until_ms };
+        let next_ms = self.next_ms.max(throttled_until_ms);
+        if now_ms < next_ms {
+            return Some(next_ms);
         }
         let letters = self.batch();
         let (copies, removed) = (self.base.copies.clone(), self.removed);
@@ -203,23 +219,18 @@ impl Saving {
         (self.is_due, self.looked, self.passes_since_ms) = (copies.are_more, looked, None);
         self.is_writing = true;
         self.next_ms = now_ms + PAUSE_MS;
-        let (store, keyspace) = (Arc::clone(&desk.store), desk.keyspace);
-        let (name, version): (Arc<str>, _) = (spec.name.as_str().into(), self.version);
+        let has_more = copies.are_more || letters.len() < self.dead.len();
+        self.throttled_until_ms = if has_more { 0 } else { now_ms + interval_ms(&checkpoint) };
+        let commit = Commit {
+            store: Arc::clone(&desk.store),
+            keyspace: desk.keyspace,
+            name: spec.name.as_str().into(),
+            version: self.version,
+            base: Arc::clone(&self.base),
+        };
         desk.work.push(Box::pin(async move {
-            let (mut letters, mut is_full) = (letters, false);
-            let version = async {
-                let mut puts = Vec::new();
-                if letters.is_empty() && copies.is_empty() || has_room(&*store, keyspace).await? {
-                    puts = copies.puts(&*store, keyspace, &name, &mut checkpoint).await?;
-                } else {
-                    is_full = !letters.is_empty();
-                    letters.drain(..).for_each(|draft| draft.mark(&mut checkpoint));
-                }
-                save(&*store, keyspace, &name, version, &letters, &mut checkpoint, puts).await
-            };
-            let version = version.await;
-            let letters = letters.len();
-            Done::Saved { name, saved: Saved { letters, is_full, checkpoint, version } }
+            let saved = commit.run(checkpoint, letters, copies).await;
+            Done::Saved { name: commit.name, saved }
         }));
         None
     }
@@ -248,11 +259,11 @@ impl Saving {
                 let stored = self.dead.drain(..saved.letters);
                 self.dead_bytes -= stored.map(|draft| draft.len()).sum::<usize>();
                 if saved.is_full {
-                    self.trouble = Some(FULL.to_owned());
+                    self.trouble = (!self.dead.is_empty()).then(|| FULL.to_owned());
                     self.next_ms = now_ms + REST_MS;
                 }
                 self.version = version;
-                self.base = saved.checkpoint;
+                self.base = Arc::new(saved.checkpoint);
             }
             Ok(None) => self.is_overtaken = true,
             Err(error) => {
@@ -269,37 +280,8 @@ impl Saving {
     }
 }
 
-/// Writes what is given, if the checkpoint still is of this version.
-async fn save(
-    store: &dyn Store,
-    keyspace: KeyspaceId,
-    name: &str,
-    version: Revision,
-    letters: &[Draft],
-    checkpoint: &mut Checkpoint,
-    mut puts: Vec<Op>,
-) -> Result<Option<Revision>, Error> {
-    let key = subscription(name);
-    let check = Check::ModRevision(Ordering::Equal, version);
-    let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
-    for Draft { dead, letter } in letters {
-        let mut dead = dead.clone();
-        let position = Position::new(dead.position);
-        let letter = match letter {
-            None => fetch(store, keyspace, position).await?,
-            letter => letter.clone(),
-        };
-        if let Some(letter) = letter {
-            dead.event = DeadLetter::event_of(&letter.record);
-        }
-        puts.push(Op::Put(Put::new(keyspace, dead_letter(name, position), write(&dead))));
-    }
-    let needless = checkpoint.take_needless_copies(NEEDLESS_MAX).into_iter();
-    puts.extend(needless.map(|position| {
-        Op::Delete(DeleteRange::new(keyspace, KeyRange::key(copy(name, position))))
-    }));
-    puts.push(Op::Put(Put::new(keyspace, key, write_checkpoint(checkpoint))));
-    let answer = store.txn(Txn::new(puts).when(is_same)).await?;
-    let changed = answer.changed.iter().find(|(changed, _)| *changed == keyspace);
-    Ok(changed.filter(|_| answer.succeeded).map(|(_, revision)| *revision))
+/// The interval until the next write. Every write repeats all failing events, so an interval in proportion to their
+/// number keeps the bytes per second constant. Up to 100 of them, [`PAUSE_MS`] is longer.
+fn interval_ms(checkpoint: &Checkpoint) -> u64 {
+    (checkpoint.blocking().count() as u64 / 2).min(INTERVAL_MAX_MS)
 }

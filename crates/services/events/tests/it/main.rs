@@ -1,6 +1,7 @@
 //! Events over a store in memory, on a clock that runs as fast as nothing else happens.
 
 mod changing;
+mod checkpoints;
 mod deliveries;
 mod pending_work;
 mod pulling;
@@ -9,6 +10,7 @@ mod removing;
 mod restarting;
 mod retention_holds;
 mod room;
+mod skipping;
 mod time;
 mod timer_order;
 mod world;

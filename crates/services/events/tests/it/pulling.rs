@@ -8,6 +8,7 @@ use synod_placement::Phase;
 use synod_store::Position;
 use tokio::time::{Instant, sleep};
 
+use crate::checkpoints::publish_many;
 use crate::world::World;
 
 const SHARED: &str = "[subscription.jobs]\non = 'job'\nkey = 'id'\nfrom = 'start'\ntimeout = '30s'\nbackoff = '1s'\n";
@@ -156,4 +157,16 @@ async fn events_that_are_sent_are_not_pulled() {
     let error = world.subscriptions.pull("other", &pulled, 1, Duration::ZERO, None).await;
     let error = error.unwrap_err();
     assert!(matches!(error, SubscriptionError::NotServed { .. }), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pull_is_limited_in_bytes_and_the_rest_stays_available() {
+    let world = World::new(SHARED).await;
+    let spec = &world.app.subscriptions["jobs"];
+    publish_many(&world, 0..3, 1500 << 10).await;
+    sleep(Duration::from_secs(1)).await;
+    for expect in [&["0 1", "1 1"][..], &["2 1"]] {
+        let pulled = world.subscriptions.pull("shop", spec, 1000, Duration::ZERO, None).await;
+        assert_eq!(names(&pulled.unwrap()), expect);
+    }
 }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use synod_events::Projections;
 use synod_jobs::Jobs;
 use synod_placement::Phase;
 
+use crate::removing::drop_before;
 use crate::world::{TAKEN, World, answer};
 
 const LIST: &str = "[service.list]\nrun = 'x'\nports.http = 'auto'\ndata = 'rows'\n\
@@ -94,4 +96,38 @@ async fn a_rebuild_that_is_given_up_leaves_nothing_behind() {
     let list = world.subscriptions.list(&world.app).await.unwrap();
     assert_eq!(list[0].position, 4);
     world.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_rebuild_names_the_skip_and_finishes_after_it() {
+    let (mut world, jobs) = rebuilding(LIST).await;
+    let projections = Projections::new(jobs.clone(), world.subscriptions.clone());
+    let spec = world.app.subscriptions["list"].clone();
+    world.stand("list", 1, Phase::Running, false).await;
+    world.take(1).await;
+    world.next().await.reply(answer(500));
+    let _retry = world.next().await;
+    let rebuild = projections.list("shop").await.unwrap().remove(0).rebuild.unwrap();
+    let reason = rebuild.reason.unwrap();
+    assert!(reason.contains("`synod subscription skip list --rebuild` skips event 2"), "{reason}");
+    assert_eq!(projections.skip("shop", &spec, None).await.unwrap().position, 2);
+    assert_eq!(world.take(1).await, ["list@1 order/3 1"]);
+    world.is_quiet().await;
+    assert_eq!(directories(&jobs).await.current, 1);
+    let dead = world.subscriptions.dead("shop", "list", Default::default(), 9).await.unwrap();
+    assert_eq!((dead.len(), dead[0].position), (1, 2));
+    let error = projections.skip("shop", &spec, None).await.unwrap_err();
+    assert!(error.to_string().contains("no running rebuild"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_model_reports_that_a_rebuild_would_lack_events() {
+    let world = World::new(LIST).await;
+    let projections = Projections::new(Jobs::new(world.store.clone()), world.subscriptions.clone());
+    for subject in ["1", "2", "3"] {
+        world.publish("order", subject).await;
+    }
+    assert_eq!(projections.list("shop").await.unwrap()[0].removed_before, None);
+    drop_before(&world, 3).await;
+    assert_eq!(projections.list("shop").await.unwrap()[0].removed_before, Some(3));
 }

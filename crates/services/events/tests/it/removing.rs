@@ -13,7 +13,7 @@ const KEYED: &str =
     "[subscription.a]\non = ['order.*']\nto = 'mail:/events'\nkey = 'subject'\ngive_up = '10m'\n";
 
 /// Removes the events before a position.
-async fn drop_before(world: &World, below: u64) {
+pub(crate) async fn drop_before(world: &World, below: u64) {
     let (keyspace, below) = (world.keyspace().await, Position::new(below));
     let gone = Command::DropRecords { keyspace, from: Position::ZERO, below, bytes: 0 };
     world.store.apply_once(Origin::default(), gone).await.unwrap();
@@ -128,4 +128,16 @@ async fn events_that_are_kept_no_longer_are_passed_over() {
     assert_eq!(world.take(1).await, ["a order.placed/3 1"]);
     world.is_quiet().await;
     assert_eq!(removed(&world).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_that_reads_nothing_reports_removed_events() {
+    let world = World::new("[subscription.a]\non = '*'\nkey = 'id'\nside_by_side = 1\n").await;
+    // No worker pulls the first event, so the others are not read.
+    for subject in ["1", "2", "3", "4"] {
+        world.publish("job", subject).await;
+        sleep(Duration::from_secs(1)).await;
+    }
+    drop_before(&world, 4).await;
+    assert_eq!(removed(&world).await.map(|lost| (lost.first, lost.last)), Some((2, 3)));
 }
