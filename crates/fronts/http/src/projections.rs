@@ -23,6 +23,9 @@ pub(crate) async fn list(
 pub(crate) struct Done {
     /// Whether there was something to do.
     done: bool,
+    /// For a rebuild: retention has removed the events before this position, so the new rows will lack them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    removed_before: Option<u64>,
 }
 
 pub(crate) async fn rebuild(
@@ -31,7 +34,8 @@ pub(crate) async fn rebuild(
 ) -> Result<(StatusCode, Json<Done>), Problem> {
     let node = &api.health().node;
     api.projections().rebuild(&name.app, &name.service, node).await?;
-    Ok((StatusCode::ACCEPTED, Json(Done { done: true })))
+    let removed_before = api.projections().removed_before(&name.app).await?;
+    Ok((StatusCode::ACCEPTED, Json(Done { done: true, removed_before })))
 }
 
 pub(crate) async fn abort(
@@ -40,7 +44,7 @@ pub(crate) async fn abort(
 ) -> Result<Json<Done>, Problem> {
     let why = "`synod projection abort` ended it";
     let done = api.jobs().abort_rebuild(&name.app, &name.service, why).await?;
-    Ok(Json(Done { done }))
+    Ok(Json(Done { done, removed_before: None }))
 }
 
 pub(crate) async fn prune(
@@ -48,5 +52,5 @@ pub(crate) async fn prune(
     name: ServiceName,
 ) -> Result<Json<Done>, Problem> {
     let done = api.jobs().prune_rebuild(&name.app, &name.service).await?;
-    Ok(Json(Done { done }))
+    Ok(Json(Done { done, removed_before: None }))
 }

@@ -10,7 +10,9 @@ use http::request::Parts;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use synod_events::{Ack, DeadLetter, Decision, Goal, Moved, Pulled, SubscriptionStatus};
+use synod_events::{
+    Ack, DeadLetter, Decision, Event, Goal, Moved, Pulled, SkippedEvent, SubscriptionStatus,
+};
 use synod_manifest::{App, Subscription, did_you_mean};
 use synod_store::Position;
 
@@ -43,6 +45,8 @@ routes! {
         decide_dead_letter: post "/subscriptions/{subscription}/dead/{position}" => decide;
         /// Move a subscription to a position or a time
         move_subscription: post "/subscriptions/{subscription}/position" => go_to;
+        /// Skip one failing event and keep it as a dead letter
+        skip_event: post "/subscriptions/{subscription}/skip" => skip;
         /// Pull events
         pull_events: post "/subscriptions/{subscription}/pull" => pull,
             json::<crate::openapi::shapes::PulledEvents>(200);
@@ -245,6 +249,31 @@ impl TryFrom<PositionForm> for At {
     }
 }
 
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct SkipEvent {
+    /// The event to skip; by default the oldest one that is failing or holds its key.
+    position: Option<At>,
+    /// Skip it in the running rebuild of the subscription's service.
+    #[serde(default)]
+    rebuild: bool,
+}
+
+async fn skip(
+    State(api): State<Api>,
+    place: Place,
+    Body(body): Body<SkipEvent>,
+) -> Result<Json<SkippedEvent>, Problem> {
+    let spec = place.subscription(&api).await?;
+    let position = body.position.map(|At(position)| Position::new(position));
+    Ok(Json(if body.rebuild {
+        api.projections().skip(&place.app, &spec, position).await?
+    } else {
+        api.subscriptions().skip(&place.app, &spec.name, position).await?
+    }))
+}
+
 /// Where a subscription goes on: one of the two.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Move"))]
@@ -329,6 +358,13 @@ fn json(pulled: &[Pulled]) -> Vec<u8> {
     let mut body = br#"{"events":["#.to_vec();
     for (nth, Pulled { event, attempt }) in pulled.iter().enumerate() {
         body.extend_from_slice(if nth == 0 { b"" } else { b"," });
+        if event.attribute("attempt").is_some() {
+            // The attempt number replaces a publisher's extension of the same name.
+            let number = synod_events::Value::Integer(i32::try_from(*attempt).unwrap_or(i32::MAX));
+            let event = Event::clone(event).with("attempt", number);
+            body.extend(event.expect("an extension may be an integer").to_json());
+            continue;
+        }
         body.extend(event.to_json());
         body.pop();
         body.extend(format!(r#","attempt":{attempt}}}"#).into_bytes());
@@ -377,9 +413,15 @@ async fn ack(
 mod tests {
     use std::sync::Arc;
 
-    use synod_events::Event;
-
     use super::*;
+
+    #[test]
+    fn the_attempt_number_replaces_an_extension_of_that_name() {
+        let event = Event::new("1", "/test", "job").unwrap().with("attempt", "mine").unwrap();
+        let body = String::from_utf8(json(&[Pulled { event: event.into(), attempt: 2 }])).unwrap();
+        assert_eq!(body.matches("attempt").count(), 1, "{body}");
+        assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["events"][0]["attempt"], 2);
+    }
 
     #[test]
     fn what_is_pulled_is_as_it_was_written() {

@@ -206,8 +206,11 @@ async fn events(tour: &mut Tour<'_>) {
 async fn subscriptions(tour: &mut Tour<'_>) {
     let pulled = tour.send("POST /subscriptions/jobs/pull", json!({ "wait": "20s" }), 200).await;
     tour.call("GET /subscriptions/jobs", 200).await;
-    let refused = json!({ "refused": [pulled["events"][0]["position"]] });
-    tour.send("POST /subscriptions/jobs/ack", refused, 200).await;
+    tour.send("POST /subscriptions/jobs/skip", json!({}), 409).await;
+    let failed = json!({ "failed": [pulled["events"][0]["position"]] });
+    tour.send("POST /subscriptions/jobs/ack", failed, 200).await;
+    assert_eq!(tour.call("GET /subscriptions/jobs", 200).await["blocked"]["cause"], "failing");
+    tour.send("POST /subscriptions/jobs/skip", json!({}), 200).await;
     let buried = async {
         while tour.call("GET /subscriptions/jobs/dead", 200).await["dead"] == json!([]) {
             tokio::time::sleep(Duration::from_millis(10)).await;
