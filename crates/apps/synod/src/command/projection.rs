@@ -1,5 +1,6 @@
 //! `synod projection …`: read models, and how they are rebuilt.
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -9,6 +10,7 @@ use serde_json::Value;
 use synod_events::{Projection, Rebuild};
 use tokio::time::{Instant, sleep};
 
+use super::event::is_sure;
 use super::named::{self, Named};
 use super::{Output, Session};
 use crate::client::Client;
@@ -47,6 +49,9 @@ enum ProjectionVerb {
         /// Show the progress and wait until the rebuild is done
         #[arg(long)]
         wait: bool,
+        /// Do not ask for confirmation when retention has removed events
+        #[arg(long)]
+        yes: bool,
     },
     /// Abort a running rebuild; the current instance keeps serving
     Abort {
@@ -77,6 +82,9 @@ pub(crate) async fn run(session: &Session, args: &ProjectionArgs) -> Result<Exit
     };
     let named = named::service(&client, service).await?;
     named::expect_service(&client, &named).await?;
+    if let ProjectionVerb::Rebuild { yes, .. } = args.verb {
+        confirm_missing_events(session, &client, &named, yes).await?;
+    }
     let Named { app, service } = &named;
     let path = format!("/v1/apps/{app}/projections/{service}/{verb}");
     let answer: Value = client.call(Method::POST, &path, None::<&()>).await?;
@@ -88,6 +96,31 @@ pub(crate) async fn run(session: &Session, args: &ProjectionArgs) -> Result<Exit
         ProjectionVerb::Rebuild { wait: true, .. } => until_rebuilt(session, &client, &named).await,
         _ => Ok(Exit::Done),
     }
+}
+
+/// Warns if a rebuild would lack events, and asks for confirmation on a terminal.
+async fn confirm_missing_events(
+    session: &Session,
+    client: &Client,
+    named: &Named,
+    yes: bool,
+) -> Result<()> {
+    let Named { app, service } = named;
+    let all = projections(client, app).await?;
+    let projection = all.iter().find(|one| one.service == *service);
+    let Some(Projection { removed_before: Some(oldest), directory, .. }) = projection else {
+        return Ok(());
+    };
+    session.terminal.say(&format!(
+        "warning: [events] has removed the events of {app} before position {oldest}, so the rebuilt {service} \
+         will lack their rows. The current rows stay in {} until the next rebuild or prune",
+        directory.display()
+    ));
+    let can_prompt = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    if yes || !can_prompt || is_sure("Rebuild from the remaining events?").await? {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Failed, format!("{app}/{service} was not rebuilt")).into())
 }
 
 async fn projections(client: &Client, app: &str) -> Result<Vec<Projection>> {
@@ -166,7 +199,10 @@ async fn until_rebuilt(session: &Session, client: &Client, named: &Named) -> Res
         if since.elapsed() >= SAY {
             let each = rebuild.position.saturating_sub(before) * 1000;
             let rate = u128::from(each) / since.elapsed().as_millis().max(1);
-            session.terminal.say(&format!("{}, {rate}/s", progress(rebuild)));
+            session.terminal.say(&match rebuild.reason {
+                Some(_) if rate == 0 => progress(rebuild),
+                _ => format!("{}, {rate}/s", progress(rebuild)),
+            });
             said = (Instant::now(), rebuild.position);
         }
         tokio::select! {

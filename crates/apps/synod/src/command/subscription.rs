@@ -8,6 +8,7 @@ use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use synod_events::{Blocked, SkippedEvent};
 
 use super::event::Asked;
 use super::{Output, Session};
@@ -16,7 +17,7 @@ use crate::log_lines::moment_ms;
 use crate::outcome::{Exit, Failure, exit_of};
 use crate::view::Table;
 
-/// Inspect subscriptions, and retry or skip dead letters.
+/// Inspect subscriptions, skip a failing event, and manage dead letters.
 #[derive(Debug, Args)]
 pub(crate) struct SubscriptionArgs {
     /// The app [default: the app of the nearest app.toml, or the only app]
@@ -39,6 +40,17 @@ enum SubscriptionVerb {
     Show {
         /// The subscription's name
         name: String,
+    },
+    /// Skip one event that blocks a subscription, and keep it as a dead letter
+    Skip {
+        /// The subscription's name
+        name: String,
+        /// The event to skip [default: the oldest event that is failing or holds its key]
+        #[arg(long, value_name = "POSITION")]
+        position: Option<u64>,
+        /// Skip the event in the running rebuild of the subscription's service
+        #[arg(long)]
+        rebuild: bool,
     },
     /// List, retry or skip dead letters: events that the subscriber refused or that ran out of
     /// retries
@@ -82,6 +94,7 @@ struct Subscription {
     #[serde(default)]
     at_work: Vec<AtWork>,
     removed: Option<Removed>,
+    blocked: Option<Blocked>,
 }
 
 /// Events that were removed before they were delivered.
@@ -141,6 +154,9 @@ pub(crate) async fn run(session: &Session, args: &SubscriptionArgs) -> Result<Ex
     let done = match &args.verb {
         SubscriptionVerb::Ls => list(session, &asked, args.output).await,
         SubscriptionVerb::Show { name } => show(session, &asked, name, args.output).await,
+        SubscriptionVerb::Skip { name, position, rebuild } => {
+            skip(session, &asked, name, *position, *rebuild, args.output).await
+        }
         SubscriptionVerb::Dead { name, retry, skip } => match (retry, skip) {
             (Some(which), _) => decide(session, &asked, name, *which, "retry").await,
             (_, Some(which)) => decide(session, &asked, name, *which, "skip").await,
@@ -165,6 +181,8 @@ async fn list(session: &Session, asked: &Asked, output: Output) -> Result<()> {
         return Ok(());
     }
     let mut table = Table::new(["SUBSCRIPTION", "ON", "TO", "POSITION", "LAG", "DEAD", "WHY"]);
+    // Below the table, because the last column is cut to the width of the terminal.
+    let notes: Vec<String> = all.iter().flat_map(Subscription::notes).collect();
     for one in all {
         let why = one.why();
         table.row([
@@ -179,6 +197,7 @@ async fn list(session: &Session, asked: &Asked, output: Output) -> Result<()> {
     }
     let painted = terminal.for_data();
     terminal.data(&table.lines(&painted, painted.data_width()).join("\n"))?;
+    notes.iter().for_each(|note| terminal.say(note));
     Ok(())
 }
 
@@ -215,13 +234,61 @@ async fn show(session: &Session, asked: &Asked, name: &str, output: Output) -> R
     if let Some(removed) = &one.removed {
         row("removed", removed.to_string());
     }
+    if let Some(blocked) = &one.blocked {
+        row("blocked", blocked.to_string());
+    }
+    if let Some(remedy) = one.remedy() {
+        row("to unblock", remedy);
+    }
     let lines = table.lines(&terminal.for_data(), usize::MAX);
     Ok(terminal.data(&lines[1..].join("\n"))?)
 }
 
+async fn skip(
+    session: &Session,
+    asked: &Asked,
+    name: &str,
+    position: Option<u64>,
+    rebuild: bool,
+    output: Output,
+) -> Result<()> {
+    let path = format!("/subscriptions/{}/skip", escaped(name));
+    let body = json!({ "position": position, "rebuild": rebuild });
+    let skipped: SkippedEvent = asked.call(Method::POST, &path, Some(&body)).await?;
+    if output == Output::Json {
+        return Ok(session.terminal.data(&serde_json::to_string_pretty(&skipped)?)?);
+    }
+    let SkippedEvent { position } = skipped;
+    session.terminal.say(&if rebuild {
+        format!("the rebuild skipped event {position}, which becomes a dead letter of {name} when the rebuild finishes")
+    } else {
+        format!(
+            "{name} skipped event {position} and kept it as a dead letter; \
+             `synod subscription dead {name} --retry {position}` redelivers it"
+        )
+    });
+    Ok(())
+}
+
 impl Subscription {
+    fn remedy(&self) -> Option<String> {
+        self.blocked.as_ref()?.remedy(&self.name)
+    }
+
+    /// How to unblock the subscription, and a loss of events that [`why`](Self::why) does not show.
+    fn notes(&self) -> Vec<String> {
+        let name = &self.name;
+        let remedy = self.remedy().map(|remedy| format!("{name} is blocked: {remedy}"));
+        let lost = self.removed.as_ref().map(Removed::to_string).filter(|lost| *lost != self.why());
+        remedy.into_iter().chain(lost.map(|lost| format!("{name} missed events: {lost}"))).collect()
+    }
+
     /// What a person should know of it, if anything.
     fn why(&self) -> String {
+        if let Some(blocked) = &self.blocked {
+            return blocked.to_string();
+        }
+        // An older daemon does not report `blocked`.
         if let Some(waits) = &self.waits {
             return waits.clone();
         }
@@ -304,6 +371,17 @@ async fn letters(asked: &Asked, name: &str) -> Result<Vec<Dead>> {
     }
 }
 
+/// A failing event is not a dead letter yet, so this also names the command that applies to it.
+async fn report_no_letters(session: &Session, asked: &Asked, name: &str) {
+    session.terminal.say(&format!("{name} has no dead letters"));
+    // The subscription has no status while its app is down.
+    let status: Result<Subscription> =
+        asked.get(&format!("/subscriptions/{}", escaped(name))).await;
+    if let Some(remedy) = status.ok().and_then(|status| status.remedy()) {
+        session.terminal.say(&format!("{name} is blocked: {remedy}"));
+    }
+}
+
 async fn dead(session: &Session, asked: &Asked, name: &str, output: Output) -> Result<()> {
     let letters = letters(asked, name).await?;
     let terminal = &session.terminal;
@@ -311,7 +389,7 @@ async fn dead(session: &Session, asked: &Asked, name: &str, output: Output) -> R
         return Ok(terminal.data(&serde_json::to_string_pretty(&letters)?)?);
     }
     if letters.is_empty() {
-        terminal.say(&format!("{name} has no dead letters"));
+        report_no_letters(session, asked, name).await;
         return Ok(());
     }
     let mut table = Table::new(["POSITION", "SINCE", "ATTEMPTS", "TYPE", "STREAM", "REASON"]);
@@ -344,6 +422,10 @@ async fn decide(
         Which::At(position) => vec![position],
         Which::All => letters(asked, name).await?.iter().map(|letter| letter.position).collect(),
     };
+    if positions.is_empty() {
+        report_no_letters(session, asked, name).await;
+        return Ok(());
+    }
     let (mut count, mut left) = (0, None);
     for position in positions {
         let path = format!("/subscriptions/{}/dead/{position}", escaped(name));
@@ -354,8 +436,8 @@ async fn decide(
             Err(error) => left = Some(error),
         }
     }
-    if count > 0 || left.is_none() {
-        let done = if action == "retry" { "delivered again" } else { "forgotten" };
+    if count > 0 {
+        let done = if action == "retry" { "delivered again" } else { "discarded" };
         let noun = if count == 1 { "event is" } else { "events are" };
         session.terminal.say(&format!("{count} {noun} {done}"));
     }

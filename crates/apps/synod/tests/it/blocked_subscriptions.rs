@@ -1,1 +1,74 @@
-//! End-to-end tests.
+//! The commands that get a subscription, and a rebuild, past one bad event.
+
+use std::fs;
+use std::time::Instant;
+
+use serde_json::Value;
+
+use crate::home::{Home, PATIENCE};
+
+const REPORT: &str = r#"
+import http.server, os
+
+class Report(http.server.BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["content-length"] or 0))
+        self.send_response(500 if self.headers["ce-type"] == "bad" else 204)
+        self.end_headers()
+
+http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Report).serve_forever()
+"#;
+
+const APP: &str = r#"
+app = "shop"
+
+[service.report]
+run = "python3 report.py"
+ports.http = "auto"
+data = "rows"
+
+[subscription.report]
+on = "*"
+to = "report:/events"
+"#;
+
+#[track_caller]
+fn wait_for_output(home: &Home, args: &[&str], part: &str) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let output = home.run(args).stdout();
+        if output.contains(part) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "no {part:?} in:\n{output}");
+    }
+}
+
+#[test]
+fn the_messages_lead_past_a_bad_event() {
+    let home = Home::new();
+    fs::write(home.path("report.py"), REPORT).expect("a script");
+    fs::write(home.path("app.toml"), APP).expect("a manifest");
+    home.up(&home.path("app.toml"));
+    for kind in ["bad", "good"] {
+        home.run(["event", "publish", kind]).expect_code(0);
+    }
+    let hint = "`synod subscription skip report`";
+    wait_for_output(&home, &["subscription", "show", "report"], hint);
+    home.run(["subscription", "ls"]).expect_stderr(hint);
+    let none = home.run(["subscription", "dead", "report", "--skip", "all"]);
+    none.expect_code(0);
+    none.expect_stderr("report has no dead letters");
+    none.expect_stderr(hint);
+
+    home.run(["subscription", "skip", "report", "--position", "2"]).expect_code(4);
+    home.run(["subscription", "skip", "report"]).expect_stderr("skipped event 1");
+    wait_for_output(&home, &["subscription", "show", "report"], "2, 0 behind");
+
+    home.run(["projection", "rebuild", "report"]).expect_code(0);
+    wait_for_output(&home, &["projection", "ls"], "`synod subscription skip report --rebuild`");
+    home.run(["subscription", "skip", "report", "--rebuild"]).expect_code(0);
+    wait_for_output(&home, &["projection", "ls"], "rows.1");
+    let dead = home.run(["subscription", "dead", "report", "--output", "json"]).stdout();
+    assert_eq!(serde_json::from_str::<Value>(&dead).expect("JSON")[0]["event"]["type"], "bad");
+}

@@ -114,7 +114,8 @@ impl Jobs {
 fn obstacle(app: &App, job: &Job) -> Option<String> {
     let spec = &job.spec;
     if spec.data.is_none() {
-        return Some("it keeps nothing; name its directory in `data`".to_owned());
+        let reason = "it keeps nothing; name its directory in `data`. For rows in a shared database, see docs/projections.md";
+        return Some(reason.to_owned());
     }
     let mut listeners = app.subscriptions.values().filter_map(|one| one.to.as_ref());
     if !listeners.any(|to| to.service == spec.name) {
