@@ -17,6 +17,7 @@ mod explain;
 mod guest;
 mod heir;
 mod init;
+mod isolation;
 mod keygen;
 mod kv;
 mod lab;
@@ -160,6 +161,9 @@ pub(crate) enum Verb {
     /// Forward an instance's connections during a rehearsal
     #[command(hide = true)]
     Relay(Later<rehearse::RelayArgs>),
+    /// Check that this user can create the namespaces of a rehearsal
+    #[command(hide = true)]
+    ProbeSandbox(Later<rehearse::ProbeArgs>),
     /// Explain an error code, such as SYN-0003
     Explain(Later<explain::ExplainArgs>),
     /// Print a completion script for a shell
@@ -231,7 +235,8 @@ pub(crate) fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
         Verb::Saga(args) => of_apps(&session, saga::run(&session, &args)),
         Verb::Trace(args) => of_apps(&session, trace::run(&session, &args)),
         Verb::Subscription(args) => of_apps(&session, subscription::run(&session, &args)),
-        Verb::Rehearse(args) => block_on(rehearse::run(&session, &args)),
+        Verb::Rehearse(args) => rehearse::run(&session, &args),
+        Verb::ProbeSandbox(args) => rehearse::probe(&args),
         Verb::Relay(args) => block_on(rehearse::relay(&args)),
         Verb::Test(args) => of_apps(&session, test::run(&session, &args)),
     }
@@ -243,7 +248,7 @@ fn of_apps(session: &Session, command: impl Future<Output = Result<Exit>>) -> Re
 }
 
 /// Runs a command's future on a runtime of its own.
-fn block_on(future: impl Future<Output = Result<Exit>>) -> Result<Exit> {
+fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

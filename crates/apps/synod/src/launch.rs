@@ -194,18 +194,19 @@ fn warn_of_other_version(version: &str, terminal: &Terminal) {
 pub(crate) async fn start(data_dir: &DataDir) -> Result<()> {
     // What a daemon can't read it could only tell its log.
     settings::check(data_dir, None)?;
-    begin(data_dir, &[]).await
+    begin(data_dir, &[], &[]).await
 }
 
 /// The same for a daemon beside that of this shell, whose ports and other settings are not for it.
 pub(crate) async fn start_apart(data_dir: &DataDir) -> Result<()> {
     let is_setting = |name: &OsString| name.to_string_lossy().starts_with("SYNOD_");
     let settings: Vec<OsString> = env::vars_os().map(|(name, _)| name).filter(is_setting).collect();
-    begin(data_dir, &settings).await
+    // The default port is the real app's address, even while that app is down.
+    begin(data_dir, &settings, &[("SYNOD_GATEWAY_PORT", "0")]).await
 }
 
-/// Starts a daemon without these variables and waits until it answers.
-async fn begin(data_dir: &DataDir, without: &[OsString]) -> Result<()> {
+/// Starts a daemon `without` some variables and `with` others, and waits until it answers.
+async fn begin(data_dir: &DataDir, without: &[OsString], with: &[(&str, &str)]) -> Result<()> {
     data_dir.create()?;
     let log_path = data_dir.daemon_log();
     let log = File::options()
@@ -218,6 +219,7 @@ async fn begin(data_dir: &DataDir, without: &[OsString]) -> Result<()> {
     for name in without {
         command.env_remove(name);
     }
+    command.envs(with.iter().copied());
     let mut child = command.spawn().context("the daemon could not be started")?;
     let stdout = child.stdout.take().expect("stdout is piped");
     let mut line = String::new();

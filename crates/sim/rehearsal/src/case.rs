@@ -1,6 +1,6 @@
 //! What a rehearsal found, as people read it.
 
-use std::fmt;
+use std::fmt::{self, Write};
 
 use serde::Serialize;
 
@@ -156,12 +156,38 @@ impl Case {
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}\n{}", self.history(), self.diagnosis())
+    }
+}
+
+impl Case {
+    /// The findings, as lines of text.
+    #[must_use]
+    pub fn diagnosis(&self) -> String {
+        let mut text = String::new();
+        self.write_diagnosis(&mut text).expect("writing to a string cannot fail");
+        text
+    }
+
+    /// The calls that explain the findings, as lines of text.
+    #[must_use]
+    pub fn history(&self) -> String {
+        let mut text = String::new();
+        self.write_history(&mut text).expect("writing to a string cannot fail");
+        text
+    }
+
+    fn write_diagnosis(&self, f: &mut String) -> fmt::Result {
         for finding in &self.findings {
             self.write_finding(f, finding)?;
         }
         if let Some(service) = &self.only {
             writeln!(f, "it takes no more than what the calls to {service} met")?;
         }
+        Ok(())
+    }
+
+    fn write_history(&self, f: &mut String) -> fmt::Result {
         let (which, told) = match self.stuck() {
             Some((id, calls)) => (format!("of {id}"), calls),
             None => ("that met something, with their neighbours".to_owned(), self.told()),
@@ -179,20 +205,18 @@ impl fmt::Display for Case {
         }
         Ok(())
     }
-}
 
-impl Case {
-    fn write_finding(&self, f: &mut fmt::Formatter<'_>, finding: &Finding) -> fmt::Result {
+    fn write_finding(&self, f: &mut String, finding: &Finding) -> fmt::Result {
         match finding {
             Finding::Away { message } => writeln!(f, "did not come back: {message}"),
             Finding::Doubled { service, call: index, difference } => {
                 let Difference { field, first, second } = difference;
                 let call = &self.calls[*index];
-                let (method, path) = (&call.method, &call.path);
+                let Call { from, method, path, .. } = call;
                 if field == STATUS {
                     writeln!(
                         f,
-                        "{service} refuses what it has done: {method} {path}, call {}",
+                        "{service} refuses what it has done: {method} {path} from {from}, call {}",
                         index + 1
                     )?;
                     return writeln!(
@@ -202,7 +226,7 @@ impl Case {
                 }
                 writeln!(
                     f,
-                    "{service} was called twice, and did it twice: {method} {path}, call {}",
+                    "{service} was called twice, and did it twice: {method} {path} from {from}, call {}",
                     index + 1
                 )?;
                 writeln!(f, "  its two answers differ: {field} is {first}, then {second}")?;
@@ -225,11 +249,11 @@ impl Case {
     }
 }
 
-fn write_output(f: &mut fmt::Formatter<'_>, output: &[String]) -> fmt::Result {
+fn write_output(f: &mut String, output: &[String]) -> fmt::Result {
     output.iter().try_for_each(|line| writeln!(f, "  | {line}"))
 }
 
-fn write_call(f: &mut fmt::Formatter<'_>, index: usize, call: &Call) -> fmt::Result {
+fn write_call(f: &mut String, index: usize, call: &Call) -> fmt::Result {
     let Call { from, to, nth, method, path, body, .. } = call;
     writeln!(f, "{:>5}. {from} → {to}, its call {nth}: {method} {path} {body}", index + 1)?;
     let answers: Vec<String> = call.answers.iter().map(ToString::to_string).collect();
@@ -265,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_begins_with_what_is_wrong_and_ends_with_its_cause() {
+    fn a_report_lists_the_calls_and_ends_with_the_diagnosis() {
         let calls = vec![
             call(1, None, &[7]),
             call(2, None, &[8]),
@@ -277,8 +301,9 @@ mod tests {
         assert_eq!((case.findings.len(), case.faults()), (1, 2), "{:?}", case.findings);
         assert_eq!(case.telling(), Some(3));
         let report = case.to_string();
-        assert!(report.starts_with("payment was called twice, and did it twice"), "{report}");
-        assert!(report.ends_with("SENT TWICE: 201 {\"id\":1}, then 201 {\"id\":2}\n"), "{report}");
+        assert!(report.contains("did it twice: POST /charges from order, call 4"), "{report}");
+        assert!(report.ends_with("which payment does not heed\n"), "{report}");
+        assert!(report.contains("SENT TWICE: 201 {\"id\":1}, then 201 {\"id\":2}\n"), "{report}");
         assert!(!report.contains("its call 2:") && report.contains("its call 3:"), "{report}");
     }
 

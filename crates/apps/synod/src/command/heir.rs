@@ -25,19 +25,24 @@ pub(super) struct Heir {
 impl Heir {
     /// Starts the process that will take the app down.
     pub(super) fn appoint(session: &Session, app: &str) -> Result<Self> {
+        Self::spawn(session, "down", &[app.to_owned()])
+    }
+
+    /// Starts a process that runs `synod VERB TARGETS` if this one exits without dismissing it.
+    pub(super) fn spawn(session: &Session, verb: &str, targets: &[String]) -> Result<Self> {
         let program = std::env::current_exe().context("the path of this program is not known")?;
         let mut command = Command::new(program);
         command
-            .args(["down", "--when-abandoned", "--data-dir"])
+            .args([verb, "--when-abandoned", "--data-dir"])
             .arg(session.data_dir.path())
-            .arg(app)
+            .args(targets)
             .current_dir("/")
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         // The terminal may end, and it must not.
         synod_sys::spawn::detach(&mut command);
-        let child = command.spawn().context("cannot start what ends the app of a test cut off")?;
+        let child = command.spawn().context("cannot start the watchdog process")?;
         Ok(Self { child })
     }
 

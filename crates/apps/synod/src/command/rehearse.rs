@@ -5,37 +5,42 @@ mod command_line;
 mod detours;
 mod exits;
 mod files;
+mod live_data;
 mod load;
 mod performance;
 mod relay;
+mod retries;
+mod sandbox;
 mod search;
 mod stage;
 mod victims;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
+use synod_agent::CallerEnvironment;
 use synod_manifest::App;
 use synod_rehearsal::{Fault, outside};
+use synod_sys::namespace::Network;
 
-use super::restart::reach;
-use super::{Output, Session};
+use super::isolation::{self, DataCopy, RealApp};
+use super::{Output, Session, block_on};
 use crate::builds::{self, When};
-use crate::follow::Goal;
 use crate::interrupts::Interrupts;
 use crate::manifest_file::ManifestArgs;
 use crate::outcome::{Exit, Failure};
-use crate::patience::Patience;
 use crate::store_choice::StoreChoice;
 use crate::{manifest_file, surroundings};
 use files::Files;
 use load::Load;
 use performance::Performance;
 pub(crate) use relay::{RelayArgs, run as relay};
+use sandbox::Sandbox;
+pub(crate) use sandbox::{ProbeArgs, probe};
 use search::Search;
 use stage::Stage;
 
@@ -52,10 +57,14 @@ pub(crate) struct RehearseArgs {
     manifest: ManifestArgs,
 
     /// Allow what would otherwise fail the rehearsal: the external address in the variable NAME,
-    /// changes to the file or directory NAME, stuck sagas (saga.NAME) or dead letters
-    /// (subscription.NAME); may be repeated
+    /// changes to the file or directory NAME, another build than the running app's (SERVICE.build),
+    /// stuck sagas (saga.NAME) or dead letters (subscription.NAME); may be repeated
     #[arg(long, value_name = "NAME")]
     allow: Vec<String>,
+
+    /// How to isolate the copy, where the kernel permits namespaces
+    #[arg(long, value_enum, default_value_t, value_name = "MODE")]
+    sandbox: sandbox::Mode,
 
     /// Stop the running app's services while their data is copied, then start them again
     #[arg(long)]
@@ -103,8 +112,69 @@ pub(crate) struct RehearseArgs {
     load: Vec<String>,
 }
 
-pub(crate) async fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
+/// An app that is built and copied, and no longer needs the real app.
+struct Prepared {
+    stage: Stage,
+    app: App,
+    load: Load,
+    surroundings: CallerEnvironment,
+    spared: BTreeSet<String>,
+    copy: DataCopy,
+    /// The network of the sandbox, if there is a sandbox.
+    network: Option<Network>,
+    hidden: BTreeSet<PathBuf>,
+    /// The directories that the running app uses.
+    live: Vec<PathBuf>,
+}
+
+pub(crate) fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
     let faults = faults(args)?;
+    let (prepared, mut interrupts) = block_on(prepare(session, args))?;
+    let Prepared { stage, app, load, surroundings, spared, copy, network, hidden, live } =
+        &prepared;
+    // Between the two runtimes the process has one thread, which a user namespace requires.
+    let sandbox = network.map(|network| Sandbox::enter(network, hidden)).transpose()?;
+    let mut allowed = args.allow.clone();
+    let mut unwatched = vec![session.data_dir.path().to_owned(), stage.path().to_owned()];
+    if sandbox.is_some() {
+        // These paths lead to the copy.
+        for (real, _) in copy.copies().filter(|(real, _)| real.is_dir()) {
+            allowed.push(real.to_string_lossy().into_owned());
+            unwatched.push(real.to_owned());
+        }
+    } else {
+        for directory in live {
+            session.terminal.say(&format!(
+                "warning: the running app uses {}, so the rehearsal cannot watch it for changes",
+                directory.display()
+            ));
+            unwatched.push(directory.clone());
+        }
+    }
+    if *network == Some(Network::Private) {
+        session
+            .terminal
+            .say("the copy has a private network; --sandbox files gives it the machine's");
+    }
+    let performance = Performance {
+        stage,
+        copy,
+        sandbox: sandbox.as_ref(),
+        app,
+        surroundings,
+        allowed: &allowed,
+        files: &Files::new(app, &unwatched, &allowed),
+        load,
+        spared,
+        wait: args.wait,
+        store: args.members.map_or(StoreChoice::Own, StoreChoice::Members),
+    };
+    let search = Search { session, args, faults: &faults, performance: &performance };
+    block_on(search.run(&mut interrupts))
+}
+
+/// Refuses an app that cannot be isolated; otherwise builds it and copies its data.
+async fn prepare(session: &Session, args: &RehearseArgs) -> Result<(Prepared, Interrupts)> {
     // Before there is anything that an interrupt could leave behind.
     let mut interrupts = Interrupts::new()?;
     let stage = Stage::new(session)?;
@@ -118,8 +188,22 @@ pub(crate) async fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> 
     let mut app = manifest_file::read(&manifest, stage.session())?;
     let load = Load::choose(&mut app, &args.load)?;
     let surroundings = surroundings::of_manifest(&app, &session.terminal)?;
-    refuse_outside(session, args, &app, &surroundings.env_files)?;
+    let needs_network = refuse_outside(session, args, &app, &surroundings.env_files, stage.path())?;
     let spared = spared(args, &app)?;
+    let network = args.sandbox.choose(needs_network, &session.terminal)?;
+    let real = RealApp::find(&app, &session.data_dir).await?;
+    let mut copy = DataCopy::new(stage.path(), &app, stage.session().data_dir.path());
+    let (hidden, copied) = (sandbox::hidden(&real, &app, &copy, &args.allow)?, copy.directories());
+    let mut exposed = &copied | &real.data;
+    if network.is_some() {
+        // A mount needs an existing directory.
+        exposed.retain(|dir| !(hidden.contains(dir) || copied.contains(dir) && dir.is_dir()));
+    }
+    isolation::refuse_references(&app, &surroundings, &exposed, &args.allow)?;
+    real.refuse_builds(&app, &args.allow)?;
+    if network != Some(Network::Private) {
+        real.refuse_ports(&app)?;
+    }
     let (terminal, changed) = (&session.terminal, When::Changed);
     // As `synod up` would: its builds are up to date then, too.
     let turn = builds::Turn::take(&app, &session.data_dir, terminal, &mut interrupts).await?;
@@ -128,20 +212,11 @@ pub(crate) async fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> 
             .await?,
     );
     drop(turn);
-    let mut others = copy_data(session, args, &stage, &mut app).await?;
-    others.extend([session.data_dir.path().to_owned(), stage.path().to_owned()]);
-    let performance = Performance {
-        stage: &stage,
-        app: &app,
-        surroundings: &surroundings,
-        allowed: &args.allow,
-        files: &Files::new(&app, &others, &args.allow),
-        load: &load,
-        spared: &spared,
-        wait: args.wait,
-        store: args.members.map_or(StoreChoice::Own, StoreChoice::Members),
-    };
-    Search { session, args, faults: &faults, performance: &performance }.run(&mut interrupts).await
+    let live = live_data::save(session, args, &app.name, &mut copy).await?;
+    copy.redirect(&mut app);
+    isolation::set_daemon(&mut app, &stage.session().data_dir);
+    let prepared = Prepared { stage, app, load, surroundings, spared, copy, network, hidden, live };
+    Ok((prepared, interrupts))
 }
 
 /// The faults that are wanted and possible.
@@ -157,50 +232,18 @@ fn faults(args: &RehearseArgs) -> Result<Vec<Fault>> {
     Ok(args.faults.clone())
 }
 
-/// Copies what the services own, and gives the app the copies. Returns the directories on which the running app works.
-async fn copy_data(
-    session: &Session,
-    args: &RehearseArgs,
-    stage: &Stage,
-    app: &mut App,
-) -> Result<Vec<PathBuf>> {
-    let owned = stage.give_copies(app)?;
-    let running = stage.copy(&owned)?;
-    if running.is_empty() {
-        return Ok(Vec::new());
-    }
-    let names = running.join(", ");
-    if !args.stop {
-        let message = format!(
-            "{names}: the data can only be copied while nobody works on it; nothing was started. With --stop they are \
-             stopped for that moment and started again"
-        );
-        return Err(Failure::new(Exit::Conflict, message).into());
-    }
-    let words: Vec<String> =
-        running.iter().map(|service| format!("{}/{service}", app.name)).collect();
-    let patience = || Some(Patience::new(args.wait));
-    let stopped = reach(session, &words, Goal::Stopped, patience()).await;
-    let copied = stage.copy(&owned);
-    // Whatever came of it.
-    let started = reach(session, &words, Goal::Replaced, patience()).await;
-    let (left, _, _) = (copied?, stopped?, started?);
-    if left.is_empty() {
-        return Ok(running.iter().flat_map(|service| &owned[service]).cloned().collect());
-    }
-    let message =
-        format!("{}: somebody else works on the data; nothing was started", left.join(", "));
-    Err(Failure::new(Exit::Conflict, message).into())
-}
-
-/// Lists the addresses outside the app that were not allowed.
+/// Lists the addresses outside the app that were not allowed. Returns whether there are allowed ones.
 fn refuse_outside(
     session: &Session,
     args: &RehearseArgs,
     app: &App,
     files: &BTreeMap<String, BTreeMap<String, String>>,
-) -> Result<()> {
+    stage: &Path,
+) -> Result<bool> {
     let mut found = outside(app, files);
+    // A socket below `${daemon.dir}` belongs to the copy.
+    found.retain(|found| !found.address.contains(&*stage.to_string_lossy()));
+    let has_addresses = !found.is_empty();
     found.retain(|found| !args.allow.contains(&found.name));
     for found in &found {
         session
@@ -209,7 +252,7 @@ fn refuse_outside(
     }
     let names: BTreeSet<&str> = found.iter().map(|found| found.name.as_str()).collect();
     if names.is_empty() {
-        return Ok(());
+        return Ok(has_addresses);
     }
     let allow: Vec<String> = names.iter().map(|name| format!("--allow {name}")).collect();
     let message = format!(

@@ -12,8 +12,8 @@ use synod_jobs::{AppOverview, Sources};
 use synod_manifest::{App, Kind};
 use synod_placement::{JobSummary, ServiceState};
 
-use super::Session;
 use super::wait::WaitArgs;
+use super::{Session, heir};
 use crate::client::Client;
 use crate::command::named;
 use crate::follow::{Follow, Goal, Reached};
@@ -33,6 +33,10 @@ use crate::{builds, launch, lost_data, sources};
 pub(crate) struct RestartArgs {
     #[command(flatten)]
     which: Which,
+
+    /// Wait until standard input closes, then restart, unless the input has cancelled the restart
+    #[arg(long, hide = true)]
+    when_abandoned: bool,
 }
 
 /// Stop services; `synod up` starts them again.
@@ -54,6 +58,9 @@ struct Which {
 }
 
 pub(crate) async fn run(session: &Session, args: &RestartArgs) -> Result<Exit> {
+    if args.when_abandoned && !heir::is_left()? {
+        return Ok(Exit::Done);
+    }
     each(session, &args.which, Goal::Replaced).await
 }
 

@@ -1,5 +1,6 @@
 //! `synod test`.
 
+mod data;
 mod sagas;
 
 use std::process::ExitStatus;
@@ -15,6 +16,7 @@ use tokio::process::Command;
 use self::sagas::Sample;
 use super::down::{FirstInterrupt, stop_app};
 use super::heir::Heir;
+use super::isolation::{self, RealApp};
 use super::{Session, guest};
 use crate::builds::{Turn, When};
 use crate::client::Client;
@@ -33,7 +35,8 @@ const ORPHAN_AFTER: Duration = Duration::from_secs(15);
 ///
 /// The command runs once every service is ready, as in `synod test app.toml -- pytest`. The app is
 /// stopped whatever the result, and the exit code is the command's. If the app is already running,
-/// the test is refused; give the test its own --data-dir.
+/// the test is refused; give the test its own --data-dir. There it runs on a temporary copy of the
+/// services' `data`.
 #[derive(Debug, Args)]
 pub(crate) struct TestArgs {
     #[command(flatten)]
@@ -42,6 +45,15 @@ pub(crate) struct TestArgs {
     /// How long to wait for the app to become ready
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = humantime::parse_duration)]
     wait: Duration,
+
+    /// Run on the services' real `data`, also in a data directory that is used only for tests
+    #[arg(long)]
+    in_place: bool,
+
+    /// Allow what could reach the real app: a path in the variable NAME or in SERVICE.run, the link
+    /// NAME in `data`, or another build than the running app's (SERVICE.build); may be repeated
+    #[arg(long, value_name = "NAME")]
+    allow: Vec<String>,
 
     /// Instead of running a command, check that this saga's steps are safe to repeat; JSON is the
     /// saga's input; may be repeated
@@ -60,7 +72,7 @@ pub(crate) struct TestArgs {
 }
 
 pub(crate) async fn run(session: &Session, args: &TestArgs) -> Result<Exit> {
-    let app = manifest_file::read(&args.manifest, session)?;
+    let mut app = manifest_file::read(&args.manifest, session)?;
     let name = app.name.clone();
     let sagas = sagas::find(&app, &args.sagas)?;
     let mut interrupts = Interrupts::new()?;
@@ -71,6 +83,11 @@ pub(crate) async fn run(session: &Session, args: &TestArgs) -> Result<Exit> {
         () = interrupts.next() => return Ok(Exit::Interrupted),
         refused = refuse_running(session, &name, args.wait) => refused?,
     }
+    let real = RealApp::find(&app, &session.data_dir).await?;
+    real.refuse_builds(&app, &args.allow)?;
+    real.refuse_ports(&app)?;
+    let _copy = data::prepare(session, args, &real, &mut app)?;
+    isolation::set_daemon(&mut app, &session.data_dir);
     let orphans = Some(ORPHAN_AFTER);
     let heir = Heir::appoint(session, &name)?;
     let client =
@@ -166,7 +183,10 @@ async fn ready_and_run(
     // A service may be called `synod`.
     environment.extend(session.steadily(async || client.environment(app).await).await?);
     let mut command = Command::new(&args.command[0]);
-    command.args(&args.command[1..]).envs(environment);
+    command
+        .args(&args.command[1..])
+        .envs(environment)
+        .env("SYNOD_DATA_DIR", session.data_dir.path());
     let status = guest::run(command, heir, interrupts, &session.terminal).await?;
     Ok(status.map_or(Ended::Interrupted, Ended::Exited))
 }

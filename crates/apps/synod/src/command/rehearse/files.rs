@@ -13,14 +13,13 @@ use synod_manifest::App;
 use synod_sys::process::written_files;
 
 use super::writes::OF_NOBODY;
+use crate::command::isolation::is_allowed;
 use crate::outcome::{Exit, Failure};
 
 /// Directories in which tools keep what they can make again, and the files that mark others as such.
 const OF_TOOLS: [&str; 9] =
     [".cache", ".git", ".gradle", ".hg", ".idea", ".jj", ".next", "__pycache__", "node_modules"];
 const MARKS: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
-/// What SQLite keeps beside a database.
-const COMPANIONS: [&str; 3] = ["-journal", "-shm", "-wal"];
 /// Deeper levels are left out once so many names were read.
 const NAMES_MAX: usize = 100_000;
 /// So many changed files are named.
@@ -109,15 +108,6 @@ impl Files {
         let known = changed.filter(|file| !file.ancestors().any(is_unread));
         known.filter(|file| !is_allowed(file, &self.allowed)).cloned().collect()
     }
-}
-
-/// Whether `--allow` names the file, the database that it belongs to, or a directory that it is in.
-pub(super) fn is_allowed(file: &Path, allowed: &[String]) -> bool {
-    let text = file.to_string_lossy();
-    let database = COMPANIONS.iter().find_map(|end| text.strip_suffix(end)).map(Path::new);
-    let names = allowed.iter().map(|name| name.trim_start_matches("./"));
-    let mut names = names.filter(|name| !name.is_empty());
-    names.any(|name| file.ancestors().chain(database).any(|path| path.ends_with(name)))
 }
 
 fn is_of_tools(dir: &Path) -> bool {

@@ -1,6 +1,7 @@
 //! Who uses the app in a rehearsal: a command of the user, or a task of the manifest.
 
 use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt;
 use std::process::{ExitStatus, Stdio};
 
 use anyhow::{Context, Result};
@@ -85,14 +86,21 @@ impl Scene<'_> {
         let mut environment = programs::told(&session.data_dir, &app.name)?;
         environment.extend(self.client.environment(&app.name).await?);
         environment.extend(self.detours.environment(app, LOAD));
-        let log =
-            File::create(stage.load_log()).context("there is no room for what the load prints")?;
+        let log = File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(stage.load_log());
+        let log = log.context("cannot create the load's log file")?;
         let mut command = Command::new(&words[0]);
         command
             .args(&words[1..])
             .envs(environment)
             // So that it can ask about the app with `synod` itself.
             .env("SYNOD_DATA_DIR", session.data_dir.path())
+            .env("SYNOD_GATEWAY_PORT", "0")
+            .env_remove("SYNOD_ENDPOINT")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);

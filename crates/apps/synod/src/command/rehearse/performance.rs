@@ -19,12 +19,14 @@ use super::detours::{Detours, upstreams};
 use super::exits::Exits;
 use super::files::{Files, Stamps};
 use super::load::{Ended, LOAD, Load};
+use super::sandbox::Sandbox;
 use super::stage::Stage;
 use super::victims::Victims;
 use super::writes::refuse_own_files;
 use crate::client::Client;
 use crate::command::down::{FirstInterrupt, stop_app};
 use crate::command::heir::Heir;
+use crate::command::isolation::DataCopy;
 use crate::follow::{Follow, Reached};
 use crate::interrupts::Interrupts;
 use crate::launch;
@@ -54,6 +56,8 @@ const LOOK_FOR_TRACE: Duration = Duration::from_millis(100);
 /// What all seeds have in common.
 pub(super) struct Performance<'a> {
     pub(super) stage: &'a Stage,
+    pub(super) copy: &'a DataCopy,
+    pub(super) sandbox: Option<&'a Sandbox>,
     pub(super) app: &'a App,
     pub(super) surroundings: &'a CallerEnvironment,
     /// What outside the app it may use.
@@ -98,6 +102,10 @@ impl Performance<'_> {
         interrupts: &mut Interrupts,
     ) -> Result<Option<Played>> {
         self.stage.set()?;
+        match self.sandbox {
+            Some(sandbox) => sandbox.reset(self.copy)?,
+            None => self.copy.reset()?,
+        }
         let stamps = self.files.stamps();
         let (session, tasks) = (self.stage.session(), Tasks::new());
         self.store.choose(&session.data_dir).await?;

@@ -9,7 +9,7 @@ use synod_rehearsal::{Case, Fault, Finding, Plan};
 
 use super::aftermath::allowance;
 use super::performance::{Performance, Played};
-use super::{RehearseArgs, command_line};
+use super::{RehearseArgs, command_line, retries};
 use crate::command::trace::waterfall;
 use crate::command::{Output, Session};
 use crate::interrupts::Interrupts;
@@ -165,12 +165,21 @@ impl Search<'_> {
         };
         let trace = match (&report.trace, case.telling()) {
             (Some(trace), Some(call)) => {
-                let trace = waterfall::of(trace.clone(), &self.session.terminal)?;
-                format!("\nWhat services did for call {}:\n{trace}\n", call + 1)
+                let mut trace = trace.clone();
+                let folded = match retries::fold(&mut trace) {
+                    0 => String::new(),
+                    count => format!("({count} more retries failed in the same way)\n"),
+                };
+                let trace = waterfall::of(trace, &self.session.terminal)?;
+                format!("\nWhat services did for call {}:\n{trace}\n{folded}", call + 1)
             }
             _ => String::new(),
         };
-        terminal.data(&format!("\n{case}{trace}\nIt happens again with\n  {repeat}"))?;
+        // The diagnosis comes last, so that it stays on the screen.
+        let (calls, diagnosis) = (case.history(), case.diagnosis());
+        let diagnosis = diagnosis.trim_end();
+        terminal
+            .data(&format!("{calls}{trace}\nIt happens again with\n  {repeat}\n\n{diagnosis}"))?;
         Ok(())
     }
 }

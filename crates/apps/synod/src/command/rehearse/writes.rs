@@ -7,8 +7,8 @@ use anyhow::Result;
 use synod_jobs::AppStatus;
 use synod_sys::process::{descendants, written_files};
 
-use super::files::is_allowed;
 use crate::client::Client;
+use crate::command::isolation::is_allowed;
 use crate::outcome::{Exit, Failure};
 
 /// Where files are that no app keeps anything in.

@@ -1,0 +1,22 @@
+//! Keeps the app that `synod rehearse` or `synod test` starts apart from the real app.
+
+mod copy;
+mod paths;
+mod real_app;
+mod references;
+
+use synod_manifest::{App, Template};
+
+use crate::data_dir::DataDir;
+pub(super) use copy::{DataCopy, temporary_directory};
+pub(super) use paths::{is_allowed, resolve};
+pub(super) use real_app::RealApp;
+pub(super) use references::refuse_references;
+
+/// Makes `synod` commands that the app's services run use the daemon of `data_dir`.
+pub(super) fn set_daemon(app: &mut App, data_dir: &DataDir) {
+    let path = Template::literal(&data_dir.path().to_string_lossy());
+    for service in app.services.values_mut() {
+        service.env.entry("SYNOD_DATA_DIR".to_owned()).or_insert_with(|| path.clone());
+    }
+}

@@ -1,0 +1,143 @@
+//! The namespaces in which a rehearsal's daemon, services and load run.
+//!
+//! The copy is mounted over the real `data`, and the real app's other directories are hidden. This
+//! prevents accidents. It does not confine a hostile program.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use clap::{Args, ValueEnum};
+use synod_manifest::App;
+use synod_sys::namespace::{Namespaces, Network};
+
+use crate::command::isolation::{DataCopy, RealApp, is_allowed, resolve};
+use crate::outcome::Exit;
+use crate::terminal::Terminal;
+
+/// Database clients without a host connect to sockets here, which a network namespace does not hide.
+const SOCKET_DIRS: [&str; 3] = ["/run/mysqld", "/run/postgresql", "/run/redis"];
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(super) enum Mode {
+    /// Hide the real data, and use a private network unless --allow names an external address
+    #[default]
+    Auto,
+    /// Hide the real data, and use the machine's network
+    Files,
+    /// Use no namespaces
+    Off,
+}
+
+impl Mode {
+    /// Returns the network of the sandbox, or `None` if there will be no sandbox.
+    pub(super) fn choose(
+        self,
+        needs_network: bool,
+        terminal: &Terminal,
+    ) -> Result<Option<Network>> {
+        let network = match self {
+            Self::Off => return Ok(None),
+            Self::Auto if !needs_network => Network::Private,
+            Self::Auto | Self::Files => Network::Shared,
+        };
+        let probe = Command::new(env::current_exe()?)
+            .args(["probe-sandbox", "--color", "never", "--data-dir", "/"])
+            .args((network == Network::Private).then_some("--network"))
+            .output()
+            .context("cannot check for namespaces")?;
+        if !probe.status.success() {
+            let reason = String::from_utf8_lossy(&probe.stderr);
+            terminal.say(&format!(
+                "warning: cannot create namespaces ({}); paths and addresses that are not in the \
+                 manifest can reach the real app",
+                reason.trim().trim_start_matches("error: ")
+            ));
+        }
+        Ok(probe.status.success().then_some(network))
+    }
+}
+
+/// Check that this user can create the namespaces of a rehearsal.
+#[derive(Debug, Args)]
+pub(crate) struct ProbeArgs {
+    /// Also create a network namespace
+    #[arg(long)]
+    network: bool,
+}
+
+/// Runs in a process of its own, because a failed attempt cannot be undone.
+pub(crate) fn probe(args: &ProbeArgs) -> Result<Exit> {
+    let network = if args.network { Network::Private } else { Network::Shared };
+    Namespaces::enter(network)?.hide(&env::temp_dir())?;
+    Ok(Exit::Done)
+}
+
+/// Returns the real app's directories that have no copy, and hold nothing that the rehearsal needs.
+pub(super) fn hidden(
+    real: &RealApp,
+    app: &App,
+    copy: &DataCopy,
+    allowed: &[String],
+) -> Result<BTreeSet<PathBuf>> {
+    let mut needed = vec![env::current_exe()?, env::current_dir()?, resolve(&env::temp_dir())];
+    needed.extend(app.services.values().map(|service| resolve(&service.dir)));
+    let copied = copy.directories();
+    let is_hidden = |dir: &&PathBuf| {
+        dir.is_dir()
+            && !copied.iter().any(|copied| dir.starts_with(copied))
+            && !needed.iter().any(|path| path.starts_with(dir))
+            && !is_allowed(dir, allowed)
+    };
+    Ok(real.data.iter().chain(&real.daemon_dirs).filter(is_hidden).cloned().collect())
+}
+
+pub(super) struct Sandbox {
+    namespaces: Namespaces,
+    working_dir: PathBuf,
+    /// The real directories over which a copy is mounted.
+    covered: RefCell<Vec<PathBuf>>,
+}
+
+impl Sandbox {
+    /// Moves this process, which must have one thread, into the sandbox.
+    pub(super) fn enter(network: Network, hidden: &BTreeSet<PathBuf>) -> Result<Self> {
+        let namespaces = Namespaces::enter(network)
+            .context("cannot create the sandbox; --sandbox off runs without it")?;
+        // A directory below a hidden one is gone by its turn.
+        for dir in hidden.iter().filter(|dir| dir.is_dir()) {
+            namespaces.hide(dir).with_context(|| cannot_hide(dir))?;
+        }
+        if network == Network::Private {
+            for dir in SOCKET_DIRS.map(Path::new).into_iter().filter(|dir| dir.is_dir()) {
+                namespaces.scratch(dir).with_context(|| cannot_hide(dir))?;
+            }
+        }
+        Ok(Self { namespaces, working_dir: env::current_dir()?, covered: RefCell::default() })
+    }
+
+    /// Resets the copy, and mounts it over the real directories. No service may be running.
+    pub(super) fn reset(&self, copy: &DataCopy) -> Result<()> {
+        for real in self.covered.take() {
+            let unmounted = self.namespaces.unmount(&real);
+            unmounted.with_context(|| format!("cannot unmount {}", real.display()))?;
+        }
+        copy.reset()?;
+        for (real, working) in copy.copies().filter(|(real, _)| real.is_dir()) {
+            self.namespaces.bind(&working, real).with_context(|| cannot_hide(real))?;
+            self.covered.borrow_mut().push(real.to_owned());
+            // A working directory keeps referring to the directory below a new mount.
+            if self.working_dir.starts_with(real) {
+                env::set_current_dir(&self.working_dir)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn cannot_hide(dir: &Path) -> String {
+    format!("cannot hide {} from the rehearsal", dir.display())
+}
