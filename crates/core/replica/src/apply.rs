@@ -10,6 +10,7 @@ use synod_keyspace::{Command, Keyspaces, Origin, Request};
 use synod_machine::{Answer, Error};
 use synod_raft::{Entry, Payload};
 
+use crate::checksums::Checksums;
 use crate::lease::LeaseTimers;
 use crate::output::Machine;
 use crate::proposal::Proposals;
@@ -70,6 +71,7 @@ pub(crate) struct Applier<'a> {
     pub(crate) machine: &'a mut Machine,
     pub(crate) proposals: &'a mut Proposals,
     pub(crate) leases: &'a mut LeaseTimers,
+    pub(crate) checksums: &'a mut Checksums,
 }
 
 impl Applier<'_> {
@@ -104,6 +106,7 @@ impl Applier<'_> {
             return Err(newer.to_string());
         }
         let result = self.machine.apply(now, position, &request);
+        self.checksums.on_applied(self.machine.keyspaces());
         if let Ok(applied) = &result
             && !applied.repeated
         {

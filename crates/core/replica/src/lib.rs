@@ -22,6 +22,8 @@
 extern crate alloc;
 
 mod apply;
+mod checksums;
+mod comparisons;
 mod denial;
 mod flight;
 mod input;
@@ -37,6 +39,8 @@ mod replica;
 mod requests;
 mod salvage;
 
+pub use checksums::Checksum;
+pub use comparisons::{Comparison, Comparisons, Decision};
 pub use flight::{Divergence, FlightRecorder, RecordedImage, Recording, Step};
 pub use input::Input;
 pub use options::Options;

@@ -16,6 +16,7 @@ use synod_raft::{
 use synod_wal::{FileName, Record, Wal};
 
 use crate::apply::{Applier, Applying};
+use crate::checksums::{Checksum, Checksums};
 use crate::denial::explain;
 use crate::input::Input;
 use crate::lease::LeaseTimers;
@@ -43,6 +44,7 @@ pub struct Replica {
     proposals: Proposals,
     waiting: Waiting,
     leases: LeaseTimers,
+    checksums: Checksums,
     report: RecoveryReport,
 }
 
@@ -76,6 +78,7 @@ impl Replica {
             proposals: Proposals::new(seed, recovered),
             waiting: Waiting::default(),
             leases: LeaseTimers::default(),
+            checksums: Checksums::default(),
             report,
         };
         replica.carry_out(now, outputs);
@@ -185,6 +188,21 @@ impl Replica {
     #[must_use]
     pub fn applied_position(&self) -> LogPosition {
         self.machine.applied()
+    }
+
+    /// Starts recording checksums of the applied log. Recording has no effect on the outputs.
+    pub fn start_checksums(&mut self) {
+        self.checksums = Checksums::start(self.machine.keyspaces());
+    }
+
+    /// Stops recording checksums and discards them.
+    pub fn stop_checksums(&mut self) {
+        self.checksums = Checksums::default();
+    }
+
+    /// Returns the checksum of the log up to `index`. A pending index is added to the recording.
+    pub fn checksum_at(&mut self, index: LogIndex) -> Checksum {
+        self.checksums.look_up(index, self.machine.keyspaces())
     }
 
     /// Whether every request taken is answered and everything appended is durable. A snapshot may
@@ -317,9 +335,9 @@ impl Replica {
             .map_while(|index| self.raft.entry(LogIndex::new(index)).cloned());
         let entries: Vec<Entry> = unapplied.collect();
         if self.can_apply() {
-            let Self { machine, proposals, leases, .. } = self;
+            let Self { machine, proposals, leases, checksums, .. } = self;
             // An entry that can't be applied only shortens the list of revisions.
-            let _ = (Applier { machine, proposals, leases }).apply_all(now, entries);
+            let _ = (Applier { machine, proposals, leases, checksums }).apply_all(now, entries);
         }
         self.halt(&explain(denial, self.machine.keyspaces()));
     }
@@ -447,8 +465,10 @@ impl Replica {
 
     fn apply(&mut self, now: Time, entries: Vec<Entry>) {
         let bytes: usize = entries.iter().map(|entry| entry.payload.size()).sum();
-        let Self { machine, proposals, leases, .. } = self;
-        if let Err(reason) = (Applier { machine, proposals, leases }).apply_all(now, entries) {
+        let Self { machine, proposals, leases, checksums, .. } = self;
+        if let Err(reason) =
+            (Applier { machine, proposals, leases, checksums }).apply_all(now, entries)
+        {
             self.halt(&reason);
         }
         let index = self.applied();

@@ -169,6 +169,10 @@ impl Cluster {
         self.nodes.get_mut(&id).expect("known")
     }
 
+    pub(crate) fn replica_mut(&mut self, id: MemberId) -> &mut Replica {
+        self.node(id).replica.as_mut().expect("the member is up")
+    }
+
     pub(crate) fn replica(&self, id: MemberId) -> &Replica {
         self.nodes[&id].replica.as_ref().expect("it is up")
     }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proptest::prelude::*;
-use synod_base::Xoshiro256;
+use synod_base::{Digest, LogIndex, Xoshiro256};
 use synod_keyspace::{KeyRange, RangeRequest};
-use synod_replica::{Answer, Error, Input, Options, Token};
+use synod_replica::{Answer, Checksum, Error, Input, Options, Token};
 
 use crate::cluster::{Cluster, group, member};
 use crate::world::{SYNOD, put};
@@ -43,6 +43,20 @@ fn key(serial: u64) -> String {
     format!("key-{serial}")
 }
 
+/// Asserts that every member's checksums match all that were ever reported, and starts new recordings.
+fn compare_checksums(cluster: &mut Cluster, reported: &mut BTreeMap<LogIndex, Digest>) {
+    for id in cluster.up() {
+        let replica = cluster.replica_mut(id);
+        reported.entry(replica.applied()).or_insert(replica.keyspaces().digest());
+        for index in (0..=replica.status().last.index.get()).map(LogIndex::new) {
+            if let Checksum::Known(digest) = replica.checksum_at(index) {
+                assert_eq!(*reported.entry(index).or_insert(digest), digest, "{id} at {index}");
+            }
+        }
+        replica.start_checksums();
+    }
+}
+
 fn run(seed: u64) {
     let mut random = Xoshiro256::new(seed);
     let after = [1500, 4000, u64::MAX][usize::try_from(random.below(3)).expect("small")];
@@ -50,6 +64,7 @@ fn run(seed: u64) {
     let mut cluster = Cluster::new(3, options);
     let mut writes = Writes::default();
     let mut serial = 0;
+    let mut checksums = BTreeMap::new();
     for _ in 0..random.below(200) + 50 {
         let id = member(1 + random.below(3));
         let is_up = cluster.up().contains(&id);
@@ -86,6 +101,7 @@ fn run(seed: u64) {
             _ => (0..random.below(8)).for_each(|_| cluster.round()),
         }
         writes.collect(&mut cluster);
+        compare_checksums(&mut cluster, &mut checksums);
     }
     cluster.stalled.clear();
     cluster.heal();
@@ -99,6 +115,7 @@ fn run(seed: u64) {
     cluster.apply(put("end", "x"));
     cluster.converge();
     writes.collect(&mut cluster);
+    compare_checksums(&mut cluster, &mut checksums);
     let request = RangeRequest::new(SYNOD, KeyRange::all());
     let state = cluster.replica(member(1)).keyspaces().range(&request).expect("readable");
     let keys: BTreeSet<String> = state.kvs.iter().map(|kv| kv.key.to_text_lossy()).collect();

@@ -1,0 +1,94 @@
+//! Checksums of the applied log, recorded on demand for comparison with other members.
+//!
+//! The checksum at an index is the digest of the state after that entry. Unlike a hash chain over the entries, it
+//! survives snapshots without a change of format, and release 0.2.0 reports it too. Uncommitted entries never count.
+//!
+//! A peer reports its checksum at whichever index it has reached, and this member keeps applying entries meanwhile.
+//! So a recording covers the entries that follow its start, and any later index that was looked up in advance.
+
+use alloc::collections::BTreeMap;
+
+use synod_base::{Digest, LogIndex};
+use synod_keyspace::Keyspaces;
+
+/// The number of consecutive entries that one recording covers. It bounds the cost under load.
+const WINDOW: usize = 1024;
+
+/// The result of looking up the checksum at an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Checksum {
+    Known(Digest),
+    /// The entry is not applied yet. Look it up again later.
+    Pending,
+    /// The entry was applied outside the recording, or skipped by a snapshot.
+    Unavailable,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Checksums {
+    /// `None` marks an index that is to be recorded.
+    recorded: BTreeMap<LogIndex, Option<Digest>>,
+    window_left: usize,
+}
+
+impl Checksums {
+    /// Starts a recording at the current state.
+    pub(crate) fn start(state: &Keyspaces) -> Self {
+        let mut checksums = Self { recorded: BTreeMap::new(), window_left: WINDOW };
+        checksums.on_applied(state);
+        checksums
+    }
+
+    pub(crate) fn on_applied(&mut self, state: &Keyspaces) {
+        let index = state.applied_index();
+        if self.window_left > 0 || self.recorded.contains_key(&index) {
+            self.window_left = self.window_left.saturating_sub(1);
+            self.recorded.insert(index, Some(state.digest()));
+        }
+    }
+
+    pub(crate) fn look_up(&mut self, index: LogIndex, state: &Keyspaces) -> Checksum {
+        // A member that loads a snapshot reports index zero with a placeholder state.
+        if index == LogIndex::ZERO {
+            return Checksum::Unavailable;
+        }
+        if index == state.applied_index() {
+            return Checksum::Known(state.digest());
+        }
+        match *self.recorded.entry(index).or_default() {
+            Some(digest) => Checksum::Known(digest),
+            None if index > state.applied_index() => Checksum::Pending,
+            None => Checksum::Unavailable,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use synod_keyspace::{Command, Config, Request};
+
+    use super::*;
+    use crate::apply::nothing;
+
+    #[test]
+    fn a_recording_covers_its_window_and_requested_indexes_only() {
+        let mut state = Keyspaces::new(Config::default());
+        let (mut active, mut idle) = (Checksums::start(&state), Checksums::default());
+        assert_eq!(active.look_up(LogIndex::ZERO, &state), Checksum::Unavailable);
+        assert_eq!(active.look_up(LogIndex::new(1500), &state), Checksum::Pending);
+        let mut model = BTreeMap::new();
+        for index in 1..=2000 {
+            let request = Request { command: Command::SessionOpen, ..nothing(&state) };
+            state.apply(LogIndex::new(index), &request).unwrap();
+            active.on_applied(&state);
+            idle.on_applied(&state);
+            model.insert(index, state.digest());
+        }
+        assert!(idle.recorded.is_empty());
+        for (index, digest) in model {
+            let is_known = index < WINDOW as u64 || [1500, 2000].contains(&index);
+            let expected = if is_known { Checksum::Known(digest) } else { Checksum::Unavailable };
+            assert_eq!(active.look_up(LogIndex::new(index), &state), expected, "{index}");
+        }
+    }
+}
