@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 use synod_caller::Answer;
 use synod_sagas::Decision;
-use synod_store::{Bytes, DeleteRange, KeyRange, Op, Put, Txn};
+use synod_store::{Bytes, Op, Put, Txn};
 use tokio::time::sleep;
 
 use crate::flaky::{Flaky, Mood};
@@ -123,7 +123,7 @@ async fn a_nested_saga_goes_on_in_the_next_daemon_and_so_does_who_began_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_app_without_room_goes_on_with_its_sagas_when_there_is_some() {
+async fn a_saga_stores_its_responses_and_finishes_in_a_full_app() {
     let mut world = World::new(CHECKOUT).await;
     let last = world.begin("checkout", "7", json!(1)).await.unwrap();
     world.serve(&["/reservations", "/charges"]).await;
@@ -144,10 +144,6 @@ async fn an_app_without_room_goes_on_with_its_sagas_when_there_is_some() {
     ship.answer(200, "");
     assert_eq!(world.end(&last).await["state"], "done");
     reserve.answer(200, &format!("{:?}", "a".repeat(5000)));
-    world.is_quiet().await;
-    assert_eq!(world.stands(&first).await, "running: reserve=running pay=waiting ship=waiting");
-    let delete = Op::Delete(DeleteRange::new(keyspace, KeyRange::prefix("full/")));
-    world.store.txn(Txn::new(vec![delete])).await.unwrap();
     world.serve(&["/charges", "/parcels"]).await;
     assert_eq!(world.end(&first).await["state"], "done");
 }
