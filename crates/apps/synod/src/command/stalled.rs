@@ -18,9 +18,14 @@ pub(crate) async fn causes(client: &Client, app: &str, service: Option<&str>) ->
     if service.is_some() {
         return subscriptions.await;
     }
-    let (quota, subscriptions, sagas) =
-        tokio::join!(quota::full(client, app), subscriptions, sagas::stuck(client, app));
-    quota.into_iter().chain(subscriptions).chain(sagas).collect()
+    let (quota, subscriptions) = tokio::join!(quota::read(client, app), subscriptions);
+    let full = quota.and_then(|quota| quota::cause(app, quota));
+    let mut found: Vec<_> = full.into_iter().chain(subscriptions).collect();
+    // Listing sagas would create a keyspace for an app that has none.
+    if quota.is_none_or(|quota| quota.used_bytes > 0) {
+        found.extend(sagas::stuck(client, app).await);
+    }
+    found
 }
 
 /// Returns one line for each finding of an app.

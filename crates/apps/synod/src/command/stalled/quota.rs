@@ -5,11 +5,12 @@ use synod_http::Quota;
 
 use crate::client::{Client, escaped};
 
-pub(super) async fn full(client: &Client, app: &str) -> Option<Cause> {
-    cause(app, client.get(&format!("/v1/apps/{}/quota", escaped(app))).await.ok()?)
+pub(super) async fn read(client: &Client, app: &str) -> Option<Quota> {
+    client.get(&format!("/v1/apps/{}/quota", escaped(app))).await.ok()
 }
 
-fn cause(app: &str, quota: Quota) -> Option<Cause> {
+/// Returns a finding if the quota is full.
+pub(super) fn cause(app: &str, quota: Quota) -> Option<Cause> {
     let effect = match quota {
         Quota { is_full: false, .. } => return None,
         Quota { are_saga_starts_paused: true, .. } => "events wait to start their sagas",
