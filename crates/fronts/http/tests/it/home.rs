@@ -56,6 +56,11 @@ impl Home {
 
     /// The API of a daemon that ends when idle, or does not.
     pub(crate) async fn with(ends_when_idle: bool) -> Self {
+        Self::on_node("here", ends_when_idle).await
+    }
+
+    /// The same for a node of this name.
+    pub(crate) async fn on_node(node: &str, ends_when_idle: bool) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (store, tasks) = (MemoryStore::new(), Tasks::new());
         let port: Arc<dyn Store> = Arc::new(store.clone());
@@ -83,7 +88,7 @@ impl Home {
             health: Health {
                 version: "1.2.3".into(),
                 pid: 4711,
-                node: "here".into(),
+                node: node.into(),
                 gateway_port: 8080,
                 api_port: None,
                 started_ms: 1,
