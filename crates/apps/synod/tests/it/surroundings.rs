@@ -156,7 +156,7 @@ fn the_output_of_a_failed_check_is_stored_without_the_callers_values() {
     let manifest = r#"
         app = "env"
         [service.web]
-        run = "$OBEDIENT"
+        run = "sleep 600"
         env = { LOGIN = "me ${env.PASSWORD}", HOST = "database" }
         health.ready = "exec:set -- $LOGIN; echo $HOST denied $2 $TOKEN; exit 1"
     "#;
