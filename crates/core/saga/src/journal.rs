@@ -9,6 +9,11 @@ pub struct Journal {
     pub begun_ms: u64,
     /// Why it is being undone, or was given up, if that is so.
     pub turned: Option<Turn>,
+    /// Whether it was restored from a backup and waits for an operator's decision.
+    pub is_restored: bool,
+    /// When an operator resumed it after a restore. The deadline counts from then, and any step may have been
+    /// attempted between the backup and the restore.
+    pub resumed_ms: Option<u64>,
     pub steps: Vec<Entry>,
 }
 
@@ -38,7 +43,9 @@ pub struct Entry {
     pub is_away: bool,
     /// Whether only a person can say how it goes on.
     pub is_held: bool,
-    /// Whether it may have been done before somebody skipped it.
+    /// Whether the saga has made no progress at this step for as long as its deadline. The step continues.
+    pub is_overdue: bool,
+    /// Whether it may have been done before it was skipped, or, if it is waiting, before a restore.
     pub may_be_done: bool,
 }
 
@@ -72,7 +79,7 @@ impl Entry {
     /// Whether it needs a person, or a service that works again.
     #[must_use]
     pub fn is_stuck(&self) -> bool {
-        self.is_held || self.is_away || self.failures >= STUCK_AFTER
+        self.is_held || self.is_away || self.is_overdue || self.failures >= STUCK_AFTER
     }
 }
 

@@ -35,6 +35,8 @@ pub enum Kind {
     Asks,
     /// The same as [`Waits`](Self::Waits), and people should know when it takes longer than this.
     Expects(Duration),
+    /// Like [`Waits`](Self::Waits), for a nested saga. Never overdue, because that saga reports its own problems.
+    Nested,
     /// Time passes.
     Sleeps(Duration),
     /// Something comes from elsewhere. Nobody minds when it isn't waited for any more.

@@ -1,5 +1,8 @@
 //! The state of one saga.
 
+mod progress;
+mod restore;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,7 +129,8 @@ impl Saga {
     #[must_use]
     pub fn new(plan: Arc<Plan>, now_ms: u64) -> Self {
         let steps = vec![Entry::begin(Stage::Waiting, now_ms); plan.steps.len()];
-        Self::resume(plan, Journal { begun_ms: now_ms, turned: None, steps })
+        let (turned, is_restored, resumed_ms) = (None, false, None);
+        Self::resume(plan, Journal { begun_ms: now_ms, turned, is_restored, resumed_ms, steps })
     }
 
     /// One that goes on from its journal.
@@ -183,6 +187,9 @@ impl Saga {
         let before = self.journal.clone();
         self.keep_time(now_ms);
         self.note(now_ms, input);
+        if self.journal.is_restored {
+            return Outputs { is_changed: self.journal != before, ask: Vec::new() };
+        }
         self.go_on(now_ms);
         self.go_back(now_ms);
         let ask = self.ask(now_ms);
@@ -196,14 +203,18 @@ impl Saga {
             Input::Decided(Decision::GiveUp) => self.on_give_up(now_ms),
             Input::Decided(Decision::Retry(step)) => self.on_retry(now_ms, step),
             Input::Decided(Decision::Skip(step)) => self.on_skip(now_ms, step),
-            Input::Decided(Decision::Undo) if self.can_be_undone() => self.on_undo(),
-            Input::Decided(Decision::Undo) | Input::Timeout => {}
+            Input::Decided(Decision::Undo) if self.can_be_undone() => self.on_undo(now_ms),
+            Input::Decided(Decision::Undo) => self.confirm_refusal(now_ms),
+            Input::Timeout => {}
         }
     }
 
     /// When something is due that waits for nothing but time, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn next_timeout(&self) -> Option<u64> {
+        if self.journal.is_restored {
+            return None;
+        }
         let wakes = (0..self.plan.steps.len()).filter_map(|step| self.wakes_ms(step));
         let asks = self.askable().map(|(step, _)| self.due_ms(step));
         self.turns_ms().into_iter().chain(wakes).chain(asks).min()
@@ -221,6 +232,7 @@ impl Saga {
         let Journal { turned, steps, .. } = &self.journal;
         let is_over = match turned {
             Some(Turn::GivenUp) => return State::GivenUp,
+            _ if self.journal.is_restored => return State::Stuck,
             None => steps.iter().all(|entry| entry.stage.is_finished()),
             Some(_) => (0..steps.len()).all(|step| self.is_back(step)),
         };
@@ -235,15 +247,41 @@ impl Saga {
     /// Whether it goes forward, and all can still be undone.
     #[must_use]
     pub fn can_return(&self) -> bool {
-        self.journal.turned.is_none() && self.can_be_undone()
+        self.journal.turned.is_none()
+            && !self.journal.is_restored
+            && self.can_be_undone()
+            && !self.is_pivot_in_doubt()
     }
 
     /// Whether a person can have it undone: it is not being undone, and its pivot is known not to be done.
+    /// After a restore, the operator decides about a pivot that had not started at the backup.
     #[must_use]
     pub fn can_be_undone(&self) -> bool {
         let pivot = self.plan.pivot().map(|step| self.journal.steps[step].stage);
         matches!(self.journal.turned, None | Some(Turn::GivenUp))
-            && matches!(pivot, None | Some(Stage::Ready | Stage::Refused | Stage::Waiting))
+            && matches!(
+                pivot,
+                None | Some(Stage::Dropped | Stage::Ready | Stage::Refused | Stage::Waiting)
+            )
+    }
+
+    /// Returns the pivot if it is held because it was refused after an attempt with an unknown outcome. No request is
+    /// in flight then, and [`Decision::Undo`] confirms the refusal.
+    #[must_use]
+    pub fn unconfirmed_refusal(&self) -> Option<usize> {
+        self.plan.pivot().filter(|pivot| {
+            self.plan.steps[*pivot].kind == Kind::Asks && self.journal.steps[*pivot].is_held
+        })
+    }
+
+    /// Whether a request that has not been sent yet is still needed. If not, the driver reports [`Outcome::Away`].
+    #[must_use]
+    pub fn needs(&self, ask: Ask) -> bool {
+        let stage = self.journal.steps[ask.step].stage;
+        match ask.way {
+            Way::Do => stage == Stage::Open && self.journal.turned.is_none(),
+            Way::Undo => stage == Stage::Undoing,
+        }
     }
 
     /// Whether nothing of a step is left to undo.
@@ -262,29 +300,35 @@ impl Saga {
     /// Moves all times by as much as the clock was set back since the journal was written. So pauses stay as long as they
     /// are.
     fn keep_time(&mut self, now_ms: u64) {
-        let Journal { begun_ms, steps, .. } = &mut self.journal;
-        let latest_ms = steps.iter().map(|entry| entry.since_ms).fold(*begun_ms, u64::max);
-        let ahead_ms = latest_ms.saturating_sub(now_ms);
+        let ahead_ms = self.last_progress_ms().saturating_sub(now_ms);
+        let Journal { begun_ms, resumed_ms, steps, .. } = &mut self.journal;
         if ahead_ms > 0 {
             let times =
                 steps.iter_mut().flat_map(|entry| [&mut entry.since_ms, &mut entry.next_ms]);
-            times.chain([begun_ms]).for_each(|time_ms| *time_ms = time_ms.saturating_sub(ahead_ms));
+            times
+                .chain([begun_ms])
+                .chain(resumed_ms)
+                .for_each(|time_ms| *time_ms = time_ms.saturating_sub(ahead_ms));
         }
     }
 
     fn deadline_ms(&self) -> Option<u64> {
         let deadline = self.plan.deadline?;
-        Some(self.journal.begun_ms.saturating_add(millis(deadline)))
+        let start_ms = self.journal.resumed_ms.unwrap_or(self.journal.begun_ms);
+        Some(start_ms.saturating_add(millis(deadline)))
     }
 
     /// When a step has slept enough, or what it expects is late.
     fn wakes_ms(&self, step: usize) -> Option<u64> {
         let Entry { stage, since_ms, is_held, .. } = self.journal.steps[step];
         match self.plan.steps[step].kind {
-            Kind::Expects(pause) | Kind::Sleeps(pause) if stage == Stage::Open && !is_held => {
-                Some(since_ms.saturating_add(millis(pause)))
+            _ if stage != Stage::Open || is_held => None,
+            Kind::Expects(limit) => {
+                let start_ms = since_ms.max(self.journal.resumed_ms.unwrap_or(0));
+                Some(start_ms.saturating_add(millis(limit)))
             }
-            _ => None,
+            Kind::Sleeps(pause) => Some(since_ms.saturating_add(millis(pause))),
+            _ => self.wait_overdue_ms(step),
         }
     }
 
@@ -312,11 +356,25 @@ impl Saga {
     }
 
     fn on_refusal(&mut self, now_ms: u64, step: usize) {
-        if self.plan.pivot().is_some_and(|pivot| pivot < step) {
+        let Step { kind, is_pivot, .. } = self.plan.steps[step];
+        if self.plan.pivot().is_some_and(|pivot| pivot < step) || self.is_pivot_in_doubt() {
             self.journal.steps[step].is_held = true;
+        } else if is_pivot && kind == Kind::Asks && !self.calls[step].is_certain {
+            // The service may refuse because an earlier attempt is still running, or has succeeded.
+            self.on_failure(now_ms, step, Outcome::Unknown { retry_after: None });
+            let entry = &mut self.journal.steps[step];
+            entry.is_held = entry.failures >= STUCK_AFTER;
         } else {
             self.refuse(now_ms, step);
             self.journal.turned = Some(Turn::Refused(step));
+        }
+    }
+
+    fn confirm_refusal(&mut self, now_ms: u64) {
+        if let Some(pivot) = self.unconfirmed_refusal() {
+            self.resume_restored(now_ms);
+            self.enter(now_ms, pivot, Stage::Refused);
+            self.journal.turned = Some(Turn::Refused(pivot));
         }
     }
 
@@ -324,7 +382,11 @@ impl Saga {
     fn refuse(&mut self, now_ms: u64, step: usize) {
         let Step { kind, can_undo, .. } = self.plan.steps[step];
         let is_certain = kind != Kind::Asks || self.calls[step].is_certain;
-        let stage = if can_undo && !is_certain { Stage::Undoing } else { Stage::Refused };
+        let stage = match (is_certain, can_undo) {
+            (true, _) => Stage::Refused,
+            (false, true) => Stage::Undoing,
+            (false, false) => Stage::Dropped,
+        };
         self.enter(now_ms, step, stage);
     }
 
@@ -344,6 +406,7 @@ impl Saga {
             }
             Outcome::Busy { retry_after } => {
                 entry.next_ms = now_ms + spec.pause_ms(1, retry_after, seed);
+                self.check_progress(now_ms, step);
             }
             Outcome::Unknown { retry_after } => {
                 call.is_certain = false;
@@ -355,6 +418,7 @@ impl Saga {
     }
 
     fn on_give_up(&mut self, now_ms: u64) {
+        self.resume_restored(now_ms);
         for step in 0..self.plan.steps.len() {
             match self.journal.steps[step].stage {
                 // Nobody was asked.
@@ -370,7 +434,8 @@ impl Saga {
         self.journal.turned = Some(Turn::GivenUp);
     }
 
-    fn on_undo(&mut self) {
+    fn on_undo(&mut self, now_ms: u64) {
+        self.resume_restored(now_ms);
         self.journal.turned = Some(Turn::Wanted);
     }
 
@@ -380,7 +445,8 @@ impl Saga {
             (entry.is_held, entry.failures, entry.next_ms) = (false, 0, 0);
             self.calls[step].looks_ms = 0;
         }
-        if let Kind::Expects(_) = self.plan.steps[step].kind {
+        let was_overdue = std::mem::take(&mut entry.is_overdue);
+        if was_overdue || matches!(self.plan.steps[step].kind, Kind::Expects(_)) {
             entry.since_ms = now_ms;
         }
     }
@@ -410,23 +476,27 @@ impl Saga {
         if self.journal.turned.is_some() {
             return;
         }
+        let is_first = self.journal.resumed_ms.is_none();
         for step in 0..self.plan.steps.len() {
             let mut before = self.plan.steps[step].after.iter();
             let is_next = before.all(|one| self.journal.steps[*one].stage.is_finished());
             match self.journal.steps[step].stage {
                 Stage::Waiting if is_next => {
                     self.enter(now_ms, step, Stage::Open);
-                    (self.calls[step].is_unheard, self.calls[step].is_certain) = (true, true);
+                    (self.calls[step].is_unheard, self.calls[step].is_certain) =
+                        (is_first, is_first);
                 }
                 Stage::Ready if now_ms >= self.calls[step].looks_ms => {
                     self.journal.steps[step].stage = Stage::Open;
-                    (self.calls[step].is_unheard, self.calls[step].is_certain) = (true, true);
+                    (self.calls[step].is_unheard, self.calls[step].is_certain) =
+                        (is_first, is_first);
                 }
                 _ => {}
             }
             if self.wakes_ms(step).is_some_and(|wakes_ms| wakes_ms <= now_ms) {
                 match self.plan.steps[step].kind {
                     Kind::Expects(_) => self.journal.steps[step].is_held = true,
+                    Kind::Waits => self.journal.steps[step].is_overdue = true,
                     _ => self.enter(now_ms, step, Stage::Done),
                 }
             }

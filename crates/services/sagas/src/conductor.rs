@@ -4,6 +4,9 @@
 //! decides about a saga writes there too, and so would another conductor. Whoever is to be asked is asked when the write
 //! is done.
 
+mod calls;
+mod cursors;
+mod hold;
 mod running;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,22 +25,24 @@ use synod_store::{
     Revision, Store, Txn,
 };
 use synod_task::Tasks;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::ask::{self, Heard, Post};
 use crate::definition::{Definition, Definitions};
-use crate::ear::{self, Ear, Expected};
+use crate::ear::{self, Expected};
 use crate::ended::{self, Outline};
 use crate::ends::Teller;
 use crate::id;
 use crate::record::{Record, SAGAS};
-use crate::sagas::{Found, Given, begin, take_back_step};
+use crate::restore::Restore;
+use crate::sagas::{Found, Given, SagaError, begin, take_back_step};
 use crate::view::View;
+use calls::CallQueue;
+use cursors::Cursors;
+use hold::{Hold, HoldState};
 use running::{Came, Running, Write};
 
-/// How many requests a service gets at once. Others wait for their turn, and not for other services.
-const SIDE_BY_SIDE: usize = 256;
 /// When so many sagas wait for a service that is away, this long passes from one look to the next.
 const LOOK_MS: u64 = 4;
 /// How long the end waits for services that are at work.
@@ -60,6 +65,7 @@ enum Done {
         id: Arc<str>,
         heard: Heard,
     },
+    Hold(HoldState),
     Read {
         after: Position,
         found: RecordsResponse,
@@ -83,7 +89,7 @@ pub(crate) struct Conductor {
     store: Arc<dyn Store>,
     post: Post,
     /// Of each service.
-    turns: BTreeMap<String, Arc<Semaphore>>,
+    queues: BTreeMap<String, CallQueue>,
     now_ms: Clock,
     ends: Tasks,
     definitions: Definitions,
@@ -99,9 +105,9 @@ pub(crate) struct Conductor {
     waiting: BTreeMap<String, BTreeSet<(Arc<str>, usize)>>,
     /// How many services are at work.
     calls: usize,
-    /// How many sagas wait for events, or will.
-    listeners: usize,
-    ear: Ear,
+    restore: Restore,
+    cursors: Cursors,
+    hold: Hold,
     expected: Expected,
     /// Nobody is asked any more.
     leaves: bool,
@@ -120,16 +126,16 @@ impl Conductor {
     ) -> Self {
         let Resident { app, keyspace, now_ms, ends } = resident;
         let name = app.borrow().name.as_str().into();
-        let (definitions, running, ended, timers, work, ear, expected) = Default::default();
-        let (turns, waiting, warned_ms, leaves) = Default::default();
-        let (calls, listeners) = (0, 0);
+        let (definitions, running, ended, timers, work, cursors, expected) = Default::default();
+        let (queues, waiting, warned_ms, leaves) = Default::default();
+        let (calls, restore) = (0, Restore::default());
         Self {
             app,
             name,
             keyspace,
             store,
             post,
-            turns,
+            queues,
             now_ms,
             ends,
             definitions,
@@ -140,8 +146,9 @@ impl Conductor {
             work,
             waiting,
             calls,
-            listeners,
-            ear,
+            restore,
+            cursors,
+            hold: Hold::default(),
             expected,
             leaves,
             warned_ms,
@@ -154,20 +161,41 @@ impl Conductor {
         let mut follow = Follow::new(Arc::clone(&self.store), self.keyspace, ranges);
         let (now_ms, ends) = (Arc::clone(&self.now_ms), self.ends.child());
         loop {
+            self.listen();
+            self.update_hold();
             let wakes_ms = self.timers.first().map(|(at_ms, _)| *at_ms);
             tokio::select! {
                 biased;
                 () = ends.cancelled() => break,
                 Some(done) = self.work.next() => self.on_done(done),
-                news = follow.next() => self.on_news(&news),
+                news = follow.next() => {
+                    if news.is_all() {
+                        tokio::select! {
+                            () = ends.cancelled() => break,
+                            () = self.check_restore() => {}
+                        }
+                    }
+                    self.on_news(&news);
+                }
                 () = sleep_until(wakes_ms, &now_ms) => self.on_time(),
             }
         }
         self.leaves = true;
+        self.cancel_queued();
         let until = Instant::now() + FAREWELL;
         while self.calls > 0 || self.running.values().any(|one| one.is_writing) {
             let Ok(Some(done)) = timeout_at(until, self.work.next()).await else { break };
             self.on_done(done);
+        }
+    }
+
+    /// A restore under a running daemon ends the watch, and invalidates all state in memory.
+    async fn check_restore(&mut self) {
+        let restore = Restore::read_with_retry(&*self.store, self.keyspace).await;
+        if std::mem::replace(&mut self.restore, restore) != restore {
+            (self.running, self.ended, self.timers, self.waiting) = Default::default();
+            (self.work, self.calls, self.queues) = Default::default();
+            (self.cursors, self.expected, self.hold) = Default::default();
         }
     }
 
@@ -191,6 +219,7 @@ impl Conductor {
                 news.changes().map(|(_, kv)| kv.key.to_text_lossy()).collect();
             let is_there = |id: &str| there.contains(&crate::record::key(id));
             self.teller.lost_sight();
+            self.hold.on_listed();
             self.ended.retain(|id, _| is_there(id));
             let gone = self.running.keys().filter(|id| !is_there(id)).cloned();
             gone.collect::<Vec<_>>().iter().for_each(|id| self.on_gone(id));
@@ -228,34 +257,36 @@ impl Conductor {
                 return self.go_on(id);
             }
         }
-        let record = match Record::read(kv, &mut self.definitions) {
+        let mut record = match Record::read(kv, &mut self.definitions) {
             Ok(record) => record,
             Err(error) => {
                 tracing::error!(app = &*self.name, %error, "a saga stands still");
                 return;
             }
         };
+        let was_restored = record.saga.journal().is_restored;
+        self.restore.apply(id, kv, &mut record);
         match self.running.get_mut(id) {
             Some(running) => running.follow(now_ms, id, record, version),
             None => {
                 self.expected.add(id, &record);
                 let mut running = Box::new(Running::new(record, version));
+                running.is_dirty = running.record.saga.journal().is_restored != was_restored;
                 if running.listens {
-                    self.listeners += 1;
-                    self.ear.listen(running.record.from);
+                    self.cursors.add(id, running.record.from);
                 }
                 running.step(now_ms, id, Input::Timeout);
                 self.running.insert(Arc::clone(id), running);
             }
         }
         self.go_on(id);
-        self.listen();
     }
 
     /// Stores what has changed of a saga, or asks whom it is time to ask.
     fn go_on(&mut self, id: &Arc<str>) {
         let now_ms = (self.now_ms)();
         let Some(running) = self.running.get_mut(id) else { return };
+        running.drop_obsolete(now_ms, id);
         running.publish(now_ms, id);
         let mut asks = running.stored_asks();
         if let Some(Write { txn, end }) = running.write(now_ms, id, self.keyspace) {
@@ -280,7 +311,7 @@ impl Conductor {
     }
 
     fn ask(&mut self, id: &Arc<str>, ask: Ask) {
-        let Running { record, version, .. } = &*self.running[id];
+        let record = &self.running[id].record;
         let step = &record.definition.spec.steps[ask.step];
         let to = match (&step.action, ask.way) {
             (Action::Call(to), Way::Do) => Some(to),
@@ -289,25 +320,15 @@ impl Conductor {
         };
         let id = Arc::clone(id);
         if let Some(to) = to.cloned() {
-            let call = ask::call(&id, record, ask, *version);
-            let turns = self.turns.entry(to.service.clone());
-            let turns = turns.or_insert_with(|| Arc::new(Semaphore::new(SIDE_BY_SIDE)));
-            let (post, turns) = (Arc::clone(&self.post), Arc::clone(turns));
-            let app = Arc::clone(&self.name);
-            self.calls += 1;
-            self.work.push(Box::pin(async move {
-                let _turn = turns.acquire().await;
-                let answer = post(app, to.clone(), call).await;
-                let heard = ask::heard(ask, &to, answer);
-                Done::Answered { id, service: to.service, heard }
-            }));
+            self.send_or_queue(id, ask, to);
         } else if let (Action::Saga(name), Some(child)) =
             (&step.action, record.child(&id, ask.step))
         {
             let above = String::from_utf8(ask::answers(record, |_| true)).expect("it is JSON");
             let above = Some(RawValue::from_string(above).expect("it is JSON"));
             let subject = Some(record.subject(&id).to_owned());
-            let given = Given { input: record.input.clone(), above, subject };
+            let rerun = record.saga.journal().resumed_ms.map(|_| ask.way);
+            let given = Given { input: record.input.clone(), above, subject, rerun };
             let define = |sagas: &BTreeMap<String, Saga>| {
                 Some(Arc::new(Definition::new(sagas.get(name)?.clone(), sagas)))
             };
@@ -332,6 +353,15 @@ impl Conductor {
         self.work.push(Box::pin(async move {
             let Ask { step, way, .. } = ask;
             let found = match (way, definition) {
+                // A nested saga that is missing from the backup may have run after it.
+                (Way::Undo, Some(definition)) if given.rerun.is_some() => {
+                    match begin(&*store, keyspace, &child, definition, given, now_ms).await {
+                        Ok(_) | Err(SagaError::Gone { .. }) => {
+                            take_back_step(&*store, keyspace, &child, &name, now_ms).await
+                        }
+                        Err(error) => Err(error),
+                    }
+                }
                 (Way::Undo, _) => take_back_step(&*store, keyspace, &child, &name, now_ms).await,
                 (Way::Do, Some(definition)) => {
                     begin(&*store, keyspace, &child, definition, given, now_ms).await
@@ -364,7 +394,7 @@ impl Conductor {
         let now_ms = (self.now_ms)();
         match done {
             Done::Answered { id, service, heard } => {
-                self.calls -= 1;
+                self.release_slot(&service);
                 self.on_answer(now_ms, &id, service, heard);
             }
             Done::Begun => self.calls -= 1,
@@ -372,6 +402,7 @@ impl Conductor {
                 self.calls -= 1;
                 self.hear(&id, heard);
             }
+            Done::Hold(state) => self.hold.state = state,
             Done::Read { after, found } => self.on_read(after, &found),
             Done::Rested { id } => {
                 self.running.get_mut(&id).into_iter().for_each(|one| one.is_halted = false);
@@ -465,8 +496,9 @@ impl Conductor {
         let running = self.running.remove(id)?;
         running.wakes_ms.map(|at_ms| self.timers.remove(&(at_ms, Arc::clone(id))));
         self.expected.remove(id, &running.record);
-        self.listeners -= usize::from(running.listens);
-        self.listen();
+        if running.listens {
+            self.cursors.remove(id, running.record.from);
+        }
         Some(running)
     }
 
@@ -525,10 +557,7 @@ impl Conductor {
 
     /// Reads on, if somebody waits for events.
     fn listen(&mut self) {
-        if self.listeners == 0 {
-            self.ear.rest();
-        }
-        if let Some(after) = self.ear.read() {
+        for after in self.cursors.start_reads() {
             let read = ear::read(Arc::clone(&self.store), self.keyspace, after);
             self.work.push(Box::pin(async move { Done::Read { after, found: read.await } }));
         }
@@ -536,14 +565,14 @@ impl Conductor {
 
     fn on_read(&mut self, after: Position, found: &RecordsResponse) {
         let now_ms = (self.now_ms)();
-        if self.ear.on_read(after, found.next) {
-            for record in &found.records {
-                for (id, event) in self.expected.sagas(record) {
+        self.cursors.advance(after, found.next);
+        for record in &found.records {
+            for (id, event) in self.expected.sagas(record) {
+                if self.cursors.is_at(&id, found.next) {
                     self.on_event(now_ms, &id, record.position, &event);
                 }
             }
         }
-        self.listen();
     }
 
     /// An event came that may be for this saga.
@@ -558,6 +587,7 @@ impl Conductor {
             _ => RawValue::NULL.to_owned(),
         };
         let running = self.running.get_mut(&id).expect("it was there");
+        self.hold.on_event(&id, position);
         running.on_event(now_ms, &id, Came { position, kind: event.kind().to_owned(), data });
         self.go_on(&id);
     }

@@ -111,7 +111,8 @@ fn plan(spec: &Saga) -> Plan {
         let SagaStep { action, undo, after, is_pivot, retry_min, retry_max, .. } = step;
         let kind = match action {
             Action::Call(_) | Action::Publish(_) => Kind::Asks,
-            Action::Approval(_) | Action::Saga(_) | Action::WaitFor(_) => Kind::Waits,
+            Action::Approval(_) | Action::WaitFor(_) => Kind::Waits,
+            Action::Saga(_) => Kind::Nested,
             Action::Expect(_) => Kind::Expects(spec.deadline),
             Action::Sleep(pause) => Kind::Sleeps(*pause),
         };

@@ -1,6 +1,4 @@
 //! Hears the events that sagas of an app wait for, or begin with.
-//!
-//! One reader hears for all of them. It begins where the oldest of them did, so nothing is kept of how far it is.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,45 +19,6 @@ use crate::record::Record;
 const PAGE_BYTES: usize = 256 << 10;
 /// How long the store is asked to wait for news.
 const WAIT: Duration = Duration::from_secs(60);
-
-/// How far the events of an app were heard.
-#[derive(Debug, Default)]
-pub(crate) struct Ear {
-    /// `None` while nobody waits for any.
-    after: Option<Position>,
-    reads: Option<Position>,
-}
-
-impl Ear {
-    /// Somebody waits for events that come after this one.
-    pub(crate) fn listen(&mut self, from: Position) {
-        self.after = Some(self.after.map_or(from, |after| after.min(from)));
-    }
-
-    /// Nobody does any more.
-    pub(crate) fn rest(&mut self) {
-        self.after = None;
-    }
-
-    /// Where to read next, unless that is being done.
-    pub(crate) fn read(&mut self) -> Option<Position> {
-        let after = self.after.filter(|after| self.reads != Some(*after))?;
-        self.reads = Some(after);
-        Some(after)
-    }
-
-    /// A page was read. Says whether it is the one that is wanted.
-    pub(crate) fn on_read(&mut self, after: Position, next: Position) -> bool {
-        if self.reads == Some(after) {
-            self.reads = None;
-        }
-        let is_wanted = self.after == Some(after);
-        if is_wanted {
-            self.after = Some(next);
-        }
-        is_wanted
-    }
-}
 
 /// Reads what comes after a position, as soon as there is something.
 pub(crate) async fn read(
@@ -87,6 +46,8 @@ pub(crate) async fn read(
 /// Which sagas expect events that need not name them.
 #[derive(Debug, Default)]
 pub(crate) struct Expected {
+    /// Every type that a saga has waited for. Events of other types are not decoded.
+    kinds: BTreeSet<Vec<u8>>,
     /// The names of sagas, by the types that they expect.
     names: BTreeMap<String, BTreeSet<String>>,
     /// Those that are called after a correlation: the id that their subject would make, and the one that they have.
@@ -97,6 +58,7 @@ impl Expected {
     /// A saga runs.
     pub(crate) fn add(&mut self, id: &Arc<str>, record: &Record) {
         let definition = &record.definition;
+        self.kinds.extend(definition.awaits().map(|(_, kind)| kind.as_bytes().to_vec()));
         for (_, kind) in definition.awaits().filter(|_| definition.expects()) {
             self.names.entry(kind.to_owned()).or_default().insert(definition.spec.name.clone());
         }
@@ -123,6 +85,9 @@ impl Expected {
     /// event of the same correlation or subject.
     pub(crate) fn sagas(&self, record: &Appended) -> Vec<(String, Event)> {
         const ATTRIBUTE: &[u8] = b"correlationid";
+        if !self.kinds.contains(&*record.record.kind) {
+            return Vec::new();
+        }
         let names = self.names.get(&*record.record.kind.to_text_lossy());
         // Most are for none, and need not be read.
         if names.is_none()

@@ -97,6 +97,7 @@ impl Outline {
 #[derive(Deserialize)]
 struct Kept {
     begun_ms: u64,
+    resumed_ms: Option<u64>,
     input: Box<RawValue>,
     #[serde(default)]
     given: Option<Box<RawValue>>,
@@ -146,7 +147,13 @@ impl Ended {
                 (Entry { stage, since_ms, may_be_done, ..Entry::default() }, told)
             })
             .unzip();
-        let journal = Journal { begun_ms: kept.begun_ms, turned: None, steps };
+        let journal = Journal {
+            begun_ms: kept.begun_ms,
+            turned: None,
+            is_restored: false,
+            resumed_ms: kept.resumed_ms,
+            steps,
+        };
         let saga = Saga::resume(Arc::clone(&definition.plan), journal);
         let Kept { input, given, above, subject, .. } = kept;
         let (refusal, from, is_marked) = (None, Position::ZERO, false);

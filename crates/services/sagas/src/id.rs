@@ -52,6 +52,11 @@ pub(crate) fn of_event(saga: &str, subject: Option<&str>, position: Position) ->
     format!("{key}~{position}")
 }
 
+/// Whether [`of_event`] made this id for the event at `position`.
+pub(crate) fn is_of_event(id: &str, position: Position) -> bool {
+    parent(id).is_none() && id.ends_with(&format!("~{position}"))
+}
+
 /// The source of all events that a saga publishes.
 pub(crate) fn source(saga: &str) -> String {
     format!("/sagas/{saga}")

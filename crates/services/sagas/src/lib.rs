@@ -10,6 +10,8 @@
 //! | `stuck/<id>` | nothing: the saga needs a person, or a service that works again | the conductor |
 //! | `sagas-heard` | up to where events have begun the sagas that they begin | the herald; `up` |
 //! | `nested-ends/<id>` | a copy of a nested saga's end, while the outermost saga runs | the conductor |
+//! | `sagas-restored` | the position of the last event in the backup that was restored | the restore |
+//! | `retention-holds/waits` | the position after which waiting sagas still need events | the conductor |
 //!
 //! A saga that has ended is an event, `synod.saga.done` or `synod.saga.undone`, in a stream of its own. So it takes no
 //! memory, and others can listen to it.
@@ -24,13 +26,16 @@ mod herald;
 mod id;
 mod nested_ends;
 mod record;
+mod restore;
 mod sagas;
 mod trial;
 mod view;
 mod words;
 
 pub use ask::{Post, by_http};
-pub use sagas::{Begin, Decision, SagaError, Sagas, What, Which};
+pub use sagas::{
+    Begin, Decision, Rejected, RestoredDecision, RestoredReport, SagaError, Sagas, What, Which,
+};
 pub use sagas::{RunningSaga, SagaCounts, TriggerBacklog};
 pub use trial::{Differ, Names, Tried, try_out};
 pub use view::{StepView, View};

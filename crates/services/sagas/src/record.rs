@@ -62,6 +62,20 @@ pub(crate) struct Told {
     /// The position of the event that it waited for. No other step takes the same one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) event: Option<u64>,
+    /// The event for this step, if it arrived before the step started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) early: Option<Box<EarlyEvent>>,
+    /// Whether it was approved or skipped by a request that named no step.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) unnamed: bool,
+}
+
+/// An event that is stored with the saga, because retention may remove it before its step starts.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct EarlyEvent {
+    pub(crate) position: u64,
+    /// The event's data, or why it was too large to keep.
+    pub(crate) data: Result<Box<RawValue>, String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -82,6 +96,10 @@ struct Form {
     from: u64,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     marked: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    restored: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    resumed_ms: Option<u64>,
     steps: Vec<EntryForm>,
 }
 
@@ -97,7 +115,9 @@ struct EntryForm {
     away: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     held: bool,
-    /// It was skipped, and may have been done.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    overdue: bool,
+    /// It was skipped or restored, and may have been done.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     open: bool,
     told: Told,
@@ -148,12 +168,12 @@ impl Record {
     }
 
     pub(crate) fn write(&self) -> Vec<u8> {
-        let Journal { begun_ms, turned, steps } = self.saga.journal();
+        let Journal { begun_ms, turned, is_restored, resumed_ms, steps } = self.saga.journal();
         let steps = steps.iter().zip(&self.told).map(|(entry, told)| {
-            let Entry { failures, next_ms, since_ms, .. } = *entry;
+            let Entry { failures, next_ms, since_ms, is_overdue: overdue, .. } = *entry;
             let (away, held, open) = (entry.is_away, entry.is_held, entry.may_be_done);
             let (stage, told) = (StageForm(entry.stage), told.clone());
-            EntryForm { stage, since_ms, failures, next_ms, away, held, open, told }
+            EntryForm { stage, since_ms, failures, next_ms, away, held, overdue, open, told }
         });
         let form = Form {
             saga: self.definition.text.clone(),
@@ -166,6 +186,8 @@ impl Record {
             turned: turned.map(TurnForm::from),
             from: self.from.get(),
             marked: self.is_marked,
+            restored: *is_restored,
+            resumed_ms: *resumed_ms,
             steps: steps.collect(),
         };
         encode(FIRST, &form).expect("text and numbers have a JSON form")
@@ -184,11 +206,21 @@ impl Record {
         for entry in form.steps {
             let EntryForm { stage: StageForm(stage), since_ms, failures, next_ms, .. } = entry;
             let (is_away, is_held, may_be_done) = (entry.away, entry.held, entry.open);
-            steps.push(Entry { stage, failures, next_ms, since_ms, is_away, is_held, may_be_done });
+            steps.push(Entry {
+                stage,
+                failures,
+                next_ms,
+                since_ms,
+                is_away,
+                is_held,
+                is_overdue: entry.overdue,
+                may_be_done,
+            });
             told.push(entry.told);
         }
         let (begun_ms, turned) = (form.begun_ms, form.turned.map(Into::into));
-        let journal = Journal { begun_ms, turned, steps };
+        let (is_restored, resumed_ms) = (form.restored, form.resumed_ms);
+        let journal = Journal { begun_ms, turned, is_restored, resumed_ms, steps };
         let saga = Saga::resume(Arc::clone(&definition.plan), journal);
         let (input, given, from) = (form.input, form.given, Position::new(form.from));
         let (above, is_marked) = (form.above, form.marked);

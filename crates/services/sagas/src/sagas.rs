@@ -6,17 +6,19 @@ mod changes;
 mod lists;
 mod manifests;
 mod renewal;
+mod restored;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use synod_events::{Clock, Companion, Event, Keyspaces, last_position};
+use synod_events::{Clock, Companion, Event, Keyspaces, last_position, same_json};
 use synod_jobs::{Jobs, ReadError};
 use synod_keyspace::Error as Refused;
 use synod_layer::{Corrupt, Follow};
 use synod_manifest::{Saga, did_you_mean, saga_of};
+use synod_saga::{Input, Way};
 use synod_store::{
     Check, Compare, Consistency, Error as StoreError, EventKind, KeyRange, KeyValue, KeyspaceId,
     Op, Position, Put, RangeRequest, Store, Txn,
@@ -40,6 +42,7 @@ pub use lists::Which;
 pub(crate) use lists::pending::RunningPages;
 pub use lists::pending::{RunningSaga, SagaCounts, TriggerBacklog};
 use manifests::Manifests;
+pub use restored::{Rejected, RestoredDecision, RestoredReport};
 
 /// So that what a saga was given and what its steps answer fit into one value.
 pub(crate) const INPUT_BYTES: usize = 512 << 10;
@@ -183,7 +186,8 @@ impl Sagas {
             None => id::new(name, now_ms),
         };
         let text = input.get().to_owned();
-        let given = Given { input, above: None, subject: key.filter(|key| is_subject(key)) };
+        let subject = key.filter(|key| is_subject(key));
+        let given = Given { input, above: None, subject, rerun: None };
         let found = begin(&*self.store, keyspace, &id, Arc::clone(&definition), given, now_ms);
         let known = match found.await? {
             Found::Runs { is_new: true } | Found::Past => return Ok(id),
@@ -198,8 +202,7 @@ impl Sagas {
             Found::Ended(ended) => ended.record(&id)?,
         };
         let input = known.given.as_ref().unwrap_or(&known.input).get();
-        let value = |text: &str| serde_json::from_str::<Value>(text).ok();
-        let is_same = input == text || value(input) == value(&text);
+        let is_same = same_json(input.as_bytes(), text.as_bytes());
         if is_same && (!has_steps || known.definition.is_like(&definition)) {
             return Ok(id);
         }
@@ -314,6 +317,8 @@ pub(crate) struct Given {
     /// What the steps of the saga have answered that begins it, if one does.
     pub(crate) above: Option<Box<RawValue>>,
     pub(crate) subject: Option<String>,
+    /// Set if the parent was restored from a backup, so that this saga may have run before: the direction to run in.
+    pub(crate) rerun: Option<Way>,
 }
 
 /// Begins a saga, unless it runs or has ended.
@@ -322,14 +327,21 @@ pub(crate) async fn begin(
     keyspace: KeyspaceId,
     id: &str,
     definition: Arc<Definition>,
-    Given { input, above, subject }: Given,
+    Given { input, above, subject, rerun }: Given,
     now_ms: u64,
 ) -> Result<Found, SagaError> {
     let from = match definition.awaits().next() {
         Some(_) => last_position(store, keyspace).await?,
         None => Position::ZERO,
     };
-    let record = Record { above, ..Record::new(definition, input, from, now_ms) };
+    let mut record = Record { above, ..Record::new(definition, input, from, now_ms) };
+    if let Some(way) = rerun {
+        record.saga.mark_restored();
+        match way {
+            Way::Do => record.saga.resume_restored(now_ms),
+            Way::Undo => record.saga.note(now_ms, Input::Decided(synod_saga::Decision::Undo)),
+        }
+    }
     begin_from(store, keyspace, id, record.about(id, subject.as_deref())).await
 }
 

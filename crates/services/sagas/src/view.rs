@@ -8,6 +8,9 @@ use synod_saga::{Entry, Stage, State, Turn};
 use crate::record::{Record, Told};
 use crate::words::word;
 
+const RESTORED: &str = "restored from a backup, and may have continued or finished after that backup; \
+    check the services, then run `synod saga retry`, `undo` or `give-up` with its id or with --restored";
+
 /// A saga as people and programs see it. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Saga"))]
@@ -29,6 +32,12 @@ pub struct View {
     /// When it is undone, unless it has reached its pivot or its end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
+    /// Whether it was restored from a backup and waits for `retry`, `undo` or `give-up`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restored: bool,
+    /// When an operator made that decision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resumed_ms: Option<u64>,
     /// When it ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_ms: Option<u64>,
@@ -56,7 +65,7 @@ pub struct StepView {
     /// `waiting`, `ready`, `running`, `done`, `refused`, `undoing`, `undone`, `skipped`, or `unknown` when it may have
     /// been done and nobody undoes it.
     pub state: &'static str,
-    /// Of a skipped step, whether it may be done, so that undoing the saga is about it too.
+    /// Whether a skipped step, or a waiting step after a restore, may be done. Undoing the saga then undoes it too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub may_be_done: Option<bool>,
     /// What it does, as the manifest says it.
@@ -94,6 +103,8 @@ impl View {
             why: why(id, record),
             begun_ms: journal.begun_ms,
             deadline_ms: saga.turns_ms(),
+            restored: journal.is_restored,
+            resumed_ms: journal.resumed_ms,
             ended_ms,
             input: input.clone(),
             given: given.clone(),
@@ -117,7 +128,8 @@ impl StepView {
         Self {
             name: step.name.clone(),
             state: word(stage),
-            may_be_done: (stage == Stage::Skipped).then_some(entry.may_be_done),
+            may_be_done: (stage == Stage::Skipped || entry.may_be_done)
+                .then_some(entry.may_be_done),
             action: action(&step.action),
             saga: begun_ms.and_then(|_| record.child(id, number)),
             attempts,
@@ -160,6 +172,16 @@ fn why(id: &str, record: &Record) -> Option<String> {
         Some(reason) => format!(": {reason}"),
         None => String::new(),
     };
+    if saga.journal().is_restored {
+        return Some(RESTORED.to_owned());
+    }
+    if let Some(pivot) = saga.unconfirmed_refusal() {
+        return Some(format!(
+            "{} was refused, but an earlier attempt may have succeeded (`skip` the step if it did, `undo` the saga if not){}",
+            name(pivot),
+            said(pivot)
+        ));
+    }
     if saga.state() == State::Stuck {
         let entries = &saga.journal().steps;
         let step = entries.iter().position(Entry::is_stuck)?;
@@ -169,11 +191,23 @@ fn why(id: &str, record: &Record) -> Option<String> {
             let late = late.collect::<Vec<_>>().join(" and ");
             return Some(format!("{late} did not come within {within}"));
         }
-        let Entry { stage, failures, is_held, .. } = entries[step];
+        let Entry { stage, failures, is_held, is_overdue, .. } = entries[step];
         let what = if stage == Stage::Undoing { "undoing " } else { "" };
         let how = match (is_held, failures) {
             (true, _) if record.child(id, step).is_some() => "waits for a decision".to_owned(),
             (true, _) => "was refused, and waits for a decision".to_owned(),
+            (false, _) if is_overdue => {
+                let limit = humantime::format_duration(definition.spec.deadline);
+                match &definition.spec.steps[step].action {
+                    Action::Approval(question) if stage == Stage::Open => {
+                        format!("was not approved within {limit}: {question}")
+                    }
+                    Action::WaitFor(kind) if stage == Stage::Open => {
+                        format!("received no {kind} event within {limit}")
+                    }
+                    _ => format!("is still in progress after {limit}"),
+                }
+            }
             (false, 0) => "finds nobody".to_owned(),
             (false, failures) => format!("has failed {failures} times"),
         };

@@ -1,6 +1,6 @@
 //! Random sagas, with a crash at any moment, and requests that are lost, late, doubled and refused.
 
-use synod_saga::{Ask, Input, Outcome, Stage, State, Step, Way};
+use synod_saga::{Ask, Decision, Input, Outcome, Stage, State, Step, Way};
 
 use crate::world::{World, pivot, step};
 
@@ -73,6 +73,8 @@ fn run(seed: u64) {
                 let ask = world.asked[dice.pick(world.asked.len())];
                 world.answer(ask, Outcome::Away);
             }
+            // The operator checks that the service did not do the pivot.
+            _ if world.saga.unconfirmed_refusal().is_some() => world.decide(Decision::Undo),
             _ if world.asked.is_empty() => world.sleep(),
             _ => {
                 let Ask { step, way, .. } = world.asked[dice.pick(world.asked.len())];

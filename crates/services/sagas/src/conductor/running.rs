@@ -1,6 +1,5 @@
 //! One saga that runs: what has changed since it was stored, and whom to ask once it is.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
@@ -15,7 +14,7 @@ use synod_store::{
 use crate::ask::{Heard, body};
 use crate::ended;
 use crate::id;
-use crate::record::{Record, STUCK, key};
+use crate::record::{EarlyEvent, Record, STUCK, key};
 use crate::view::View;
 
 /// So much of answers is kept, so that a saga fits into one value and its events into one write.
@@ -36,7 +35,7 @@ pub(super) struct Running {
     pub(super) is_halted: bool,
     /// The store does not have it any more.
     pub(super) is_gone: bool,
-    is_dirty: bool,
+    pub(super) is_dirty: bool,
     /// What is being written.
     sent: Option<Box<Sent>>,
     /// The same for a write of which nobody knows whether it was done.
@@ -51,8 +50,8 @@ pub(super) struct Running {
     unpublished: Vec<Ask>,
     /// What was heard and is not stored.
     heard: Vec<Heard>,
-    /// Events that came before their step did.
-    early: BTreeMap<usize, Came>,
+    /// Requests that wait until their service has a free slot.
+    pub(super) queued: Vec<Ask>,
     /// When it is woken.
     pub(super) wakes_ms: Option<u64>,
 }
@@ -83,8 +82,13 @@ struct Sent {
 impl Running {
     pub(super) fn new(record: Record, version: Revision) -> Self {
         let is_forward = record.saga.journal().turned.is_none();
+        let entries = &record.saga.journal().steps;
+        let awaits = record
+            .definition
+            .awaits()
+            .any(|(step, _)| !matches!(entries[step].stage, Stage::Done | Stage::Skipped));
         Self {
-            listens: is_forward && record.definition.awaits().next().is_some(),
+            listens: is_forward && awaits,
             record,
             version,
             newer: None,
@@ -99,7 +103,7 @@ impl Running {
             events: Vec::new(),
             unpublished: Vec::new(),
             heard: Vec::new(),
-            early: BTreeMap::new(),
+            queued: Vec::new(),
             wakes_ms: None,
         }
     }
@@ -108,10 +112,16 @@ impl Running {
     /// decided: the journal alone would have somebody asked who has answered.
     pub(super) fn follow(&mut self, now_ms: u64, id: &str, record: Record, version: Revision) {
         self.record.saga.follow(record.saga.journal().clone());
+        let previous = std::mem::take(&mut self.record.told);
         self.record = Record { saga: self.record.saga.clone(), ..record };
         (self.version, self.is_halted, self.is_dirty) = (version, false, false);
         (self.unsure, self.events) = (None, Vec::new());
         let before = self.record.saga.journal().clone();
+        for (step, told) in previous.into_iter().enumerate() {
+            if let Some(early) = told.early {
+                self.store_early(step, early_result(step, *early));
+            }
+        }
         for heard in std::mem::take(&mut self.heard) {
             self.recall(now_ms, heard);
         }
@@ -120,7 +130,7 @@ impl Running {
             // Nobody was asked.
             self.record.saga.note(now_ms, Input::Answered { step, way, outcome: Outcome::Away });
         }
-        self.is_dirty = *self.record.saga.journal() != before;
+        self.is_dirty |= *self.record.saga.journal() != before;
         self.step(now_ms, id, Input::Timeout);
     }
 
@@ -131,13 +141,7 @@ impl Running {
         match (&self.record.definition.spec.steps[step].action, way, event) {
             // The event went with the write that was lost, and is published anew.
             (Action::Publish(_), Way::Do, _) => {}
-            (Action::Expect(kind) | Action::WaitFor(kind), _, Some(position))
-                if stage == Stage::Waiting =>
-            {
-                let data = heard.answer.unwrap_or_else(|| RawValue::NULL.to_owned());
-                let (position, kind) = (Position::new(position), kind.clone());
-                self.early.insert(step, Came { position, kind, data });
-            }
+            (_, _, Some(_)) if stage == Stage::Waiting => self.store_early(step, heard),
             _ => {
                 self.keep(heard);
                 self.record.saga.recall(now_ms, step, way, outcome);
@@ -152,16 +156,47 @@ impl Running {
         self.step(now_ms, id, Input::Answered { step, way, outcome });
     }
 
+    /// Drops the response body if the saga has no space for it.
+    fn limit_size(&self, heard: Heard) -> Heard {
+        let Some(answer) = &heard.answer else { return heard };
+        let told = &self.record.told;
+        let early = told.iter().filter_map(|told| told.early.as_ref()?.data.as_ref().ok());
+        let answers = told.iter().filter_map(|told| told.answer.as_ref());
+        let all = answers.chain(early).chain(&self.record.above).chain([answer]);
+        if all.map(|json| json.get().len()).sum::<usize>() > ANSWERS_BYTES {
+            return heard.without_answer("with its answer all have more than 1 MiB");
+        }
+        heard
+    }
+
+    /// Stores an event with a step that has not started and has no event yet.
+    fn store_early(&mut self, step: usize, heard: Heard) {
+        let is_waiting = self.record.saga.journal().steps[step].stage == Stage::Waiting;
+        if !is_waiting || self.record.told[step].early.is_some() {
+            return;
+        }
+        let Heard { answer, reason, event, .. } = self.limit_size(heard);
+        let position = event.expect("the result comes from an event");
+        let data = answer.ok_or_else(|| reason.unwrap_or_default());
+        self.record.told[step].early = Some(Box::new(EarlyEvent { position, data }));
+        self.is_dirty = true;
+    }
+
+    /// Drops the unsent requests that a decision, a refusal or the deadline has made obsolete.
+    pub(super) fn drop_obsolete(&mut self, now_ms: u64, id: &str) {
+        let unsent = [&mut self.queued, &mut self.asks, &mut self.asks_next];
+        let mut obsolete = Vec::new();
+        for asks in unsent {
+            obsolete.extend(asks.extract_if(.., |ask| !self.record.saga.needs(*ask)));
+        }
+        for Ask { step, way, .. } in obsolete {
+            self.step(now_ms, id, Input::Answered { step, way, outcome: Outcome::Away });
+        }
+    }
+
     /// Keeps what an answer tells beside its outcome.
     fn keep(&mut self, heard: Heard) {
-        let len = |answer: &Option<Box<RawValue>>| answer.as_ref().map_or(0, |one| one.get().len());
-        let told = self.record.told.iter().map(|told| len(&told.answer)).sum::<usize>();
-        let is_full = len(&heard.answer) + told + len(&self.record.above) > ANSWERS_BYTES;
-        let heard = if heard.answer.is_some() && is_full {
-            heard.without_answer("with its answer all have more than 1 MiB")
-        } else {
-            heard
-        };
+        let heard = self.limit_size(heard);
         let Heard { step, way, outcome, ref answer, ref reason, event } = heard;
         let turned = self.record.saga.journal().turned;
         let told = &mut self.record.told[step];
@@ -189,28 +224,24 @@ impl Running {
 
     /// An event that some of its steps wait for, or will. The first that has none takes it.
     pub(super) fn on_event(&mut self, now_ms: u64, id: &str, came: Came) {
-        let Came { position, .. } = came;
-        let is_taken = self.record.told.iter().any(|told| told.event == Some(position.get()));
-        if is_taken || self.early.values().any(|early| early.position == position) {
+        let (position, told) = (came.position.get(), &self.record.told);
+        let early = told.iter().filter_map(|told| Some(told.early.as_ref()?.position));
+        if told.iter().filter_map(|told| told.event).chain(early).any(|taken| taken == position) {
             return;
         }
         let entries = &self.record.saga.journal().steps;
         let steps = self.record.definition.awaits().filter(|(_, kind)| *kind == came.kind);
         let step = steps.map(|(step, _)| step).find(|step| match entries[*step].stage {
             Stage::Open => true,
-            Stage::Waiting => !self.early.contains_key(step),
+            Stage::Waiting => told[*step].early.is_none(),
             _ => false,
         });
-        match step.map(|step| (step, entries[step].stage)) {
-            Some((step, Stage::Open)) => self.take(now_ms, id, step, came),
-            Some((step, _)) => drop(self.early.insert(step, came)),
-            None => {}
+        let Some(step) = step else { return };
+        let heard = Heard { event: Some(position), ..Heard::done(step, Way::Do, Some(came.data)) };
+        match entries[step].stage {
+            Stage::Open => self.hear(now_ms, id, heard),
+            _ => self.store_early(step, heard),
         }
-    }
-
-    fn take(&mut self, now_ms: u64, id: &str, step: usize, came: Came) {
-        let heard = Heard::done(step, Way::Do, Some(came.data));
-        self.hear(now_ms, id, Heard { event: Some(came.position.get()), ..heard });
     }
 
     pub(super) fn step(&mut self, now_ms: u64, id: &str, input: Input) {
@@ -221,12 +252,10 @@ impl Running {
             told.begun_ms.get_or_insert(now_ms);
             match (&self.record.definition.spec.steps[ask.step].action, ask.way) {
                 (Action::Publish(_), Way::Do) => self.unpublished.push(ask),
-                (Action::Expect(_) | Action::WaitFor(_), Way::Do) => {
-                    match self.early.remove(&ask.step) {
-                        Some(came) => self.take(now_ms, id, ask.step, came),
-                        None => self.asks_next.push(ask),
-                    }
-                }
+                (Action::Expect(_) | Action::WaitFor(_), Way::Do) => match told.early.take() {
+                    Some(early) => self.hear(now_ms, id, early_result(ask.step, *early)),
+                    None => self.asks_next.push(ask),
+                },
                 _ => self.asks_next.push(ask),
             }
         }
@@ -358,4 +387,10 @@ impl Running {
         let is_stored = !self.is_writing && !self.is_dirty && !self.is_halted;
         if is_stored { std::mem::take(&mut self.asks_next) } else { Vec::new() }
     }
+}
+
+/// The result of a step whose event arrived early.
+fn early_result(step: usize, EarlyEvent { position, data }: EarlyEvent) -> Heard {
+    let reason = data.as_ref().err().cloned();
+    Heard { event: Some(position), reason, ..Heard::done(step, Way::Do, data.ok()) }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::value::RawValue;
-use synod_events::Keyspaces;
+use synod_events::{Keyspaces, same_json};
 use synod_keyspace::Error as Refused;
 use synod_manifest::{Action, Saga, SagaStep};
 use synod_saga::{self as core, Input, Outcome, Stage, State, Turn, Way};
@@ -19,6 +19,7 @@ use crate::ask::ANSWER_BYTES;
 use crate::definition::{Definition, Definitions};
 use crate::ended::Ended;
 use crate::record::{Record, SAGAS, key};
+use crate::restore::Restore;
 use crate::{ended, id};
 
 /// How often a change starts again when others change the same meanwhile.
@@ -64,10 +65,13 @@ impl Sagas {
     ) -> Result<(), SagaError> {
         for _ in 0..ATTEMPTS {
             let now_ms = (self.now_ms)();
-            let Some((kv, mut record)) = self.read(keyspace, id).await? else {
+            let Some((kv, mut record)) = self.read_for_update(keyspace, id).await? else {
                 return self.decide_late(keyspace, id, decision, now_ms).await;
             };
-            if let Decision::Retry { step, input } = decision {
+            let was_restored = record.saga.journal().is_restored;
+            if let Decision::Retry { step, input } = decision
+                && (!was_restored || step.is_some())
+            {
                 let step = find(&record, step.as_deref(), RETRIED, is_open)?;
                 self.retry_below(keyspace, id, &mut record, step, input.as_deref()).await?;
             }
@@ -75,6 +79,10 @@ impl Sagas {
             if self.replace(keyspace, id, kv.mod_revision, &record).await? {
                 return match decision {
                     Decision::GiveUp => self.give_up_below(keyspace, id).await,
+                    // A parent that is being undone resumes its nested sagas by undoing them.
+                    Decision::Retry { .. } if was_restored && !is_turned_back(&record) => {
+                        self.resume_nested(keyspace, id).await
+                    }
                     _ => Ok(()),
                 };
             }
@@ -246,7 +254,8 @@ async fn take_back(
         let mut ops = Vec::new();
         let (check, mut record) = match found.kvs.first() {
             Some(kv) => {
-                let record = Record::read(kv, &mut Definitions::default())?;
+                let mut record = Record::read(kv, &mut Definitions::default())?;
+                Restore::read(store, keyspace).await?.apply(id, kv, &mut record);
                 (Check::ModRevision(Ordering::Equal, kv.mod_revision), record)
             }
             None => {
@@ -260,13 +269,12 @@ async fn take_back(
                 (Check::Absent, ended.record(id)?)
             }
         };
-        if is_turned_back(&record) {
-            return Ok(Found::Runs { is_new: false });
+        match is_turned_back(&record) {
+            true if record.saga.journal().is_restored => record.saga.resume_restored(now_ms),
+            true => return Ok(Found::Runs { is_new: false }),
+            false if !record.saga.can_be_undone() => return Ok(Found::Past),
+            false => record.saga.note(now_ms, Input::Decided(core::Decision::Undo)),
         }
-        if !record.saga.can_be_undone() {
-            return Ok(Found::Past);
-        }
-        record.saga.note(now_ms, Input::Decided(core::Decision::Undo));
         ops.push(Op::Put(Put::new(keyspace, &*key, record.write())));
         let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
         match Keyspaces::commit_reserved(store, Txn::new(ops).when(is_same)).await {
@@ -309,8 +317,12 @@ pub(crate) async fn take_back_step(
 
 fn apply(id: &str, record: &mut Record, now_ms: u64, decision: &Decision) -> Result<(), SagaError> {
     let core = match decision {
-        Decision::Approve { step, answer } => {
-            let step = find_waiting(id, record, step.as_deref())?;
+        Decision::Approve { step: name, answer } => {
+            let step = find_waiting(id, record, name.as_deref())?;
+            if name.is_none() {
+                reject_repetition(record, step, decision)?;
+            }
+            record.told[step].unnamed = name.is_none();
             answer.iter().try_for_each(|answer| check_len("answer", answer, ANSWER_BYTES))?;
             record.told[step].answer.clone_from(answer);
             answered(record, now_ms, step, Outcome::Done);
@@ -325,25 +337,63 @@ fn apply(id: &str, record: &mut Record, now_ms: u64, decision: &Decision) -> Res
         }
         Decision::GiveUp => core::Decision::GiveUp,
         Decision::Retry { step, input } => {
-            let step = find(record, step.as_deref(), RETRIED, is_open)?;
             if let Some(input) = input {
                 check_len("input", input, INPUT_BYTES)?;
                 let before = std::mem::replace(&mut record.input, input.clone());
                 record.given.get_or_insert(before);
             }
-            core::Decision::Retry(step)
+            let was_restored = record.saga.journal().is_restored;
+            record.saga.resume_restored(now_ms);
+            if was_restored && step.is_none() {
+                return Ok(());
+            }
+            core::Decision::Retry(find(record, step.as_deref(), RETRIED, is_open)?)
         }
-        Decision::Skip { step } => {
-            core::Decision::Skip(find(record, step.as_deref(), "can be skipped", is_open)?)
+        Decision::Skip { step: name } => {
+            let step = find(record, name.as_deref(), "can be skipped", is_open)?;
+            if name.is_none() && !record.saga.journal().steps[step].is_stuck() {
+                reject_repetition(record, step, decision)?;
+            }
+            record.told[step].unnamed = name.is_none();
+            core::Decision::Skip(step)
         }
-        Decision::Undo if is_turned_back(record) => return Ok(()),
+        Decision::Undo if is_turned_back(record) => {
+            record.saga.resume_restored(now_ms);
+            return Ok(());
+        }
         Decision::Undo if record.saga.can_be_undone() => core::Decision::Undo,
+        Decision::Undo if record.saga.unconfirmed_refusal().is_some() => core::Decision::Undo,
         Decision::Undo => {
             let reason = "its pivot was done, or may have been: it can only go forward".to_owned();
             return Err(SagaError::Misfit { reason });
         }
     };
     record.saga.note(now_ms, Input::Decided(core));
+    Ok(())
+}
+
+/// Fails if an equal request without a step was applied before. A client's retry would otherwise decide `next` too.
+fn reject_repetition(record: &Record, next: usize, decision: &Decision) -> Result<(), SagaError> {
+    fn json(answer: Option<&RawValue>) -> &[u8] {
+        answer.unwrap_or(RawValue::NULL).get().as_bytes()
+    }
+    let steps = &record.definition.spec.steps;
+    for (earlier, told) in record.told.iter().enumerate().filter(|(_, told)| told.unnamed) {
+        let decided = match (decision, record.saga.journal().steps[earlier].stage) {
+            (Decision::Approve { answer, .. }, Stage::Done)
+                if same_json(json(answer.as_deref()), json(told.answer.as_deref())) =>
+            {
+                "approved"
+            }
+            (Decision::Skip { .. }, Stage::Skipped) => "skipped",
+            _ => continue,
+        };
+        let (earlier, next) = (&steps[earlier].name, &steps[next].name);
+        let reason = format!(
+            "the same request already {decided} step {earlier}, so nothing was changed; if you mean step {next}, name it with --step or `step`"
+        );
+        return Err(SagaError::Misfit { reason });
+    }
     Ok(())
 }
 

@@ -43,7 +43,9 @@ impl Sagas {
         present: &BTreeMap<String, Saga>,
     ) -> Result<(), SagaError> {
         for _ in 0..ATTEMPTS {
-            let Some((kv, mut record)) = self.read(keyspace, id).await? else { return Ok(()) };
+            let Some((kv, mut record)) = self.read_for_update(keyspace, id).await? else {
+                return Ok(());
+            };
             let Definition { spec, nested, .. } = &*record.definition;
             let nested = nested.iter().map(|(name, saga)| (name.clone(), renewed(saga, present)));
             let definition = Definition::new(renewed(spec, present), &nested.collect());

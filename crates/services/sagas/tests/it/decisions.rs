@@ -139,7 +139,11 @@ async fn a_skipped_step_that_may_have_been_done_is_undone_with_the_others() {
     // Another daemon knows it too.
     drop(ship);
     let mut world = World::over(world.crash().await, CHECKOUT).await;
-    world.asks("/parcels").await.answer(400, "");
+    // The first attempt had no response, so the operator must confirm the refusal.
+    while let Some(ship) = world.soon().await {
+        ship.answer(400, "");
+    }
+    world.decide(&id, Decision::Undo).await.unwrap();
     world.serve(&["/refunds", "/reservations/undo"]).await;
     assert_eq!(outline(&world.end(&id).await), "undone: reserve=undone pay=undone ship=refused");
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use synod_store::testing::MemoryStore;
 use synod_store::{
     AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, LeaseId, LeaseStatus, Op,
-    RangeRequest, RangeResponse, RecordsRequest, RecordsResponse, Revision, Stats, Store, Txn,
-    TxnResponse, Watch, WatchRequest,
+    Pick, Position, RangeRequest, RangeResponse, RecordsRequest, RecordsResponse, Revision, Stats,
+    Store, Txn, TxnResponse, Watch, WatchRequest,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -26,6 +26,10 @@ pub(crate) struct Flaky {
     inner: MemoryStore,
     mood: watch::Sender<Mood>,
     trap: Mutex<Option<Trap>>,
+    /// Reads skip the events up to this position, as after retention.
+    pub(crate) removed: Mutex<Position>,
+    /// Reads that start before this position wait until it is lowered.
+    pub(crate) blocked: watch::Sender<Position>,
 }
 
 /// What a member takes in one write.
@@ -210,11 +214,15 @@ impl Store for Flaky {
 
     fn records(
         &self,
-        request: RecordsRequest,
+        mut request: RecordsRequest,
         consistency: Consistency,
     ) -> BoxFuture<'_, Result<RecordsResponse, Error>> {
         Box::pin(async move {
             self.reach()?;
+            if let Pick::After(after) = request.pick {
+                self.blocked.subscribe().wait_for(|blocked| *blocked <= after).await.unwrap();
+                request.pick = Pick::After(after.max(*self.removed.lock().unwrap()));
+            }
             self.inner.records(request, consistency).await
         })
     }

@@ -1,0 +1,121 @@
+//! Tracks how far the event log was read for each saga that waits for events.
+//!
+//! Positions are not stored, so after a restart each saga reads from where it started. Sagas of similar age share a
+//! cursor, and cursors merge when they meet. A saga's delay thus depends on its own age and not on the oldest saga's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use synod_store::Position;
+
+/// A saga shares a cursor that is at most this many events away.
+const NEAR: u64 = 2048;
+const CURSORS_MAX: usize = 24;
+
+type Ids = BTreeSet<Arc<str>>;
+
+#[derive(Debug, Default)]
+pub(super) struct Cursors {
+    /// The sagas that need the events after each position.
+    cursors: BTreeMap<Position, Ids>,
+    /// Sagas that have no cursor yet, oldest first.
+    added: BTreeSet<(Position, Arc<str>)>,
+    /// The positions after which a read is in flight.
+    reading: BTreeSet<Position>,
+}
+
+impl Cursors {
+    /// Adds a saga that needs the events after `from`.
+    pub(super) fn add(&mut self, id: &Arc<str>, from: Position) {
+        self.added.insert((from, Arc::clone(id)));
+    }
+
+    pub(super) fn remove(&mut self, id: &Arc<str>, from: Position) {
+        self.added.remove(&(from, Arc::clone(id)));
+        self.cursors.retain(|_, ids| {
+            ids.remove(id);
+            !ids.is_empty()
+        });
+    }
+
+    pub(super) fn oldest(&self) -> Option<Position> {
+        self.cursors.keys().next().copied()
+    }
+
+    /// Returns the positions after which the caller must start a read.
+    pub(super) fn start_reads(&mut self) -> Vec<Position> {
+        if let Some(&(last, _)) = self.added.last() {
+            let newest = self.cursors.keys().copied().fold(last, Position::max);
+            for (from, id) in std::mem::take(&mut self.added) {
+                self.cursor_for(from, newest).insert(id);
+            }
+        }
+        self.cursors.keys().copied().filter(|after| self.reading.insert(*after)).collect()
+    }
+
+    /// Sharing an older cursor may double what a saga has to read. So each further cursor is half as far behind as
+    /// the one before, and together they read the history at most twice.
+    fn cursor_for(&mut self, from: Position, newest: Position) -> &mut Ids {
+        let is_full = self.cursors.len() >= CURSORS_MAX;
+        let is_within = |at: Position, max: u64| is_full || at.get().abs_diff(from.get()) <= max;
+        let older = self.cursors.range(..=from).next_back().map(|(at, _)| *at);
+        if let Some(at) = older.filter(|at| is_within(*at, NEAR.max(newest.get() - from.get()))) {
+            return self.cursors.entry(at).or_default();
+        }
+        // Sagas ignore events that they have seen, so a cursor can move back.
+        let newer = self.cursors.range(from..).next().map(|(at, _)| *at);
+        let moved = newer.filter(|at| is_within(*at, NEAR)).and_then(|at| self.cursors.remove(&at));
+        self.cursors.entry(from).or_insert(moved.unwrap_or_default())
+    }
+
+    /// Moves every cursor within a page that was read to the end of that page.
+    pub(super) fn advance(&mut self, after: Position, next: Position) {
+        self.reading.remove(&after);
+        while let Some((&at, _)) = self.cursors.range(after..).next().filter(|(at, _)| **at < next)
+        {
+            let mut moved = self.cursors.remove(&at).unwrap_or_default();
+            let merged = self.cursors.entry(next).or_default();
+            if merged.len() < moved.len() {
+                std::mem::swap(merged, &mut moved);
+            }
+            merged.extend(moved);
+        }
+    }
+
+    /// Whether the saga's cursor is at `position`. Other sagas would receive the page that ends there out of order.
+    pub(super) fn is_at(&self, id: &str, position: Position) -> bool {
+        self.cursors.get(&position).is_some_and(|ids| ids.contains(id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sagas_of_all_ages_read_the_history_at_most_twice() {
+        for last in [30_000, 3_000_000] {
+            let mut cursors = Cursors::default();
+            for from in (0..=last).rev().step_by(500) {
+                cursors.add(&from.to_string().into(), Position::new(from));
+            }
+            let mut reads = cursors.start_reads();
+            assert!(last - reads.last().unwrap().get() <= NEAR);
+            let mut events = 0;
+            while !reads.is_empty() {
+                for after in reads.into_iter().filter(|after| after.get() < last) {
+                    let next = last.min(after.get() + 700);
+                    events += next - after.get();
+                    cursors.advance(after, Position::new(next));
+                }
+                reads = cursors.start_reads();
+            }
+            assert!(events <= 2 * last, "{events} of {last}");
+            assert!(
+                (0..=last)
+                    .step_by(500)
+                    .all(|from| cursors.is_at(&from.to_string(), Position::new(last)))
+            );
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Finds the sagas that a restored backup contained.
+//!
+//! A restore writes one marker into the app's keyspace. Every writer of a saga applies the marker first, so a saga
+//! that was written after the marker has the restore in its journal.
+
+use synod_layer::{Backoff, Corrupt};
+use synod_store::{KeyRange, KeyValue, KeyspaceId, Position, Revision, Store};
+
+use crate::id;
+use crate::record::Record;
+use crate::sagas::SagaError;
+
+const MARKER: &str = "sagas-restored";
+
+/// The latest restore of a keyspace. The default stands for none, and affects no saga.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Restore {
+    revision: Revision,
+    /// The last event in the backup.
+    position: Position,
+}
+
+impl Restore {
+    pub(crate) async fn read(store: &dyn Store, keyspace: KeyspaceId) -> Result<Self, SagaError> {
+        let found = synod_layer::list(store, keyspace, &[KeyRange::key(MARKER)]).await?;
+        let Some(kv) = found.kvs.first() else { return Ok(Self::default()) };
+        let position = kv.value.to_text_lossy().parse::<u64>();
+        let position = position.map_err(|error| Corrupt::new(MARKER, &error))?;
+        Ok(Self { revision: kv.mod_revision, position: Position::new(position) })
+    }
+
+    /// Like [`read`](Self::read), but retries until it succeeds.
+    pub(crate) async fn read_with_retry(store: &dyn Store, keyspace: KeyspaceId) -> Self {
+        let mut backoff = Backoff::default();
+        loop {
+            match Self::read(store, keyspace).await {
+                Ok(restore) => return restore,
+                Err(error) => tracing::warn!(%error, "cannot check sagas for a restore; retrying"),
+            }
+            backoff.rest().await;
+        }
+    }
+
+    /// Suspends the saga stored in `kv` if the backup contained it, or contained the event that has just started it.
+    pub(crate) fn apply(self, id: &str, kv: &KeyValue, record: &mut Record) {
+        let is_from_backlog = Position::ZERO < record.from
+            && record.from <= self.position
+            && kv.mod_revision == kv.create_revision
+            && id::is_of_event(id, record.from);
+        if kv.mod_revision < self.revision || is_from_backlog {
+            record.saga.mark_restored();
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Decisions about sagas that were restored from a backup.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use synod_store::{KeyRange, KeyValue, KeyspaceId};
+
+use super::{Decision, SagaError, Sagas};
+use crate::definition::Definitions;
+use crate::id;
+use crate::record::{Record, SAGAS, key};
+use crate::restore::Restore;
+
+/// Concurrent decisions share a commit.
+const CONCURRENCY: usize = 64;
+
+/// A decision for all restored sagas of an app.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum RestoredDecision {
+    GiveUp,
+    Retry,
+    Undo,
+}
+
+/// The result of a decision for all restored sagas. Nested sagas follow their parents and are not listed.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RestoredReport {
+    /// The ids of the sagas to which the decision was applied.
+    pub decided: Vec<String>,
+    /// The sagas to which it could not be applied.
+    pub rejected: Vec<Rejected>,
+}
+
+/// A saga to which a decision could not be applied.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "RejectedSaga"))]
+pub struct Rejected {
+    pub id: String,
+    pub reason: String,
+}
+
+impl Sagas {
+    /// Applies a decision to every saga that waits for one after a restore.
+    ///
+    /// # Errors
+    /// When the store fails. Another call then handles the remaining sagas.
+    pub async fn decide_restored(
+        &self,
+        keyspace: KeyspaceId,
+        decision: RestoredDecision,
+    ) -> Result<RestoredReport, SagaError> {
+        let decision = &match decision {
+            RestoredDecision::GiveUp => Decision::GiveUp,
+            RestoredDecision::Retry => Decision::Retry { step: None, input: None },
+            RestoredDecision::Undo => Decision::Undo,
+        };
+        let mut results = stream::iter(self.restored_roots(keyspace, "").await?)
+            .map(|id| async move { (self.decide(keyspace, &id, decision).await, id) })
+            .buffered(CONCURRENCY);
+        let mut report = RestoredReport::default();
+        while let Some((result, id)) = results.next().await {
+            match result {
+                Ok(()) => report.decided.push(id),
+                Err(SagaError::Misfit { reason }) => report.rejected.push(Rejected { id, reason }),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(report)
+    }
+
+    /// Resumes the restored sagas that are nested in this one.
+    pub(super) async fn resume_nested(
+        &self,
+        keyspace: KeyspaceId,
+        id: &str,
+    ) -> Result<(), SagaError> {
+        let retry = Decision::Retry { step: None, input: None };
+        for child in self.restored_roots(keyspace, &id::below(id)).await? {
+            match Box::pin(self.decide(keyspace, &child, &retry)).await {
+                // A concurrent decision came first.
+                Ok(()) | Err(SagaError::Misfit { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the restored sagas whose ids start with `prefix`, except those whose parent is among them.
+    async fn restored_roots(
+        &self,
+        keyspace: KeyspaceId,
+        prefix: &str,
+    ) -> Result<Vec<String>, SagaError> {
+        let found =
+            synod_layer::list(&*self.store, keyspace, &[KeyRange::prefix(key(prefix))]).await?;
+        let restore = Restore::read(&*self.store, keyspace).await?;
+        let (mut ids, mut definitions) = (BTreeSet::new(), Definitions::default());
+        for kv in &found.kvs {
+            let id = kv.key.to_text_lossy().split_off(SAGAS.len());
+            let mut record = Record::read(kv, &mut definitions)?;
+            restore.apply(&id, kv, &mut record);
+            if record.saga.journal().is_restored {
+                ids.insert(id);
+            }
+        }
+        let is_root = |id: &&String| id::parent(id).is_none_or(|parent| !ids.contains(parent));
+        Ok(ids.iter().filter(is_root).cloned().collect())
+    }
+
+    /// Reads a saga that is about to be changed. The conductor may not have recorded a restore in it yet.
+    pub(super) async fn read_for_update(
+        &self,
+        keyspace: KeyspaceId,
+        id: &str,
+    ) -> Result<Option<(Arc<KeyValue>, Record)>, SagaError> {
+        let Some((kv, mut record)) = self.read(keyspace, id).await? else { return Ok(None) };
+        Restore::read(&*self.store, keyspace).await?.apply(id, &kv, &mut record);
+        Ok(Some((kv, record)))
+    }
+}
