@@ -8,7 +8,7 @@ use http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
-use synod_sagas::{Begin, Decision, What, Which};
+use synod_sagas::{Begin, Decision, RestoredDecision, RestoredReport, What, Which};
 use synod_store::{Op, Put};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -42,6 +42,9 @@ routes! {
         /// Approve, refuse, retry or skip a step, or undo or give up a saga
         decide_saga: post "/sagas/{saga}/{decision}" => decide,
             in_path::<Verb>("decision"), saga();
+        /// Retry, undo or give up all sagas that wait after a restore
+        decide_restored_sagas: post "/restored-sagas/{decision}" => decide_restored,
+            in_path::<RestoredDecision>("decision");
     }
 }
 
@@ -285,4 +288,17 @@ async fn decide(
     }
     api.sagas().decide(whose.keyspace, &saga, &decision).await?;
     answer(&api, &whose, &saga, Duration::ZERO).await
+}
+
+#[derive(Deserialize)]
+struct RestoredPath {
+    decision: RestoredDecision,
+}
+
+async fn decide_restored(
+    State(api): State<Api>,
+    whose: Whose,
+    Path(RestoredPath { decision }): Path<RestoredPath>,
+) -> Result<Json<RestoredReport>, Problem> {
+    Ok(Json(api.sagas().decide_restored(whose.keyspace, decision).await?))
 }

@@ -1,6 +1,7 @@
 //! `synod saga …`: what several services do together, how it stands, and what people decide about it.
 
 mod json;
+mod restored;
 mod shown;
 
 use std::time::{Duration, Instant};
@@ -100,15 +101,18 @@ enum SagaVerb {
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
-    /// Retry a failed step or undo immediately
+    /// Retry a failed step or undo immediately, or continue after a restore
     Retry {
         #[command(flatten)]
-        which: Which,
+        target: Target,
+        /// The step's name [default: the only step to which the command applies]
+        #[arg(long, value_name = "NAME", conflicts_with = "restored")]
+        step: Option<String>,
         /// Replace the input that steps receive from here on, as JSON
-        #[arg(long, value_name = "JSON", value_parser = json_value)]
+        #[arg(long, value_name = "JSON", value_parser = json_value, conflicts_with = "restored")]
         input: Option<Box<RawValue>>,
         /// Take each step's `call` and `undo` from the current manifest
-        #[arg(long)]
+        #[arg(long, conflicts_with = "restored")]
         renew: bool,
     },
     /// Skip a step or its undo, and continue the saga
@@ -118,14 +122,25 @@ enum SagaVerb {
     },
     /// Undo all completed steps, if the saga can still be undone
     Undo {
-        /// The saga's id
-        id: String,
+        #[command(flatten)]
+        target: Target,
     },
     /// Abandon a saga as it is; no further step is run or undone
     GiveUp {
-        /// The saga's id
-        id: String,
+        #[command(flatten)]
+        target: Target,
     },
+}
+
+/// One saga, or all restored ones.
+#[derive(Debug, Args)]
+struct Target {
+    /// The saga's id
+    #[arg(required_unless_present = "restored")]
+    id: Option<String>,
+    /// Apply to all sagas of the app that wait for a decision after a restore
+    #[arg(long, conflicts_with = "id")]
+    restored: bool,
 }
 
 /// A step of a saga.
@@ -197,20 +212,24 @@ async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit>
             return print(session, asked, &saga, args.output).await;
         }
         SagaVerb::Approve { which, answer } => {
-            (&which.id, "approve", Details { answer: answer.as_deref(), ..which.details() })
+            (Some(&which.id), "approve", Details { answer: answer.as_deref(), ..which.details() })
         }
         SagaVerb::Refuse { which, reason } => {
-            (&which.id, "refuse", Details { reason: reason.as_deref(), ..which.details() })
+            (Some(&which.id), "refuse", Details { reason: reason.as_deref(), ..which.details() })
         }
-        SagaVerb::Retry { which, input, renew } => (
-            &which.id,
-            "retry",
-            Details { input: input.as_deref(), renew: *renew, ..which.details() },
-        ),
-        SagaVerb::Skip { which } => (&which.id, "skip", which.details()),
-        SagaVerb::Undo { id } => (id, "undo", Details::default()),
-        SagaVerb::GiveUp { id } => (id, "give-up", Details::default()),
+        SagaVerb::Retry { target, step, input, renew } => {
+            let (step, input) = (step.as_deref(), input.as_deref());
+            (
+                target.id.as_ref(),
+                "retry",
+                Details { step, input, renew: *renew, ..Details::default() },
+            )
+        }
+        SagaVerb::Skip { which } => (Some(&which.id), "skip", which.details()),
+        SagaVerb::Undo { target } => (target.id.as_ref(), "undo", Details::default()),
+        SagaVerb::GiveUp { target } => (target.id.as_ref(), "give-up", Details::default()),
     };
+    let Some(id) = id else { return restored::decide(session, asked, verb, args.output).await };
     let path = format!("/sagas/{}/{verb}", escaped(id));
     let saga: Box<RawValue> = asked.call(Method::POST, &path, Some(&details)).await?;
     if !asked.is_there {
@@ -219,6 +238,8 @@ async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit>
     }
     let what = if matches!(args.verb, SagaVerb::GiveUp { .. }) {
         "ends as it is"
+    } else if Saga::read(&saga)?.restored {
+        "was restored from a backup, and still waits for `retry`, `undo` or `give-up`"
     } else {
         "goes on by that"
     };

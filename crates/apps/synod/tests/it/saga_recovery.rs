@@ -1,1 +1,41 @@
-//! End-to-end tests.
+//! Sagas after `synod snapshot restore`.
+
+use serde_json::{Value, json};
+
+use crate::home::Home;
+
+const APP: &str = r#"
+app = "shop"
+
+[service.idle]
+run = "sleep 600"
+
+[saga.refund]
+steps = [{ name = "boss", approval = "Refund it?" }]
+"#;
+
+#[test]
+fn one_command_decides_for_all_restored_sagas() {
+    let home = Home::new();
+    let manifest = home.manifest("app.toml", APP);
+    home.up(&manifest);
+    for key in ["1", "2"] {
+        home.run(["saga", "start", "refund", "--key", key, "--wait", "0s"]).expect_code(5);
+    }
+    let backup = home.path("backup");
+    let backup = backup.to_str().expect("temporary paths are text");
+    home.run(["snapshot", "save", backup]).expect_code(0);
+
+    let restored = Home::new();
+    restored.run(["snapshot", "restore", backup]).expect_code(0);
+    restored.up(&manifest);
+    restored.run(["saga", "start", "refund", "--key", "new", "--wait", "0s"]).expect_code(5);
+    restored.run(["saga", "undo"]).expect_code(2);
+    restored.run(["saga", "undo", "refund.1", "--restored"]).expect_code(2);
+    let undone = restored.run(["saga", "undo", "--restored", "--output", "json"]);
+    undone.expect_code(0);
+    let report: Value = serde_json::from_str(&undone.stdout()).expect("it prints JSON");
+    assert_eq!(report, json!({ "decided": ["refund.1", "refund.2"], "rejected": [] }));
+    restored.run(["saga", "start", "refund", "--key", "1"]).expect_code(1);
+    restored.run(["saga", "retry", "--restored"]).expect_stderr("no saga of shop waits");
+}

@@ -46,6 +46,8 @@ struct Saga {
     why: Option<String>,
     begun_ms: u64,
     deadline_ms: Option<u64>,
+    #[serde(default)]
+    restored: bool,
     ended_ms: Option<u64>,
     input: Box<RawValue>,
     steps: Vec<Step>,

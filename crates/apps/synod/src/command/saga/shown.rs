@@ -26,6 +26,8 @@ pub(super) struct Saga {
     why: Option<String>,
     begun_ms: u64,
     deadline_ms: Option<u64>,
+    #[serde(default)]
+    pub(super) restored: bool,
     pub(super) ended_ms: Option<u64>,
     input: Box<RawValue>,
     steps: Vec<Step>,
