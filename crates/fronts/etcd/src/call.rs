@@ -137,12 +137,14 @@ impl Shared {
     /// Applies it, or does nothing if somebody has lost rights.
     async fn txn_as_permitted(&self, mut txn: Txn) -> Result<Option<TxnResponse>, Error> {
         let guard = self.auth.guard(&self.permit);
+        let convert = |error| Error::of_txn(error, self.standing.has_leader());
         if txn.compares.is_empty() && txn.otherwise.is_empty() {
             txn.compares.push(guard);
-            let done = self.store.txn(txn).await?;
+            let done = self.store.txn(txn).await.map_err(convert)?;
             return Ok(Some(done).filter(|done| done.succeeded));
         }
-        let mut done = self.store.txn(Txn::new(vec![Op::Txn(txn)]).when(guard)).await?;
+        let mut done =
+            self.store.txn(Txn::new(vec![Op::Txn(txn)]).when(guard)).await.map_err(convert)?;
         match done.responses.pop() {
             Some(OpResponse::Txn(inner)) if done.succeeded => {
                 Ok(Some(TxnResponse { changed: done.changed, ..inner }))

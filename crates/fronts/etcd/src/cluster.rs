@@ -1,5 +1,7 @@
 //! Who belongs to the cluster.
 
+use std::time::Duration;
+
 use http::Uri;
 use synod_etcd_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -10,6 +12,9 @@ use synod_store::{Consistency, MemberId, MemberInfo, NewMember};
 
 use crate::call::{Call, Shared};
 use crate::{Access, Error, Options, unverified};
+
+/// The time that a change waits for an up-to-date member list.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Call for MemberListRequest {
     type Answer = MemberListResponse;
@@ -41,11 +46,14 @@ impl Call for MemberAddRequest {
 
     async fn serve(self, shared: &Shared) -> Result<MemberAddResponse, Error> {
         let new = NewMember { peer_urls: self.peer_ur_ls, is_learner: self.is_learner };
-        let added = shared.cluster.add_member(new).await?;
+        let mut members = members_before_change(shared).await?;
+        let added = member(shared.cluster.add_member(new).await?);
+        members.push(added.clone());
+        members.sort_by_key(|member| member.id);
         Ok(MemberAddResponse {
             header: Some(shared.standing.plain_header()),
-            member: Some(member(added)),
-            members: members(shared, Consistency::Serializable).await?,
+            member: Some(added),
+            members,
         })
     }
 }
@@ -58,8 +66,9 @@ impl Call for MemberRemoveRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<MemberRemoveResponse, Error> {
+        let mut members = members_before_change(shared).await?;
         shared.cluster.remove_member(MemberId::new(self.id)).await?;
-        let members = members(shared, Consistency::Serializable).await?;
+        members.retain(|member| member.id != self.id);
         Ok(MemberRemoveResponse { header: Some(shared.standing.plain_header()), members })
     }
 }
@@ -76,8 +85,11 @@ impl Call for MemberUpdateRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<MemberUpdateResponse, Error> {
-        shared.cluster.update_member(MemberId::new(self.id), self.peer_ur_ls).await?;
-        let members = members(shared, Consistency::Serializable).await?;
+        let mut members = members_before_change(shared).await?;
+        shared.cluster.update_member(MemberId::new(self.id), self.peer_ur_ls.clone()).await?;
+        if let Some(member) = members.iter_mut().find(|member| member.id == self.id) {
+            member.peer_ur_ls = self.peer_ur_ls;
+        }
         Ok(MemberUpdateResponse { header: Some(shared.standing.plain_header()), members })
     }
 }
@@ -90,9 +102,22 @@ impl Call for MemberPromoteRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<MemberPromoteResponse, Error> {
+        let mut members = members_before_change(shared).await?;
         shared.cluster.promote_member(MemberId::new(self.id)).await?;
-        let members = members(shared, Consistency::Serializable).await?;
+        if let Some(member) = members.iter_mut().find(|member| member.id == self.id) {
+            member.is_learner = false;
+        }
         Ok(MemberPromoteResponse { header: Some(shared.standing.plain_header()), members })
+    }
+}
+
+/// Returns the list that a response applies its change to. A read after the change would not do: a local one can be
+/// stale, and a linearizable one fails on a member that the change has removed or disconnected.
+async fn members_before_change(shared: &Shared) -> Result<Vec<Member>, Error> {
+    match tokio::time::timeout(LIST_TIMEOUT, members(shared, Consistency::Linearizable)).await {
+        Ok(Ok(members)) => Ok(members),
+        // The change may still succeed, or fails with its own error.
+        Ok(Err(_)) | Err(_) => members(shared, Consistency::Serializable).await,
     }
 }
 

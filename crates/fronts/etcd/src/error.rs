@@ -38,6 +38,15 @@ macro_rules! errors {
 }
 
 impl Error {
+    /// Converts the error of a transaction. As in etcd, an overloaded member that has a leader reports too many
+    /// requests. Clients never retry a transaction by themselves.
+    pub(crate) fn of_txn(error: StoreError, has_leader: bool) -> Self {
+        match error {
+            StoreError::Busy if has_leader => Self::TooManyRequests,
+            error => error.into(),
+        }
+    }
+
     /// Code and text as one, as Go's errors have it. A refused watch says it so: by this whole text
     /// clients know that a new token will help.
     pub(crate) fn with_code(self) -> String {
@@ -193,7 +202,9 @@ impl From<Error> for Status {
 impl From<StoreError> for Error {
     fn from(error: StoreError) -> Self {
         match error {
-            StoreError::Busy => Self::TooManyRequests,
+            // The store may be cut off from its quorum. etcd's Go client retries a read at another member only if
+            // the code is `Unavailable`.
+            StoreError::Busy => Self::NoLeader,
             StoreError::Denied { .. } => Self::PermissionDenied,
             StoreError::Refused(refusal) => refusal.into(),
             // To a client both say: ask another member.
@@ -241,7 +252,7 @@ impl From<Refusal> for Error {
 impl From<ChangeError> for Error {
     fn from(error: ChangeError) -> Self {
         match error {
-            ChangeError::Busy => Self::TooManyRequests,
+            ChangeError::Busy => Self::Unhealthy,
             ChangeError::InvalidUrl { .. } => Self::BadMemberUrls,
             ChangeError::MemberExists(_) => Self::MemberExists,
             ChangeError::MemberNotFound(_) => Self::MemberNotFound,
@@ -271,7 +282,7 @@ mod tests {
         let text = || String::from("text");
         let mvcc = "etcdserver: mvcc: ";
         for (error, code, expected) in [
-            (StoreError::Busy, Code::ResourceExhausted, "etcdserver: too many requests".to_owned()),
+            (StoreError::Busy, Code::Unavailable, "etcdserver: no leader".to_owned()),
             (
                 Refusal::Compacted { requested: revision, compacted: revision }.into(),
                 Code::OutOfRange,
@@ -374,6 +385,29 @@ mod tests {
         ] {
             assert_eq!(Error::from(error).text(), expected);
         }
+    }
+
+    #[test]
+    fn transient_errors_have_the_code_that_the_go_client_retries() {
+        let reason = String::new;
+        for error in [
+            ChangeError::Busy,
+            ChangeError::NotLeader,
+            ChangeError::TransferTimedOut(Duration::ZERO),
+            StoreError::Busy.into(),
+            StoreError::Stopped { reason: reason() }.into(),
+            StoreError::TooStale { age: Duration::ZERO }.into(),
+            StoreError::Unknown { reason: reason() }.into(),
+            StoreError::Unreachable { reason: reason() }.into(),
+        ] {
+            assert_eq!(Error::from(error.clone()).code(), Code::Unavailable, "{error:?}");
+        }
+    }
+
+    #[test]
+    fn a_transaction_reports_overload_only_with_a_leader() {
+        assert_eq!(Error::of_txn(StoreError::Busy, true), Error::TooManyRequests);
+        assert_eq!(Error::of_txn(StoreError::Busy, false), Error::NoLeader);
     }
 
     #[test]

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use synod_etcd::{Front, Options};
 use synod_etcd_proto::etcdserverpb::auth_client::AuthClient;
+use synod_etcd_proto::etcdserverpb::cluster_client::ClusterClient;
 use synod_etcd_proto::etcdserverpb::kv_client::KvClient;
 use synod_etcd_proto::etcdserverpb::{
-    AuthDisableRequest, AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest,
+    AuthDisableRequest, AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
+    MemberAddRequest, MemberRemoveRequest, MemberUpdateRequest, PutRequest,
 };
 use synod_member::{InitialCluster, Member, Network};
 use synod_net::Security;
@@ -33,11 +35,12 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    async fn new() -> Self {
+    /// Each test passes its own peer port.
+    async fn new(port: u16) -> Self {
         let directory = tempfile::tempdir().unwrap();
         // All of 127.0.0.0/8 is this machine, and each process has addresses of its own.
         let [low, high, ..] = std::process::id().to_le_bytes();
-        let address = |name: &str| format!("127.{}.{low}.{}:2380", high | 128, &name[1..]);
+        let address = |name: &str| format!("127.{}.{low}.{}:{port}", high | 128, &name[1..]);
         let names = ["n1", "n2", "n3"];
         let pairs = names.map(|name| format!("{name}=http://{}", address(name)));
         let initial = InitialCluster::parse("test", &pairs.join(",")).unwrap();
@@ -78,7 +81,7 @@ impl Cluster {
 /// so that the states went apart while authentication was switched on.
 #[tokio::test(flavor = "multi_thread")]
 async fn switching_authentication_under_load_leaves_the_members_alike() {
-    let cluster = Cluster::new().await;
+    let cluster = Cluster::new(2380).await;
     let root = Connection::certified(&cluster.fronts[0], "root").await;
     let mut auth = AuthClient::with_origin(root, origin());
     let name = String::from("root");
@@ -116,4 +119,31 @@ async fn switching_authentication_under_load_leaves_the_members_alike() {
     }
     assert!(done > 0 && refused > 0, "{done} done, {refused} refused");
     tokio::time::timeout(SOON, cluster.converge()).await.expect("the members are level");
+}
+
+/// kubeadm builds `--initial-cluster` from these lists.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_member_returns_the_list_after_the_change() {
+    let cluster = Cluster::new(2381).await;
+    let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let [first, second] =
+        listeners.each_ref().map(|it| vec![format!("http://{}", it.local_addr().unwrap())]);
+    for front in cluster.fronts.iter().cycle().take(9) {
+        let mut client =
+            ClusterClient::with_origin(Connection::certified(front, "root").await, origin());
+        let add = MemberAddRequest { peer_ur_ls: first.clone(), is_learner: true };
+        let added = client.member_add(add).await.unwrap().into_inner();
+        let member = added.member.unwrap();
+        assert!(added.members.len() == 4 && added.members.contains(&member), "{:?}", added.members);
+
+        let update = MemberUpdateRequest { id: member.id, peer_ur_ls: second.clone() };
+        let members = client.member_update(update).await.unwrap().into_inner().members;
+        assert!(
+            members.iter().any(|it| it.id == member.id && it.peer_ur_ls == second),
+            "{members:?}"
+        );
+
+        let remove = MemberRemoveRequest { id: member.id };
+        assert_eq!(client.member_remove(remove).await.unwrap().into_inner().members.len(), 3);
+    }
 }

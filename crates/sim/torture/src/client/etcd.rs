@@ -172,6 +172,7 @@ fn outcome(status: &Status) -> Outcome {
         | Code::OutOfRange
         | Code::PermissionDenied
         | Code::ResourceExhausted => Outcome::Refused(told),
+        Code::Unavailable if status.message() == "etcdserver: no leader" => Outcome::Refused(told),
         _ => Outcome::Unknown(told),
     }
 }
