@@ -6,6 +6,7 @@
 mod cluster;
 mod driver;
 mod inbound;
+mod key_reuse;
 mod member;
 mod question;
 

@@ -93,6 +93,24 @@ fn answers_are_vouched_for_and_outlive_the_primary() {
 }
 
 #[test]
+fn a_member_on_an_empty_directory_reports_that_its_key_has_voted() {
+    const WARNING: &str = "its key has voted before";
+    let mut parties = Parties::started();
+    // Without n3, every certificate needs the signature of n4.
+    parties.fleet.kill("n3");
+    parties.done("writer", "kv put a one");
+    parties.fleet.kill("n4");
+    parties.start("n3", "n3");
+    parties.done("writer", "kv put a two");
+    for name in ["n1", "n2", "n3", "n4"] {
+        assert!(!parties.fleet.told(name).contains(WARNING), "{name}");
+    }
+    fs::remove_dir_all(parties.fleet.data_dir("n4")).unwrap();
+    parties.start("n4", "n4");
+    parties.fleet.wait_until_told("n4", WARNING);
+}
+
+#[test]
 fn a_watch_sees_a_key_come_and_expire() {
     let parties = Parties::started();
     let revision =

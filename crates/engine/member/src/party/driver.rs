@@ -10,16 +10,18 @@ use synod_base::{GroupId, MemberId, Term, Time};
 use synod_byzantine::{Call, Input as Told, Output as Wanted, Replica};
 use synod_machine::{Consistency, Error, Query, Token, WatchRequest};
 use synod_net::{Frame, Handle};
-use synod_pbft::{Event, Refusal, Reply, Roster};
+use synod_pbft::{Event, Message, Refusal, Reply, Roster};
 use synod_replica::{Input, Output, Outputs};
 use synod_store::MemberStatus;
 
+use super::key_reuse::TrackingSigner;
 use super::question::ToParty;
 use crate::clock::wall_clock;
 use crate::mailbox::{Answer, Place};
 
 pub(crate) struct Driver {
     replica: Replica,
+    signer: TrackingSigner,
     peers: Handle,
     group: GroupId,
     /// Clients that wait for a signed reply.
@@ -30,9 +32,14 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn new(replica: Replica, peers: Handle, group: GroupId) -> Self {
+    pub(super) fn new(
+        replica: Replica,
+        signer: TrackingSigner,
+        peers: Handle,
+        group: GroupId,
+    ) -> Self {
         let (orders, refusals) = (HashMap::new(), Outputs::new());
-        let driver = Self { replica, peers, group, orders, last_order: 0, refusals };
+        let driver = Self { replica, signer, peers, group, orders, last_order: 0, refusals };
         driver.follow_roster();
         driver
     }
@@ -68,6 +75,7 @@ impl Driver {
             }
             ToParty::Receive(from, messages, _share) => {
                 for message in messages {
+                    self.check_key_reuse(&message);
                     self.replica.take(now, Told::Receive { from, message });
                 }
             }
@@ -112,6 +120,18 @@ impl Driver {
             digest: keyspaces.digest(),
             is_learner: !overview.is_voter,
             feature_level: keyspaces.feature_level(),
+        }
+    }
+
+    fn check_key_reuse(&self, message: &Message) {
+        let cluster = self.replica.pbft().epochs().first().cluster;
+        if self.signer.proves_reuse(cluster, self.replica.identity().member, message) {
+            self.signer.stop_tracking();
+            tracing::error!(
+                "this member started on an empty directory, but its key has voted before, so it may \
+                 contradict those votes and count as faulty; give it a new key with `synod roster \
+                 set-key`, and restart it with that key"
+            );
         }
     }
 

@@ -17,6 +17,7 @@ use synod_task::Tasks;
 use super::cluster::PartyCluster;
 use super::driver::Driver;
 use super::inbound::Inbound;
+use super::key_reuse::TrackingSigner;
 use crate::clock::{Clock, wall_clock};
 use crate::core_thread::CoreThread;
 use crate::leader::Leader;
@@ -88,10 +89,14 @@ impl PartyMember {
         let (lock, directory) = claim_directory(&data_dir, replica.machine.segment_bytes)?;
         let (clock, group) = (Clock::new(), replica.machine.group);
         let seed = random_seed().map_err(OpenError::System)?;
-        let party = Party { epochs, signer: Box::new(key.clone()) };
+        let signer = TrackingSigner::new(key.clone());
+        let party = Party { epochs, signer: Box::new(signer.clone()) };
         let replica = Replica::open((clock.now(), wall_clock()), replica, party, seed, &directory)
             .map_err(|source| OpenError::Party { path: data_dir.clone(), source })?;
         warn_of(replica.recovery_report());
+        if !replica.recovery_report().is_new {
+            signer.stop_tracking();
+        }
 
         let (identity, tasks) = (replica.identity(), tasks.child());
         let (mailbox, messages) = Mailbox::new();
@@ -102,7 +107,7 @@ impl PartyMember {
         options.tasks = tasks.clone();
         let transport = Transport::bind(options, Inbound::new(mailbox.clone()))?;
         let peers = transport.handle();
-        let protocol = Protocol::Pbft(Box::new(Driver::new(replica, peers.clone(), group)));
+        let protocol = Protocol::Pbft(Box::new(Driver::new(replica, signer, peers.clone(), group)));
         let outbox = Outbox::new(None, group);
         let core =
             |disk| CoreThread::new(protocol, None, clock, mailbox.clone(), messages, disk, outbox);

@@ -135,7 +135,7 @@ impl Parties {
         self.fleet.path(name)
     }
 
-    fn start(&mut self, name: &str, key: &str) {
+    pub(super) fn start(&mut self, name: &str, key: &str) {
         self.start_by(Path::new(env!("CARGO_BIN_EXE_synod")), name, key);
     }
 
