@@ -59,9 +59,10 @@ pub(crate) enum Refusal {
     Removed(MemberId),
     /// A member has come back without what it had promised.
     #[error(
-        "the data directory of member {0} was lost or replaced, and what it had acknowledged with it; \
-         remove the member (`synod member remove {0}`), then empty the directory and start a new one \
-         {JOINING}; if it is to begin a new cluster, end the old members first [SYN-0017]"
+        "the data directory of member {0} was lost or replaced by an old copy, so it lacks \
+         acknowledged writes; unless the member runs elsewhere, remove it (`synod member remove {0}`), \
+         then move the directory aside and start a new one {JOINING}. Keep the directory if it has \
+         served clients since. If it is to begin a new cluster, end the old members first [SYN-0017]"
     )]
     Replaced(MemberId),
     /// Another process runs as the same member, at the member's known address.

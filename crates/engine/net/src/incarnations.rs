@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
 use synod_base::MemberId;
-use synod_meeting::{Acquaintances, Incarnation, Judgement, Opinions, Standing, Verdict};
+use synod_meeting::{Acquaintances, GoneBack, Incarnation, Judgement, Opinions, Standing, Verdict};
 use synod_sys::file::{Durability, replace};
 
 use crate::hello::Refusal;
@@ -23,6 +23,8 @@ pub(crate) struct Incarnations {
     /// As they are in the file.
     known: Mutex<Acquaintances>,
     opinions: Mutex<Opinions>,
+    /// Peers that were refused for missing data, and have not been accepted since.
+    refused: Mutex<BTreeSet<MemberId>>,
 }
 
 impl Incarnations {
@@ -41,7 +43,14 @@ impl Incarnations {
         if !is_known {
             write(file.as_deref(), &known)?;
         }
-        Ok(Self { member, own, file, known: Mutex::new(known), opinions: Mutex::default() })
+        Ok(Self {
+            member,
+            own,
+            file,
+            known: Mutex::new(known),
+            opinions: Mutex::default(),
+            refused: Mutex::default(),
+        })
     }
 
     /// Whose they are.
@@ -71,7 +80,7 @@ impl Incarnations {
         match judged {
             Judgement::Known => Ok(()),
             Judgement::New => self.meet(caller, incarnation),
-            Judgement::Refused(verdict) => Err(Refusal::of(caller, verdict)),
+            Judgement::Refused(verdict) => Err(self.refuse(caller, verdict)),
             Judgement::Doubts(verdict) => {
                 self.opinions().on_claim(caller, verdict);
                 Err(Refusal::of(self.member, verdict))
@@ -86,12 +95,31 @@ impl Incarnations {
         match known.recognise(member, met) {
             Ok(true) => return Ok(()),
             Ok(false) => known.meet(member, met),
-            Err(verdict) => return Err(Refusal::of(member, verdict)),
+            Err(verdict) => return Err(self.refuse(member, verdict)),
         }
         write(self.file.as_deref(), &known).map_err(|error| {
             known.forget(member);
             Refusal::Unfit(format!("whom it met can't be written down: {error}"))
         })
+    }
+
+    fn refuse(&self, peer: MemberId, verdict: Verdict) -> Refusal {
+        let refusal = Refusal::of(peer, verdict);
+        self.record_refusal(&refusal);
+        refusal
+    }
+
+    /// Records a peer that is refused for missing data, for `synod doctor`.
+    pub(crate) fn record_refusal(&self, refusal: &Refusal) {
+        if let Refusal::GoneBack(GoneBack { member, .. }) | Refusal::Replaced(member) = refusal
+            && *member != self.member
+        {
+            self.refused().insert(*member);
+        }
+    }
+
+    pub(crate) fn refused(&self) -> MutexGuard<'_, BTreeSet<MemberId>> {
+        self.refused.lock().expect("no holder of the lock panics")
     }
 
     /// These members were removed. What this one is itself, the others tell it.
@@ -203,6 +231,7 @@ mod tests {
             assert_eq!((known.own(), known.of(OTHER)), (first.own(), Some(FIRST)));
             assert_eq!(known.meet(OTHER, FIRST), Ok(()));
             assert_eq!(known.meet(OTHER, SECOND), Err(Refusal::Replaced(OTHER)));
+            assert_eq!(*known.refused(), BTreeSet::from([OTHER]));
         }
         first.remove(&BTreeSet::from([OWN, OTHER]));
         for known in [&first, &open().unwrap()] {

@@ -76,6 +76,7 @@ impl Reporter {
             Sighting::Twin => true,
         };
         let judged = own.report.judge(caller, &theirs.report).map_err(Refusal::GoneBack);
+        let judged = judged.inspect_err(|refusal| self.incarnations.record_refusal(refusal));
         Ok(judged.and_then(|()| self.hear(caller, &theirs.report)).map(|()| has_twin))
     }
 
@@ -84,6 +85,7 @@ impl Reporter {
         self.hear(callee, &theirs.report)?;
         self.notebook.with(|memory| memory.adopt(&theirs.report.notes));
         self.notebook.set_resident(callee, Some(theirs.run));
+        self.incarnations.refused().remove(&callee);
         Ok(())
     }
 
@@ -105,6 +107,7 @@ impl Reporter {
 
     /// Ends this member if `refusal` is about it. One peer is enough: a note is evidence, not an opinion.
     fn on_refusal(&self, refusal: &Refusal) {
+        self.incarnations.record_refusal(refusal);
         let own = self.incarnations.member();
         let has_gone_back = matches!(refusal, Refusal::GoneBack(gone) if gone.member == own);
         if !has_gone_back && *refusal != Refusal::Twice(own) {

@@ -400,6 +400,12 @@ impl Handle {
         awaited.into_iter().flatten().collect()
     }
 
+    /// Returns the peers that were refused because their directories are old copies or were emptied.
+    #[must_use]
+    pub fn refused(&self) -> Vec<MemberId> {
+        self.0.incarnations.iter().flat_map(|known| known.refused().clone()).collect()
+    }
+
     /// The hosts from which members of other clusters have called lately.
     #[must_use]
     pub fn outsiders(&self) -> Vec<IpAddr> {
