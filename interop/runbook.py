@@ -130,6 +130,32 @@ def old_copy(machines: Machines) -> tuple[list[str], int]:
     return FIRST, 200
 
 
+def diverged(machines: Machines) -> tuple[list[str], int]:
+    """Two quorums start from the same copies and write different keys in the same term."""
+
+    def write_from_copies(names: list[str], prefix: str, count: int) -> str:
+        """Returns the term of the writes."""
+        for name in FIRST:
+            machines.must(name, "systemctl kill synod-server")
+        for name in names:
+            machines.must(name, "rm -r /var/lib/synod; cp -a copy /var/lib/synod; echo ONCE=--moved > /run/synod-server")
+            machines.must(name, "systemctl start --no-block synod-server; rm /run/synod-server")
+        for number in range(count):
+            etcdctl(machines, names[0], f"--dial-timeout 20s put {prefix}/{number} value")
+        return str(re.findall(r'"raftTerm":(\d+)', etcdctl(machines, names[0], "endpoint status -w json"))[0])
+
+    for name in FIRST:
+        etcdctl(machines, name, "get first/0")  # A linearizable read waits for the whole log.
+    for name in FIRST:
+        machines.must(name, "systemctl kill synod-server")
+    for name in FIRST:
+        machines.must(name, "cp -a /var/lib/synod copy")
+    # A split vote makes the terms differ.
+    assert any(write_from_copies(["n1", "n2"], "lost", 1) == write_from_copies(["n2", "n3"], "later", 10) for _ in range(5))
+    machines.must("n1", "systemctl start --no-block synod-server")
+    return FIRST, 110
+
+
 def new_address(machines: Machines) -> tuple[list[str], int]:
     """One machine has moved."""
     machines.move("n3", "10.0.0.13")
@@ -162,7 +188,7 @@ def no_space(machines: Machines) -> tuple[list[str], int]:
 # What happens before each page, the members in the end, and how many keys they have.
 DAYS: dict[str, Callable[[Machines], tuple[list[str], int]]] = {
     day.__name__.replace("_", "-"): day
-    for day in [lost_member, lost_quorum, lost_cluster, old_copy, new_address, new_network, certificates, no_space]
+    for day in [lost_member, lost_quorum, lost_cluster, old_copy, diverged, new_address, new_network, certificates, no_space]
 }
 
 

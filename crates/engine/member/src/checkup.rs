@@ -83,6 +83,8 @@ impl Desk {
             disk,
             certificates,
             has_authority: self.is_guarded.then(|| self.authority().is_some()),
+            refused: self.leader.peers().map(Handle::refused).unwrap_or_default(),
+            diverged: self.leader.divergence.stopped_peers(),
         })
     }
 }

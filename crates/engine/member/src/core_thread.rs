@@ -182,6 +182,10 @@ impl CoreThread {
                 token: self.waiters.add(Waiter::Change(answer), place),
                 change,
             },
+            Message::Checksum(index, response, _permit) => {
+                let _ = response.send(Ok(self.replica.checksum_at(index)));
+                return;
+            }
             Message::Command(origin, command, asked, answer, place) => {
                 let began = self.slow_writes.on_taken(self.clock.at(asked), now);
                 let token = self.waiters.add(Waiter::Applied(answer, began), place);
@@ -250,6 +254,7 @@ impl CoreThread {
                 }
                 return;
             }
+            Message::RecordChecksums(is_on) => return self.replica.record_checksums(is_on),
             Message::Shutdown => {
                 self.ends_at = Some(now + SHUTDOWN_PATIENCE);
                 return;

@@ -27,7 +27,13 @@ pub(crate) mod topic {
     pub(crate) const JOIN: u16 = 2;
     /// Taking the cluster's authority.
     pub(crate) const AUTHORITY: u16 = 5;
+    /// The sender has diverged and is stopping.
+    pub(crate) const DIVERGED: u16 = 18;
 }
+
+/// The payload of a checkup request for only the status. Release 0.2.0 ignores it and returns the full response,
+/// which starts with the status.
+pub(crate) const STATUS_ONLY: &[u8] = &[1];
 
 /// The cluster of the member at `address` (`host:port`), if it says so within `patience`. Release 0.1.0 does not. Needs
 /// a tokio runtime.
@@ -79,12 +85,21 @@ impl Desk {
     /// A question that is dropped tells the asker that it has no answer here.
     pub(crate) async fn answer(&self, question: Question) {
         match (question.topic, question.from) {
+            (topic::CHECKUP, Some(_)) if question.bytes == STATUS_ONLY => {
+                if let Ok(status) = self.status().await {
+                    question.answer(&encode_to_vec(&status));
+                }
+            }
             (topic::CHECKUP, Some(_)) => {
                 if let Ok(vitals) = self.vitals().await {
                     question.answer(&encode_to_vec(&vitals));
                 }
             }
             (topic::CLUSTER, _) => question.answer(&encode_to_vec(&self.cluster)),
+            (topic::DIVERGED, Some(from)) => {
+                self.leader.divergence.on_peer_stopped(from);
+                question.answer(&[]);
+            }
             (topic::LEADER, Some(_)) => {
                 let answer = self.leader.answer(&question.bytes).await;
                 question.answer(&answer);

@@ -9,6 +9,7 @@ use synod_sys::lock::LockFile;
 
 use crate::beginning::Beginning;
 use crate::directory::Directory;
+use crate::divergence::marker;
 use crate::member::OpenError;
 
 /// What a start would find.
@@ -18,7 +19,7 @@ pub struct Inspection {
     pub identity: Identity,
     /// What was read back, and what is damaged.
     pub report: RecoveryReport,
-    /// Why the member does not start from it any more, if the others have refused it.
+    /// Why the member does not start from it any more, if the others have refused it or it has diverged.
     pub refusal: Option<String>,
 }
 
@@ -50,5 +51,6 @@ pub fn inspect(path: &Path) -> Result<Inspection, OpenError> {
         .map_err(|source| OpenError::Data { path: path.to_owned(), source })?;
     let identity = replica.identity();
     let refusal = synod_net::refusal(identity.member, path).map_err(in_directory)?;
+    let refusal = marker::read(path, identity.member).map_err(in_directory)?.or(refusal);
     Ok(Inspection { identity, report: replica.recovery_report().clone(), refusal })
 }

@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::desk::topic;
+use crate::divergence::DivergenceState;
 use crate::mailbox::{Mailbox, Message};
 use crate::question::{Question, Reply, decode_answer, encode_answer};
 use crate::store::store_error;
@@ -33,6 +34,7 @@ pub(crate) struct Leader {
     /// Where watches run.
     pub(crate) tasks: Tasks,
     pub(crate) watchers: Watchers,
+    pub(crate) divergence: Arc<DivergenceState>,
     /// Held while this member, as the leader, changes who belongs to the cluster.
     pub(crate) changing: Arc<Mutex<()>>,
 }
@@ -45,7 +47,14 @@ impl std::fmt::Debug for Leader {
 
 impl Leader {
     pub(crate) fn new(mailbox: Mailbox, peers: Option<Handle>, tasks: Tasks) -> Self {
-        Self { mailbox, peers, tasks, watchers: Watchers::default(), changing: Arc::default() }
+        Self {
+            mailbox,
+            peers,
+            tasks,
+            watchers: Watchers::default(),
+            divergence: Arc::default(),
+            changing: Arc::default(),
+        }
     }
 
     /// The way to the others.

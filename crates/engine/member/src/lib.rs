@@ -32,6 +32,7 @@ mod combiner;
 mod core_thread;
 mod desk;
 mod directory;
+mod divergence;
 mod doubt;
 mod flight;
 #[doc(hidden)]

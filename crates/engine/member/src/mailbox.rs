@@ -16,7 +16,7 @@ use synod_base::{KeyspaceId, LeaseId, LogIndex, MemberId, Position, Revision};
 use synod_keyspace::{
     Applied, AttachedKey, Command, KeyRange, Origin, RangeRequest, RangeResponse, Stats,
 };
-use synod_replica::{Change, Consistency, Error, Input, LeaseStatus, WatchId};
+use synod_replica::{Change, Checksum, Consistency, Error, Input, LeaseStatus, WatchId};
 use synod_store::{RecordsRequest, RecordsResponse, WatchBatch, WatchRequest};
 use tokio::sync::{oneshot, watch};
 
@@ -44,6 +44,8 @@ pub(crate) type Answer<T> = oneshot::Sender<Result<T, Error>>;
 pub(crate) enum Message {
     /// Change who belongs to the cluster.
     Change(Change, Answer<()>, Place),
+    /// Look up the checksum of the log up to an index.
+    Checksum(LogIndex, Answer<Checksum>, Place),
     /// Replicate and apply a command of whoever asked, at that time.
     Command(Origin, Command, Instant, Answer<Applied>, Place),
     /// The disk's report.
@@ -64,6 +66,8 @@ pub(crate) enum Message {
     ReadRecords(RecordsRequest, Consistency, Answer<RecordsResponse>, Place),
     /// Messages of another member, in order.
     Receive(MemberId, Vec<synod_replica::Message>, Load),
+    /// Start or stop recording checksums.
+    RecordChecksums(bool),
     /// Finish what is under way and end.
     Shutdown,
     Snapshot(Answer<LogIndex>, Place),

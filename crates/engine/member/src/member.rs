@@ -27,6 +27,7 @@ use crate::cluster::MemberCluster;
 use crate::core_thread::CoreThread;
 use crate::desk::Desk;
 use crate::directory::{Directory, make_directory};
+use crate::divergence::{Monitor, marker};
 use crate::doubt::{Start, voters};
 use crate::flight::{self, Flight};
 use crate::gauges::Gauges;
@@ -114,6 +115,9 @@ pub enum OpenError {
         #[source]
         source: synod_replica::OpenError,
     },
+    /// The member stopped earlier because its log differs from the majority's.
+    #[error("{0}")]
+    Diverged(String),
     /// The disk has no room for the log that a new member begins with.
     #[error("the disk of {path} is full: the store needs {} MiB there", .needed >> 20, path = .path.display())]
     Full {
@@ -205,6 +209,9 @@ impl Member {
             flight.recorder.opened(now, &replica, &outputs);
         }
         let (report, identity) = (replica.recovery_report().clone(), replica.identity());
+        if let Some(reason) = marker::read(&data_dir, identity.member).map_err(in_directory)? {
+            return Err(OpenError::Diverged(reason));
+        }
         warn_of(&report);
 
         let (mailbox, messages) = Mailbox::new();
@@ -275,7 +282,7 @@ impl Member {
     /// The port to this member.
     #[must_use]
     pub fn store(&self) -> MemberStore {
-        MemberStore::new(self.leader.clone())
+        MemberStore::for_clients(self.leader.clone())
     }
 
     /// The port to the cluster that the member belongs to.
@@ -292,7 +299,7 @@ impl Member {
     }
 
     /// Tells the other members who this one is, as soon as there is a leader, and follows where
-    /// they are. Needs a tokio runtime.
+    /// they are. Also starts comparing checksums with them. Needs a tokio runtime.
     pub fn announce(&self, announcement: Announcement) {
         let file = AddressFile::new(&self.data_dir);
         let noted = file.read_peers().ok().flatten();
@@ -300,13 +307,22 @@ impl Member {
             id: self.identity.member,
             announcement,
             feature_level: self.feature_level,
-            store: self.store(),
+            store: MemberStore::new(self.leader.clone()),
             leader: self.leader.clone(),
             peers: self.transport.as_ref().map(Transport::handle),
             file,
             known: noted.unwrap_or_else(|| self.known.clone()),
         };
         self.tasks.spawn(TaskKind::lasting("presence"), presence.run());
+        let monitor =
+            Monitor::new(self.identity.member, self.leader.clone(), self.data_dir.clone());
+        self.tasks.spawn(TaskKind::lasting("checksums"), monitor.run());
+    }
+
+    /// Completes once a comparison of checksums with the reachable voters allows this member to serve clients. That
+    /// requires a quorum and a call of [`announce`](Self::announce). Cancel safe.
+    pub async fn verified(&self) {
+        self.leader.divergence.verified().await;
     }
 
     /// Where the others looked for this member when it last heard from them.

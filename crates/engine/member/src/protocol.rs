@@ -1,8 +1,8 @@
 //! The replica of either protocol, as the core thread speaks to it.
 
-use synod_base::Time;
+use synod_base::{LogIndex, Time};
 use synod_keyspace::Keyspaces;
-use synod_replica::{Consistency, Error, Input, Outputs, Replica};
+use synod_replica::{Checksum, Consistency, Error, Input, Outputs, Replica};
 
 use crate::party::Driver;
 use crate::raft;
@@ -52,6 +52,22 @@ impl Protocol {
         match self {
             Self::Pbft(driver) => driver.replica().keyspaces(),
             Self::Raft(replica) => replica.keyspaces(),
+        }
+    }
+
+    /// PBFT compares states in its own checkpoints, and records nothing here.
+    pub(crate) fn record_checksums(&mut self, is_on: bool) {
+        match self {
+            Self::Pbft(_) => {}
+            Self::Raft(replica) if is_on => replica.start_checksums(),
+            Self::Raft(replica) => replica.stop_checksums(),
+        }
+    }
+
+    pub(crate) fn checksum_at(&mut self, index: LogIndex) -> Checksum {
+        match self {
+            Self::Pbft(_) => Checksum::Unavailable,
+            Self::Raft(replica) => replica.checksum_at(index),
         }
     }
 

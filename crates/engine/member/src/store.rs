@@ -31,15 +31,21 @@ const PUMP: TaskKind = TaskKind::errand("watch");
 pub struct MemberStore {
     leader: Leader,
     has_streams: bool,
+    /// Client requests are rejected while the member is suspended. Its own must still work, to track its peers.
+    is_for_clients: bool,
 }
 
 impl MemberStore {
     pub(crate) fn new(leader: Leader) -> Self {
-        Self { leader, has_streams: true }
+        Self { leader, has_streams: true, is_for_clients: false }
+    }
+
+    pub(crate) fn for_clients(leader: Leader) -> Self {
+        Self { is_for_clients: true, ..Self::new(leader) }
     }
 
     pub(crate) fn without_streams(leader: Leader) -> Self {
-        Self { leader, has_streams: false }
+        Self { has_streams: false, ..Self::new(leader) }
     }
 
     /// Cuts a snapshot and answers the last log entry in it, once it is durable.
@@ -51,6 +57,9 @@ impl MemberStore {
     }
 
     async fn ask<T>(&self, message: impl FnOnce(Answer<T>, Place) -> Message) -> Result<T, Error> {
+        if self.is_for_clients && self.leader.divergence.is_suspended() {
+            return Err(Error::Busy);
+        }
         self.leader.mailbox.ask(message).await.map_err(store_error)
     }
 

@@ -41,6 +41,10 @@ pub struct Vitals {
     pub certificates: Vec<CertificateEnd>,
     /// Whether it can sign certificates for new members; `None` where the cluster makes none.
     pub has_authority: Option<bool>,
+    /// The members that it refused because their directories are old copies or were emptied.
+    pub refused: Vec<MemberId>,
+    /// The members that reported to it that they diverged and stopped.
+    pub diverged: Vec<MemberId>,
 }
 
 /// The file system of a data directory, in bytes.
@@ -74,6 +78,8 @@ impl Encode for Vitals {
         self.disk.encode(out);
         self.certificates.encode(out);
         self.has_authority.encode(out);
+        self.refused.encode(out);
+        self.diverged.encode(out);
     }
 }
 
@@ -91,8 +97,15 @@ impl Decode for Vitals {
             disk: Decode::decode(input)?,
             certificates: Decode::decode(input)?,
             has_authority: Decode::decode(input)?,
+            refused: decode_appended(input)?,
+            diverged: decode_appended(input)?,
         })
     }
+}
+
+/// Decodes a trailing field that release 0.2.0 does not send.
+fn decode_appended<T: Decode + Default>(input: &mut Reader<'_>) -> Result<T, DecodeError> {
+    if input.remaining() == 0 { Ok(T::default()) } else { T::decode(input) }
 }
 
 impl Encode for DiskSpace {

@@ -56,6 +56,12 @@ pub struct Vitals {
     pub certificates: Vec<CertificateEnd>,
     /// Whether it can sign certificates for new members; null where the cluster makes none.
     pub has_authority: Option<bool>,
+    /// The members that it refused because their directories are old copies or were emptied.
+    #[serde(default)]
+    pub refused: Vec<String>,
+    /// The members that reported to it that they diverged and stopped.
+    #[serde(default)]
+    pub diverged: Vec<String>,
 }
 
 /// The file system of a data directory.
@@ -112,6 +118,8 @@ impl Vitals {
             }),
             certificates: vitals.certificates.into_iter().map(end).collect(),
             has_authority: vitals.has_authority,
+            refused: vitals.refused.iter().map(ToString::to_string).collect(),
+            diverged: vitals.diverged.iter().map(ToString::to_string).collect(),
         }
     }
 }

@@ -26,7 +26,7 @@ macro_rules! pages {
 pages![
     "SYN-0001", "SYN-0002", "SYN-0003", "SYN-0004", "SYN-0005", "SYN-0006", "SYN-0007", "SYN-0008",
     "SYN-0009", "SYN-0010", "SYN-0011", "SYN-0012", "SYN-0013", "SYN-0014", "SYN-0015", "SYN-0016",
-    "SYN-0017", "SYN-0018", "SYN-0019",
+    "SYN-0017", "SYN-0018", "SYN-0019", "SYN-0020",
 ];
 
 pub(crate) fn run(session: &Session, args: &ExplainArgs) -> Result<Exit> {

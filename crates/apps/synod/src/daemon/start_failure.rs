@@ -77,8 +77,8 @@ pub(crate) fn open(error: OpenError) -> anyhow::Error {
             );
             return Failure::new(Exit::Failed, message).into();
         }
-        // Its remedies are not those of a Raft store, and it names them itself.
-        OpenError::Party { .. } => {
+        // These errors name their own remedies.
+        OpenError::Diverged(_) | OpenError::Party { .. } => {
             return Failure::new(Exit::Failed, format!("{:#}", anyhow::Error::new(error))).into();
         }
         OpenError::Lock(lock::Error::Held { .. }) => "SYN-0003",

@@ -37,6 +37,9 @@ const STOP_DEADLINE: Duration = Duration::from_secs(10);
 /// are up for anything yet.
 const AGAIN: Duration = Duration::from_millis(250);
 
+/// How often a member logs that it still waits for its first comparison of checksums.
+const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(7);
+
 /// Files that a process may open where nobody has said anything else.
 const FILES_USUAL: u64 = 1024;
 
@@ -228,6 +231,11 @@ async fn serve_clients(
     let api = ClusterApi::new(Arc::clone(&cluster), env!("CARGO_PKG_VERSION"));
     // Operators can ask the member how it stands before it is of any use to others.
     fronts.wait(&api, &data_dir.socket())?;
+    while let Some(raft) = member.raft()
+        && tokio::time::timeout(WAIT_LOG_INTERVAL, raft.verified()).await.is_err()
+    {
+        tell_why_waiting(config, member, &*cluster).await;
+    }
     let front = loop {
         let options = fronts.described(front_options(config.limits));
         match Front::new(Arc::clone(&store), Arc::clone(&cluster), options, tasks).await {

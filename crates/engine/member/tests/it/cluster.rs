@@ -1,5 +1,7 @@
 //! Several members in one process, with real disks and sockets.
 
+mod divergence;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,0 +1,206 @@
+//! Detects that this member has applied a different log than the other voters, and stops it from serving.
+//!
+//! Raft assumes that entries with the same term and index are equal. Voters whose disks are rolled back to before an
+//! election can reuse its term, which breaks that assumption without any conflict that Raft could see. Each member
+//! therefore compares checksums with the voters periodically. [`Comparisons`] makes the decision.
+
+pub(crate) mod marker;
+mod probe;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use synod_base::MemberId;
+use synod_net::Handle;
+use synod_replica::{Comparison, Comparisons, Decision};
+use synod_store::{Consistency, Error};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use self::probe::Outcome;
+use crate::desk::topic;
+use crate::doubt::voters;
+use crate::leader::Leader;
+use crate::mailbox::Message;
+use crate::roster::Roster;
+use crate::store::MemberStore;
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Release 0.1.0 declines every request and logs a warning. After `DECLINES_MAX` declines in a row, a peer is probed
+/// only once in `BACKOFF_ROUNDS` rounds.
+const DECLINES_MAX: u32 = 3;
+const BACKOFF_ROUNDS: u64 = 60;
+
+/// The monitor's results, shared with the rest of the member.
+#[derive(Debug, Default)]
+pub(crate) struct DivergenceState {
+    is_suspended: AtomicBool,
+    /// Set once the first comparison since the start allows the member to serve.
+    is_verified: watch::Sender<bool>,
+    /// Peers that reported that they stopped because they had diverged.
+    stopped_peers: watch::Sender<BTreeSet<MemberId>>,
+}
+
+impl DivergenceState {
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::Relaxed)
+    }
+
+    pub(crate) async fn verified(&self) {
+        // `self` owns the sender, so the channel stays open.
+        let _ = self.is_verified.subscribe().wait_for(|is_verified| *is_verified).await;
+    }
+
+    pub(crate) fn stopped_peers(&self) -> Vec<MemberId> {
+        self.stopped_peers.borrow().iter().copied().collect()
+    }
+
+    pub(crate) fn on_peer_stopped(&self, peer: MemberId) {
+        tracing::error!(
+            %peer,
+            "a peer has diverged from the cluster and stopped; its data directory may hold \
+             acknowledged writes that the cluster lacks [SYN-0020]"
+        );
+        self.stopped_peers.send_if_modified(|peers| peers.insert(peer));
+    }
+}
+
+/// The task that runs the comparisons.
+pub(crate) struct Monitor {
+    id: MemberId,
+    leader: Leader,
+    data_dir: PathBuf,
+    comparisons: Comparisons,
+    declines: BTreeMap<MemberId, u32>,
+    rounds: u64,
+}
+
+impl Monitor {
+    pub(crate) fn new(id: MemberId, leader: Leader, data_dir: PathBuf) -> Self {
+        let (comparisons, declines) = Default::default();
+        Self { id, leader, data_dir, comparisons, declines, rounds: 0 }
+    }
+
+    /// Runs until it is cancelled.
+    pub(crate) async fn run(mut self) {
+        let Some(peers) = self.leader.peers().cloned() else {
+            self.state().is_verified.send_replace(true);
+            return std::future::pending().await;
+        };
+        // A member starts from its snapshot, which may predate the divergence. The read waits for the committed log.
+        let store = MemberStore::new(self.leader.clone());
+        while Roster::read(&store, Consistency::Linearizable).await.is_err() {
+            sleep(RETRY_DELAY).await;
+        }
+        loop {
+            match self.round(&peers).await {
+                Ok(Decision::Serve) => self.resume(),
+                Ok(Decision::Suspend) => self.suspend(),
+                Ok(Decision::Stop) => break,
+                Err(error) => tracing::debug!(%error, "skipped a comparison of checksums"),
+            }
+            sleep(ROUND_INTERVAL).await;
+        }
+        self.stop(&peers).await;
+        std::future::pending::<()>().await;
+    }
+
+    async fn round(&mut self, peers: &Handle) -> Result<Decision, Error> {
+        let voters = voters(self.id, &self.leader.view().await?.membership, &[]);
+        self.rounds += 1;
+        self.leader.mailbox.send_to_core_thread(Message::RecordChecksums(true));
+        let mut probes = JoinSet::new();
+        for peer in connected(peers).filter(|peer| voters.contains(peer) && self.is_due(*peer)) {
+            let probe = probe::compare(self.leader.mailbox.clone(), peers.clone(), peer);
+            probes.spawn(async move { (peer, timeout(ROUND_TIMEOUT, probe).await) });
+        }
+        let mut results = BTreeMap::new();
+        let mut matches = usize::from(voters.contains(&self.id));
+        while let Some(joined) = probes.join_next().await {
+            if let Ok((peer, Ok(outcome))) = joined
+                && let Some(comparison) = self.on_outcome(peer, outcome)
+            {
+                results.insert(peer, comparison);
+                matches += usize::from(comparison == Comparison::Match);
+            }
+            // A slow peer must not delay a member that the majority has confirmed.
+            if matches > voters.len() / 2 {
+                self.resume();
+            }
+        }
+        self.leader.mailbox.send_to_core_thread(Message::RecordChecksums(false));
+        Ok(self.comparisons.decide(self.id, &voters, &results))
+    }
+
+    fn is_due(&self, peer: MemberId) -> bool {
+        self.declines.get(&peer).is_none_or(|declines| *declines < DECLINES_MAX)
+            || self.rounds.is_multiple_of(BACKOFF_ROUNDS)
+    }
+
+    fn on_outcome(&mut self, peer: MemberId, outcome: Outcome) -> Option<Comparison> {
+        match outcome {
+            Outcome::Compared(index, comparison) => {
+                self.declines.remove(&peer);
+                if comparison == Comparison::Mismatch
+                    && self.comparisons.get(peer) != Some(comparison)
+                {
+                    tracing::error!(%peer, %index, "this member and a peer have applied different logs [SYN-0020]");
+                }
+                Some(comparison)
+            }
+            Outcome::Declined => {
+                *self.declines.entry(peer).or_default() += 1;
+                None
+            }
+            Outcome::Failed => None,
+        }
+    }
+
+    fn resume(&self) {
+        if self.state().is_suspended.swap(false, Ordering::Relaxed) {
+            tracing::info!("the checksum mismatch is resolved; this member accepts requests again");
+        }
+        self.state().is_verified.send_replace(true);
+    }
+
+    fn suspend(&self) {
+        if !self.state().is_suspended.swap(true, Ordering::Relaxed) {
+            tracing::error!(
+                "this member rejects requests until a majority of the voters confirms its log; \
+                 start the voters that are down [SYN-0020]"
+            );
+        }
+    }
+
+    async fn stop(&self, peers: &Handle) {
+        self.state().is_suspended.store(true, Ordering::Relaxed);
+        let (data_dir, id) = (self.data_dir.clone(), self.id);
+        let written = tokio::task::spawn_blocking(move || marker::write(&data_dir, id)).await;
+        if let Ok(Err(error)) = written {
+            tracing::warn!(%error, "failed to mark the data directory as diverged; the next start compares again");
+        }
+        let mut notifications = JoinSet::new();
+        for peer in connected(peers) {
+            let peers = peers.clone();
+            notifications
+                .spawn(async move { peers.ask(peer, topic::DIVERGED, &[], NOTIFY_TIMEOUT).await });
+        }
+        while notifications.join_next().await.is_some() {}
+        self.leader.mailbox.send_to_core_thread(Message::Expelled(marker::reason(id)));
+    }
+
+    fn state(&self) -> &DivergenceState {
+        &self.leader.divergence
+    }
+}
+
+fn connected(peers: &Handle) -> impl Iterator<Item = MemberId> {
+    peers.peers().into_iter().filter(|peer| peer.connected.is_some()).map(|peer| peer.member)
+}

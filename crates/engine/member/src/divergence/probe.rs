@@ -1,0 +1,56 @@
+//! Compares this member's checksum with one peer's.
+
+use std::time::Duration;
+
+use synod_base::{Decode, LogIndex, MemberId, Reader};
+use synod_net::{AskError, Handle};
+use synod_replica::{Checksum, Comparison};
+use synod_store::MemberStatus;
+use tokio::time::sleep;
+
+use super::ROUND_TIMEOUT;
+use crate::desk::{STATUS_ONLY, topic};
+use crate::mailbox::{Mailbox, Message};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Outcome {
+    Compared(LogIndex, Comparison),
+    /// The peer is overloaded, starting or stopping, or runs release 0.1.0.
+    Declined,
+    Failed,
+}
+
+/// Waits for whichever member is behind, so the caller must set a timeout. Cancel safe.
+pub(super) async fn compare(mailbox: Mailbox, peers: Handle, peer: MemberId) -> Outcome {
+    let mut backoff = POLL_INTERVAL;
+    loop {
+        let response = match peers.ask(peer, topic::CHECKUP, STATUS_ONLY, ROUND_TIMEOUT).await {
+            Ok(response) => response,
+            Err(AskError::Declined) => return Outcome::Declined,
+            Err(_) => return Outcome::Failed,
+        };
+        let Ok(status) = MemberStatus::decode(&mut Reader::new(&response)) else {
+            return Outcome::Failed;
+        };
+        if let Some(comparison) = compare_with(&mailbox, &status).await {
+            return Outcome::Compared(status.applied, comparison);
+        }
+        sleep(backoff).await;
+        backoff *= 2;
+    }
+}
+
+/// Returns `None` if this member has no checksum at the peer's index.
+async fn compare_with(mailbox: &Mailbox, peer: &MemberStatus) -> Option<Comparison> {
+    loop {
+        let request = |response, permit| Message::Checksum(peer.applied, response, permit);
+        match mailbox.ask(request).await.ok()? {
+            Checksum::Known(digest) if digest == peer.digest => return Some(Comparison::Match),
+            Checksum::Known(_) => return Some(Comparison::Mismatch),
+            Checksum::Pending => sleep(POLL_INTERVAL).await,
+            Checksum::Unavailable => return None,
+        }
+    }
+}
