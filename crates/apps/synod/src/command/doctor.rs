@@ -16,6 +16,7 @@ use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 
+pub(super) use self::cluster::NO_QUORUM_REMEDY;
 use super::endpoint::EndpointArgs;
 use super::{Output, Session};
 use crate::outcome::Exit;

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use synod_http::{Member, Status};
 
+use super::doctor::NO_QUORUM_REMEDY;
 use super::endpoint::EndpointArgs;
 use super::{Output, Session};
 use crate::client::Client;
@@ -113,9 +114,47 @@ pub(crate) async fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
     if status.is_pbft() {
         point_to_roster(session, &args.verb)?;
     }
+    match execute(session, args, &client, &status).await {
+        Err(error) if exit_of(&error) == Exit::Unreachable => {
+            match tokio::time::timeout(QUORUM_MAX, diagnose_quorum(&client)).await {
+                Ok(Some(cause)) => {
+                    Err(Failure::new(Exit::Unreachable, format!("{error:#}\n{cause}")).into())
+                }
+                Ok(None) | Err(_) => Err(error),
+            }
+        }
+        result => result,
+    }
+}
+
+/// Returns the missing voters and the next step, if the contacted member reaches too few voters for a quorum.
+async fn diagnose_quorum(client: &Client) -> Option<String> {
+    let status: Status = client.get("/v1/status").await.ok()?;
+    let Listing { members } = client.get("/v1/members?local=true").await.ok()?;
+    let missing = voters_blocking_quorum(&members, &status)?.join(", ");
+    Some(format!(
+        "The change needs a quorum, and there is no connection to {missing}. {NO_QUORUM_REMEDY}"
+    ))
+}
+
+/// Returns the names of the missing voters, unless the others are a quorum.
+fn voters_blocking_quorum<'a>(members: &'a [Member], status: &Status) -> Option<Vec<&'a str>> {
+    let voters = || members.iter().filter(|member| !member.is_learner);
+    let mut missing: Vec<&str> =
+        voters().filter(|voter| is_missing(voter, status)).map(Member::called).collect();
+    missing.sort_unstable();
+    (!missing.is_empty() && missing.len() * 2 >= voters().count()).then_some(missing)
+}
+
+async fn execute(
+    session: &Session,
+    args: &MemberArgs,
+    client: &Client,
+    status: &Status,
+) -> Result<Exit> {
     let done = match &args.verb {
         MemberVerb::List { local } => {
-            return list(session, &client, &status, args.output, *local).await;
+            return list(session, client, status, args.output, *local).await;
         }
         MemberVerb::Add { peer_urls, learner } => {
             let body = json!({ "peer_urls": peer_urls, "learner": learner });
@@ -135,7 +174,7 @@ pub(crate) async fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
         }
         MemberVerb::Readdress { .. } => unreachable!("it asks no member"),
         MemberVerb::ShareAuthority { member } => {
-            let id = find(&client, member).await?;
+            let id = find(client, member).await?;
             let path = format!("/v1/members/{id}/authority");
             let _: Value = client.call(Method::POST, &path, None::<&()>).await?;
             let text =
@@ -143,19 +182,19 @@ pub(crate) async fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
             Done { value: json!({ "id": id, "done": "shared" }), text }
         }
         MemberVerb::Remove { member } => {
-            let id = find(&client, member).await?;
+            let id = find(client, member).await?;
             let _: Value =
                 client.call(Method::DELETE, &format!("/v1/members/{id}"), None::<&()>).await?;
             Done::of(&id, "removed")
         }
         MemberVerb::Promote { member } => {
-            let id = find(&client, member).await?;
+            let id = find(client, member).await?;
             let path = format!("/v1/members/{id}/promote");
             let _: Value = client.call(Method::POST, &path, None::<&()>).await?;
             Done::of(&id, "promoted")
         }
         MemberVerb::Update { member, peer_urls } => {
-            let id = find(&client, member).await?;
+            let id = find(client, member).await?;
             let body = json!({ "peer_urls": peer_urls });
             let _: Value =
                 client.call(Method::PUT, &format!("/v1/members/{id}"), Some(&body)).await?;
@@ -166,7 +205,7 @@ pub(crate) async fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
         }
         MemberVerb::Transfer { member } => {
             let to = match member {
-                Some(member) => Some(find(&client, member).await?),
+                Some(member) => Some(find(client, member).await?),
                 None => None,
             };
             let body = json!({ "to": to });
@@ -260,9 +299,7 @@ async fn agreed(
     members: &[Member],
     status: &Status,
 ) -> Result<Option<Vec<Member>>> {
-    let voters: Vec<&Member> = members.iter().filter(|member| !member.is_learner).collect();
-    let missing = voters.iter().filter(|voter| is_missing(voter, status)).count();
-    if missing > 0 && missing * 2 >= voters.len() {
+    if voters_blocking_quorum(members, status).is_some() {
         return Ok(None);
     }
     match tokio::time::timeout(QUORUM_MAX, client.get::<Listing>("/v1/members")).await {

@@ -110,6 +110,12 @@ async fn an_old_copy_waits_for_who_remembers_and_is_refused() {
     fleet.fail_to_start("n2", &["--moved"]).expect_stderr("was lost or replaced");
     let doctor = fleet.synod("n1", &["doctor", fleet.data_dir("n2").to_str().expect("text")]);
     assert!(doctor.stdout().contains("does not start from here"), "{}", doctor.stdout());
+    assert!(
+        doctor.stdout().contains("old copy") && doctor.stdout().contains("aside"),
+        "{}",
+        doctor.stdout()
+    );
+    wait_for_finding(&fleet, "n1", ["quorum", "warning", "n2 was refused as an old copy"]);
     replace(&mut fleet, "n2");
     assert_eq!(count_keys(&fleet, "n2").await, 20);
 }

@@ -18,6 +18,10 @@ const CLOCK_OFFSET_MAX_MS: u64 = 500;
 /// A member that is so many entries behind does not just lag by a moment.
 const BEHIND_MAX: u64 = 10_000;
 
+pub(crate) const NO_QUORUM_REMEDY: &str = "Start the missing members. If they have moved, see `synod \
+    member readdress --help`; if they are lost for good, `synod server --force-new-cluster` begins anew \
+    from one survivor";
+
 /// Looks at the cluster of the member that `asked` names.
 pub(super) async fn check(session: &Session, asked: &EndpointArgs) -> Result<Vec<Finding>> {
     if !asked.is_named() && session.data_dir.pbft().is_dir() {
@@ -68,16 +72,36 @@ fn quorum(all: &[Surveyed]) -> Finding {
     if !is_whole {
         told += ". Ask a member instead, with `synod doctor --endpoint URL`";
     }
-    if let Some(silent) = all.iter().find(|one| matches!(one.heard, Heard::Nothing)) {
-        let names = named(all, |heard| matches!(heard, Heard::Nothing)).join(", ");
-        told += &format!("; no answer from {names}. {}", remedy(silent.handle(), has_quorum));
+    let mut silent = Vec::new();
+    for one in all.iter().filter(|one| matches!(one.heard, Heard::Nothing)) {
+        match stop_reason(all, one) {
+            Some(reason) => told += &format!("; {} {reason}", one.name()),
+            None => silent.push(one),
+        }
         is_whole = false;
+    }
+    if let Some(first) = silent.first() {
+        let names = silent.iter().map(|one| one.name()).collect::<Vec<_>>().join(", ");
+        told += &format!("; no answer from {names}. {}", remedy(first.handle(), has_quorum));
     }
     match (has_quorum, is_whole) {
         (true, true) => Finding::good("quorum", told),
         (true, false) => Finding::warning("quorum", told),
         (false, _) => Finding::bad("quorum", told),
     }
+}
+
+/// Returns why a member cannot simply be started again, if another member knows.
+fn stop_reason(all: &[Surveyed], stopped: &Surveyed) -> Option<String> {
+    let id = &stopped.member.id;
+    let (reason, code) = answers(all).find_map(|(_, vitals)| {
+        if vitals.diverged.contains(id) {
+            return Some(("has diverged and stopped", "SYN-0020"));
+        }
+        let reason = "was refused as an old copy or an emptied directory";
+        vitals.refused.contains(id).then_some((reason, "SYN-0017"))
+    })?;
+    Some(format!("{reason} [{code}]. Keep its directory, and see `synod explain {code}`"))
 }
 
 /// What to do about a member that is silent.
@@ -87,10 +111,7 @@ fn remedy(member: &str, has_quorum: bool) -> String {
             "Start it. If it has moved, run `synod member update {member} URL`; if it is lost, \
              `synod member remove {member}`"
         ),
-        false => "Start the missing members. If they have moved, see `synod member readdress --help`; \
-                  if they are lost for good, `synod server --force-new-cluster` begins anew from one \
-                  survivor"
-            .to_owned(),
+        false => NO_QUORUM_REMEDY.to_owned(),
     }
 }
 
@@ -156,14 +177,20 @@ fn clocks(all: &[Surveyed]) -> Finding {
 
 /// Members that have applied the same hold the same.
 fn states(all: &[Surveyed]) -> Finding {
-    let mut by_index = BTreeMap::<u64, BTreeSet<&str>>::new();
-    for (_, vitals) in answers(all) {
-        by_index.entry(vitals.applied).or_default().insert(&vitals.digest);
+    let mut by_index = BTreeMap::<u64, BTreeMap<&str, Vec<&str>>>::new();
+    for (one, vitals) in answers(all) {
+        let by_digest = by_index.entry(vitals.applied).or_default();
+        by_digest.entry(&vitals.digest).or_default().push(one.name());
     }
-    if let Some((index, _)) = by_index.iter().find(|(_, digests)| digests.len() > 1) {
+    // A member that loads a snapshot reports index zero with a placeholder state.
+    if let Some((index, by_digest)) = by_index.range(1..).find(|(_, digests)| digests.len() > 1) {
+        let mut sides: Vec<String> = by_digest.values().map(|names| names.join(", ")).collect();
+        sides.sort();
         let detail = format!(
-            "members differ after entry {index}: that must never be; keep their data directories \
-             and report it"
+            "members differ after entry {index}: {}. The known cause is an old copy or disk image \
+             that was restored on a voter. Each side may hold writes that the other lacks; keep all \
+             data directories, and see `synod explain SYN-0020`",
+            sides.join(" versus ")
         );
         return Finding::bad("states", detail);
     }
@@ -253,6 +280,13 @@ pub(super) mod tests {
         assert_eq!(states(&answering([at(5, "a"), at(6, "b")])).state, State::Good);
         assert_eq!(states(&answering([at(5, "a"), at(5, "b")])).state, State::Bad);
         assert_eq!(states(&answering([at(5, "a"), at(50_000, "b")])).state, State::Warning);
+    }
+
+    #[test]
+    fn differing_states_name_both_sides() {
+        let with = |digest: &str| Vitals { applied: 5, digest: digest.into(), ..Vitals::default() };
+        let detail = states(&answering([with("b"), with("a"), with("a")])).detail;
+        assert!(detail.contains("n1 versus n2, n3") && detail.contains("SYN-0020"), "{detail}");
     }
 
     #[test]
