@@ -35,7 +35,8 @@ class Handler(BaseHTTPRequestHandler):
         try:
             order = json.loads(body)["input"]
             if not order["address"].strip():
-                return self.answer(422, {"detail": "there is no address to ship to"})
+                # `final`: no attempt can have shipped this order, so Synod may undo it even after a lost response.
+                return self.answer(422, {"detail": "there is no address to ship to", "final": True})
             parcel = send(saga, order["lines"])
         except OSError as error:  # it is asked again later
             return self.answer(503, {"detail": f"Synod can't be asked: {error}"})

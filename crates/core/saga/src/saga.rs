@@ -53,6 +53,8 @@ pub enum Outcome {
     Done,
     /// They never will, and nothing was done.
     Refused,
+    /// Refused, and the service guarantees that no other attempt took effect or will.
+    RefusedFinally,
     /// It may be done or not.
     Unknown {
         /// How long they want to be left alone.
@@ -335,6 +337,9 @@ impl Saga {
     fn on_answer(&mut self, now_ms: u64, step: usize, way: Way, outcome: Outcome) {
         let call = &mut self.calls[step];
         call.asked.take_if(|asked| *asked == way);
+        let is_final = outcome == Outcome::RefusedFinally;
+        call.is_certain |= is_final && self.plan.steps[step].is_pivot;
+        let outcome = if is_final { Outcome::Refused } else { outcome };
         if outcome != Outcome::Away {
             (call.is_unheard, call.aways) = (false, 0);
             self.journal.steps[step].is_away = false;
@@ -413,7 +418,9 @@ impl Saga {
                 entry.failures += 1;
                 entry.next_ms = now_ms + spec.pause_ms(entry.failures, retry_after, seed);
             }
-            Outcome::Done | Outcome::Refused => unreachable!("these are no failures"),
+            Outcome::Done | Outcome::Refused | Outcome::RefusedFinally => {
+                unreachable!("these are no failures")
+            }
         }
     }
 

@@ -149,7 +149,10 @@ pub(crate) fn heard(ask: Ask, to: &Listener, answer: Answer) -> Heard {
         (200..=299, Body::TooLong) => return Heard::done(step, way, None).too_long(),
         _ => {}
     }
-    let outcome = outcome(status, retry_after);
+    let outcome = match outcome(status, retry_after) {
+        Outcome::Refused if is_final(&body) => Outcome::RefusedFinally,
+        outcome => outcome,
+    };
     let moved = location.filter(|_| (300..400).contains(&status));
     let moved = moved.map(|place| format!("sagas follow no redirect, and this one is to {place}"));
     let text = match moved.unwrap_or_else(|| body.text(status, to)) {
@@ -157,6 +160,12 @@ pub(crate) fn heard(ask: Ask, to: &Listener, answer: Answer) -> Heard {
         text => format!("answered {status}: {text}"),
     };
     Heard::not_done(step, way, outcome, &text)
+}
+
+/// Whether the body is a JSON object with `"final": true`.
+fn is_final(body: &Body) -> bool {
+    let Body::Whole(bytes) = body else { return false };
+    serde_json::from_slice::<serde_json::Value>(bytes).is_ok_and(|json| json["final"] == true)
 }
 
 fn outcome(status: u16, retry_after: Option<Duration>) -> Outcome {

@@ -30,6 +30,15 @@ async fn pivot_refused_after_an_unanswered_attempt_is_retried() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn final_refusal_of_the_pivot_needs_no_operator() {
+    let mut world = interrupted_pivot().await;
+    world.asks("/parcels").await.answer(409, r#"{"final":false}"#);
+    world.asks("/parcels").await.answer(422, r#"{"detail":"no address","final":true}"#);
+    world.serve(&["/refunds", "/reservations/undo"]).await;
+    assert_eq!(world.end("checkout.7").await["state"], "undone");
+}
+
+#[tokio::test(start_paused = true)]
 async fn operator_confirms_a_lasting_refusal_of_the_pivot() {
     let mut world = interrupted_pivot().await;
     for _ in 0..STUCK_AFTER {
