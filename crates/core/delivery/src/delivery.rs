@@ -389,6 +389,15 @@ impl Delivery {
         }
     }
 
+    /// Keeps a forward jump of the clock from counting towards `give_up`.
+    pub fn on_clock_jump(&mut self, ahead_ms: u64) {
+        let read = self.open.values_mut().map(|record| &mut record.since_ms);
+        let unread = self.left.values_mut().map(|open| &mut open.since_ms);
+        for since_ms in read.chain(unread).flatten() {
+            *since_ms = since_ms.saturating_add(ahead_ms);
+        }
+    }
+
     fn on_answer(&mut self, now_ms: u64, sent: Sent, answer: Answer, outputs: &mut Outputs) {
         let Sent { position, attempt } = sent;
         let is_it = |record: &&mut Record| record.state == State::Sent && record.attempt == attempt;

@@ -303,14 +303,20 @@ impl Saga {
     /// are.
     fn keep_time(&mut self, now_ms: u64) {
         let ahead_ms = self.last_progress_ms().saturating_sub(now_ms);
-        let Journal { begun_ms, resumed_ms, steps, .. } = &mut self.journal;
         if ahead_ms > 0 {
-            let times =
-                steps.iter_mut().flat_map(|entry| [&mut entry.since_ms, &mut entry.next_ms]);
-            times
-                .chain([begun_ms])
-                .chain(resumed_ms)
-                .for_each(|time_ms| *time_ms = time_ms.saturating_sub(ahead_ms));
+            self.shift(0i64.saturating_sub_unsigned(ahead_ms));
+        }
+    }
+
+    /// Moves all times, after the wall clock was set by as much.
+    pub fn shift(&mut self, by_ms: i64) {
+        let Journal { begun_ms, resumed_ms, steps, .. } = &mut self.journal;
+        let times = steps.iter_mut().flat_map(|entry| [&mut entry.since_ms, &mut entry.next_ms]);
+        let polls = self.calls.iter_mut().map(|call| &mut call.looks_ms);
+        // Zero means that no time is set.
+        for time_ms in times.chain(polls).chain([begun_ms]).chain(resumed_ms).filter(|ms| **ms > 0)
+        {
+            *time_ms = time_ms.saturating_add_signed(by_ms);
         }
     }
 

@@ -32,5 +32,6 @@ pub mod signal;
 pub mod socket;
 pub mod spawn;
 pub mod terminal;
+pub mod uptime;
 pub mod usage;
 pub mod user;

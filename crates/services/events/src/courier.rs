@@ -39,6 +39,8 @@ const FAREWELL: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(10);
 /// The clock may be set meanwhile.
 const SLEEP_MAX_MS: u64 = 60_000;
+/// A smaller difference between the wall clock and elapsed time is not a jump.
+const JUMP_MIN_MS: u64 = 1000;
 
 /// What others want of the task.
 #[derive(Debug)]
@@ -54,11 +56,26 @@ pub(crate) struct Courier {
     lines: BTreeMap<Arc<str>, Line>,
     /// The checkpoints in the store, by subscription.
     stored: BTreeMap<String, Stored>,
+    /// The last reading of the clock, and when it was taken.
+    last_reading: (u64, Instant),
 }
 
 impl Courier {
     pub(crate) fn new(desk: Desk) -> Self {
-        Self { desk, lines: BTreeMap::new(), stored: BTreeMap::new() }
+        let last_reading = ((desk.now_ms)(), Instant::now());
+        Self { desk, lines: BTreeMap::new(), stored: BTreeMap::new(), last_reading }
+    }
+
+    /// Reads the clock, and notifies the subscriptions if it has jumped forward.
+    fn now_ms(&mut self) -> u64 {
+        let (now_ms, now) = ((self.desk.now_ms)(), Instant::now());
+        let (last_ms, last) = std::mem::replace(&mut self.last_reading, (now_ms, now));
+        let elapsed_ms = u64::try_from((now - last).as_millis()).unwrap_or(u64::MAX);
+        let ahead_ms = now_ms.saturating_sub(last_ms).saturating_sub(elapsed_ms);
+        if ahead_ms >= JUMP_MIN_MS {
+            self.lines.values_mut().for_each(|line| line.on_clock_jump(ahead_ms));
+        }
+        now_ms
     }
 
     /// Delivers until `end` completes, and then until what is on its way has arrived. `end` says whether services go on
@@ -104,7 +121,7 @@ impl Courier {
 
     /// Does what is due. Returns when something will be.
     fn turn(&mut self) -> Option<u64> {
-        let now_ms = (self.desk.now_ms)();
+        let now_ms = self.now_ms();
         self.lines.retain(|_, line| !line.retires() || line.is_busy());
         let mut wakes_ms: Option<u64> = None;
         for line in self.lines.values_mut() {
@@ -144,7 +161,7 @@ impl Courier {
         let wanted = &scene.app.subscriptions;
         let gone = self.lines.iter_mut().filter(|(name, _)| !wanted.contains_key(&***name));
         gone.for_each(|(_, line)| line.retire());
-        let now_ms = (self.desk.now_ms)();
+        let now_ms = self.now_ms();
         for (name, spec) in wanted {
             let Some(stored) = self.stored.get(name) else { continue };
             match self.lines.get_mut(&**name) {
@@ -163,7 +180,7 @@ impl Courier {
     }
 
     fn on_done(&mut self, done: Done) {
-        let now_ms = (self.desk.now_ms)();
+        let now_ms = self.now_ms();
         match done {
             Done::Answered { name, sent, reply } => {
                 if let Some(line) = self.lines.get_mut(&*name) {
@@ -193,7 +210,7 @@ impl Courier {
     }
 
     fn on_request(&mut self, request: Request) {
-        let now_ms = (self.desk.now_ms)();
+        let now_ms = self.now_ms();
         match request {
             Request::Ack(acks) => match self.lines.get_mut(&*acks.subscription) {
                 Some(line) => line.on_acks(now_ms, acks, &mut self.desk),
@@ -215,7 +232,7 @@ impl Courier {
         let ends = Instant::now() + FAREWELL;
         self.lines.values_mut().for_each(|line| line.leave(goes_on));
         loop {
-            let now_ms = (self.desk.now_ms)();
+            let now_ms = self.now_ms();
             for line in self.lines.values_mut() {
                 line.turn(now_ms, &mut self.desk);
             }

@@ -88,8 +88,6 @@ pub struct Resident {
     pub app: watch::Receiver<Arc<App>>,
     /// Where it keeps what belongs to it.
     pub keyspace: KeyspaceId,
-    /// Milliseconds since the Unix epoch. They never go back.
-    pub now_ms: Clock,
     /// Cancelled when the app, or the daemon, ends.
     pub ends: Tasks,
 }
@@ -182,12 +180,7 @@ impl Deliveries {
         tasks.spawn(TaskKind::errand("events-of-app").waits(), async move {
             let Some(keyspace) = keyspace(&keyspaces, &name, &ends).await else { return };
             let steady = steady(&now_ms);
-            let resident = Resident {
-                app: apps.clone(),
-                keyspace,
-                now_ms: Arc::clone(&steady),
-                ends: ends.child(),
-            };
+            let resident = Resident { app: apps.clone(), keyspace, ends: ends.child() };
             let companion = companion(resident);
             let desk = Desk::new(&name, keyspace, Arc::clone(&store), post, steady);
             let rebuilds = Rebuilds::new(&name, keyspace, &store, &couriers);

@@ -7,6 +7,7 @@
 mod calls;
 mod cursors;
 mod hold;
+mod jumps;
 mod running;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::ask::{self, Heard, Post};
+use crate::clock::{SagaClock, Timebase, Timestamp};
 use crate::definition::{Definition, Definitions};
 use crate::ear::{self, Expected};
 use crate::ended::{self, Outline};
@@ -90,6 +92,9 @@ pub(crate) struct Conductor {
     post: Post,
     /// Of each service.
     queues: BTreeMap<String, CallQueue>,
+    clock: SagaClock,
+    /// The timebase of `now_ms` and of all sagas in `running`.
+    timebase: Timebase,
     now_ms: Clock,
     ends: Tasks,
     definitions: Definitions,
@@ -123,8 +128,10 @@ impl Conductor {
         post: Post,
         resident: Resident,
         teller: Teller,
+        clock: SagaClock,
     ) -> Self {
-        let Resident { app, keyspace, now_ms, ends } = resident;
+        let Resident { app, keyspace, ends } = resident;
+        let timebase = clock.now().timebase;
         let name = app.borrow().name.as_str().into();
         let (definitions, running, ended, timers, work, cursors, expected) = Default::default();
         let (queues, waiting, warned_ms, leaves) = Default::default();
@@ -136,7 +143,9 @@ impl Conductor {
             store,
             post,
             queues,
-            now_ms,
+            now_ms: clock.in_timebase(timebase),
+            clock,
+            timebase,
             ends,
             definitions,
             running,
@@ -159,8 +168,10 @@ impl Conductor {
     pub(crate) async fn run(mut self) {
         let ranges = [KeyRange::prefix(SAGAS)];
         let mut follow = Follow::new(Arc::clone(&self.store), self.keyspace, ranges);
-        let (now_ms, ends) = (Arc::clone(&self.now_ms), self.ends.child());
+        let ends = self.ends.child();
         loop {
+            self.follow_wall_clock();
+            let now_ms = Arc::clone(&self.now_ms);
             self.listen();
             self.update_hold();
             let wakes_ms = self.timers.first().map(|(at_ms, _)| *at_ms);
@@ -181,6 +192,7 @@ impl Conductor {
             }
         }
         self.leaves = true;
+        self.follow_wall_clock();
         self.cancel_queued();
         let until = Instant::now() + FAREWELL;
         while self.calls > 0 || self.running.values().any(|one| one.is_writing) {
@@ -264,6 +276,7 @@ impl Conductor {
                 return;
             }
         };
+        let is_rebased = record.rebase(self.timebase);
         let was_restored = record.saga.journal().is_restored;
         self.restore.apply(id, kv, &mut record);
         match self.running.get_mut(id) {
@@ -271,7 +284,8 @@ impl Conductor {
             None => {
                 self.expected.add(id, &record);
                 let mut running = Box::new(Running::new(record, version));
-                running.is_dirty = running.record.saga.journal().is_restored != was_restored;
+                running.is_dirty =
+                    is_rebased || running.record.saga.journal().is_restored != was_restored;
                 if running.listens {
                     self.cursors.add(id, running.record.from);
                 }
@@ -348,23 +362,24 @@ impl Conductor {
         child: String,
         given: Given,
     ) {
-        let (store, keyspace, now_ms) = (Arc::clone(&self.store), self.keyspace, (self.now_ms)());
+        let (store, keyspace) = (Arc::clone(&self.store), self.keyspace);
+        let now = Timestamp { ms: (self.now_ms)(), timebase: self.timebase };
         self.calls += 1;
         self.work.push(Box::pin(async move {
             let Ask { step, way, .. } = ask;
             let found = match (way, definition) {
                 // A nested saga that is missing from the backup may have run after it.
                 (Way::Undo, Some(definition)) if given.rerun.is_some() => {
-                    match begin(&*store, keyspace, &child, definition, given, now_ms).await {
+                    match begin(&*store, keyspace, &child, definition, given, now).await {
                         Ok(_) | Err(SagaError::Gone { .. }) => {
-                            take_back_step(&*store, keyspace, &child, &name, now_ms).await
+                            take_back_step(&*store, keyspace, &child, &name, now).await
                         }
                         Err(error) => Err(error),
                     }
                 }
-                (Way::Undo, _) => take_back_step(&*store, keyspace, &child, &name, now_ms).await,
+                (Way::Undo, _) => take_back_step(&*store, keyspace, &child, &name, now).await,
                 (Way::Do, Some(definition)) => {
-                    begin(&*store, keyspace, &child, definition, given, now_ms).await
+                    begin(&*store, keyspace, &child, definition, given, now).await
                 }
                 (Way::Do, None) => {
                     let reason = format!("the manifest has no saga {name:?} any more");

@@ -166,6 +166,7 @@ impl Ended {
             refusal,
             from,
             is_marked,
+            timebase: None,
             saga,
             told,
         })

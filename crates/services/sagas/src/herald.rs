@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use synod_events::{Clock, Keyspaces, Resident};
+use synod_events::{Keyspaces, Resident};
 use synod_keyspace::Error as Refused;
 use synod_layer::Backoff;
 use synod_manifest::{App, Retention};
@@ -25,6 +25,7 @@ use synod_task::Tasks;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::clock::SagaClock;
 use crate::nested_ends;
 use crate::sagas::SagaError;
 use checkpoint::Checkpoint;
@@ -44,15 +45,15 @@ pub(crate) struct Herald {
     app: watch::Receiver<Arc<App>>,
     name: String,
     keyspace: KeyspaceId,
-    now_ms: Clock,
+    clock: SagaClock,
     ends: Tasks,
 }
 
 impl Herald {
-    pub(crate) fn new(store: Arc<dyn Store>, resident: &Resident) -> Self {
-        let (app, now_ms) = (resident.app.clone(), Arc::clone(&resident.now_ms));
+    pub(crate) fn new(store: Arc<dyn Store>, resident: &Resident, clock: SagaClock) -> Self {
+        let app = resident.app.clone();
         let name = app.borrow().name.clone();
-        Self { store, app, name, keyspace: resident.keyspace, now_ms, ends: resident.ends.child() }
+        Self { store, app, name, keyspace: resident.keyspace, clock, ends: resident.ends.child() }
     }
 
     /// Runs until the app or the daemon ends.
@@ -150,7 +151,7 @@ impl Herald {
     ) -> Result<bool, Error> {
         while let Some(next) = left.first() {
             let free_bytes = Keyspaces::free_bytes(&*self.store, self.keyspace).await?;
-            let ops = starts::batch(left, self.keyspace, free_bytes, (self.now_ms)());
+            let ops = starts::batch(left, self.keyspace, free_bytes, self.clock.now());
             left = &left[ops.len()..];
             let is_committed = if ops.is_empty() {
                 self.pause(checkpoint, next).await?

@@ -17,6 +17,7 @@
 //! memory, and others can listen to it.
 
 mod ask;
+mod clock;
 mod conductor;
 mod definition;
 mod ear;

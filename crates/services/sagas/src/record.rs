@@ -9,6 +9,7 @@ use synod_manifest::Action;
 use synod_saga::{Entry, Journal, Saga};
 use synod_store::{KeyValue, Position};
 
+use crate::clock::{Timebase, Timestamp};
 use crate::definition::{Definition, Definitions};
 use crate::id;
 use crate::words::{StageForm, TurnForm};
@@ -37,6 +38,8 @@ pub(crate) struct Record {
     pub(crate) from: Position,
     /// Whether the store says that it is stuck.
     pub(crate) is_marked: bool,
+    /// The timebase of its times. Release 0.2.0 stores none.
+    pub(crate) timebase: Option<Timebase>,
     pub(crate) saga: Saga,
     pub(crate) told: Vec<Told>,
 }
@@ -100,6 +103,8 @@ struct Form {
     restored: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     resumed_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    timebase: Option<Timebase>,
     steps: Vec<EntryForm>,
 }
 
@@ -141,12 +146,40 @@ impl Record {
         definition: Arc<Definition>,
         input: Box<RawValue>,
         from: Position,
-        now_ms: u64,
+        now: Timestamp,
     ) -> Self {
-        let saga = Saga::new(Arc::clone(&definition.plan), now_ms);
+        let saga = Saga::new(Arc::clone(&definition.plan), now.ms);
         let told = vec![Told::default(); definition.spec.steps.len()];
         let (given, above, subject, refusal, is_marked) = (None, None, None, None, false);
-        Self { definition, input, given, above, subject, refusal, from, is_marked, saga, told }
+        Self {
+            definition,
+            input,
+            given,
+            above,
+            subject,
+            refusal,
+            from,
+            is_marked,
+            timebase: Some(now.timebase),
+            saga,
+            told,
+        }
+    }
+
+    /// Converts its times to `timebase`. Returns whether the record has changed.
+    pub(crate) fn rebase(&mut self, timebase: Timebase) -> bool {
+        match self.timebase.and_then(|stored| timebase.jump_ms(stored)) {
+            Some(0) => return false,
+            Some(jump_ms) => {
+                self.saga.shift(jump_ms);
+                for begun_ms in self.told.iter_mut().filter_map(|told| told.begun_ms.as_mut()) {
+                    *begun_ms = begun_ms.saturating_add_signed(jump_ms);
+                }
+            }
+            None => {}
+        }
+        self.timebase = Some(timebase);
+        true
     }
 
     /// The same about this subject.
@@ -188,6 +221,7 @@ impl Record {
             marked: self.is_marked,
             restored: *is_restored,
             resumed_ms: *resumed_ms,
+            timebase: self.timebase,
             steps: steps.collect(),
         };
         encode(FIRST, &form).expect("text and numbers have a JSON form")
@@ -225,6 +259,45 @@ impl Record {
         let (input, given, from) = (form.input, form.given, Position::new(form.from));
         let (above, is_marked) = (form.above, form.marked);
         let (subject, refusal) = (form.subject, form.refusal);
-        Ok(Self { definition, input, given, above, subject, refusal, from, is_marked, saga, told })
+        Ok(Self {
+            definition,
+            input,
+            given,
+            above,
+            subject,
+            refusal,
+            from,
+            is_marked,
+            timebase: form.timebase,
+            saga,
+            told,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use synod_store::Revision;
+
+    use super::*;
+
+    #[test]
+    fn sagas_of_release_0_2_0_are_written_back_unchanged() {
+        let store = include_str!("../../../../testdata/released/0.2.0/store.txt");
+        let sagas: Vec<_> = store.lines().filter(|line| line.starts_with(SAGAS)).collect();
+        assert!(!sagas.is_empty());
+        for line in sagas {
+            let (key, value) = line.split_once(' ').unwrap();
+            let kv = KeyValue {
+                key: key.into(),
+                value: value.into(),
+                create_revision: Revision::ZERO,
+                mod_revision: Revision::ZERO,
+                version: 1,
+                lease: None,
+            };
+            let record = Record::read(&kv, &mut Definitions::default()).unwrap();
+            assert_eq!(String::from_utf8(record.write()).unwrap(), value);
+        }
     }
 }

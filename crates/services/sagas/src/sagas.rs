@@ -27,6 +27,7 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 use crate::ask::Post;
+use crate::clock::{SagaClock, Timestamp};
 use crate::conductor::Conductor;
 use crate::definition::{Definition, Definitions};
 use crate::ended::{self, Ended};
@@ -140,7 +141,7 @@ pub(crate) enum Found {
 #[derive(Clone)]
 pub struct Sagas {
     store: Arc<dyn Store>,
-    now_ms: Clock,
+    clock: SagaClock,
     manifests: Manifests,
     ends: Ends,
 }
@@ -149,17 +150,31 @@ impl Sagas {
     #[must_use]
     pub fn new(store: Arc<dyn Store>, now_ms: Clock) -> Self {
         let manifests = Manifests::new(Jobs::new(Arc::clone(&store)));
-        Self { store, now_ms, manifests, ends: Ends::default() }
+        Self { store, clock: SagaClock::new(now_ms), manifests, ends: Ends::default() }
+    }
+
+    /// Measures durations with `uptime_ms`, which counts from the start of `boot`, so that setting the wall
+    /// clock changes none of them.
+    #[must_use]
+    pub fn with_uptime(self, boot: u32, uptime_ms: Clock) -> Self {
+        Self { clock: SagaClock { boot, uptime_ms, ..self.clock }, ..self }
     }
 
     /// What drives the sagas of each app that lives here.
     #[must_use]
     pub fn conductor(&self, post: Post) -> Companion {
         let (store, ends) = (Arc::clone(&self.store), self.ends.clone());
+        let clock = self.clock.clone();
         Arc::new(move |resident| {
-            let herald = Herald::new(Arc::clone(&store), &resident);
+            let herald = Herald::new(Arc::clone(&store), &resident, clock.clone());
             let teller = ends.teller(resident.keyspace);
-            let conductor = Conductor::new(Arc::clone(&store), Arc::clone(&post), resident, teller);
+            let conductor = Conductor::new(
+                Arc::clone(&store),
+                Arc::clone(&post),
+                resident,
+                teller,
+                clock.clone(),
+            );
             Box::pin(async move {
                 tokio::join!(herald.run(), conductor.run());
             })
@@ -180,15 +195,15 @@ impl Sagas {
         // The steps of the manifest may change between a request and its repetition.
         let has_steps = matches!(what, What::Given { .. });
         let definition = self.definition(app, what).await?;
-        let (name, now_ms) = (&definition.spec.name, (self.now_ms)());
+        let (name, now) = (&definition.spec.name, self.clock.now());
         let id = match &key {
             Some(key) => id::of_key(name, key),
-            None => id::new(name, now_ms),
+            None => id::new(name, now.ms),
         };
         let text = input.get().to_owned();
         let subject = key.filter(|key| is_subject(key));
         let given = Given { input, above: None, subject, rerun: None };
-        let found = begin(&*self.store, keyspace, &id, Arc::clone(&definition), given, now_ms);
+        let found = begin(&*self.store, keyspace, &id, Arc::clone(&definition), given, now);
         let known = match found.await? {
             Found::Runs { is_new: true } | Found::Past => return Ok(id),
             Found::Runs { is_new: false } => match self.read(keyspace, &id).await? {
@@ -328,18 +343,18 @@ pub(crate) async fn begin(
     id: &str,
     definition: Arc<Definition>,
     Given { input, above, subject, rerun }: Given,
-    now_ms: u64,
+    now: Timestamp,
 ) -> Result<Found, SagaError> {
     let from = match definition.awaits().next() {
         Some(_) => last_position(store, keyspace).await?,
         None => Position::ZERO,
     };
-    let mut record = Record { above, ..Record::new(definition, input, from, now_ms) };
+    let mut record = Record { above, ..Record::new(definition, input, from, now) };
     if let Some(way) = rerun {
         record.saga.mark_restored();
         match way {
-            Way::Do => record.saga.resume_restored(now_ms),
-            Way::Undo => record.saga.note(now_ms, Input::Decided(synod_saga::Decision::Undo)),
+            Way::Do => record.saga.resume_restored(now.ms),
+            Way::Undo => record.saga.note(now.ms, Input::Decided(synod_saga::Decision::Undo)),
         }
     }
     begin_from(store, keyspace, id, record.about(id, subject.as_deref())).await

@@ -17,6 +17,7 @@ use synod_store::{Position, Revision};
 
 use crate::Post;
 use crate::ask::{self, Heard};
+use crate::clock::SagaClock;
 use crate::definition::Definition;
 use crate::id;
 use crate::record::Record;
@@ -60,7 +61,8 @@ pub async fn try_out(
     let now_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
     let id = id::new(&saga.name, now_ms);
     let definition = Arc::new(Definition::new(saga, &BTreeMap::new()));
-    let record = Record::new(definition, input, Position::ZERO, now_ms);
+    let now = SagaClock::new(Arc::new(move || now_ms)).now();
+    let record = Record::new(definition, input, Position::ZERO, now);
     let (app, asked, tried) = (app.into(), 0, Tried::default());
     let mut trial = Trial { app, post, differ, id, record, asked, tried };
     trial.run().await;

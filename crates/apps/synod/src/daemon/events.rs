@@ -26,7 +26,8 @@ pub(super) async fn start(
     let has_streams = store.capabilities().streams;
     let keyspaces = Keyspaces::new(Arc::clone(&store));
     let subscriptions = Subscriptions::new(Arc::clone(&store), keyspaces, Arc::new(now_ms));
-    let sagas = Sagas::new(Arc::clone(&store), Arc::new(now_ms));
+    let sagas =
+        Sagas::new(Arc::clone(&store), Arc::new(now_ms)).with_uptime(boot()?, Arc::new(uptime_ms));
     if !has_streams {
         return Ok((subscriptions, sagas));
     }
@@ -44,4 +45,16 @@ pub(super) async fn start(
     let _on_it = programs.enter();
     tasks.spawn(TaskKind::lasting("deliveries").waits(), deliveries.run(tasks.child()));
     Ok((subscriptions, sagas))
+}
+
+/// Identifies this boot of the machine. Without the kernel's id, each daemon counts as a new boot.
+fn boot() -> Result<u32> {
+    match synod_sys::process::boot().and_then(|id| u32::from_str_radix(id.get(..8)?, 16).ok()) {
+        Some(boot) => Ok(boot),
+        None => Ok(u32::from_le_bytes(synod_sys::random::bytes()?)),
+    }
+}
+
+fn uptime_ms() -> u64 {
+    u64::try_from(synod_sys::uptime::now().as_millis()).unwrap_or(u64::MAX)
 }

@@ -385,6 +385,11 @@ impl Line {
         self.saving.on_removed(now_ms, first, last);
     }
 
+    pub(super) fn on_clock_jump(&mut self, ahead_ms: u64) {
+        self.delivery.on_clock_jump(ahead_ms);
+        self.saving.on_difference();
+    }
+
     pub(super) fn on_saved(&mut self, now_ms: u64, saved: Saved) {
         self.saving.on_saved(now_ms, saved);
     }

@@ -9,6 +9,7 @@ use synod_events::json_of;
 use synod_store::{Appended, Check, Compare, KeyRange, KeyspaceId, Op, Put, Txn};
 
 use super::triggers::Trigger;
+use crate::clock::Timestamp;
 use crate::definition::Definition;
 use crate::record::{Record, key};
 use crate::sagas::INPUT_BYTES;
@@ -41,11 +42,11 @@ pub(super) fn batch(
     starts: &[Start],
     keyspace: KeyspaceId,
     free_bytes: u64,
-    now_ms: u64,
+    now: Timestamp,
 ) -> Vec<Op> {
     let (mut ops, mut bytes) = (Vec::new(), 0);
     for Start { id, subject, definition, event } in starts.iter().take(BATCH_LEN) {
-        let record = Record::new(Arc::clone(definition), input(event), event.position, now_ms);
+        let record = Record::new(Arc::clone(definition), input(event), event.position, now);
         let (key, value) = (key(id), record.about(id, subject.as_deref()).write());
         bytes += (key.len() + value.len()) as u64;
         if bytes > free_bytes {

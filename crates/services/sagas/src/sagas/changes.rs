@@ -16,6 +16,7 @@ use synod_store::{
 
 use super::{Found, INPUT_BYTES, SagaError, Sagas, begin_from, check_len};
 use crate::ask::ANSWER_BYTES;
+use crate::clock::Timestamp;
 use crate::definition::{Definition, Definitions};
 use crate::ended::Ended;
 use crate::record::{Record, SAGAS, key};
@@ -64,10 +65,11 @@ impl Sagas {
         decision: &Decision,
     ) -> Result<(), SagaError> {
         for _ in 0..ATTEMPTS {
-            let now_ms = (self.now_ms)();
+            let now = self.clock.now();
             let Some((kv, mut record)) = self.read_for_update(keyspace, id).await? else {
-                return self.decide_late(keyspace, id, decision, now_ms).await;
+                return self.decide_late(keyspace, id, decision, now).await;
             };
+            record.rebase(now.timebase);
             let was_restored = record.saga.journal().is_restored;
             if let Decision::Retry { step, input } = decision
                 && (!was_restored || step.is_some())
@@ -75,7 +77,7 @@ impl Sagas {
                 let step = find(&record, step.as_deref(), RETRIED, is_open)?;
                 self.retry_below(keyspace, id, &mut record, step, input.as_deref()).await?;
             }
-            apply(id, &mut record, now_ms, decision)?;
+            apply(id, &mut record, now.ms, decision)?;
             if self.replace(keyspace, id, kv.mod_revision, &record).await? {
                 return match decision {
                     Decision::GiveUp => self.give_up_below(keyspace, id).await,
@@ -199,7 +201,7 @@ impl Sagas {
         keyspace: KeyspaceId,
         id: &str,
         decision: &Decision,
-        now_ms: u64,
+        now: Timestamp,
     ) -> Result<(), SagaError> {
         let ended = ended::read(&*self.store, keyspace, id).await?;
         let Some(ended) = ended else {
@@ -216,7 +218,7 @@ impl Sagas {
             let reason = format!("saga {parent} stands on what saga {id} did: undo that one");
             return Err(SagaError::Misfit { reason });
         }
-        match take_back(&*self.store, keyspace, id, now_ms).await? {
+        match take_back(&*self.store, keyspace, id, now).await? {
             Found::Ended(_) | Found::Runs { .. } => Ok(()),
             Found::Past => Err(past(id)),
         }
@@ -246,7 +248,7 @@ async fn take_back(
     store: &dyn Store,
     keyspace: KeyspaceId,
     id: &str,
-    now_ms: u64,
+    now: Timestamp,
 ) -> Result<Found, SagaError> {
     let key = key(id);
     for _ in 0..ATTEMPTS {
@@ -269,11 +271,12 @@ async fn take_back(
                 (Check::Absent, ended.record(id)?)
             }
         };
+        record.rebase(now.timebase);
         match is_turned_back(&record) {
-            true if record.saga.journal().is_restored => record.saga.resume_restored(now_ms),
+            true if record.saga.journal().is_restored => record.saga.resume_restored(now.ms),
             true => return Ok(Found::Runs { is_new: false }),
             false if !record.saga.can_be_undone() => return Ok(Found::Past),
-            false => record.saga.note(now_ms, Input::Decided(core::Decision::Undo)),
+            false => record.saga.note(now.ms, Input::Decided(core::Decision::Undo)),
         }
         ops.push(Op::Put(Put::new(keyspace, &*key, record.write())));
         let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
@@ -292,18 +295,18 @@ pub(crate) async fn take_back_step(
     keyspace: KeyspaceId,
     id: &str,
     name: &str,
-    now_ms: u64,
+    now: Timestamp,
 ) -> Result<Found, SagaError> {
     let saga = Saga { name: name.to_owned(), on: None, deadline: Duration::ZERO, steps: vec![] };
     let nothing = Arc::new(Definition::new(saga, &BTreeMap::new()));
     for _ in 0..ATTEMPTS {
-        match take_back(store, keyspace, id, now_ms).await {
+        match take_back(store, keyspace, id, now).await {
             Err(SagaError::NotFound { .. }) => {}
             found => return found,
         }
         let (nothing, input) = (Arc::clone(&nothing), RawValue::NULL.to_owned());
-        let mut record = Record::new(nothing, input, Position::ZERO, now_ms);
-        record.saga.note(now_ms, Input::Decided(core::Decision::Undo));
+        let mut record = Record::new(nothing, input, Position::ZERO, now);
+        record.saga.note(now.ms, Input::Decided(core::Decision::Undo));
         match begin_from(store, keyspace, id, record).await {
             Ok(Found::Runs { is_new: true }) => return Ok(Found::Runs { is_new: true }),
             // It was done or undone, and nobody knows.

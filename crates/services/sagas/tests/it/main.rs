@@ -1,5 +1,6 @@
 //! Sagas over a store, with services that the tests play.
 
+mod clock;
 mod crashes;
 mod decisions;
 mod events;

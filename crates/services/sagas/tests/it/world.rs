@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use serde_json::value::RawValue;
@@ -59,11 +60,16 @@ impl Asked {
 pub(crate) struct Rest {
     store: Arc<dyn Store>,
     began: Instant,
+    pub(crate) jump_ms: Arc<AtomicI64>,
+    pub(crate) boot: u32,
 }
 
 pub(crate) struct World {
     pub(crate) store: Arc<dyn Store>,
     began: Instant,
+    /// How far the wall clock has been set.
+    pub(crate) jump_ms: Arc<AtomicI64>,
+    boot: u32,
     pub(crate) sagas: Sagas,
     pub(crate) app: App,
     asked: mpsc::UnboundedReceiver<Asked>,
@@ -78,21 +84,27 @@ impl World {
     }
 
     pub(crate) async fn on(store: Arc<dyn Store>, lines: &str) -> Self {
-        Self::over(Rest { store, began: Instant::now() }, lines).await
+        Self::over(Rest { store, began: Instant::now(), jump_ms: Arc::default(), boot: 0 }, lines)
+            .await
     }
 
     /// Another daemon, over what an earlier one left.
-    pub(crate) async fn over(Rest { store, began }: Rest, lines: &str) -> Self {
+    pub(crate) async fn over(Rest { store, began, jump_ms, boot }: Rest, lines: &str) -> Self {
         let mut text = "app = 'shop'\n".to_owned();
         for service in ["payment", "shipping", "stock"] {
             text += &format!("[service.{service}]\nrun = 'x'\nports.http = 'auto'\n");
         }
         let app = parse(&(text + lines), Path::new("/app.toml"), &Options::default());
         let app = app.expect("a manifest");
-        let now_ms = move || BEGAN_MS + u64::try_from(began.elapsed().as_millis()).unwrap();
+        let uptime_ms = move || u64::try_from(began.elapsed().as_millis()).unwrap();
+        let jump = Arc::clone(&jump_ms);
+        let now_ms =
+            move || (BEGAN_MS + uptime_ms()).saturating_add_signed(jump.load(Ordering::Relaxed));
         let keyspaces = Keyspaces::new(Arc::clone(&store));
-        let subscriptions = Subscriptions::new(Arc::clone(&store), keyspaces, Arc::new(now_ms));
-        let sagas = Sagas::new(Arc::clone(&store), Arc::new(now_ms));
+        let subscriptions =
+            Subscriptions::new(Arc::clone(&store), keyspaces, Arc::new(now_ms.clone()));
+        let sagas =
+            Sagas::new(Arc::clone(&store), Arc::new(now_ms)).with_uptime(boot, Arc::new(uptime_ms));
         let (sender, asked) = mpsc::unbounded_channel();
         let post = move |_, to, call| {
             let (answer, answered) = oneshot::channel();
@@ -117,7 +129,7 @@ impl World {
         let mut deliveries = subscriptions.deliveries("here", Arc::new(listen));
         deliveries.companion = sagas.conductor(Arc::new(post));
         tokio::spawn(deliveries.run(tasks.child()));
-        let world = Self { store, began, sagas, app, asked, told, tasks };
+        let world = Self { store, began, jump_ms, boot, sagas, app, asked, told, tasks };
         world.apply(world.app.clone()).await;
         world
     }
@@ -301,10 +313,10 @@ impl World {
 
     /// The daemon dies.
     pub(crate) async fn crash(self) -> Rest {
-        let Self { store, began, tasks, asked, .. } = self;
+        let Self { store, began, jump_ms, boot, tasks, asked, .. } = self;
         drop(asked);
         let _ = tasks.shutdown(Duration::ZERO).await;
-        Rest { store, began }
+        Rest { store, began, jump_ms, boot }
     }
 }
 
