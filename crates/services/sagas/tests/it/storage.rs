@@ -119,7 +119,7 @@ async fn a_nested_saga_goes_on_in_the_next_daemon_and_so_does_who_began_it() {
     drop(world.asks("/put").await);
     let mut world = World::over(world.crash().await, NESTED).await;
     world.serve(&["/put"]).await;
-    assert_eq!(outline(&world.end(&id).await), "undone: hold=undone pay=refused");
+    assert_eq!(outline(&world.end(&id).await), "undone: hold=undone pay=unknown");
 }
 
 #[tokio::test(start_paused = true)]
