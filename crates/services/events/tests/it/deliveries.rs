@@ -1,5 +1,6 @@
 //! Who is told of which events, and when.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use synod_events::{Decision, Event, Goal, Moved, Reply, SubscriptionError};
@@ -200,4 +201,15 @@ async fn another_manifest_holds_once_what_was_sent_is_answered() {
     sent.reply(TAKEN);
     assert_eq!(world.take(1).await, ["a stock.low/2 1"]);
     world.is_quiet().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_jump_does_not_count_towards_give_up() {
+    let mut world = World::new(KEYED).await;
+    world.publish("order.placed", "1").await;
+    world.next().await.reply(answer(500));
+    let second = world.next().await;
+    world.ahead_ms.store(3_600_000, Ordering::Relaxed);
+    second.reply(answer(500));
+    assert_eq!(world.take(1).await, ["a order.placed/1 3"]);
 }

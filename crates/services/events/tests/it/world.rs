@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use synod_events::{Event, Keyspaces, Parcel, Reply, Subscriptions};
@@ -60,6 +61,8 @@ impl Delivery {
 pub(crate) struct World {
     pub(crate) store: Arc<dyn Store>,
     began: Instant,
+    /// How far the wall clock has been set forward.
+    pub(crate) ahead_ms: Arc<AtomicU64>,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) app: App,
     /// How many instances ended by themselves before the next one that [stands](Self::stand).
@@ -80,7 +83,13 @@ impl World {
         let text = format!("app = 'shop'\n[service.mail]\nrun = 'x'\nports.http = 'auto'\n{lines}");
         let app = parse(&text, Path::new("/app.toml"), &Options::default()).expect("a manifest");
         let Rest { store, began } = rest;
-        let now_ms = move || BEGAN_MS + u64::try_from(began.elapsed().as_millis()).unwrap();
+        let ahead_ms = Arc::new(AtomicU64::new(0));
+        let ahead = Arc::clone(&ahead_ms);
+        let now_ms = move || {
+            BEGAN_MS
+                + ahead.load(Ordering::Relaxed)
+                + u64::try_from(began.elapsed().as_millis()).unwrap()
+        };
         let keyspaces = Keyspaces::new(Arc::clone(&store));
         let subscriptions = Subscriptions::new(Arc::clone(&store), keyspaces, Arc::new(now_ms));
         let (sender, deliveries) = mpsc::unbounded_channel();
@@ -93,7 +102,8 @@ impl World {
         let tasks = Tasks::new();
         let run = subscriptions.deliveries("here", Arc::new(post)).run(tasks.child());
         tokio::spawn(run);
-        let mut world = Self { store, began, subscriptions, app, crashes: 0, deliveries, tasks };
+        let mut world =
+            Self { store, began, ahead_ms, subscriptions, app, crashes: 0, deliveries, tasks };
         world.apply().await;
         world
     }
