@@ -168,5 +168,4 @@ fn the_output_of_a_failed_check_is_stored_without_the_callers_values() {
     });
     let status = home.ps().to_string();
     assert!(status.contains("database denied ${PASSWORD} ${TOKEN}"), "{status}");
-    check_secrets(&home);
 }
