@@ -229,6 +229,7 @@ async fn sagas(tour: &mut Tour<'_>) {
     let id = begun["id"].as_str().expect("an id");
     tour.call(&format!("GET /sagas/{id}"), 202).await;
     tour.call("GET /sagas?limit=5", 200).await;
+    tour.call("POST /restored-sagas/retry", 200).await;
     // Whether it has ended by the time of the answer is a race, and both statuses are described.
     let (status, _) = tour.exchange(&format!("POST /sagas/{id}/give-up"), &Value::Null).await;
     assert!(matches!(status, 200 | 202), "{status}");
