@@ -47,7 +47,13 @@ impl Blocked {
         let oldest = checkpoint.blocking().next();
         let (cause, reason) = match (waits, oldest) {
             (None, None) => return None,
-            (Some(waits), _) => (BlockCause::Waiting, waits.to_owned()),
+            (Some(waits), _) => {
+                let reason = match oldest.and_then(|(position, _)| last_failure(position)) {
+                    Some(last) => format!("{waits}; event {}: {}", last.position, last.reason),
+                    None => waits.to_owned(),
+                };
+                (BlockCause::Waiting, reason)
+            }
             (None, Some((position, open))) if open.is_held => {
                 (BlockCause::Held, format!("event {position} holds its key as a dead letter"))
             }

@@ -99,7 +99,7 @@ async fn delivery_pauses_while_too_many_dead_letters_cannot_be_stored() {
 async fn a_dead_letter_that_exceeds_the_quota_does_not_block_the_checkpoint() {
     let mut world = World::new(KEYED).await;
     fill(&world, 239).await;
-    // The size in JSON of 3 MiB of control characters.
+    // The app is not full yet, but this event is larger than the remaining space.
     publish_many(&world, 0..1, 18 << 20).await;
     world.next().await.reply(answer(422));
     sleep(Duration::from_millis(100)).await;

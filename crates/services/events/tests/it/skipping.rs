@@ -71,8 +71,9 @@ async fn an_event_that_crashed_its_service_can_be_skipped() {
         world.next().await.reply(Reply::Broken { reason: "reset".into() });
         world.next().await.reply(Reply::Absent { reason: "no instance".into() });
         let probe = if is_in_flight { Some(world.next().await) } else { None };
-        let Blocked { cause, position, .. } = blocked(&world).await.unwrap();
+        let Blocked { cause, position, reason, .. } = blocked(&world).await.unwrap();
         assert_eq!((cause, position), (BlockCause::Waiting, Some(1)));
+        assert_eq!(reason, "no instance; event 1: reset");
         skip(&world, None).await.unwrap();
         assert_eq!(world.take(1).await, ["a job/2 1"]);
         drop(probe);
