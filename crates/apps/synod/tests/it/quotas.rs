@@ -56,7 +56,8 @@ fn a_restore_warns_of_running_sagas_and_gives_all_members_one_state() {
     let members = "a=http://127.0.0.1:1,b=http://127.0.0.1:2";
     let clusters = ["a", "b"].map(|name| {
         let args = ["snapshot", "restore", &file, "--name", name, "--initial-cluster", members];
-        let ran = Home::new().run(args);
+        let dir = original.path(name);
+        let ran = original.run(["--data-dir", dir.to_str().expect("text")].into_iter().chain(args));
         ran.expect_code(0);
         ran.expect_stderr("app shop has 1 unfinished saga");
         ran.expect_stderr("--skip-revisions");
