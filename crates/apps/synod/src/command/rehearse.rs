@@ -58,7 +58,8 @@ pub(crate) struct RehearseArgs {
 
     /// Allow what would otherwise fail the rehearsal: the external address in the variable NAME,
     /// changes to the file or directory NAME, another build than the running app's (SERVICE.build),
-    /// stuck sagas (saga.NAME) or dead letters (subscription.NAME); may be repeated
+    /// one of its fixed ports (SERVICE.ports), stuck sagas (saga.NAME) or dead letters
+    /// (subscription.NAME); may be repeated
     #[arg(long, value_name = "NAME")]
     allow: Vec<String>,
 
@@ -151,11 +152,6 @@ pub(crate) fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
             unwatched.push(directory.clone());
         }
     }
-    if *network == Some(Network::Private) {
-        session
-            .terminal
-            .say("the copy has a private network; --sandbox files gives it the machine's");
-    }
     let performance = Performance {
         stage,
         copy,
@@ -170,7 +166,15 @@ pub(crate) fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
         store: args.members.map_or(StoreChoice::Own, StoreChoice::Members),
     };
     let search = Search { session, args, faults: &faults, performance: &performance };
-    block_on(search.run(&mut interrupts))
+    let outcome = block_on(search.run(&mut interrupts));
+    // An app that the sandbox breaks fails to start, or fails without faults. Both are errors.
+    if outcome.is_err() && sandbox.is_some() {
+        session.terminal.error(
+            "note: the copy ran in a sandbox. If it needs the machine's network, pass --sandbox \
+             files; if it needs sudo or the real app's directories, pass --sandbox off",
+        );
+    }
+    outcome
 }
 
 /// Refuses an app that cannot be isolated; otherwise builds it and copies its data.
@@ -202,7 +206,7 @@ async fn prepare(session: &Session, args: &RehearseArgs) -> Result<(Prepared, In
     isolation::refuse_references(&app, &surroundings, &exposed, &args.allow)?;
     real.refuse_builds(&app, &args.allow)?;
     if network != Some(Network::Private) {
-        real.refuse_ports(&app)?;
+        real.refuse_ports(&app, &args.allow)?;
     }
     let (terminal, changed) = (&session.terminal, When::Changed);
     // As `synod up` would: its builds are up to date then, too.

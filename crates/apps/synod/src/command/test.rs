@@ -51,7 +51,8 @@ pub(crate) struct TestArgs {
     in_place: bool,
 
     /// Allow what could reach the real app: a path in the variable NAME or in SERVICE.run, the link
-    /// NAME in `data`, or another build than the running app's (SERVICE.build); may be repeated
+    /// NAME in `data`, another build than the running app's (SERVICE.build), or one of its fixed
+    /// ports (SERVICE.ports); may be repeated
     #[arg(long, value_name = "NAME")]
     allow: Vec<String>,
 
@@ -85,7 +86,7 @@ pub(crate) async fn run(session: &Session, args: &TestArgs) -> Result<Exit> {
     }
     let real = RealApp::find(&app, &session.data_dir).await?;
     real.refuse_builds(&app, &args.allow)?;
-    real.refuse_ports(&app)?;
+    real.refuse_ports(&app, &args.allow)?;
     let _copy = data::prepare(session, args, &real, &mut app)?;
     isolation::set_daemon(&mut app, &session.data_dir);
     let orphans = Some(ORPHAN_AFTER);

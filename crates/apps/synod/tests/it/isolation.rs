@@ -76,7 +76,8 @@ fn the_sandbox_covers_live_data_and_hides_the_real_daemon() {
 #[test]
 fn without_a_sandbox_paths_to_real_data_are_refused() {
     for (rest, code) in [
-        ("env_file = 'db.env'", 2),
+        ("env_file = 'db.env'", 6),
+        ("env.LEDGER = 'data/ledger'", 2),
         ("[service.other]\nrun = 'cat tmp/../data/ledger'", 6),
         ("env.URL = 'sqlite:///data/ledger'\n[profile.rehearse.service.db]\ndata = 'other'", 6),
     ] {
@@ -186,7 +187,7 @@ fn a_fixed_port_never_leads_to_the_real_service() {
     let (home, (real, port)) = (shop(""), server());
     home.manifest("app.toml", &(DB.replace("'auto'", &port.to_string()) + "data = 'data'"));
     for ran in [run(&home, &["test", "--", "true"]), rehearse(&home, &["--sandbox", "off"], "")] {
-        ran.expect_code(4);
+        ran.expect_code(1);
         ran.expect_stderr("would reach another process; nothing was started");
     }
     if has_namespaces(&home) {

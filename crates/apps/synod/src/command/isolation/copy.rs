@@ -19,6 +19,7 @@ use crate::outcome::{Exit, Failure};
 
 const ORIGINAL: &str = "original";
 const DATA: &str = "data";
+const LINK_HINT: &str = "if a link in `data` leads there, --allow LINK keeps its real target";
 
 /// Creates a directory for a [`DataCopy`] that only this user can enter.
 pub(in crate::command) fn temporary_directory(prefix: &str) -> Result<TempDir> {
@@ -109,7 +110,7 @@ impl DataCopy {
             }
             let found = escaping_links(&real);
             for (link, target) in
-                found.with_context(|| format!("cannot read {}", real.display()))?
+                found.with_context(|| format!("cannot read {} ({LINK_HINT})", real.display()))?
             {
                 let target = if self.follows(&link, &target, allowed)? {
                     pending.insert(target.clone());
@@ -235,6 +236,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
         return Ok(());
     }
     let (from, why) = (from.display(), String::from_utf8_lossy(&copied.stderr));
-    let message = format!("cannot copy {from}: {}; if the disk is full, set TMPDIR", why.trim());
+    let message =
+        format!("cannot copy {from}: {}; if the disk is full, set TMPDIR; {LINK_HINT}", why.trim());
     Err(Failure::new(Exit::Failed, message).into())
 }

@@ -78,7 +78,7 @@ impl RealApp {
     }
 
     /// Fails if a fixed port of `copy` belongs to another process, which would get the copy's requests.
-    pub(in crate::command) fn refuse_ports(&self, copy: &App) -> Result<()> {
+    pub(in crate::command) fn refuse_ports(&self, copy: &App, allowed: &[String]) -> Result<()> {
         // The port of a real service is free while that service restarts.
         let real: BTreeSet<u16> = self.running.iter().flat_map(fixed_ports).collect();
         let is_taken = |port: &u16| {
@@ -88,12 +88,16 @@ impl RealApp {
         };
         for service in copy.services.values() {
             let Some(port) = fixed_ports(service).find(is_taken) else { continue };
+            let name = &service.name;
+            if allowed.contains(&format!("{name}.ports")) {
+                continue;
+            }
             let message = format!(
-                "service.{}: port {port} is in use, so requests to it would reach another process; \
-                 nothing was started. Free the port, or set it to \"auto\" in a profile",
-                service.name
+                "service.{name}: port {port} is in use, so requests to it would reach another process; \
+                 nothing was started. Free the port, set it to \"auto\" in a profile, or pass --allow \
+                 {name}.ports if the real service is stopped"
             );
-            return Err(Failure::new(Exit::Conflict, message).into());
+            return Err(Failure::new(Exit::Failed, message).into());
         }
         Ok(())
     }

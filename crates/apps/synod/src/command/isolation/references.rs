@@ -37,7 +37,14 @@ pub(in crate::command) fn refuse_references(
                     service.name,
                     directory.display()
                 );
-                let exit = if own.contains(directory) { Exit::Usage } else { Exit::Denied };
+                // Only a service's own path in the manifest itself is a usage error.
+                let is_in_manifest =
+                    setting.ends_with(".run") || service.env.contains_key(&setting);
+                let exit = if is_in_manifest && own.contains(directory) {
+                    Exit::Usage
+                } else {
+                    Exit::Denied
+                };
                 return Err(Failure::new(exit, message).into());
             }
         }

@@ -139,5 +139,5 @@ impl Sandbox {
 }
 
 fn cannot_hide(dir: &Path) -> String {
-    format!("cannot hide {} from the rehearsal", dir.display())
+    format!("cannot hide {} from the rehearsal; --sandbox off hides nothing", dir.display())
 }

@@ -1,6 +1,6 @@
 //! Chooses the `data` on which a test runs.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use synod_manifest::App;
 use tempfile::TempDir;
 
@@ -12,6 +12,8 @@ use crate::command::isolation::{
 use crate::data_dir::DataDir;
 use crate::outcome::{Exit, Failure};
 use crate::{surroundings, test_only};
+
+const CANNOT_ISOLATE: &str = "cannot test on a copy of the data (--in-place uses the real data)";
 
 /// Gives the app a copy of its `data` if the data directory is one for tests. The copy lasts as long
 /// as the returned directory.
@@ -49,13 +51,14 @@ pub(super) fn prepare(
     let needs_copy = !directories.is_empty();
     directories.extend(real.data.iter().filter(|dir| !dir.starts_with(&own)).cloned());
     let caller = surroundings::gather(app, &terminal.hushed())?;
-    refuse_references(app, &caller, &directories, &args.allow)?;
+    refuse_references(app, &caller, &directories, &args.allow).context(CANNOT_ISOLATE)?;
     if !needs_copy {
         return Ok(None);
     }
-    terminal.say(&match copy.save(&args.allow)?.first() {
+    terminal.say(&match copy.save(&args.allow).context(CANNOT_ISOLATE)?.first() {
         Some(busy) => format!("{} is in use, so the test starts with empty data", busy.display()),
-        None => "the test runs on a temporary copy of the data".to_owned(),
+        None => "the test runs on a temporary copy of the data; --in-place uses the real data"
+            .to_owned(),
     });
     copy.reset()?;
     copy.redirect(app);
