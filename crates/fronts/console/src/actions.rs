@@ -59,18 +59,22 @@ async fn perform(console: &Console, action: &str, asked: &Link) -> Result<String
             console.jobs.stop(app, get("service")?).await?;
             Ok(format!("stopped {}", get("service")?))
         }
-        "retry-letter" | "skip-letter" => {
+        "retry-letter" | "skip-event" | "skip-letter" => {
             let position =
                 get("position")?.parse().map_err(|_| Trouble::bad("`position` is no number"))?;
-            let (decision, verb) = match action {
-                "retry-letter" => (OfLetter::Retry, "retried"),
-                _ => (OfLetter::Skip, "skipped"),
-            };
             let name = get("subscription")?;
             console
                 .keyspace(app)
                 .await?
                 .ok_or_else(|| Trouble::not_found("The app has no events."))?;
+            if action == "skip-event" {
+                console.parts.subscriptions.skip(app, name, Some(Position::new(position))).await?;
+                return Ok(format!("skipped event {position} of subscription {name}"));
+            }
+            let (decision, verb) = match action {
+                "retry-letter" => (OfLetter::Retry, "retried"),
+                _ => (OfLetter::Skip, "discarded"),
+            };
             console
                 .parts
                 .subscriptions

@@ -4,6 +4,7 @@
 //! puts an old one back has it go on where it was.
 
 mod delayed;
+mod gaps;
 mod pending;
 mod undelivered;
 
@@ -46,11 +47,7 @@ impl Subscriptions {
             }
             let Some(waiting) = self.waiting(&live, keyspace, gone).await? else { continue };
             let (name, from) = (&gone.name, waiting.from);
-            let is_next = |spec: &&Subscription| {
-                let service = |spec: &Subscription| spec.to.as_ref().map(|to| to.service.clone());
-                service(spec) == service(gone)
-            };
-            let remedy = match wanted.values().filter(is_new).find(is_next) {
+            let remedy = match successor(gone, wanted.values().filter(is_new)) {
                 None => "they wait for a subscription of that name".to_owned(),
                 Some(next) => {
                     let next = &next.name;
@@ -99,6 +96,16 @@ impl Subscriptions {
         });
         Ok(notes)
     }
+}
+
+/// Returns the new subscription that may be `gone` under another name: it has the same service, the same `on`, or both.
+fn successor<'a>(
+    gone: &Subscription,
+    new: impl Iterator<Item = &'a Subscription>,
+) -> Option<&'a Subscription> {
+    let service = |spec: &Subscription| spec.to.as_ref().map(|to| to.service.clone());
+    let differences = |spec: &&Subscription| (service(spec) != service(gone), spec.on != gone.on);
+    new.filter(|spec| differences(spec) != (true, true)).min_by_key(differences)
 }
 
 /// Formats a count with its noun.

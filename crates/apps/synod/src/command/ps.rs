@@ -5,13 +5,15 @@ use std::path::Path;
 
 use anyhow::Result;
 use clap::Args;
+use serde::Serialize;
 use synod_agent::offline::Running;
 use synod_agent::{offline, variable_name};
 use synod_jobs::AppOverview;
 use synod_manifest::Kind;
 use synod_placement::{JobSummary, ServiceState};
 
-use super::stalled::{disk, stalled, summary};
+use super::stalled::{causes, disk, stalled, summary};
+use super::why::{Told, told};
 use super::{Output, Session, named};
 use crate::client::{Client, Health};
 use crate::launch::{self, GLANCE_MAX};
@@ -34,11 +36,20 @@ pub(crate) struct PsArgs {
     output: Output,
 }
 
+/// The output of `--output json`.
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    view: &'a PsView,
+    findings: Vec<Told<'a>>,
+}
+
 pub(crate) async fn run(session: &Session, args: &PsArgs) -> Result<Exit> {
     let client = Client::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
-    if let Some(cause) = disk::full(data_dir) {
-        terminal.say(&format!("warning: {}", summary(&cause)));
+    let full_disk = disk::full(data_dir);
+    if let Some(cause) = &full_disk {
+        terminal.say(&format!("warning: {}", summary(cause)));
     }
     let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
     let view = if matches!(is_there, Ok(true)) {
@@ -49,7 +60,12 @@ pub(crate) async fn run(session: &Session, args: &PsArgs) -> Result<Exit> {
         of_directory(session, &args.only)?
     };
     if args.output == Output::Json {
-        terminal.data(&serde_json::to_string_pretty(&view)?)?;
+        let mut found: Vec<_> = full_disk.into_iter().collect();
+        for app in &view.apps {
+            found.extend(causes(&client, &app.app, None).await);
+        }
+        let report = Report { view: &view, findings: found.iter().map(told).collect() };
+        terminal.data(&serde_json::to_string_pretty(&report)?)?;
         return is_there.map(|_| Exit::Done);
     }
     if view.services.is_empty() && view.instances.is_empty() {

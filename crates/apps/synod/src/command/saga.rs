@@ -246,6 +246,11 @@ async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit>
     match args.output {
         Output::Json => session.terminal.data(&indented(&saga))?,
         Output::Table => {
+            if matches!(args.verb, SagaVerb::Skip { .. })
+                && let Some(step) = details.step.or(Saga::read(&saga)?.last_skipped())
+            {
+                session.terminal.say(&format!("step {step} is skipped"));
+            }
             session.terminal.say(&format!("saga {id} {what}; `synod saga show {id}` shows it"));
         }
     }
@@ -332,7 +337,8 @@ async fn print(session: &Session, asked: &Asked, json: &RawValue, output: Output
     }
     if saga.state == "stuck" && output == Output::Table {
         let id = &saga.id;
-        terminal.say(&format!("decide by `synod saga retry {id}`, or `skip`, `undo` or `give-up`"));
+        let skip = if saga.restored { "" } else { "`skip`, " };
+        terminal.say(&format!("decide by `synod saga retry {id}`, or {skip}`undo` or `give-up`"));
     }
     Ok(exit)
 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod disk;
 mod quota;
+mod rebuilds;
 mod sagas;
 mod subscriptions;
 
@@ -14,7 +15,11 @@ use crate::terminal::printable;
 
 /// Returns the findings of an app, or only those of the subscriptions that deliver to `service`.
 pub(crate) async fn causes(client: &Client, app: &str, service: Option<&str>) -> Vec<Cause> {
-    let subscriptions = subscriptions::causes(client, app, service);
+    let subscriptions = async {
+        let mut found = subscriptions::causes(client, app, service).await;
+        found.extend(rebuilds::causes(client, app, service).await);
+        found
+    };
     if service.is_some() {
         return subscriptions.await;
     }

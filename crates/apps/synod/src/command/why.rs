@@ -140,7 +140,7 @@ fn no_daemon(error: Option<anyhow::Error>) -> Cause {
 
 /// A cause as programs read it.
 #[derive(Serialize)]
-struct Told<'a> {
+pub(super) struct Told<'a> {
     app: &'a Option<String>,
     service: &'a Option<String>,
     rule: &'a str,
@@ -173,7 +173,7 @@ fn show(terminal: &Terminal, output: Output, causes: &[Cause], what: &str) -> Re
     Ok(Exit::Done)
 }
 
-fn told(cause: &Cause) -> Told<'_> {
+pub(super) fn told(cause: &Cause) -> Told<'_> {
     let Cause { app, service, rule, wrong, why, remedy } = cause;
     let why = why.iter().map(|Reason { text, at_ms, command }| ToldReason {
         text,

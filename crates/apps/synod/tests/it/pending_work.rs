@@ -81,6 +81,9 @@ fn up_down_and_clear_name_the_work_that_they_affect() {
     assert_contains(&output(&home, "up --plan"), &affected);
     assert_contains(&output(&home, "up --detach"), &affected);
 
+    let renewal = home.run(["saga", "retry", "checkout.1", "--renew"]);
+    renewal.expect_stderr("put the name back");
+
     output(&home, "event publish new");
     let pending = ["1 unfinished saga (checkout.1)", "subscription jobs", "1 delayed event"];
     assert_contains(&output(&home, "down"), &pending);
@@ -118,6 +121,24 @@ fn stuck_work_shows_in_ps_why_the_console_and_the_metrics() {
     assert_contains(&metrics(&home), &gauges);
     let cookie = link.open();
     wait_for(|| link.ask("GET /?app=shop", &[&cookie]), &findings);
+    assert_contains(&output(&home, "ps --output json"), &findings);
+
+    let renamed = format!("{WEB}{STUCK}").replace("web", "site").replace("orders", "sales");
+    home.manifest("app.toml", &renamed.replace("subscription.mail", "subscription.staff"));
+    assert_contains(&output(&home, "up --plan"), &["synod event replay sales --from"]);
+
+    let page = |name| link.ask(&format!("GET /subscription?app=shop&name={name}"), &[&cookie]);
+    assert_contains(&page("mail"), &[">Discard<"]);
+    let blocked = page("orders");
+    let action = blocked.split('"').find(|part| part.starts_with("/do/skip-event")).unwrap();
+    let action = action.replace("&#38;", "&").replace("&amp;", "&");
+    let url = output(&home, "console --viewer");
+    let origin = format!("origin: http://{}", url.split('/').nth(2).unwrap());
+    assert_contains(
+        &link.ask(&format!("POST {action}"), &[&cookie, &origin]),
+        &["You skipped event"],
+    );
+    assert_contains(&output(&home, "ps"), &["subscription shop/orders has a dead letter"]);
 }
 
 #[track_caller]

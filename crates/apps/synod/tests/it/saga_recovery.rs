@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::console::Link;
 use crate::home::Home;
 
 const APP: &str = r#"
@@ -30,6 +31,8 @@ fn one_command_decides_for_all_restored_sagas() {
     restored.run(["snapshot", "restore", backup]).expect_code(0);
     restored.up(&manifest);
     restored.run(["saga", "start", "refund", "--key", "new", "--wait", "0s"]).expect_code(5);
+    restored
+        .run_until_said(&["ps"], &["2 sagas that are stuck after a restore", "undo --restored"]);
     restored.run(["saga", "undo"]).expect_code(2);
     restored.run(["saga", "undo", "refund.1", "--restored"]).expect_code(2);
     let undone = restored.run(["saga", "undo", "--restored", "--output", "json"]);
@@ -38,4 +41,31 @@ fn one_command_decides_for_all_restored_sagas() {
     assert_eq!(report, json!({ "decided": ["refund.1", "refund.2"], "rejected": [] }));
     restored.run(["saga", "start", "refund", "--key", "1"]).expect_code(1);
     restored.run(["saga", "retry", "--restored"]).expect_stderr("no saga of shop waits");
+}
+
+#[test]
+fn ended_sagas_and_events_are_listed_across_several_restores() {
+    let (source, mut home) = (Home::new(), Home::new());
+    let manifest = source.manifest("app.toml", APP);
+    home.up(&manifest);
+    home.run(["saga", "start", "refund", "--key", "open", "--wait", "0s"]).expect_code(5);
+    for key in ["1", "2"] {
+        home.run(["saga", "start", "refund", "--key", key, "--wait", "0s"]).expect_code(5);
+        home.run(["saga", "approve", &format!("refund.{key}")]).expect_code(0);
+        home.run(["saga", "start", "refund", "--key", key]).expect_code(0);
+        home.run(["event", "publish", &format!("before-restore-{key}")]).expect_code(0);
+        let backup = home.path("backup");
+        let backup = backup.to_str().expect("temporary paths are text");
+        home.run(["snapshot", "save", backup]).expect_code(0);
+        let restored = Home::new();
+        restored.run(["snapshot", "restore", backup]).expect_code(0);
+        restored.up(&manifest);
+        home = restored;
+    }
+    let listed = home.run(["saga", "ls", "--state", "done"]).stdout();
+    assert!(listed.contains("refund.1") && listed.contains("refund.2"), "{listed}");
+    let link = Link::within(&home.run(["console", "--viewer"]).stdout());
+    let page = link.ask("GET /events?app=shop", &[&link.open()]);
+    assert!(page.contains("before-restore-1") && page.contains("before-restore-2"), "{page}");
+    home.run(["saga", "skip", "refund.open"]).expect_stderr("step boss is skipped");
 }

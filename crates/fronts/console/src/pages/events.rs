@@ -9,7 +9,9 @@ use synod_events::{
     Event, Projection, Projections, SubscriptionStatus, Types, json_of, last_position,
 };
 use synod_keyspace::Error as Refused;
-use synod_store::{Appended, Consistency, KeyspaceId, Pick, Position, RecordsRequest};
+use synod_store::{
+    Appended, Consistency, KeyspaceId, Pick, Position, RecordsRequest, RecordsResponse,
+};
 
 use crate::console::Console;
 use crate::figure::{At, Count, Stand, brief};
@@ -34,7 +36,6 @@ struct Events {
     streams: Vec<(String, Count, At)>,
     events: Vec<Shown>,
     older: Option<Link>,
-    last: Count,
 }
 
 #[derive(Template)]
@@ -50,6 +51,8 @@ struct Subscription {
     status: SubscriptionStatus,
     stand: Stand,
     reason: String,
+    /// The position of the event that blocks it.
+    blocking: Option<u64>,
     lag: Count,
     position: Count,
 }
@@ -117,7 +120,7 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
     streams.sort_by_key(|(.., at)| std::cmp::Reverse(*at));
     streams.truncate(STREAMS_MAX);
     let older = (next > 0).then(|| frame.here().with("from", next).without("position"));
-    render(&Events { frame, subscriptions, projections, streams, events, older, last: Count(last) })
+    render(&Events { frame, subscriptions, projections, streams, events, older })
 }
 
 pub(super) async fn subscription(console: Console, frame: Frame) -> Page {
@@ -166,28 +169,56 @@ async fn read(
     keyspace: KeyspaceId,
     last: u64,
 ) -> Result<(Vec<Arc<Appended>>, u64), Trouble> {
-    let ask = async |pick, bytes_max| {
-        let request = RecordsRequest { keyspace, pick, bytes_max, wait: Duration::ZERO };
-        console.parts.store.records(request, Consistency::Serializable).await
-    };
     let from = frame.number("from")?.map(|from| from.clamp(1, last.max(1)));
     if let Some(stream) = frame.get("stream") {
         let pick = from.map_or_else(
             || Pick::Last(stream.to_owned().into()),
             |from| Pick::Back(Position::new(from)),
         );
-        return match ask(pick, 256 << 10).await {
+        return match read_page(console, keyspace, pick, 256 << 10).await {
             Ok(answer) => Ok((answer.records, answer.next.get())),
             Err(error) if is_gone(&error).is_some() => Ok((Vec::new(), 0)),
             Err(error) => Err(error.into()),
         };
     }
-    let from = from.unwrap_or(last);
     let count = if frame.get("type").is_some() { LOOKED_AT } else { 2 * LISTED as u64 };
+    let skip_gap = |end| Event::position_at_or_before(&*console.parts.store, keyspace, end);
+    let (mut records, mut from) = (Vec::new(), skip_gap(from.unwrap_or(last)).await?);
+    loop {
+        let (window, next) =
+            read_window(console, keyspace, from, count - records.len() as u64).await?;
+        records.extend(window);
+        from = skip_gap(next).await?;
+        // Only a window that ended in a gap needs another one to fill the page.
+        if from == next || records.len() as u64 >= count {
+            return Ok((records, from));
+        }
+    }
+}
+
+async fn read_page(
+    console: &Console,
+    keyspace: KeyspaceId,
+    pick: Pick,
+    bytes_max: usize,
+) -> Result<RecordsResponse, synod_store::Error> {
+    let request = RecordsRequest { keyspace, pick, bytes_max, wait: Duration::ZERO };
+    console.parts.store.records(request, Consistency::Serializable).await
+}
+
+/// Like [`read`], for the `count` positions that end at `from`.
+async fn read_window(
+    console: &Console,
+    keyspace: KeyspaceId,
+    from: u64,
+    count: u64,
+) -> Result<(Vec<Arc<Appended>>, u64), Trouble> {
     let (mut after, mut next) = (from.saturating_sub(count), from.saturating_sub(count));
     let (mut records, mut bytes) = (Vec::<Arc<Appended>>::new(), 0);
     while after < from {
-        let answer = match ask(Pick::After(Position::new(after)), 64 << 10).await {
+        let answer = match read_page(console, keyspace, Pick::After(Position::new(after)), 64 << 10)
+            .await
+        {
             Ok(answer) => answer,
             Err(error) => {
                 let oldest = is_gone(&error).filter(|oldest| *oldest > after + 1).ok_or(error)?;
@@ -240,6 +271,7 @@ impl Subscription {
         Self {
             stand: Stand::of(word),
             reason,
+            blocking: status.blocked.as_ref().and_then(|blocked| blocked.position),
             lag: Count(status.lag),
             position: Count(status.position),
             status,

@@ -22,22 +22,21 @@ impl Subscriptions {
         app: Option<&App>,
     ) -> Result<Vec<String>, SubscriptionError> {
         let mut notes = Vec::new();
-        match app {
-            Some(app) if app.subscriptions.is_empty() => {}
-            Some(app) => {
-                let live = self.live(&app.name).await;
-                for (name, spec) in &app.subscriptions {
-                    if let Some(waiting) = self.waiting(&live, keyspace, spec).await? {
-                        notes.push(format!("subscription {name} has not delivered {waiting}"));
-                    }
-                    notes.extend(self.dead_letter_note(keyspace, name).await?);
+        if let Some(app) = app.filter(|app| !app.subscriptions.is_empty()) {
+            let live = self.live(&app.name).await;
+            for (name, spec) in &app.subscriptions {
+                if let Some(waiting) = self.waiting(&live, keyspace, spec).await? {
+                    notes.push(format!("subscription {name} has not delivered {waiting}"));
                 }
+                notes.extend(self.dead_letter_note(keyspace, name).await?);
             }
-            None => {
-                for name in self.stored_names(keyspace).await? {
-                    notes.extend(self.stored_backlog_note(keyspace, &name).await?);
-                    notes.extend(self.dead_letter_note(keyspace, &name).await?);
-                }
+        }
+        let prefix = if app.is_some() { "the former " } else { "" };
+        for name in self.stored_names(keyspace).await? {
+            if app.is_none_or(|app| !app.subscriptions.contains_key(&name)) {
+                let backlog = self.stored_backlog_note(keyspace, &name).await?;
+                let dead = self.dead_letter_note(keyspace, &name).await?;
+                notes.extend(backlog.into_iter().chain(dead).map(|note| format!("{prefix}{note}")));
             }
         }
         let delayed = self.count_delayed(keyspace).await?;
@@ -69,7 +68,8 @@ impl Subscriptions {
         for name in names {
             if let Some(note) = self.stored_backlog_note(keyspace, &name).await? {
                 notes.push(format!(
-                    "the former {note}: if it was renamed, run `synod event replay NAME --from POSITION`"
+                    "the former {note}: if it was renamed, run `synod event replay NAME --from POSITION`; that sends \
+                     duplicates of any events that were already delivered under another name"
                 ));
             }
         }

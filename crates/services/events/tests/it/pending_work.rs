@@ -53,4 +53,15 @@ async fn a_rename_while_the_app_is_down_names_the_backlog() {
     renamed.subscriptions.insert("work".into(), spec);
     let notes = world.subscriptions.notes(None, &renamed).await.unwrap();
     assert_one(&notes, "subscription jobs may still have to deliver the event at position 1");
+    assert_one(&notes, "sends duplicates");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_backlog_of_a_former_subscription_is_pending() {
+    let world = World::new(PULLED).await;
+    world.publish("order.paid", "1").await;
+    let mut now = world.app.clone();
+    now.subscriptions.clear();
+    let notes = world.subscriptions.pending_notes(world.keyspace().await, Some(&now)).await;
+    assert_one(&notes.unwrap(), "the former subscription jobs may still have to deliver");
 }

@@ -157,6 +157,7 @@ impl Sagas {
             if found.len() >= which.limit {
                 break;
             }
+            end = Event::position_at_or_before(&*self.store, keyspace, end).await?;
             let begin = end.saturating_sub(WINDOW);
             let events = self.events(keyspace, begin, end).await?;
             for record in events.iter().rev() {

@@ -24,7 +24,10 @@ impl Sagas {
         let Some((_, record)) = self.read(keyspace, id).await? else { return Ok(()) };
         let Definition { spec, nested, .. } = &*record.definition;
         if !nested.keys().chain([&spec.name]).any(|name| present.contains_key(name)) {
-            let reason = format!("the manifest has no saga {:?}", spec.name);
+            let reason = format!(
+                "the manifest has no saga {:?}; if it was renamed, put the name back and run `synod up` first",
+                spec.name
+            );
             return Err(SagaError::Misfit { reason });
         }
         self.renew_one(keyspace, id, present).await?;

@@ -88,6 +88,12 @@ fn is_over(state: &str) -> bool {
 }
 
 impl Saga {
+    /// Returns the name of the step that was skipped most recently.
+    pub(super) fn last_skipped(&self) -> Option<&str> {
+        let skipped = self.steps.iter().filter(|step| step.state == "skipped");
+        skipped.max_by_key(|step| step.since_ms).map(|step| &*step.name)
+    }
+
     pub(super) fn read(json: &RawValue) -> Result<Self> {
         serde_json::from_str(json.get()).context("the saga is not understood")
     }

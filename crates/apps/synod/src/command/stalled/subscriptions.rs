@@ -30,7 +30,6 @@ struct Subscription {
 struct Failure {
     position: u64,
     reason: String,
-    at_ms: u64,
 }
 
 #[derive(Deserialize)]
@@ -98,18 +97,14 @@ impl Subscription {
             1 => "a dead letter".to_owned(),
             count => format!("{count} dead letters"),
         };
-        let (text, at_ms) = match &self.failure {
-            Some(Failure { position, reason, at_ms }) => {
-                (format!("the last failure was event {position}: {reason}"), Some(*at_ms))
-            }
-            None => ("dead letters are not retried automatically".to_owned(), None),
-        };
+        // The last failure is no evidence: its event may still be retried, or may have succeeded since.
+        let text = "dead letters are not retried automatically".to_owned();
         Some(Cause {
             app: Some(app.to_owned()),
             service: None,
             rule: "subscription-dead-letters",
             wrong: format!("subscription {app}/{name} has {letters}"),
-            why: vec![self.evidence(app, "dead", text, at_ms)],
+            why: vec![self.evidence(app, "dead", text, None)],
             remedy: format!(
                 "fix the consumer and run `synod subscription dead {name} --retry all`, or discard with `--skip all`"
             ),
@@ -167,6 +162,15 @@ mod tests {
             &["subscription skip mail", "2 dead letters"],
         );
         check(&json!({"removed": {"first": 1, "last": 2, "at_ms": 1}}), &["replay mail --from 5"]);
+    }
+
+    #[test]
+    fn a_dead_letter_is_not_attributed_to_the_last_failure() {
+        let failure = json!({"position": 7, "reason": "answered 500", "at_ms": 1});
+        check(
+            &json!({"failure": failure, "dead": 1}),
+            &["has a dead letter (dead letters are not"],
+        );
     }
 
     #[test]
