@@ -163,7 +163,7 @@ pub(crate) enum Verb {
     Relay(Later<rehearse::RelayArgs>),
     /// Check that this user can create the namespaces of a rehearsal
     #[command(hide = true)]
-    ProbeSandbox(Later<rehearse::ProbeArgs>),
+    ProbeSandbox(Later<isolation::sandbox::ProbeArgs>),
     /// Explain an error code, such as SYN-0003
     Explain(Later<explain::ExplainArgs>),
     /// Print a completion script for a shell
@@ -236,9 +236,9 @@ pub(crate) fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
         Verb::Trace(args) => of_apps(&session, trace::run(&session, &args)),
         Verb::Subscription(args) => of_apps(&session, subscription::run(&session, &args)),
         Verb::Rehearse(args) => rehearse::run(&session, &args),
-        Verb::ProbeSandbox(args) => rehearse::probe(&args),
+        Verb::ProbeSandbox(args) => isolation::sandbox::probe(&args),
         Verb::Relay(args) => block_on(rehearse::relay(&args)),
-        Verb::Test(args) => of_apps(&session, test::run(&session, &args)),
+        Verb::Test(args) => test::run(&session, &args),
     }
 }
 

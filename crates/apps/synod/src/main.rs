@@ -32,6 +32,7 @@ mod surroundings;
 mod systemd;
 mod terminal;
 mod test_only;
+mod test_sandbox;
 mod view;
 mod watcher;
 

@@ -4,6 +4,7 @@ mod copy;
 mod paths;
 mod real_app;
 mod references;
+pub(super) mod sandbox;
 
 use synod_manifest::{App, Template};
 

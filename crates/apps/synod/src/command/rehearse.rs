@@ -10,7 +10,6 @@ mod load;
 mod performance;
 mod relay;
 mod retries;
-mod sandbox;
 mod search;
 mod stage;
 mod victims;
@@ -27,6 +26,7 @@ use synod_manifest::App;
 use synod_rehearsal::{Fault, outside};
 use synod_sys::namespace::Network;
 
+use super::isolation::sandbox::{self, Sandbox};
 use super::isolation::{self, DataCopy, RealApp};
 use super::{Output, Session, block_on};
 use crate::builds::{self, When};
@@ -39,8 +39,6 @@ use files::Files;
 use load::Load;
 use performance::Performance;
 pub(crate) use relay::{RelayArgs, run as relay};
-use sandbox::Sandbox;
-pub(crate) use sandbox::{ProbeArgs, probe};
 use search::Search;
 use stage::Stage;
 

@@ -1,6 +1,8 @@
 //! `synod test`.
 
 mod data;
+mod kept_copy;
+mod mounts;
 mod sagas;
 
 use std::process::ExitStatus;
@@ -10,14 +12,15 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::value::RawValue;
 use synod_jobs::{AppOverview, AppState};
-use synod_manifest::Saga;
+use synod_manifest::{App, Saga};
 use tokio::process::Command;
 
+use self::mounts::Mounts;
 use self::sagas::Sample;
 use super::down::{FirstInterrupt, stop_app};
 use super::heir::Heir;
 use super::isolation::{self, RealApp};
-use super::{Session, guest};
+use super::{Session, guest, of_apps};
 use crate::builds::{Turn, When};
 use crate::client::Client;
 use crate::daemon::programs;
@@ -26,7 +29,7 @@ use crate::interrupts::Interrupts;
 use crate::manifest_file::ManifestArgs;
 use crate::outcome::{Exit, Failure, exit_of};
 use crate::patience::Patience;
-use crate::{launch, manifest_file};
+use crate::{launch, manifest_file, test_sandbox};
 
 /// Instances end so long after a daemon that is gone, so that a test cut off leaves nothing.
 const ORPHAN_AFTER: Duration = Duration::from_secs(15);
@@ -35,8 +38,8 @@ const ORPHAN_AFTER: Duration = Duration::from_secs(15);
 ///
 /// The command runs once every service is ready, as in `synod test app.toml -- pytest`. The app is
 /// stopped whatever the result, and the exit code is the command's. If the app is already running,
-/// the test is refused; give the test its own --data-dir. There it runs on a temporary copy of the
-/// services' `data`.
+/// the test is refused; give the test its own --data-dir. There it runs on a copy of the services'
+/// `data`, which later tests in that directory continue with.
 #[derive(Debug, Args)]
 pub(crate) struct TestArgs {
     #[command(flatten)]
@@ -49,6 +52,10 @@ pub(crate) struct TestArgs {
     /// Run on the services' real `data`, also in a data directory that is used only for tests
     #[arg(long)]
     in_place: bool,
+
+    /// How to keep a test that has a copy away from the real `data`, where the kernel permits namespaces
+    #[arg(long, value_enum, default_value_t, value_name = "MODE")]
+    sandbox: mounts::Mode,
 
     /// Allow what could reach the real app: a path in the variable NAME or in SERVICE.run, the link
     /// NAME in `data`, another build than the running app's (SERVICE.build), or one of its fixed
@@ -72,7 +79,29 @@ pub(crate) struct TestArgs {
     command: Vec<String>,
 }
 
-pub(crate) async fn run(session: &Session, args: &TestArgs) -> Result<Exit> {
+/// A test that has passed its checks and has its data.
+struct Prepared {
+    app: App,
+    sagas: Vec<(Saga, Box<RawValue>)>,
+    turn: Turn,
+    interrupts: Interrupts,
+}
+
+pub(crate) fn run(session: &Session, args: &TestArgs) -> Result<Exit> {
+    let mut prepared = None;
+    of_apps(session, async {
+        prepared = prepare(session, args).await?;
+        Ok(Exit::Done)
+    })?;
+    let Some((prepared, mounts)) = prepared else { return Ok(Exit::Interrupted) };
+    let is_sandboxed = mounts.is_some();
+    // Between the two runtimes the process has one thread, which a user namespace requires.
+    mounts.map_or(Ok(()), |mounts| mounts.enter(&session.data_dir))?;
+    of_apps(session, start_and_stop(session, args, prepared, is_sandboxed))
+}
+
+/// Returns `None` if it is interrupted.
+async fn prepare(session: &Session, args: &TestArgs) -> Result<Option<(Prepared, Option<Mounts>)>> {
     let mut app = manifest_file::read(&args.manifest, session)?;
     let name = app.name.clone();
     let sagas = sagas::find(&app, &args.sagas)?;
@@ -81,24 +110,56 @@ pub(crate) async fn run(session: &Session, args: &TestArgs) -> Result<Exit> {
     let turn = Turn::take(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
     tokio::select! {
         biased;
-        () = interrupts.next() => return Ok(Exit::Interrupted),
+        () = interrupts.next() => return Ok(None),
         refused = refuse_running(session, &name, args.wait) => refused?,
+    }
+    // The daemon of a test that was killed may still be there.
+    if test_sandbox::is_foreign(&session.data_dir) {
+        end_idle_daemon(session).await?;
     }
     let real = RealApp::find(&app, &session.data_dir).await?;
     real.refuse_builds(&app, &args.allow)?;
     real.refuse_ports(&app, &args.allow)?;
-    let _copy = data::prepare(session, args, &real, &mut app)?;
+    let mounts = data::prepare(session, args, &real, &mut app)?;
     isolation::set_daemon(&mut app, &session.data_dir);
+    Ok(Some((Prepared { app, sagas, turn, interrupts }, mounts)))
+}
+
+async fn end_idle_daemon(session: &Session) -> Result<()> {
+    launch::shutdown_if_idle(&Client::new(&session.data_dir.socket()), &session.data_dir).await
+}
+
+async fn start_and_stop(
+    session: &Session,
+    args: &TestArgs,
+    prepared: Prepared,
+    is_sandboxed: bool,
+) -> Result<Exit> {
+    let Prepared { app, sagas, turn, mut interrupts } = prepared;
+    let name = app.name.clone();
     let orphans = Some(ORPHAN_AFTER);
     let heir = Heir::appoint(session, &name)?;
     let client =
         match super::up::start(session, app, turn, When::Changed, orphans, &mut interrupts).await {
             Ok(client) => client,
             Err(error) => {
+                if is_sandboxed && exit_of(&error) != Exit::Interrupted {
+                    // The first error is the one to report.
+                    let _ = end_idle_daemon(session).await;
+                }
                 heir.dismiss();
                 return Err(error);
             }
         };
+    if is_sandboxed && !test_sandbox::is_shared(&session.data_dir) {
+        mounts::warn_unprotected("another command started the daemon first", &session.terminal);
+    }
+    if test_sandbox::is_foreign(&session.data_dir) {
+        session.terminal.say(
+            "warning: the daemon belongs to the sandbox of another test, so the services see that \
+             test's data; give each test its own --data-dir",
+        );
+    }
     let outcome = ready_and_run(session, &client, args, sagas, &name, &heir, &mut interrupts).await;
     // Whatever came of it, nothing stays running.
     let first = FirstInterrupt::Kills;

@@ -131,10 +131,10 @@ fn a_test_in_a_second_directory_leaves_the_real_app_alone() {
 
     home.up(&home.path("app.toml"));
     let before = home.instance("db");
-    for _ in 0..2 {
+    for message in ["starts with empty data", "continues with the data"] {
         let ran = test(&second, &format!("{SYNOD} stop shop/db"));
         ran.expect_code(0);
-        ran.expect_stderr("starts with empty data");
+        ran.expect_stderr(message);
     }
     test(&[&second[..], &["--in-place"]].concat(), "").expect_code(4);
     assert_eq!(home.instance("db"), before);
@@ -145,6 +145,97 @@ fn a_test_in_a_second_directory_leaves_the_real_app_alone() {
     let ran = test(&[], "grep order data/ledger");
     ran.expect_code(0);
     ran.expect_stderr("uses the app's real data");
+}
+
+/// An app whose program writes to its `data` by a path that is not in the manifest.
+fn shop_with_relative_path() -> Home {
+    let home = shop("data = 'data'");
+    write(&home, "ledger.py", &include_str!("isolation/ledger.py").replace("$SYNOD_DATA", "data"));
+    home
+}
+
+fn test(home: &Home, args: &[&str], script: &str) -> Ran {
+    run(home, &[&["test"], args, &["--", "sh", "-exc", script]].concat())
+}
+
+#[test]
+fn a_relative_path_leads_to_the_data_of_the_test() {
+    let home = shop_with_relative_path();
+    if !has_namespaces(&home) {
+        return;
+    }
+    let script = format!("{LOAD}; {SYNOD} exec db sh -c 'grep order $SYNOD_DATA/ledger'");
+    home.up(&home.path("app.toml"));
+    let ran = test(&home, &["--data-dir", "state-2"], &script);
+    expect_untouched(&home, "data/ledger");
+    ran.expect_code(0);
+
+    home.run(["down"]).expect_code(0);
+    fs::remove_dir_all(home.path("data")).expect("a directory");
+    test(&home, &["--data-dir", "state-3"], &script).expect_code(0);
+    assert!(!home.path("data/ledger").exists());
+}
+
+#[test]
+fn a_test_without_a_sandbox_warns() {
+    let (home, warning) = (shop("data = 'data'"), "only $SYNOD_DATA is redirected");
+    test(&home, &["--sandbox", "off"], "").expect_stderr(warning);
+    // Another app keeps the daemon running.
+    home.up(&home.manifest("other.toml", &DB.replace("shop", "other")));
+    let ran = test(&home, &["app.toml"], "");
+    ran.expect_code(0);
+    ran.expect_stderr(warning);
+}
+
+#[test]
+fn the_real_app_never_starts_in_the_sandbox_of_a_test() {
+    let home = shop("data = 'data'");
+    if !has_namespaces(&home) {
+        return;
+    }
+    // Another app keeps the test's daemon running.
+    home.manifest("other.toml", &DB.replace("shop", "other"));
+    test(&home, &["app.toml"], &format!("{SYNOD} up --detach other.toml")).expect_code(0);
+    test(&home, &["app.toml"], "").expect_stderr("sandbox of another test");
+    test(&home, &["app.toml", "--in-place"], "").expect_code(4);
+    // After a restart the gateway is still in the sandbox, and would start the next daemon there.
+    for verb in ["status", "restart"] {
+        home.run(["daemon", verb]).expect_code(0);
+        let ran = home.run(["up", "--detach", "app.toml"]);
+        ran.expect_code(4);
+        ran.expect_stderr("sandbox of a test");
+    }
+    home.run(["down", "--all"]).expect_code(0);
+    home.up(&home.path("app.toml"));
+}
+
+/// Runs three tests, each of which must find the rows of the ones before it.
+fn expect_data_is_kept(home: &Home) {
+    for (sandbox, rows) in [("files", 13), ("off", 25), ("files", 37)] {
+        let count = format!("{SYNOD} exec db sh -c 'wc -l < $SYNOD_DATA/ledger'");
+        let script = format!("{LOAD}; test $({count}) = {rows}");
+        test(home, &["--sandbox", sandbox], &script).expect_code(0);
+    }
+    expect_untouched(home, "data/ledger");
+}
+
+#[test]
+fn later_tests_continue_with_the_copy() {
+    let home = shop("data = 'data'");
+    expect_data_is_kept(&home);
+    assert_eq!(fs::read_dir(home.path("tmp")).expect("a directory").count(), 0);
+}
+
+#[test]
+fn later_tests_continue_with_the_copy_of_another_user() {
+    if synod_sys::user::id() != 0 {
+        return skipped("only root can run a service as another user");
+    }
+    let home = shop("data = 'data'\nuser = 'nobody'");
+    home.shell("chmod -R a+rX . && chown -R nobody data").expect_code(0);
+    expect_data_is_kept(&home);
+    home.shell("rm -r tmp/synod-test-*").expect_code(0);
+    test(&home, &[], "").expect_code(4);
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! The copy mirrors absolute paths. `/srv/db` is saved once as `original/srv/db`, and each run works
 //! on `data/srv/db`. The target of a link is copied in the same way, and the link is redirected.
 
+mod persistent;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, chown, symlink};
@@ -64,6 +66,11 @@ impl DataCopy {
                 path.insert_str(0, &self.base.join(DATA).to_string_lossy());
             }
         }
+    }
+
+    /// Whether services may run as other users than this one.
+    pub(in crate::command) fn has_other_users(&self) -> bool {
+        self.has_other_users
     }
 
     /// The real directories, resolved. Some may not exist.
@@ -144,6 +151,11 @@ impl DataCopy {
         if original.is_dir() {
             copy(&original, &data)?;
         }
+        self.expose()
+    }
+
+    /// Makes the working copy reachable by the manifest's paths, and for the services' users.
+    fn expose(&self) -> Result<()> {
         // The manifest may name a directory through a link.
         for named in self.owners.keys() {
             let (alias, target) = (self.under(DATA, named), self.under(DATA, &resolve(named)));
@@ -161,6 +173,7 @@ impl DataCopy {
     /// Lets exactly those users reach the working copy who can reach the real data.
     fn admit_users(&self) -> std::io::Result<()> {
         let parents = self.saved.iter().flat_map(|real| real.ancestors().skip(1));
+        let parents = parents.filter(|parent| parent.exists());
         // Deepest first: no user can enter before everything below is restricted.
         for parent in parents.chain([Path::new("/")]).collect::<BTreeSet<_>>().into_iter().rev() {
             let (real, mirror) = (fs::metadata(parent)?, self.under(DATA, parent));
@@ -236,7 +249,9 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
         return Ok(());
     }
     let (from, why) = (from.display(), String::from_utf8_lossy(&copied.stderr));
-    let message =
-        format!("cannot copy {from}: {}; if the disk is full, set TMPDIR; {LINK_HINT}", why.trim());
+    let message = format!(
+        "cannot copy {from}: {}; if the disk is full, set TMPDIR or the --data-dir of a test; {LINK_HINT}",
+        why.trim()
+    );
     Err(Failure::new(Exit::Failed, message).into())
 }

@@ -2,35 +2,36 @@
 
 use anyhow::{Context, Result};
 use synod_manifest::App;
-use tempfile::TempDir;
 
-use super::TestArgs;
+use super::mounts::{self, Mounts};
+use super::{TestArgs, kept_copy};
 use crate::command::Session;
-use crate::command::isolation::{
-    DataCopy, RealApp, refuse_references, resolve, temporary_directory,
-};
+use crate::command::isolation::{DataCopy, RealApp, refuse_references, resolve, sandbox};
 use crate::data_dir::DataDir;
 use crate::outcome::{Exit, Failure};
-use crate::{surroundings, test_only};
+use crate::{surroundings, test_only, test_sandbox};
 
 const CANNOT_ISOLATE: &str = "cannot test on a copy of the data (--in-place uses the real data)";
 
-/// Gives the app a copy of its `data` if the data directory is one for tests. The copy lasts as long
-/// as the returned directory.
+/// Gives the app a copy of its `data` if the data directory is one for tests. Returns the mounts of
+/// the sandbox, if the test gets one.
 pub(super) fn prepare(
     session: &Session,
     args: &TestArgs,
     real: &RealApp,
     app: &mut App,
-) -> Result<Option<TempDir>> {
+) -> Result<Option<Mounts>> {
     let Session { data_dir, terminal } = session;
     let own = resolve(data_dir.path());
     let is_default = DataDir::resolve(None).is_ok_and(|default| resolve(default.path()) == own);
     let is_isolated = !is_default && test_only::mark(data_dir, &app.name)? && !args.in_place;
-    let dir = temporary_directory("synod-test-")?;
-    let mut copy = DataCopy::new(dir.path(), app, data_dir.path());
+    let kept = kept_copy::path(data_dir, &app.name);
+    let mut copy = DataCopy::new(&kept, app, data_dir.path());
     let mut directories = copy.directories();
     if !is_isolated {
+        if !directories.is_empty() {
+            test_sandbox::refuse_foreign(data_dir)?;
+        }
         let (_, busy) = copy.lock()?;
         if let Some(directory) = busy.first() {
             let message = format!(
@@ -50,17 +51,24 @@ pub(super) fn prepare(
     }
     let needs_copy = !directories.is_empty();
     directories.extend(real.data.iter().filter(|dir| !dir.starts_with(&own)).cloned());
-    let caller = surroundings::gather(app, &terminal.hushed())?;
-    refuse_references(app, &caller, &directories, &args.allow).context(CANNOT_ISOLATE)?;
-    if !needs_copy {
+    if !needs_copy && !directories.iter().any(|dir| dir.exists()) {
         return Ok(None);
     }
-    terminal.say(&match copy.save(&args.allow).context(CANNOT_ISOLATE)?.first() {
-        Some(busy) => format!("{} is in use, so the test starts with empty data", busy.display()),
-        None => "the test runs on a temporary copy of the data; --in-place uses the real data"
-            .to_owned(),
-    });
-    copy.reset()?;
-    copy.redirect(app);
-    Ok(Some(dir))
+    let mut hidden = sandbox::hidden(real, app, &copy, &args.allow)?;
+    hidden.retain(|dir| !own.starts_with(dir) && !dir.starts_with(&own));
+    let obstacle = mounts::obstacle(args.sandbox, data_dir, app, &copy)?;
+    if obstacle.is_none() {
+        directories = &(&directories - &hidden) - &copy.directories();
+    }
+    let caller = surroundings::gather(app, &terminal.hushed())?;
+    refuse_references(app, &caller, &directories, &args.allow).context(CANNOT_ISOLATE)?;
+    if needs_copy {
+        kept_copy::open(&kept, &mut copy, &args.allow, terminal).context(CANNOT_ISOLATE)?;
+        copy.redirect(app);
+    }
+    if let Some(reason) = obstacle {
+        mounts::warn_unprotected(&reason, terminal);
+        return Ok(None);
+    }
+    Ok(Some(Mounts { copy, hidden }))
 }

@@ -1,4 +1,4 @@
-//! The namespaces in which a rehearsal's daemon, services and load run.
+//! The namespaces in which the daemon, services and command of a rehearsal or test run.
 //!
 //! The copy is mounted over the real `data`, and the real app's other directories are hidden. This
 //! prevents accidents. It does not confine a hostile program.
@@ -14,7 +14,7 @@ use clap::{Args, ValueEnum};
 use synod_manifest::App;
 use synod_sys::namespace::{Namespaces, Network};
 
-use crate::command::isolation::{DataCopy, RealApp, is_allowed, resolve};
+use super::{DataCopy, RealApp, is_allowed, resolve};
 use crate::outcome::Exit;
 use crate::terminal::Terminal;
 
@@ -22,7 +22,7 @@ use crate::terminal::Terminal;
 const SOCKET_DIRS: [&str; 3] = ["/run/mysqld", "/run/postgresql", "/run/redis"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(super) enum Mode {
+pub(in crate::command) enum Mode {
     /// Hide the real data, and use a private network unless --allow names an external address
     #[default]
     Auto,
@@ -34,7 +34,7 @@ pub(super) enum Mode {
 
 impl Mode {
     /// Returns the network of the sandbox, or `None` if there will be no sandbox.
-    pub(super) fn choose(
+    pub(in crate::command) fn choose(
         self,
         needs_network: bool,
         terminal: &Terminal,
@@ -44,21 +44,24 @@ impl Mode {
             Self::Auto if !needs_network => Network::Private,
             Self::Auto | Self::Files => Network::Shared,
         };
-        let probe = Command::new(env::current_exe()?)
-            .args(["probe-sandbox", "--color", "never", "--data-dir", "/"])
-            .args((network == Network::Private).then_some("--network"))
-            .output()
-            .context("cannot check for namespaces")?;
-        if !probe.status.success() {
-            let reason = String::from_utf8_lossy(&probe.stderr);
-            terminal.say(&format!(
-                "warning: cannot create namespaces ({}); paths and addresses that are not in the \
-                 manifest can reach the real app",
-                reason.trim().trim_start_matches("error: ")
-            ));
-        }
-        Ok(probe.status.success().then_some(network))
+        let Some(reason) = refusal(network)? else { return Ok(Some(network)) };
+        terminal.say(&format!(
+            "warning: cannot create namespaces ({reason}); paths and addresses that are not in the \
+             manifest can reach the real app"
+        ));
+        Ok(None)
     }
+}
+
+/// Returns why this user cannot create the namespaces, if the system refuses.
+pub(in crate::command) fn refusal(network: Network) -> Result<Option<String>> {
+    let probe = Command::new(env::current_exe()?)
+        .args(["probe-sandbox", "--color", "never", "--data-dir", "/"])
+        .args((network == Network::Private).then_some("--network"))
+        .output()
+        .context("cannot check for namespaces")?;
+    let reason = String::from_utf8_lossy(&probe.stderr);
+    Ok((!probe.status.success()).then(|| reason.trim().trim_start_matches("error: ").to_owned()))
 }
 
 /// Check that this user can create the namespaces of a rehearsal.
@@ -76,15 +79,21 @@ pub(crate) fn probe(args: &ProbeArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Returns the real app's directories that have no copy, and hold nothing that the rehearsal needs.
-pub(super) fn hidden(
+/// Returns the paths that must stay visible in the sandbox.
+pub(in crate::command) fn needed(app: &App) -> Result<Vec<PathBuf>> {
+    let mut needed = vec![env::current_exe()?, env::current_dir()?, resolve(&env::temp_dir())];
+    needed.extend(app.services.values().map(|service| resolve(&service.dir)));
+    Ok(needed)
+}
+
+/// Returns the real app's directories that have no copy, and hold nothing that is [`needed`].
+pub(in crate::command) fn hidden(
     real: &RealApp,
     app: &App,
     copy: &DataCopy,
     allowed: &[String],
 ) -> Result<BTreeSet<PathBuf>> {
-    let mut needed = vec![env::current_exe()?, env::current_dir()?, resolve(&env::temp_dir())];
-    needed.extend(app.services.values().map(|service| resolve(&service.dir)));
+    let needed = needed(app)?;
     let copied = copy.directories();
     let is_hidden = |dir: &&PathBuf| {
         dir.is_dir()
@@ -95,7 +104,7 @@ pub(super) fn hidden(
     Ok(real.data.iter().chain(&real.daemon_dirs).filter(is_hidden).cloned().collect())
 }
 
-pub(super) struct Sandbox {
+pub(in crate::command) struct Sandbox {
     namespaces: Namespaces,
     working_dir: PathBuf,
     /// The real directories over which a copy is mounted.
@@ -104,7 +113,7 @@ pub(super) struct Sandbox {
 
 impl Sandbox {
     /// Moves this process, which must have one thread, into the sandbox.
-    pub(super) fn enter(network: Network, hidden: &BTreeSet<PathBuf>) -> Result<Self> {
+    pub(in crate::command) fn enter(network: Network, hidden: &BTreeSet<PathBuf>) -> Result<Self> {
         let namespaces = Namespaces::enter(network)
             .context("cannot create the sandbox; --sandbox off runs without it")?;
         // A directory below a hidden one is gone by its turn.
@@ -120,12 +129,17 @@ impl Sandbox {
     }
 
     /// Resets the copy, and mounts it over the real directories. No service may be running.
-    pub(super) fn reset(&self, copy: &DataCopy) -> Result<()> {
+    pub(in crate::command) fn reset(&self, copy: &DataCopy) -> Result<()> {
         for real in self.covered.take() {
             let unmounted = self.namespaces.unmount(&real);
             unmounted.with_context(|| format!("cannot unmount {}", real.display()))?;
         }
         copy.reset()?;
+        self.cover(copy)
+    }
+
+    /// Mounts the copy over the real directories.
+    pub(in crate::command) fn cover(&self, copy: &DataCopy) -> Result<()> {
         for (real, working) in copy.copies().filter(|(real, _)| real.is_dir()) {
             self.namespaces.bind(&working, real).with_context(|| cannot_hide(real))?;
             self.covered.borrow_mut().push(real.to_owned());
@@ -139,5 +153,5 @@ impl Sandbox {
 }
 
 fn cannot_hide(dir: &Path) -> String {
-    format!("cannot hide {} from the rehearsal; --sandbox off hides nothing", dir.display())
+    format!("cannot hide {} in the sandbox; --sandbox off hides nothing", dir.display())
 }
