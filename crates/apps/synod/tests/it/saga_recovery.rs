@@ -1,5 +1,8 @@
 //! Sagas after `synod snapshot restore`.
 
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+
 use serde_json::{Value, json};
 
 use crate::console::Link;
@@ -68,4 +71,28 @@ fn ended_sagas_and_events_are_listed_across_several_restores() {
     let page = link.ask("GET /events?app=shop", &[&link.open()]);
     assert!(page.contains("before-restore-1") && page.contains("before-restore-2"), "{page}");
     home.run(["saga", "skip", "refund.open"]).expect_stderr("step boss is skipped");
+}
+
+#[test]
+fn the_lag_of_a_long_backlog_excludes_the_gap_of_a_restore() {
+    let (home, restored) = (Home::new(), Home::new());
+    let manifest = home.manifest("app.toml", &format!("{APP}[subscription.jobs]\non = 'job'"));
+    home.up(&manifest);
+    for batch in 0..3 {
+        let event = |id: String| json!({"specversion": "1.0", "source": "t", "type": "job", "id": id, "subject": id});
+        let body = (0..4000).map(|n| event(format!("{batch}-{n}"))).collect::<Value>().to_string();
+        let mut socket = UnixStream::connect(home.data_dir().join("api.sock")).unwrap();
+        let head = "POST /v1/apps/shop/events HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+            content-type: application/cloudevents-batch+json";
+        write!(socket, "{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+        socket.read_to_end(&mut Vec::new()).unwrap();
+    }
+    let backup = home.path("backup");
+    let backup = backup.to_str().expect("temporary paths are text");
+    home.run(["snapshot", "save", backup]).expect_code(0);
+    restored.run(["snapshot", "restore", backup]).expect_code(0);
+    restored.up(&manifest);
+    restored.run(["event", "publish", "job"]).expect_code(0);
+    let listed = restored.run(["subscription", "ls"]).stdout();
+    assert!(listed.contains(" 12001 "), "{listed}");
 }
