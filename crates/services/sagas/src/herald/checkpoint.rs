@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use serde::Serialize;
 use synod_events::{Keyspaces, last_position};
 use synod_jobs::{Jobs, ReadError};
 use synod_keyspace::RETENTION_HOLDS;
@@ -15,6 +16,9 @@ use super::triggers::{Trigger, Triggers};
 use crate::record::HEARD;
 use crate::sagas::SagaError;
 
+/// The key of the triggers' definitions. They are large and rarely change, so progress is written without them.
+const DEFINITIONS: &str = "sagas-triggers";
+
 /// The triggers as they are stored.
 pub(crate) struct Checkpoint {
     pub(crate) triggers: Triggers,
@@ -24,11 +28,18 @@ pub(crate) struct Checkpoint {
 }
 
 pub(crate) async fn load(store: &dyn Store, keyspace: KeyspaceId) -> Result<Checkpoint, SagaError> {
-    let found = synod_layer::list(store, keyspace, &[KeyRange::key(HEARD)]).await?;
-    let kv = found.kvs.first();
-    let triggers = kv.map(|kv| decode(FIRST, &kv.value)).transpose();
-    let triggers = triggers.map_err(|error| Corrupt::new(HEARD, &error))?.unwrap_or_default();
-    Ok(Checkpoint { triggers, keyspace, revision: kv.map(|kv| kv.mod_revision) })
+    let ranges = [KeyRange::key(HEARD), KeyRange::key(DEFINITIONS)];
+    let found = synod_layer::list(store, keyspace, &ranges).await?;
+    let find = |key: &str| found.kvs.iter().find(|kv| *kv.key == *key.as_bytes());
+    let mut triggers = Triggers::default();
+    if let Some(kv) = find(HEARD) {
+        triggers = decode(FIRST, &kv.value).map_err(|error| Corrupt::new(HEARD, &error))?;
+    }
+    if let Some(kv) = find(DEFINITIONS) {
+        triggers.definitions =
+            serde_json::from_slice(&kv.value).map_err(|error| Corrupt::new(DEFINITIONS, &error))?;
+    }
+    Ok(Checkpoint { triggers, keyspace, revision: find(HEARD).map(|kv| kv.mod_revision) })
 }
 
 /// Updates the stored triggers to the app's stored manifest, and returns them.
@@ -51,12 +62,19 @@ pub(crate) async fn sync(
         let last = last_position(store, keyspace).await?.get();
         let mut triggers = checkpoint.triggers.clone();
         let dropped = triggers.declare(&manifest.sagas, last);
-        if to_bytes(&triggers) == to_bytes(&checkpoint.triggers) {
+        let definitions = to_bytes(&triggers.definitions);
+        if to_bytes(&triggers) == to_bytes(&checkpoint.triggers)
+            && definitions == to_bytes(&checkpoint.triggers.definitions)
+        {
             return Ok(checkpoint);
         }
         let range = KeyRange::key(synod_jobs::keys::app(app));
         let check = Check::ModRevision(Ordering::Equal, version);
-        let txn = Txn::new(Vec::new()).when(Compare { keyspace: SYNOD, range, check });
+        let write = match triggers.definitions.is_empty() {
+            true => Op::Delete(DeleteRange::new(keyspace, KeyRange::key(DEFINITIONS))),
+            false => Op::Put(Put::new(keyspace, DEFINITIONS, definitions)),
+        };
+        let txn = Txn::new(vec![write]).when(Compare { keyspace: SYNOD, range, check });
         let first = triggers.to + 1;
         if checkpoint.commit(store, triggers, txn).await? {
             for saga in dropped {
@@ -111,6 +129,6 @@ impl Checkpoint {
     }
 }
 
-fn to_bytes(triggers: &Triggers) -> Vec<u8> {
-    encode(FIRST, triggers).expect("text and numbers have a JSON form")
+fn to_bytes(value: &impl Serialize) -> Vec<u8> {
+    encode(FIRST, value).expect("text and numbers have a JSON form")
 }

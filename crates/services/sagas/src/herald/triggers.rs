@@ -25,9 +25,9 @@ pub(crate) struct Triggers {
     /// The event type of each current trigger.
     #[serde(default)]
     on: BTreeMap<String, String>,
-    /// The definition of each current trigger. 0.2.0 did not store these.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    definitions: BTreeMap<String, Box<RawValue>>,
+    /// The definition of each current trigger. They have their own key, which 0.2.0 did not write.
+    #[serde(skip)]
+    pub(super) definitions: BTreeMap<String, Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     retired: Vec<Retired>,
     /// Whether the next start waits for space.

@@ -225,3 +225,19 @@ async fn a_running_saga_needs_the_services_that_would_undo_its_nested_sagas() {
     let running = world.sagas.running(keyspace).await.unwrap();
     assert_eq!(running[0].services, BTreeSet::from(["payment".to_owned()]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn progress_is_written_without_the_definitions() {
+    let mut world = World::new(BILL).await;
+    world.is_quiet().await;
+    let storage = Storage::of(&world).await;
+    let read = async || {
+        list(&*storage.store, storage.keyspace, &[KeyRange::prefix("sagas-")]).await.unwrap().kvs
+    };
+    let before = read().await;
+    storage.publish(1).await;
+    world.serve(&["/old"]).await;
+    let written: Vec<_> = read().await.into_iter().filter(|kv| !before.contains(kv)).collect();
+    assert_eq!(written.len(), 1);
+    assert!(!written[0].value.to_text_lossy().contains("/old"));
+}
