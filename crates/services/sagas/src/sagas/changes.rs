@@ -323,7 +323,7 @@ fn apply(id: &str, record: &mut Record, now_ms: u64, decision: &Decision) -> Res
         Decision::Approve { step: name, answer } => {
             let step = find_waiting(id, record, name.as_deref())?;
             if name.is_none() {
-                reject_repetition(record, step, decision)?;
+                reject_repetition(record, now_ms, step, decision)?;
             }
             record.told[step].unnamed = name.is_none();
             answer.iter().try_for_each(|answer| check_len("answer", answer, ANSWER_BYTES))?;
@@ -355,7 +355,7 @@ fn apply(id: &str, record: &mut Record, now_ms: u64, decision: &Decision) -> Res
         Decision::Skip { step: name } => {
             let step = find(record, name.as_deref(), "can be skipped", is_open)?;
             if name.is_none() && !record.saga.journal().steps[step].is_stuck() {
-                reject_repetition(record, step, decision)?;
+                reject_repetition(record, now_ms, step, decision)?;
             }
             record.told[step].unnamed = name.is_none();
             core::Decision::Skip(step)
@@ -375,14 +375,26 @@ fn apply(id: &str, record: &mut Record, now_ms: u64, decision: &Decision) -> Res
     Ok(())
 }
 
-/// Fails if an equal request without a step was applied before. A client's retry would otherwise decide `next` too.
-fn reject_repetition(record: &Record, next: usize, decision: &Decision) -> Result<(), SagaError> {
+/// An equal request that comes this much later is a new decision, not a retry.
+const REPETITION_MS: u64 = 300_000;
+
+/// Fails if an equal request without a step was just applied. A client's retry would otherwise decide `next` too.
+fn reject_repetition(
+    record: &Record,
+    now_ms: u64,
+    next: usize,
+    decision: &Decision,
+) -> Result<(), SagaError> {
     fn json(answer: Option<&RawValue>) -> &[u8] {
         answer.unwrap_or(RawValue::NULL).get().as_bytes()
     }
     let steps = &record.definition.spec.steps;
     for (earlier, told) in record.told.iter().enumerate().filter(|(_, told)| told.unnamed) {
-        let decided = match (decision, record.saga.journal().steps[earlier].stage) {
+        let entry = &record.saga.journal().steps[earlier];
+        if now_ms.saturating_sub(entry.since_ms) > REPETITION_MS {
+            continue;
+        }
+        let decided = match (decision, entry.stage) {
             (Decision::Approve { answer, .. }, Stage::Done)
                 if same_json(json(answer.as_deref()), json(told.answer.as_deref())) =>
             {

@@ -143,3 +143,16 @@ async fn inputs_are_compared_by_value_with_exact_numbers() {
     world.end("checkout.7").await;
     check().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn approval_long_after_the_previous_one_needs_no_step() {
+    let lines =
+        "[saga.a]\nsteps = [{ name = 'one', approval = '?' }, { name = 'two', approval = '?' }]";
+    let world = World::new(lines).await;
+    let id = world.begin("a", "1", json!(1)).await.unwrap();
+    for seconds in [1, 400] {
+        sleep(Duration::from_secs(seconds)).await;
+        world.decide(&id, Decision::Approve { step: None, answer: None }).await.unwrap();
+    }
+    assert_eq!(world.end(&id).await["state"], "done");
+}
