@@ -32,6 +32,12 @@ pub(super) fn lent(
     })
 }
 
+/// Keeps the remaining time of a lease when the clock jumps forward.
+pub(super) fn postpone(lent: &mut Lent, ahead_ms: u64) {
+    lent.since_ms = lent.since_ms.saturating_add(ahead_ms);
+    lent.until_ms = lent.until_ms.saturating_add(ahead_ms);
+}
+
 impl Borrowed {
     pub(super) fn new(lent: impl Iterator<Item = (Position, Lent)>) -> Self {
         Self { lent: lent.collect(), waiting: BTreeMap::new() }
@@ -46,6 +52,10 @@ impl Borrowed {
             self.lent.remove(&sent.position);
         }
         is_at_work
+    }
+
+    pub(super) fn on_clock_jump(&mut self, ahead_ms: u64) {
+        self.lent.values_mut().for_each(|lent| postpone(lent, ahead_ms));
     }
 
     /// An event that is to be sent again now.

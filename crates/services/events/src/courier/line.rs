@@ -371,7 +371,10 @@ impl Line {
             return Some((page.after.next(), to));
         };
         let is_there = |one: &Position| arrivals.iter().any(|other| other.position == *one);
-        let mut missing = positions.into_iter().filter(|one| *one <= to && !is_there(one));
+        // The page also passes the events that the subscription had not read yet.
+        let unread = (self.delivery.read() < to).then(|| [self.delivery.read().next(), to]);
+        let open = positions.into_iter().filter(|one| *one <= to && !is_there(one));
+        let mut missing = open.chain(unread.into_iter().flatten());
         let first = missing.next()?;
         Some((first, missing.next_back().unwrap_or(first)))
     }
@@ -387,6 +390,8 @@ impl Line {
 
     pub(super) fn on_clock_jump(&mut self, ahead_ms: u64) {
         self.delivery.on_clock_jump(ahead_ms);
+        self.pulls.on_clock_jump(ahead_ms);
+        self.borrowed.on_clock_jump(ahead_ms);
         self.saving.on_difference();
     }
 

@@ -135,6 +135,10 @@ impl Pulls {
         Some(ack)
     }
 
+    pub(super) fn on_clock_jump(&mut self, ahead_ms: u64) {
+        self.leased.values_mut().for_each(|lease| super::lent::postpone(&mut lease.lent, ahead_ms));
+    }
+
     pub(super) fn on_pull(&mut self, now_ms: u64, pull: Pull) {
         let ends_ms = now_ms.saturating_add(pull.wait_ms);
         self.pullers.push_back((pull, ends_ms));

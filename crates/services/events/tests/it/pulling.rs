@@ -170,3 +170,15 @@ async fn a_pull_is_limited_in_bytes_and_the_rest_stays_available() {
         assert_eq!(names(&pulled.unwrap()), expect);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_jump_ends_no_lease() {
+    let world = World::new(SHARED).await;
+    let spec = world.app.subscriptions["jobs"].clone();
+    let pull = || world.subscriptions.pull("shop", &spec, 1, Duration::from_secs(20), None);
+    world.publish("job", "1").await;
+    assert_eq!(names(&pull().await.unwrap()), ["job/1 1"]);
+    world.ahead_ms.store(3_600_000, std::sync::atomic::Ordering::Relaxed);
+    assert!(pull().await.unwrap().is_empty());
+    assert_eq!(names(&pull().await.unwrap()), ["job/1 2"]);
+}

@@ -141,3 +141,19 @@ async fn a_subscription_that_reads_nothing_reports_removed_events() {
     drop_before(&world, 4).await;
     assert_eq!(removed(&world).await.map(|lost| (lost.first, lost.last)), Some((2, 3)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn events_removed_behind_a_failing_one_are_reported_after_a_restart() {
+    let lines = "[subscription.a]\non = 'job'\nto = 'mail:/events'\n[events]\nkeep_count = 1\n";
+    let mut world = World::new(lines).await;
+    for subject in ["1", "2", "3", "4"] {
+        world.publish("job", subject).await;
+    }
+    world.next().await.reply(answer(500));
+    sleep(Duration::from_millis(500)).await;
+    drop_before(&world, 4).await;
+    let mut world = World::over(world.end().await, lines).await;
+    assert_eq!(world.take(2).await, ["a job/1 1", "a job/4 1"]);
+    world.is_quiet().await;
+    assert_eq!(removed(&world).await.map(|removed| (removed.first, removed.last)), Some((2, 3)));
+}
