@@ -4,7 +4,6 @@
 //! puts an old one back has it go on where it was.
 
 mod delayed;
-mod gaps;
 mod pending;
 mod undelivered;
 

@@ -18,7 +18,7 @@ use synod_store::{
 use crate::courier::{Clock, sleep_until};
 use crate::key::{attribute, key_of};
 use crate::stored::{SUBSCRIPTIONS, read, read_checkpoint, subscription, write};
-use crate::{Event, Invalid};
+use crate::{Event, Invalid, restored};
 
 /// The beginning of the keys of what is known of schedules.
 const SCHEDULES: &str = "schedules/";
@@ -118,7 +118,12 @@ async fn turn(
     {
         times.clear();
     }
-    let events = times.iter().map(|time_ms| event_of(&source, event, *time_ms));
+    let restore = restored::revision(store, keyspace).await?;
+    let is_from_backup = known.is_some_and(|kv| kv.mod_revision < restore);
+    let events = times.iter().map(|time_ms| {
+        event_of(&source, event, *time_ms)
+            .map(|event| event.mark_restored(is_from_backup && *time_ms <= first_ms))
+    });
     let events = match events.collect::<Result<Vec<_>, _>>() {
         Ok(events) => events,
         Err(error) => {

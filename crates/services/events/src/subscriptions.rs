@@ -23,6 +23,7 @@ use tokio::time::{sleep, timeout};
 use crate::beginning::{begin, last_position, oldest_left};
 use crate::courier::{Ack, Acks, AtWork, Failure, LineStatus, Pull, Pulled, Request};
 use crate::deliveries::Couriers;
+use crate::gaps::count_positions;
 use crate::stored::{
     DeadLetter, commit_checkpoint, copy, dead_letter, dead_letters, dead_letters_from, read,
     read_checkpoint, subscription, write_checkpoint,
@@ -255,7 +256,9 @@ impl Subscriptions {
                 checkpoint.note_removed((self.now_ms)(), read, oldest);
             }
             let dead = self.count_dead(keyspace, &spec.name).await?;
-            all.push(status(spec, &checkpoint, line, last, dead));
+            let after = read.unwrap_or(checkpoint.done).get();
+            let unread = count_positions(&*self.store, keyspace, after, last.get()).await?;
+            all.push(status(spec, &checkpoint, line, unread, dead));
         }
         Ok(all)
     }
@@ -451,16 +454,16 @@ fn status(
     spec: &Subscription,
     checkpoint: &Checkpoint,
     line: Option<&LineStatus>,
-    last: Position,
+    unread: u64,
     dead: u64,
 ) -> SubscriptionStatus {
     let stored = || {
         let behind = checkpoint.behind.values().map(|behind| behind.count);
-        (checkpoint.done, checkpoint.open.len() as u64 + behind.sum::<u64>())
+        checkpoint.open.len() as u64 + behind.sum::<u64>()
     };
-    let (read, open) = line.map_or_else(stored, |line| (line.read, line.open));
+    let open = line.map_or_else(stored, |line| line.open);
     let held = checkpoint.open.iter().filter(|(_, open)| open.is_held);
-    let lag = last.get().saturating_sub(read.get()) + open;
+    let lag = unread + open;
     let waits = line.and_then(|line| line.waits.as_deref()).filter(|_| lag > 0);
     let blocked = Blocked::of(checkpoint, waits, |position| line?.failures.get(&position));
     SubscriptionStatus {

@@ -23,9 +23,9 @@ use tokio::time::timeout;
 pub(crate) use order::event_json;
 pub use order::indexed;
 
-use crate::Event;
 use crate::courier::Clock;
 use crate::later::noted;
+use crate::{Event, restored};
 
 /// The beginning of their keys.
 pub(crate) const TIMERS: &str = "timers/";
@@ -73,9 +73,9 @@ fn due_ms(kv: &KeyValue) -> u64 {
 
 /// Publishes what is due, for ever.
 pub(crate) async fn run(store: Arc<dyn Store>, keyspace: KeyspaceId, now_ms: Clock) {
-    let mut backoff = Backoff::default();
+    let (mut backoff, started_ms) = (Backoff::default(), now_ms());
     loop {
-        if let Err(error) = publish_due(&*store, keyspace, &now_ms).await {
+        if let Err(error) = publish_due(&*store, keyspace, started_ms, &now_ms).await {
             tracing::warn!(%error, "events that are due can't be published yet");
             backoff.rest().await;
         }
@@ -83,7 +83,12 @@ pub(crate) async fn run(store: Arc<dyn Store>, keyspace: KeyspaceId, now_ms: Clo
 }
 
 /// Publishes what is due until there is news.
-async fn publish_due(store: &dyn Store, keyspace: KeyspaceId, now_ms: &Clock) -> Result<(), Error> {
+async fn publish_due(
+    store: &dyn Store,
+    keyspace: KeyspaceId,
+    started_ms: u64,
+    now_ms: &Clock,
+) -> Result<(), Error> {
     let range = KeyRange::prefix(TIMERS);
     let mut request = RangeRequest::new(keyspace, range.clone());
     request.limit = Some(BATCH_MAX);
@@ -100,7 +105,10 @@ async fn publish_due(store: &dyn Store, keyspace: KeyspaceId, now_ms: &Clock) ->
             }
         }
         order::sort(&mut due);
-        return publish_in_order(store, keyspace, &due).await;
+        // The old store may have published the timers of a backup that came due before this daemon started.
+        let restore = restored::revision(store, keyspace).await?;
+        let is_restored = |kv: &KeyValue| kv.mod_revision < restore && due_ms(kv) <= started_ms;
+        return publish_in_order(store, keyspace, &due, &is_restored).await;
     }
     let next_ms = found.kvs.first().map(|kv| due_ms(kv));
     let sooner = async {
@@ -128,16 +136,18 @@ async fn publish_in_order(
     store: &dyn Store,
     keyspace: KeyspaceId,
     mut timers: &[Arc<KeyValue>],
+    is_restored: &(dyn Fn(&KeyValue) -> bool + Sync),
 ) -> Result<(), Error> {
     while !timers.is_empty() {
         let (batch, rest) = timers.split_at(batch_len(timers));
-        let ops = batch.iter().map(|kv| Op::Txn(publication(keyspace, kv))).collect();
+        let ops =
+            batch.iter().map(|kv| Op::Txn(publication(keyspace, kv, is_restored(kv)))).collect();
         match store.txn(Txn::new(ops)).await {
             Ok(_) => {}
             // The error does not say which event caused it.
             Err(Error::Refused(_)) => {
                 for kv in batch {
-                    publish(store, keyspace, kv).await?;
+                    publish(store, keyspace, kv, is_restored(kv)).await?;
                 }
             }
             Err(error) => return Err(error),
@@ -158,7 +168,7 @@ fn batch_len(timers: &[Arc<KeyValue>]) -> usize {
 
 /// Returns the transaction that replaces a timer with its event. It does nothing if the timer was cancelled, or
 /// published by another daemon.
-fn publication(keyspace: KeyspaceId, kv: &KeyValue) -> Txn {
+fn publication(keyspace: KeyspaceId, kv: &KeyValue, is_restored: bool) -> Txn {
     let range = KeyRange::Key(kv.key.clone());
     let check = Check::ModRevision(Ordering::Equal, kv.mod_revision);
     let is_same = Compare { keyspace, range: range.clone(), check };
@@ -169,6 +179,7 @@ fn publication(keyspace: KeyspaceId, kv: &KeyValue) -> Txn {
     ];
     match Event::from_json(&kv.value) {
         Ok(event) => {
+            let event = event.mark_restored(is_restored);
             let append = Append::new(keyspace, event.stream(), vec![event.to_record()]);
             // Another event may have come with its source and id at the moment when it was put off.
             ops.push(Op::Append(Append { expect: Expect::New, ..append }));
@@ -178,8 +189,13 @@ fn publication(keyspace: KeyspaceId, kv: &KeyValue) -> Txn {
     Txn::new(ops).when(is_same)
 }
 
-async fn publish(store: &dyn Store, keyspace: KeyspaceId, kv: &KeyValue) -> Result<(), Error> {
-    let mut txn = publication(keyspace, kv);
+async fn publish(
+    store: &dyn Store,
+    keyspace: KeyspaceId,
+    kv: &KeyValue,
+    is_restored: bool,
+) -> Result<(), Error> {
+    let mut txn = publication(keyspace, kv, is_restored);
     match store.txn(txn.clone()).await {
         Err(Error::Refused(refused)) if is_final(&refused) => {
             // It would stand before all others for ever.

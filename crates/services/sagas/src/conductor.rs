@@ -277,7 +277,7 @@ impl Conductor {
             }
         };
         let is_rebased = record.rebase(self.timebase);
-        let was_restored = record.saga.journal().is_restored;
+        let was_suspended = record.saga.journal().is_restored && record.is_marked;
         self.restore.apply(id, kv, &mut record);
         match self.running.get_mut(id) {
             Some(running) => running.follow(now_ms, id, record, version),
@@ -285,7 +285,7 @@ impl Conductor {
                 self.expected.add(id, &record);
                 let mut running = Box::new(Running::new(record, version));
                 running.is_dirty =
-                    is_rebased || running.record.saga.journal().is_restored != was_restored;
+                    is_rebased || running.record.saga.journal().is_restored && !was_suspended;
                 if running.listens {
                     self.cursors.add(id, running.record.from);
                 }

@@ -48,7 +48,9 @@ pub(crate) fn event(view: &View, state: State, at_ms: u64) -> Event {
         .and_then(|event| event.with("subject", subject.unwrap_or_else(|| id::subject(&view.id))))
         .and_then(|event| event.with("correlationid", view.id.as_str()))
         .and_then(|event| event.with_data("application/json", view.to_json().get().as_bytes()));
-    event.expect("ids and names of sagas are what events may have")
+    let event = event.expect("ids and names of sagas are what events may have");
+    // An alert for a stuck saga must not wait for a decision.
+    event.mark_restored(view.resumed_ms.is_some() && state != State::Stuck)
 }
 
 /// Appends the end of a saga.

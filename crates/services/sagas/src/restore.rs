@@ -3,14 +3,13 @@
 //! A restore writes one marker into the app's keyspace. Every writer of a saga applies the marker first, so a saga
 //! that was written after the marker has the restore in its journal.
 
+use synod_events::RESTORE_MARKER;
 use synod_layer::{Backoff, Corrupt};
 use synod_store::{KeyRange, KeyValue, KeyspaceId, Position, Revision, Store};
 
 use crate::id;
 use crate::record::Record;
 use crate::sagas::SagaError;
-
-const MARKER: &str = "sagas-restored";
 
 /// The latest restore of a keyspace. The default stands for none, and affects no saga.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,10 +21,10 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) async fn read(store: &dyn Store, keyspace: KeyspaceId) -> Result<Self, SagaError> {
-        let found = synod_layer::list(store, keyspace, &[KeyRange::key(MARKER)]).await?;
+        let found = synod_layer::list(store, keyspace, &[KeyRange::key(RESTORE_MARKER)]).await?;
         let Some(kv) = found.kvs.first() else { return Ok(Self::default()) };
         let position = kv.value.to_text_lossy().parse::<u64>();
-        let position = position.map_err(|error| Corrupt::new(MARKER, &error))?;
+        let position = position.map_err(|error| Corrupt::new(RESTORE_MARKER, &error))?;
         Ok(Self { revision: kv.mod_revision, position: Position::new(position) })
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use synod_events::RESTORE_MARKER;
 use synod_keyspace::{Error, KeyRange, RangeRequest};
 use synod_member::{Backup, REVISIONS_SKIPPED};
 
@@ -32,7 +33,7 @@ pub(crate) fn mark_sagas(backup: &mut Backup) -> Result<Vec<String>, Error> {
         let running = count(KeyRange::prefix("sagas/"))?;
         if running > 0 || count(KeyRange::key("sagas-heard"))? > 0 {
             let position = state.position(keyspace)?.get().to_string();
-            state.put_initial(keyspace, &"sagas-restored".into(), position.into())?;
+            state.put_initial(keyspace, &RESTORE_MARKER.into(), position.into())?;
         }
         if running > 0 {
             let noun = if running == 1 { "saga" } else { "sagas" };

@@ -7,6 +7,7 @@ use std::time::Duration;
 use askama::Template;
 use synod_events::{
     Event, Projection, Projections, SubscriptionStatus, Types, json_of, last_position,
+    position_at_or_before,
 };
 use synod_keyspace::Error as Refused;
 use synod_store::{
@@ -182,7 +183,7 @@ async fn read(
         };
     }
     let count = if frame.get("type").is_some() { LOOKED_AT } else { 2 * LISTED as u64 };
-    let skip_gap = |end| Event::position_at_or_before(&*console.parts.store, keyspace, end);
+    let skip_gap = |end| position_at_or_before(&*console.parts.store, keyspace, end);
     let (mut records, mut from) = (Vec::new(), skip_gap(from.unwrap_or(last)).await?);
     loop {
         let (window, next) =

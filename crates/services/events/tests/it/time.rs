@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use synod_events::{Event, Keyspaces, answer_to, not_before_ms, timer};
-use synod_store::{Append, Op, Position, Txn};
+use synod_events::{Event, Keyspaces, RESTORE_MARKER, answer_to, not_before_ms, timer};
+use synod_store::{Append, Op, Position, Put, Txn};
 use tokio::time::Instant;
 
 use crate::world::{TAKEN, World};
@@ -103,4 +103,24 @@ async fn somebody_who_asks_gets_the_event_that_answers() {
     };
     let (found, ()) = tokio::join!(ask(), answer);
     assert_eq!(found.unwrap().unwrap().position.get(), question + 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_that_came_due_before_a_restore_are_marked() {
+    let lines = format!("{ALL}[schedule.hourly]\ncron = '@hourly'\nevent = 'due'\n");
+    let world = World::new(&lines).await;
+    publish_later(&world, "before", "2023-11-14T23:00:00Z").await;
+    publish_later(&world, "after", "2023-11-15T00:00:00Z").await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let (store, marker) =
+        (world.store.clone(), Put::new(world.keyspace().await, RESTORE_MARKER, "0"));
+    let rest = world.end().await;
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+    store.txn(Txn::new(vec![Op::Put(marker)])).await.unwrap();
+    let mut world = World::over(rest, &lines).await;
+    for is_restored in [true, true, false, false] {
+        let delivery = world.next().await;
+        assert_eq!(delivery.parcel.event.is_restored(), is_restored, "{}", delivery.name());
+        delivery.reply(TAKEN);
+    }
 }

@@ -284,7 +284,8 @@ impl Running {
             .and_then(|event| event.with("subject", self.record.subject(id)))
             .and_then(|event| event.with("correlationid", id))
             .and_then(|event| event.with_data("application/json", &body(&self.record, |_| true)));
-        event.expect("the manifest's types and ids of sagas are what events may have")
+        let event = event.expect("the manifest's types and ids of sagas are what events may have");
+        event.mark_restored(self.record.saga.journal().resumed_ms.is_some())
     }
 
     fn is_over(&self) -> bool {

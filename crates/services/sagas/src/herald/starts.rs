@@ -23,6 +23,7 @@ const BATCH_BYTES: u64 = 1 << 20;
 pub(super) struct Start {
     id: String,
     subject: Option<String>,
+    is_restored: bool,
     pub(super) definition: Arc<Definition>,
     pub(super) event: Arc<Appended>,
 }
@@ -45,8 +46,11 @@ pub(super) fn batch(
     now: Timestamp,
 ) -> Vec<Op> {
     let (mut ops, mut bytes) = (Vec::new(), 0);
-    for Start { id, subject, definition, event } in starts.iter().take(BATCH_LEN) {
-        let record = Record::new(Arc::clone(definition), input(event), event.position, now);
+    for Start { id, subject, is_restored, definition, event } in starts.iter().take(BATCH_LEN) {
+        let mut record = Record::new(Arc::clone(definition), input(event), event.position, now);
+        if *is_restored {
+            record.saga.mark_restored();
+        }
         let (key, value) = (key(id), record.about(id, subject.as_deref()).write());
         bytes += (key.len() + value.len()) as u64;
         if bytes > free_bytes {
@@ -81,7 +85,8 @@ impl Start {
             id::of_event(name, event.subject(), record.position)
         };
         let subject = event.subject().map(str::to_owned);
-        Some(Self { id, subject, definition, event: Arc::clone(record) })
+        let is_restored = event.is_restored() && !definition.expects();
+        Some(Self { id, subject, is_restored, definition, event: Arc::clone(record) })
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::value::RawValue;
-use synod_events::{Data, Event, last_position};
+use synod_events::{Data, Event, last_position, position_at_or_before};
 use synod_keyspace::Error as Refused;
 use synod_store::{
     Appended, Consistency, Error as StoreError, KeyRange, KeyValue, KeyspaceId, Pick, Position,
@@ -157,7 +157,7 @@ impl Sagas {
             if found.len() >= which.limit {
                 break;
             }
-            end = Event::position_at_or_before(&*self.store, keyspace, end).await?;
+            end = position_at_or_before(&*self.store, keyspace, end).await?;
             let begin = end.saturating_sub(WINDOW);
             let events = self.events(keyspace, begin, end).await?;
             for record in events.iter().rev() {

@@ -165,3 +165,16 @@ async fn saga_whose_trigger_was_in_the_backup_waits() {
     world.serve(&["/parcels"]).await;
     assert_eq!(world.end("parcel.old~1").await["state"], "done");
 }
+
+#[tokio::test(start_paused = true)]
+async fn saga_that_a_resumed_saga_triggers_waits_for_its_own_decision() {
+    let lines = "[saga.order]\nsteps = [{ name = 'a', call = 'stock:/a' }, { name = 'b', publish = 'placed' }]\n\
+        [saga.bill]\non = 'placed'\nsteps = [{ name = 'pay', call = 'payment:/charges' }]";
+    let mut world = restored(lines, "order").await;
+    decide_all(&world, RestoredDecision::Retry).await;
+    world.serve(&["/a"]).await;
+    world.is_quiet().await;
+    assert_eq!(world.list(Some("stuck")).await.len(), 1);
+    decide_all(&world, RestoredDecision::Retry).await;
+    world.serve(&["/charges"]).await;
+}

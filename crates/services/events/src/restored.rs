@@ -1,0 +1,33 @@
+//! Marks events that may have been published between a backup and its restore.
+//!
+//! Such an event gets a new position when it is published again. A saga that it starts therefore has new idempotency
+//! keys, and must wait for an operator.
+
+use synod_layer::list;
+use synod_store::{Error, KeyRange, KeyspaceId, Revision, Store};
+
+use crate::Event;
+
+/// The key that a restore writes into the keyspace of an app with sagas. Older keys come from the backup.
+pub const RESTORE_MARKER: &str = "sagas-restored";
+const ATTRIBUTE: &str = "synodrestored";
+
+/// Returns the revision of the latest restore, or zero.
+pub(crate) async fn revision(store: &dyn Store, keyspace: KeyspaceId) -> Result<Revision, Error> {
+    let found = list(store, keyspace, &[KeyRange::key(RESTORE_MARKER)]).await?;
+    Ok(found.kvs.first().map_or(Revision::ZERO, |kv| kv.mod_revision))
+}
+
+impl Event {
+    /// Marks the event if `is_restored`, unless it has reached the limit of attributes.
+    #[must_use]
+    pub fn mark_restored(self, is_restored: bool) -> Self {
+        if is_restored { self.clone().with(ATTRIBUTE, "true").unwrap_or(self) } else { self }
+    }
+
+    /// Whether the event may also have been published before a restore.
+    #[must_use]
+    pub fn is_restored(&self) -> bool {
+        self.attribute(ATTRIBUTE).is_some()
+    }
+}
