@@ -32,7 +32,7 @@ pub(super) fn missing_services(
             |saga: &str| backlog.services.get(saga).is_some_and(|all| all.contains(service));
         format!(
             "service {service} is not in the manifest, but is needed by {}: keep the service until they end, or \
-             run `synod saga retry ID --renew` if it was renamed",
+             if it was renamed, keep the saga's name and run `synod saga retry ID --renew`",
             describe(callers, backlog, calls).join(" and ")
         )
     };

@@ -61,7 +61,7 @@ pub(crate) async fn fill(home: &Home) {
 
 #[tokio::test]
 async fn requests_of_the_first_release_are_answered_as_they_were() {
-    let home = Home::on_node("local", true).await;
+    let home = Home::on_node("local-a8c7b35f", true).await;
     fill(&home).await;
     let text = released("rest.txt");
     // In this order: the last ones change the app.
