@@ -15,7 +15,6 @@ mod down;
 mod edits;
 mod elsewhere;
 mod event_commands;
-mod event_input;
 mod events;
 mod exec;
 mod faults;

@@ -8,7 +8,6 @@ mod pulling;
 mod rebuilding;
 mod removing;
 mod restarting;
-mod retention_holds;
 mod room;
 mod skipping;
 mod time;
