@@ -96,18 +96,30 @@ fn answers_are_vouched_for_and_outlive_the_primary() {
 fn a_member_on_an_empty_directory_reports_that_its_key_has_voted() {
     const WARNING: &str = "its key has voted before";
     let mut parties = Parties::started();
-    // Without n3, every certificate needs the signature of n4.
-    parties.fleet.kill("n3");
-    parties.done("writer", "kv put a one");
-    parties.fleet.kill("n4");
-    parties.start("n3", "n3");
-    parties.done("writer", "kv put a two");
-    for name in ["n1", "n2", "n3", "n4"] {
+    let catch_up = |parties: &Parties, name| {
+        let applied = |name| parties.fleet.status(name)?["applied"].as_u64();
+        parties.fleet.eventually(name, "it has caught up", || {
+            (applied(name)? >= applied("n1")?).then_some(())
+        });
+    };
+    // A view change can replace the certificates that n4 has signed, and then nothing proves the reuse.
+    let is_reported = (0..5).any(|_| {
+        // Without n3, every certificate needs the signature of n4.
+        parties.fleet.kill("n3");
+        parties.done("writer", "kv put a one");
+        parties.start("n3", "n3");
+        catch_up(&parties, "n3");
+        parties.fleet.kill("n4");
+        parties.done("writer", "kv put a two");
+        fs::remove_dir_all(parties.fleet.data_dir("n4")).unwrap();
+        parties.start("n4", "n4");
+        catch_up(&parties, "n4");
+        parties.fleet.told("n4").contains(WARNING)
+    });
+    assert!(is_reported, "{}", parties.fleet.told("n4"));
+    for name in ["n1", "n2", "n3"] {
         assert!(!parties.fleet.told(name).contains(WARNING), "{name}");
     }
-    fs::remove_dir_all(parties.fleet.data_dir("n4")).unwrap();
-    parties.start("n4", "n4");
-    parties.fleet.wait_until_told("n4", WARNING);
 }
 
 #[test]
