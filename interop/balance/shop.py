@@ -182,5 +182,7 @@ class Shop:
             if len(set(ledger.splitlines())) > len(set(last.splitlines())):
                 last, deadline = ledger, time.monotonic() + 60
             if time.monotonic() > deadline:
-                raise ViolationError(f"{len(found)} violations: " + "; ".join(found[:3]))
+                undone = self.request("/sagas?state=undone&limit=1000")["sagas"]
+                reasons = {f"{saga['saga']}: {saga.get('why')}" for saga in undone}
+                raise ViolationError(f"{len(found)} violations: {found[:3]}\nUndone: {reasons}")
             time.sleep(1)
