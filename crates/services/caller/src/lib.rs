@@ -21,7 +21,8 @@ use synod_manifest::Listener;
 pub const HOLD_MS: HeaderName = HeaderName::from_static("synod-hold-ms");
 
 /// Why the gateway could not pass a request on: then no instance has seen it.
-const ABSENCES: [&[u8]; 3] = [b"connect_failed", b"no_endpoints", b"overloaded"];
+/// `no_route` comes on an open connection to a service that has just been removed.
+const ABSENCES: [&[u8]; 4] = [b"connect_failed", b"no_endpoints", b"no_route", b"overloaded"];
 /// What is told of an answer.
 const TEXT_CHARS: usize = 200;
 
@@ -213,6 +214,29 @@ fn told(error: &dyn std::error::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_gateways_own_404_is_no_refusal_by_the_service() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        for (header, is_absent) in [("x-synod-cause: no_route\r\n", true), ("", false)] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let respond = async {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                stream.read_u8().await.unwrap();
+                let response = format!("HTTP/1.1 404 \r\n{header}content-length: 0\r\n\r\n");
+                stream.write_all(response.as_bytes()).await.unwrap();
+                stream
+            };
+            let to = Listener { service: "pay".into(), port: "http".into(), path: "/".into() };
+            let (headers, body, timeout) =
+                (HeaderMap::new(), Bytes::new(), Duration::from_secs(60));
+            let caller = Caller::new(Arc::new(|_, _| None));
+            let call = Call { headers, body, timeout, answer_max: 1 };
+            let (answer, _stream) =
+                tokio::join!(caller.post(listener.local_addr().ok(), &to, call), respond);
+            assert_eq!(matches!(answer, Answer::Absent { .. }), is_absent, "{answer:?}");
+        }
+    }
 
     #[test]
     fn what_a_service_says_is_told_in_short() {
