@@ -215,6 +215,7 @@ def run(synod: Path, kind: str) -> str:
         folder.chmod(0o755)
         (folder / "app.toml").write_text(manifest(kind))
         environment = os.environ | {"SYNOD_DATA_DIR": str(folder / "state"), "SYNOD_GATEWAY_PORT": "0"}
+        environment["TMPDIR"] = str(folder)
         again = [sys.executable, str(Path(__file__).resolve()), str(synod), kind]
         done = subprocess.run(
             [synod, "test", "app.toml", "--", *again],

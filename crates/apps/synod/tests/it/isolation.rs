@@ -327,12 +327,12 @@ fn the_copy_avoids_the_default_gateway_port() {
 #[test]
 fn other_users_cannot_read_the_copy() {
     let modes = "cd $SYNOD_DATA_DIR/..; test $(stat --printf %a, original load.log";
-    rehearse(&shop("data = 'data'"), &[], &format!("{modes} .) = 700,600,700,")).expect_code(0);
     if synod_sys::user::id() != 0 {
+        rehearse(&shop("data = 'data'"), &[], &format!("{modes} .) = 700,600,700,")).expect_code(0);
         return skipped("only root can run a service as another user");
     }
     // Services of other users can enter the copy, but not what is closed to them in the real app.
-    let home = shop("data = 'data'\nuser = 'root'");
+    let home = shop("data = 'data'");
     fs::set_permissions(home.path(""), fs::Permissions::from_mode(0o700)).expect("a directory");
     let check = format!("{modes} . data$OLDPWD) = 700,600,711,700,");
     rehearse(&home, &[], &check).expect_code(0);

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::home::Home;
+use crate::home::{Home, Ran};
 
 /// Keeps accounts, and knows a request again. Refuses what costs more than 100.
 const BANK: &str = r#"
@@ -163,7 +163,8 @@ fn steps_that_are_not_safe_to_repeat_are_named() {
     let manifest = home.manifest("app.toml", APP).display().to_string();
     let test = |bank: &str, saga: &str| {
         fs::write(home.path("bank.py"), bank).expect("a script");
-        home.run(["test", &manifest, "--saga", saga])
+        let mut test = home.command(["test", &manifest, "--saga", saga]);
+        Ran(test.env("TMPDIR", home.path("")).output().unwrap())
     };
     let safe = test(BANK, r#"checkout={"total":9}"#);
     safe.expect_code(0);

@@ -51,8 +51,8 @@ impl DataCopy {
                 owners.entry(directory).or_default().insert(service.name.clone());
             }
         }
-        let has_other_users = synod_sys::user::id() == 0
-            && app.services.values().any(|service| service.user.is_some());
+        // Under root, a program can switch users by itself, without `user` in the manifest.
+        let has_other_users = synod_sys::user::id() == 0;
         Self { base: base.to_owned(), owners, saved: BTreeSet::new(), has_other_users }
     }
 

@@ -52,7 +52,7 @@ fn locate(path: &Path, copy: &DataCopy) -> Result<PathBuf> {
         return if is_own { Ok(target) } else { refuse("has been deleted, but not their events") };
     }
     if path.exists() && copy.has_other_users() {
-        return refuse("is not accessible to services with `user`");
+        return refuse("is not accessible to services that run as other users");
     }
     let cannot_create = || format!("cannot create {}", path.display());
     let create = |dir| DirBuilder::new().recursive(true).mode(0o700).create(dir);
