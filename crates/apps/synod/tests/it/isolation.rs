@@ -223,7 +223,9 @@ fn expect_data_is_kept(home: &Home) {
 fn later_tests_continue_with_the_copy() {
     let home = shop("data = 'data'");
     expect_data_is_kept(&home);
-    assert_eq!(fs::read_dir(home.path("tmp")).expect("a directory").count(), 0);
+    // Only root keeps the copy outside the data directory.
+    let copies = usize::from(synod_sys::user::id() == 0);
+    assert_eq!(fs::read_dir(home.path("tmp")).expect("a directory").count(), copies);
 }
 
 #[test]
