@@ -5,7 +5,7 @@ use synod_routing::Protocol;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
-use crate::world::{OK, World, any_port, config, read_to_end, read_until, serve, soon};
+use crate::world::{OK, World, config, read_to_end, read_until, reserved_address, serve, soon};
 
 const LAST_GET: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
 
@@ -27,7 +27,7 @@ async fn a_cause_that_an_instance_relays_is_removed() {
 
 #[tokio::test]
 async fn a_failed_retry_reports_the_attempt_that_reached_an_instance() {
-    let listener = TcpListener::bind(any_port()).await.unwrap();
+    let listener = TcpListener::bind(reserved_address()).await.unwrap();
     let routes = config(&[listener.local_addr().unwrap()], Protocol::Http1, None);
     let world = World::with(routes, Options { held_max: 0, ..Options::default() });
     let mut client = world.connect().await;

@@ -8,10 +8,9 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use synod_proxy::{OnFailedConnection, Options};
 use synod_routing::{ClusterIndex, Config, Listener, Protocol};
-use tokio::net::TcpListener;
 
 use crate::world::{
-    StillClock, World, any_port, cluster, config, read_to_end, read_until, scripted, serve,
+    StillClock, World, cluster, config, read_to_end, read_until, reserved_address, scripted, serve,
 };
 
 type Told = Arc<Mutex<Vec<(String, SocketAddr)>>>;
@@ -27,15 +26,10 @@ fn world(config: Config) -> (World, Told) {
     (World::with(config, Options { on_failed_connection, held_max: 0, ..Options::default() }), told)
 }
 
-/// An address where nobody listens.
-async fn nobody() -> SocketAddr {
-    TcpListener::bind(any_port()).await.unwrap().local_addr().unwrap()
-}
-
 #[tokio::test(start_paused = true)]
 async fn an_instance_that_refuses_many_is_told_of_once_a_second() {
     let clock = StillClock::new();
-    let endpoint = nobody().await;
+    let endpoint = reserved_address();
     let (world, told) = world(config(&[endpoint], Protocol::Http1, None));
     for times in 1..=2 {
         for (status, _) in join_all((0..50).map(|_| world.get("a", "/"))).await {
@@ -59,7 +53,7 @@ async fn one_that_ends_a_connection_before_it_answers_is_told_of() {
 
 #[tokio::test]
 async fn one_that_refuses_plain_connections_is_told_of() {
-    let endpoint = nobody().await;
+    let endpoint = reserved_address();
     let cluster = cluster("shop/db", &[endpoint], Protocol::Tcp);
     let listeners = [("main".to_owned(), Listener::Tcp(ClusterIndex(0)))].into();
     let (world, told) = world(Config::new(1, listeners, vec![cluster]).unwrap());

@@ -20,7 +20,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use crate::world::{
-    StillClock, any_port, holding, read_to_end, read_until, says, scripted, soon, split,
+    StillClock, any_port, holding, read_to_end, read_until, reserved_address, says, scripted, soon,
+    split,
 };
 
 /// The node that gateways are on, but for those that share a store.
@@ -451,7 +452,7 @@ async fn gateways_on_one_store_have_addresses_of_their_own() {
     let stock = AddressKey::service(&name, "stock", "http");
     // As the first release left it.
     let shared = Addresses::shared(store.clone());
-    let before = tokio::net::TcpListener::bind(any_port()).await.unwrap().local_addr().unwrap();
+    let before = reserved_address();
     shared.put(&stock, before.into()).await.unwrap();
     let app = Put::new(SYNOD, format!("apps/{name}"), record.to_string());
     store.txn(Txn::new(vec![Op::Put(app)])).await.unwrap();

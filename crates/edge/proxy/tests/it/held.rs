@@ -10,8 +10,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
 use crate::world::{
-    OK, World, any_port, cluster, config, holding, read_to_end, read_until, route, says, scripted,
-    soon, split,
+    OK, World, cluster, config, holding, read_to_end, read_until, reserved_address, route, says,
+    scripted, soon, split,
 };
 
 const POST: &[u8] =
@@ -196,9 +196,7 @@ async fn who_waits_does_not_keep_the_proxy_from_ending() {
 
 #[tokio::test]
 async fn an_instance_that_does_not_listen_yet_is_waited_for() {
-    let reserved = TcpListener::bind(any_port()).await.unwrap();
-    let address = reserved.local_addr().unwrap();
-    drop(reserved);
+    let address = reserved_address();
     let world = World::new(&[address]);
     let mut client = world.connect().await;
     client.write_all(POST).await.unwrap();
@@ -215,7 +213,7 @@ async fn an_instance_that_does_not_listen_yet_is_waited_for() {
 
 #[tokio::test]
 async fn a_request_that_an_ended_instance_refused_goes_to_the_next() {
-    let gone = TcpListener::bind(any_port()).await.unwrap().local_addr().unwrap();
+    let gone = reserved_address();
     let world = World::new(&[gone]);
     let mut client = world.connect().await;
     client.write_all(POST).await.unwrap();

@@ -10,7 +10,8 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::world::{
-    OK, World, any_port, cluster, config, holding, read_to_end, read_until, says, scripted, soon,
+    OK, World, cluster, config, holding, read_to_end, read_until, reserved_address, says, scripted,
+    soon,
 };
 
 /// Longer than any test.
@@ -173,7 +174,7 @@ async fn swaps_under_load_fail_no_request() {
 #[tokio::test]
 async fn listeners_come_and_go() {
     let world = World::new(&[says("ok").await]);
-    let address = world.proxy.listen("second", any_port()).unwrap();
+    let address = world.proxy.listen("second", reserved_address()).unwrap();
     let mut socket = TcpStream::connect(address).await.unwrap();
     socket.write_all(GET).await.unwrap();
     let answer = read_until(&mut socket, "no_route").await;

@@ -7,10 +7,12 @@ use std::time::Duration;
 use synod_proxy::Options;
 use synod_routing::Protocol;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use crate::world::{World, any_port, config, read_to_end, read_until, says, scripted, soon};
+use crate::world::{
+    World, config, read_to_end, read_until, reserved_address, says, scripted, soon,
+};
 
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
@@ -120,7 +122,7 @@ async fn a_request_that_may_not_be_repeated_avoids_a_closed_connection() {
 
 #[tokio::test]
 async fn an_endpoint_that_is_gone_is_passed_over() {
-    let gone = TcpListener::bind(any_port()).await.unwrap().local_addr().unwrap();
+    let gone = reserved_address();
     let world = World::new(&[gone, says("here").await]);
     for _ in 0..4 {
         assert_eq!(world.get("a", "/").await, (200, "here".to_owned()));

@@ -11,10 +11,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use synod_proxy::{Options, RequestSpan, Served, UNANSWERED};
 use synod_routing::Protocol;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpListener;
 
 use crate::world::{
-    OK, SOON, StillClock, World, any_port, config, echo, holding, only_for, read_until, scripted,
+    OK, SOON, StillClock, World, config, echo, holding, only_for, read_until, reserved_address,
+    scripted,
 };
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
@@ -88,8 +88,7 @@ async fn a_trace_goes_on_and_one_that_nobody_records_is_left_alone() {
 
 #[tokio::test]
 async fn failures_and_slow_requests_are_told_also_of_traces_that_nobody_records() {
-    let free =
-        TcpListener::bind(any_port()).await.expect("a port").local_addr().expect("its number");
+    let free = reserved_address();
     let world = World::new(&[free]);
     let request = format!(
         "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\ntraceparent: 00-{TRACE}-00f067aa0ba902b7-00\r\n\r\n"
