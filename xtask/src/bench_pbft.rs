@@ -1,6 +1,6 @@
 //! Four members that run PBFT beside three that run Raft, on this machine and its disk.
 //!
-//! `beside_raft`, a bench of `synod-quorum`, starts the members and measures. Here both are built.
+//! `beside_raft`, a bench of `synod-pbft-client`, starts the members and measures. Here both are built.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
         None => build::program(root, "synod", &options.profile)?,
     };
     let mut bench =
-        Command::new(build::bench(root, "synod-quorum", "beside_raft", &options.profile)?);
+        Command::new(build::bench(root, "synod-pbft-client", "beside_raft", &options.profile)?);
     let parent = options.dir.clone().unwrap_or_else(|| root.join("target"));
     fs::create_dir_all(&parent).with_context(|| format!("{} is no folder", parent.display()))?;
     let dir = tempfile::Builder::new().prefix("bench-pbft-").tempdir_in(&parent)?;

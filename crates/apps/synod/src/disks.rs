@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use synod_cause::Disk;
+use synod_diagnosis::Disk;
 use synod_manifest::{Segment, Service};
 
 /// Where a service of an app writes most, and its name as `app/service`.

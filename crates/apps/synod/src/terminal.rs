@@ -9,7 +9,7 @@ use std::io::{IsTerminal, Write};
 use std::os::fd::AsFd;
 
 use clap::ValueEnum;
-pub(crate) use synod_story::printable;
+pub(crate) use synod_correlate::printable;
 use synod_sys::poll::{self, Wait};
 
 /// When to colour.

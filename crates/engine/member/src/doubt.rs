@@ -4,7 +4,7 @@
 //! itself, and ends if it has to believe them.
 
 use synod_base::MemberId;
-use synod_meeting::Standing;
+use synod_peer_identity::Standing;
 use synod_replica::Membership;
 
 use crate::desk::Desk;

@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 
 use synod_base::MemberId;
 use synod_crypto::{ClusterCa, MemberIdentity};
-use synod_meeting::{Memory, Reach};
 use synod_net::{BindError, Notebook, Security, Transport};
+use synod_peer_identity::{Memory, Reach};
 use synod_raft::Role;
 use synod_replica::{FlightRecorder, Identity, RecoveryReport, Replica};
 use synod_store::CertificateEnd;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::MemberId;
-use synod_layer::{Backoff, Follow};
+use synod_controller::{Backoff, Follow};
 use synod_net::Handle;
 use synod_store::{ChangeError, Consistency, Error, SYNOD};
 

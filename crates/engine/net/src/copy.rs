@@ -3,7 +3,7 @@
 //! Two with one identity would vote twice, and acknowledge what only one of them has.
 
 use synod_crypto::MemberIdentity;
-use synod_meeting::Incarnation;
+use synod_peer_identity::Incarnation;
 use tokio::runtime;
 
 use crate::dial::{Guard, dial};

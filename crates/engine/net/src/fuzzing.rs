@@ -2,7 +2,7 @@
 
 use synod_base::{ClusterId, GroupId, MemberId, decode_all, encode_to_vec};
 use synod_crypto::MemberIdentity;
-use synod_meeting::{GoneBack, Incarnation, Reach, Report};
+use synod_peer_identity::{GoneBack, Incarnation, Reach, Report};
 
 use crate::frame::{Frame, HEADER_BYTES, Header, Kind, PAYLOAD_BYTES_MAX};
 use crate::hello::{Hello, Refusal, Welcome, decode_answer, encode_answer};

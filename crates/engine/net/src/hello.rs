@@ -2,7 +2,7 @@
 
 use synod_base::{ClusterId, Decode, DecodeError, Encode, MemberId, Reader, encode_to_vec};
 use synod_crypto::MemberIdentity;
-use synod_meeting::{GoneBack, Incarnation, Verdict};
+use synod_peer_identity::{GoneBack, Incarnation, Verdict};
 
 use crate::frame::VERSION;
 

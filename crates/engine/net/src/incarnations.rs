@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
 use synod_base::MemberId;
-use synod_meeting::{Acquaintances, GoneBack, Incarnation, Judgement, Opinions, Standing, Verdict};
+use synod_peer_identity::{
+    Acquaintances, GoneBack, Incarnation, Judgement, Opinions, Standing, Verdict,
+};
 use synod_sys::file::{Durability, replace};
 
 use crate::hello::Refusal;

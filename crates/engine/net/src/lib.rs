@@ -6,7 +6,7 @@
 //! for loss. What waits for one peer is bounded and delays no other.
 //!
 //! Two members talk only if each is still the one that the other met first: one that has lost its data
-//! directory has also lost what it had promised. Whom to believe in that is decided by `synod-meeting`.
+//! directory has also lost what it had promised. Whom to believe in that is decided by `synod-peer-identity`.
 //! Members with a [`Notebook`] also refuse one that has gone back in time, or runs twice.
 //! Under [`Security::Keys`] peers may lie, so none is believed and only its key counts.
 //!

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use synod_base::MemberId;
-use synod_meeting::{Memory, Reach, Runs, Sighting};
+use synod_peer_identity::{Memory, Reach, Runs, Sighting};
 use synod_serve::Limit;
 use tokio::sync::{Notify, watch};
 

@@ -9,7 +9,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use synod_base::{Decode, MemberId, Reader, checksum, encode_to_vec};
-use synod_meeting::Reach;
+use synod_peer_identity::Reach;
 
 const FILE_NAME: &str = "notes";
 const SLOT_BYTES: usize = 4096;

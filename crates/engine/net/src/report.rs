@@ -13,7 +13,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 
 use synod_base::{Decode, DecodeError, Encode, GroupId, MemberId, Reader, decode_all};
-use synod_meeting::{Report, Sighting};
+use synod_peer_identity::{Report, Sighting};
 use tokio::io::AsyncWriteExt;
 
 use crate::dial::{self, DialError, Link, within};
@@ -113,7 +113,7 @@ impl Reporter {
         if !has_gone_back && *refusal != Refusal::Twice(own) {
             return;
         }
-        self.notebook.with(synod_meeting::Memory::silence);
+        self.notebook.with(synod_peer_identity::Memory::silence);
         // A twin's directory is as good as the other's, and may be needed in its place.
         if has_gone_back {
             self.incarnations.give_up_as_replaced();

@@ -11,7 +11,7 @@ use std::time::Duration;
 use synod_base::{GroupId, MemberId};
 use synod_crypto::ed25519::{PublicKey, SigningKey};
 use synod_crypto::{Trust, member_client, member_server};
-use synod_meeting::Standing;
+use synod_peer_identity::Standing;
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_task::{TaskKind, Tasks};
 use tokio::runtime;

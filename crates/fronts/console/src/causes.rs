@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use synod_agent::log::{Level, LogFilter, LogQuery};
-use synod_cause::{Cause, Reason};
-use synod_story::{as_lines, severity};
+use synod_correlate::{as_lines, severity};
+use synod_diagnosis::{Cause, Reason};
 use synod_telemetry::{LogQuery as RecordQuery, TraceId};
 use tokio::sync::watch;
 

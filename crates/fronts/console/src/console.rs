@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use synod_agent::log::LogReader;
 use synod_agent::{KeptSurroundings, UsageReader};
-use synod_cause::Cause;
+use synod_diagnosis::Cause;
 use synod_events::Subscriptions;
 use synod_jobs::Jobs;
 use synod_proxy::View;

@@ -15,7 +15,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use http::header;
 use synod_agent::log::{Level, LogFilter, LogLine, LogLines, LogQuery, trace_id};
-use synod_story::{as_lines, details, drop_printed, plain, severity};
+use synod_correlate::{as_lines, details, drop_printed, plain, severity};
 use synod_task::TaskKind;
 use synod_telemetry::{Log, LogQuery as RecordQuery};
 use tokio::sync::mpsc;

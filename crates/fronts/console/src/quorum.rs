@@ -16,7 +16,7 @@ use axum::routing::get;
 use http::{HeaderMap, HeaderValue, header};
 use parking_lot::Mutex;
 use synod_pbft::Epochs;
-use synod_quorum::survey;
+use synod_pbft_client::survey;
 use synod_task::Tasks;
 
 use crate::frame::render;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use synod_agent::KeptSurroundings;
+use synod_controller::Follow;
 use synod_jobs::{AppRecord, AppState, keys};
-use synod_layer::Follow;
 use synod_placement::Job;
 use synod_store::{Consistency, EventKind, KeyRange, RangeRequest, SYNOD, Store};
 use synod_sys::file::{Durability, replace};

@@ -114,7 +114,7 @@ pub(crate) async fn show(
         );
         return Err(Problem::new(Kind::TraceNotFound, detail));
     };
-    let printed = synod_story::printed(api.logs(), &trace).await.map_err(|error| {
+    let printed = synod_correlate::printed(api.logs(), &trace).await.map_err(|error| {
         Problem::new(Kind::Internal, format!("the logs cannot be read: {error}"))
     })?;
     Ok(Json(Kept { answer: Whole { trace, logs, printed }, kept }))

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use synod_controller::list;
 use synod_delivery::Checkpoint;
 use synod_keyspace::Error as Refused;
-use synod_layer::list;
 use synod_manifest::{App, StartAt};
 use synod_store::{
     Check, Compare, Consistency, Error, KeyRange, KeyspaceId, Op, Pick, Position, Put,

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use synod_layer::{Follow, News};
+use synod_controller::{Follow, News};
 use synod_store::{EventKind, KeyRange};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};

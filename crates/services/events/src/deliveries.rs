@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use synod_controller::Backoff;
 use synod_jobs::{AppRecord, Residents};
-use synod_layer::Backoff;
 use synod_manifest::App;
 use synod_store::{BoxFuture, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};

@@ -6,8 +6,8 @@ mod reserve;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use synod_controller::list;
 use synod_keyspace::Error as Refused;
-use synod_layer::list;
 use synod_store::{Error, KeyRange, KeyspaceId, Op, Put, SYNOD, Store, ValueChange};
 use tokio::sync::watch;
 

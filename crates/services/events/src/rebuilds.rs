@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use synod_controller::{Backoff, list};
 use synod_delivery::Checkpoint;
 use synod_jobs::{ChangeError, Jobs, ReadError, ServiceStatus, StatusWatch};
-use synod_layer::{Backoff, list};
 use synod_manifest::{App, Subscription};
 use synod_store::{
     Consistency, DeleteRange, Error, KeyRange, KeyspaceId, Op, RangeRequest, Store, Txn,

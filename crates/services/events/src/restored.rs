@@ -3,7 +3,7 @@
 //! Such an event gets a new position when it is published again. A saga that it starts therefore has new idempotency
 //! keys, and must wait for an operator.
 
-use synod_layer::list;
+use synod_controller::list;
 use synod_store::{Error, KeyRange, KeyspaceId, Revision, Store};
 
 use crate::Event;

@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::sync::Arc;
 
+use synod_controller::Backoff;
 use synod_keyspace::{Command, Origin, Retention};
-use synod_layer::Backoff;
 use synod_manifest::App;
 use synod_store::{Error, KeyspaceId, Store};
 use tokio::sync::watch;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use synod_controller::{Backoff, list};
 use synod_delivery::Timetable;
-use synod_layer::{Backoff, list};
 use synod_manifest::{App, Overlap, Schedule};
 use synod_store::{
     Append, Check, Compare, Consistency, DeleteRange, Error, KeyRange, KeyspaceId, Op, Ordering,

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_base::Bytes;
+use synod_controller::{Corrupt, FIRST, decode, encode};
 use synod_delivery::{Behind, Checkpoint, Lent, Open, Removed};
-use synod_layer::{Corrupt, FIRST, decode, encode};
 use synod_store::{Appended, Error, KeyRange, KeyValue, Op, Position, Store, Txn, TxnResponse};
 
 use crate::Keyspaces;

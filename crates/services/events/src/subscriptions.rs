@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::value::RawValue;
+use synod_controller::{Corrupt, list};
 use synod_delivery::{Checkpoint, Removed};
 use synod_keyspace::Error as Refused;
-use synod_layer::{Corrupt, list};
 use synod_manifest::{App, Subscription};
 use synod_store::{
     Check, Compare, Consistency, DeleteRange, Error as StoreError, KeyRange, KeyspaceId, Op,

@@ -12,8 +12,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::fmt::temporal::Pieces;
+use synod_controller::{Backoff, list};
 use synod_keyspace::Error as Refused;
-use synod_layer::{Backoff, list};
 use synod_store::{
     Append, Check, Compare, Consistency, DeleteRange, Error, Expect, KeyRange, KeyValue,
     KeyspaceId, Op, Ordering, Put, RangeRequest, Store, Txn, WatchRequest,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use synod_layer::Follow;
+use synod_controller::Follow;
 use synod_manifest::Kind;
 use synod_placement::{Instance, InstanceStatus, Job, JobState, Observed};
 use synod_store::{Error as StoreError, Store};

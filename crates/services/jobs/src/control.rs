@@ -12,7 +12,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_layer::Candidate;
+use synod_controller::Candidate;
 use synod_store::{Error as StoreError, Store};
 
 use reign::Reign;

@@ -2,7 +2,7 @@
 //!
 //! Each value has a form of its own here, which lists what is written. So a new field or variant of
 //! a value does not compile until it has its place, and what was written before stays readable. The
-//! rules of formats are those of [every layer](synod_layer::Record); an app that holds a value of a
+//! rules of formats are those of [every layer](synod_controller::Record); an app that holds a value of a
 //! later one stays as it is. A field that is added is not written while it has its default.
 //!
 //! `testdata/released` holds what the first release wrote; the tests read it, and write it again.
@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-pub use synod_layer::FIRST;
-use synod_layer::Unreadable;
+pub use synod_controller::FIRST;
+use synod_controller::Unreadable;
 
 /// The newest format that this build reads: the second one has services that own directories, and
 /// subscriptions, schedules and sagas, and says which of two instances goes first. The third has `stdin`.
@@ -52,12 +52,12 @@ pub trait Stored: Record {
 }
 
 pub(crate) fn encode<T: Stored>(value: &T) -> serde_json::Result<Vec<u8>> {
-    synod_layer::encode(value.format(), &value.to_form())
+    synod_controller::encode(value.format(), &value.to_form())
 }
 
 /// The value of bytes in any format up to ours.
 pub(crate) fn decode<T: Stored>(bytes: &[u8]) -> Result<T, Unreadable> {
-    synod_layer::decode(NEWEST, bytes).map(T::from_form)
+    synod_controller::decode(NEWEST, bytes).map(T::from_form)
 }
 
 /// Writes a field in its form: `#[serde(with = "synod_jobs::format")]`.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use synod_controller::list;
 use synod_keyspace::Error as Refusal;
-use synod_layer::list;
 use synod_manifest::App;
 use synod_placement::{Directories, Job, JobState};
 use synod_store::{

@@ -16,7 +16,7 @@
 //! What vanishes for good is deleted by the loop: jobs, instances with their status, and apps. Directories stay on
 //! disk, and so does what is known of them.
 
-pub use synod_layer::Corrupt;
+pub use synod_controller::Corrupt;
 use synod_store::{Bytes, KeyValue};
 
 use crate::format::{self, Stored};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use synod_layer::{Follow, News, list};
+use synod_controller::{Follow, News, list};
 use synod_placement::{Instance, InstanceStatus, Job, Node, Observed, summary};
 use synod_store::{Error as StoreError, EventKind, KeyRange, KeyValue, Revision, SYNOD, Store};
 

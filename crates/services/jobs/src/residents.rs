@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use synod_layer::Follow;
+use synod_controller::Follow;
 use synod_store::{KeyRange, SYNOD, Store};
 
 use crate::mirror::{Mirror, MirroredApp};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use synod_layer::Follow;
+use synod_controller::Follow;
 use synod_store::Store;
 
 use crate::mirror::{Mirror, Scope};

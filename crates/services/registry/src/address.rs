@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use synod_layer::{Record, Records, list};
+use synod_controller::{Record, Records, list};
 use synod_store::{DeleteRange, KeyRange, Op, Put, Revision, SYNOD, Store, Txn};
 
 use crate::Error;

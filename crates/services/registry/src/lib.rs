@@ -24,5 +24,5 @@ pub use error::Error;
 pub use node_lease::{NODE_LEASE_TTL, NodeLease};
 pub use registration::{Filter, Health, RegisteredPort, Registration, RegistrationKey};
 pub use registry::{Listing, Registry};
-pub use synod_layer::{Change, Changes, Corrupt, Entries, Record, Records};
+pub use synod_controller::{Change, Changes, Corrupt, Entries, Record, Records};
 pub use synod_manifest::Protocol;

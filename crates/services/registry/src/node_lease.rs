@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use synod_controller::{Backoff, renew};
 use synod_keyspace::Error as Refusal;
-use synod_layer::{Backoff, renew};
 use synod_store::{Error as StoreError, LeaseId, Store};
 use tokio::sync::watch;
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
-use synod_layer::Record;
+use synod_controller::Record;
 use synod_manifest::Protocol;
 use synod_store::KeyRange;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_layer::{Corrupt, Follow, Record, Records, list};
+use synod_controller::{Corrupt, Follow, Record, Records, list};
 use synod_store::{
     Check, Compare, DeleteRange, KeyRange, KeyValue, LeaseChange, LeaseId, Op, Ordering, Put,
     Revision, SYNOD, Store, Txn, TxnResponse,

@@ -17,8 +17,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde_json::value::RawValue;
+use synod_controller::{Follow, News};
 use synod_events::{Clock, Data, Event, Keyspaces, Resident, sleep_until};
-use synod_layer::{Follow, News};
 use synod_manifest::{Action, App, Saga};
 use synod_saga::{Ask, Input, Outcome, Stage, State, Way};
 use synod_store::{

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use synod_controller::Backoff;
 use synod_events::Event;
 use synod_keyspace::Error as Refused;
-use synod_layer::Backoff;
 use synod_store::{
     Appended, Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest, RecordsResponse,
     Store,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
+use synod_controller::Corrupt;
 use synod_events::{Data, Event};
-use synod_layer::Corrupt;
 use synod_saga::{Entry, Journal, Saga, Stage, State};
 use synod_store::{
     Append, Consistency, Error, Expect, KeyspaceId, Op, Pick, Position, RecordsRequest, Revision,

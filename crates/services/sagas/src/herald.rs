@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use synod_controller::Backoff;
 use synod_events::{Keyspaces, Resident};
 use synod_keyspace::Error as Refused;
-use synod_layer::Backoff;
 use synod_manifest::{App, Retention};
 use synod_store::{
     Consistency, Error, KeyspaceId, Op, Pick, Position, RecordsRequest, RecordsResponse, Store, Txn,

@@ -45,7 +45,7 @@ pub(crate) async fn read(
     if id::parent(id).is_none() {
         return Ok(None);
     }
-    let found = synod_layer::list(store, keyspace, &[KeyRange::key(key(id))]).await?;
+    let found = synod_controller::list(store, keyspace, &[KeyRange::key(key(id))]).await?;
     Ok(found.kvs.first().and_then(|kv| serde_json::from_slice(&kv.value).ok()))
 }
 

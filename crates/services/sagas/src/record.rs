@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use synod_layer::{Corrupt, FIRST, decode, encode};
+use synod_controller::{Corrupt, FIRST, decode, encode};
 use synod_manifest::Action;
 use synod_saga::{Entry, Journal, Saga};
 use synod_store::{KeyValue, Position};

@@ -3,8 +3,8 @@
 //! A restore writes one marker into the app's keyspace. Every writer of a saga applies the marker first, so a saga
 //! that was written after the marker has the restore in its journal.
 
+use synod_controller::{Backoff, Corrupt};
 use synod_events::RESTORE_MARKER;
-use synod_layer::{Backoff, Corrupt};
 use synod_store::{KeyRange, KeyValue, KeyspaceId, Position, Revision, Store};
 
 use crate::id;
@@ -21,7 +21,8 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) async fn read(store: &dyn Store, keyspace: KeyspaceId) -> Result<Self, SagaError> {
-        let found = synod_layer::list(store, keyspace, &[KeyRange::key(RESTORE_MARKER)]).await?;
+        let found =
+            synod_controller::list(store, keyspace, &[KeyRange::key(RESTORE_MARKER)]).await?;
         let Some(kv) = found.kvs.first() else { return Ok(Self::default()) };
         let position = kv.value.to_text_lossy().parse::<u64>();
         let position = position.map_err(|error| Corrupt::new(RESTORE_MARKER, &error))?;

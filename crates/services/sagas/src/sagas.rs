@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 use serde_json::value::RawValue;
+use synod_controller::{Corrupt, Follow};
 use synod_events::{Clock, Companion, Event, Keyspaces, last_position, same_json};
 use synod_jobs::{Jobs, ReadError};
 use synod_keyspace::Error as Refused;
-use synod_layer::{Corrupt, Follow};
 use synod_manifest::{Saga, did_you_mean, saga_of};
 use synod_saga::{Input, Way};
 use synod_store::{

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_crypto::ed25519::SigningKey;
 use synod_pbft::{Access, Client, Epochs, Member, Roster, Signer};
-use synod_quorum::{Options, Survey, survey, write_roster};
+use synod_pbft_client::{Options, Survey, survey, write_roster};
 
 /// The fewest of which one may fail.
 pub(crate) const PARTIES: usize = 4;

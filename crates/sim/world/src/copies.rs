@@ -1,7 +1,7 @@
 //! Members whose directories are put back from old copies, or cloned.
 //!
 //! In scripts that have such faults, members keep notes on each other with the code of production
-//! (`synod-meeting`). The world adds the truth, as two oracles:
+//! (`synod-peer-identity`). The world adds the truth, as two oracles:
 //!
 //! - `expelled`: only a member that was put back may be refused, and of a member and its clone only the clone.
 //!   Nobody says that the cluster has lost writes, since only a minority is put back.
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use synod_base::{LogPosition, MemberId, Ticket, Time};
-use synod_meeting::{Acquaintances, Memory, Reach, Report, Runs, Sighting, Verdict};
+use synod_peer_identity::{Acquaintances, Memory, Reach, Report, Runs, Sighting, Verdict};
 use synod_raft::{Membership, Raft};
 use synod_record::{Fault, Keep, Observation, Script, What};
 use synod_wal::ModelDisk;

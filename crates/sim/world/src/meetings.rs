@@ -1,7 +1,7 @@
 //! Whom members talk to, where somebody comes back as another than it was.
 //!
 //! In production a connection begins with both ends finding out whether each is still the one that the other
-//! met (`synod-meeting`), and only then messages pass. Here the same code decides it, in scripts that have
+//! met (`synod-peer-identity`), and only then messages pass. Here the same code decides it, in scripts that have
 //! such faults; in all others everybody knows everybody. Members call each other again and again, as they
 //! dial. What the world adds is the truth: a member that ends because of what others say must really have
 //! lost its data or its place.
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use synod_base::{LogIndex, MemberId, Time};
-use synod_meeting::{Acquaintances, Incarnation, Judgement, Opinions, Standing, Verdict};
+use synod_peer_identity::{Acquaintances, Incarnation, Judgement, Opinions, Standing, Verdict};
 use synod_record::{Fault, Keep, Observation, Script, What};
 
 use crate::copies::needs_notes;

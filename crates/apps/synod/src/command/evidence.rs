@@ -7,8 +7,8 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use synod_crypto::Ed25519;
 use synod_pbft::{Epoch, Evidence, Member};
-use synod_quorum::Survey;
-use synod_quorum::evidence::{self, phase_name};
+use synod_pbft_client::Survey;
+use synod_pbft_client::evidence::{self, phase_name};
 
 use super::trust::{RosterFileArgs, read_proof, witnessed};
 use super::{Output, Session};

@@ -303,7 +303,7 @@ fn print_record(log: &Log, output: Output, terminal: &Terminal) -> Result<()> {
     match output {
         Output::Json => Ok(terminal.data(&records::as_json(log)?)?),
         Output::Table => {
-            synod_story::as_lines(log).iter().try_for_each(|line| print(line, output, terminal))
+            synod_correlate::as_lines(log).iter().try_for_each(|line| print(line, output, terminal))
         }
     }
 }

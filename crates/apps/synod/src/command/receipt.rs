@@ -8,8 +8,8 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use synod_pbft::Epoch;
-use synod_quorum::RosterFile;
-use synod_quorum::receipt::{self, Receipt, ReceiptError, Verified};
+use synod_pbft_client::RosterFile;
+use synod_pbft_client::receipt::{self, Receipt, ReceiptError, Verified};
 use synod_remote::{Remote, Security};
 use synod_store::{Bytes, Error as StoreError, Revision, Store};
 

@@ -67,7 +67,7 @@ pub(crate) async fn run(session: &Session, args: &RosterArgs) -> Result<Exit> {
 
 async fn export(session: &Session, args: &RosterArgs, file: Option<&Path>) -> Result<Exit> {
     let epochs = witnessed(args.roster.survey().await?)?.epochs;
-    let (text, epoch) = (synod_quorum::write_roster(&epochs), epochs.current().epoch);
+    let (text, epoch) = (synod_pbft_client::write_roster(&epochs), epochs.current().epoch);
     if let Some(file) = file {
         check_replaceable(file, &epochs)?;
         replace(file, text.as_bytes(), Durability::Durable)
@@ -93,7 +93,9 @@ fn check_replaceable(file: &Path, epochs: &Epochs) -> Result<()> {
         found => found.with_context(|| format!("cannot write {}", file.display()))?,
     };
     let is_ours = |old: Epochs| old.first().cluster == epochs.first().cluster;
-    if found.is_file() && (found.len() == 0 || synod_quorum::read_roster(file).is_ok_and(is_ours)) {
+    if found.is_file()
+        && (found.len() == 0 || synod_pbft_client::read_roster(file).is_ok_and(is_ours))
+    {
         return Ok(());
     }
     let message = format!(

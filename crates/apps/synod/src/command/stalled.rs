@@ -8,7 +8,7 @@ mod rebuilds;
 mod sagas;
 mod subscriptions;
 
-use synod_cause::Cause;
+use synod_diagnosis::Cause;
 
 use crate::client::Client;
 use crate::terminal::printable;

@@ -9,7 +9,7 @@ use anyhow::Result;
 use clap::Args;
 use synod_crypto::ed25519::{KeyFileError, SigningKey};
 use synod_pbft::{Epochs, Refusal};
-use synod_quorum::{OTHER_FOUNDERS, Options, Quorum, Survey};
+use synod_pbft_client::{OTHER_FOUNDERS, Options, Quorum, Survey};
 use synod_store::Error as StoreError;
 
 use crate::outcome::{Exit, Failure};
@@ -69,7 +69,7 @@ impl SigningArgs {
 }
 
 pub(crate) fn read_roster(path: &Path) -> Result<Epochs, Failure> {
-    synod_quorum::read_roster(path).map_err(|error| chained(Exit::Usage, error))
+    synod_pbft_client::read_roster(path).map_err(|error| chained(Exit::Usage, error))
 }
 
 /// The text of a receipt or of evidence; `-` is stdin.
@@ -85,7 +85,7 @@ pub(crate) fn read_proof(path: &Path) -> Result<String, Failure> {
 }
 
 pub(crate) async fn survey(epochs: Epochs) -> Survey {
-    synod_quorum::survey(epochs, SURVEY_MAX).await
+    synod_pbft_client::survey(epochs, SURVEY_MAX).await
 }
 
 /// Refuses a survey in which every answer may be a liar's.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use synod_pbft::Sequence;
-use synod_quorum::Vouched;
+use synod_pbft_client::Vouched;
 
 use crate::terminal::{Terminal, Tone};
 

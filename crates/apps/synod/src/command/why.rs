@@ -12,7 +12,7 @@ use clap::Args;
 use serde::Serialize;
 use synod_agent::log::{LogReader, trace_id};
 use synod_agent::offline;
-use synod_cause::{Cause, Reason, SLOW_MS, causes, of_answer};
+use synod_diagnosis::{Cause, Reason, SLOW_MS, causes, of_answer};
 use synod_jobs::AppStatus;
 
 use super::{Output, Session, ps, stalled};

@@ -4,8 +4,8 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use synod_controller::Follow;
 use synod_dial::Learned;
-use synod_layer::Follow;
 use synod_store::SYNOD;
 use synod_task::{TaskKind, Tasks};
 use tokio::time::{sleep, timeout};

@@ -11,9 +11,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use synod_controller::Follow;
 use synod_events::Keyspaces;
 use synod_jobs::{AppStatus, Jobs, ReadError, ServiceStatus};
-use synod_layer::Follow;
 use synod_placement::{Exit, JobState};
 use synod_proxy::View;
 use synod_sagas::Sagas;

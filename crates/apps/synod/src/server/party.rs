@@ -39,7 +39,7 @@ pub(super) struct Given<'a> {
 
 impl Party {
     pub(super) fn read(roster: &Path, key_file: &Path, given: Given<'_>) -> Result<Self, Failure> {
-        let epochs = synod_quorum::read_roster(roster).map_err(explained)?;
+        let epochs = synod_pbft_client::read_roster(roster).map_err(explained)?;
         let key = read_key(key_file)?;
         let public = PublicKey(key.public_key());
         let Some(Member { name, peer_address, client_address, .. }) =

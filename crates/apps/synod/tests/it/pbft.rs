@@ -238,7 +238,7 @@ async fn a_receipt_of_raft_holds_offline_until_it_is_changed() {
 #[test]
 fn evidence_convicts_offline_until_it_is_changed() {
     let parties = Parties::founded(4);
-    let epochs = synod_quorum::read_roster(&parties.path("roster.toml")).unwrap();
+    let epochs = synod_pbft_client::read_roster(&parties.path("roster.toml")).unwrap();
     let key = SigningKey::read(&parties.path("n3.key")).unwrap();
     let signed = |digest| {
         let vote = Vote {
@@ -256,7 +256,7 @@ fn evidence_convicts_offline_until_it_is_changed() {
     };
     let mut evidence = Evidence { first: signed(Hash([1; 32])), second: signed(Hash([2; 32])) };
     let write = |evidence: &Evidence| {
-        fs::write(parties.path("lie.json"), synod_quorum::evidence::to_json(evidence, &epochs))
+        fs::write(parties.path("lie.json"), synod_pbft_client::evidence::to_json(evidence, &epochs))
     };
     write(&evidence).unwrap();
     let convicted = parties.json("nobody", "evidence verify lie.json");

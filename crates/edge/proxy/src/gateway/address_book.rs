@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use synod_controller::Record;
 use synod_jobs::keys;
-use synod_layer::Record;
 use synod_registry::{Address, AddressKey, Addresses};
 use synod_store::{
     Check, Compare, DeleteRange, Error as StoreError, KeyRange, Op, SYNOD, Store, Txn,

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use synod_controller::{News, Record};
 use synod_jobs::AppRecord;
 use synod_jobs::keys::{self, Key};
-use synod_layer::{News, Record};
 use synod_placement::{Instance, InstanceStatus, Job, Node};
 use synod_registry::{AddressKey, Registration, RegistrationKey};
 use synod_store::{Error, EventKind, KeyValue, Revision, Store};

@@ -5,8 +5,8 @@ use std::fmt::Write;
 
 use askama::Template;
 use synod_agent::log::trace_id;
-use synod_cause::{Cause, Reason};
-use synod_story::plain;
+use synod_correlate::plain;
+use synod_diagnosis::{Cause, Reason};
 
 use super::changes::{self, Entry};
 use super::services::{self, Row};

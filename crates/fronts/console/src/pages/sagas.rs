@@ -4,8 +4,8 @@ use askama::Template;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use synod_agent::log::LogQuery;
+use synod_correlate::{between, details, names, plain};
 use synod_sagas::{SagaError, Which};
-use synod_story::{between, details, names, plain};
 
 use crate::console::Console;
 use crate::figure::{At, Figure, Stand, Unit, brief};

@@ -3,8 +3,8 @@
 use askama::Template;
 use synod_crypto::Ed25519;
 use synod_pbft::{Certificate, Committee, Epochs, Evidence, Member, Overview, View, Vote};
-use synod_quorum::evidence::phase_name;
-use synod_quorum::{Endorsement, Survey};
+use synod_pbft_client::evidence::phase_name;
+use synod_pbft_client::{Endorsement, Survey};
 
 use crate::figure::{Count, Stand, brief};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_layer::{Follow, News};
+use synod_controller::{Follow, News};
 use synod_store::{
     Consistency, Error as StoreError, KeyRange, KeyspaceId, RangeRequest, Revision, Store,
 };

@@ -10,7 +10,7 @@ use synod_base::{Bytes, Time, decode_all, encode_to_vec};
 use synod_byzantine::{Answer, Call, Failure, Response};
 use synod_keyspace::{Command, Outcome};
 use synod_pbft::{Epochs, Evidence, Hash, Operation, Overview, Refusal, Reply, Request, Sequence};
-use synod_quorum::Quorum;
+use synod_pbft_client::Quorum;
 use synod_serve::Listener;
 use synod_store::testing::MemoryStore;
 use synod_store::{
@@ -95,7 +95,7 @@ impl Fakes {
     pub(crate) async fn impatient_client(&self) -> Quorum {
         let patience = Duration::from_millis(500);
         loop {
-            let options = synod_quorum::Options { patience, ..options(&self.epochs, WRITER) };
+            let options = synod_pbft_client::Options { patience, ..options(&self.epochs, WRITER) };
             if let Ok(client) = Quorum::connect(options).await {
                 return client;
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use synod_crypto::ed25519::SigningKey;
 use synod_native::Front;
 use synod_pbft::{Access, Client, Epochs, Member, Roster, Signer};
-use synod_quorum::{Options, RosterFile, write_roster};
+use synod_pbft_client::{Options, RosterFile, write_roster};
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_store::{Cluster, Op, Put, SYNOD, Store, Txn};
 use synod_task::Tasks;

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use synod_base::decode_all;
 use synod_byzantine::{Answer, Call};
 use synod_pbft::{Epochs, Refusal};
-use synod_quorum::Quorum;
+use synod_pbft_client::Quorum;
 use synod_remote::dial::dial;
 use synod_remote::wire::{self, ToClient, ToMember, push_frame};
 use synod_remote::{Remote, Security};

@@ -8,8 +8,8 @@ use synod_base::encode_to_vec;
 use synod_byzantine::Call;
 use synod_member::party::{PartyMember, PartyOptions};
 use synod_pbft::{Epoch, Epochs, Member, Reply, Signer};
-use synod_quorum::receipt::{self, Receipt};
-use synod_quorum::{Endorsed, Quorum, survey};
+use synod_pbft_client::receipt::{self, Receipt};
+use synod_pbft_client::{Endorsed, Quorum, survey};
 use synod_serve::Listener;
 use synod_store::testing::MemoryStore;
 use synod_store::{

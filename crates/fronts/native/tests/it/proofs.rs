@@ -14,9 +14,9 @@ use synod_native::Front;
 use synod_pbft::{
     Epoch, Epochs, Evidence, Hash, Member, Phase, Sequence, SignedVote, Signer, View, Vote,
 };
-use synod_quorum::evidence::{self, EvidenceError};
-use synod_quorum::receipt::{self, Consensus, Receipt, ReceiptError, Verified};
-use synod_quorum::{RosterFile, survey};
+use synod_pbft_client::evidence::{self, EvidenceError};
+use synod_pbft_client::receipt::{self, Consensus, Receipt, ReceiptError, Verified};
+use synod_pbft_client::{RosterFile, survey};
 use synod_remote::Security;
 use synod_serve::{Entry, Metrics, Room};
 use synod_store::{KeyRange, Party, RangeRequest, SYNOD, Store};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
+use synod_controller::Backoff;
 use synod_delivery::Sent;
 use synod_keyspace::Error as Refused;
-use synod_layer::Backoff;
 use synod_manifest::{App, Retention, Subscription};
 use synod_store::{
     BoxFuture, Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest, RecordsResponse,

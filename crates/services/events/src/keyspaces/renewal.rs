@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
+use synod_controller::list;
 use synod_keyspace::{Command, Origin, Retention};
-use synod_layer::list;
 use synod_store::{
     Check, Compare, DeleteRange, Error, KeyRange, KeyValue, KeyspaceId, Op, Ordering, Put, SYNOD,
     Txn,

@@ -1,6 +1,6 @@
 //! Describes an app's undelivered events, dead letters and delayed events, also while the app is down.
 
-use synod_layer::list;
+use synod_controller::list;
 use synod_manifest::App;
 use synod_store::{Consistency, Error, KeyRange, KeyspaceId, RangeRequest};
 

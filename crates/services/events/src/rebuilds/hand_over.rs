@@ -1,6 +1,6 @@
 //! The transaction that gives a subscription the place of the one that filled another directory.
 
-use synod_layer::{Listing, list};
+use synod_controller::{Listing, list};
 use synod_store::{
     Check, Compare, DeleteRange, Error, KeyRange, KeyValue, KeyspaceId, Op, Ordering, Put,
     Revision, Store,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_layer::{Epoch, Follow, Interrupt, News};
+use synod_controller::{Epoch, Follow, Interrupt, News};
 use synod_manifest::{Kind, Service};
 use synod_placement::{
     Action, Desired, JobState, JobSummary, Node, NodeLoad, Observed, Plan, ServiceState, View,

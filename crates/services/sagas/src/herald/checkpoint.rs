@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use serde::Serialize;
+use synod_controller::{Corrupt, FIRST, decode, encode};
 use synod_events::{Keyspaces, last_position};
 use synod_jobs::{Jobs, ReadError};
 use synod_keyspace::RETENTION_HOLDS;
-use synod_layer::{Corrupt, FIRST, decode, encode};
 use synod_store::{
     Check, Compare, DeleteRange, KeyRange, KeyspaceId, Op, Ordering, Put, Revision, SYNOD, Store,
     Txn,
@@ -29,7 +29,7 @@ pub(crate) struct Checkpoint {
 
 pub(crate) async fn load(store: &dyn Store, keyspace: KeyspaceId) -> Result<Checkpoint, SagaError> {
     let ranges = [KeyRange::key(HEARD), KeyRange::key(DEFINITIONS)];
-    let found = synod_layer::list(store, keyspace, &ranges).await?;
+    let found = synod_controller::list(store, keyspace, &ranges).await?;
     let find = |key: &str| found.kvs.iter().find(|kv| *kv.key == *key.as_bytes());
     let mut triggers = Triggers::default();
     if let Some(kv) = find(HEARD) {

@@ -182,7 +182,7 @@ impl Sagas {
     /// Gives up the sagas that this one began, and those that they did.
     async fn give_up_below(&self, keyspace: KeyspaceId, id: &str) -> Result<(), SagaError> {
         let below = KeyRange::prefix(key(&id::below(id)));
-        let found = synod_layer::list(&*self.store, keyspace, &[below]).await?;
+        let found = synod_controller::list(&*self.store, keyspace, &[below]).await?;
         for kv in found.kvs {
             let key = kv.key.to_text_lossy();
             let child = key.strip_prefix(SAGAS).unwrap_or_default();
@@ -252,7 +252,7 @@ async fn take_back(
 ) -> Result<Found, SagaError> {
     let key = key(id);
     for _ in 0..ATTEMPTS {
-        let found = synod_layer::list(store, keyspace, &[KeyRange::key(&*key)]).await?;
+        let found = synod_controller::list(store, keyspace, &[KeyRange::key(&*key)]).await?;
         let mut ops = Vec::new();
         let (check, mut record) = match found.kvs.first() {
             Some(kv) => {

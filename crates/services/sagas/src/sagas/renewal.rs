@@ -32,7 +32,7 @@ impl Sagas {
         }
         self.renew_one(keyspace, id, present).await?;
         let below = KeyRange::prefix(key(&id::below(id)));
-        for kv in synod_layer::list(&*self.store, keyspace, &[below]).await?.kvs {
+        for kv in synod_controller::list(&*self.store, keyspace, &[below]).await?.kvs {
             let key = kv.key.to_text_lossy();
             self.renew_one(keyspace, key.strip_prefix(SAGAS).unwrap_or_default(), present).await?;
         }

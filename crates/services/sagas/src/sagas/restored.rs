@@ -97,7 +97,8 @@ impl Sagas {
         prefix: &str,
     ) -> Result<Vec<String>, SagaError> {
         let found =
-            synod_layer::list(&*self.store, keyspace, &[KeyRange::prefix(key(prefix))]).await?;
+            synod_controller::list(&*self.store, keyspace, &[KeyRange::prefix(key(prefix))])
+                .await?;
         let restore = Restore::read(&*self.store, keyspace).await?;
         let (mut ids, mut definitions) = (BTreeSet::new(), Definitions::default());
         for kv in &found.kvs {

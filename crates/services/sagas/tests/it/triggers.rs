@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
+use synod_controller::{FIRST, encode, list};
 use synod_events::{Event, Keyspaces, last_position};
 use synod_keyspace::{Command, Origin};
-use synod_layer::{FIRST, encode, list};
 use synod_sagas::Decision;
 use synod_store::{Append, DeleteRange, KeyRange, KeyspaceId, Op, Position, Put, Store, Txn};
 use tokio::time::sleep;

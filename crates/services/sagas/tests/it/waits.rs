@@ -21,7 +21,8 @@ async fn last(world: &World) -> Position {
 async fn hold(world: &World) -> Option<String> {
     sleep(Duration::from_secs(5)).await;
     let range = [KeyRange::key("retention-holds/waits")];
-    let found = synod_layer::list(&*world.store, world.keyspace().await, &range).await.unwrap();
+    let found =
+        synod_controller::list(&*world.store, world.keyspace().await, &range).await.unwrap();
     found.kvs.first().map(|kv| kv.value.to_text_lossy())
 }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_quorum::Quorum;
+use synod_pbft_client::Quorum;
 use synod_remote::{Options, Remote};
 use synod_store::{
     Check, Compare, Consistency, DeleteRange, Error, Event, KeyRange, KeyValue, KeyspaceId, Op,
@@ -33,13 +33,13 @@ pub(crate) struct Client {
 /// The verifying clients of a round. Clones are the same.
 #[derive(Clone)]
 pub(crate) struct Signers {
-    options: synod_quorum::Options,
+    options: synod_pbft_client::Options,
     clients: Rc<RefCell<Vec<Quorum>>>,
 }
 
 impl Signers {
     pub(crate) fn new(parties: &Parties) -> Self {
-        let options = synod_quorum::Options { patience: PATIENCE, ..parties.client() };
+        let options = synod_pbft_client::Options { patience: PATIENCE, ..parties.client() };
         Self { options, clients: Rc::default() }
     }
 

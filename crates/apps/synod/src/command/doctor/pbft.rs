@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use synod_crypto::Ed25519;
-use synod_quorum::{Condition, Survey};
+use synod_pbft_client::{Condition, Survey};
 
 use super::Finding;
 use crate::command::trust::{read_roster, survey};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use synod_byzantine::{Answer, Call, Failure as CallFailure};
 use synod_keyspace::{Command, Origin, Outcome};
-use synod_quorum::{Quorum, error_of};
+use synod_pbft_client::{Quorum, error_of};
 use synod_store::{
     Bytes, DeleteRange, Error as StoreError, Event, KeyRange, KeyspaceId, Op, OpResponse, Put,
     RangeRequest, RangeResponse, Revision, Store, Txn, TxnResponse,

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::json;
 use synod_pbft::{Epochs, Hash, Member, PublicKey, Roster};
-use synod_quorum::{Condition, Endorsed, Endorsement, Survey};
+use synod_pbft_client::{Condition, Endorsed, Endorsement, Survey};
 
 use super::RosterArgs;
 use super::change::Change;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 use synod_pbft::{Access, Client, Member, Overview, View};
-use synod_quorum::{Condition, Endorsement, Survey};
+use synod_pbft_client::{Condition, Endorsement, Survey};
 
 use crate::command::{Output, Session, evidence};
 use crate::outcome::Exit;

@@ -1,6 +1,6 @@
 //! A full disk under the store. The check needs no daemon, because a full disk eventually stops it.
 
-use synod_cause::{Cause, Reason};
+use synod_diagnosis::{Cause, Reason};
 
 use crate::data_dir::DataDir;
 use crate::store_choice::StoreChoice;

@@ -1,6 +1,6 @@
 //! An app whose quota is full.
 
-use synod_cause::{Cause, Reason};
+use synod_diagnosis::{Cause, Reason};
 use synod_http::Quota;
 
 use crate::client::{Client, escaped};

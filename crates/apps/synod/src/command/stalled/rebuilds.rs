@@ -1,6 +1,6 @@
 //! Projection rebuilds that make no progress.
 
-use synod_cause::{Cause, Reason};
+use synod_diagnosis::{Cause, Reason};
 use synod_events::Projection;
 
 use crate::client::{Client, escaped};

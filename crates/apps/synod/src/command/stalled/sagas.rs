@@ -1,7 +1,7 @@
 //! Sagas that are stuck: all services may be well while somebody waits for a refund.
 
 use serde::Deserialize;
-use synod_cause::{Cause, Reason};
+use synod_diagnosis::{Cause, Reason};
 
 use crate::client::Client;
 

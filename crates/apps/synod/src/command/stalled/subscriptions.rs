@@ -1,7 +1,7 @@
 //! Subscriptions that are blocked, have dead letters, or lost events to retention.
 
 use serde::Deserialize;
-use synod_cause::{Cause, Reason};
+use synod_diagnosis::{Cause, Reason};
 use synod_events::Blocked;
 
 use crate::client::{Client, escaped};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use synod_agent::log::{LogQuery, LogReader};
-use synod_story::{APART_MAX_US, as_line, drop_printed, severity};
+use synod_correlate::{APART_MAX_US, as_line, drop_printed, severity};
 use synod_telemetry::{Log, LogPage};
 
 use super::{LOOK_EVERY, ago_us};

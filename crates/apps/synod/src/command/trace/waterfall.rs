@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::Value;
 use synod_agent::log::{Level, LogLine};
-use synod_story::{Tree, details, said_in};
+use synod_correlate::{Tree, details, said_in};
 use synod_telemetry::{Log, Span, Trace};
 
 use super::took;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use synod_agent::log::{LogLine, LogQuery, LogReader};
 use synod_agent::{offline, variable_name};
-use synod_cause::{Cause, Facts, Service, causes, taken_port};
+use synod_diagnosis::{Cause, Facts, Service, causes, taken_port};
 use synod_jobs::{AppStatus, ServiceStatus};
 use synod_manifest::{Kind, Segment, Service as Applied};
 use synod_placement::{JobSummary, Phase, ServiceState};

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde::Deserialize;
 use synod_agent::log::LogReader;
-use synod_cause::{Facts, Failing, SLOW_MS, Service, Trace};
+use synod_diagnosis::{Facts, Failing, SLOW_MS, Service, Trace};
 use synod_http::{ServiceUsage, Usage};
 use synod_proxy::is_failure;
 use synod_telemetry::{Series, TracePage};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 use synod_agent::log::{Level, LogLine, Stream};
-use synod_cause::{Thrown, is_known};
+use synod_diagnosis::{Thrown, is_known};
 use synod_telemetry::{Log, LogPage};
 
 use crate::client::Client;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::Deserialize;
 use synod_agent::log::LogLine;
-use synod_cause::{Change, Crash, Service};
+use synod_diagnosis::{Change, Crash, Service};
 use synod_placement::{Phase, ServiceState};
 use synod_telemetry::Event;
 

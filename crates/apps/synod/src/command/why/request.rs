@@ -11,7 +11,7 @@ use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use synod_agent::log::{LogFilter, LogLine, LogQuery, LogReader};
-use synod_cause::Answer;
+use synod_diagnosis::Answer;
 use synod_jobs::AppStatus;
 use synod_manifest::Route;
 use synod_telemetry::LogPage;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::Value;
 use synod_agent::log::{Level, LogFilter, LogLine, LogQuery, LogReader};
-use synod_cause::{Cause, Facts, Line, Reason, Role, Span, Trace, explained};
+use synod_diagnosis::{Cause, Facts, Line, Reason, Role, Span, Trace, explained};
 use synod_telemetry::{Log, Span as TracedSpan};
 
 use super::facts::{self, read};
@@ -35,7 +35,7 @@ pub(crate) async fn of_trace(client: &Client, reader: &LogReader, id: &str) -> R
         apps.retain(|app| names.contains(&app.app));
         let facts = facts::of_apps(client, reader, &apps).await?;
         add_printed(reader, &mut trace, &facts).await?;
-        if let Some(cause) = synod_cause::of_trace(&trace, &facts) {
+        if let Some(cause) = synod_diagnosis::of_trace(&trace, &facts) {
             return Ok(vec![cause]);
         }
     }

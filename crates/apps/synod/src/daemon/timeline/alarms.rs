@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use serde::Deserialize;
-use synod_cause::Disk;
+use synod_diagnosis::Disk;
 use synod_events::Keyspaces;
 use synod_jobs::Jobs;
 use synod_proxy::View;

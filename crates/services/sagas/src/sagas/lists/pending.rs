@@ -148,7 +148,7 @@ pub(crate) struct RunningPages {
 
 impl RunningPages {
     pub(crate) async fn read(store: &dyn Store, keyspace: KeyspaceId) -> Result<Self, Error> {
-        let found = synod_layer::list(store, keyspace, &[KeyRange::prefix(SAGAS)]).await?;
+        let found = synod_controller::list(store, keyspace, &[KeyRange::prefix(SAGAS)]).await?;
         Ok(Self { left: found.kvs.into_iter(), definitions: Definitions::default() })
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use synod_quorum::Survey;
+use synod_pbft_client::Survey;
 
 use crate::command::doctor::Finding;
 

@@ -11,7 +11,7 @@ use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 use synod_crypto::ed25519::SigningKey;
 use synod_pbft::{Access, Client, Epochs, Member, Roster, Signer};
-use synod_quorum::{Options, Quorum, survey, write_roster};
+use synod_pbft_client::{Options, Quorum, survey, write_roster};
 use synod_remote::Remote;
 use synod_store::{Cluster as _, Store};
 use tempfile::TempDir;

@@ -11,7 +11,7 @@
 //!
 //! ```
 //! # use std::{collections::BTreeMap, sync::Arc};
-//! # use synod_layer::Follow;
+//! # use synod_controller::Follow;
 //! # use synod_store::{EventKind, KeyRange, SYNOD, Store};
 //! async fn count(store: Arc<dyn Store>) {
 //!     let mut orders = BTreeMap::new();

@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use synod_layer::{Follow, News, list};
+use synod_controller::{Follow, News, list};
 use synod_store::{Bytes, Error, EventKind, KeyRange, Revision, SYNOD, Store};
 use tokio::time::timeout;
 

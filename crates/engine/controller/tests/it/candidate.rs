@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use synod_layer::{Candidate, Interrupt};
+use synod_controller::{Candidate, Interrupt};
 use synod_store::{Op, Put, SYNOD};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
