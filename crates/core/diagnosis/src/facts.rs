@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use synod_manifest::Need;
 use synod_placement::{Instance, InstanceStatus, JobSummary};
+use synod_spec::Need;
 
 use crate::Trace;
 

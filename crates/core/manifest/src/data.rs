@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use synod_spec::{Kind, Segment, Service, Template, resolve_path};
+
 use crate::document::{Entry, Node, Value};
-use crate::path::resolve;
 use crate::reader::Reader;
 use crate::reference::Scope;
-use crate::{Kind, Segment, Service, Template};
 
 /// Reads the directory of each of so many instances, as an absolute path.
 pub(crate) fn read_data(
@@ -33,7 +33,7 @@ pub(crate) fn read_data(
         reader.report_help(node, format!("{other} cannot be used here"), help);
         return None;
     }
-    let path = map_path(&path, |path| resolve(base, path));
+    let path = map_path(&path, |path| resolve_path(base, path));
     if instances > 1 && !path.segments.contains(&Segment::InstanceSlot) {
         let help = format!("give each its own: data = \"{text}/${{instance.slot}}\"");
         reader.report_help(node, format!("{instances} instances cannot own one directory"), help);
@@ -86,37 +86,5 @@ pub(crate) fn check_apart(
         let message = format!("service {other:?} owns this directory, or one that it is in");
         let help = "give each service a directory of its own";
         reader.report_help(node.expect("the service has a directory"), message, help);
-    }
-}
-
-impl Service {
-    /// The directories that its instances own.
-    pub fn directories(&self) -> impl Iterator<Item = PathBuf> + '_ {
-        let count = if self.data.is_some() { self.instances } else { 0 };
-        (0..count).filter_map(|slot| self.data_dir(slot))
-    }
-
-    /// The absolute directory that the instance in this slot owns.
-    #[must_use]
-    pub fn data_dir(&self, slot: u32) -> Option<PathBuf> {
-        let text = |part: &Segment| match part {
-            Segment::Literal(text) => text.clone(),
-            _ => slot.to_string(),
-        };
-        let path: String = self.data.as_ref()?.segments.iter().map(text).collect();
-        Some(PathBuf::from(path))
-    }
-
-    /// The same by its number: 0 is the one that the manifest names, and the others, which rebuilds have made, lie
-    /// beside it with their number behind a dot.
-    #[must_use]
-    pub fn numbered_data_dir(&self, slot: u32, number: u32) -> Option<PathBuf> {
-        let named = self.data_dir(slot)?;
-        if number == 0 {
-            return Some(named);
-        }
-        let mut path = named.into_os_string();
-        path.push(format!(".{number}"));
-        Some(path.into())
     }
 }

@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::health::ProbeRole;
+use synod_spec::{Health, Kind, Probe, ProbeAction, ProbeRole, Restart, Stop};
+
 use crate::outline::OutlineService;
-use crate::{Health, Kind, Probe, ProbeAction, Restart, Stop};
 
 const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
@@ -25,8 +25,6 @@ pub(crate) const BUILD_TIMEOUT: Duration = seconds(600);
 pub(crate) const BUILD_TIMEOUT_RANGE: RangeInclusive<Duration> = seconds(1)..=DAY;
 
 pub(crate) const ROUTE_PATH: &str = "/";
-/// The `timeout` of a route that states none.
-pub const ROUTE_TIMEOUT: Duration = seconds(30);
 pub(crate) const ROUTE_TIMEOUT_RANGE: RangeInclusive<Duration> = ms(1)..=DAY;
 pub(crate) const ROUTE_WEIGHT: u32 = 1;
 pub(crate) const ROUTE_WEIGHT_RANGE: RangeInclusive<u32> = 0..=10_000;
@@ -63,57 +61,13 @@ pub(crate) const PROBE_TIMEOUT_RANGE: RangeInclusive<Duration> = ms(1)..=HOUR;
 pub(crate) const PROBE_FAILS_RANGE: RangeInclusive<u32> = 1..=1000;
 pub(crate) const PROBE_GRACE_RANGE: RangeInclusive<Duration> = ms(0)..=DAY;
 
-/// A probe that only says what it asks.
-///
-/// Readiness is asked often, for whoever waits for it waits at a terminal; liveness rarely and
-/// with patience, for it ends in a restart. Both are asked less often while the instance is well.
-pub(crate) fn probe(role: ProbeRole, action: ProbeAction) -> Probe {
-    let (timeout, fails, grace) = match role {
-        ProbeRole::Live => (seconds(2), 3, seconds(10)),
-        ProbeRole::Ready => (seconds(1), 1, seconds(0)),
-        ProbeRole::Start => (seconds(1), 1, seconds(60)),
-    };
-    Probe { action, every: probe_every(role), every_given: false, timeout, fails, grace }
-}
-
-/// From one question to the next, unless the instance is known to be well.
-fn probe_every(role: ProbeRole) -> Duration {
-    match role {
-        ProbeRole::Live => seconds(5),
-        ProbeRole::Ready | ProbeRole::Start => ms(250),
-    }
-}
-
-/// How often an instance that is well is asked when the manifest does not say it: each question may be
-/// a line in its log, and a connection that fails at the gateway asks at once.
-const WELL_EVERY: Duration = seconds(10);
-
-impl Health {
-    /// From one `ready` question to the next while the instance passes.
-    #[must_use]
-    pub fn ready_every(&self) -> Duration {
-        let given = self.ready.as_ref().and_then(|probe| given_every(ProbeRole::Ready, probe));
-        given.unwrap_or(WELL_EVERY)
-    }
-
-    /// From one `live` question to the next while the instance passes.
-    #[must_use]
-    pub fn live_every(&self) -> Duration {
-        let given = self.live.as_ref().and_then(|probe| given_every(ProbeRole::Live, probe));
-        given.unwrap_or(WELL_EVERY)
-    }
-}
-
-/// The interval that the manifest gives, if it gives one.
-pub(crate) fn given_every(role: ProbeRole, probe: &Probe) -> Option<Duration> {
-    (probe.every_given || probe.every != probe_every(role)).then_some(probe.every)
-}
-
 /// The health of a service that says nothing about it: ready when its first port accepts.
 pub(crate) fn health(service: &OutlineService<'_>) -> Health {
     let tcp = |port: &str| ProbeAction::Tcp { port: port.to_owned() };
     let ready = match (service.kind, service.ports.first()) {
-        (Kind::Service, Some(first)) => Some(probe(ProbeRole::Ready, tcp(&first.port.name))),
+        (Kind::Service, Some(first)) => {
+            Some(Probe::with_defaults(ProbeRole::Ready, tcp(&first.port.name)))
+        }
         _ => None,
     };
     Health { ready, live: None, start: None }
@@ -147,26 +101,4 @@ pub(crate) const STOP_GRACE_RANGE: RangeInclusive<Duration> = ms(0)..=HOUR;
 /// How an instance is asked to end when nothing is said about it.
 pub(crate) fn stop() -> Stop {
     Stop { signal: "TERM".to_owned(), grace: seconds(10) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_interval_that_was_given_holds_for_an_instance_that_is_well() {
-        let tcp = || ProbeAction::Tcp { port: "http".into() };
-        let of = |ready, live| {
-            let health = Health { ready: Some(ready), live: Some(live), start: None };
-            (health.ready_every(), health.live_every())
-        };
-        let (ready, live) = (probe(ProbeRole::Ready, tcp()), probe(ProbeRole::Live, tcp()));
-        assert_eq!(of(ready.clone(), live.clone()), (WELL_EVERY, WELL_EVERY));
-        let given = |probe: &Probe| Probe { every_given: true, ..probe.clone() };
-        assert_eq!(of(given(&ready), given(&live)), (ms(250), seconds(5)));
-        // As the first release stored them: only the values tell.
-        let stored = |every| Probe { every, ..ready.clone() };
-        assert_eq!(of(stored(ms(250)), stored(ms(250))), (WELL_EVERY, ms(250)));
-        assert_eq!(of(stored(seconds(30)), stored(seconds(30))), (seconds(30), seconds(30)));
-    }
 }

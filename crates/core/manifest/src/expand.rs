@@ -3,16 +3,15 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::data::map_path;
-use crate::defaults::given_every;
-use crate::document::is_bare;
-use crate::duration::format_duration;
-use crate::health::ProbeRole;
-use crate::size::format_size;
-use crate::{
+use synod_spec::{
     Action, App, Kind, Listener, NeedCondition, OnDead, Overlap, Port, Probe, ProbeAction,
-    Protocol, Retention, Route, Saga, SagaStep, Schedule, Service, StartAt, Subscription, Template,
+    ProbeRole, Protocol, Retention, Route, Saga, SagaStep, Schedule, Service, StartAt,
+    Subscription, Template,
 };
+use synod_text::{format_duration, format_size};
+
+use crate::data::map_path;
+use crate::document::is_bare;
 
 /// The app as TOML with every default written out.
 ///
@@ -257,7 +256,7 @@ fn probe(role: ProbeRole, probe: Option<&Probe>) -> String {
         ProbeAction::Log { pattern } => format!("log:{pattern}"),
         ProbeAction::Tcp { port } => format!("tcp:{port}"),
     };
-    let every = given_every(role, probe).map_or_else(|| "auto".to_owned(), format_duration);
+    let every = probe.given_every(role).map_or_else(|| "auto".to_owned(), format_duration);
     let mut fields = vec![
         format!("check = {}", plain(&check)),
         format!("every = \"{every}\""),

@@ -1,14 +1,14 @@
 //! `service.health`: the probes.
 
-use std::fmt;
+use synod_spec::{Health, Kind, Probe, ProbeAction, ProbeRole, Protocol};
+use synod_text::did_you_mean;
 
 use crate::defaults;
 use crate::document::{Node, Value};
 use crate::outline::OutlineService;
 use crate::path::check_request_path;
-use crate::reader::{Reader, did_you_mean};
+use crate::reader::Reader;
 use crate::section::{Keys, Section};
-use crate::{Health, Kind, Probe, ProbeAction, Protocol};
 
 pub(crate) const HEALTH_KEYS: Keys = Keys { now: &["live", "ready", "start"], later: &[] };
 pub(crate) const PROBE_KEYS: Keys =
@@ -16,24 +16,6 @@ pub(crate) const PROBE_KEYS: Keys =
 /// A start probe has to pass once before its grace is over; how often it fails is no matter.
 pub(crate) const START_PROBE_KEYS: Keys =
     Keys { now: &["check", "every", "grace", "timeout"], later: &[] };
-
-/// What a probe decides.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeRole {
-    Live,
-    Ready,
-    Start,
-}
-
-impl fmt::Display for ProbeRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Live => "live",
-            Self::Ready => "ready",
-            Self::Start => "start",
-        })
-    }
-}
 
 /// Reads the probes of a service.
 pub(crate) fn read_health(
@@ -71,7 +53,7 @@ fn read_probe(
             return Some(None);
         }
         let action = read_check(reader, node, service, role)?;
-        return Some(Some(defaults::probe(role, action)));
+        return Some(Some(Probe::with_defaults(role, action)));
     }
     let keys = if role == ProbeRole::Start { &START_PROBE_KEYS } else { &PROBE_KEYS };
     if !matches!(node.value, Value::Table(_)) {
@@ -93,7 +75,7 @@ fn read_probe(
         ProbeRole::Live | ProbeRole::Ready => section.get("fails"),
     };
     let fails = fails.map(|node| reader.integer(node, defaults::PROBE_FAILS_RANGE));
-    let mut probe = defaults::probe(role, action?);
+    let mut probe = Probe::with_defaults(role, action?);
     let is_default = every == Some(Some(probe.every));
     probe.every_given = is_default && role != ProbeRole::Start;
     probe.every = every.unwrap_or(Some(probe.every))?;

@@ -1,7 +1,7 @@
 //! The app manifest: parsing with positions, checking, defaults and typed references.
 //!
 //! One TOML file describes an app, the same for a laptop and a fleet. [`parse`] turns its text
-//! into an [`App`], the checked form: every default is filled in, every reference is known to
+//! into an [`App`](synod_spec::App), the checked form: every default is filled in, every reference is known to
 //! resolve. What is wrong comes back as a list of [`Problem`]s, all of them at once, each with
 //! its line, its column and what to do. [`expand`] goes the other way and writes every default
 //! out. Nothing here touches files, clocks or the network.
@@ -12,24 +12,20 @@
 //! manifest (`service`, `health`, `route` and so on), which resolve references as they meet them.
 //! The user's reference is `docs/manifest.md`.
 
-mod app;
 mod data;
 mod defaults;
 mod document;
-mod duration;
 mod env_file;
 mod expand;
 mod health;
-mod hint;
-mod install;
 mod lifecycle;
 mod name;
 mod need;
-mod odd;
 mod options;
 mod outline;
 mod parse;
 mod path;
+mod piece;
 mod port;
 mod problem;
 mod reader;
@@ -39,34 +35,20 @@ mod route;
 mod saga;
 mod saga_json;
 mod schedule;
-mod scheme;
 mod section;
 mod service;
-mod shell;
-mod size;
 mod subscription;
 mod syntax;
-mod template;
 mod text;
 mod update;
 mod vars;
-mod words;
 
-pub use app::{
-    Action, App, Build, Health, Kind, Listener, Need, NeedCondition, OnDead, Overlap, Port, Probe,
-    ProbeAction, Protocol, Restart, Retention, Route, RouteTarget, Saga, SagaStep, Schedule,
-    Service, StartAt, Stop, Subscription, UpdateOrder,
-};
-pub use defaults::ROUTE_TIMEOUT;
-pub use duration::parse_duration;
 pub use env_file::{EnvFileError, parse_env_file};
 pub use expand::expand;
-pub use hint::hints;
 pub use options::Options;
 pub use parse::{parse, profiles};
 pub use problem::{Problem, render};
-pub use reader::did_you_mean;
 pub use saga_json::saga_of;
-pub use size::parse_size;
-pub use template::{EndpointPart, Segment, Template};
+pub use synod_spec::*;
+pub use synod_text::did_you_mean;
 pub use text::{TextError, text_of};

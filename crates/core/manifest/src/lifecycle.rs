@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use synod_spec::{Build, Kind, Restart, Stop};
+use synod_text::did_you_mean;
+
 use crate::defaults;
 use crate::document::{Node, Value};
-use crate::reader::{Reader, did_you_mean, list};
+use crate::reader::{Reader, list};
 use crate::section::{Keys, Section};
-use crate::{Build, Kind, Restart, Stop};
 
 pub(crate) const BUILD_KEYS: Keys = Keys { now: &["command", "timeout"], later: &[] };
 pub(crate) const RESTART_KEYS: Keys =

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use synod_spec::{Kind, Need, NeedCondition};
+use synod_text::did_you_mean;
+
 use crate::document::Node;
 use crate::outline::Outline;
-use crate::reader::{Reader, did_you_mean};
+use crate::reader::Reader;
 use crate::reference::Scope;
-use crate::{Kind, Need, NeedCondition};
 
 /// One service waits for another.
 pub(crate) struct Edge<'a> {

@@ -4,10 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use synod_spec::{Kind, Port, Protocol};
+use synod_text::did_you_mean;
+
 use crate::document::{Entry, Node};
 use crate::port::{OutlinePort, read_ports};
-use crate::reader::{Reader, did_you_mean, list};
-use crate::{Kind, Port, Protocol};
+use crate::reader::{Reader, list};
 
 /// The names of a manifest.
 #[derive(Default)]

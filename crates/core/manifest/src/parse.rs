@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
+use synod_spec::App;
+use synod_text::did_you_mean;
+
 use crate::data::check_apart;
 use crate::document::{Entry, Node, Value};
 use crate::name::read_app_name;
 use crate::need::check_cycles;
 use crate::outline::Outline;
 use crate::port::check_fixed_ports;
-use crate::reader::{PROBLEMS_MAX, Reader, did_you_mean, list};
+use crate::reader::{PROBLEMS_MAX, Reader, list};
 use crate::reference::Scope;
 use crate::retention::read_retention;
 use crate::route::{check_conflicts, read_route};
@@ -21,7 +24,7 @@ use crate::service::read_service;
 use crate::subscription::read_subscription;
 use crate::syntax::SyntaxError;
 use crate::vars::read_vars;
-use crate::{App, Options, Problem};
+use crate::{Options, Problem};
 
 pub(crate) const APP_KEYS: Keys = Keys {
     now: &[

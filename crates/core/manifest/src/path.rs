@@ -1,6 +1,4 @@
-//! Paths: of requests, of routes, and of directories, all judged by their text alone.
-
-use std::path::{Component, Path, PathBuf};
+//! Validation of request paths and route prefixes.
 
 /// Whether this can stand in a request as it is: a slash, then visible ASCII but `#`.
 pub(crate) fn check_request_path(path: &str) -> bool {
@@ -28,37 +26,9 @@ pub(crate) fn read_route_path(path: &str) -> Result<String, &'static str> {
     Ok(path.to_owned())
 }
 
-/// `path` seen from `base`, without `.` and `..`. Links are not followed: nothing is looked up.
-pub(crate) fn resolve(base: &Path, path: &str) -> PathBuf {
-    let mut resolved = PathBuf::new();
-    for component in base.join(path).components() {
-        match component {
-            Component::CurDir => {}
-            Component::ParentDir => {
-                resolved.pop();
-            }
-            other => resolved.push(other),
-        }
-    }
-    resolved
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn directories_are_resolved_by_their_text() {
-        let check = |path, expect| {
-            assert_eq!(resolve(Path::new("/srv/shop"), path), Path::new(expect), "{path:?}");
-        };
-        check("", "/srv/shop");
-        check(".", "/srv/shop");
-        check("api/./src", "/srv/shop/api/src");
-        check("../other/", "/srv/other");
-        check("../../../..", "/");
-        check("/opt/api", "/opt/api");
-    }
 
     #[test]
     fn route_paths_lose_their_last_slash() {

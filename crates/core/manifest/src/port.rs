@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use synod_spec::{Port, Protocol};
+use synod_text::did_you_mean;
+
 use crate::document::{Node, Value};
 use crate::name::check_name;
 use crate::outline::Outline;
-use crate::reader::{Reader, did_you_mean};
+use crate::reader::Reader;
 use crate::section::{Keys, Section, open_map};
-use crate::{Port, Protocol};
 
 pub(crate) const PORT_KEYS: Keys = Keys { now: &["port", "proto"], later: &[] };
 

@@ -6,10 +6,11 @@ use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::time::Duration;
 
+use synod_text::{did_you_mean, format_duration, parse_duration};
+
 use crate::Problem;
 use crate::document::{Node, Value};
-use crate::duration::{format_duration, parse_duration};
-use crate::reference::{Piece, split_references};
+use crate::piece::{Piece, split_references};
 
 /// Beyond this many problems the rest says nothing new.
 pub(crate) const PROBLEMS_MAX: usize = 100;
@@ -250,26 +251,6 @@ const REFERENCE_PLACES: &str = "only run and env take references to what is know
     write $${ for a dollar and a brace that are meant literally";
 pub(crate) const ESCAPE_FORM: &str = "write $${ for a dollar and a brace that are meant literally";
 
-/// `, did you mean "x"?` for the candidate that is near enough, nothing when none is.
-pub fn did_you_mean<'c>(word: &str, candidates: impl IntoIterator<Item = &'c str>) -> String {
-    // Longer words are no slips of the pen, and comparing them takes time.
-    const WORD_MAX: usize = 64;
-    const CANDIDATES_MAX: usize = 1000;
-    if word.len() > WORD_MAX {
-        return String::new();
-    }
-    let near = |candidate: &'c str| {
-        let distance = strsim::osa_distance(word, candidate);
-        let allowed = (word.len().max(candidate.len()) + 1) / 3;
-        (distance <= allowed).then_some((distance, candidate))
-    };
-    let candidates = candidates.into_iter().take(CANDIDATES_MAX);
-    match candidates.filter_map(near).min() {
-        Some((_, nearest)) => format!(", did you mean {nearest:?}?"),
-        None => String::new(),
-    }
-}
-
 /// `label: a, b` or `label: none`.
 pub(crate) fn list<T: AsRef<str>>(label: &str, words: impl IntoIterator<Item = T>) -> String {
     let mut out = format!("{label}: ");
@@ -294,13 +275,5 @@ mod tests {
         assert_eq!(reader.position(2), (2, 1));
         assert_eq!(reader.position(6), (2, 3));
         assert_eq!(reader.position(99), (3, 1));
-    }
-
-    #[test]
-    fn only_near_words_are_suggested() {
-        assert_eq!(did_you_mean("helth", ["dir", "health"]), ", did you mean \"health\"?");
-        assert_eq!(did_you_mean("prots", ["ports", "stop"]), ", did you mean \"ports\"?");
-        assert_eq!(did_you_mean("colour", ["dir", "env", "run"]), "");
-        assert_eq!(did_you_mean(&"x".repeat(70), ["x"]), "");
     }
 }

@@ -1,10 +1,12 @@
 //! `[events]`: how much of an app's events is kept.
 
+use synod_spec::Retention;
+use synod_text::parse_size;
+
+use crate::defaults;
 use crate::document::Node;
 use crate::reader::Reader;
 use crate::section::{Keys, Section};
-use crate::size::parse_size;
-use crate::{Retention, defaults};
 
 pub(crate) const EVENTS_KEYS: Keys = Keys { now: &["keep", "keep_count", "keep_size"], later: &[] };
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use synod_spec::{Kind, Protocol, Route, RouteTarget};
+
 use crate::defaults;
 use crate::document::{Entry, Node, Value};
 use crate::name::{check_name, is_host};
@@ -9,7 +11,6 @@ use crate::outline::{Outline, OutlineService};
 use crate::path::read_route_path;
 use crate::reader::Reader;
 use crate::section::{Keys, Section};
-use crate::{Kind, Protocol, Route, RouteTarget};
 
 pub(crate) const ROUTE_KEYS: Keys = Keys {
     now: &["host", "path", "timeout", "to"],
@@ -42,7 +43,7 @@ pub(crate) fn read_route(
     let to = section.require("to", TO_FORM).and_then(|node| read_to(reader, outline, node));
     let timeout = match section.get("timeout") {
         Some(node) => reader.duration(node, defaults::ROUTE_TIMEOUT_RANGE),
-        None => Some(defaults::ROUTE_TIMEOUT),
+        None => Some(synod_spec::ROUTE_TIMEOUT),
     };
     named.then_some(())?;
     let name = entry.key.clone();

@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use synod_spec::{Action, Listener, Saga, SagaStep};
+use synod_text::{did_you_mean, format_duration};
+
 use crate::defaults;
 use crate::document::{Entry, Node};
-use crate::duration::format_duration;
 use crate::lifecycle::read_backoff;
 use crate::name::{check_name, is_name};
 use crate::outline::Outline;
-use crate::reader::{Reader, did_you_mean, list};
+use crate::reader::{Reader, list};
 use crate::section::{Keys, Section};
 use crate::subscription::{is_event_type, read_listener};
-use crate::{Action, Listener, Saga, SagaStep};
 
 pub(crate) const SAGA_KEYS: Keys =
     Keys { now: &["deadline", "expect", "on", "steps", "within"], later: &[] };

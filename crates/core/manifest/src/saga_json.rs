@@ -1,13 +1,14 @@
 //! A saga that comes whole in a request.
 
 use serde_json::Value as Json;
+use synod_spec::{App, Saga};
 
+use crate::Problem;
 use crate::document::{Entry, Node, Value, join};
 use crate::outline::{Outline, OutlineService};
 use crate::port::OutlinePort;
 use crate::reader::Reader;
 use crate::saga::{misfit, read_plan};
-use crate::{App, Problem, Saga};
 
 /// Reads a saga that is an object with the keys of `[saga.<name>]`, as if it stood in the manifest of `app`.
 ///

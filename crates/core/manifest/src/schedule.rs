@@ -5,14 +5,15 @@ use std::str::FromStr;
 use croner::Cron;
 use jiff::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
+use synod_spec::{Overlap, Schedule};
+use synod_text::did_you_mean;
 
 use crate::defaults;
 use crate::document::{Entry, Node};
 use crate::name::check_name;
-use crate::reader::{Reader, did_you_mean};
+use crate::reader::Reader;
 use crate::section::{Keys, Section};
 use crate::subscription::{choose, is_event_type};
-use crate::{Overlap, Schedule};
 
 pub(crate) const SCHEDULE_KEYS: Keys =
     Keys { now: &["cron", "event", "overlap", "zone"], later: &["data"] };

@@ -2,8 +2,10 @@
 
 use std::ops::Range;
 
+use synod_text::did_you_mean;
+
 use crate::document::{Entry, Node, Value, join};
-use crate::reader::{Reader, did_you_mean, list};
+use crate::reader::{Reader, list};
 
 /// The keys of a kind of table.
 pub(crate) struct Keys {

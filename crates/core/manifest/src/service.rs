@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use synod_shell::{WordsError, is_assignment, split_words};
+use synod_spec::{Kind, Port, Segment, Service, Template, resolve_path};
+
 use crate::data::read_data;
 use crate::defaults;
 use crate::document::{Entry, Node, Value};
@@ -10,14 +13,11 @@ use crate::health::read_health;
 use crate::lifecycle::{read_build, read_restart, read_stop};
 use crate::name::check_name;
 use crate::need::{Edge, read_needs};
-use crate::path::resolve;
 use crate::reader::Reader;
 use crate::reference::Scope;
 use crate::section::{Keys, Section, open_map};
 use crate::update::read_update;
 use crate::vars::read_scalar;
-use crate::words::{WordsError, split_words, variable_before_program};
-use crate::{Kind, Port, Service, Template};
 
 pub(crate) const SERVICE_KEYS: Keys = Keys {
     now: &[
@@ -206,7 +206,7 @@ fn read_dir(scope: Scope<'_>, node: &Node, base: &Path) -> Option<PathBuf> {
         scope.reader.report_help(node, "is empty", "\".\" is the directory of the manifest");
         return None;
     }
-    Some(resolve(base, &dir))
+    Some(resolve_path(base, &dir))
 }
 
 /// Reads a path or a list of them, as absolute ones.
@@ -226,7 +226,7 @@ fn read_paths(reader: &Reader<'_>, node: &Node, base: &Path) -> Option<Vec<PathB
             reader.report(node, "is empty");
             return None;
         }
-        Some(resolve(base, &path))
+        Some(resolve_path(base, &path))
     };
     let paths: Vec<_> = nodes.iter().map(read).collect();
     paths.into_iter().collect()
@@ -308,4 +308,11 @@ fn check_env_name(scope: Scope<'_>, entry: &Entry, reserved: &[&str]) -> bool {
     };
     scope.reader.report_at(&entry.key_span, &entry.node.path, message, None);
     false
+}
+
+/// The name in `NAME=value program`, which means something to shells alone.
+fn variable_before_program(words: &[Template]) -> Option<&str> {
+    let Some(Segment::Literal(first)) = words.first()?.segments.first() else { return None };
+    let (name, _) = first.split_once('=')?;
+    (words.len() > 1 && is_assignment(first)).then_some(name)
 }

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
+use synod_spec::{Kind, Listener, OnDead, Protocol, StartAt, Subscription};
+use synod_text::did_you_mean;
+
 use crate::defaults;
 use crate::document::{Entry, Node, Value};
 use crate::lifecycle::read_backoff;
 use crate::name::check_name;
 use crate::outline::Outline;
 use crate::path::check_request_path;
-use crate::reader::{Reader, did_you_mean};
+use crate::reader::Reader;
 use crate::section::{Keys, Section};
-use crate::{Kind, Listener, OnDead, Protocol, StartAt, Subscription};
 
 pub(crate) const SUBSCRIPTION_KEYS: Keys = Keys {
     now: &["backoff", "from", "give_up", "key", "on", "on_dead", "side_by_side", "timeout", "to"],

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::odd::Odd;
+use synod_text::ConfusableChar;
 
 /// What is wrong, where, and what to do.
 pub(crate) struct SyntaxError {
@@ -33,9 +33,10 @@ impl SyntaxError {
 
 /// The odd character where the parser stopped, or else the first one of the line: a quote that closes
 /// nothing is missed only at the line's end.
-fn odd_character(line: &str, at: usize) -> Option<(usize, Odd)> {
-    let odd = || line.char_indices().filter_map(|(at, c)| Some((at, Odd::of(c)?)));
-    let is_reached = |(found, odd): &(usize, Odd)| found + odd.character.len_utf8() >= at;
+fn odd_character(line: &str, at: usize) -> Option<(usize, ConfusableChar)> {
+    let odd = || line.char_indices().filter_map(|(at, c)| Some((at, ConfusableChar::of(c)?)));
+    let is_reached =
+        |(found, odd): &(usize, ConfusableChar)| found + odd.character.len_utf8() >= at;
     odd().find(is_reached).or_else(|| odd().next())
 }
 

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use synod_text::did_you_mean;
+
 use crate::document::{Node, Value};
 use crate::name::is_var_name;
-use crate::reader::{Reader, did_you_mean, list};
+use crate::reader::{Reader, list};
 use crate::section::open_map;
 
 /// Reads the variables and lays `overrides` on them.

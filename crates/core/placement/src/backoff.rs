@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_manifest::Restart;
+use synod_spec::Restart;
 
 use crate::{Desired, Exit, ExitCause, Instance, Observed};
 

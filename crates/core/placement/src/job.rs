@@ -1,6 +1,6 @@
 //! Jobs: what should run.
 
-use synod_manifest::Service;
+use synod_spec::Service;
 
 use crate::Directories;
 

@@ -1,6 +1,6 @@
 //! Start gates: what of a needed service still keeps an instance from starting.
 
-use synod_manifest::{Kind, Need, NeedCondition};
+use synod_spec::{Kind, Need, NeedCondition};
 
 use crate::{JobSummary, ServiceState};
 

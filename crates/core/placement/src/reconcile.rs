@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use synod_manifest::{Kind, Need};
+use synod_spec::{Kind, Need};
 
 use crate::backoff::{Legacy, NEVER_MS, backoff, given_up, is_ahead, legacy, show};
 use crate::place::{Request, place};

@@ -1,6 +1,6 @@
 //! How a service stands: the one state machine behind every view and every start gate.
 
-use synod_manifest::Kind;
+use synod_spec::Kind;
 
 use crate::backoff::{NEVER_MS, backoff, given_up, show};
 use crate::{Desired, Instance, Job, JobState, Observed, Phase};

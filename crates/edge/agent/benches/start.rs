@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use synod_agent::{Agent, AgentOptions, GatewayProgress};
 use synod_jobs::{AppRecord, AppState, keys};
-use synod_manifest::{App, Health, Kind, Restart, Segment, Service, Stop, Template};
 use synod_placement::{Desired, Directories, Instance, InstanceStatus, Job, JobState, Phase};
+use synod_spec::{App, Health, Kind, Restart, Segment, Service, Stop, Template};
 use synod_store::testing::MemoryStore;
 use synod_store::{
     DeleteRange, KeyRange, Op, Put, Revision, SYNOD, Store, Txn, Watch, WatchRequest,
@@ -108,7 +108,7 @@ async fn declare_app(store: &MemoryStore) {
             subscriptions: BTreeMap::new(),
             sagas: BTreeMap::new(),
             schedules: BTreeMap::new(),
-            retention: synod_manifest::Retention::default(),
+            retention: synod_spec::Retention::default(),
         },
         builds: BTreeMap::new(),
         sources: BTreeMap::new(),

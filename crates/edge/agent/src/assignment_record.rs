@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use synod_jobs::Assignment;
-use synod_manifest::Service;
+use synod_spec::Service;
 
 use crate::remains::Remains;
 

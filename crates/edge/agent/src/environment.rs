@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use synod_manifest::{App, EndpointPart, Port, Segment, Service, Template};
 use synod_registry::{Address, AddressKey};
+use synod_spec::{App, EndpointPart, Port, Segment, Service, Template};
 use synod_sys::user::User;
 
 use crate::opentelemetry;
@@ -252,7 +252,7 @@ mod tests {
     use std::net::SocketAddr;
     use std::time::Duration;
 
-    use synod_manifest::{Health, Kind, Protocol, Restart, Route, RouteTarget, Stop};
+    use synod_spec::{Health, Kind, Protocol, Restart, Route, RouteTarget, Stop};
 
     use super::*;
 
@@ -313,7 +313,7 @@ mod tests {
             subscriptions: BTreeMap::new(),
             sagas: BTreeMap::new(),
             schedules: BTreeMap::new(),
-            retention: synod_manifest::Retention::default(),
+            retention: synod_spec::Retention::default(),
         }
     }
 

@@ -17,8 +17,8 @@ use std::future::pending;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use synod_manifest::{Health, Kind, Probe, ProbeAction};
 use synod_placement::ProbeFailure;
+use synod_spec::{Health, Kind, Probe, ProbeAction};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use synod_manifest::App;
+use synod_spec::App;
 use synod_sys::user::{self, Credentials, User};
 
 use crate::start_check::StartError;

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use synod_manifest::{Port, Segment, Template};
+use synod_spec::{Port, Segment, Template};
 use thiserror::Error;
 
 /// Why an instance can't be started.
@@ -172,7 +172,7 @@ fn is_executable(file: &Path) -> Option<bool> {
 mod tests {
     use std::net::TcpListener;
 
-    use synod_manifest::Protocol;
+    use synod_spec::Protocol;
 
     use super::*;
 

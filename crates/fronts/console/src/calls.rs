@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use synod_correlate::{Tree, details};
-use synod_manifest::{Action, App, Kind, Listener};
+use synod_spec::{Action, App, Kind, Listener};
 use synod_telemetry::{Span, Status, Trace, TraceQuery};
 
 use crate::figure::{Figure, Unit};

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use synod_manifest::{Segment, Template};
+use synod_spec::{Segment, Template};
 
 use crate::figure::brief;
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use synod_jobs::AppRecord;
 use synod_jobs::format::Record;
-use synod_manifest::Template;
+use synod_spec::Template;
 
 use crate::grants::digest;
 use crate::mask;

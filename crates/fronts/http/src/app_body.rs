@@ -6,7 +6,7 @@ use serde::Deserialize;
 use synod_agent::{CallerEnvironment, Reference, references};
 use synod_jobs::format::NEWEST;
 use synod_jobs::{Apply, Sources};
-use synod_manifest::App;
+use synod_spec::App;
 
 use crate::extract::is_name;
 use crate::problem::{Kind, Problem};

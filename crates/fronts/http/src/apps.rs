@@ -9,7 +9,7 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use synod_agent::{CallerEnvironment, check_users, service_environment, service_urls};
 use synod_jobs::{AppOverview, AppStatus, Apply, Files, Plan, Sources, StatusWatch};
-use synod_manifest::App;
+use synod_spec::App;
 
 use crate::api::Api;
 use crate::app_body::ApplyBody;

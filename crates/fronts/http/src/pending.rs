@@ -6,8 +6,8 @@ use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use synod_events::Subscriptions;
 use synod_jobs::{Jobs, ReadError};
-use synod_manifest::App;
 use synod_sagas::{SagaError, Sagas};
+use synod_spec::App;
 
 use crate::api::Api;
 use crate::extract::AppName;

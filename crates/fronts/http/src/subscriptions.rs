@@ -13,8 +13,9 @@ use serde_json::Value;
 use synod_events::{
     Ack, DeadLetter, Decision, Event, Goal, Moved, Pulled, SkippedEvent, SubscriptionStatus,
 };
-use synod_manifest::{App, Subscription, did_you_mean};
+use synod_spec::{App, Subscription};
 use synod_store::Position;
+use synod_text::did_you_mean;
 
 use crate::api::Api;
 use crate::events::Whose;

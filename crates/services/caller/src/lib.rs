@@ -14,7 +14,7 @@ use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use synod_manifest::Listener;
+use synod_spec::Listener;
 
 /// How long the gateway may hold a request while no instance takes it. Without this header a call says half its time:
 /// then the gateway tells that nobody was there before the call is given up as one that may have been done.

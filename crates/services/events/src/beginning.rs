@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 use synod_controller::list;
 use synod_delivery::Checkpoint;
 use synod_keyspace::Error as Refused;
-use synod_manifest::{App, StartAt};
+use synod_spec::{App, StartAt};
 use synod_store::{
     Check, Compare, Consistency, Error, KeyRange, KeyspaceId, Op, Pick, Position, Put,
     RecordsRequest, Store, Txn,

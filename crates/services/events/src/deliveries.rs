@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use synod_controller::Backoff;
 use synod_jobs::{AppRecord, Residents};
-use synod_manifest::App;
+use synod_spec::App;
 use synod_store::{BoxFuture, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{mpsc, watch};

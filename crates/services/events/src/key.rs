@@ -5,7 +5,7 @@
 
 use synod_base::{Bytes, checksum};
 use synod_delivery::Checkpoint;
-use synod_manifest::Subscription;
+use synod_spec::Subscription;
 
 use crate::Event;
 

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use synod_controller::list;
 use synod_delivery::{Checkpoint, Open};
 use synod_keyspace::Error as Refused;
-use synod_manifest::Subscription;
+use synod_spec::Subscription;
 use synod_store::{
     Consistency, DeleteRange, Error as StoreError, KeyRange, KeyspaceId, Op, Pick, Position, Put,
     RecordsRequest,

@@ -7,7 +7,7 @@ mod delayed;
 mod pending;
 mod undelivered;
 
-use synod_manifest::{App, StartAt, Subscription};
+use synod_spec::{App, StartAt, Subscription};
 
 use crate::{SubscriptionError, Subscriptions};
 

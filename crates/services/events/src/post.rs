@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_delivery::Answer;
-use synod_manifest::Subscription;
+use synod_spec::Subscription;
 use synod_store::BoxFuture;
 
 use crate::event::Event;

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use synod_jobs::{ChangeError, Jobs, ReadError, ServiceStatus};
-use synod_manifest::{App, Service, Subscription};
 use synod_placement::JobState;
+use synod_spec::{App, Service, Subscription};
 use synod_store::Position;
 use thiserror::Error;
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 use synod_controller::{Backoff, list};
 use synod_delivery::Checkpoint;
 use synod_jobs::{ChangeError, Jobs, ReadError, ServiceStatus, StatusWatch};
-use synod_manifest::{App, Subscription};
+use synod_spec::{App, Subscription};
 use synod_store::{
     Consistency, DeleteRange, Error, KeyRange, KeyspaceId, Op, RangeRequest, Store, Txn,
 };

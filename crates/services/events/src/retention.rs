@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use synod_controller::Backoff;
 use synod_keyspace::{Command, Origin, Retention};
-use synod_manifest::App;
+use synod_spec::App;
 use synod_store::{Error, KeyspaceId, Store};
 use tokio::sync::watch;
 
@@ -27,8 +27,8 @@ pub(crate) async fn run(
     }
 }
 
-async fn tell(store: &dyn Store, keyspace: KeyspaceId, wanted: synod_manifest::Retention) {
-    let synod_manifest::Retention { age, bytes, count } = wanted;
+async fn tell(store: &dyn Store, keyspace: KeyspaceId, wanted: synod_spec::Retention) {
+    let synod_spec::Retention { age, bytes, count } = wanted;
     // The store has zero for no bound.
     let bytes = bytes.unwrap_or_default();
     let retention = Some(Retention { age, bytes, records: count.unwrap_or_default().into() });

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use synod_controller::{Backoff, list};
 use synod_delivery::Timetable;
-use synod_manifest::{App, Overlap, Schedule};
+use synod_spec::{App, Overlap, Schedule};
 use synod_store::{
     Append, Check, Compare, Consistency, DeleteRange, Error, KeyRange, KeyspaceId, Op, Ordering,
     Pick, Put, RecordsRequest, Revision, Store, Txn,

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use synod_controller::{Corrupt, list};
 use synod_delivery::{Checkpoint, Removed};
 use synod_keyspace::Error as Refused;
-use synod_manifest::{App, Subscription};
+use synod_spec::{App, Subscription};
 use synod_store::{
     Check, Compare, Consistency, DeleteRange, Error as StoreError, KeyRange, KeyspaceId, Op,
     Ordering, Pick, Position, Put, RangeRequest, RecordsRequest, Revision, Store, Txn,

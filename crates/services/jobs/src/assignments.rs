@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use synod_controller::Follow;
-use synod_manifest::Kind;
 use synod_placement::{Instance, InstanceStatus, Job, JobState, Observed};
+use synod_spec::Kind;
 use synod_store::{Error as StoreError, Store};
 
 use crate::mirror::{Mirror, Scope};

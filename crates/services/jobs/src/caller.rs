@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use synod_manifest::Service;
 use synod_placement::{Job, JobState, Surroundings};
+use synod_spec::Service;
 use synod_store::BoxFuture;
 
 use crate::mirror::Stored;

@@ -3,8 +3,8 @@
 //! Each job names its node in its surroundings. Jobs that releases up to 0.2.0 applied without surroundings name
 //! none until the next apply; their instances show where they run.
 
-use synod_manifest::App;
 use synod_placement::{Job, JobState, Surroundings};
+use synod_spec::App;
 
 use crate::ApplyError;
 use crate::mirror::MirroredApp;

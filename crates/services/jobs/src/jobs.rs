@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use synod_controller::list;
 use synod_keyspace::Error as Refusal;
-use synod_manifest::App;
 use synod_placement::{Directories, Job, JobState};
+use synod_spec::App;
 use synod_store::{
     Check, Compare, Consistency, Error as StoreError, KeyRange, Op, Ordering, Put, RangeRequest,
     Revision, SYNOD, Store, Txn,

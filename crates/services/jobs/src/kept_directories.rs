@@ -2,8 +2,8 @@
 //! name goes on with the one that was current.
 
 use serde::{Deserialize, Serialize};
-use synod_manifest::{Service, Template};
 use synod_placement::{Directories, Job};
+use synod_spec::{Service, Template};
 
 use crate::format::{Record, Stored};
 

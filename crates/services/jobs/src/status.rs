@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use synod_manifest::{Kind, Need, Port, Route};
 use synod_placement::{
     Desired, Directories, Instance, InstanceStatus, JobState, JobSummary, Phase,
 };
+use synod_spec::{Kind, Need, Port, Route};
 
 use crate::AppState;
 

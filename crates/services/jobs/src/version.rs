@@ -9,7 +9,7 @@
 //! of the first format, for ever, and a field that was added counts only where it is used.
 
 use synod_base::Digest;
-use synod_manifest::{Health, Service};
+use synod_spec::{Health, Service};
 
 use crate::format::Record;
 use crate::keys::Corrupt;

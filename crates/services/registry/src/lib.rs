@@ -25,4 +25,4 @@ pub use node_lease::{NODE_LEASE_TTL, NodeLease};
 pub use registration::{Filter, Health, RegisteredPort, Registration, RegistrationKey};
 pub use registry::{Listing, Registry};
 pub use synod_controller::{Change, Changes, Corrupt, Entries, Record, Records};
-pub use synod_manifest::Protocol;
+pub use synod_spec::Protocol;

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 use synod_controller::Record;
-use synod_manifest::Protocol;
+use synod_spec::Protocol;
 use synod_store::KeyRange;
 
 use crate::Error;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde_json::value::{RawValue, to_raw_value};
 use synod_caller::{Answer, Body, Call, Caller, HOLD_MS};
-use synod_manifest::Listener;
 use synod_saga::{Ask, Outcome, Plan, Way};
+use synod_spec::Listener;
 use synod_store::{BoxFuture, Revision};
 
 use crate::record::Record;

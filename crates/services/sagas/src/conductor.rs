@@ -19,8 +19,8 @@ use futures_util::stream::FuturesUnordered;
 use serde_json::value::RawValue;
 use synod_controller::{Follow, News};
 use synod_events::{Clock, Data, Event, Keyspaces, Resident, sleep_until};
-use synod_manifest::{Action, App, Saga};
 use synod_saga::{Ask, Input, Outcome, Stage, State, Way};
+use synod_spec::{Action, App, Saga};
 use synod_store::{
     BoxFuture, Error, EventKind, KeyRange, KeyValue, KeyspaceId, Position, RecordsResponse,
     Revision, Store, Txn,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use synod_jobs::format::Record;
-use synod_manifest::{Action, Saga, SagaStep};
 use synod_saga::{Kind, Plan, Step};
+use synod_spec::{Action, Saga, SagaStep};
 
 /// What a saga does.
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use synod_controller::Backoff;
 use synod_events::{Keyspaces, Resident};
 use synod_keyspace::Error as Refused;
-use synod_manifest::{App, Retention};
+use synod_spec::{App, Retention};
 use synod_store::{
     Consistency, Error, KeyspaceId, Op, Pick, Position, RecordsRequest, RecordsResponse, Store, Txn,
 };

@@ -4,7 +4,7 @@
 
 use serde_json::value::RawValue;
 use synod_events::{Data, Event, Keyspaces};
-use synod_manifest::Action;
+use synod_spec::Action;
 use synod_store::{Check, Compare, DeleteRange, Error, KeyRange, KeyspaceId, Op, Put, Store, Txn};
 
 use crate::record::{self, Record};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_controller::{Corrupt, FIRST, decode, encode};
-use synod_manifest::Action;
 use synod_saga::{Entry, Journal, Saga};
+use synod_spec::Action;
 use synod_store::{KeyValue, Position};
 
 use crate::clock::{Timebase, Timestamp};

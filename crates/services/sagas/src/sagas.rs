@@ -17,12 +17,14 @@ use synod_controller::{Corrupt, Follow};
 use synod_events::{Clock, Companion, Event, Keyspaces, last_position, same_json};
 use synod_jobs::{Jobs, ReadError};
 use synod_keyspace::Error as Refused;
-use synod_manifest::{Saga, did_you_mean, saga_of};
+use synod_manifest::saga_of;
 use synod_saga::{Input, Way};
+use synod_spec::Saga;
 use synod_store::{
     Check, Compare, Consistency, Error as StoreError, EventKind, KeyRange, KeyValue, KeyspaceId,
     Op, Position, Put, RangeRequest, Store, Txn,
 };
+use synod_text::did_you_mean;
 use thiserror::Error;
 use tokio::time::timeout;
 

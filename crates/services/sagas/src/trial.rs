@@ -11,8 +11,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use synod_caller::{Answer, Body};
-use synod_manifest::{Action, Listener, Saga, SagaStep};
 use synod_saga::{Ask, Outcome, Way};
+use synod_spec::{Action, Listener, Saga, SagaStep};
 use synod_store::{Position, Revision};
 
 use crate::Post;

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
-use synod_manifest::Action;
 use synod_saga::{Entry, Stage, State, Turn};
+use synod_spec::Action;
 
 use crate::record::{Record, Told};
 use crate::words::word;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_manifest::{App, Segment, Template};
+use synod_spec::{App, Segment, Template};
 
 /// An address outside the app, and the value that names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use synod_manifest::{App, Options, parse};
+use synod_manifest::{Options, parse};
+use synod_spec::App;
 
 fn app(profile: Option<&str>) -> App {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../app.toml").canonicalize().unwrap();

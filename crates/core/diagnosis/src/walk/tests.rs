@@ -1,5 +1,5 @@
-use synod_manifest::{Kind, Need, NeedCondition};
 use synod_placement::{Desired, Instance, InstanceStatus, JobSummary, Phase, ServiceState};
+use synod_spec::{Kind, Need, NeedCondition};
 
 use super::*;
 use crate::{Answer, Change, of_answer};

@@ -5,10 +5,12 @@ mod parsing;
 mod problems;
 mod properties;
 mod reference;
+mod service;
 
 use std::path::Path;
 
-use synod_manifest::{App, Options, Problem, parse};
+use synod_manifest::{Options, Problem, parse};
+use synod_spec::App;
 
 /// Where the manifests of these tests pretend to be.
 const PATH: &str = "/srv/shop/app.toml";

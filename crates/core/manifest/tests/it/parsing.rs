@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use synod_manifest::{
-    App, Kind, NeedCondition, Options, Port, ProbeAction, Protocol, Service, Template,
-};
+use synod_manifest::Options;
+use synod_spec::{App, Kind, NeedCondition, Port, ProbeAction, Protocol, Service, Template};
 
 use crate::{app, read, read_with};
 

@@ -3,7 +3,8 @@
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
-use synod_manifest::{Options, Template, expand};
+use synod_manifest::{Options, expand};
+use synod_spec::Template;
 
 use crate::{read, read_with, render};
 

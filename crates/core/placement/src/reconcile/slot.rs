@@ -1,6 +1,6 @@
 //! One slot, read: who is in it, and in which part.
 
-use synod_manifest::Kind;
+use synod_spec::Kind;
 
 use super::View;
 use crate::{Desired, Observed};

@@ -5,8 +5,8 @@ mod promises;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_manifest::{Kind, Need, NeedCondition, Port, Protocol};
 use synod_placement::{Desired, Job, JobState, Phase, PortHolder};
+use synod_spec::{Kind, Need, NeedCondition, Port, Protocol};
 
 use crate::world::{End, World, job};
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use synod_manifest::{Kind, Segment, Template};
 use synod_placement::{
     Desired, Directories, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, Phase,
 };
+use synod_spec::{Kind, Segment, Template};
 
 use crate::world::{End, World, job};
 

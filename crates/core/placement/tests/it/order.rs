@@ -1,7 +1,7 @@
 //! What stops in which order, and what goes away when.
 
-use synod_manifest::Kind;
 use synod_placement::{Action, JobState, ServiceState};
+use synod_spec::Kind;
 
 use crate::world::{World, job};
 

@@ -1,8 +1,8 @@
 //! A new version takes over slot by slot, and never at the cost of what serves.
 
 use proptest::prelude::*;
-use synod_manifest::{Kind, Need, NeedCondition};
 use synod_placement::{Desired, JobSummary, Phase, ServiceState};
+use synod_spec::{Kind, Need, NeedCondition};
 
 use crate::world::{End, World, job};
 

@@ -1,7 +1,7 @@
 //! What people see: waits, back-off, summaries.
 
-use synod_manifest::{Kind, Need, NeedCondition};
 use synod_placement::{Desired, JobSummary, Phase, ServiceState};
+use synod_spec::{Kind, Need, NeedCondition};
 
 use crate::world::{AWAY_MS, BACKOFF_MIN_MS, End, RESET_MS, World, job};
 

@@ -6,11 +6,11 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use synod_manifest::{Health, Kind, Port, Protocol, Restart, Service, Stop};
 use synod_placement::{
     Action, Desired, Directories, Exit, ExitCause, Instance, InstanceStatus, Job, JobState,
     JobSummary, Node, NodeLoad, Observed, Phase, Plan, PortHolder, View, reconcile, summary,
 };
+use synod_spec::{Health, Kind, Port, Protocol, Restart, Service, Stop};
 
 pub(crate) const BACKOFF_MIN_MS: u64 = 1_000;
 pub(crate) const BACKOFF_MAX_MS: u64 = 8_000;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use synod_manifest::Port;
+use synod_spec::Port;
 use tokio::sync::watch;
 
 use crate::start_check::{StartError, choose_ports};
@@ -106,7 +106,7 @@ impl Drop for HeldPorts {
 mod tests {
     use std::collections::BTreeSet;
 
-    use synod_manifest::Protocol;
+    use synod_spec::Protocol;
 
     use super::*;
 

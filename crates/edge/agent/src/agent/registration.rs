@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_manifest::Kind;
 use synod_registry::{Filter, Health, RegisteredPort, Registration};
+use synod_spec::Kind;
 use synod_store::LeaseId;
 use tokio::time::{Instant, sleep_until, timeout};
 

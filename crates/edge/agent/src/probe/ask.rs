@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use regex_lite::Regex;
-use synod_manifest::ProbeAction;
 use synod_placement::ProbeFailure;
+use synod_spec::ProbeAction;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;

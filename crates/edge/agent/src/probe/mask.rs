@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::io;
 use std::path::Path;
 
-use synod_manifest::Segment;
+use synod_spec::Segment;
 
 use crate::assignment_record::AssignmentRecord;
 use crate::instance_directory::InstanceDirectory;

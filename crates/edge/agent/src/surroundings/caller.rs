@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use synod_manifest::{Segment, Service, Template};
+use synod_spec::{Segment, Service, Template};
 
 use crate::opentelemetry;
 use crate::remains::MARK;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use synod_jobs::Caller;
-use synod_manifest::Service;
 use synod_placement::{Job, Surroundings};
+use synod_spec::Service;
 use synod_store::BoxFuture;
 use synod_sys::file::{Durability, replace};
 

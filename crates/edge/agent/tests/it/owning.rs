@@ -5,8 +5,8 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use synod_agent::offline;
-use synod_manifest::Service;
 use synod_placement::{Desired, Directories, ExitCause, Instance, InstanceStatus, Phase};
+use synod_spec::Service;
 use synod_sys::ownership::OwnedDirectory;
 
 use crate::world::{World, instance, text, until};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use synod_manifest::{Probe, ProbeAction};
 use synod_placement::{ExitCause, Phase};
+use synod_spec::{Probe, ProbeAction};
 use synod_store::Revision;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;

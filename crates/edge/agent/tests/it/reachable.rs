@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use synod_manifest::ProbeAction;
 use synod_placement::Phase;
 use synod_registry::{Filter, Health, Listing, Registry};
+use synod_spec::ProbeAction;
 use synod_store::{Revision, Store};
 use tokio::net::TcpListener;
 use tokio::time::timeout;

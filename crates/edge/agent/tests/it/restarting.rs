@@ -1,7 +1,7 @@
 //! Daemons come and go; instances stay.
 
-use synod_manifest::ProbeAction;
 use synod_placement::{ExitCause, InstanceStatus, Phase};
+use synod_spec::ProbeAction;
 use synod_sys::process::Process;
 use synod_sys::signal::Signal;
 

@@ -4,14 +4,14 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 
 use synod_agent::instance_environment;
-use synod_manifest::{Kind, Segment, Template};
 use synod_placement::{Desired, ExitCause, Instance, Phase};
 use synod_registry::{AddressKey, Addresses};
+use synod_spec::{Kind, Segment, Template};
 use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
 
 use crate::world::{APP, World, instance, port, text};
 
-async fn cause_of(world: &World, service: &synod_manifest::Service) -> String {
+async fn cause_of(world: &World, service: &synod_spec::Service) -> String {
     world.assign("web-0-1", service).await;
     let status = world.until_exited("web-0-1").await;
     let exit = status.exit.unwrap();
@@ -194,7 +194,7 @@ time.sleep(1000)";
 async fn an_instance_waits_for_the_addresses_it_refers_to() {
     let world = World::new().await;
     let mut service = world.script("echo told $AT; exec sleep 1000");
-    let part = synod_manifest::EndpointPart::Url;
+    let part = synod_spec::EndpointPart::Url;
     let segments = vec![Segment::Route { route: "home".into(), part }];
     service.env.insert("AT".into(), Template { segments });
     world.assign("web-0-1", &service).await;

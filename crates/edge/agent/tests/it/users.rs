@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use synod_agent::log::Stream;
-use synod_manifest::Service;
 use synod_placement::ExitCause;
+use synod_spec::Service;
 use synod_sys::user::User;
 
 use crate::world::{World, text};

@@ -9,11 +9,11 @@ use std::time::Duration;
 use synod_agent::log::{LogLine, LogQuery, LogReader, SegmentLimits, Stream};
 use synod_agent::{Agent, AgentOptions, GatewayProgress, offline};
 use synod_jobs::{AppRecord, AppState, keys};
-use synod_manifest::{
+use synod_placement::{Desired, Directories, Instance, InstanceStatus, Job, JobState, Phase};
+use synod_spec::{
     App, Health, Kind, Port, Probe, ProbeAction, Protocol, Restart, Segment, Service, Stop,
     Template,
 };
-use synod_placement::{Desired, Directories, Instance, InstanceStatus, Job, JobState, Phase};
 use synod_store::testing::MemoryStore;
 use synod_store::{
     DeleteRange, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn, WatchRequest,
@@ -141,7 +141,7 @@ impl World {
             subscriptions: BTreeMap::new(),
             sagas: BTreeMap::new(),
             schedules: BTreeMap::new(),
-            retention: synod_manifest::Retention::default(),
+            retention: synod_spec::Retention::default(),
         };
         let record = AppRecord {
             app,

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use synod_manifest::{App, Port, Protocol as Spoken, ROUTE_TIMEOUT, Service};
 use synod_placement::{Desired, Exit, ExitCause, Instance, InstanceStatus, JobState, Phase};
 use synod_registry::{AddressKey, Health, Registration};
 use synod_routing::{
     Absentee, Cluster, ClusterIndex, Config, Endpoint, HostPattern, Listener, Protocol, Route,
     Table, Target, Timeout,
 };
+use synod_spec::{App, Port, Protocol as Spoken, ROUTE_TIMEOUT, Service};
 
 use super::mirror::Mirror;
 use super::{GATEWAY, Rejected};
@@ -127,7 +127,7 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    fn targets(&self, app: &App, route: &synod_manifest::Route) -> Result<Vec<Target>, String> {
+    fn targets(&self, app: &App, route: &synod_spec::Route) -> Result<Vec<Target>, String> {
         let mut targets = Vec::new();
         for to in &route.to {
             let key = (&*app.name, &*to.service, &*to.port);

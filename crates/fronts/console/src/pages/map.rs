@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use askama::Template;
 use synod_agent::service_urls;
-use synod_manifest::Kind;
+use synod_spec::Kind;
 
 use super::services::{self, Row};
 use crate::calls::{self, Call, Party};

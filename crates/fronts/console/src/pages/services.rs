@@ -6,8 +6,8 @@ use askama::Template;
 use synod_agent::{instance_environment, service_urls};
 use synod_controller::list as list_keys;
 use synod_jobs::{AppRecord, AppStatus, InstanceReport, ServiceStatus, keys};
-use synod_manifest::{Kind, Protocol};
 use synod_placement::{JobState, Node, ServiceState};
+use synod_spec::{Kind, Protocol};
 use synod_store::{KeyRange, SYNOD};
 
 use super::changes::{self, Entry};

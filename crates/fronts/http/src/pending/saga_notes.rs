@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use synod_manifest::App;
 use synod_sagas::{RunningSaga, TriggerBacklog};
+use synod_spec::App;
 
 /// A note names this many sagas and counts the rest.
 const NAMED_MAX: usize = 5;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_delivery::Checkpoint;
-use synod_manifest::{Retention, Subscription};
+use synod_spec::{Retention, Subscription};
 use synod_store::{Error, KeyspaceId, Op, Position, Put, Store};
 
 use super::desk::Desk;

@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use synod_controller::Backoff;
 use synod_delivery::Sent;
 use synod_keyspace::Error as Refused;
-use synod_manifest::{App, Retention, Subscription};
+use synod_spec::{App, Retention, Subscription};
 use synod_store::{
     BoxFuture, Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest, RecordsResponse,
     Revision, Store,

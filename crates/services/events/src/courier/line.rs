@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use synod_delivery::{
     Answer, Arrival, Checkpoint, Delivery, Input, Lent, OnDead, Outputs, Policy, Sent, Wanted,
 };
-use synod_manifest::Subscription;
+use synod_spec::Subscription;
 use synod_store::{Position, RecordsResponse, Revision};
 
 use super::away::Away;
@@ -610,8 +610,8 @@ fn policy(spec: &Subscription) -> Policy {
         backoff_max: spec.backoff_max,
         give_up: spec.give_up,
         on_dead: match spec.on_dead {
-            synod_manifest::OnDead::GoOn => OnDead::GoOn,
-            synod_manifest::OnDead::Hold => OnDead::Hold,
+            synod_spec::OnDead::GoOn => OnDead::GoOn,
+            synod_spec::OnDead::Hold => OnDead::Hold,
         },
         ..Policy::default()
     }

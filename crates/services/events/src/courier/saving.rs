@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use synod_delivery::{Checkpoint, Delivery, Input, Lent, Open, Removed};
-use synod_manifest::Subscription;
+use synod_spec::Subscription;
 use synod_store::{Error, Position, Revision};
 
 use super::Stored;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use synod_manifest::App;
+use synod_spec::App;
 use synod_store::{Error, KeyspaceId, Store};
 
 use super::counted;

@@ -1,7 +1,7 @@
 //! Describes an app's undelivered events, dead letters and delayed events, also while the app is down.
 
 use synod_controller::list;
-use synod_manifest::App;
+use synod_spec::App;
 use synod_store::{Consistency, Error, KeyRange, KeyspaceId, RangeRequest};
 
 use super::counted;

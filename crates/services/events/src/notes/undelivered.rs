@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_delivery::Checkpoint;
 use synod_keyspace::Error as Refused;
-use synod_manifest::Subscription;
+use synod_spec::Subscription;
 use synod_store::{
     Appended, Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest, Revision,
 };

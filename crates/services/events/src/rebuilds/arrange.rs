@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use synod_jobs::{InstanceReport, ServiceStatus};
-use synod_manifest::{App, Listener, Subscription};
+use synod_spec::{App, Listener, Subscription};
 
 use super::beside::beside;
 use crate::staff::{Staff, present};

@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 
-use synod_manifest::{Listener, StartAt, Subscription};
+use synod_spec::{Listener, StartAt, Subscription};
 
 /// The name of a subscription that fills a directory.
 pub(crate) fn name(subscription: &str, directory: u32) -> String {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use synod_events::{Decision, Goal};
-use synod_manifest::App;
 use synod_placement::Phase;
+use synod_spec::App;
 use synod_store::Position;
 use tokio::time::{Instant, sleep};
 
@@ -174,7 +174,7 @@ async fn a_manifest_that_leaves_events_behind_is_told_so() {
         "{note}"
     );
     let mut from_start = before.clone();
-    from_start.subscriptions.get_mut("a").unwrap().from = synod_manifest::StartAt::Start;
+    from_start.subscriptions.get_mut("a").unwrap().from = synod_spec::StartAt::Start;
     let [note] = &notes(&from_start).await[..] else { panic!("there is one") };
     assert!(note.contains("`synod event replay a --from start`"), "{note}");
     unanswered.0.reply(answer(422));

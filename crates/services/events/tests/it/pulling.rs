@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use synod_events::{Ack, Decision, Pulled, SubscriptionError};
-use synod_manifest::Listener;
 use synod_placement::Phase;
+use synod_spec::Listener;
 use synod_store::Position;
 use tokio::time::{Instant, sleep};
 

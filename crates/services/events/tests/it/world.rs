@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use synod_events::{Event, Keyspaces, Parcel, Reply, Subscriptions};
 use synod_jobs::{Apply, Jobs, StatusUpdate, StatusWriter, keys};
-use synod_manifest::{App, Options, parse};
+use synod_manifest::{Options, parse};
 use synod_placement::{Desired, Instance, InstanceStatus, Phase};
+use synod_spec::App;
 use synod_store::testing::MemoryStore;
 use synod_store::{Append, KeyspaceId, Op, OpResponse, Put, SYNOD, Store, Txn};
 use synod_task::Tasks;

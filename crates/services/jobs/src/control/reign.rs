@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_controller::{Epoch, Follow, Interrupt, News};
-use synod_manifest::{Kind, Service};
 use synod_placement::{
     Action, Desired, JobState, JobSummary, Node, NodeLoad, Observed, Plan, ServiceState, View,
     reconcile, summary,
 };
+use synod_spec::{Kind, Service};
 use synod_store::{Error as StoreError, EventKind, KeyValue, Store};
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Serialize, Serializer};
-use synod_manifest::{App, Retention, Route, RouteTarget, Saga, Schedule, Service, Subscription};
+use synod_spec::{App, Retention, Route, RouteTarget, Saga, Schedule, Service, Subscription};
 
 use super::{FIRST, Record, Stored, fields, service, words};
 use crate::{AppRecord, AppState, Apply, Sources};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_manifest::{Listener, OnDead, Overlap, Schedule, StartAt, Subscription};
+use synod_spec::{Listener, OnDead, Overlap, Schedule, StartAt, Subscription};
 
 use super::{fields, words};
 

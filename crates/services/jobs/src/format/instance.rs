@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use synod_manifest::Service;
 use synod_placement::{
     Desired, Directories, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, Node, Phase,
     Surroundings,
 };
+use synod_spec::Service;
 
 use super::{Record, Stored, fields, service, words};
 

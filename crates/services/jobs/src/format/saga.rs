@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use synod_manifest::{Action, Listener, Saga, SagaStep};
+use synod_spec::{Action, Listener, Saga, SagaStep};
 
 use super::Record;
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use synod_manifest::{
+use synod_spec::{
     Build, Health, Kind, Need, NeedCondition, Port, Probe, ProbeAction, Protocol, Restart, Segment,
     Service, Stop, Template, UpdateOrder,
 };

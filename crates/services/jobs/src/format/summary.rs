@@ -1,7 +1,7 @@
 //! How a service stands, for REST alone.
 
-use synod_manifest::Kind;
 use synod_placement::{JobSummary, ServiceState};
+use synod_spec::Kind;
 
 use super::{fields, words};
 

@@ -1,7 +1,7 @@
 //! Text with references.
 
 use serde::{Deserialize, Serialize};
-use synod_manifest::{EndpointPart, Segment, Template};
+use synod_spec::{EndpointPart, Segment, Template};
 
 use super::{Record, fields, words};
 

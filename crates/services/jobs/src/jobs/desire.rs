@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use synod_manifest::{App, Need, Service};
 use synod_placement::{Desired, Directories, Instance, Job, JobState, Observed, Surroundings};
+use synod_spec::{App, Need, Service};
 use synod_store::Revision;
 
 use super::Snapshot;

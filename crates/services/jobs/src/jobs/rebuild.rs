@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use synod_manifest::{App, Kind};
 use synod_placement::{Job, JobState};
+use synod_spec::{App, Kind};
 use synod_store::{Compare, Op};
 
 use super::{Change, Jobs, find, stays};

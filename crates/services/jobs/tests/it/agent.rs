@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use synod_jobs::{Assignment, AssignmentChange, Assignments, StatusUpdate, StatusWriter};
-use synod_manifest::Kind;
 use synod_placement::{Desired, Exit, ExitCause, InstanceStatus, Node, Phase};
+use synod_spec::Kind;
 use synod_store::{LeaseId, Store};
 use tokio::task::JoinHandle;
 

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use synod_jobs::{Apply, ApplyError, Change, ChangeError, Sources, Target};
-use synod_manifest::{NeedCondition, Options};
+use synod_manifest::Options;
 use synod_placement::JobState;
+use synod_spec::NeedCondition;
 use synod_store::Store;
 
 use crate::cluster::{Cluster, app, needs, route, service, shop, task, text};
@@ -39,7 +40,7 @@ async fn only_what_a_process_depends_on_restarts_it() {
     let others = || [service("stock"), task("seed")];
     let shop = |order| app("shop", [order].into_iter().chain(others()));
     cluster.jobs.apply(&shop(service("order"))).await.unwrap();
-    let check = async |edit: fn(&mut synod_manifest::Service), expect: Change| {
+    let check = async |edit: fn(&mut synod_spec::Service), expect: Change| {
         let mut order = service("order");
         edit(&mut order);
         let plan = cluster.jobs.plan(&shop(order)).await.unwrap();
@@ -48,16 +49,16 @@ async fn only_what_a_process_depends_on_restarts_it() {
     };
     check(|order| order.instances = 3, update(&["instances"], false)).await;
     check(|order| order.restart.ok_exit = vec![0, 143], update(&["restart"], false)).await;
-    let seed = |order: &mut synod_manifest::Service| {
+    let seed = |order: &mut synod_spec::Service| {
         *order = needs(order.clone(), &[("seed", NeedCondition::Done)]);
     };
     check(seed, update(&["needs"], false)).await;
-    let stock = |order: &mut synod_manifest::Service| {
+    let stock = |order: &mut synod_spec::Service| {
         *order = needs(order.clone(), &[("stock", NeedCondition::Ready)]);
     };
     check(stock, update(&["needs"], true)).await;
     check(|order| order.run.push(text("--fast")), update(&["run"], true)).await;
-    let env = |order: &mut synod_manifest::Service| {
+    let env = |order: &mut synod_spec::Service| {
         order.instances = 2;
         order.env.insert("MODE".into(), text("fast"));
     };
@@ -71,7 +72,7 @@ async fn a_service_that_is_told_another_address_says_so() {
     let mut shop = app("shop", [order(), service("stock")]);
     cluster.jobs.apply(&shop).await.unwrap();
     let stock = shop.app.services.get_mut("stock").unwrap();
-    stock.ports[0].protocol = synod_manifest::Protocol::Tcp;
+    stock.ports[0].protocol = synod_spec::Protocol::Tcp;
     let plan = cluster.jobs.plan(&shop).await.unwrap();
     let lines = "app shop:\n  restart service order: the address of stock changed\n  \
                  update service stock: ports changed; its instances are replaced";
@@ -83,7 +84,7 @@ async fn what_was_built_anew_restarts() {
     let cluster = Cluster::new();
     let mut shop = app("shop", [service("order")]);
     let timeout = std::time::Duration::from_secs(60);
-    let build = synod_manifest::Build { command: "make".into(), timeout };
+    let build = synod_spec::Build { command: "make".into(), timeout };
     shop.app.services.get_mut("order").unwrap().build = Some(build);
     shop.builds.insert("order".into(), "one".into());
     cluster.jobs.apply(&shop).await.unwrap();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use synod_jobs::{AppStatus, ApplyError, Caller, Change, Jobs, Plan};
-use synod_manifest::Service;
 use synod_placement::{Job, Surroundings};
+use synod_spec::Service;
 use synod_store::BoxFuture;
 
 use crate::agent::Agent;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_jobs::{AppStatus, Apply, Jobs, Loop, LoopOptions};
-use synod_manifest::{
+use synod_spec::{
     App, Health, Kind, Need, NeedCondition, Port, Protocol, Restart, Route, RouteTarget, Segment,
     Service, Stop, Template,
 };
@@ -168,7 +168,7 @@ pub(crate) fn app(name: &str, services: impl IntoIterator<Item = Service>) -> Ap
         subscriptions: BTreeMap::new(),
         sagas: BTreeMap::new(),
         schedules: BTreeMap::new(),
-        retention: synod_manifest::Retention::default(),
+        retention: synod_spec::Retention::default(),
     };
     Apply {
         app,

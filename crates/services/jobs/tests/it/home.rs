@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_jobs::{AppStatus, Apply, ApplyError, Jobs, Residents};
-use synod_manifest::Service;
+use synod_spec::Service;
 
 use crate::agent::Agent;
 use crate::caller::Around;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use synod_jobs::{AppStatus, Apply, ChangeError};
-use synod_manifest::{Listener, OnDead, Service, StartAt, Subscription};
 use synod_placement::Directories;
+use synod_spec::{Listener, OnDead, Service, StartAt, Subscription};
 
 use crate::agent::Agent;
 use crate::cluster::{Cluster, app, service, task, text};

@@ -13,8 +13,9 @@ use synod_jobs::keys::{self, Key};
 use synod_jobs::{
     AppOverview, AppRecord, AppStatus, Apply, Change, Loop, LoopOptions, Plan, Sources,
 };
-use synod_manifest::{Options, UpdateOrder};
+use synod_manifest::Options;
 use synod_placement::{Instance, InstanceStatus, Job, Node};
+use synod_spec::UpdateOrder;
 use synod_store::{Bytes, KeyValue, Revision};
 use tokio::time::Instant;
 

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use synod_jobs::{Loop, LoopOptions, keys};
-use synod_manifest::{NeedCondition, Port, Protocol, Service};
 use synod_placement::{Desired, Instance, JobState, ServiceState};
+use synod_spec::{NeedCondition, Port, Protocol, Service};
 use synod_store::{Op, Put, SYNOD, Store, Txn};
 use tokio::time::Instant;
 

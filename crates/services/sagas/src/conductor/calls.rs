@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use synod_manifest::Listener;
 use synod_saga::{Ask, Input, Outcome};
+use synod_spec::Listener;
 
 use super::{Conductor, Done};
 use crate::ask;

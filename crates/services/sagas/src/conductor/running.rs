@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde_json::value::RawValue;
 use synod_events::Event;
-use synod_manifest::Action;
 use synod_saga::{Ask, Input, Outcome, Outputs, Stage, State, Turn, Way};
+use synod_spec::Action;
 use synod_store::{
     Append, Bytes, Check, Compare, DeleteRange, KeyRange, KeyValue, KeyspaceId, Op, Ordering,
     Position, Put, Revision, Txn,

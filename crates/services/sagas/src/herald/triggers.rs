@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_events::Event;
-use synod_manifest::Saga;
+use synod_spec::Saga;
 use synod_store::Appended;
 
 use crate::definition::{Definition, Definitions};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::value::RawValue;
 use synod_events::{Keyspaces, same_json};
 use synod_keyspace::Error as Refused;
-use synod_manifest::{Action, Saga, SagaStep};
 use synod_saga::{self as core, Input, Outcome, Stage, State, Turn, Way};
+use synod_spec::{Action, Saga, SagaStep};
 use synod_store::{
     Check, Compare, Error as StoreError, KeyRange, KeyspaceId, Op, Ordering, Position, Put,
     Revision, Store, Txn,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use synod_jobs::{Jobs, ReadError};
-use synod_manifest::App;
+use synod_spec::App;
 use synod_store::Revision;
 
 use crate::definition::Definition;
@@ -40,7 +40,7 @@ impl Manifests {
             return Ok(Arc::clone(manifest));
         }
         let read = self.jobs.app(app).await?;
-        let define = |(name, saga): (&String, &synod_manifest::Saga)| {
+        let define = |(name, saga): (&String, &synod_spec::Saga)| {
             (name.clone(), Arc::new(Definition::new(saga.clone(), &read.sagas)))
         };
         let sagas = read.sagas.iter().map(define).collect();

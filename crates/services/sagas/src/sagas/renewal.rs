@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use synod_manifest::{Action, Saga};
+use synod_spec::{Action, Saga};
 use synod_store::{KeyRange, KeyspaceId};
 
 use super::changes::ATTEMPTS;

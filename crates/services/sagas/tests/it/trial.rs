@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use synod_caller::{Answer, Body, Call};
-use synod_manifest::{Listener, Options, parse};
+use synod_manifest::{Options, parse};
 use synod_sagas::{Names, Post, Tried, try_out};
+use synod_spec::Listener;
 
 /// What a service gets wrong.
 #[derive(Clone, Copy, PartialEq)]

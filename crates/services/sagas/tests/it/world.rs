@@ -10,8 +10,9 @@ use serde_json::{Value, json};
 use synod_caller::{Answer, Body, Call};
 use synod_events::{Event, Keyspaces, Parcel, Reply, Subscriptions, last_position};
 use synod_jobs::{Apply, Jobs};
-use synod_manifest::{App, Listener, Options, parse};
+use synod_manifest::{Options, parse};
 use synod_sagas::{Begin, Decision, SagaError, Sagas, What, Which};
+use synod_spec::{App, Listener};
 use synod_store::testing::MemoryStore;
 use synod_store::{
     Append, Appended, BoxFuture, Consistency, KeyRange, KeyspaceId, Op, Pick, Position,

@@ -1,7 +1,7 @@
 //! What each plan for a job of an app has to respect, told without the planner's own terms.
 
-use synod_manifest::Kind;
 use synod_placement::{Action, Desired, Instance, Job, JobState, Observed, Plan, ServiceState};
+use synod_spec::Kind;
 
 use super::{App, fixed_ports, listens};
 use crate::world::World;

@@ -1,8 +1,8 @@
 //! Taking up what an earlier agent started.
 
 use synod_jobs::Assignment;
-use synod_manifest::{Health, Probe, ProbeAction};
 use synod_placement::{Exit, ExitCause};
+use synod_spec::{Health, Probe, ProbeAction};
 
 use super::{InstanceTask, lost};
 use crate::agent::registration::RegistryEntry;

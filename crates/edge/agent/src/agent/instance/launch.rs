@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_jobs::Assignment;
-use synod_manifest::{Kind, Port, Service};
 use synod_placement::{Exit, ExitCause};
+use synod_spec::{Kind, Port, Service};
 use synod_sys::limit::given_open_files;
 use synod_sys::ownership::OwnedDirectory;
 use synod_sys::signal::Signal;

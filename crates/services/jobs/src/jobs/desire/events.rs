@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use synod_manifest::{App, Retention, Saga, Schedule, Subscription};
+use synod_spec::{App, Retention, Saga, Schedule, Subscription};
 
 use crate::plan::{Change, Row, Target};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use synod_manifest::{Action, SagaStep};
 use synod_saga::{Stage, State};
+use synod_spec::{Action, SagaStep};
 use synod_store::{Consistency, Error, KeyRange, KeyValue, KeyspaceId, RangeRequest, Store};
 
 use crate::definition::Definitions;

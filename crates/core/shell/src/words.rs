@@ -1,11 +1,8 @@
 //! Splits a command into words the way a shell does, and nothing else of a shell.
 
-use crate::shell::is_assignment;
-use crate::{Segment, Template};
-
 /// Why a command cannot be split.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum WordsError {
+pub enum WordsError {
     /// The quote that is never closed.
     #[error("the quote {0} is never closed")]
     OpenQuote(char),
@@ -22,7 +19,7 @@ const OPERATORS: [&str; 10] = ["&", "&&", "<", ">", ">>", "2>", "2>&1", ";", "|"
 
 /// Splits at blanks. `'...'` keeps everything, `"..."` keeps everything but `\"` and `\\`, and
 /// outside of quotes a backslash keeps the next character.
-pub(crate) fn split_words(text: &str) -> Result<Vec<String>, WordsError> {
+pub fn split_words(text: &str) -> Result<Vec<String>, WordsError> {
     let mut words = Vec::new();
     let mut characters = text.chars().peekable();
     loop {
@@ -64,13 +61,6 @@ fn next_word(
     }
     let means_shell = OPERATORS.contains(&word.as_str()) || word.ends_with(';');
     if is_plain && means_shell { Err(WordsError::Operator(word)) } else { Ok(word) }
-}
-
-/// The name in `NAME=value program`, which means something to shells alone.
-pub(crate) fn variable_before_program(words: &[Template]) -> Option<&str> {
-    let Some(Segment::Literal(first)) = words.first()?.segments.first() else { return None };
-    let (name, _) = first.split_once('=')?;
-    (words.len() > 1 && is_assignment(first)).then_some(name)
 }
 
 #[cfg(test)]

@@ -1,14 +1,14 @@
 //! Characters that editors, chats and web pages put in the place of those that were meant.
 
 /// What such a character is called, and what to write instead.
-pub(crate) struct Odd {
-    pub(crate) character: char,
-    pub(crate) name: &'static str,
-    pub(crate) instead: &'static str,
+pub struct ConfusableChar {
+    pub character: char,
+    pub name: &'static str,
+    pub instead: &'static str,
 }
 
-impl Odd {
-    pub(crate) fn of(character: char) -> Option<Self> {
+impl ConfusableChar {
+    pub fn of(character: char) -> Option<Self> {
         let (name, instead) = match character {
             '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", "a common space"),
             '\u{1680}' | '\u{2000}'..='\u{200a}' | '\u{205f}' | '\u{3000}' => {
@@ -27,7 +27,7 @@ impl Odd {
     }
 
     /// The name and the number, for what cannot be told by eye.
-    pub(crate) fn shown(&self) -> String {
+    pub fn shown(&self) -> String {
         format!("{} (U+{:04X})", self.name, u32::from(self.character))
     }
 }

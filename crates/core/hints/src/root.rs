@@ -1,7 +1,7 @@
 //! Programs that refuse to run as root, which a daemon of root starts as root.
 
-use crate::Service;
-use crate::shell::{Command, words};
+use synod_shell::Command;
+use synod_spec::Service;
 
 /// The programs, each with the user that its packages make for it.
 const PROGRAMS: [(&str, &str); 3] =
@@ -12,9 +12,9 @@ const CHANGERS: [&str; 8] =
     ["chpst", "doas", "gosu", "runuser", "setpriv", "setuidgid", "su", "sudo"];
 
 /// What to write where the service runs such a program.
-pub(super) fn root(service: &Service, commands: &[Command]) -> Option<String> {
+pub(crate) fn root(service: &Service, commands: &[Command]) -> Option<String> {
     let changes = |word: &str| word.split(['/', ' ']).any(|part| CHANGERS.contains(&part));
-    if service.user.is_some() || words(service).iter().any(|word| changes(word)) {
+    if service.user.is_some() || service.run_words().iter().any(|word| changes(word)) {
         return None;
     }
     let found = |command: &Command| PROGRAMS.iter().find(|(name, _)| *name == command.program());
@@ -30,7 +30,9 @@ pub(super) fn root(service: &Service, commands: &[Command]) -> Option<String> {
 mod tests {
     use std::path::Path;
 
-    use crate::{Options, hints, parse};
+    use synod_manifest::{Options, parse};
+
+    use crate::hints;
 
     #[test]
     fn what_refuses_root_is_better_given_a_user() {

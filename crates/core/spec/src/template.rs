@@ -30,7 +30,7 @@ impl Template {
 
     /// Adds text and keeps to one literal between references, so that equal texts are equal
     /// templates.
-    pub(crate) fn push_literal(&mut self, text: &str) {
+    pub fn push_literal(&mut self, text: &str) {
         match self.segments.last_mut() {
             _ if text.is_empty() => {}
             Some(Segment::Literal(last)) => last.push_str(text),

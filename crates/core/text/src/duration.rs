@@ -29,7 +29,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
 
 /// The shortest text that [`parse_duration`] reads as `duration`. Less than a millisecond is
 /// dropped.
-pub(crate) fn format_duration(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let mut left_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     if left_ms == 0 {
         return "0s".to_owned();

@@ -5,8 +5,9 @@
 
 use std::path::Path;
 
+use synod_shell::{Command, is_assignment, split_script};
+
 use crate::Build;
-use crate::shell::{self, Command, is_assignment};
 
 /// A program that installs what lists name.
 struct Manager {
@@ -68,7 +69,7 @@ impl Build {
     /// Which files list the packages, where `command` does nothing but install those.
     #[must_use]
     pub fn lists(command: &str) -> Option<impl Fn(&Path) -> bool + use<>> {
-        let mut commands = shell::split(command);
+        let mut commands = split_script(command);
         for Command { words, .. } in &mut commands {
             let own = words.iter().take_while(|word| is_assignment(word)).count();
             words.drain(..own);
@@ -154,7 +155,7 @@ fn installs_here(words: &[&str]) -> bool {
 }
 
 /// Whether these only install packages.
-pub(crate) fn only_install(commands: &[Command]) -> bool {
+pub fn only_install(commands: &[Command]) -> bool {
     commands.iter().any(|command| manager_of(command).is_some()) && commands.iter().all(is_harmless)
 }
 

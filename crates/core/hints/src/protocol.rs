@@ -1,12 +1,12 @@
 //! Ports on which something else than HTTP is spoken, while the manifest says nothing of it.
 
-use crate::{Port, Protocol, Service};
+use synod_spec::{Port, Protocol, Service};
 
 /// Some programs speak HTTP on a port of its own, and some services need no other.
 const ALSO_HTTP: [&str; 2] = ["bolt", "clickhouse"];
 
 /// What to write for a service whose URL begins with `http://` and is of no use to its clients.
-pub(super) fn protocol(service: &Service) -> Option<String> {
+pub(crate) fn protocol(service: &Service) -> Option<String> {
     if service.ports.iter().any(|port| port.protocol == Protocol::Tcp) {
         return None;
     }
@@ -22,7 +22,7 @@ pub(super) fn protocol(service: &Service) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::of;
+    use crate::tests::of;
 
     #[test]
     fn a_port_of_a_database_is_better_called_tcp() {

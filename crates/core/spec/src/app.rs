@@ -228,6 +228,9 @@ pub enum UpdateOrder {
     StopFirst,
 }
 
+/// The `timeout` of a route that states none.
+pub const ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A way through the gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
@@ -238,7 +241,7 @@ pub struct Route {
     pub path: String,
     /// Where requests go, by weight.
     pub to: Vec<RouteTarget>,
-    /// How long a request may take as a whole. The [default](crate::ROUTE_TIMEOUT) limits only silence.
+    /// How long a request may take as a whole. The [default](ROUTE_TIMEOUT) limits only silence.
     pub timeout: Duration,
 }
 

@@ -1,11 +1,11 @@
 //! Cycles through `synod.saga.done`, which no step of the manifest shows.
 
-use crate::{Action, App, Saga, SagaStep};
+use synod_spec::{Action, App, Saga, SagaStep};
 
 const DONE: &str = "synod.saga.done";
 
 /// Warns if the end of every other saga starts `saga`, and `saga` starts another one.
-pub(super) fn saga_cycle(app: &App, saga: &Saga) -> Option<String> {
+pub(crate) fn saga_cycle(app: &App, saga: &Saga) -> Option<String> {
     saga.on.as_ref().filter(|on| *on == DONE)?;
     let name = &saga.name;
     let other = &app.sagas.values().find(|other| other.name != *name && starts(saga, other))?.name;
@@ -28,7 +28,7 @@ fn starts(saga: &Saga, other: &Saga) -> bool {
 #[cfg(test)]
 mod tests {
     use super::DONE;
-    use crate::hint::tests::of;
+    use crate::tests::of;
 
     #[test]
     fn sagas_that_start_each_other_by_their_ends_are_valid_and_get_a_warning() {

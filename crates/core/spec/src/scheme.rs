@@ -4,7 +4,8 @@
 //! `postgres://`. So each scheme here is one that the usual clients of all languages take. Where there is none,
 //! as for Memcached and Kafka, whose clients take host and port, the URL begins with `tcp://`.
 
-use crate::shell::{Command, commands};
+use synod_shell::Command;
+
 use crate::{Port, Protocol, Service};
 
 /// A scheme, the programs that speak it, and how people call such a port, service or image.
@@ -40,14 +41,14 @@ impl Service {
     }
 
     /// The scheme of what is spoken on a port, as far as its name and the program of `run` tell.
-    pub(crate) fn scheme_of(&self, port: &Port) -> Option<&'static str> {
+    pub fn scheme_of(&self, port: &Port) -> Option<&'static str> {
         let speaks = |command: &Command| {
             let program = command.program();
             let row = SCHEMES.iter().find(|(_, programs, _)| programs.contains(&program));
             row.or_else(|| called(image(command)?))
         };
         // A broker may have a port for each of several protocols, so its name says most.
-        let row = called(&port.name).or_else(|| commands(self).iter().find_map(speaks));
+        let row = called(&port.name).or_else(|| self.commands().iter().find_map(speaks));
         row.map(|(scheme, ..)| *scheme)
     }
 }
@@ -65,37 +66,4 @@ fn image(command: &Command) -> Option<&str> {
         name.split(':').next()
     });
     names.into_iter().find(|name| SCHEMES.iter().any(|(_, _, names)| names.contains(name)))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use crate::{Options, parse};
-
-    #[test]
-    fn a_url_is_one_that_clients_of_the_program_take() {
-        let check = |name: &str, run: &str, port: &str, expected: &str| {
-            let text = format!("app = 'a'\n[service.{name}]\nrun = {run}\nports.{port}\n");
-            let app = parse(&text, Path::new("/app.toml"), &Options::default()).unwrap();
-            let service = &app.services[name];
-            assert_eq!(service.url_scheme(&service.ports[0]), expected, "{text}");
-        };
-        let tcp = "main.proto = 'tcp'";
-        check("cache", "'redis-server --port 1'", tcp, "redis");
-        check("db", "'/usr/lib/postgresql/15/bin/postgres -D x'", tcp, "postgresql");
-        check("db", "['sh', '-c', 'test -e x || initdb; exec postgres -D x']", tcp, "postgresql");
-        check("db", "'docker run --rm mysql:8'", tcp, "mysql");
-        check("queue", "'rabbitmq-server'", tcp, "amqp");
-        check("queue", "'rabbitmq-server'", "mqtt.proto = 'tcp'", "mqtt");
-        check("db", "'./start'", "mongodb.proto = 'tcp'", "mongodb");
-        check("nats", "'./start'", tcp, "nats");
-        check("db", "'podman run --rm docker.io/library/postgres'", tcp, "postgresql");
-        // Of these nothing is known, or clients take no URL.
-        check("db", "'./start redis-server'", tcp, "tcp");
-        check("cache", "'memcached -p 1'", tcp, "tcp");
-        check("api", "['sh', '-c', 'wait-for redis:6379; exec ./api']", tcp, "tcp");
-        check("cache", "'redis-server'", "main = 'auto'", "http");
-        check("search", "'./search'", "redis.proto = 'grpc'", "http");
-    }
 }

@@ -14,7 +14,7 @@ pub fn parse_size(text: &str) -> Option<u64> {
 }
 
 /// The shortest text that [`parse_size`] reads as so many bytes.
-pub(crate) fn format_size(bytes: u64) -> String {
+pub fn format_size(bytes: u64) -> String {
     let fits = |(_, unit): &&(&str, u64)| bytes > 0 && bytes.is_multiple_of(*unit);
     let (unit, size) = UNITS.iter().find(fits).unwrap_or(&("B", 1));
     format!("{}{unit}", bytes / size)

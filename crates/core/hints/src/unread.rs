@@ -1,13 +1,13 @@
 //! Words that would mean something to a shell, where none reads them.
 
-use crate::odd::Odd;
-use crate::shell::{has_shell, words};
-use crate::{App, Service, Template};
+use synod_shell::has_shell;
+use synod_spec::{App, Service, Template};
+use synod_text::ConfusableChar;
 
 /// What the service is given as it stands, and most likely is not meant so.
-pub(super) fn unread(app: &App, service: &Service) -> Vec<String> {
+pub(crate) fn unread(app: &App, service: &Service) -> Vec<String> {
     let name = &service.name;
-    let words = words(service);
+    let words = service.run_words();
     let mut hints = Vec::new();
     let odd = words.iter().find_map(|word| odd(word));
     hints.extend(odd.map(|odd| {
@@ -25,7 +25,9 @@ pub(super) fn unread(app: &App, service: &Service) -> Vec<String> {
     }
     let own = service.env.iter().filter_map(|(key, value)| {
         let found = value.segments.iter().find_map(|part| match part {
-            crate::Segment::Literal(text) => variable(text).filter(|name| is_given(service, name)),
+            synod_spec::Segment::Literal(text) => {
+                variable(text).filter(|name| is_given(service, name))
+            }
             _ => None,
         })?;
         let remedy = reference(app, service, found).map(|reference| format!(": write {reference}"));
@@ -39,9 +41,11 @@ pub(super) fn unread(app: &App, service: &Service) -> Vec<String> {
 }
 
 /// A character that was typed for another one. Many are good inside of text, but not where a word begins.
-fn odd(word: &str) -> Option<Odd> {
-    let first = word.chars().next().and_then(Odd::of);
-    first.or_else(|| word.chars().filter_map(Odd::of).find(|odd| odd.instead == "nothing"))
+fn odd(word: &str) -> Option<ConfusableChar> {
+    let first = word.chars().next().and_then(ConfusableChar::of);
+    first.or_else(|| {
+        word.chars().filter_map(ConfusableChar::of).find(|odd| odd.instead == "nothing")
+    })
 }
 
 /// The first part of the word that a shell would replace. A word with blanks is the script of someone who
@@ -88,7 +92,7 @@ fn remedy(app: &App, service: &Service, found: &str) -> String {
 
 /// The reference that gives what the variable would.
 fn reference(app: &App, service: &Service, name: &str) -> Option<String> {
-    let named = |port: &&crate::Port| {
+    let named = |port: &&synod_spec::Port| {
         name.strip_prefix("PORT_").is_some_and(|own| own == variable_name(&port.name))
     };
     if name == "PORT" && !service.ports.is_empty() {
@@ -122,7 +126,7 @@ fn variable_name(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::of;
+    use crate::tests::of;
 
     #[test]
     fn what_no_shell_replaces_is_named_with_what_to_write() {

@@ -4,8 +4,6 @@
 //! quotes, lists of commands, substitutions as parts of words. Loops and functions are commands like
 //! others here, and a here-document ends the reading.
 
-use crate::{Segment, Service, Template};
-
 /// Programs that fill in variables.
 const SHELLS: [&str; 7] = ["ash", "bash", "dash", "fish", "ksh", "sh", "zsh"];
 
@@ -54,49 +52,36 @@ const WRAPPERS: [Wrapper; 22] = [
 ];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Command {
+pub struct Command {
     /// The program comes first, and there is one.
-    pub(crate) words: Vec<String>,
+    pub words: Vec<String>,
     /// A shell goes on without waiting for it.
-    pub(crate) is_let_go: bool,
+    pub is_background: bool,
 }
 
 impl Command {
     /// The program's name without its directory.
-    pub(crate) fn program(&self) -> &str {
+    pub fn program(&self) -> &str {
         base(&self.words[0])
     }
 
     /// The word after `option`.
-    pub(crate) fn value(&self, option: &str) -> Option<&str> {
+    pub fn value(&self, option: &str) -> Option<&str> {
         let at = self.words.iter().position(|word| word == option)?;
         self.words.get(at + 1).map(String::as_str)
     }
 }
 
-/// What the service runs, in order. References are filled with `x`.
-pub(crate) fn commands(service: &Service) -> Vec<Command> {
+/// Returns the commands that an argument list runs, in order, without shells and wrappers.
+pub fn unwrap_commands(words: Vec<String>) -> Vec<Command> {
     let mut found = Vec::new();
-    unwrap(Command { words: words(service), is_let_go: false }, &mut found);
+    unwrap(Command { words, is_background: false }, &mut found);
     found
 }
 
-/// The words of `run`, with references filled with `x`.
-pub(crate) fn words(service: &Service) -> Vec<String> {
-    service.run.iter().map(text).collect()
-}
-
 /// Whether one of the words is a shell.
-pub(crate) fn has_shell(words: &[String]) -> bool {
+pub fn has_shell(words: &[String]) -> bool {
     words.iter().any(|word| SHELLS.contains(&base(word)))
-}
-
-fn text(word: &Template) -> String {
-    let part = |part: &Segment| match part {
-        Segment::Literal(text) => text.clone(),
-        _ => "x".to_owned(),
-    };
-    word.segments.iter().map(part).collect()
 }
 
 fn base(program: &str) -> &str {
@@ -115,11 +100,11 @@ fn unwrap(mut command: Command, found: &mut Vec<Command>) {
                 word.starts_with('-') && !word.starts_with("--") && word.ends_with('c')
             };
             if let Some(at) = command.words.iter().position(is_script) {
-                let script = command.words.get(at + 1).map(|script| split(script));
+                let script = command.words.get(at + 1).map(|script| split_script(script));
                 let before = found.len();
                 script.into_iter().flatten().for_each(|part| unwrap(part, found));
                 if let Some(last) = found[before..].last_mut() {
-                    last.is_let_go |= command.is_let_go;
+                    last.is_background |= command.is_background;
                 }
                 return;
             }
@@ -156,14 +141,14 @@ impl Wrapper {
 }
 
 /// Whether this is `NAME=value`, which shells take as a variable before a command.
-pub(crate) fn is_assignment(word: &str) -> bool {
+pub fn is_assignment(word: &str) -> bool {
     let Some((name, _)) = word.split_once('=') else { return false };
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
     !name.is_empty() && name.chars().all(is_part) && !name.starts_with(|c: char| c.is_ascii_digit())
 }
 
 /// The commands of a shell's script.
-pub(crate) fn split(script: &str) -> Vec<Command> {
+pub fn split_script(script: &str) -> Vec<Command> {
     let mut commands = vec![Command::default()];
     let mut word: Option<String> = None;
     let mut rest = script.chars().peekable();
@@ -187,7 +172,7 @@ pub(crate) fn split(script: &str) -> Vec<Command> {
             }
             ';' | '&' | '|' | '(' | ')' | '\n' => {
                 own.words.extend(word.take());
-                own.is_let_go = next == '&' && rest.next_if_eq(&'&').is_none();
+                own.is_background = next == '&' && rest.next_if_eq(&'&').is_none();
                 if !own.words.is_empty() {
                     commands.push(Command::default());
                 }
@@ -222,52 +207,5 @@ fn substitution(rest: &mut std::iter::Peekable<std::str::Chars<'_>>, word: &mut 
         if open == 0 {
             return;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use super::*;
-    use crate::{Options, parse};
-
-    /// The commands, each as its words joined by blanks, with `&` after those that are let go.
-    fn check(run: &str, expect: &[&str]) {
-        let text = format!("app = \"a\"\n[service.s]\nrun = {run}\n");
-        let app = parse(&text, Path::new("/app.toml"), &Options::default()).unwrap();
-        let found = commands(&app.services["s"]);
-        let shown = found.iter().map(|command| {
-            format!("{}{}", command.words.join(" "), if command.is_let_go { " &" } else { "" })
-        });
-        assert_eq!(shown.collect::<Vec<_>>(), expect, "{run}");
-    }
-
-    #[test]
-    fn wrappers_are_seen_through() {
-        check("'web --port 1'", &["web --port 1"]);
-        check("'sudo -u postgres -E nice -n 5 postgres -D x'", &["postgres -D x"]);
-        check("'env -u X LANG=C /bin/web'", &["/bin/web"]);
-        check("'gosu postgres postgres'", &["postgres"]);
-        check("'runuser -u postgres -- postgres'", &["postgres"]);
-        check("'setpriv --reuid=redis --clear-groups redis-server'", &["redis-server"]);
-        check("'timeout -k 5 60 web'", &["web"]);
-        check("\"su postgres -c 'postgres -D x'\"", &["postgres -D x"]);
-        check("'nohup'", &[]);
-    }
-
-    #[test]
-    fn scripts_are_read_as_their_commands() {
-        check("['sh', '-c', 'cd x && exec web $PORT']", &["cd x", "web $PORT"]);
-        check(r#"['bash', '-ec', "a; b | c\nd # e; f"]"#, &["a", "b", "c", "d"]);
-        check("['sh', '-c', 'A=1 B=2 web']", &["web"]);
-        check("['sh', '-c', 'a $(b; c) `d` \"e f\"']", &["a $(b; c) d e f"]);
-        check("['sh', '-c', 'a >x 2>&1 & b &']", &["a x 2 1 &", "b &"]);
-        check("['sh', '-c', 'a &>x || b']", &["a x", "b"]);
-        check("['sh', '-c', 'if test -e x; then a; else b; fi']", &["test -e x", "a", "b"]);
-        check(r#"['sh', '-c', "cat <<E\npostgres\nE"]"#, &["cat"]);
-        check("['sh', '-c', \"exec sh -c 'web --x'\"]", &["web --x"]);
-        check("'sh start.sh'", &["sh start.sh"]);
-        check("['sh', '-c']", &[]);
     }
 }

@@ -8,13 +8,12 @@ mod unread;
 
 use std::path::Path;
 
-use crate::install::only_install;
-use crate::shell::{Command, commands};
-use crate::{App, Kind, Service};
 use background::background;
 use protocol::protocol;
 use root::root;
 use saga_cycle::saga_cycle;
+use synod_shell::Command;
+use synod_spec::{App, Kind, Service, only_install};
 use unread::unread;
 
 /// Programs that keep files which only one process at a time may use.
@@ -48,7 +47,7 @@ const OWNERS: [&str; 19] = [
 pub fn hints(app: &App, is_root: bool, text_at: &dyn Fn(&Path) -> Option<String>) -> Vec<String> {
     let mut hints = Vec::new();
     for service in app.services.values() {
-        let commands = commands(service);
+        let commands = service.commands();
         hints.extend(lacks_data(service, &commands));
         hints.extend(writes_elsewhere(service, &commands));
         hints.extend(installs(service, &commands));
@@ -133,15 +132,16 @@ fn keeps_nothing(command: &Command) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use synod_manifest::{Options, parse};
+
     use super::*;
-    use crate::{Options, parse};
 
     /// The hints about a service with these lines, where no file can be read.
-    pub(super) fn of(lines: &str) -> Vec<String> {
+    pub(crate) fn of(lines: &str) -> Vec<String> {
         with_files(lines, &|_| None)
     }
 
-    pub(super) fn with_files(
+    pub(crate) fn with_files(
         lines: &str,
         text_at: &dyn Fn(&Path) -> Option<String>,
     ) -> Vec<String> {

@@ -2,9 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::Service;
-use crate::path::resolve;
-use crate::shell::Command;
+use synod_shell::Command;
+use synod_spec::{Service, resolve_path};
 
 /// What tells whether a program goes into the background. Each is one or more whole words.
 enum Sign {
@@ -52,14 +51,14 @@ const PROGRAMS: [(&str, Sign, &str); 27] = [
 ];
 
 /// What to write where the service's last program goes into the background. Those before it may.
-pub(super) fn background(
+pub(crate) fn background(
     service: &Service,
     commands: &[Command],
     text_at: &dyn Fn(&Path) -> Option<String>,
 ) -> Option<String> {
     let (name, last) = (&service.name, commands.last()?);
     let program = last.program();
-    if last.is_let_go && !commands.iter().any(|command| command.program() == "wait") {
+    if last.is_background && !commands.iter().any(|command| command.program() == "wait") {
         return Some(format!(
             "service {name} lets go of {program} at the end of its script, and what a script leaves \
              behind is ended with it: leave out the last &"
@@ -94,7 +93,7 @@ fn configured(
     command: &Command,
     text_at: &dyn Fn(&Path) -> Option<String>,
 ) -> Option<bool> {
-    let at = |dir: &Path, file: &str| resolve(dir, file);
+    let at = |dir: &Path, file: &str| resolve_path(dir, file);
     let (file, key): (PathBuf, &str) = match command.program() {
         "nginx" => {
             let prefix = command.value("-p").map(|prefix| at(&service.dir, prefix));
@@ -117,7 +116,7 @@ fn configured(
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::with_files;
+    use crate::tests::with_files;
 
     #[test]
     fn programs_that_leave_are_named_with_how_they_stay() {

@@ -1,0 +1,22 @@
+//! The specification of an app: its services, routes, subscriptions, sagas and schedules.
+//!
+//! An [`App`] is validated and has every default filled in. `synod-manifest` parses it from
+//! `app.toml`. Crates that only use the types depend on this crate and not on the parser.
+
+mod app;
+mod install;
+mod path;
+mod probe;
+mod scheme;
+mod service;
+mod template;
+
+pub use app::{
+    Action, App, Build, Health, Kind, Listener, Need, NeedCondition, OnDead, Overlap, Port, Probe,
+    ProbeAction, Protocol, ROUTE_TIMEOUT, Restart, Retention, Route, RouteTarget, Saga, SagaStep,
+    Schedule, Service, StartAt, Stop, Subscription, UpdateOrder,
+};
+pub use install::only_install;
+pub use path::resolve_path;
+pub use probe::ProbeRole;
+pub use template::{EndpointPart, Segment, Template};

@@ -1,0 +1,80 @@
+//! Properties derived from a service: its directories, update order and commands.
+
+use std::path::PathBuf;
+
+use synod_shell::{Command, unwrap_commands};
+
+use crate::{Kind, Protocol, Segment, Service, Template, UpdateOrder};
+
+impl Service {
+    /// The directories that its instances own.
+    pub fn directories(&self) -> impl Iterator<Item = PathBuf> + '_ {
+        let count = if self.data.is_some() { self.instances } else { 0 };
+        (0..count).filter_map(|slot| self.data_dir(slot))
+    }
+
+    /// The absolute directory that the instance in this slot owns.
+    #[must_use]
+    pub fn data_dir(&self, slot: u32) -> Option<PathBuf> {
+        let text = |part: &Segment| match part {
+            Segment::Literal(text) => text.clone(),
+            _ => slot.to_string(),
+        };
+        let path: String = self.data.as_ref()?.segments.iter().map(text).collect();
+        Some(PathBuf::from(path))
+    }
+
+    /// The same by its number: 0 is the one that the manifest names, and the others, which rebuilds have made, lie
+    /// beside it with their number behind a dot.
+    #[must_use]
+    pub fn numbered_data_dir(&self, slot: u32, number: u32) -> Option<PathBuf> {
+        let named = self.data_dir(slot)?;
+        if number == 0 {
+            return Some(named);
+        }
+        let mut path = named.into_os_string();
+        path.push(format!(".{number}"));
+        Some(path.into())
+    }
+
+    /// Whether an instance must have ended before the next one of its slot starts.
+    #[must_use]
+    pub fn stops_first(&self) -> bool {
+        let order = self.update_order.unwrap_or_else(|| self.default_update_order());
+        order == UpdateOrder::StopFirst
+    }
+
+    /// The order of a service that asks for none.
+    #[must_use]
+    pub fn default_update_order(&self) -> UpdateOrder {
+        let is_balanced = self.ports.iter().all(|port| {
+            port.number.is_none() && matches!(port.protocol, Protocol::Grpc | Protocol::Http)
+        });
+        let only_answers = self.kind == Kind::Service && !self.ports.is_empty() && is_balanced;
+        if only_answers && self.data.is_none() {
+            UpdateOrder::StartFirst
+        } else {
+            UpdateOrder::StopFirst
+        }
+    }
+
+    /// Returns the commands that the service runs, in order. References are replaced with `x`.
+    #[must_use]
+    pub fn commands(&self) -> Vec<Command> {
+        unwrap_commands(self.run_words())
+    }
+
+    /// Returns the words of `run`. References are replaced with `x`.
+    #[must_use]
+    pub fn run_words(&self) -> Vec<String> {
+        self.run.iter().map(text).collect()
+    }
+}
+
+fn text(word: &Template) -> String {
+    let part = |part: &Segment| match part {
+        Segment::Literal(text) => text.clone(),
+        _ => "x".to_owned(),
+    };
+    word.segments.iter().map(part).collect()
+}

@@ -1,0 +1,38 @@
+//! Suggestions for misspelled names.
+
+/// `, did you mean "x"?` for the candidate that is near enough, nothing when none is.
+pub fn did_you_mean<'c>(word: &str, candidates: impl IntoIterator<Item = &'c str>) -> String {
+    suggest(word, &mut candidates.into_iter())
+}
+
+fn suggest<'c>(word: &str, candidates: &mut dyn Iterator<Item = &'c str>) -> String {
+    // Longer words are no slips of the pen, and comparing them takes time.
+    const WORD_MAX: usize = 64;
+    const CANDIDATES_MAX: usize = 1000;
+    if word.len() > WORD_MAX {
+        return String::new();
+    }
+    let near = |candidate: &'c str| {
+        let distance = strsim::osa_distance(word, candidate);
+        let allowed = (word.len().max(candidate.len()) + 1) / 3;
+        (distance <= allowed).then_some((distance, candidate))
+    };
+    let candidates = candidates.take(CANDIDATES_MAX);
+    match candidates.filter_map(near).min() {
+        Some((_, nearest)) => format!(", did you mean {nearest:?}?"),
+        None => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_near_words_are_suggested() {
+        assert_eq!(did_you_mean("helth", ["dir", "health"]), ", did you mean \"health\"?");
+        assert_eq!(did_you_mean("prots", ["ports", "stop"]), ", did you mean \"ports\"?");
+        assert_eq!(did_you_mean("colour", ["dir", "env", "run"]), "");
+        assert_eq!(did_you_mean(&"x".repeat(70), ["x"]), "");
+    }
+}
