@@ -408,7 +408,7 @@ impl Drop for SendOnDrop {
     }
 }
 
-/// Identifies this process's network namespace among those of all machines. Linux only.
+/// Identifies this process's network namespace among those of all machines.
 fn network_id() -> Option<String> {
     let namespace = std::fs::read_link("/proc/self/ns/net").ok()?;
     Some(format!("{}/{}", synod_sys::process::boot()?, namespace.display()))

@@ -167,7 +167,6 @@ mod tests {
     use super::*;
 
     /// Where no control group can be made, what left its group and parent is found by its mark.
-    #[cfg(target_os = "linux")]
     #[test]
     fn without_a_control_group_everything_marked_is_killed() {
         let dir = tempfile::tempdir().unwrap();

@@ -45,7 +45,7 @@ pub fn instance_environment(
     Ok(Some(environment))
 }
 
-/// What a process was given at its start, as far as it has not written over it. Linux only.
+/// What a process was given at its start, as far as it has not written over it.
 fn told_by_kernel(pid: u32) -> io::Result<BTreeMap<String, String>> {
     let bytes = fs::read(format!("/proc/{pid}/environ"))?;
     let texts = bytes.split(|byte| *byte == 0).filter_map(|entry| str::from_utf8(entry).ok());

@@ -28,7 +28,6 @@ impl Birth {
 }
 
 /// The standard library does not ask for it under musl.
-#[cfg(target_os = "linux")]
 fn time_ns(file: &File) -> Option<u64> {
     use rustix::fs::{AtFlags, StatxFlags, statx};
 
@@ -36,10 +35,4 @@ fn time_ns(file: &File) -> Option<u64> {
     let is_kept = found.stx_mask & StatxFlags::BTIME.bits() != 0;
     let seconds = u64::try_from(found.stx_btime.tv_sec).ok().filter(|_| is_kept)?;
     seconds.checked_mul(1_000_000_000)?.checked_add(found.stx_btime.tv_nsec.into())
-}
-
-#[cfg(not(target_os = "linux"))]
-fn time_ns(file: &File) -> Option<u64> {
-    let created = file.metadata().ok()?.created().ok()?;
-    created.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
 }

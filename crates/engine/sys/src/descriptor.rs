@@ -38,10 +38,7 @@ pub fn receive(
     found: &mut impl Extend<OwnedFd>,
 ) -> io::Result<usize> {
     // Else one that is started at this moment would keep them open.
-    #[cfg(target_os = "linux")]
     let flags = RecvFlags::CMSG_CLOEXEC;
-    #[cfg(not(target_os = "linux"))]
-    let flags = RecvFlags::empty();
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(RECEIVED_MAX))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let received = recvmsg(socket, &mut [IoSliceMut::new(buffer)], &mut control, flags)?;

@@ -9,11 +9,9 @@ use std::time::Duration;
 /// looks for itself.
 #[derive(Debug)]
 pub struct DirectoryWatch {
-    #[cfg(target_os = "linux")]
     inotify: std::os::fd::OwnedFd,
 }
 
-#[cfg(target_os = "linux")]
 impl DirectoryWatch {
     /// A watch over nothing yet.
     ///
@@ -58,37 +56,6 @@ impl DirectoryWatch {
                 Err(error) => return Err(error.into()),
             }
         }
-    }
-}
-
-/// Without inotify every wait ends after a while, as if something had changed.
-#[cfg(not(target_os = "linux"))]
-impl DirectoryWatch {
-    /// A watch over nothing yet.
-    ///
-    /// # Errors
-    /// Never.
-    pub fn new() -> io::Result<Self> {
-        Ok(Self {})
-    }
-
-    /// Also watches `directory`.
-    ///
-    /// # Errors
-    /// Never.
-    pub fn add(&self, _directory: &Path) -> io::Result<()> {
-        Ok(())
-    }
-
-    /// Waits until `until` is readable or closed, or for a fifth of a second.
-    ///
-    /// # Errors
-    /// When the system refuses to wait.
-    pub fn wait(&self, until: BorrowedFd<'_>, timeout: Option<Duration>) -> io::Result<()> {
-        let look = Duration::from_millis(200);
-        let timeout = timeout.map_or(look, |timeout| timeout.min(look));
-        crate::poll::wait(&[crate::poll::Wait::read(until)], Some(timeout))?;
-        Ok(())
     }
 }
 

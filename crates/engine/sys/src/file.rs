@@ -138,18 +138,12 @@ pub fn is_on_disk(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<Option<b
     Ok(Some(true))
 }
 
-#[cfg(target_os = "linux")]
 fn open_direct(path: &Path) -> io::Result<Option<File>> {
     let flags = rustix::fs::OFlags::DIRECT.bits().cast_signed();
     match OpenOptions::new().read(true).custom_flags(flags).open(path) {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(None),
         opened => opened.map(Some),
     }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn open_direct(_path: &Path) -> io::Result<Option<File>> {
-    Ok(None)
 }
 
 /// Has ext4 forget what it has cached of the blocks from `offset` to `len`, and reserve them anew: they
@@ -159,7 +153,6 @@ fn open_direct(_path: &Path) -> io::Result<Option<File>> {
 ///
 /// # Errors
 /// When the disk fails.
-#[cfg(target_os = "linux")]
 pub fn reserve_anew(file: &File, offset: u64, len: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate, fstatfs};
     use rustix::io::Errno;
@@ -174,15 +167,6 @@ pub fn reserve_anew(file: &File, offset: u64, len: u64) -> io::Result<()> {
         Err(Errno::OPNOTSUPP) => Ok(()),
         result => Ok(result?),
     }
-}
-
-/// Other systems than Linux are not known to need it.
-///
-/// # Errors
-/// Never.
-#[cfg(not(target_os = "linux"))]
-pub fn reserve_anew(_file: &File, _offset: u64, _len: u64) -> io::Result<()> {
-    Ok(())
 }
 
 /// Whether an error of reading says that the disk or the file system has lost the bytes: others of the

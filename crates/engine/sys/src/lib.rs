@@ -1,15 +1,12 @@
-//! System calls: the only crate with unsafe code and operating system switches.
+//! System calls: the only crate with unsafe code.
 //!
 //! Small safe functions, each doing one thing that the standard library leaves out: starting and
 //! ending processes so that nothing is left over, signals as bytes on a pipe, locks with a
 //! holder's name, waiting on descriptors and directories. Nothing here decides; callers do.
-//!
-//! Linux is the supported system. macOS compiles and does what it can: no parent-death signal, no
-//! subreaper, no cgroups. Each function says what it does there.
 
-#[cfg(not(unix))]
+#[cfg(not(target_os = "linux"))]
 compile_error!(
-    "synod runs on Linux and, best effort, on macOS; on Windows use WSL2 and build it inside"
+    "Synod supports only Linux; build it in a Linux virtual machine, a container or WSL2"
 );
 
 pub mod birth;

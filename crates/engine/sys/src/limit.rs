@@ -60,7 +60,6 @@ pub fn limit_file_size(bytes: Option<u64>) -> io::Result<()> {
 ///
 /// # Errors
 /// When the process is gone or belongs to someone else.
-#[cfg(target_os = "linux")]
 pub fn limit_file_size_of(pid: u32, bytes: Option<u64>) -> io::Result<()> {
     let pid = crate::process::raw(pid)?;
     let maximum = getrlimit(Resource::Fsize).maximum;

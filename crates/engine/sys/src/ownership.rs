@@ -59,8 +59,7 @@ impl From<OwnedDirectory> for OwnedFd {
     }
 }
 
-/// The processes that own the directory, as far as this user may know them. Linux only, empty
-/// elsewhere.
+/// The processes that own the directory, as far as this user may know them.
 #[must_use]
 pub fn owners(path: &Path) -> Vec<u32> {
     crate::process::with_lock(path)
@@ -73,7 +72,6 @@ mod tests {
     use super::*;
     use crate::spawn::{Spawn, Streams, pipe};
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn a_directory_is_owned_until_the_last_heir_has_gone() {
         let dir = tempfile::tempdir().unwrap();

@@ -44,7 +44,6 @@ pub fn listened(pid: u32) -> BTreeSet<u16> {
 }
 
 /// Each port on which somebody listens, with the inode of the socket.
-#[cfg(target_os = "linux")]
 fn listening() -> Vec<(u16, u64)> {
     const LISTEN: &str = "0A";
     let entry = |line: &str| {
@@ -59,11 +58,6 @@ fn listening() -> Vec<(u16, u64)> {
     tables.flat_map(|table| table.lines().filter_map(entry).collect::<Vec<_>>()).collect()
 }
 
-#[cfg(not(target_os = "linux"))]
-fn listening() -> Vec<(u16, u64)> {
-    Vec::new()
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
@@ -76,10 +70,8 @@ mod tests {
         let port = taken.local_addr().unwrap().port();
         assert_eq!(check(port).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         assert_ne!(free().unwrap(), port);
-        if cfg!(target_os = "linux") {
-            assert_eq!(listener(port), Some(std::process::id()));
-            assert!(listened(std::process::id()).contains(&port));
-        }
+        assert_eq!(listener(port), Some(std::process::id()));
+        assert!(listened(std::process::id()).contains(&port));
         drop(taken);
         // A child that another test has just forked holds the socket until it executes.
         let deadline = Instant::now() + Duration::from_secs(20);

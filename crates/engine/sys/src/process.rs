@@ -1,10 +1,13 @@
 //! Processes by id and start time, so that a reused id is not mistaken for the process it had.
 
+use std::collections::BTreeMap;
+use std::fs;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
-use rustix::process::Pid;
+use rustix::process::{Pid, PidfdFlags, pidfd_open, pidfd_send_signal};
 
 use crate::signal::Signal;
 
@@ -21,13 +24,13 @@ impl Process {
     /// The process that has this id now, if there is one and it has not ended.
     #[must_use]
     pub fn find(pid: u32) -> Option<Self> {
-        platform::start(pid).map(|start| Self { pid, start })
+        stat(pid).filter(|stat| !has_ended(stat)).map(|stat| Self { pid, start: stat.start })
     }
 
     /// This process.
     ///
     /// # Errors
-    /// When the system tells no start times, such as a Linux without `/proc`.
+    /// When `/proc` is not mounted.
     pub fn current() -> io::Result<Self> {
         Self::find(std::process::id()).ok_or_else(|| io::Error::other("/proc is not mounted"))
     }
@@ -66,8 +69,6 @@ pub struct Descendant {
 #[derive(Debug)]
 pub struct ExitWatch {
     descriptor: OwnedFd,
-    #[cfg(not(target_os = "linux"))]
-    process: Process,
 }
 
 impl ExitWatch {
@@ -76,7 +77,16 @@ impl ExitWatch {
     /// # Errors
     /// `NotFound` when it no longer runs.
     pub fn open(process: Process) -> io::Result<Self> {
-        platform::watch(process)
+        let gone = |errno| match errno {
+            rustix::io::Errno::SRCH => io::ErrorKind::NotFound.into(),
+            other => io::Error::from(other),
+        };
+        let descriptor = pidfd_open(raw(process.pid)?, PidfdFlags::empty()).map_err(gone)?;
+        // The id may have been reused before the descriptor was opened, but not since.
+        if !process.is_running() {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        Ok(Self { descriptor })
     }
 
     /// Sends it a signal. Returns whether it was there to receive it.
@@ -84,7 +94,7 @@ impl ExitWatch {
     /// # Errors
     /// `PermissionDenied` when it belongs to someone else.
     pub fn signal(&self, signal: Signal) -> io::Result<bool> {
-        match platform::signal(self, to_rustix(signal)) {
+        match pidfd_send_signal(&self.descriptor, to_rustix(signal)) {
             Ok(()) => Ok(true),
             Err(rustix::io::Errno::SRCH) => Ok(false),
             Err(error) => Err(error.into()),
@@ -110,82 +120,155 @@ pub fn signal_group(group: u32, signal: Signal) -> io::Result<bool> {
     }
 }
 
-/// Every process below `pid`: its children, then theirs, and so on. Linux only, empty elsewhere.
+/// Every process below `pid`: its children, then theirs, and so on.
 #[must_use]
 pub fn descendants(pid: u32) -> Vec<Descendant> {
-    platform::descendants(pid)
+    let mut children: BTreeMap<u32, Vec<Descendant>> = BTreeMap::new();
+    for pid in pids() {
+        if let Some(stat) = stat(pid).filter(|stat| !has_ended(stat)) {
+            let process = Process { pid, start: stat.start };
+            let found = Descendant { process, parent: stat.parent, group: stat.group };
+            children.entry(stat.parent).or_default().push(found);
+        }
+    }
+    let mut found = children.remove(&pid).unwrap_or_default();
+    let mut next = 0;
+    while let Some(one) = found.get(next) {
+        found.extend(children.remove(&one.process.pid).unwrap_or_default());
+        next += 1;
+    }
+    found
 }
 
-/// Whether a process has a handler of its own for a signal. Linux only, `false` elsewhere.
+/// Whether a process has a handler of its own for a signal.
 #[must_use]
 pub fn catches(pid: u32, signal: Signal) -> bool {
-    platform::catches(pid, signal)
+    let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let caught = text.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+    let caught = caught.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
+    caught.is_some_and(|set| set >> (signal.get() - 1) & 1 == 1)
 }
 
 /// How often the threads of a process have run so far, while none of them runs or wants to. Whoever says the same
-/// twice has done nothing in between. Linux only.
+/// twice has done nothing in between.
 #[must_use]
 pub fn turns_at_rest(pid: u32) -> Option<u64> {
-    platform::turns_at_rest(pid)
+    let mut turns = 0;
+    for thread in fs::read_dir(format!("/proc/{pid}/task")).ok()? {
+        let text = fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
+        let field = |name| {
+            text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
+        };
+        // `D` waits for a disk, which may be what is slow.
+        if field("State")?.starts_with(['R', 'D']) {
+            return None;
+        }
+        for switches in ["voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"] {
+            turns += field(switches)?.parse::<u64>().ok()?;
+        }
+    }
+    Some(turns)
 }
 
-/// What a process calls itself; at first the name that it was started by, up to 15 bytes. Linux only.
+/// What a process calls itself; at first the name that it was started by, up to 15 bytes.
 #[must_use]
 pub fn name(pid: u32) -> Option<String> {
-    platform::name(pid)
+    Some(fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim().to_owned())
 }
 
-/// The name of the file that a process executes, for a script that of its interpreter. Linux only, and only
+/// The name of the file that a process executes, for a script that of its interpreter. Only
 /// for whoever may look into the process.
 #[must_use]
 pub fn program(pid: u32) -> Option<String> {
-    platform::program(pid)
+    let file = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
+    Some(file.file_name()?.to_string_lossy().into_owned())
 }
 
-/// The files that a process has open for writing. Linux only, and only for whoever may look into the process.
+/// The files that a process has open for writing. Only for whoever may look into the process.
 #[must_use]
 pub fn written_files(pid: u32) -> Vec<PathBuf> {
-    platform::written_files(pid)
+    /// The part of a descriptor's flags that says whether one may write; 0 is to read only.
+    const ACCESS: u32 = 3;
+    let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    let written = open.filter_map(|entry| {
+        let number = entry.file_name().into_string().ok()?;
+        let about = fs::read_to_string(format!("/proc/{pid}/fdinfo/{number}")).ok()?;
+        let flags = about.lines().find_map(|line| line.strip_prefix("flags:"))?;
+        let flags = u32::from_str_radix(flags.trim(), 8).ok()?;
+        let is_file = fs::metadata(entry.path()).is_ok_and(|file| file.is_file());
+        let path = fs::read_link(entry.path()).ok()?;
+        // One that was deleted has no place any more.
+        (is_file && flags & ACCESS != 0 && path.exists()).then_some(path)
+    });
+    written.collect()
 }
 
 /// Which start of this machine this is, where it tells: process ids begin anew with each.
 #[must_use]
 pub fn boot() -> Option<String> {
-    platform::boot()
+    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    Some(id.trim().to_owned())
 }
 
 /// Every running process of this user whose environment was given `entry`, such as `KEY=value`,
 /// at its start. What a process started hands its environment on, so this finds those that left
-/// their group and parent behind. Linux only, empty elsewhere.
+/// their group and parent behind.
 #[must_use]
 pub fn with_environment(entry: &str) -> Vec<Process> {
-    platform::with_environment(entry)
+    let given = |pid: &u32| {
+        let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+        environment.split(|&byte| byte == 0).any(|pair| pair == entry.as_bytes())
+    };
+    pids().filter(given).filter_map(Process::find).collect()
 }
 
 /// A variable of the environment that a process was given at its start, if this user may read it.
-/// Linux only.
 #[must_use]
 pub fn variable(pid: u32, name: &str) -> Option<String> {
-    platform::variable(pid, name)
+    let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let mut pairs = environment.split(|&byte| byte == 0);
+    let value = pairs.find_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="));
+    Some(String::from_utf8_lossy(value?).into_owned())
 }
 
 /// How many processes the kernel has killed for want of memory since boot, where it tells.
 #[must_use]
 pub fn out_of_memory_kills() -> Option<u64> {
-    platform::out_of_memory_kills()
+    let text = fs::read_to_string("/proc/vmstat").ok()?;
+    let count = text.lines().find_map(|line| line.strip_prefix("oom_kill "))?;
+    count.trim().parse().ok()
 }
 
 pub(crate) fn with_socket(inode: u64) -> Option<u32> {
-    platform::with_socket(inode)
+    pids().find(|pid| sockets(*pid).contains(&inode))
 }
 
-/// The sockets that a process has open, by their inodes. Linux only, empty elsewhere.
+/// The sockets that a process has open, by their inodes.
 pub(crate) fn sockets(pid: u32) -> Vec<u64> {
-    platform::sockets(pid)
+    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    let inode = |target: PathBuf| {
+        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+    };
+    descriptors.filter_map(|one| fs::read_link(one.path()).ok().and_then(inode)).collect()
 }
 
-pub(crate) fn with_lock(path: &std::path::Path) -> Vec<u32> {
-    platform::with_lock(path)
+/// The processes that hold a `flock` on the file, not those that only have it open.
+pub(crate) fn with_lock(path: &Path) -> Vec<u32> {
+    let Ok(wanted) = fs::metadata(path) else { return Vec::new() };
+    let holds = |pid: &u32| {
+        let descriptors = fs::read_dir(format!("/proc/{pid}/fd"));
+        descriptors.into_iter().flatten().flatten().any(|descriptor| {
+            let is_path = fs::read_link(descriptor.path()).is_ok_and(|target| target.is_absolute());
+            let is_wanted = is_path
+                && fs::metadata(descriptor.path())
+                    .is_ok_and(|found| (found.dev(), found.ino()) == (wanted.dev(), wanted.ino()));
+            let notes = Path::new("/proc").join(pid.to_string()).join("fdinfo");
+            is_wanted
+                && fs::read_to_string(notes.join(descriptor.file_name()))
+                    .is_ok_and(|notes| notes.contains("FLOCK"))
+        })
+    };
+    pids().filter(holds).collect()
 }
 
 pub(crate) fn raw(pid: u32) -> io::Result<Pid> {
@@ -200,279 +283,35 @@ fn to_rustix(signal: Signal) -> rustix::process::Signal {
     unsafe { rustix::process::Signal::from_raw_unchecked(signal.get()) }
 }
 
-#[cfg(target_os = "linux")]
-mod platform {
-    use std::collections::BTreeMap;
-    use std::fs;
-    use std::io;
-    use std::os::unix::fs::MetadataExt;
-    use std::path::{Path, PathBuf};
-
-    use rustix::process::{PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-
-    use super::{Descendant, ExitWatch, Process, raw};
-
-    /// What `/proc/<pid>/stat` says of a process.
-    struct Stat {
-        state: u8,
-        parent: u32,
-        group: u32,
-        start: u64,
-    }
-
-    fn stat(pid: u32) -> Option<Stat> {
-        let text = fs::read(format!("/proc/{pid}/stat")).ok()?;
-        // The name in parentheses may hold anything, also parentheses and spaces.
-        let after_name = text.iter().rposition(|&byte| byte == b')')? + 1;
-        let rest = std::str::from_utf8(&text[after_name..]).ok()?;
-        let mut fields = rest.split_ascii_whitespace();
-        let state = *fields.next()?.as_bytes().first()?;
-        let parent = fields.next()?.parse().ok()?;
-        let group = fields.next()?.parse().ok()?;
-        // Field 22 of proc_pid_stat(5); the group was field 5.
-        let start = fields.nth(16)?.parse().ok()?;
-        Some(Stat { state, parent, group, start })
-    }
-
-    fn has_ended(stat: &Stat) -> bool {
-        matches!(stat.state, b'Z' | b'X')
-    }
-
-    pub(super) fn start(pid: u32) -> Option<u64> {
-        stat(pid).filter(|stat| !has_ended(stat)).map(|stat| stat.start)
-    }
-
-    pub(super) fn watch(process: Process) -> io::Result<ExitWatch> {
-        let gone = |errno| match errno {
-            rustix::io::Errno::SRCH => io::ErrorKind::NotFound.into(),
-            other => io::Error::from(other),
-        };
-        let descriptor = pidfd_open(raw(process.pid)?, PidfdFlags::empty()).map_err(gone)?;
-        // The id may have been reused before the descriptor was opened, but not since.
-        if !process.is_running() {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        Ok(ExitWatch { descriptor })
-    }
-
-    pub(super) fn signal(watch: &ExitWatch, signal: Signal) -> rustix::io::Result<()> {
-        pidfd_send_signal(&watch.descriptor, signal)
-    }
-
-    fn pids() -> impl Iterator<Item = u32> {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-    }
-
-    pub(super) fn descendants(pid: u32) -> Vec<Descendant> {
-        let mut children: BTreeMap<u32, Vec<Descendant>> = BTreeMap::new();
-        for pid in pids() {
-            if let Some(stat) = stat(pid).filter(|stat| !has_ended(stat)) {
-                let process = Process { pid, start: stat.start };
-                let found = Descendant { process, parent: stat.parent, group: stat.group };
-                children.entry(stat.parent).or_default().push(found);
-            }
-        }
-        let mut found = children.remove(&pid).unwrap_or_default();
-        let mut next = 0;
-        while let Some(one) = found.get(next) {
-            found.extend(children.remove(&one.process.pid).unwrap_or_default());
-            next += 1;
-        }
-        found
-    }
-
-    pub(super) fn catches(pid: u32, signal: crate::signal::Signal) -> bool {
-        let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-        let caught = text.lines().find_map(|line| line.strip_prefix("SigCgt:"));
-        let caught = caught.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
-        caught.is_some_and(|set| set >> (signal.get() - 1) & 1 == 1)
-    }
-
-    pub(super) fn turns_at_rest(pid: u32) -> Option<u64> {
-        let mut turns = 0;
-        for thread in fs::read_dir(format!("/proc/{pid}/task")).ok()? {
-            let text = fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
-            let field = |name| {
-                text.lines()
-                    .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-                    .map(str::trim)
-            };
-            // `D` waits for a disk, which may be what is slow.
-            if field("State")?.starts_with(['R', 'D']) {
-                return None;
-            }
-            for switches in ["voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"] {
-                turns += field(switches)?.parse::<u64>().ok()?;
-            }
-        }
-        Some(turns)
-    }
-
-    pub(super) fn name(pid: u32) -> Option<String> {
-        Some(fs::read_to_string(format!("/proc/{pid}/comm")).ok()?.trim().to_owned())
-    }
-
-    pub(super) fn program(pid: u32) -> Option<String> {
-        let file = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
-        Some(file.file_name()?.to_string_lossy().into_owned())
-    }
-
-    pub(super) fn written_files(pid: u32) -> Vec<PathBuf> {
-        /// The part of a descriptor's flags that says whether one may write; 0 is to read only.
-        const ACCESS: u32 = 3;
-        let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        let written = open.filter_map(|entry| {
-            let number = entry.file_name().into_string().ok()?;
-            let about = fs::read_to_string(format!("/proc/{pid}/fdinfo/{number}")).ok()?;
-            let flags = about.lines().find_map(|line| line.strip_prefix("flags:"))?;
-            let flags = u32::from_str_radix(flags.trim(), 8).ok()?;
-            let is_file = fs::metadata(entry.path()).is_ok_and(|file| file.is_file());
-            let path = fs::read_link(entry.path()).ok()?;
-            // One that was deleted has no place any more.
-            (is_file && flags & ACCESS != 0 && path.exists()).then_some(path)
-        });
-        written.collect()
-    }
-
-    pub(super) fn boot() -> Option<String> {
-        let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-        Some(id.trim().to_owned())
-    }
-
-    pub(super) fn with_environment(entry: &str) -> Vec<Process> {
-        let given = |pid: &u32| {
-            let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-            environment.split(|&byte| byte == 0).any(|pair| pair == entry.as_bytes())
-        };
-        pids().filter(given).filter_map(Process::find).collect()
-    }
-
-    pub(super) fn variable(pid: u32, name: &str) -> Option<String> {
-        let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
-        let mut pairs = environment.split(|&byte| byte == 0);
-        let value = pairs.find_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="));
-        Some(String::from_utf8_lossy(value?).into_owned())
-    }
-
-    pub(super) fn out_of_memory_kills() -> Option<u64> {
-        let text = fs::read_to_string("/proc/vmstat").ok()?;
-        let count = text.lines().find_map(|line| line.strip_prefix("oom_kill "))?;
-        count.trim().parse().ok()
-    }
-
-    /// Others that only opened the file have no lock in the notes on their descriptor.
-    pub(super) fn with_lock(path: &Path) -> Vec<u32> {
-        let Ok(wanted) = fs::metadata(path) else { return Vec::new() };
-        let holds = |pid: &u32| {
-            let descriptors = fs::read_dir(format!("/proc/{pid}/fd"));
-            descriptors.into_iter().flatten().flatten().any(|descriptor| {
-                let is_path =
-                    fs::read_link(descriptor.path()).is_ok_and(|target| target.is_absolute());
-                let is_wanted = is_path
-                    && fs::metadata(descriptor.path()).is_ok_and(|found| {
-                        (found.dev(), found.ino()) == (wanted.dev(), wanted.ino())
-                    });
-                let notes = Path::new("/proc").join(pid.to_string()).join("fdinfo");
-                is_wanted
-                    && fs::read_to_string(notes.join(descriptor.file_name()))
-                        .is_ok_and(|notes| notes.contains("FLOCK"))
-            })
-        };
-        pids().filter(holds).collect()
-    }
-
-    pub(super) fn with_socket(inode: u64) -> Option<u32> {
-        pids().find(|pid| sockets(*pid).contains(&inode))
-    }
-
-    pub(super) fn sockets(pid: u32) -> Vec<u64> {
-        let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        let inode = |target: PathBuf| {
-            target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
-        };
-        descriptors.filter_map(|one| fs::read_link(one.path()).ok().and_then(inode)).collect()
-    }
+/// What `/proc/<pid>/stat` says of a process.
+struct Stat {
+    state: u8,
+    parent: u32,
+    group: u32,
+    start: u64,
 }
 
-/// Without `/proc` a process is known by its id alone, and its end is seen by asking.
-#[cfg(not(target_os = "linux"))]
-mod platform {
-    use std::io;
+fn stat(pid: u32) -> Option<Stat> {
+    let text = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    // The name in parentheses may hold anything, also parentheses and spaces.
+    let after_name = text.iter().rposition(|&byte| byte == b')')? + 1;
+    let rest = std::str::from_utf8(&text[after_name..]).ok()?;
+    let mut fields = rest.split_ascii_whitespace();
+    let state = *fields.next()?.as_bytes().first()?;
+    let parent = fields.next()?.parse().ok()?;
+    let group = fields.next()?.parse().ok()?;
+    // Field 22 of proc_pid_stat(5); the group was field 5.
+    let start = fields.nth(16)?.parse().ok()?;
+    Some(Stat { state, parent, group, start })
+}
 
-    use rustix::process::{Signal, kill_process, test_kill_process};
+fn has_ended(stat: &Stat) -> bool {
+    matches!(stat.state, b'Z' | b'X')
+}
 
-    use super::{Descendant, ExitWatch, Process, raw};
-
-    pub(super) fn start(pid: u32) -> Option<u64> {
-        test_kill_process(raw(pid).ok()?).ok().map(|()| 0)
-    }
-
-    pub(super) fn watch(process: Process) -> io::Result<ExitWatch> {
-        if !process.is_running() {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        // Readable at once: who waits on it looks again after a while.
-        let (descriptor, _) = crate::spawn::pipe()?;
-        Ok(ExitWatch { descriptor, process })
-    }
-
-    pub(super) fn signal(watch: &ExitWatch, signal: Signal) -> rustix::io::Result<()> {
-        let pid = raw(watch.process.pid).map_err(|_| rustix::io::Errno::SRCH)?;
-        kill_process(pid, signal)
-    }
-
-    pub(super) fn descendants(_pid: u32) -> Vec<Descendant> {
-        Vec::new()
-    }
-
-    pub(super) fn catches(_pid: u32, _signal: crate::signal::Signal) -> bool {
-        false
-    }
-
-    pub(super) fn turns_at_rest(_pid: u32) -> Option<u64> {
-        None
-    }
-
-    pub(super) fn name(_pid: u32) -> Option<String> {
-        None
-    }
-
-    pub(super) fn program(_pid: u32) -> Option<String> {
-        None
-    }
-
-    pub(super) fn written_files(_pid: u32) -> Vec<std::path::PathBuf> {
-        Vec::new()
-    }
-
-    pub(super) fn boot() -> Option<String> {
-        None
-    }
-
-    pub(super) fn with_environment(_entry: &str) -> Vec<Process> {
-        Vec::new()
-    }
-
-    pub(super) fn out_of_memory_kills() -> Option<u64> {
-        None
-    }
-
-    pub(super) fn variable(_pid: u32, _name: &str) -> Option<String> {
-        None
-    }
-
-    pub(super) fn with_lock(_path: &std::path::Path) -> Vec<u32> {
-        Vec::new()
-    }
-
-    pub(super) fn with_socket(_inode: u64) -> Option<u32> {
-        None
-    }
-
-    pub(super) fn sockets(_pid: u32) -> Vec<u64> {
-        Vec::new()
-    }
+fn pids() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 #[cfg(test)]
@@ -496,7 +335,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(target_os = "linux")]
     fn a_stopped_process_is_at_rest_and_a_busy_one_is_not() {
         let mut child = Command::new("sh").args(["-c", "while :; do :; done"]).spawn().unwrap();
         let process = Process::find(child.id()).unwrap();
@@ -524,7 +362,6 @@ mod tests {
         }
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn descendants_and_heirs_of_an_environment_are_found() {
         let entry = format!("SYNOD_SYS_TEST={}", crate::random::hex(8).unwrap());

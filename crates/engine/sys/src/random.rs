@@ -24,7 +24,6 @@ pub fn hex(bytes: usize) -> io::Result<String> {
     Ok(raw.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect())
 }
 
-#[cfg(target_os = "linux")]
 fn fill(out: &mut [u8]) -> io::Result<()> {
     let mut rest = out;
     while !rest.is_empty() {
@@ -32,12 +31,6 @@ fn fill(out: &mut [u8]) -> io::Result<()> {
         rest = &mut rest[read..];
     }
     Ok(())
-}
-
-#[cfg(not(target_os = "linux"))]
-fn fill(out: &mut [u8]) -> io::Result<()> {
-    use std::io::Read;
-    std::fs::File::open("/dev/urandom")?.read_exact(out)
 }
 
 #[cfg(test)]

@@ -163,16 +163,8 @@ extern "C" fn on_signal(number: libc::c_int) {
 }
 
 fn errno_location() -> *mut libc::c_int {
-    // SAFETY: both return the address of this thread's errno, which always exists.
-    #[cfg(target_os = "linux")]
-    unsafe {
-        libc::__errno_location()
-    }
-    // SAFETY: as above.
-    #[cfg(not(target_os = "linux"))]
-    unsafe {
-        libc::__error()
-    }
+    // SAFETY: it returns the address of this thread's errno, which always exists.
+    unsafe { libc::__errno_location() }
 }
 
 #[cfg(test)]
@@ -195,7 +187,7 @@ mod tests {
         let pipe = SignalPipe::install(&[winch]).unwrap();
         assert_eq!(pipe.take().unwrap(), []);
         let is_caught = crate::process::catches(std::process::id(), winch);
-        assert_eq!(is_caught, cfg!(target_os = "linux"));
+        assert!(is_caught);
         // SAFETY: sends a caught signal to this process.
         unsafe { libc::kill(libc::getpid(), libc::SIGWINCH) };
         crate::poll::wait(&[crate::poll::Wait::read(pipe.as_fd())], None).unwrap();

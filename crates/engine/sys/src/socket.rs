@@ -1,7 +1,7 @@
 //! What sockets need that the standard library leaves out.
 //!
 //! Unix sockets have paths that may be too long. An address holds about 100 bytes of path, and data directories of tests and of deep homes are
-//! longer. On Linux a descriptor of the directory gives a short name for it.
+//! longer. A descriptor of the directory gives a short name for it.
 
 use std::fs::File;
 use std::io;
@@ -10,7 +10,7 @@ use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The longest path an address holds on every system we know.
+/// Paths up to this length fit in an address.
 const ADDRESS_BYTES: usize = 100;
 
 /// A path that fits an address and leads to the socket it was made for, as long as it lives.
@@ -29,10 +29,6 @@ impl ShortPath {
         if path.as_os_str().len() <= ADDRESS_BYTES {
             return Ok(Self { path: path.to_owned(), _directory: None });
         }
-        if !cfg!(target_os = "linux") {
-            let text = format!("{} is too long for a socket: use a shorter one", path.display());
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
-        }
         let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
@@ -49,8 +45,7 @@ impl ShortPath {
 }
 
 /// Sends at once what is written to a TCP connection, and ends the connection when the other side
-/// has acknowledged nothing for `silence_max`, whether there was something to say or not. Systems
-/// other than Linux notice only a silence of several times that.
+/// has acknowledged nothing for `silence_max`, whether there was something to say or not.
 ///
 /// # Errors
 /// When the connection has ended.
@@ -59,11 +54,8 @@ pub fn make_prompt(connection: impl AsFd, silence_max: Duration) -> io::Result<(
     let connection = connection.as_fd();
     sockopt::set_tcp_nodelay(connection, true)?;
     keep_alive(connection, silence_max)?;
-    #[cfg(target_os = "linux")]
-    {
-        let millis = u32::try_from(silence_max.as_millis()).unwrap_or(u32::MAX);
-        sockopt::set_tcp_user_timeout(connection, millis)?;
-    }
+    let millis = u32::try_from(silence_max.as_millis()).unwrap_or(u32::MAX);
+    sockopt::set_tcp_user_timeout(connection, millis)?;
     Ok(())
 }
 
@@ -84,12 +76,9 @@ pub fn keep_alive(connection: impl AsFd, idle: Duration) -> io::Result<()> {
 /// The address of a unix socket that has a name and no file.
 ///
 /// # Errors
-/// When the name is too long, and on macOS, which has no such sockets.
+/// When the name is too long.
 pub fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
-    #[cfg(target_os = "linux")]
-    return <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name);
-    #[cfg(not(target_os = "linux"))]
-    return Err(io::Error::new(io::ErrorKind::Unsupported, String::from_utf8_lossy(name)));
+    <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ pub struct Spawn {
     pub directory: PathBuf,
     /// The control group that it joins before it runs, if the system lets it.
     pub cgroup: Option<Cgroup>,
-    /// Whether the kernel kills it when the thread that started it ends. Linux only.
+    /// Whether the kernel kills it when the thread that started it ends.
     pub dies_with_parent: bool,
     /// In whose name it runs; `None` for this process's own user.
     pub credentials: Option<Credentials>,
@@ -159,13 +159,11 @@ pub fn lead_session() -> io::Result<()> {
     Ok(())
 }
 
-/// Makes this process the parent of descendants whose own parent ended. Linux only; elsewhere init
-/// gets them.
+/// Makes this process the parent of descendants whose own parent ended.
 ///
 /// # Errors
 /// Never in practice.
 pub fn adopt_orphans() -> io::Result<()> {
-    #[cfg(target_os = "linux")]
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     Ok(())
 }
@@ -174,22 +172,19 @@ pub fn adopt_orphans() -> io::Result<()> {
 /// when this process executes another program.
 pub fn close_on_exec() {
     const FIRST: RawFd = 3;
-    #[cfg(target_os = "linux")]
-    {
-        // SAFETY: only sets a flag on descriptors; nobody's memory is involved.
-        let done = unsafe {
-            libc::syscall(
-                libc::SYS_close_range,
-                FIRST as libc::c_uint,
-                libc::c_uint::MAX,
-                libc::CLOSE_RANGE_CLOEXEC,
-            )
-        };
-        if done == 0 {
-            return;
-        }
+    // SAFETY: only sets a flag on descriptors; nobody's memory is involved.
+    let done = unsafe {
+        libc::syscall(
+            libc::SYS_close_range,
+            FIRST as libc::c_uint,
+            libc::c_uint::MAX,
+            libc::CLOSE_RANGE_CLOEXEC,
+        )
+    };
+    if done == 0 {
+        return;
     }
-    // Before Linux 5.11, and elsewhere: one by one, as many as a shell may have passed on.
+    // Before Linux 5.11: one by one, as many as a shell may have passed on.
     for descriptor in FIRST..4096 {
         // SAFETY: only sets a flag; a number that is no descriptor is refused.
         unsafe { libc::fcntl(descriptor, libc::F_SETFD, libc::FD_CLOEXEC) };
@@ -222,16 +217,7 @@ pub fn take_stdin() -> io::Result<OwnedFd> {
 /// # Errors
 /// When descriptors are used up.
 pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
-    #[cfg(target_os = "linux")]
-    return Ok(rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?);
-    #[cfg(not(target_os = "linux"))]
-    {
-        let (read, write) = rustix::pipe::pipe()?;
-        for end in [&read, &write] {
-            rustix::io::fcntl_setfd(end, rustix::io::FdFlags::CLOEXEC)?;
-        }
-        Ok((read, write))
-    }
+    Ok(rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?)
 }
 
 /// Where a process works, and in whose name: all that a child needs between fork and exec.
@@ -274,18 +260,13 @@ fn become_user(credentials: &Credentials) -> io::Result<()> {
 
 /// Has the kernel kill this process when its parent ends.
 fn die_with(parent: u32) -> io::Result<()> {
-    #[cfg(target_os = "linux")]
-    {
-        use rustix::process::{Signal, getppid, set_parent_process_death_signal};
-        set_parent_process_death_signal(Some(Signal::KILL))?;
-        // A parent that ended before the line above sends nothing any more.
-        let now = getppid().map_or(0, |pid| pid.as_raw_nonzero().get().unsigned_abs());
-        if now != parent {
-            return Err(io::Error::from_raw_os_error(libc::ESRCH));
-        }
+    use rustix::process::{Signal, getppid, set_parent_process_death_signal};
+    set_parent_process_death_signal(Some(Signal::KILL))?;
+    // A parent that ended before the line above sends nothing any more.
+    let now = getppid().map_or(0, |pid| pid.as_raw_nonzero().get().unsigned_abs());
+    if now != parent {
+        return Err(io::Error::from_raw_os_error(libc::ESRCH));
     }
-    #[cfg(not(target_os = "linux"))]
-    let _ = parent;
     Ok(())
 }
 
@@ -357,7 +338,6 @@ mod tests {
         assert_eq!((text, code), (format!("named this / 123 {hard}"), Some(3)));
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn no_descriptor_and_no_ignored_signal_is_inherited() {
         // A descriptor that a careless library would leak.

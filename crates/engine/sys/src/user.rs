@@ -117,17 +117,11 @@ impl Credentials {
 }
 
 /// Whether more than the permission bits decides who may do what here.
-#[cfg(target_os = "linux")]
 fn has_list(path: &Path) -> bool {
     let mut none: [u8; 0] = [];
     ["system.posix_acl_access", "system.nfs4_acl"]
         .iter()
         .any(|name| rustix::fs::getxattr(path, *name, &mut none).is_ok_and(|size| size > 0))
-}
-
-#[cfg(not(target_os = "linux"))]
-fn has_list(_path: &Path) -> bool {
-    true
 }
 
 /// # Safety
@@ -145,8 +139,6 @@ fn groups(name: &CStr, group: u32) -> io::Result<Vec<u32>> {
     let mut groups: Vec<u32> = vec![0; 64];
     loop {
         let mut count = libc::c_int::try_from(groups.len()).expect("bounded below");
-        #[cfg(target_os = "macos")]
-        let group = group.cast_signed();
         // SAFETY: the count is the number of places, each of which takes a number of a group.
         let fits = unsafe {
             libc::getgrouplist(name.as_ptr(), group, groups.as_mut_ptr().cast(), &raw mut count)

@@ -150,7 +150,6 @@ async fn a_renewed_certificate_is_shown_without_a_restart() {
 }
 
 /// Its watches would be kept for ever.
-#[cfg(target_os = "linux")]
 #[test]
 fn a_client_whose_machine_has_gone_is_noticed() {
     let fleet = Fleet::new(1);

@@ -14,7 +14,6 @@ use crate::fleet::Fleet;
 use crate::home::ask_at;
 use crate::skipped::skipped;
 
-#[cfg(target_os = "linux")]
 #[test]
 fn metrics_tell_cpu_time_and_the_start() {
     let now = || SystemTime::UNIX_EPOCH.elapsed().expect("it is later").as_secs_f64();
