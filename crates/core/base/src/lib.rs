@@ -7,10 +7,12 @@
 
 extern crate alloc;
 
+mod backoff;
 mod bytes;
 mod codec;
 mod derive;
 mod digest;
+mod hex;
 mod id;
 mod mark;
 mod membership;
@@ -19,9 +21,11 @@ mod snapshot;
 mod time;
 mod xoshiro;
 
+pub use backoff::Backoff;
 pub use bytes::Bytes;
 pub use codec::{Decode, DecodeError, Encode, Reader, decode_all, encode_to_vec};
 pub use digest::{Digest, checksum, checksum_of_parts};
+pub use hex::hex;
 pub use id::{
     ClientId, ClusterId, GroupId, KeyspaceId, LeaseId, LogIndex, MemberId, Position, Revision,
     Term, Ticket,

@@ -11,6 +11,7 @@ compile_error!(
 
 pub mod birth;
 pub mod cgroup;
+pub mod clock;
 pub mod descriptor;
 pub mod directory;
 pub mod file;

@@ -1,0 +1,10 @@
+//! Hexadecimal encoding.
+
+use alloc::string::String;
+
+/// Encodes each byte as two lowercase hexadecimal digits.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
+    let digit = |nibble: u8| char::from(b"0123456789abcdef"[usize::from(nibble)]);
+    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
+}
