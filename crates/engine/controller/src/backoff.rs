@@ -11,13 +11,13 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The pauses after failures: none after the first, since most pass at once, and then longer ones.
 #[derive(Clone, Debug, Default)]
-pub struct Backoff {
+pub struct StoreBackoff {
     pause: Duration,
     /// When the last pause ended, or will.
     until: Option<Instant>,
 }
 
-impl Backoff {
+impl StoreBackoff {
     /// The pause after a failure at `now`. Zero says that it is the first in a while.
     pub fn on_failure(&mut self, now: Instant) -> Duration {
         let is_again = self.until.is_some_and(|until| now < until + PAUSE_MAX);
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn pauses_grow_while_failures_follow_each_other_and_begin_anew_after_a_while() {
-        let (mut backoff, mut now) = (Backoff::default(), Instant::now());
+        let (mut backoff, mut now) = (StoreBackoff::default(), Instant::now());
         let mut fail_after = |millis| {
             now += Duration::from_millis(millis);
             let pause = backoff.on_failure(now);

@@ -9,7 +9,7 @@ use synod_store::{
     Store, Txn,
 };
 
-use crate::{Backoff, Epoch, Follow, Interrupt, renew};
+use crate::{Epoch, Follow, Interrupt, StoreBackoff, renew};
 
 /// Above the keys of epochs, under the names of the loops.
 const LOOPS: &str = "loops/";
@@ -62,7 +62,7 @@ impl Candidate {
         mut rounds: impl FnMut(Epoch) -> R,
     ) -> Result<(), Error> {
         let Self { store, name, holder, lease_ttl } = self;
-        let mut backoff = Backoff::default();
+        let mut backoff = StoreBackoff::default();
         loop {
             let epoch = match self.campaign().await {
                 Ok(epoch) => epoch,
@@ -140,7 +140,7 @@ impl Candidate {
 async fn repeat<R: Future<Output = Interrupt>>(
     epoch: &Epoch,
     rounds: &mut impl FnMut(Epoch) -> R,
-    backoff: &mut Backoff,
+    backoff: &mut StoreBackoff,
 ) -> Result<(), Error> {
     loop {
         match rounds(epoch.clone()).await {

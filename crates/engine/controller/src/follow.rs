@@ -16,14 +16,14 @@ use synod_store::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::Backoff;
+use crate::StoreBackoff;
 use crate::list::{Listing, is_compacted, list};
 
 /// Follows some ranges of keys. Reads nothing until it is asked.
 pub struct Follow {
     source: Source,
     state: State,
-    backoff: Backoff,
+    backoff: StoreBackoff,
 }
 
 /// What a step brought.
@@ -64,7 +64,7 @@ impl Follow {
     ) -> Self {
         let source = Source { store, keyspace, ranges: ranges.into_iter().collect() };
         let state = State::start(source.clone().list(Duration::ZERO));
-        Self { source, state, backoff: Backoff::default() }
+        Self { source, state, backoff: StoreBackoff::default() }
     }
 
     /// Follows `range` for somebody who knows how it stood at `revision`: the first news is what

@@ -41,7 +41,7 @@ mod list;
 mod record;
 mod records;
 
-pub use backoff::Backoff;
+pub use backoff::StoreBackoff;
 pub use candidate::Candidate;
 pub use epoch::{Epoch, Interrupt};
 pub use follow::{Follow, News};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::MemberId;
-use synod_controller::{Backoff, Follow};
+use synod_controller::{Follow, StoreBackoff};
 use synod_net::Handle;
 use synod_store::{ChangeError, Consistency, Error, SYNOD};
 
@@ -53,7 +53,7 @@ pub(crate) struct Presence {
 impl Presence {
     /// Runs as long as the member does.
     pub(crate) async fn run(mut self) {
-        let mut backoff = Backoff::default();
+        let mut backoff = StoreBackoff::default();
         loop {
             // Most often there is no leader yet.
             let Err(error) = self.keep().await;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use synod_controller::Backoff;
+use synod_controller::StoreBackoff;
 use synod_jobs::{AppRecord, Residents};
 use synod_spec::App;
 use synod_store::{BoxFuture, KeyspaceId, Store};
@@ -103,7 +103,7 @@ struct Served {
 impl Deliveries {
     /// Delivers until `tasks` is cancelled.
     pub async fn run(self, tasks: Tasks) {
-        let mut backoff = Backoff::default();
+        let mut backoff = StoreBackoff::default();
         while let Err(error) = self.keyspaces.find().await {
             tracing::warn!(%error, "events can't be delivered yet");
             tokio::select! {
@@ -218,7 +218,7 @@ fn steady(now_ms: &Clock) -> Clock {
 
 /// The keyspace of an app, as soon as the store gives it; `None` when `ends` does first.
 async fn keyspace(keyspaces: &Keyspaces, app: &str, ends: &Tasks) -> Option<KeyspaceId> {
-    let mut backoff = Backoff::default();
+    let mut backoff = StoreBackoff::default();
     let found = async {
         loop {
             match keyspaces.of(app).await {

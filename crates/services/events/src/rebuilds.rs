@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_controller::{Backoff, list};
+use synod_controller::{StoreBackoff, list};
 use synod_delivery::Checkpoint;
 use synod_jobs::{ChangeError, Jobs, ReadError, ServiceStatus, StatusWatch};
 use synod_spec::{App, Subscription};
@@ -162,7 +162,7 @@ impl Rebuilds {
 
     async fn watch(&self) -> StatusWatch {
         let jobs = Jobs::new(Arc::clone(&self.store));
-        let mut backoff = Backoff::default();
+        let mut backoff = StoreBackoff::default();
         loop {
             match jobs.watch_status(&self.app).await {
                 Ok(watch) => return watch,
@@ -173,7 +173,7 @@ impl Rebuilds {
 
     /// Waits until the app stands otherwise than it did. Returns whether other rebuilds are under way than before.
     async fn read(&mut self, watch: &mut StatusWatch) -> bool {
-        let mut backoff = Backoff::default();
+        let mut backoff = StoreBackoff::default();
         let services = loop {
             match watch.next().await {
                 Ok(status) => break status.map(|status| status.services).unwrap_or_default(),
@@ -195,7 +195,7 @@ impl Rebuilds {
         is_new
     }
 
-    async fn rest(&self, backoff: &mut Backoff, error: &ReadError) {
+    async fn rest(&self, backoff: &mut StoreBackoff, error: &ReadError) {
         tracing::warn!(app = self.app, %error, "its rebuilds can't be looked after yet");
         backoff.rest().await;
     }

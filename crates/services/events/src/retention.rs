@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use synod_controller::Backoff;
+use synod_controller::StoreBackoff;
 use synod_keyspace::{Command, Origin, Retention};
 use synod_spec::App;
 use synod_store::{Error, KeyspaceId, Store};
@@ -32,7 +32,7 @@ async fn tell(store: &dyn Store, keyspace: KeyspaceId, wanted: synod_spec::Reten
     // The store has zero for no bound.
     let bytes = bytes.unwrap_or_default();
     let retention = Some(Retention { age, bytes, records: count.unwrap_or_default().into() });
-    let mut backoff = Backoff::default();
+    let mut backoff = StoreBackoff::default();
     loop {
         let command = Command::SetRetention { keyspace, quota_bytes: None, retention };
         match store.apply_once(Origin::default(), command).await {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use synod_controller::{Backoff, list};
+use synod_controller::{StoreBackoff, list};
 use synod_delivery::Timetable;
 use synod_spec::{App, Overlap, Schedule};
 use synod_store::{
@@ -37,7 +37,7 @@ struct Progress {
 
 /// Publishes the events of an app's schedules, for ever.
 pub(crate) async fn run(store: Arc<dyn Store>, keyspace: KeyspaceId, app: Arc<App>, now_ms: Clock) {
-    let mut backoff = Backoff::default();
+    let mut backoff = StoreBackoff::default();
     while let Err(error) = forget_others(&*store, keyspace, &app).await {
         tracing::warn!(app = app.name, %error, "its schedules can't begin yet");
         backoff.rest().await;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::fmt::temporal::Pieces;
-use synod_controller::{Backoff, list};
+use synod_controller::{StoreBackoff, list};
 use synod_keyspace::Error as Refused;
 use synod_store::{
     Append, Check, Compare, Consistency, DeleteRange, Error, Expect, KeyRange, KeyValue,
@@ -73,7 +73,7 @@ fn due_ms(kv: &KeyValue) -> u64 {
 
 /// Publishes what is due, for ever.
 pub(crate) async fn run(store: Arc<dyn Store>, keyspace: KeyspaceId, now_ms: Clock) {
-    let (mut backoff, started_ms) = (Backoff::default(), now_ms());
+    let (mut backoff, started_ms) = (StoreBackoff::default(), now_ms());
     loop {
         if let Err(error) = publish_due(&*store, keyspace, started_ms, &now_ms).await {
             tracing::warn!(%error, "events that are due can't be published yet");

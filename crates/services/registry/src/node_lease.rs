@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_controller::{Backoff, renew};
+use synod_controller::{StoreBackoff, renew};
 use synod_keyspace::Error as Refusal;
 use synod_store::{Error as StoreError, LeaseId, Store};
 use tokio::sync::watch;
@@ -60,7 +60,7 @@ impl NodeLease {
     }
 
     async fn replace(&self) -> LeaseId {
-        let mut backoff = Backoff::default();
+        let mut backoff = StoreBackoff::default();
         loop {
             match self.store.lease_grant(None, self.ttl).await {
                 Ok(granted) => return granted.id,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_controller::Backoff;
+use synod_controller::StoreBackoff;
 use synod_events::Event;
 use synod_keyspace::Error as Refused;
 use synod_store::{
@@ -26,7 +26,7 @@ pub(crate) async fn read(
     keyspace: KeyspaceId,
     mut after: Position,
 ) -> RecordsResponse {
-    let mut backoff = Backoff::default();
+    let mut backoff = StoreBackoff::default();
     loop {
         let (pick, bytes_max) = (Pick::After(after), PAGE_BYTES);
         let request = RecordsRequest { keyspace, pick, bytes_max, wait: WAIT };

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use synod_controller::Backoff;
+use synod_controller::StoreBackoff;
 use synod_events::{Keyspaces, Resident};
 use synod_keyspace::Error as Refused;
 use synod_spec::{App, Retention};
@@ -74,7 +74,7 @@ impl Herald {
 
     /// Copies the ends of nested sagas once, as soon as the app has retention.
     async fn backfill(&self) -> Infallible {
-        let (mut apps, mut backoff) = (self.app.clone(), Backoff::default());
+        let (mut apps, mut backoff) = (self.app.clone(), StoreBackoff::default());
         let has_retention =
             apps.wait_for(|app| app.retention != Retention::default()).await.is_ok();
         while has_retention
@@ -87,7 +87,7 @@ impl Herald {
     }
 
     async fn serve(&self) -> Infallible {
-        let mut backoff = Backoff::default();
+        let mut backoff = StoreBackoff::default();
         loop {
             if let Err(error) = self.follow().await {
                 tracing::warn!(app = self.name, %error, "cannot start sagas from events; retrying");

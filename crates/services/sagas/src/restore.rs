@@ -3,7 +3,7 @@
 //! A restore writes one marker into the app's keyspace. Every writer of a saga applies the marker first, so a saga
 //! that was written after the marker has the restore in its journal.
 
-use synod_controller::{Backoff, Corrupt};
+use synod_controller::{Corrupt, StoreBackoff};
 use synod_events::RESTORE_MARKER;
 use synod_store::{KeyRange, KeyValue, KeyspaceId, Position, Revision, Store};
 
@@ -31,7 +31,7 @@ impl Restore {
 
     /// Like [`read`](Self::read), but retries until it succeeds.
     pub(crate) async fn read_with_retry(store: &dyn Store, keyspace: KeyspaceId) -> Self {
-        let mut backoff = Backoff::default();
+        let mut backoff = StoreBackoff::default();
         loop {
             match Self::read(store, keyspace).await {
                 Ok(restore) => return restore,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
-use synod_controller::Backoff;
+use synod_controller::StoreBackoff;
 use synod_delivery::Sent;
 use synod_keyspace::Error as Refused;
 use synod_spec::{App, Retention, Subscription};
@@ -114,7 +114,7 @@ impl Desk {
         }
         let (store, keyspace, app) = (Arc::clone(&self.store), self.keyspace, Arc::clone(app));
         self.work.push(Box::pin(async move {
-            let mut backoff = Backoff::default();
+            let mut backoff = StoreBackoff::default();
             while let Err(error) = begin(&*store, keyspace, &app).await {
                 tracing::warn!(app = app.name, %error, "subscriptions can't begin yet");
                 backoff.rest().await;
