@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use synod_base::Backoff;
+
 /// How a subscriber is treated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
@@ -43,8 +45,8 @@ impl Default for Policy {
 impl Policy {
     /// The pause after so many failures in a row; longer where the subscriber asked for that.
     pub(crate) fn pause_ms(&self, failures: u32, asked: Option<Duration>) -> u64 {
-        let factor = 1_u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
-        let pause = self.backoff_min.saturating_mul(factor).min(self.backoff_max);
+        let backoff = Backoff::new(self.backoff_min, self.backoff_max);
+        let pause = backoff.delay(failures.saturating_sub(1));
         millis(pause.max(asked.unwrap_or_default().min(self.give_up)))
     }
 }

@@ -2,11 +2,10 @@
 
 use core::time::Duration;
 
-use synod_base::Time;
+use synod_base::{Backoff, Time};
 
 /// The pause after a snapshot that could not be stored. Each further one in a row doubles it.
-const PAUSE: Duration = Duration::from_secs(10);
-const DOUBLED_MAX: u32 = 5;
+const BACKOFF: Backoff = Backoff::from_millis(10_000, 320_000);
 
 /// How long records wait before the next try.
 pub(crate) const RECORDS_PAUSE: Duration = Duration::from_secs(1);
@@ -63,7 +62,7 @@ impl Setbacks {
 
     /// Another one. Answers the pause until the next try.
     pub(crate) fn add(&mut self) -> Duration {
-        let pause = PAUSE * (1 << self.in_a_row.min(DOUBLED_MAX));
+        let pause = BACKOFF.delay(self.in_a_row);
         self.in_a_row = self.in_a_row.saturating_add(1);
         pause
     }

@@ -18,7 +18,7 @@
 
 use core::time::Duration;
 
-use synod_base::Time;
+use synod_base::{Backoff, Time};
 
 use crate::options::Options;
 
@@ -53,7 +53,7 @@ impl Suspicion {
     }
 
     pub(crate) fn timeout(&self, options: &Options) -> Duration {
-        options.timeout.saturating_mul(1 << self.doublings).min(options.timeout_max)
+        Backoff::new(options.timeout, options.timeout_max).delay(self.doublings)
     }
 
     pub(crate) fn on_view_left(&mut self, options: &Options) {

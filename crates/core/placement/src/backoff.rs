@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use synod_base::Backoff;
 use synod_spec::Restart;
 
 use crate::{Desired, Exit, ExitCause, Instance, Observed};
@@ -24,8 +25,8 @@ pub(crate) struct Legacy {
 
 /// The wait after so many failures in a row: doubles from `backoff_min` to `backoff_max`.
 pub(crate) fn backoff(restart: &Restart, failures: u32) -> Duration {
-    let factor = 1_u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
-    restart.backoff_min.saturating_mul(factor).min(longest(restart))
+    let backoff = Backoff::new(restart.backoff_min, longest(restart));
+    backoff.delay(failures.saturating_sub(1))
 }
 
 fn longest(restart: &Restart) -> Duration {

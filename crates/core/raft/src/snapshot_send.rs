@@ -10,7 +10,7 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-use synod_base::{Bytes, LogPosition, MemberId, Time, checksum, mark};
+use synod_base::{Backoff, Bytes, LogPosition, MemberId, Time, checksum, mark};
 
 use crate::context::Context;
 use crate::journal::Journal;
@@ -187,7 +187,8 @@ impl SnapshotSend {
     /// Nothing was heard for so long that what was sent may be lost. A link that is slower than
     /// that would only be given the same again and again, so each time it is given longer.
     fn is_still(&self, context: &Context) -> bool {
-        let patience = context.options.election_timeout * (1 << self.stalls.min(DOUBLED_MAX));
+        let backoff = Backoff::new(context.options.election_timeout, Duration::MAX);
+        let patience = backoff.delay(self.stalls.min(DOUBLED_MAX));
         context.now.since(self.progress_at) >= patience
     }
 

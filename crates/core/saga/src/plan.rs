@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use synod_base::Backoff;
+
 /// What a saga is made of. Steps are known by their place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
@@ -57,8 +59,8 @@ impl Step {
     pub(crate) fn pause_ms(&self, failures: u32, asked: Option<Duration>, seed: u64) -> u64 {
         /// Nobody is left alone for longer than that, whatever they ask for.
         const ASKED_MAX: Duration = Duration::from_secs(3600);
-        let factor = 1_u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
-        let pause = self.retry_min.saturating_mul(factor).min(self.retry_max);
+        let backoff = Backoff::new(self.retry_min, self.retry_max);
+        let pause = backoff.delay(failures.saturating_sub(1));
         let pause_ms = millis(pause.max(asked.unwrap_or_default().min(ASKED_MAX)));
         let spread = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(failures.into()) >> 32;
         pause_ms + pause_ms * (spread % 256) / 1024

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use synod_base::Backoff;
 use synod_placement::ExitCause;
 use synod_sys::process::Process;
 use synod_sys::signal::Signal;
@@ -23,8 +24,7 @@ use crate::shim::protocol::ShimStatus;
 use crate::shim::spec::ShimSpec;
 
 /// From one end to the next start: first little, so that a kill is hardly noticed.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 /// Who ran for so long did not fail at its start.
 const RAN_WELL: Duration = Duration::from_secs(10);
 /// From the signal to end to the kill.
@@ -58,7 +58,7 @@ impl Companion {
     ///
     /// Cancel safety: may be dropped at any time; the program runs on.
     pub async fn keep(self) {
-        let (mut pause, mut before) = (PAUSE_MIN, None);
+        let (mut pause, mut before) = (BACKOFF.min, None);
         loop {
             let began = Instant::now();
             match self.run_once(before.take()).await {
@@ -69,10 +69,10 @@ impl Companion {
                 Err(error) => tracing::warn!(name = self.name, %error, "could not be started"),
             }
             if began.elapsed() > RAN_WELL {
-                pause = PAUSE_MIN;
+                pause = BACKOFF.min;
             }
             sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = BACKOFF.after(pause);
         }
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderName};
 use parking_lot::Mutex;
+use synod_base::Backoff;
 use synod_routing::Cause;
 use synod_task::Tasks;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
@@ -21,8 +22,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::Options;
 
 /// How long to wait before an endpoint is asked again that refused: at first, and at most.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::from_millis(20, 500);
 
 /// From one to the next of those that have waited. All of them take two seconds.
 const PACE: Duration = Duration::from_millis(2);
@@ -86,7 +86,7 @@ impl Hold {
 
     /// A request or connection that may have to wait, unless `tasks` are cancelled.
     pub(crate) fn wait<'a>(&'a self, tasks: &'a Tasks) -> Wait<'a> {
-        Wait { hold: self, tasks, begun: None, place: None, pause: PAUSE_MIN, max: self.max }
+        Wait { hold: self, tasks, begun: None, place: None, pause: BACKOFF.min, max: self.max }
     }
 }
 
@@ -150,7 +150,7 @@ impl Wait<'_> {
             }
         }
         let pause = until.min(now + self.pause);
-        self.pause = PAUSE_MAX.min(self.pause * 2);
+        self.pause = BACKOFF.after(self.pause);
         tokio::select! {
             biased;
             () = self.tasks.cancelled() => false,

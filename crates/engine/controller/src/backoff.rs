@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use synod_base::Backoff;
 use synod_store::Error;
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +22,7 @@ impl StoreBackoff {
     /// The pause after a failure at `now`. Zero says that it is the first in a while.
     pub fn on_failure(&mut self, now: Instant) -> Duration {
         let is_again = self.until.is_some_and(|until| now < until + PAUSE_MAX);
-        let longer = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+        let longer = Backoff::new(PAUSE_MIN, PAUSE_MAX).after(self.pause);
         self.pause = if is_again { longer } else { Duration::ZERO };
         self.until = Some(now + self.pause);
         self.pause

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use synod_base::Revision;
+use synod_base::{Backoff, Revision};
 use synod_etcd_proto::etcdserverpb::watch_request::RequestUnion;
 use synod_etcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use synod_keyspace::Error as Refusal;
@@ -16,8 +16,7 @@ use crate::convert::{Prefix, revision, signed};
 use crate::failure::{Asked, plain};
 use crate::patience::SILENCE_MAX;
 
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::from_millis(50, 1_000);
 
 /// A watch of etcd's, and where it goes on when its stream breaks.
 pub(crate) struct Follower {
@@ -72,7 +71,7 @@ impl Follower {
         mut responses: Streaming<WatchResponse>,
         watcher: mpsc::Sender<Result<WatchBatch, Error>>,
     ) {
-        let mut pause = PAUSE_MIN;
+        let mut pause = BACKOFF.min;
         loop {
             let response = tokio::select! {
                 // In this order, because a watcher that is gone wants nothing.
@@ -83,7 +82,7 @@ impl Follower {
             };
             match response {
                 Ok(Some(response)) if !self.has_lost_its_user(&response) => {
-                    pause = PAUSE_MIN;
+                    pause = BACKOFF.min;
                     let batch = self.take(&response);
                     let is_over = matches!(batch, Some(Err(_)));
                     if let Some(batch) = batch
@@ -153,7 +152,7 @@ impl Follower {
                 () = watcher.closed() => return None,
                 () = tokio::time::sleep(*pause) => {}
             }
-            *pause = (*pause * 2).min(PAUSE_MAX);
+            *pause = BACKOFF.after(*pause);
             match self.open().await {
                 Ok(responses) => return Some(Ok(responses)),
                 Err(status) if is_refusal(&status) => return Some(Err(status)),

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
-use synod_base::{GroupId, MemberId};
+use synod_base::{Backoff, GroupId, MemberId};
 use synod_serve::Limit;
 use tokio::sync::{Notify, oneshot};
 
@@ -26,8 +26,7 @@ use crate::report::{REPORTS, Reporter, Statement};
 const WRITE_AT_ONCE_BYTES_MAX: usize = 64 << 10;
 
 /// Pauses between attempts to connect: doubled from the first to the last, and up to half less.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::from_millis(50, 2_000);
 
 /// How a peer stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,7 +159,7 @@ impl Peer {
         handler: Weak<dyn Handler>,
     ) {
         let incarnations = incarnations.as_deref();
-        let (mut pause, mut last_reason) = (PAUSE_MIN, String::new());
+        let (mut pause, mut last_reason) = (BACKOFF.min, String::new());
         for address in self.addresses.iter().cycle() {
             hello.to = Some((self.member, incarnations.and_then(|known| known.of(self.member))));
             let connected = self.connect(address, &guard, &hello, incarnations).await;
@@ -174,7 +173,7 @@ impl Peer {
                     tracing::info!(peer = %self.member, %error, "the connection to the peer ended");
                     last_reason.clear();
                     // Whoever welcomes and hangs up at once is not asked again and again.
-                    pause = if since.elapsed() > PAUSE_MAX { PAUSE_MIN } else { pause };
+                    pause = if since.elapsed() > BACKOFF.max { BACKOFF.min } else { pause };
                 }
                 Err(error) => {
                     // What waited since the last attempt is stale by now.
@@ -206,7 +205,7 @@ impl Peer {
             }
             self.questions().clear();
             tokio::time::sleep(jitter(pause)).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = BACKOFF.after(pause);
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use synod_base::decode_all;
+use synod_base::{Backoff, decode_all};
 use synod_remote::Security;
 use synod_remote::dial::{Connection, dial};
 use synod_remote::wire::{
@@ -22,9 +22,8 @@ use tokio::time::Instant;
 
 use crate::text::tame;
 
-/// The pause before the next connection doubles from the first to the second.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The delays between connection attempts.
+const BACKOFF: Backoff = Backoff::from_millis(20, 500);
 
 /// How long a member may answer nothing. It is asked for its overview more often.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
@@ -84,13 +83,13 @@ impl Link {
 
     /// Keeps a connection to `address`, until the future is dropped.
     pub(crate) async fn run(self, address: String) {
-        let mut pause = PAUSE_MIN;
+        let mut pause = BACKOFF.min;
         loop {
             let began = Instant::now();
             let why = self.visit(&address, &Security::Plain).await;
             tracing::debug!(address, why, "no connection to a member");
             self.state().trouble = Some(why);
-            pause = if began.elapsed() > PAUSE_MAX { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };
+            pause = if began.elapsed() > BACKOFF.max { BACKOFF.min } else { BACKOFF.after(pause) };
             tokio::time::sleep(pause).await;
         }
     }

@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use synod_base::decode_all;
+use synod_base::{Backoff, decode_all};
 use synod_dial::{Address, Endpoints};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
@@ -102,7 +102,7 @@ impl Link {
             if self.meanwhile(tokio::time::sleep(pause)).await.is_err() {
                 return;
             }
-            pause = (pause * 2).min(self.pause_max);
+            pause = Backoff::new(PAUSE_MIN, self.pause_max).after(pause);
         }
     }
 

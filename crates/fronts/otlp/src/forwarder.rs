@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use synod_base::Backoff;
 use synod_serve::Limit;
 use synod_task::{TaskKind, Tasks};
 use synod_telemetry::Batch;
@@ -203,7 +204,7 @@ impl Courier<'_> {
                 // Once more, and no later than that.
                 () = tasks.cancelled() => {}
             }
-            pause *= 2;
+            pause = Backoff::new(PAUSE, PAUSE_MAX).after(pause);
         }
         unreachable!("it ends with the last try")
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use synod_base::Backoff;
+
 /// The first wait after an instance starts or fails. Each further one is twice as long.
 const FIRST: Duration = Duration::from_millis(20);
 
@@ -20,7 +22,7 @@ pub(super) enum Taken {
 /// and growing while it is busy, since each question is one more thing that it has to do.
 #[derive(Debug)]
 pub(super) struct Waits {
-    next: Duration,
+    previous: Duration,
     /// The longest while it takes no requests.
     every: Duration,
     well_every: Duration,
@@ -28,21 +30,20 @@ pub(super) struct Waits {
 
 impl Waits {
     pub(super) fn new(every: Duration, well_every: Duration) -> Self {
-        Self { next: FIRST, every, well_every }
+        Self { previous: Duration::ZERO, every, well_every }
     }
 
     pub(super) fn next(&mut self, taken: Taken) -> Duration {
         let most = match taken {
             Taken::Well => {
-                self.next = FIRST;
+                self.previous = Duration::ZERO;
                 return self.well_every;
             }
             Taken::Slowly => self.well_every.max(self.every),
             Taken::Not => self.every,
         };
-        let wait = self.next.min(most);
-        self.next = wait * 2;
-        wait
+        self.previous = Backoff::new(FIRST, most).after(self.previous);
+        self.previous
     }
 }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use synod_base::Backoff;
 use synod_remote::Remote;
 use synod_store::{Error as StoreError, Revision};
 use synod_sys::socket::ShortPath;
@@ -31,8 +32,7 @@ use crate::{
 const DEAD_LOOK: Duration = Duration::from_millis(20);
 const DEAD_LOOK_MAX: Duration = Duration::from_secs(1);
 /// How long one that was started is waited for before the next one is.
-const REVIVE_MIN: Duration = Duration::from_secs(5);
-const REVIVE_MAX: Duration = Duration::from_secs(60);
+const REVIVE: Backoff = Backoff::from_millis(5_000, 60_000);
 /// How often to look for the store of the next daemon. What changes is routed only from then on.
 const STORE_LOOK: Duration = Duration::from_millis(500);
 /// How often to look whether the data directory is still there.
@@ -175,12 +175,12 @@ impl Plane {
             pause = match reviver.absence() {
                 _ if self.is_retired => LOOK,
                 Absence::Held if self.serving.is_some() || since.elapsed() < UNUSED_MAX => {
-                    (pause * 2).min(pause_max)
+                    Backoff::new(DEAD_LOOK, pause_max).after(pause)
                 }
                 Absence::Died if is_first || reviver.is_needed() => {
                     reviver.revive();
-                    pause_max = REVIVE_MAX;
-                    (pause * 2).clamp(REVIVE_MIN, REVIVE_MAX)
+                    pause_max = REVIVE.max;
+                    REVIVE.after(pause)
                 }
                 Absence::Ended if self.serving.is_some() && reviver.is_needed() => {
                     if pause == LOOK {

@@ -1,19 +1,20 @@
 //! What waits because no instance of its service is there.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use synod_base::Backoff;
 use synod_delivery::Sent;
 use synod_store::Position;
 
-const PAUSE_MIN_MS: u64 = 50;
-const PAUSE_MAX_MS: u64 = 1000;
+const BACKOFF: Backoff = Backoff::from_millis(50, 1_000);
 
 /// What waits because no instance of its service is there. One event asks from time to time; the others follow when
 /// it arrives.
 #[derive(Debug, Default)]
 pub(super) struct Away {
     waiting: BTreeMap<Position, Sent>,
-    pause_ms: u64,
+    pause: Duration,
     /// When to ask next; `None` while one does.
     asks_ms: Option<u64>,
     reason: Option<String>,
@@ -24,8 +25,9 @@ impl Away {
     pub(super) fn on_absent(&mut self, now_ms: u64, sent: Sent, reason: String) {
         self.waiting.insert(sent.position, sent);
         self.reason = Some(reason);
-        self.pause_ms = (2 * self.pause_ms).clamp(PAUSE_MIN_MS, PAUSE_MAX_MS);
-        self.asks_ms = Some(now_ms + self.pause_ms);
+        self.pause = BACKOFF.after(self.pause);
+        self.asks_ms =
+            Some(now_ms + u64::try_from(self.pause.as_millis()).expect("at most a second"));
     }
 
     /// Somebody is there: all that waited can go.

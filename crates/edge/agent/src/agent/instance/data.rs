@@ -4,8 +4,8 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use std::time::Duration;
 
+use synod_base::Backoff;
 use synod_jobs::Assignment;
 use synod_placement::Instance;
 use synod_sys::ownership::{OwnedDirectory, owners};
@@ -19,8 +19,7 @@ use crate::run_as::RunAs;
 use crate::start_check::StartError;
 
 /// From one look at a directory that others own to the next: nothing tells when it is free.
-const LOOK_MIN: Duration = Duration::from_millis(10);
-const LOOK_MAX: Duration = Duration::from_secs(1);
+const POLL: Backoff = Backoff::from_millis(10, 1_000);
 
 impl InstanceTask {
     /// Owns the directory of the instance's `data`, if its service has some; waits for as long as
@@ -34,7 +33,7 @@ impl InstanceTask {
         let Some(dir) = assignment.job.spec.numbered_data_dir(slot, directory) else {
             return Ok(Some(None));
         };
-        let mut look = LOOK_MIN;
+        let mut look = POLL.min;
         loop {
             let owned = make(&dir).and_then(|()| OwnedDirectory::acquire(&dir));
             match owned {
@@ -51,7 +50,7 @@ impl InstanceTask {
             tokio::select! {
                 biased;
                 () = self.until_unwanted() => return Ok(None),
-                () = sleep(look) => look = (look * 2).min(LOOK_MAX),
+                () = sleep(look) => look = POLL.after(look),
             }
         }
     }
