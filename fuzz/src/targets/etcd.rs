@@ -11,8 +11,8 @@ use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Val
 use synod_etcd::{Front, Options};
 use synod_etcd_proto::DESCRIPTORS;
 use synod_serve::{Connection, Front as _, Io};
-use synod_store::testing::MemoryStore;
 use synod_task::Tasks;
+use synod_testkit::MemoryStore;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::alone::Alone;

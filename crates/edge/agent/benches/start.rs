@@ -13,11 +13,11 @@ use synod_agent::{Agent, AgentOptions, GatewayProgress};
 use synod_jobs::{AppRecord, AppState, keys};
 use synod_placement::{Desired, Directories, Instance, InstanceStatus, Job, JobState, Phase};
 use synod_spec::{App, Health, Kind, Restart, Segment, Service, Stop, Template};
-use synod_store::testing::MemoryStore;
 use synod_store::{
     DeleteRange, KeyRange, Op, Put, Revision, SYNOD, Store, Txn, Watch, WatchRequest,
 };
 use synod_task::{TaskKind, Tasks};
+use synod_testkit::MemoryStore;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 

@@ -19,8 +19,9 @@ use synod_etcd_store::{EtcdStore, Options, User};
 use synod_keyspace::Error as Refusal;
 use synod_store::{
     Consistency, Error, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn, TxnResponse,
-    WatchRequest, conformance,
+    WatchRequest,
 };
+use synod_testkit::conformance;
 use tonic::transport::{Channel, Endpoint};
 
 /// Ports are chosen before etcd takes them, so that somebody else may be faster.

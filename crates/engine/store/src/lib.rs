@@ -1,4 +1,4 @@
-//! The store's port: the trait that services and fronts speak, and its conformance suite.
+//! The store's port: the trait that services and fronts speak.
 //!
 //! What the port promises on every body: revisions strictly increase per keyspace; a transaction
 //! compares and writes atomically; watches are ordered and complete; leases end; `Compacted` may
@@ -7,13 +7,11 @@
 mod checkup;
 mod cluster;
 mod codec;
-pub mod conformance;
 mod error;
 mod measured;
 mod party;
 mod port;
 mod sync;
-pub mod testing;
 mod together;
 
 pub use checkup::{CertificateEnd, Checked, DiskSpace, Vitals};

@@ -211,8 +211,8 @@ impl Caller for Call {
 #[cfg(test)]
 mod tests {
     use synod_jobs::{Apply, Jobs, keys};
-    use synod_store::testing::MemoryStore;
     use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD, Store};
+    use synod_testkit::MemoryStore;
 
     use super::*;
 

@@ -14,12 +14,12 @@ use synod_spec::{
     App, Health, Kind, Port, Probe, ProbeAction, Protocol, Restart, Segment, Service, Stop,
     Template,
 };
-use synod_store::testing::MemoryStore;
 use synod_store::{
     DeleteRange, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn, WatchRequest,
 };
 use synod_sys::process::Process;
 use synod_task::{TaskKind, Tasks};
+use synod_testkit::MemoryStore;
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::time::timeout;

@@ -11,11 +11,11 @@ use synod_proxy::{Gateway, GatewayOptions};
 use synod_registry::{
     Address, AddressKey, Addresses, Health, Protocol, RegisteredPort, Registration,
 };
-use synod_store::testing::MemoryStore;
 use synod_store::{
     Consistency, DeleteRange, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn,
 };
 use synod_task::Tasks;
+use synod_testkit::MemoryStore;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 

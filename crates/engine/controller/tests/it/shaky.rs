@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
-use synod_store::testing::MemoryStore;
 use synod_store::{
     AttachedKey, BoxFuture, Capabilities, Consistency, DeleteRange, Error, KeyRange, KeyspaceId,
     LeaseId, LeaseStatus, Op, Put, RangeRequest, RangeResponse, Revision, SYNOD, Stats, Store, Txn,
     TxnResponse, Watch, WatchRequest,
 };
+use synod_testkit::MemoryStore;
 use tokio::sync::{mpsc, watch};
 use tokio::task::yield_now;
 

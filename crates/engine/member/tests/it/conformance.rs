@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use synod_store::{Store, conformance};
+use synod_store::Store;
+use synod_testkit::conformance;
 
 use crate::subject::open;
 

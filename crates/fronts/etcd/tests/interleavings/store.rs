@@ -74,7 +74,7 @@ fn missing<T>() -> BoxFuture<'static, Result<T, Error>> {
 
 impl Store for Model {
     fn capabilities(&self) -> Capabilities {
-        synod_store::testing::MemoryStore::new().capabilities()
+        synod_testkit::MemoryStore::new().capabilities()
     }
 
     fn create_keyspace<'a>(

@@ -107,7 +107,7 @@ fn name(append: &Append) -> Option<&Bytes> {
 mod tests {
     use futures_util::future::{FutureExt, join_all};
     use synod_store::SYNOD;
-    use synod_store::testing::MemoryStore;
+    use synod_testkit::MemoryStore;
 
     use super::*;
 

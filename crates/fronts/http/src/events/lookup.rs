@@ -107,8 +107,8 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use synod_events::last_position;
-    use synod_store::testing::MemoryStore;
     use synod_store::{SYNOD, Store};
+    use synod_testkit::MemoryStore;
 
     use super::*;
 

@@ -23,10 +23,10 @@ use synod_proxy::{Served, ServedSoFar};
 use synod_registry::{Addresses, Registry};
 use synod_sagas::Sagas;
 use synod_serve::{Entry, Listener, Metrics, Room};
-use synod_store::testing::MemoryStore;
 use synod_store::{DeleteRange, KeyRange, Op, SYNOD, Store, Txn};
 use synod_task::{Overdue, Tasks};
 use synod_telemetry::Telemetry;
+use synod_testkit::MemoryStore;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 

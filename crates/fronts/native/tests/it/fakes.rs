@@ -12,12 +12,12 @@ use synod_keyspace::{Command, Outcome};
 use synod_pbft::{Epochs, Evidence, Hash, Operation, Overview, Refusal, Reply, Request, Sequence};
 use synod_pbft_client::Quorum;
 use synod_serve::Listener;
-use synod_store::testing::MemoryStore;
 use synod_store::{
     BoxFuture, ChangeError, Cluster, Consistency, Error, MemberId, MemberInfo, MemberStatus,
     NewMember, Party, SnapshotStream, Store,
 };
 use synod_task::Tasks;
+use synod_testkit::MemoryStore;
 use tokio::sync::watch;
 
 use crate::founders::{self, WRITER, key, listen, member, options, roster};

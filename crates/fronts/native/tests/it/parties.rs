@@ -11,11 +11,10 @@ use synod_pbft::{Epoch, Epochs, Member, Reply, Signer};
 use synod_pbft_client::receipt::{self, Receipt};
 use synod_pbft_client::{Endorsed, Quorum, survey};
 use synod_serve::Listener;
-use synod_store::testing::MemoryStore;
-use synod_store::{
-    Consistency, Error, KeyRange, RangeRequest, SYNOD, Store, WatchRequest, conformance,
-};
+use synod_store::{Consistency, Error, KeyRange, RangeRequest, SYNOD, Store, WatchRequest};
 use synod_task::Tasks;
+use synod_testkit::MemoryStore;
+use synod_testkit::conformance;
 use tempfile::TempDir;
 
 use crate::founders::{READER, WRITER, file, key, listen, member, options, put, roster, serve};

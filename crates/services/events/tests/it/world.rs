@@ -12,9 +12,9 @@ use synod_jobs::{Apply, Jobs, StatusUpdate, StatusWriter, keys};
 use synod_manifest::{Options, parse};
 use synod_placement::{Desired, Instance, InstanceStatus, Phase};
 use synod_spec::App;
-use synod_store::testing::MemoryStore;
 use synod_store::{Append, KeyspaceId, Op, OpResponse, Put, SYNOD, Store, Txn};
 use synod_task::Tasks;
+use synod_testkit::MemoryStore;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 

@@ -10,8 +10,8 @@ use synod_spec::{
     App, Health, Kind, Need, NeedCondition, Port, Protocol, Restart, Route, RouteTarget, Segment,
     Service, Stop, Template,
 };
-use synod_store::testing::MemoryStore;
 use synod_store::{KeyRange, KeyValue, Op, Put, RangeRequest, SYNOD, Store, Txn};
+use synod_testkit::MemoryStore;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

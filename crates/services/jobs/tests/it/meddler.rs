@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use synod_store::testing::MemoryStore;
 use synod_store::{
     AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, LeaseId, LeaseStatus,
     RangeRequest, RangeResponse, Revision, Stats, Store, Txn, TxnResponse, Watch, WatchBatch,
     WatchRequest,
 };
+use synod_testkit::MemoryStore;
 use tokio::sync::mpsc;
 
 type Meddling = BoxFuture<'static, ()>;

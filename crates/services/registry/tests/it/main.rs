@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_registry::{Health, Protocol, RegisteredPort, Registration, Registry};
-use synod_store::testing::MemoryStore;
 use synod_store::{LeaseId, Op, Put, Revision, SYNOD, Store, Txn};
+use synod_testkit::MemoryStore;
 
 /// A registry, the store under it, and a lease to register under.
 struct World {

@@ -3,12 +3,12 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use synod_store::testing::MemoryStore;
 use synod_store::{
     AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, LeaseId, LeaseStatus, Op,
     Pick, Position, RangeRequest, RangeResponse, RecordsRequest, RecordsResponse, Revision, Stats,
     Store, Txn, TxnResponse, Watch, WatchRequest,
 };
+use synod_testkit::MemoryStore;
 use tokio::sync::{mpsc, oneshot, watch};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -13,12 +13,12 @@ use synod_jobs::{Apply, Jobs};
 use synod_manifest::{Options, parse};
 use synod_sagas::{Begin, Decision, SagaError, Sagas, What, Which};
 use synod_spec::{App, Listener};
-use synod_store::testing::MemoryStore;
 use synod_store::{
     Append, Appended, BoxFuture, Consistency, KeyRange, KeyspaceId, Op, Pick, Position,
     RangeRequest, RecordsRequest, Store, Txn,
 };
 use synod_task::Tasks;
+use synod_testkit::MemoryStore;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use synod_keyspace::Error as Refusal;
+use synod_store::{Error, EventKind, KeyRange, Revision, SYNOD, WatchRequest};
 use tokio::task::JoinSet;
 
 use super::subject::{Subject, after, delete, line, put, refusal, text};
-use crate::{Error, EventKind, KeyRange, Revision, SYNOD, WatchRequest};
 
 pub(super) async fn a_watch_from_now_sees_only_what_follows(subject: Subject) {
     let before = subject.put("old", "1").await;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use synod_keyspace::Error as Refusal;
-
-use super::subject::{Subject, line, refusal};
-use crate::{
+use synod_store::{
     Attach, AttachedKey, EventKind, KeyRange, LeaseChange, LeaseId, LeaseStatus, OnExpiry, Op, Put,
     SYNOD,
 };
+
+use super::subject::{Subject, line, refusal};
 
 const LONG: Duration = Duration::from_secs(600);
 /// The shortest time to live there is, for leases that a case waits out.

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use synod_keyspace::Error as Refusal;
-
-use super::subject::{Subject, after, keys, refusal, request, text};
-use crate::{
+use synod_store::{
     Consistency, KeyRange, Order, RangeRequest, Revision, RevisionFilter, SYNOD, Sort, SortTarget,
 };
+
+use super::subject::{Subject, after, keys, refusal, request, text};
 
 /// Puts `a b ba c`, then `ba` and `a` anew; values fall as keys rise.
 async fn letters(subject: &Subject) -> Revision {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use synod_keyspace::{Command, Error as Refusal, Origin, Outcome};
-
-use super::subject::{Subject, after, put, refusal, request, text};
-use crate::{
+use synod_store::{
     Attach, Check, Compare, Consistency, Error, KeyRange, LeaseChange, OnExpiry, Op, OpResponse,
     Ordering, Put, SYNOD, Suffix, Txn, ValueChange,
 };
+
+use super::subject::{Subject, after, put, refusal, request, text};
 
 pub(super) async fn dense_revisions_advance_by_one(subject: Subject) {
     let dense = subject.store.capabilities().dense_revisions;

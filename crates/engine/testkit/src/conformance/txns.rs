@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use synod_keyspace::Error as Refusal;
-use tokio::task::JoinSet;
-
-use super::subject::{Subject, delete, put, refusal, request, text};
-use crate::{
+use synod_store::{
     Attach, Check, Compare, DeleteRange, KeyRange, KeyspaceId, LeaseChange, LeaseId, OnExpiry, Op,
     OpResponse, Ordering, Put, Revision, SYNOD, Txn, ValueChange,
 };
+use tokio::task::JoinSet;
+
+use super::subject::{Subject, delete, put, refusal, request, text};
 
 const LEASE: LeaseId = LeaseId::new(77);
 
@@ -290,12 +290,12 @@ async fn increment(subject: &Subject) {
         assert_eq!(done.succeeded, !done.changed.is_empty());
         if let [(_, revision)] = done.changed.as_slice() {
             // What the same transaction wrote is readable at once, at its own revision.
-            let at = crate::RangeRequest {
+            let at = synod_store::RangeRequest {
                 revision: Some(*revision),
                 ..request(KeyRange::key("counter"))
             };
             let seen = subject.range(at).await;
-            let expected: crate::Bytes = (count + 1).to_string().into();
+            let expected: synod_store::Bytes = (count + 1).to_string().into();
             assert_eq!(seen.kvs.iter().map(|kv| &kv.value).collect::<Vec<_>>(), [&expected]);
             return;
         }

@@ -19,7 +19,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{BoxFuture, Store};
+use synod_store::{BoxFuture, Store};
+
 use subject::Subject;
 
 /// The longest a case may take, on a slow machine and under load.

@@ -9,14 +9,13 @@ use synod_keyspace::{
     Applied, Command, Config, Cursor, Error as Refusal, Expiry, FEATURE_LEVEL, Keyspaces, Limits,
     Origin, Outcome, PollBudget, Request,
 };
-use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
-
-use crate::{
+use synod_store::{
     Appended, AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, LeaseId,
     LeaseStatus, Pick, Position, RangeRequest, RangeResponse, RecordsRequest, RecordsResponse,
     Revision, Stats, Store, Txn, TxnResponse, Watch, WatchBatch, WatchRequest,
 };
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 /// Batches that a watch may lie behind its reader. The rest waits in the history.
 const WATCH_BATCHES: usize = 4;

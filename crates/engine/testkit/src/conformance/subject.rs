@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_keyspace::Error as Refusal;
-
-use crate::{
+use synod_store::{
     Bytes, Consistency, DeleteRange, Error, Event, KeyRange, KeyValue, KeyspaceId, Op, Put,
     RangeRequest, RangeResponse, Revision, SYNOD, Store, Txn, TxnResponse, Watch, WatchRequest,
 };

@@ -1,12 +1,12 @@
 //! Keyspaces: made once, apart from each other, within their quota.
 
 use synod_keyspace::Error as Refusal;
-
-use super::subject::{Subject, refusal, request};
-use crate::{
+use synod_store::{
     Consistency, DeleteRange, Error, KeyRange, KeyspaceId, Op, Put, RangeRequest, Revision, SYNOD,
     Txn, WatchRequest,
 };
+
+use super::subject::{Subject, refusal, request};
 
 /// Whether keyspaces can be made. Where not, that is refused, and so is what comes with them.
 async fn can_be_made(subject: &Subject) -> bool {

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_store::testing::MemoryStore;
+use synod_store::WatchRequest;
 use synod_store::{Consistency, Error, KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn};
-use synod_store::{WatchRequest, conformance};
+use synod_testkit::MemoryStore;
+use synod_testkit::conformance;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_memory_store_conforms() {
