@@ -11,7 +11,13 @@
 //! something and is gone leaves a process that looks well and does nothing.
 
 mod kind;
+mod runtime;
 mod tasks;
 
 pub use kind::{Life, OnCancel, OnFailure, Outcome, TaskKind};
+pub use runtime::block_on;
 pub use tasks::{Failure, Overdue, Tasks};
+
+/// A boxed future. Its code is compiled in the crate that boxes it, whereas the body of an
+/// `async fn` is compiled in every crate that awaits it.
+pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -8,14 +8,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Life, OnCancel, OnFailure, Outcome, TaskKind};
+use crate::{BoxFuture, Life, OnCancel, OnFailure, Outcome, TaskKind};
 
 /// A node of the task tree. Clones are the same node.
 #[derive(Clone, Debug)]
@@ -99,11 +99,22 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: Outcome,
     {
+        self.spawn_erased(kind, Box::pin(future));
+    }
+
+    /// Like [`spawn`](Self::spawn), but the calling crate compiles no code that polls the task.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    pub fn spawn_boxed(&self, kind: TaskKind, future: BoxFuture<'static, ()>) {
+        self.spawn(kind, future);
+    }
+
+    /// Not generic, so that all tasks share one instantiation of tokio's task harness.
+    fn spawn_erased(&self, kind: TaskKind, future: Pin<Box<dyn TaskFuture>>) {
         let id = self.root.new_id();
         let running = Running { name: kind.name, path: self.path.clone(), abort: None };
         self.root.running().insert(id, running);
-        // Before anything holds it: each future around it would otherwise have room for a copy.
-        let future = Box::pin(future);
         // Made here and not in the future, so that a task dropped before its first poll is removed.
         let registration = Registration { root: self.root.clone(), id };
         let token = self.token.clone();
@@ -235,12 +246,24 @@ impl Drop for Registration {
     }
 }
 
+/// A task's future with its type and output erased.
+trait TaskFuture: Send {
+    /// Polls the future. The output is the failure message, if the task failed.
+    fn poll_task(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<String>>;
+}
+
+impl<F: Future<Output: Outcome> + Send> TaskFuture for F {
+    fn poll_task(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<String>> {
+        self.poll(cx).map(Outcome::failure)
+    }
+}
+
 /// Runs `future` as its kind asks, and returns its failure if it is one.
-async fn drive<F>(kind: TaskKind, token: &CancellationToken, future: Pin<Box<F>>) -> Option<String>
-where
-    F: Future,
-    F::Output: Outcome,
-{
+async fn drive(
+    kind: TaskKind,
+    token: &CancellationToken,
+    future: Pin<Box<dyn TaskFuture>>,
+) -> Option<String> {
     let caught = catch_panic(future);
     let ended = match kind.on_cancel {
         // Biased, so that a cancelled node starts nothing new.
@@ -252,7 +275,7 @@ where
         OnCancel::Wait => caught.await,
     };
     match ended {
-        Ok(outcome) => outcome.failure().or_else(|| {
+        Ok(failure) => failure.or_else(|| {
             let is_early = kind.life == Life::Lasting && !token.is_cancelled();
             is_early.then(|| "ended before its time".to_owned())
         }),
@@ -260,9 +283,11 @@ where
     }
 }
 
-async fn catch_panic<F: Future>(mut future: Pin<Box<F>>) -> Result<F::Output, Box<dyn Any + Send>> {
+async fn catch_panic(
+    mut future: Pin<Box<dyn TaskFuture>>,
+) -> Result<Option<String>, Box<dyn Any + Send>> {
     // The future is never polled again after a panic, so nobody sees what it left half done.
-    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
+    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll_task(cx))) {
         Ok(Poll::Pending) => Poll::Pending,
         Ok(Poll::Ready(output)) => Poll::Ready(Ok(output)),
         Err(panic) => Poll::Ready(Err(panic)),
