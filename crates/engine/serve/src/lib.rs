@@ -3,6 +3,7 @@
 //! A front [serves](Front::serve) one connection at a time and knows neither sockets nor certificates.
 //! The binary lists its fronts as [entries](Entry): what each is called, where it listens, and how many
 //! connections it may have. [`Entry::open`] accepts them, agrees on keys, and counts.
+//! A front that speaks HTTP passes each connection to [`serve_http`].
 //!
 //! A front ends with its tasks. From then on nobody is accepted; connections finish what they are at and
 //! have until the deadline of [`Tasks::shutdown`](synod_task::Tasks::shutdown).
@@ -11,6 +12,10 @@ mod accept;
 mod connection;
 mod entry;
 mod guard;
+mod http_options;
+mod http_server;
+mod http_service;
+mod http_stream;
 mod limit;
 mod listener;
 mod metrics;
@@ -22,6 +27,10 @@ mod tls;
 pub use connection::{Connection, Io};
 pub use entry::{Entry, Front};
 pub use guard::{Guard, Refusal};
+pub use http_options::{Http2Options, HttpOptions, RequestExecutor};
+pub use http_server::serve_http;
+pub use http_service::{HttpService, ResponseBody, ResponseFuture};
+pub use http_stream::HttpStream;
 pub use limit::Limit;
 pub use listener::{BindError, Listener};
 pub use metrics::{Connections, Metrics};
