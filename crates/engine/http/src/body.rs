@@ -1,0 +1,79 @@
+//! Request and response bodies.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use synod_task::BoxFuture;
+
+#[derive(Debug)]
+pub enum RequestBody {
+    /// An incoming body that is forwarded as it arrives.
+    Forwarded(Incoming),
+    /// Bytes in memory.
+    Full(Bytes),
+}
+
+impl RequestBody {
+    #[must_use]
+    pub fn empty() -> Self {
+        Self::Full(Bytes::new())
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        match self.get_mut() {
+            Self::Forwarded(body) => Pin::new(body).poll_frame(context),
+            Self::Full(bytes) if bytes.is_empty() => Poll::Ready(None),
+            Self::Full(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Forwarded(body) => body.is_end_stream(),
+            Self::Full(bytes) => bytes.is_empty(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Forwarded(body) => body.size_hint(),
+            Self::Full(bytes) => SizeHint::with_exact(bytes.len() as u64),
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ReadBodyError {
+    #[error(transparent)]
+    Connection(hyper::Error),
+    #[error("length limit exceeded")]
+    TooLong,
+}
+
+/// Reads a body of at most `len_max` bytes to its end.
+#[must_use]
+pub fn read_body(
+    body: Incoming,
+    len_max: usize,
+) -> BoxFuture<'static, Result<Bytes, ReadBodyError>> {
+    Box::pin(async move {
+        match Limited::new(body, len_max).collect().await {
+            Ok(body) => Ok(body.to_bytes()),
+            Err(error) => Err(match error.downcast() {
+                Ok(error) => ReadBodyError::Connection(*error),
+                Err(_) => ReadBodyError::TooLong,
+            }),
+        }
+    })
+}

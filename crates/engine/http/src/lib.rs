@@ -1,0 +1,20 @@
+//! The HTTP/1 client of everything except the proxy, which has its own pool.
+//!
+//! - [`send_once`] and [`HttpConnection`] send requests over a stream that the caller has connected.
+//! - [`ConnectionPool`] connects by itself and reuses connections.
+//! - [`StatusProbe`] reads only the status line of a response, for health checks.
+//!
+//! Nothing here is generic, and futures are boxed, so hyper's client is compiled only in this crate.
+//! Timeouts and retries are left to the caller.
+
+mod body;
+mod connection;
+mod pool;
+mod status_probe;
+mod stream;
+
+pub use body::{ReadBodyError, RequestBody, read_body};
+pub use connection::{HttpConnection, send_once};
+pub use pool::{ConnectionPool, SendError};
+pub use status_probe::{ProbeError, StatusProbe};
+pub use stream::{ByteStream, connect_tls};

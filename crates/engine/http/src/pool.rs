@@ -1,0 +1,62 @@
+//! A pool of plain TCP connections.
+
+use std::error::Error;
+use std::time::Duration;
+
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::{self, Client};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use synod_task::BoxFuture;
+
+use crate::RequestBody;
+
+/// Sends requests to `http://` URLs over reused connections. Clones share the connections.
+#[derive(Clone)]
+pub struct ConnectionPool(Client<HttpConnector, RequestBody>);
+
+/// A request got no response. `reason` is the message of the root cause.
+#[derive(Debug, thiserror::Error)]
+pub enum SendError {
+    /// The server may have received and processed the request.
+    #[error("{reason}")]
+    MaybeSent { reason: String },
+    /// Connecting failed, so the server has not seen the request.
+    #[error("{reason}")]
+    NotSent { reason: String },
+}
+
+impl ConnectionPool {
+    /// Creates a pool that closes a connection after `idle_timeout` without a request.
+    #[must_use]
+    pub fn new(idle_timeout: Duration) -> Self {
+        let mut connector = HttpConnector::new();
+        connector.set_nodelay(true);
+        let client = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(idle_timeout)
+            .build(connector);
+        Self(client)
+    }
+
+    /// Sends `request`, whose URI must be absolute. The connection returns to the pool once the
+    /// response body has been read.
+    #[must_use]
+    pub fn send(
+        &self,
+        request: Request<RequestBody>,
+    ) -> BoxFuture<'static, Result<Response<Incoming>, SendError>> {
+        let response = self.0.request(request);
+        Box::pin(async { response.await.map_err(|error| classify(&error)) })
+    }
+}
+
+fn classify(error: &legacy::Error) -> SendError {
+    let mut cause: &dyn Error = error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    let reason = cause.to_string();
+    if error.is_connect() { SendError::NotSent { reason } } else { SendError::MaybeSent { reason } }
+}

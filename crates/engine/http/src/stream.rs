@@ -1,0 +1,29 @@
+//! The byte stream under a connection.
+
+use std::io;
+use std::sync::Arc;
+
+use synod_task::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::ClientConfig;
+
+/// A TCP, TLS, Unix or in-memory stream.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+
+/// Performs the TLS handshake with `host`. A TLS failure is an I/O error that wraps rustls' error.
+#[must_use]
+pub fn connect_tls(
+    stream: TcpStream,
+    host: &str,
+    config: Arc<ClientConfig>,
+) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
+    Box::pin(async move {
+        let name = host.to_owned().try_into().map_err(io::Error::other)?;
+        let stream = TlsConnector::from(config).connect(name, stream).await?;
+        Ok(Box::new(stream) as Box<dyn ByteStream>)
+    })
+}
