@@ -23,7 +23,7 @@ use tokio::sync::watch;
 
 fn main() -> ExitCode {
     if std::env::args().nth(1).as_deref() == Some("shim") {
-        return synod_agent::shim::main();
+        return synod_shim::main();
     }
     divan::main();
     ExitCode::SUCCESS

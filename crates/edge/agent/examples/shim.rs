@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    synod_agent::shim::main()
+    synod_shim::main()
 }

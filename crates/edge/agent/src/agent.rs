@@ -23,17 +23,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_jobs::{Assignment, AssignmentChange, Assignments, StatusWriter};
+use synod_logs::SegmentLimits;
 use synod_placement::{Desired, InstanceStatus, Node, Phase};
 use synod_registry::{Addresses, NODE_LEASE_TTL, NodeLease, Registry};
+use synod_shim::{InstanceDirectory, ShimLauncher};
 use synod_store::{Error as StoreError, Store};
 use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
 use tokio::sync::{mpsc, watch};
 
 use crate::assignment_record::AssignmentRecord;
-use crate::driver::ProcessDriver;
-use crate::instance_directory::InstanceDirectory;
-use crate::log::SegmentLimits;
+use crate::current_process::this_program;
+use crate::last;
 use crate::pass::Passes;
 use crate::probe::Roster;
 use crate::surroundings::KeptSurroundings;
@@ -87,7 +88,7 @@ pub struct AgentOptions {
     /// Where the agent's tasks belong: a node of its own. Cancelling it ends the agent and leaves
     /// the instances running.
     pub tasks: Tasks,
-    /// The program and first arguments that run [`crate::shim::main`].
+    /// The program and first arguments that run [`synod_shim::main`].
     pub shim: Vec<OsString>,
     /// What instances inherit.
     pub surroundings: KeptSurroundings,
@@ -178,7 +179,7 @@ impl Agent {
             node: options.node,
             logs: options.data_dir.join("logs"),
             data_dir: options.data_dir,
-            driver: ProcessDriver::new(options.shim),
+            driver: ShimLauncher::new(options.shim),
             registry: Registry::new(store),
             lease,
             statuses,
@@ -441,7 +442,7 @@ async fn announce(name: String, lease: Arc<NodeLease>, writer: StatusWriter) {
 }
 
 fn remove(directory: &InstanceDirectory) {
-    if let Err(error) = directory.remove() {
+    if let Err(error) = last::retire(directory) {
         let path = directory.path().display();
         tracing::warn!(%path, %error, "an instance's directory was not removed");
     }
@@ -455,20 +456,4 @@ fn make_directories(data_dir: &Path) -> Result<(), Error> {
         made.map_err(|source| Error::DataDir { path, source })?;
     }
     Ok(())
-}
-
-/// This process's environment, as far as it is UTF-8. A child must not speak to systemd in its name.
-pub(crate) fn inherited_environment() -> BTreeMap<String, String> {
-    let text = |(key, value): (OsString, OsString)| {
-        Some((key.into_string().ok()?, value.into_string().ok()?))
-    };
-    std::env::vars_os().filter_map(text).filter(|(name, _)| name != "NOTIFY_SOCKET").collect()
-}
-
-/// This program, also after its file was replaced by a newer one.
-pub(crate) fn this_program() -> PathBuf {
-    if cfg!(target_os = "linux") {
-        return "/proc/self/exe".into();
-    }
-    std::env::current_exe().unwrap_or_else(|_| "synod".into())
 }

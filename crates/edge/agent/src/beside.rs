@@ -6,10 +6,10 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 
+use synod_shim::InstanceDirectory;
 use synod_sys::spawn::settle;
 
 use crate::assignment_record::AssignmentRecord;
-use crate::instance_directory::InstanceDirectory;
 use crate::run_as::RunAs;
 use crate::surroundings::instance_environment;
 

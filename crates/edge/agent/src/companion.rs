@@ -9,19 +9,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use synod_base::Backoff;
+use synod_logs::SegmentLimits;
 use synod_placement::ExitCause;
+use synod_shim::protocol::ShimStatus;
+use synod_shim::{Adoption, InstanceDirectory, MARK, ShimLauncher, ShimLink, ShimSpec};
 use synod_sys::process::Process;
 use synod_sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
-use crate::agent::{inherited_environment, this_program};
-use crate::driver::{Adoption, ProcessDriver, ShimLink};
-use crate::instance_directory::InstanceDirectory;
-use crate::log::SegmentLimits;
+use crate::current_process::{inherited_environment, this_program};
+use crate::last;
 use crate::offline;
-use crate::remains::{MARK, Remains};
-use crate::shim::protocol::ShimStatus;
-use crate::shim::spec::ShimSpec;
+use crate::remains::Remains;
 
 /// From one end to the next start: first little, so that a kill is hardly noticed.
 const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
@@ -152,7 +151,7 @@ impl Companion {
                     offline::stop(&records, Some(Duration::ZERO))?;
                 }
                 // The next one leaves records of its own.
-                records.remove()?;
+                last::retire(&records)?;
                 records.create()?;
                 let mut remains = Remains::prepare()?;
                 if is_alone {
@@ -166,7 +165,7 @@ impl Companion {
         let remains = remains.await??;
         let program = this_program();
         let spec = self.spec(&program, &remains);
-        let driver = ProcessDriver::new(vec![program.into(), "shim".into()]);
+        let driver = ShimLauncher::new(vec![program.into(), "shim".into()]);
         driver.start(&spec, &remains.mark, None).await
     }
 

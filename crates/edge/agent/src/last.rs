@@ -11,8 +11,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use synod_shim::InstanceDirectory;
+
 use crate::beside::beside;
-use crate::instance_directory::InstanceDirectory;
 
 /// What tells how an instance was started.
 const RECORDS: [&str; 2] = ["assignment.json", "environment.json"];
@@ -21,8 +22,17 @@ fn kept(data_dir: &Path) -> PathBuf {
     data_dir.join("last")
 }
 
+/// Removes the directory of an instance, but keeps the records of how it was started.
+pub(crate) fn retire(directory: &InstanceDirectory) -> io::Result<()> {
+    if let Err(error) = keep(directory) {
+        let path = directory.path().display();
+        tracing::warn!(%path, %error, "how an instance was started is not known any more");
+    }
+    directory.remove()
+}
+
 /// Keeps what tells how the instance of this directory was started. Earlier releases tell less.
-pub(crate) fn keep(directory: &InstanceDirectory) -> io::Result<()> {
+fn keep(directory: &InstanceDirectory) -> io::Result<()> {
     let path = directory.path();
     if !RECORDS.iter().all(|name| path.join(name).exists()) {
         return Ok(());
@@ -84,7 +94,7 @@ mod tests {
         for name in RECORDS {
             fs::write(directory.path().join(name), name).unwrap();
         }
-        directory.remove().unwrap();
+        retire(&directory).unwrap();
         assert!(!directory.path().exists());
         let last = InstanceDirectory::new(&kept(dir.path()), "shop", "pay-next");
         assert!(RECORDS.iter().all(|name| last.path().join(name).exists()));

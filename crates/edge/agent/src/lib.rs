@@ -1,28 +1,24 @@
-//! Instances on a node: shims, drivers, probes and logs.
+//! Runs and probes the instances of a node.
 //!
 //! The agent makes its node match what the control plane wrote under `instances/`: it starts each
 //! instance that should run, watches over it, and ends it when it should stop. It writes what it
 //! sees under `status/` and nothing else about instances; deciding is reconcile's part.
 //!
 //! - [`Agent`] is the daemon's side: assignments in, statuses and registrations out.
-//! - [`shim`] is the other side: one small process per instance that outlives the daemon, writes the
+//! - [`synod_shim`] is the other side: one small process per instance that outlives the daemon, writes the
 //!   instance's log and records how it ended.
 //! - [`Companion`] keeps a program that the daemon itself needs, under a shim, too.
 //! - [`beside()`] runs other programs just as an instance runs.
-//! - [`log`] reads what instances printed, with or without a daemon; [`offline`] ends them without
-//!   one.
+//! - [`offline`] stops instances without a daemon.
 
 mod agent;
 mod applied_files;
 mod assignment_record;
 mod beside;
-mod clock;
 mod companion;
-mod driver;
+mod current_process;
 mod environment;
-mod instance_directory;
 mod last;
-pub mod log;
 mod lost;
 pub mod offline;
 mod one_line;
@@ -33,7 +29,6 @@ mod probe;
 mod released;
 mod remains;
 mod run_as;
-pub mod shim;
 mod start_check;
 mod surroundings;
 mod usage;

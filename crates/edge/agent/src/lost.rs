@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use synod_jobs::{Assignments, StatusUpdate, WriteError};
 use synod_placement::InstanceStatus;
+use synod_shim::InstanceDirectory;
 use synod_store::Store;
 
-use crate::instance_directory::InstanceDirectory;
 use crate::offline::has_shim;
 
 /// Has the store say that those of `node` take no requests whose shims are gone. Whoever asks from then on hears so; the

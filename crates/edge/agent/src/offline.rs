@@ -5,20 +5,17 @@
 
 mod running;
 
-use std::io::{self, BufRead, BufReader, Write};
-use std::iter;
-use std::os::unix::net::UnixStream;
+use std::io;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use synod_shim::protocol::{Request, StopReason};
+use synod_shim::{BlockingLink, InstanceDirectory};
 use synod_sys::process::Process;
-use synod_sys::socket::ShortPath;
 
 use crate::assignment_record::AssignmentRecord;
-use crate::instance_directory::InstanceDirectory;
 use crate::remains::Remains;
-use crate::shim::protocol::{PROTOCOL, Reply, Request, Role, ShimStatus, StopReason};
 
 pub use running::{Running, running};
 
@@ -111,64 +108,26 @@ pub(crate) fn stop(directory: &InstanceDirectory, grace: Option<Duration>) -> io
     end(directory, remains, ask(directory, grace).ok(), grace)
 }
 
-/// The shim that answers in this directory.
-pub(crate) fn shim(directory: &InstanceDirectory) -> Option<Process> {
-    let stream = say(directory, None).ok()?;
-    let status = replies(&stream, OVERTIME).next()?;
-    Some(status.shim.into())
-}
-
 /// Waits for the end of what was asked to end, and sees to it that nothing is left.
 fn end(
     directory: &InstanceDirectory,
     remains: Option<Remains>,
-    link: Option<UnixStream>,
+    link: Option<BlockingLink>,
     grace: Option<Duration>,
 ) -> io::Result<()> {
     if let Some(link) = link {
         let record = directory.assignment::<AssignmentRecord>().ok().flatten();
         let own = record.map_or(GRACE_MAX, |record| record.service.stop.grace);
         // Until it has ended, or its shim leaves, or does neither for too long.
-        replies(&link, grace.unwrap_or(own) + OVERTIME).find(|status| status.exit.is_some());
+        link.statuses(grace.unwrap_or(own) + OVERTIME).find(|status| status.exit.is_some());
         wait_for_shim(directory);
     }
     remains.map_or(Ok(()), |remains| remains.clear(directory))
 }
 
-fn ask(directory: &InstanceDirectory, grace: Option<Duration>) -> io::Result<UnixStream> {
+fn ask(directory: &InstanceDirectory, grace: Option<Duration>) -> io::Result<BlockingLink> {
     let grace_ms = grace.map(|grace| grace.as_millis().try_into().unwrap_or(u64::MAX));
-    say(directory, Some(Request::Stop { grace_ms, reason: StopReason::Asked }))
-}
-
-/// Says hello to a shim, and then this.
-fn say(directory: &InstanceDirectory, request: Option<Request>) -> io::Result<UnixStream> {
-    let mut stream = UnixStream::connect(ShortPath::new(&directory.socket())?.path())?;
-    let hello = Request::Hello { protocol: PROTOCOL, role: Role::Daemon };
-    for request in iter::once(hello).chain(request) {
-        let mut line = serde_json::to_vec(&request)?;
-        line.push(b'\n');
-        stream.write_all(&line)?;
-    }
-    Ok(stream)
-}
-
-/// What a shim says of its instance, until it leaves or the time is over.
-fn replies(stream: &UnixStream, patience: Duration) -> impl Iterator<Item = ShimStatus> {
-    let deadline = Instant::now() + patience;
-    let mut lines = BufReader::new(stream);
-    let next = move || {
-        let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() || stream.set_read_timeout(Some(left)).is_err() {
-            return None;
-        }
-        let mut line = String::new();
-        lines.read_line(&mut line).ok().filter(|count| *count > 0)?;
-        Some(serde_json::from_str(&line).ok())
-    };
-    iter::from_fn(next).flatten().filter_map(|reply| match reply {
-        Reply::Hello { status, .. } | Reply::Status { status } => Some(status),
-        Reply::Refused { .. } => None,
-    })
+    BlockingLink::connect(directory, Some(Request::Stop { grace_ms, reason: StopReason::Asked }))
 }
 
 /// A shim whose instance ended leaves once it has written that down.

@@ -19,13 +19,13 @@ use std::time::Duration;
 
 use synod_placement::ProbeFailure;
 use synod_spec::{Health, Kind, Probe, ProbeAction};
+use synod_sys::clock::now_ms;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 pub(crate) use ask::Target;
 pub use roster::Roster;
 
-use crate::clock::now_ms;
 use ask::Trouble;
 use roster::Place;
 use waits::{Taken, Waits};

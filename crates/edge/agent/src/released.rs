@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use synod_shim::protocol::{Reply, Request};
+use synod_shim::{ExitRecord, InstanceDirectory, ShimSpec, StartRecord};
 
 use crate::assignment_record::AssignmentRecord;
-use crate::instance_directory::{ExitRecord, InstanceDirectory, StartRecord};
-use crate::shim::protocol::{Reply, Request};
-use crate::shim::spec::ShimSpec;
 
 fn testdata() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../testdata/released")

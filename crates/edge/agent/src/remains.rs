@@ -8,12 +8,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
+use synod_shim::{BlockingLink, InstanceDirectory, MARK};
 use synod_sys::cgroup::Cgroup;
 use synod_sys::process::{Process, signal_group, variable, with_environment};
 use synod_sys::signal::Signal;
-
-use crate::instance_directory::InstanceDirectory;
-use crate::offline;
 
 /// How long killed processes may take to be gone. The kernel ends them at their next step, but for
 /// one that waits for a broken disk.
@@ -23,8 +21,6 @@ const REMOVE_MAX: Duration = Duration::from_secs(1);
 /// How often to look whether they have gone. They are no children of ours, so nobody tells.
 const CLEAR_LOOK: Duration = Duration::from_millis(5);
 
-/// The environment variable that marks a shim and all that descends from it.
-pub(crate) const MARK: &str = "SYNOD_RUN";
 /// The one that also marks the commands of probes, which run beside the instance.
 const PROBE: &str = "SYNOD_PROBE";
 
@@ -65,7 +61,7 @@ impl Remains {
         }
         let started = directory.start().ok().flatten();
         let shim = started.map(|started| Process::from(started.shim));
-        let shim = shim.filter(Process::is_running).or_else(|| offline::shim(directory))?;
+        let shim = shim.filter(Process::is_running).or_else(|| responding_shim(directory))?;
         Self::marked(shim.pid)
     }
 
@@ -149,6 +145,14 @@ impl Remains {
         let _ = cgroup.map(|cgroup| cgroup.remove_within(REMOVE_MAX));
         Ok(())
     }
+}
+
+/// Asks the shim in this directory for its process.
+fn responding_shim(directory: &InstanceDirectory) -> Option<Process> {
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    let link = BlockingLink::connect(directory, None).ok()?;
+    let status = link.statuses(TIMEOUT).next()?;
+    Some(status.shim.into())
 }
 
 fn stays(left: &BTreeSet<Process>, refused: Option<io::Error>) -> io::Error {

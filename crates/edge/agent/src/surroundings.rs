@@ -13,11 +13,10 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use synod_shim::{InstanceDirectory, MARK};
+
 pub use caller::{CallerEnvironment, Reference, references};
 pub use kept::{Call, KeptSurroundings};
-
-use crate::instance_directory::InstanceDirectory;
-use crate::remains::MARK;
 
 /// The whole environment that an instance was started with, if it runs on this node or has just ended
 /// there: what it inherited, what Synod told it, and what its manifest says.

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use synod_shim::InstanceDirectory;
 use synod_sys::process::Process;
 use synod_sys::usage::{self, Usage};
 
 use crate::assignment_record::AssignmentRecord;
-use crate::instance_directory::InstanceDirectory;
 
 /// How long what was read is good.
 const FRESH: Duration = Duration::from_millis(500);

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use synod_agent::log::{LogLine, LogQuery, LogReader};
+use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_telemetry::{Span, Trace};
 
 /// So many lines are found.

@@ -1,7 +1,7 @@
 //! Log records of SDKs among printed lines. Many loggers do both with each line.
 
 use serde_json::Value;
-use synod_agent::log::{Level, LogLine, Stream};
+use synod_logs::{Level, LogLine, Stream};
 use synod_telemetry::Log;
 
 use crate::{details, printable};

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use synod_agent::log::{Level, LogLine};
+use synod_logs::{Level, LogLine};
 use synod_telemetry::view::SpanEvent;
 use synod_telemetry::{Log, Span, SpanId};
 

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use synod_agent::log::{Level, LogFilter, LogQuery};
 use synod_correlate::{as_lines, severity};
 use synod_diagnosis::{Cause, Reason};
+use synod_logs::{Level, LogFilter, LogQuery};
 use synod_telemetry::{LogQuery as RecordQuery, TraceId};
 use tokio::sync::watch;
 

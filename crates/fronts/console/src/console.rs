@@ -5,11 +5,11 @@ use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use synod_agent::log::LogReader;
 use synod_agent::{KeptSurroundings, UsageReader};
 use synod_diagnosis::Cause;
 use synod_events::Subscriptions;
 use synod_jobs::Jobs;
+use synod_logs::LogReader;
 use synod_proxy::View;
 use synod_registry::Addresses;
 use synod_sagas::Sagas;

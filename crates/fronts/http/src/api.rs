@@ -6,10 +6,10 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::from_fn_with_state;
 use http::{Method, Uri};
-use synod_agent::log::LogReader;
 use synod_agent::{CallerEnvironment, KeptSurroundings, UsageReader};
 use synod_events::{Keyspaces, Projections, Subscriptions};
 use synod_jobs::Jobs;
+use synod_logs::LogReader;
 use synod_proxy::ServedSoFar;
 use synod_registry::{Addresses, Registry};
 use synod_sagas::Sagas;
@@ -279,7 +279,7 @@ routes! {
         /// Show how much of its quota an app uses
         show_quota: get "/v1/apps/{app}/quota" => quota::show;
         /// Stream what an app's instances printed
-        read_logs: get "/v1/apps/{app}/logs" => logs::read, lines::<synod_agent::log::LogLine>();
+        read_logs: get "/v1/apps/{app}/logs" => logs::read, lines::<synod_logs::LogLine>();
         /// Replace the instances of every service
         restart_app: post "/v1/apps/{app}/restart" => apps::restart_all,
             body::<apps::RestartBody>(), status(202);

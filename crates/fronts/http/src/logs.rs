@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use serde::Deserialize;
-use synod_agent::log::{Level, LogFilter, LogLine, LogLines, LogQuery, trace_id};
+use synod_logs::{Level, LogFilter, LogLine, LogLines, LogQuery, trace_id};
 
 use crate::api::Api;
 use crate::extract::{AppName, Params, is_name};

@@ -2,7 +2,7 @@
 
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
-use synod_agent::log::LogLine;
+use synod_logs::LogLine;
 use synod_telemetry::{
     Event, EventQuery, Log, LogPage, LogQuery, MetricQuery, QueryError, Series, Share, Status,
     Telemetry, Trace, TraceId, TracePage, TraceQuery, Usage,

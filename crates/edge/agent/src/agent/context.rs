@@ -4,15 +4,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use synod_logs::SegmentLimits;
 use synod_registry::{NodeLease, Registry};
+use synod_shim::ShimLauncher;
 use tokio::sync::watch;
 
 use super::gateway_progress::GatewayProgress;
 use super::ports::Ports;
 use super::statuses::Statuses;
-use crate::driver::ProcessDriver;
 use crate::environment::AddressBook;
-use crate::log::SegmentLimits;
 use crate::pass::Passes;
 use crate::probe::Roster;
 use crate::surroundings::KeptSurroundings;
@@ -25,7 +25,7 @@ pub(crate) struct Context {
     pub(crate) node: String,
     pub(crate) data_dir: PathBuf,
     pub(crate) logs: PathBuf,
-    pub(crate) driver: ProcessDriver,
+    pub(crate) driver: ShimLauncher,
     pub(crate) registry: Registry,
     pub(crate) lease: Arc<NodeLease>,
     pub(crate) statuses: Arc<Statuses>,

@@ -12,7 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_jobs::Assignment;
+use synod_logs::LogReader;
 use synod_placement::{Exit, ExitCause, InstanceStatus, Phase};
+use synod_shim::protocol::{ShimStatus, StopReason};
+use synod_shim::{Adoption, ExitRecord, InstanceDirectory, ShimLink};
+use synod_sys::clock::now_ms;
 use synod_sys::process::Process;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -22,15 +26,10 @@ use super::ports::HeldPorts;
 use super::registration::RegistryEntry;
 use crate::applied_files::runs_as_applied;
 use crate::assignment_record::AssignmentRecord;
-use crate::clock::now_ms;
-use crate::driver::{Adoption, ShimLink};
-use crate::instance_directory::{ExitRecord, InstanceDirectory};
-use crate::log::LogReader;
 use crate::one_line::one_line;
 use crate::pass::{Holder, Pass};
 use crate::probe::{Before, Prober, Target, Verdict};
 use crate::remains::Remains;
-use crate::shim::protocol::{ShimStatus, StopReason};
 
 /// What is said of an instance whose program has ended by itself, and others of it have not.
 const LEFT: &str = "its program has ended, and what that left in the background ends, too";

@@ -8,11 +8,11 @@ use std::time::Duration;
 use synod_registry::{Filter, Health, RegisteredPort, Registration};
 use synod_spec::Kind;
 use synod_store::LeaseId;
+use synod_sys::clock::now_ms;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::context::{Context, STORE_AGAIN};
 use crate::assignment_record::AssignmentRecord;
-use crate::clock::now_ms;
 
 /// How long the way out of the registry may take before an instance is ended without it.
 const LEAVE_MAX: Duration = Duration::from_secs(5);

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use synod_shim::InstanceDirectory;
+
 use super::has_shim;
 use crate::assignment_record::AssignmentRecord;
-use crate::instance_directory::InstanceDirectory;
 
 /// An instance that runs, as the files of its directory tell.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use regex_lite::Regex;
+use synod_logs::{LogQuery, LogReader};
 use synod_placement::ProbeFailure;
 use synod_spec::ProbeAction;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -16,7 +17,6 @@ use tokio::task::spawn_blocking;
 use super::mask::Mask;
 use super::{exec, grpc};
 use crate::beside::beside;
-use crate::log::{LogQuery, LogReader};
 use crate::one_line::one_line;
 use crate::remains::Remains;
 

@@ -6,10 +6,10 @@ use std::cmp::Reverse;
 use std::io;
 use std::path::Path;
 
+use synod_shim::InstanceDirectory;
 use synod_spec::Segment;
 
 use crate::assignment_record::AssignmentRecord;
-use crate::instance_directory::InstanceDirectory;
 use crate::surroundings::instance_environment;
 
 /// Shorter values, such as ports and `false`, occur in any message by chance.

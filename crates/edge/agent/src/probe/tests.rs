@@ -1,12 +1,12 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use synod_logs::LogReader;
+use synod_shim::InstanceDirectory;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::instance_directory::InstanceDirectory;
-use crate::log::LogReader;
 
 /// A server that answers each connection with the next of some texts, the last one for ever.
 async fn server(answers: &'static [&'static str]) -> Target {
@@ -195,7 +195,7 @@ async fn a_service_without_probes_is_ready_once_it_has_run_for_a_moment() {
 
 #[tokio::test]
 async fn a_line_counts_although_the_clock_was_set_back_since_the_start() {
-    use crate::log::{LogWriter, SegmentLimits, Stream, slot_directory};
+    use synod_logs::{LogWriter, SegmentLimits, Stream, slot_directory};
     let dir = tempfile::tempdir().unwrap();
     let slot = slot_directory(&dir.path().join("logs"), "shop", "web", 0);
     let mut log = LogWriter::new(slot, SegmentLimits::default(), "web-0-1".into());

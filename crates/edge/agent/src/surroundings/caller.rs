@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use synod_shim::MARK;
 use synod_spec::{Segment, Service, Template};
 
 use crate::opentelemetry;
-use crate::remains::MARK;
 
 /// Who an instance is. Only Synod says so, and not the shell of an instance in which `synod up` was called.
 const IDENTITY: [&str; 6] =

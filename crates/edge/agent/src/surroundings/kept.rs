@@ -14,7 +14,7 @@ use synod_store::BoxFuture;
 use synod_sys::file::{Durability, replace};
 
 use super::{CallerEnvironment, references};
-use crate::agent::inherited_environment;
+use crate::current_process::inherited_environment;
 
 /// How many random bytes an id has.
 const ID_BYTES: usize = 8;

@@ -4,9 +4,9 @@ use std::fs;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use synod_agent::log::{SegmentLimits, Stream};
 use synod_agent::offline;
 use synod_jobs::keys;
+use synod_logs::{SegmentLimits, Stream};
 use synod_placement::{Desired, ExitCause, InstanceStatus, Phase};
 use synod_spec::{Kind, ProbeAction, Service};
 use synod_store::{KeyRange, SYNOD, Store, WatchRequest};

@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-use synod_agent::log::Stream;
+use synod_logs::Stream;
 use synod_placement::ExitCause;
 use synod_spec::Service;
 use synod_sys::user::User;

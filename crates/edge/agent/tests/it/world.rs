@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_agent::log::{LogLine, LogQuery, LogReader, SegmentLimits, Stream};
 use synod_agent::{Agent, AgentOptions, GatewayProgress, offline};
 use synod_jobs::{AppRecord, AppState, keys};
+use synod_logs::{LogLine, LogQuery, LogReader, SegmentLimits, Stream};
 use synod_placement::{Desired, Directories, Instance, InstanceStatus, Job, JobState, Phase};
 use synod_spec::{
     App, Health, Kind, Port, Probe, ProbeAction, Protocol, Restart, Segment, Service, Stop,

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use askama::Template;
-use synod_agent::log::trace_id;
 use synod_correlate::plain;
 use synod_diagnosis::{Cause, Reason};
+use synod_logs::trace_id;
 
 use super::changes::{self, Entry};
 use super::services::{self, Row};

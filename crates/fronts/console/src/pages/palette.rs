@@ -1,7 +1,7 @@
 //! What the palette offers for the words that were typed.
 
 use askama::Template;
-use synod_agent::log::trace_id;
+use synod_logs::trace_id;
 
 use crate::console::Console;
 use crate::frame::{Frame, Page, render};

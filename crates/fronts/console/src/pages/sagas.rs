@@ -3,8 +3,8 @@
 use askama::Template;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use synod_agent::log::LogQuery;
 use synod_correlate::{between, details, names, plain};
+use synod_logs::LogQuery;
 use synod_sagas::{SagaError, Which};
 
 use crate::console::Console;
@@ -115,9 +115,8 @@ async fn printed(
     let query = LogQuery { services: vec![service.to_owned()], ..LogQuery::new(&*frame.app) };
     let lines = between(&console.logs, query, time, |line| names(line, &saga.id)).await?;
     let last = lines[lines.len().saturating_sub(LINES_MAX)..].iter();
-    let text = |line: &synod_agent::log::LogLine| {
-        format!("{}{}", line.text, details::fields(&line.fields))
-    };
+    let text =
+        |line: &synod_logs::LogLine| format!("{}{}", line.text, details::fields(&line.fields));
     Ok(last.map(|line| (At(line.at_us), plain(&brief(&text(line), 400)))).collect())
 }
 

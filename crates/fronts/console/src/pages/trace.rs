@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use askama::Template;
 use serde_json::{Map, Value};
-use synod_agent::log::{Level, LogLine, LogQuery};
 use synod_correlate::{
     Said, Tree, as_lines, between, details, drop_printed, names, plain, printed, said_in,
 };
 use synod_diagnosis::SLOW_MS;
+use synod_logs::{Level, LogLine, LogQuery};
 use synod_telemetry::{LogQuery as RecordQuery, Span, Trace, TraceId};
 
 use super::overview::Problem;

@@ -8,12 +8,12 @@ use std::path::Path;
 use synod_base::Backoff;
 use synod_jobs::Assignment;
 use synod_placement::Instance;
+use synod_shim::InstanceDirectory;
 use synod_sys::ownership::{OwnedDirectory, owners};
 use synod_sys::process::variable;
 use tokio::time::sleep;
 
 use super::InstanceTask;
-use crate::instance_directory::InstanceDirectory;
 use crate::one_line::one_line;
 use crate::run_as::RunAs;
 use crate::start_check::StartError;

@@ -2,13 +2,14 @@
 
 use synod_jobs::Assignment;
 use synod_placement::{Exit, ExitCause};
+use synod_shim::Adoption;
 use synod_spec::{Health, Probe, ProbeAction};
+use synod_sys::clock::now_ms;
 
 use super::{InstanceTask, lost};
 use crate::agent::registration::RegistryEntry;
 use crate::assignment_record::AssignmentRecord;
-use crate::clock::now_ms;
-use crate::driver::Adoption;
+use crate::last;
 use crate::offline;
 use crate::probe::Before;
 use crate::remains::Remains;
@@ -60,7 +61,7 @@ impl InstanceTask {
             }
             (None, Some(assignment)) if never_ran => {
                 // What lies there is not of this one.
-                let _ = self.directory.remove();
+                let _ = last::retire(&self.directory);
                 return self.run_new(assignment).await;
             }
             (Some(remains), None) => {

@@ -7,8 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_jobs::Assignment;
+use synod_logs::slot_directory;
 use synod_placement::{Exit, ExitCause};
+use synod_shim::protocol::ShimStatus;
+use synod_shim::{MARK, ShimLink, ShimSpec};
 use synod_spec::{Kind, Port, Service};
+use synod_sys::clock::now_ms;
 use synod_sys::limit::given_open_files;
 use synod_sys::ownership::OwnedDirectory;
 use synod_sys::signal::Signal;
@@ -17,16 +21,11 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{InstanceTask, Wanted, lost};
 use crate::assignment_record::AssignmentRecord;
-use crate::clock::now_ms;
-use crate::driver::ShimLink;
 use crate::environment::{Missing, Surroundings};
-use crate::log::slot_directory;
 use crate::one_line::one_line;
 use crate::pass::Pass;
-use crate::remains::{MARK, Remains};
+use crate::remains::Remains;
 use crate::run_as::RunAs;
-use crate::shim::protocol::ShimStatus;
-use crate::shim::spec::ShimSpec;
 use crate::start_check::{StartError, find_program};
 use crate::surroundings::{CallerEnvironment, Reference, references};
 

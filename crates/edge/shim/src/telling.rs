@@ -19,7 +19,7 @@ const SHELLS: [&str; 9] = ["ash", "bash", "busybox", "dash", "fish", "ksh", "mks
 
 /// How far the end of an instance has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     /// Its first process runs.
     Asked,
     /// Its first process ended in order, and may have told those of its group.
@@ -32,7 +32,7 @@ pub(super) enum Stage {
 
 /// Who is to be told now. `family` is all that runs below the shim, parents before their children; `first` is
 /// the group of the instance's first process.
-pub(super) fn untold(
+pub(crate) fn untold(
     family: &[Descendant],
     shim: u32,
     first: u32,
@@ -66,7 +66,7 @@ pub(super) fn untold(
 }
 
 /// Whether a process sees to it that what it started gets the signal.
-pub(super) fn passes_on(pid: u32, signal: Signal) -> bool {
+pub(crate) fn passes_on(pid: u32, signal: Signal) -> bool {
     // A terminal sends these to the whole group, so programs rely on it and tell nobody.
     let of_terminal = [Signal::INT, Signal::QUIT].contains(&signal);
     let is_shell = || {

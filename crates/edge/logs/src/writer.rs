@@ -12,15 +12,15 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::record::{LINE_BYTES_MAX, PIECE_BYTES_MIN, Record, Stream, whole_characters};
-use super::segment::{SegmentLimits, segment_path, segments};
+use crate::record::{LINE_BYTES_MAX, PIECE_BYTES_MIN, Record, Stream, whole_characters};
+use crate::segment::{SegmentLimits, segment_path, segments};
 
 /// A line that is not ended for so long is written as far as it is there.
 const UNFINISHED_MAX: Duration = Duration::from_secs(1);
 
 /// The log of one instance, written to its slot's segments.
 #[derive(Debug)]
-pub(crate) struct LogWriter {
+pub struct LogWriter {
     directory: PathBuf,
     limits: SegmentLimits,
     instance: String,
@@ -52,7 +52,7 @@ struct Segment {
 impl LogWriter {
     /// Writes to the newest segment in `directory`, or the first. The directory is made at the
     /// first line.
-    pub(crate) fn new(directory: PathBuf, limits: SegmentLimits, instance: String) -> Self {
+    pub fn new(directory: PathBuf, limits: SegmentLimits, instance: String) -> Self {
         Self {
             directory,
             limits,
@@ -66,17 +66,17 @@ impl LogWriter {
     }
 
     /// How many lines were dropped so far for want of room.
-    pub(crate) fn dropped(&self) -> u64 {
+    pub fn dropped(&self) -> u64 {
         self.dropped
     }
 
     /// Why the last lines could not be written; `None` while all is well.
-    pub(crate) fn trouble(&self) -> Option<&str> {
+    pub fn trouble(&self) -> Option<&str> {
         self.missing.as_ref().map(|(_, reason)| reason.as_str())
     }
 
     /// Takes what the instance printed, and writes the lines that it completes.
-    pub(crate) fn print(&mut self, at_us: u64, stream: Stream, bytes: &[u8]) {
+    pub fn print(&mut self, at_us: u64, stream: Stream, bytes: &[u8]) {
         let Partial { mut text, mut due, mut is_begun } = std::mem::take(self.partial(stream));
         text.extend_from_slice(bytes);
         let mut batch = Batch::default();
@@ -96,13 +96,13 @@ impl LogWriter {
     }
 
     /// When [`LogWriter::write_unfinished`] has something to do.
-    pub(crate) fn next_unfinished(&self) -> Option<Instant> {
+    pub fn next_unfinished(&self) -> Option<Instant> {
         [self.stdout.due, self.stderr.due].into_iter().flatten().min()
     }
 
     /// Writes the beginnings of lines whose end does not come, so that a question or a step that takes
     /// long is seen.
-    pub(crate) fn write_unfinished(&mut self, at_us: u64, now: Instant) {
+    pub fn write_unfinished(&mut self, at_us: u64, now: Instant) {
         let mut batch = Batch::default();
         for stream in [Stream::Stdout, Stream::Stderr] {
             let partial = self.partial(stream);
@@ -126,7 +126,7 @@ impl LogWriter {
     }
 
     /// Says something about the instance, between its own lines.
-    pub(crate) fn note(&mut self, at_us: u64, text: &str) {
+    pub fn note(&mut self, at_us: u64, text: &str) {
         let mut batch = Batch::default();
         batch.push(at_us, Stream::Synod, false, &self.instance, text.as_bytes());
         self.write(at_us, batch);
@@ -134,7 +134,7 @@ impl LogWriter {
 
     /// Writes what was printed without a line break at the end. A line that was begun is ended, or readers
     /// would wait for its end and give it behind all that the next instance prints.
-    pub(crate) fn finish(&mut self, at_us: u64) {
+    pub fn finish(&mut self, at_us: u64) {
         for stream in [Stream::Stdout, Stream::Stderr] {
             let partial = self.partial(stream);
             if partial.is_begun || !partial.text.is_empty() {

@@ -23,7 +23,8 @@ impl Default for SegmentLimits {
 }
 
 /// Where a slot's segments are.
-pub(crate) fn slot_directory(logs: &Path, app: &str, service: &str, slot: u32) -> PathBuf {
+#[must_use]
+pub fn slot_directory(logs: &Path, app: &str, service: &str, slot: u32) -> PathBuf {
     logs.join(app).join(service).join(slot.to_string())
 }
 

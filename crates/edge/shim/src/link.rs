@@ -12,7 +12,7 @@ use tokio::process::Child;
 use tokio::time::{Instant, sleep};
 
 use crate::instance_directory::{ExitRecord, InstanceDirectory};
-use crate::shim::protocol::{PROTOCOL, Reply, Request, Role, ShimStatus, StopReason, is_supported};
+use crate::protocol::{PROTOCOL, Reply, Request, Role, ShimStatus, StopReason, is_supported};
 
 /// How long a shim that runs may be out of reach: before it has its socket, or since that was removed.
 const REACH_MAX: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ const REACH_LOOK: Duration = Duration::from_millis(10);
 
 /// A connection to a shim. Dropping it leaves the shim and its instance as they are.
 #[derive(Debug)]
-pub(crate) struct ShimLink {
+pub struct ShimLink {
     lines: Lines<BufReader<OwnedReadHalf>>,
     writer: OwnedWriteHalf,
     /// The shim, when it is our child: kept so that the runtime reaps it.
@@ -30,7 +30,7 @@ pub(crate) struct ShimLink {
 
 /// What was found of an instance that was started before.
 #[derive(Debug)]
-pub(crate) enum Adoption {
+pub enum Adoption {
     /// It ended, and its shim wrote down how. Nothing but its records is left.
     Ended(ExitRecord),
     /// Its shim is gone without a word, or does not speak to us. Processes may be left.
@@ -40,7 +40,7 @@ pub(crate) enum Adoption {
 }
 
 impl ShimLink {
-    pub(super) fn new(stream: UnixStream, child: Option<Child>) -> Self {
+    pub(crate) fn new(stream: UnixStream, child: Option<Child>) -> Self {
         let (reader, writer) = stream.into_split();
         Self { lines: BufReader::new(reader).lines(), writer, _child: child }
     }
@@ -50,7 +50,7 @@ impl ShimLink {
     ///
     /// Waits for as long as a shim that can be reached takes to answer. It may be swapped out or wait for a disk,
     /// and its instance is well.
-    pub(crate) async fn adopt(directory: &InstanceDirectory) -> Adoption {
+    pub async fn adopt(directory: &InstanceDirectory) -> Adoption {
         let deadline = Instant::now() + REACH_MAX;
         loop {
             match Self::connect(directory).await {
@@ -91,7 +91,7 @@ impl ShimLink {
     /// The shim's next status; `None` when the connection is gone.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
-    pub(crate) async fn next(&mut self) -> Option<ShimStatus> {
+    pub async fn next(&mut self) -> Option<ShimStatus> {
         loop {
             match self.reply().await {
                 Ok(Some(Reply::Hello { status, .. } | Reply::Status { status })) => {
@@ -106,19 +106,19 @@ impl ShimLink {
     }
 
     /// Asks the shim to end its instance.
-    pub(crate) async fn stop(&mut self, reason: StopReason) -> io::Result<()> {
+    pub async fn stop(&mut self, reason: StopReason) -> io::Result<()> {
         self.send(&Request::Stop { grace_ms: None, reason }).await
     }
 
     /// Tells a shim whose instance has ended that this is known, so that it need not stay.
-    pub(crate) async fn forget(&mut self) {
+    pub async fn forget(&mut self) {
         // A shim that has left already can't be told, and need not.
         let _ = self.send(&Request::Forget).await;
     }
 
     async fn reply(&mut self) -> io::Result<Option<Reply>> {
         let Some(line) = self.lines.next_line().await? else { return Ok(None) };
-        Ok(Some(serde_json::from_str(&line)?))
+        Ok(Some(Reply::parse(&line)?))
     }
 
     async fn send(&mut self, request: &Request) -> io::Result<()> {

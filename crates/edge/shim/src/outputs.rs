@@ -4,10 +4,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use synod_logs::{LogWriter, Stream};
+use synod_sys::clock::now_us;
 use synod_sys::spawn;
-
-use crate::clock::now_us;
-use crate::log::{LogWriter, Stream};
 
 const CHUNK_BYTES: usize = 64 << 10;
 /// Read from one stream at a time before others have their turn.
@@ -15,14 +14,14 @@ const TURN_BYTES: usize = 1 << 20;
 
 /// The ends to read, until the last process that could write is gone.
 #[derive(Debug)]
-pub(super) struct Outputs {
+pub(crate) struct Outputs {
     open: Vec<(Stream, File)>,
     chunk: Vec<u8>,
 }
 
 impl Outputs {
     /// Two pipes: the ends to read, and those to hand to the instance, standard output first.
-    pub(super) fn new() -> io::Result<(Self, [OwnedFd; 2])> {
+    pub(crate) fn new() -> io::Result<(Self, [OwnedFd; 2])> {
         let (out, stdout) = spawn::pipe()?;
         let (err, stderr) = spawn::pipe()?;
         let open = vec![(Stream::Stdout, File::from(out)), (Stream::Stderr, File::from(err))];
@@ -32,13 +31,13 @@ impl Outputs {
         Ok((Self { open, chunk: vec![0; CHUNK_BYTES] }, [stdout, stderr]))
     }
 
-    pub(super) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+    pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.open.iter().map(|(_, file)| file.as_fd())
     }
 
     /// Moves what was printed to the log, as much as is there or as one turn allows. Returns
     /// whether anything was moved.
-    pub(super) fn drain(&mut self, log: &mut LogWriter) -> bool {
+    pub(crate) fn drain(&mut self, log: &mut LogWriter) -> bool {
         let mut moved = false;
         let chunk = &mut self.chunk;
         self.open.retain_mut(|(stream, file)| {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::record::{Record, Stream};
+use crate::record::{Record, Stream};
 
 /// A line of an instance's output.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,10 +1,8 @@
-//! The `process` driver: instances as plain processes, each under a shim.
+//! Starts shims.
 //!
 //! The daemon never forks: it starts the shim as another program, hands it the spec on a socket
 //! pair and keeps the other end. A shim that outlived its daemon is found by its directory and
 //! reached by its socket.
-
-mod link;
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
@@ -14,19 +12,19 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::process::Stdio;
 use std::time::Duration;
 
+use synod_sys::ownership::OwnedDirectory;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-pub(crate) use link::{Adoption, ShimLink};
-
-use synod_sys::ownership::OwnedDirectory;
-
 use crate::instance_directory::InstanceDirectory;
-use crate::remains::MARK;
-use crate::shim::protocol::ShimStatus;
-use crate::shim::spec::ShimSpec;
+use crate::link::ShimLink;
+use crate::protocol::ShimStatus;
+use crate::spec::ShimSpec;
+
+/// The environment variable that marks a shim and all that descends from it.
+pub const MARK: &str = "SYNOD_RUN";
 
 /// How long a shim may take to start its instance.
 const START_MAX: Duration = Duration::from_secs(10);
@@ -36,19 +34,19 @@ const WHO: [&str; 2] = ["SYNOD_APP", "SYNOD_SERVICE"];
 
 /// Starts shims.
 #[derive(Clone, Debug)]
-pub(crate) struct ProcessDriver {
+pub struct ShimLauncher {
     shim: Vec<OsString>,
 }
 
-impl ProcessDriver {
+impl ShimLauncher {
     /// `shim` is the program and first arguments that run a shim.
-    pub(crate) fn new(shim: Vec<OsString>) -> Self {
+    pub fn new(shim: Vec<OsString>) -> Self {
         Self { shim }
     }
 
     /// Starts a shim, marked with `mark`, and hands it the spec and the directory that the instance
     /// owns. Its first status says whether the instance started.
-    pub(crate) async fn start(
+    pub async fn start(
         &self,
         spec: &ShimSpec,
         mark: &str,

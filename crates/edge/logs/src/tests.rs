@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::cursor::Cursor;
-use super::record::LINE_BYTES_MAX;
-use super::segment::segments;
 use super::*;
+use crate::cursor::Cursor;
+use crate::record::LINE_BYTES_MAX;
+use crate::segment::segments;
 
 struct Node {
     data: TempDir,

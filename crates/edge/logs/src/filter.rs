@@ -1,7 +1,7 @@
 //! Which lines a query wants by what they say.
 
-use super::line::{Level, LogLine};
-use super::record::Stream;
+use crate::line::{Level, LogLine};
+use crate::record::Stream;
 
 /// How far into a plain line its level is looked for: behind the time, the process and the logger's name.
 const HEAD_BYTES: usize = 120;
@@ -27,12 +27,12 @@ pub fn trace_id(word: &str) -> Option<String> {
 
 /// The levels of the last lines of a slot: what is indented under a line is as important as that.
 #[derive(Debug, Default)]
-pub(super) struct Levels {
+pub(crate) struct Levels {
     last: Vec<(String, Stream, Option<Level>)>,
 }
 
 impl LogFilter {
-    pub(super) fn wants(&self, levels: &mut Levels, line: &LogLine) -> bool {
+    pub(crate) fn wants(&self, levels: &mut Levels, line: &LogLine) -> bool {
         // Every line is looked at, for the sake of those that follow it.
         let level = self.level.is_some().then(|| levels.of(line)).flatten();
         let printed = line.printed.as_ref().unwrap_or(&line.text);
@@ -41,7 +41,7 @@ impl LogFilter {
     }
 
     /// Whether every line is wanted.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }

@@ -15,7 +15,7 @@ use crate::instance_directory::{ExitRecord, ProcessRecord};
 /// The protocol of the first release.
 const FIRST: u32 = 1;
 /// The newest protocol that this release's shims and daemons speak.
-pub(crate) const PROTOCOL: u32 = 1;
+pub const PROTOCOL: u32 = 1;
 
 /// Whether a daemon of this release can speak to a shim of that protocol.
 pub(crate) fn is_supported(protocol: u32) -> bool {
@@ -25,7 +25,7 @@ pub(crate) fn is_supported(protocol: u32) -> bool {
 /// To a shim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
-pub(crate) enum Request {
+pub enum Request {
     /// What happened is known: a shim whose instance has ended need not stay to tell it.
     Forget,
     /// The first line on a new connection.
@@ -49,7 +49,7 @@ pub(crate) enum Request {
 /// Who connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Role {
+pub enum Role {
     /// A daemon, for as long as it lives: it is told of every change, and while it is connected
     /// the instance is no orphan.
     Daemon,
@@ -60,7 +60,7 @@ pub(crate) enum Role {
 /// Why an instance should end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum StopReason {
+pub enum StopReason {
     /// It is wanted no more.
     Asked,
     /// A probe failed; which, and its last answer.
@@ -70,7 +70,7 @@ pub(crate) enum StopReason {
 /// From a shim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
-pub(crate) enum Reply {
+pub enum Reply {
     Hello {
         protocol: u32,
         status: ShimStatus,
@@ -85,23 +85,29 @@ pub(crate) enum Reply {
     },
 }
 
+impl Reply {
+    pub(crate) fn parse(line: &str) -> serde_json::Result<Self> {
+        serde_json::from_slice(line.as_bytes())
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ShimStatus {
+pub struct ShimStatus {
     /// The instance's id.
-    pub(crate) instance: String,
-    pub(crate) shim: ProcessRecord,
+    pub instance: String,
+    pub shim: ProcessRecord,
     /// Its process while it runs.
-    pub(crate) process: Option<ProcessRecord>,
+    pub process: Option<ProcessRecord>,
     /// When it was started, in milliseconds since the Unix epoch.
-    pub(crate) started_ms: u64,
+    pub started_ms: u64,
     /// Whether it was asked to end.
-    pub(crate) stopping: bool,
+    pub stopping: bool,
     /// How it ended; there once nothing of it is left.
-    pub(crate) exit: Option<ExitRecord>,
+    pub exit: Option<ExitRecord>,
     /// Lines it printed that could not be written.
-    pub(crate) dropped_lines: u64,
+    pub dropped_lines: u64,
     /// Why lines can't be written now.
-    pub(crate) log_trouble: Option<String>,
+    pub log_trouble: Option<String>,
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ const FOREGROUND: [(&str, &str); 8] = [
 ];
 
 /// What the log says when the program of `run` has ended and these still run.
-pub(super) fn left_behind(programs: &[String]) -> String {
+pub(crate) fn left_behind(programs: &[String]) -> String {
     let mut names: Vec<&str> = programs.iter().map(String::as_str).collect();
     names.sort_unstable();
     names.dedup();

@@ -10,10 +10,10 @@ use std::time::Duration;
 use synod_sys::directory::DirectoryWatch;
 use tokio::sync::mpsc;
 
-use super::cursor::Cursor;
-use super::filter::{Levels, LogFilter};
-use super::line::LogLine;
-use super::record::Stream;
+use crate::cursor::Cursor;
+use crate::filter::{Levels, LogFilter};
+use crate::line::LogLine;
+use crate::record::Stream;
 
 /// Lines that wait for a slow reader. Past them reading the segments pauses; nothing is lost, for
 /// they are on disk.

@@ -9,8 +9,10 @@ use std::os::unix::fs::fchown;
 use std::os::unix::net::UnixListener;
 use std::time::{Duration, Instant};
 
+use synod_logs::LogWriter;
 use synod_placement::ExitCause;
 use synod_sys::cgroup::Cgroup;
+use synod_sys::clock::{now_ms, now_us};
 use synod_sys::ownership::OwnedDirectory;
 use synod_sys::poll::{self, Wait};
 use synod_sys::process::{self, Descendant, Process};
@@ -19,16 +21,14 @@ use synod_sys::signal::{Signal, SignalPipe};
 use synod_sys::spawn::{self, Spawn, Streams};
 use synod_sys::user::Credentials;
 
-use super::client::Client;
-use super::left_behind::left_behind;
-use super::outputs::Outputs;
-use super::protocol::{PROTOCOL, Reply, Request, Role, ShimStatus, StopReason};
-use super::refusal::refusal;
-use super::spec::ShimSpec;
-use super::telling::{Stage, passes_on, untold};
-use crate::clock::{now_ms, now_us};
+use crate::client::Client;
 use crate::instance_directory::{ExitRecord, InstanceDirectory, StartRecord};
-use crate::log::LogWriter;
+use crate::left_behind::left_behind;
+use crate::outputs::Outputs;
+use crate::protocol::{PROTOCOL, Reply, Request, Role, ShimStatus, StopReason};
+use crate::refusal::refusal;
+use crate::spec::ShimSpec;
+use crate::telling::{Stage, passes_on, untold};
 
 /// From one kill to the next, while something is left.
 const KILL_AGAIN: Duration = Duration::from_millis(50);
@@ -58,7 +58,7 @@ const KILLED: &str = "killed, since it had not ended when its time to stop was o
 const KILLED_SOONER: &str = "killed before its time to stop was over, as whoever stopped it wanted";
 
 /// An instance and all that is waited for on its behalf.
-pub(super) struct Supervisor {
+pub(crate) struct Supervisor {
     spec: ShimSpec,
     directory: InstanceDirectory,
     signals: SignalPipe,
@@ -118,7 +118,7 @@ enum Source {
 
 impl Supervisor {
     /// Starts the instance. Its failing to start is not an error here: it is how it ended.
-    pub(super) fn start(
+    pub(crate) fn start(
         spec: ShimSpec,
         daemon: File,
         data: Option<OwnedDirectory>,
@@ -200,7 +200,7 @@ impl Supervisor {
 
     /// Runs until the instance has ended and its end is known. Returns the spec of a program that a daemon needs when
     /// it failed and there is none to start it again.
-    pub(super) fn run(mut self) -> io::Result<Option<ShimSpec>> {
+    pub(crate) fn run(mut self) -> io::Result<Option<ShimSpec>> {
         loop {
             self.reap()?;
             self.on_time(Instant::now());

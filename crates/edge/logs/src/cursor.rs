@@ -8,10 +8,10 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use super::join::Joiner;
-use super::line::LogLine;
-use super::open_segment::OpenSegment;
-use super::segment::{segment_path, segments};
+use crate::join::Joiner;
+use crate::line::LogLine;
+use crate::open_segment::OpenSegment;
+use crate::segment::{segment_path, segments};
 
 /// How many segments that are read are kept open. Those that grew last stay longest.
 const BEHIND_MAX: usize = 8;

@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::record::{LINE_BYTES_MAX, Record, Stream};
-use super::segment::segment_path;
+use crate::record::{LINE_BYTES_MAX, Record, Stream};
+use crate::segment::segment_path;
 
 const CHUNK_BYTES: usize = 64 << 10;
 /// No record is longer, whatever its instance is called; what seems to be is not a record.

@@ -24,26 +24,24 @@ use synod_placement::ExitCause;
 use synod_sys::file::{Durability, replace};
 use synod_sys::process::{self, Process};
 
-use crate::last;
-
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct InstanceDirectory {
+pub struct InstanceDirectory {
     path: PathBuf,
 }
 
 impl InstanceDirectory {
     /// The directory of an instance in a data directory. It need not exist.
-    pub(crate) fn new(data_dir: &Path, app: &str, id: &str) -> Self {
+    pub fn new(data_dir: &Path, app: &str, id: &str) -> Self {
         Self { path: data_dir.join("instances").join(app).join(id) }
     }
 
     /// A directory that exists.
-    pub(crate) fn at(path: PathBuf) -> Self {
+    pub fn at(path: PathBuf) -> Self {
         Self { path }
     }
 
     /// Every instance's directory in a data directory.
-    pub(crate) fn all(data_dir: &Path) -> io::Result<Vec<Self>> {
+    pub fn all(data_dir: &Path) -> io::Result<Vec<Self>> {
         let mut found = Vec::new();
         for app in directories(&data_dir.join("instances"))? {
             found.extend(directories(&app)?.into_iter().map(Self::at));
@@ -52,57 +50,53 @@ impl InstanceDirectory {
     }
 
     /// Every instance's directory of an app.
-    pub(crate) fn of_app(data_dir: &Path, app: &str) -> io::Result<Vec<Self>> {
+    pub fn of_app(data_dir: &Path, app: &str) -> io::Result<Vec<Self>> {
         let found = directories(&data_dir.join("instances").join(app))?;
         Ok(found.into_iter().map(Self::at).collect())
     }
 
     /// The names of the apps that have instances.
-    pub(crate) fn apps(data_dir: &Path) -> io::Result<Vec<String>> {
+    pub fn apps(data_dir: &Path) -> io::Result<Vec<String>> {
         let found = directories(&data_dir.join("instances"))?;
         let name = |path: PathBuf| Some(path.file_name()?.to_str()?.to_owned());
         Ok(found.into_iter().filter_map(name).collect())
     }
 
     /// The one that a shim works for, where the system tells what a process has open.
-    pub(crate) fn of_shim(pid: u32) -> Option<Self> {
+    pub fn of_shim(pid: u32) -> Option<Self> {
         let own = Self::at(fs::read_link(format!("/proc/{pid}/fd/2")).ok()?.parent()?.to_owned());
         own.socket().exists().then_some(own)
     }
 
     /// The data directory in which it is.
-    pub(crate) fn data_dir(&self) -> Option<PathBuf> {
+    pub fn data_dir(&self) -> Option<PathBuf> {
         self.path.ancestors().nth(3).map(Path::to_owned)
     }
 
     /// The app and the id that it is called after.
-    pub(crate) fn names(&self) -> Option<(String, String)> {
+    pub fn names(&self) -> Option<(String, String)> {
         let name = |path: &Path| Some(path.file_name()?.to_str()?.to_owned());
         Some((name(self.path.parent()?)?, name(&self.path)?))
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
-    pub(crate) fn socket(&self) -> PathBuf {
+    pub fn socket(&self) -> PathBuf {
         self.path.join("shim.sock")
     }
 
-    pub(crate) fn shim_log(&self) -> PathBuf {
+    pub fn shim_log(&self) -> PathBuf {
         self.path.join("shim.log")
     }
 
-    pub(crate) fn create(&self) -> io::Result<()> {
+    pub fn create(&self) -> io::Result<()> {
         fs::create_dir_all(&self.path)
     }
 
-    /// Removes it and all that is in it, but for how the instance was started.
-    pub(crate) fn remove(&self) -> io::Result<()> {
-        if let Err(error) = last::keep(self) {
-            let path = self.path.display();
-            tracing::warn!(%path, %error, "how an instance was started is not known any more");
-        }
+    /// Removes it and all that is in it.
+    pub fn remove(&self) -> io::Result<()> {
         match fs::remove_dir_all(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -114,27 +108,27 @@ impl InstanceDirectory {
         Ok(())
     }
 
-    pub(crate) fn write_assignment<T: Serialize>(&self, assignment: &T) -> io::Result<()> {
+    pub fn write_assignment<T: Serialize>(&self, assignment: &T) -> io::Result<()> {
         self.write("assignment.json", assignment, Durability::Volatile)
     }
 
-    pub(crate) fn assignment<T: DeserializeOwned>(&self) -> io::Result<Option<T>> {
+    pub fn assignment<T: DeserializeOwned>(&self) -> io::Result<Option<T>> {
         self.read("assignment.json")
     }
 
-    pub(crate) fn write_environment(&self, told: &BTreeMap<String, String>) -> io::Result<()> {
+    pub fn write_environment(&self, told: &BTreeMap<String, String>) -> io::Result<()> {
         self.write("environment.json", told, Durability::Volatile)
     }
 
-    pub(crate) fn environment(&self) -> io::Result<Option<BTreeMap<String, String>>> {
+    pub fn environment(&self) -> io::Result<Option<BTreeMap<String, String>>> {
         self.read("environment.json")
     }
 
-    pub(crate) fn write_references(&self, values: &BTreeMap<&str, &str>) -> io::Result<()> {
+    pub fn write_references(&self, values: &BTreeMap<&str, &str>) -> io::Result<()> {
         self.write("references.json", values, Durability::Volatile)
     }
 
-    pub(crate) fn references(&self) -> io::Result<Option<BTreeMap<String, String>>> {
+    pub fn references(&self) -> io::Result<Option<BTreeMap<String, String>>> {
         self.read("references.json")
     }
 
@@ -144,7 +138,7 @@ impl InstanceDirectory {
     }
 
     /// Who was started, unless the machine was started anew since then: the same ids are others' now.
-    pub(crate) fn start(&self) -> io::Result<Option<StartRecord>> {
+    pub fn start(&self) -> io::Result<Option<StartRecord>> {
         let record: Option<StartRecord> = self.read("start.json")?;
         Ok(record.filter(|record| record.boot.is_none() || record.boot == process::boot()))
     }
@@ -153,7 +147,7 @@ impl InstanceDirectory {
         self.write("exit.json", exit, Durability::Durable)
     }
 
-    pub(crate) fn exit(&self) -> io::Result<Option<ExitRecord>> {
+    pub fn exit(&self) -> io::Result<Option<ExitRecord>> {
         self.read("exit.json")
     }
 
@@ -172,23 +166,23 @@ impl InstanceDirectory {
 
 /// What a shim started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StartRecord {
+pub struct StartRecord {
     /// The protocol that the shim speaks.
-    pub(crate) protocol: u32,
-    pub(crate) shim: ProcessRecord,
-    pub(crate) instance: ProcessRecord,
+    pub protocol: u32,
+    pub shim: ProcessRecord,
+    pub instance: ProcessRecord,
     /// Milliseconds since the Unix epoch.
-    pub(crate) started_ms: u64,
+    pub started_ms: u64,
     /// Which start of the machine this was in. The first release does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) boot: Option<String>,
+    pub boot: Option<String>,
 }
 
 /// A process, as records name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ProcessRecord {
-    pub(crate) pid: u32,
-    pub(crate) start: u64,
+pub struct ProcessRecord {
+    pub pid: u32,
+    pub start: u64,
 }
 
 impl From<Process> for ProcessRecord {
@@ -205,13 +199,13 @@ impl From<ProcessRecord> for Process {
 
 /// How an instance ended, as its shim saw it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ExitRecord {
+pub struct ExitRecord {
     #[serde(with = "synod_jobs::format")]
-    pub(crate) cause: ExitCause,
+    pub cause: ExitCause,
     /// Whether it was asked to end, so that its end is no failure.
-    pub(crate) asked: bool,
+    pub asked: bool,
     /// Milliseconds since the Unix epoch.
-    pub(crate) at_ms: u64,
+    pub at_ms: u64,
 }
 
 fn directories(parent: &Path) -> io::Result<Vec<PathBuf>> {

@@ -3,8 +3,8 @@
 //! A record that is cut for its length is followed by the next one at once. One that is shorter was
 //! written because the instance had paused in the middle of a line: what there is of it can be shown.
 
-use super::line::LogLine;
-use super::record::{PIECE_BYTES_MIN, Record, Stream};
+use crate::line::LogLine;
+use crate::record::{PIECE_BYTES_MIN, Record, Stream};
 
 /// The most of a printed line that is held in memory; the rest follows as a line of its own.
 const HELD_BYTES_MAX: usize = 16 << 20;

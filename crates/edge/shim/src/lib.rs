@@ -1,27 +1,33 @@
-//! The shim: a small process between the daemon and one instance.
+//! The shim, a process that supervises one instance, and its clients.
 //!
-//! An instance should outlive the daemon that started it, must not block on a daemon that is gone,
-//! and its end must not be lost. So each instance is the child of a process of its own, the same
-//! binary executed again, of one thread and without a runtime. It
+//! An instance must outlive the daemon, never block on it, and never exit unnoticed. Each instance is
+//! therefore the child of a shim: the same binary, running [`main`] on one thread without a runtime.
+//! The shim
 //!
-//! - starts the instance in its own process group and control group, to be killed by the kernel if
-//!   the shim dies, and takes up every process that the instance leaves behind;
-//! - writes what the instance prints to its slot's log;
-//! - holds the directory that the instance owns, also when the program closes what it inherited;
-//! - answers on a socket, and to the daemon that started it on the connection it was given;
-//! - ends the instance when asked: a signal, once to each process that nobody else tells, then after the
-//!   grace period KILL to all that is left;
-//! - writes down how it ended, synced, and leaves.
+//! - starts the program of a [`ShimSpec`] in its own process group and control group, and adopts its
+//!   orphans. The kernel kills the program if the shim dies;
+//! - writes the program's output to the log of its slot;
+//! - holds the lock on the instance's data directory, even if the program closes its descriptors;
+//! - serves the [`protocol`] on a socket and on the connection that it inherited;
+//! - stops the instance on request, with a signal and, after the grace period, with `SIGKILL`;
+//! - syncs an [`ExitRecord`] to the [`InstanceDirectory`], and exits.
 //!
-//! It decides nothing else: no restarts, no probes. Only when the data plane and the daemon have both died it takes
-//! the place of the first, which then starts the second.
+//! Restarts and probes are the agent's job, with one exception: if both the data plane and the daemon
+//! have died, the data plane's shim executes the data plane again, which then starts the daemon.
+//!
+//! A driver starts a shim with [`ShimLauncher`] and controls it through a [`ShimLink`]. Code without
+//! a runtime uses a [`BlockingLink`].
 
+mod blocking_link;
 mod client;
+mod instance_directory;
+mod launcher;
 mod left_behind;
+mod link;
 mod outputs;
-pub(crate) mod protocol;
+pub mod protocol;
 mod refusal;
-pub(crate) mod spec;
+mod spec;
 mod supervisor;
 mod telling;
 
@@ -32,7 +38,11 @@ use std::process::{Command, ExitCode};
 
 use synod_sys::ownership::OwnedDirectory;
 
-use spec::ShimSpec;
+pub use blocking_link::BlockingLink;
+pub use instance_directory::{ExitRecord, InstanceDirectory, ProcessRecord, StartRecord};
+pub use launcher::{MARK, ShimLauncher};
+pub use link::{Adoption, ShimLink};
+pub use spec::{CredentialsRecord, ShimSpec};
 use supervisor::Supervisor;
 
 /// No spec is longer: the kernel takes no larger environment.

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use synod_sys::poll::Wait;
 
-use super::protocol::{Reply, Request, Role};
+use crate::protocol::{Reply, Request, Role};
 
 /// A peer that lets this much pile up does not read, and is left.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
@@ -15,41 +15,41 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// One end of a connection.
 #[derive(Debug)]
-pub(super) struct Client {
+pub(crate) struct Client {
     stream: File,
     input: Vec<u8>,
     output: Vec<u8>,
     /// `None` before it said hello.
-    pub(super) role: Option<Role>,
+    pub(crate) role: Option<Role>,
     open: bool,
 }
 
 impl Client {
-    pub(super) fn new(stream: impl Into<OwnedFd>, role: Option<Role>) -> io::Result<Self> {
+    pub(crate) fn new(stream: impl Into<OwnedFd>, role: Option<Role>) -> io::Result<Self> {
         let stream = File::from(stream.into());
         synod_sys::poll::set_nonblocking(&stream)?;
         Ok(Self { stream, input: Vec::new(), output: Vec::new(), role, open: true })
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.open
     }
 
-    pub(super) fn is_daemon(&self) -> bool {
+    pub(crate) fn is_daemon(&self) -> bool {
         self.role == Some(Role::Daemon)
     }
 
-    pub(super) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.open = false;
     }
 
-    pub(super) fn wait(&self) -> Wait<'_> {
+    pub(crate) fn wait(&self) -> Wait<'_> {
         let fd = self.stream.as_fd();
         if self.output.is_empty() { Wait::read(fd) } else { Wait::read_write(fd) }
     }
 
     /// Reads what has arrived and returns the requests that are whole.
-    pub(super) fn receive(&mut self) -> Vec<Request> {
+    pub(crate) fn receive(&mut self) -> Vec<Request> {
         let mut chunk = [0; 4096];
         loop {
             match self.stream.read(&mut chunk) {
@@ -79,7 +79,7 @@ impl Client {
     }
 
     /// Sends a reply as far as the peer takes it now; the rest follows with [`Client::flush`].
-    pub(super) fn send(&mut self, reply: &Reply) {
+    pub(crate) fn send(&mut self, reply: &Reply) {
         let line = serde_json::to_vec(reply).expect("replies hold nothing that JSON can't");
         self.output.extend_from_slice(&line);
         self.output.push(b'\n');
@@ -89,7 +89,7 @@ impl Client {
         }
     }
 
-    pub(super) fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         while !self.output.is_empty() {
             match self.stream.write(&self.output) {
                 Ok(count) => {

@@ -1,0 +1,29 @@
+//! Stores the output of instances in rotating segments, and queries it.
+//!
+//! Each slot of a service has a directory of numbered segments, `logs/<app>/<service>/<slot>/`. A
+//! [`LogWriter`] appends to the newest segment. When that is full, it starts another and deletes the
+//! oldest, so logs outlive their instances and stay within [`SegmentLimits`]. A record is one line of
+//! text: time, stream, instance and output. An unterminated line is stored in parts.
+//!
+//! [`LogReader::query`] merges the slots of an app by time and can follow new output. It needs only
+//! the files. JSON lines are parsed on reading, so the files hold exactly what was printed.
+
+mod cursor;
+mod filter;
+mod join;
+mod line;
+mod open_segment;
+mod query;
+mod record;
+mod segment;
+mod writer;
+
+pub use filter::{LogFilter, trace_id};
+pub use line::{Level, LogLine};
+pub use query::{LogLines, LogQuery, LogReader};
+pub use record::Stream;
+pub use segment::{SegmentLimits, slot_directory};
+pub use writer::LogWriter;
+
+#[cfg(test)]
+mod tests;
