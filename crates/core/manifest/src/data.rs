@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use synod_spec::{Kind, Segment, Service, Template, resolve_path};
+use synod_toml::{Entry, Node, Value};
 
-use crate::document::{Entry, Node, Value};
 use crate::reader::Reader;
 use crate::reference::Scope;
 

@@ -9,9 +9,9 @@ use synod_spec::{
     Subscription, Template,
 };
 use synod_text::{format_duration, format_size};
+use synod_toml::is_bare_key;
 
 use crate::data::map_path;
-use crate::document::is_bare;
 
 /// The app as TOML with every default written out.
 ///
@@ -298,7 +298,7 @@ fn template(template: &Template) -> String {
 }
 
 fn key(name: &str) -> String {
-    if is_bare(name) { name.to_owned() } else { quote(name) }
+    if is_bare_key(name) { name.to_owned() } else { quote(name) }
 }
 
 /// A TOML basic string.

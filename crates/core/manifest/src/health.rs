@@ -2,9 +2,9 @@
 
 use synod_spec::{Health, Kind, Probe, ProbeAction, ProbeRole, Protocol};
 use synod_text::did_you_mean;
+use synod_toml::{Node, Value};
 
 use crate::defaults;
-use crate::document::{Node, Value};
 use crate::outline::OutlineService;
 use crate::path::check_request_path;
 use crate::reader::Reader;

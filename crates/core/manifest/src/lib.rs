@@ -2,19 +2,18 @@
 //!
 //! One TOML file describes an app, the same for a laptop and a fleet. [`parse`] turns its text
 //! into an [`App`](synod_spec::App), the checked form: every default is filled in, every reference is known to
-//! resolve. What is wrong comes back as a list of [`Problem`]s, all of them at once, each with
+//! resolve. What is wrong comes back as a list of `Problem`s, all of them at once, each with
 //! its line, its column and what to do. [`expand`] goes the other way and writes every default
 //! out. Nothing here touches files, clocks or the network.
 //!
 //! Parsing takes four steps: TOML text to a tree of values that know their places
-//! (`document`); a profile laid over it and the variables filled in (`parse`, `vars`); a first
+//! (`synod-toml`); a profile laid over it and the variables filled in (`parse`, `vars`); a first
 //! look that gathers the names others may refer to (`outline`); then one reader per table of the
 //! manifest (`service`, `health`, `route` and so on), which resolve references as they meet them.
 //! The user's reference is `docs/manifest.md`.
 
 mod data;
 mod defaults;
-mod document;
 mod env_file;
 mod expand;
 mod health;
@@ -27,7 +26,6 @@ mod parse;
 mod path;
 mod piece;
 mod port;
-mod problem;
 mod reader;
 mod reference;
 mod retention;
@@ -47,7 +45,6 @@ pub use env_file::{EnvFileError, parse_env_file};
 pub use expand::expand;
 pub use options::Options;
 pub use parse::{parse, profiles};
-pub use problem::{Problem, render};
 pub use saga_json::saga_of;
 pub use synod_spec::*;
 pub use synod_text::did_you_mean;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use synod_spec::{Build, Kind, Restart, Stop};
 use synod_text::did_you_mean;
+use synod_toml::{Node, Value};
 
 use crate::defaults;
-use crate::document::{Node, Value};
 use crate::reader::{Reader, list};
 use crate::section::{Keys, Section};
 

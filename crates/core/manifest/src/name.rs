@@ -1,6 +1,7 @@
 //! Names: of apps, services, ports, routes and variables, and host names.
 
-use crate::document::{Entry, Node};
+use synod_toml::{Entry, Node};
+
 use crate::reader::Reader;
 
 /// The longest name, so that `<service>.<app>.localhost` and file names stay short.

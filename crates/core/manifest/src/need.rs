@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use synod_spec::{Kind, Need, NeedCondition};
 use synod_text::did_you_mean;
+use synod_toml::Node;
 
-use crate::document::Node;
 use crate::outline::Outline;
 use crate::reader::Reader;
 use crate::reference::Scope;

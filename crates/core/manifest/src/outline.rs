@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use synod_spec::{Kind, Port, Protocol};
 use synod_text::did_you_mean;
+use synod_toml::{Entry, Node};
 
-use crate::document::{Entry, Node};
 use crate::port::{OutlinePort, read_ports};
 use crate::reader::{Reader, list};
 
@@ -93,3 +93,25 @@ fn read_kind(reader: &Reader<'_>, node: &Node) -> Kind {
 }
 
 const KINDS: &str = "\"service\" runs on, \"task\" runs to completion";
+
+/// Reports two ports with one fixed number: they could never run on one machine.
+pub(crate) fn check_fixed_ports(reader: &Reader<'_>, outline: &Outline<'_>) {
+    let mut ports: Vec<_> = outline
+        .services
+        .values()
+        .flat_map(|service| service.ports.iter().map(|own| (service.name, own)))
+        .collect();
+    ports.sort_by_key(|(_, own)| own.node.span.start);
+    let mut taken: BTreeMap<u16, (&str, &str)> = BTreeMap::new();
+    for (service, own) in ports {
+        let Some(number) = own.port.number else { continue };
+        if let Some((first_service, first_port)) = taken.get(&number) {
+            let message = format!(
+                "port {number} is taken by port {first_port:?} of service {first_service:?}"
+            );
+            let help = "give one of them another number or \"auto\"";
+            reader.report_help(own.node, message, help);
+        }
+        taken.entry(number).or_insert((service, &own.port.name));
+    }
+}

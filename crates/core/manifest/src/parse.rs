@@ -6,13 +6,13 @@ use std::path::Path;
 
 use synod_spec::App;
 use synod_text::did_you_mean;
+use synod_toml::{Entry, Node, Problem, Value};
 
+use crate::Options;
 use crate::data::check_apart;
-use crate::document::{Entry, Node, Value};
 use crate::name::read_app_name;
 use crate::need::check_cycles;
-use crate::outline::Outline;
-use crate::port::check_fixed_ports;
+use crate::outline::{Outline, check_fixed_ports};
 use crate::reader::{PROBLEMS_MAX, Reader, list};
 use crate::reference::Scope;
 use crate::retention::read_retention;
@@ -24,7 +24,6 @@ use crate::service::read_service;
 use crate::subscription::read_subscription;
 use crate::syntax::SyntaxError;
 use crate::vars::read_vars;
-use crate::{Options, Problem};
 
 pub(crate) const APP_KEYS: Keys = Keys {
     now: &[

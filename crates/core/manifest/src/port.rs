@@ -1,13 +1,10 @@
 //! `service.ports`: names, numbers and protocols.
 
-use std::collections::BTreeMap;
-
 use synod_spec::{Port, Protocol};
 use synod_text::did_you_mean;
+use synod_toml::{Node, Value};
 
-use crate::document::{Node, Value};
 use crate::name::check_name;
-use crate::outline::Outline;
 use crate::reader::Reader;
 use crate::section::{Keys, Section, open_map};
 
@@ -81,25 +78,3 @@ fn read_protocol(reader: &Reader<'_>, node: &Node) -> Option<Protocol> {
 }
 
 const PROTOCOLS: &str = "the protocols are: grpc, http, tcp";
-
-/// Reports two ports with one fixed number: they could never run on one machine.
-pub(crate) fn check_fixed_ports(reader: &Reader<'_>, outline: &Outline<'_>) {
-    let mut ports: Vec<_> = outline
-        .services
-        .values()
-        .flat_map(|service| service.ports.iter().map(|own| (service.name, own)))
-        .collect();
-    ports.sort_by_key(|(_, own)| own.node.span.start);
-    let mut taken: BTreeMap<u16, (&str, &str)> = BTreeMap::new();
-    for (service, own) in ports {
-        let Some(number) = own.port.number else { continue };
-        if let Some((first_service, first_port)) = taken.get(&number) {
-            let message = format!(
-                "port {number} is taken by port {first_port:?} of service {first_service:?}"
-            );
-            let help = "give one of them another number or \"auto\"";
-            reader.report_help(own.node, message, help);
-        }
-        taken.entry(number).or_insert((service, &own.port.name));
-    }
-}

@@ -7,9 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use synod_text::{did_you_mean, format_duration, parse_duration};
+use synod_toml::{Node, Problem, SourceFile, Value};
 
-use crate::Problem;
-use crate::document::{Node, Value};
 use crate::piece::{Piece, split_references};
 
 /// Beyond this many problems the rest says nothing new.
@@ -20,9 +19,7 @@ pub(crate) const PROBLEMS_MAX: usize = 100;
 /// A value that is wrong is reported and read as `None`, so that reading goes on and finds the
 /// other problems too.
 pub(crate) struct Reader<'a> {
-    file: &'a str,
-    text: &'a str,
-    line_starts: Vec<usize>,
+    source: SourceFile<'a>,
     vars: BTreeMap<String, String>,
     daemon_dir: String,
     problems: RefCell<Vec<Problem>>,
@@ -30,12 +27,8 @@ pub(crate) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(file: &'a str, text: &'a str) -> Self {
-        let after_breaks = text.match_indices('\n').map(|(at, _)| at + 1);
-        let line_starts = std::iter::once(0).chain(after_breaks).collect();
         Self {
-            file,
-            text,
-            line_starts,
+            source: SourceFile::new(file, text),
             vars: BTreeMap::new(),
             daemon_dir: ".".into(),
             problems: RefCell::default(),
@@ -91,16 +84,7 @@ impl<'a> Reader<'a> {
         if problems.len() >= PROBLEMS_MAX {
             return;
         }
-        let (line, column) = self.position(span.start);
-        problems.push(Problem {
-            file: self.file.to_owned(),
-            line,
-            column,
-            span: span.clone(),
-            key: path.to_owned(),
-            message: message.into(),
-            help,
-        });
+        problems.push(self.source.problem(span, path, message.into(), help));
     }
 
     /// A string without references once the variables are filled in.
@@ -162,7 +146,7 @@ impl<'a> Reader<'a> {
     /// whole string is meant.
     pub(crate) fn reference_span(&self, node: &Node, reference: &str) -> Range<usize> {
         let written = format!("${{{reference}}}");
-        let raw = self.text.get(node.span.clone()).unwrap_or_default();
+        let raw = self.source.text().get(node.span.clone()).unwrap_or_default();
         match raw.find(&written) {
             Some(at) => node.span.start + at..node.span.start + at + written.len(),
             None => node.span.clone(),
@@ -236,14 +220,6 @@ impl<'a> Reader<'a> {
         self.report(node, format!("must be {least} to {most}, found {text:?}"));
         None
     }
-
-    /// The line and the column, both from 1, the column in characters.
-    fn position(&self, offset: usize) -> (usize, usize) {
-        let line = self.line_starts.partition_point(|start| *start <= offset);
-        let start = self.line_starts[line - 1];
-        let before = self.text.get(start..offset).unwrap_or_default();
-        (line, before.chars().count() + 1)
-    }
 }
 
 const DURATION_FORM: &str = r#"a number with its unit, such as "250ms", "5s", "1m30s" or "1h""#;
@@ -262,18 +238,4 @@ pub(crate) fn list<T: AsRef<str>>(label: &str, words: impl IntoIterator<Item = T
         out.push_str("none");
     }
     out
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn columns_count_characters() {
-        let reader = Reader::new("app.toml", "a\näö = 1\n");
-        assert_eq!(reader.position(0), (1, 1));
-        assert_eq!(reader.position(2), (2, 1));
-        assert_eq!(reader.position(6), (2, 3));
-        assert_eq!(reader.position(99), (3, 1));
-    }
 }

@@ -2,8 +2,8 @@
 
 use synod_spec::{EndpointPart, Segment, Template};
 use synod_text::did_you_mean;
+use synod_toml::Node;
 
-use crate::document::Node;
 use crate::outline::{Outline, OutlineService};
 use crate::piece::Piece;
 use crate::reader::{ESCAPE_FORM, Reader, list};

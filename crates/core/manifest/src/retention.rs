@@ -2,9 +2,9 @@
 
 use synod_spec::Retention;
 use synod_text::parse_size;
+use synod_toml::Node;
 
 use crate::defaults;
-use crate::document::Node;
 use crate::reader::Reader;
 use crate::section::{Keys, Section};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use synod_spec::{Kind, Protocol, Route, RouteTarget};
+use synod_toml::{Entry, Node, Value};
 
 use crate::defaults;
-use crate::document::{Entry, Node, Value};
 use crate::name::{check_name, is_host};
 use crate::outline::{Outline, OutlineService};
 use crate::path::read_route_path;

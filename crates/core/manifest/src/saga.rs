@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use synod_spec::{Action, Listener, Saga, SagaStep};
 use synod_text::{did_you_mean, format_duration};
+use synod_toml::{Entry, Node};
 
 use crate::defaults;
-use crate::document::{Entry, Node};
 use crate::lifecycle::read_backoff;
 use crate::name::{check_name, is_name};
 use crate::outline::Outline;

@@ -2,9 +2,8 @@
 
 use serde_json::Value as Json;
 use synod_spec::{App, Saga};
+use synod_toml::{Entry, Node, Problem, Value, join_key};
 
-use crate::Problem;
-use crate::document::{Entry, Node, Value, join};
 use crate::outline::{Outline, OutlineService};
 use crate::port::OutlinePort;
 use crate::reader::Reader;
@@ -55,7 +54,7 @@ fn node_of(json: &Json, path: String) -> Node {
         Json::Number(number) => number.as_i64().map_or(Value::Float, Value::Integer),
         Json::Object(entries) => {
             let entry = |(key, value): (&String, &Json)| {
-                let node = node_of(value, join(&path, key));
+                let node = node_of(value, join_key(&path, key));
                 Entry { key: key.clone(), key_span: 0..0, node }
             };
             // What is null is not given.
@@ -63,5 +62,5 @@ fn node_of(json: &Json, path: String) -> Node {
         }
         Json::String(text) => Value::String(text.clone()),
     };
-    Node { path, span: 0..0, value }
+    Node::detached(path, value)
 }

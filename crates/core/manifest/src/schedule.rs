@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use synod_spec::{Overlap, Schedule};
 use synod_text::did_you_mean;
+use synod_toml::{Entry, Node};
 
 use crate::defaults;
-use crate::document::{Entry, Node};
 use crate::name::check_name;
 use crate::reader::Reader;
 use crate::section::{Keys, Section};

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use synod_text::did_you_mean;
+use synod_toml::{Entry, Node, Value, join_key};
 
-use crate::document::{Entry, Node, Value, join};
 use crate::reader::{Reader, list};
 
 /// The keys of a kind of table.
@@ -47,7 +47,7 @@ impl<'a> Section<'a> {
     pub(crate) fn require(&self, key: &str, help: &str) -> Option<&'a Node> {
         let node = self.get(key);
         if node.is_none() {
-            let path = join(self.path, key);
+            let path = join_key(self.path, key);
             self.reader.report_at(self.span, &path, "is missing", Some(help.to_owned()));
         }
         node

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use synod_shell::{WordsError, is_assignment, split_words};
 use synod_spec::{Kind, Port, Segment, Service, Template, resolve_path};
+use synod_toml::{Entry, Node, Value};
 
 use crate::data::read_data;
 use crate::defaults;
-use crate::document::{Entry, Node, Value};
 use crate::health::read_health;
 use crate::lifecycle::{read_build, read_restart, read_stop};
 use crate::name::check_name;

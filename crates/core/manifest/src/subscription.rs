@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use synod_spec::{Kind, Listener, OnDead, Protocol, StartAt, Subscription};
 use synod_text::did_you_mean;
+use synod_toml::{Entry, Node, Value};
 
 use crate::defaults;
-use crate::document::{Entry, Node, Value};
 use crate::lifecycle::read_backoff;
 use crate::name::check_name;
 use crate::outline::Outline;

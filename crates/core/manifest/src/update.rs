@@ -6,8 +6,8 @@
 
 use synod_spec::{Kind, Service, UpdateOrder};
 use synod_text::did_you_mean;
+use synod_toml::Node;
 
-use crate::document::Node;
 use crate::reference::Scope;
 use crate::section::{Keys, Section};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use synod_text::did_you_mean;
+use synod_toml::{Node, Value};
 
-use crate::document::{Node, Value};
 use crate::name::is_var_name;
 use crate::reader::{Reader, list};
 use crate::section::open_map;

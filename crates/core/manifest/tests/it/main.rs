@@ -9,8 +9,9 @@ mod service;
 
 use std::path::Path;
 
-use synod_manifest::{Options, Problem, parse};
+use synod_manifest::{Options, parse};
 use synod_spec::App;
+use synod_toml::Problem;
 
 /// Where the manifests of these tests pretend to be.
 const PATH: &str = "/srv/shop/app.toml";
@@ -29,6 +30,6 @@ fn app(text: &str) -> App {
 }
 
 fn render(text: &str, problems: &[Problem]) -> String {
-    let render = |problem| synod_manifest::render(problem, text, "app.toml") + "\n";
+    let render = |problem| synod_toml::render(problem, text, "app.toml") + "\n";
     problems.iter().map(render).collect()
 }

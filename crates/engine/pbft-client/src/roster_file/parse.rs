@@ -4,7 +4,7 @@ use std::path::Path;
 
 use synod_crypto::ed25519::is_weak;
 use synod_pbft::{Access, Client, Handover, Member, PublicKey};
-use toml_edit::{Document, Item, Key, TableLike, Value};
+use synod_toml::{Entry, Node};
 
 use super::RosterFile;
 use crate::text::unpack;
@@ -20,15 +20,15 @@ struct Table<'a> {
     /// How messages call it.
     title: String,
     at: usize,
-    items: &'a dyn TableLike,
+    items: &'a Node,
 }
 
 pub(super) fn file(path: &Path, text: &str) -> Result<RosterFile, Mistake> {
-    let document = Document::parse(text).map_err(|error| Mistake {
+    let document = Node::parse(text).map_err(|error| Mistake {
         at: error.span().map_or(0, |span| span.start),
         problem: format!("this is no TOML: {}", error.message().trim()),
     })?;
-    let root = Table { name: "", title: "the roster".into(), at: 0, items: document.as_table() };
+    let root = Table { name: "", title: "the roster".into(), at: 0, items: &document };
     root.allow(&["cluster", "handovers", "member", "client"])?;
     let cluster = root.required("cluster")?.to_owned();
     let (members, clients) = (root.tables("member")?, root.tables("client")?);
@@ -70,7 +70,7 @@ fn client(table: &Table<'_>) -> Result<Client, Mistake> {
 
 fn handovers(root: &Table<'_>) -> Result<Vec<Handover>, Mistake> {
     let Some(item) = root.items.get("handovers") else { return Ok(Vec::new()) };
-    let one = |value: &Value| value.as_str().and_then(unpack);
+    let one = |value: &Node| value.as_str().and_then(unpack);
     let all = item.as_array().and_then(|values| values.iter().map(one).collect());
     all.ok_or_else(|| root.mistake("handovers", "is damaged: run `synod roster export` again"))
 }
@@ -87,7 +87,7 @@ fn check_own_keys(tables: &[Table<'_>]) -> Result<(), Mistake> {
 
 impl<'a> Table<'a> {
     fn place(&self, key: &str) -> usize {
-        self.items.key(key).and_then(Key::span).map_or(self.at, |span| span.start)
+        self.items.entry(key).map_or(self.at, |entry| entry.key_span.start)
     }
 
     fn mistake(&self, key: &str, problem: &str) -> Mistake {
@@ -96,8 +96,8 @@ impl<'a> Table<'a> {
     }
 
     fn allow(&self, keys: &[&str]) -> Result<(), Mistake> {
-        match self.items.iter().find(|(key, _)| !keys.contains(key)) {
-            Some((key, _)) => {
+        match self.items.entries().iter().find(|entry| !keys.contains(&entry.key.as_str())) {
+            Some(Entry { key, .. }) => {
                 Err(self.mistake(key, &format!("is unknown: the keys are {}", keys.join(", "))))
             }
             None => Ok(()),
@@ -105,7 +105,7 @@ impl<'a> Table<'a> {
     }
 
     fn text(&self, key: &str) -> Result<Option<&'a str>, Mistake> {
-        let text = |item: &'a Item| {
+        let text = |item: &'a Node| {
             let text = item.as_str().filter(|text| !text.contains(char::is_control));
             text.ok_or_else(|| self.mistake(key, "must be one line of text in quotes"))
         };
@@ -139,19 +139,24 @@ impl<'a> Table<'a> {
 
     /// The tables `[kind.NAME]`, by name.
     fn tables(&self, kind: &str) -> Result<Vec<Table<'a>>, Mistake> {
-        let Some(item) = self.items.get(kind) else { return Ok(Vec::new()) };
+        let Some(items) = self.items.get(kind) else { return Ok(Vec::new()) };
         let wrong = || self.mistake(kind, &format!("must be tables like `[{kind}.NAME]`"));
-        let items = item.as_table_like().ok_or_else(wrong)?;
+        if !items.is_table() {
+            return Err(wrong());
+        }
         let parent = Table { name: "", title: format!("[{kind}]"), at: self.place(kind), items };
         let mut tables = Vec::new();
-        for (name, item) in items.iter() {
+        for Entry { key: name, key_span, node } in items.entries() {
             if name.is_empty() || name.contains(char::is_control) {
                 return Err(parent.mistake(name, "is no name: use printable characters"));
             }
-            let (title, at) = (format!("[{kind}.{name}]"), parent.place(name));
-            tables.push(Table { name, title, at, items: item.as_table_like().ok_or_else(wrong)? });
+            if !node.is_table() {
+                return Err(wrong());
+            }
+            let (title, at) = (format!("[{kind}.{name}]"), key_span.start);
+            tables.push(Table { name, title, at, items: node });
         }
-        tables.sort_by_key(|table| table.name);
+        tables.sort_unstable_by_key(|table| table.name);
         Ok(tables)
     }
 }

@@ -1,24 +1,28 @@
-//! The manifest as a tree of values that know their place and their key path.
+//! A TOML document as a tree of values with spans and key paths.
 //!
 //! The tree is separate from the TOML library's so that a profile can be laid over it while
 //! every value keeps the place it was written at.
 
 use std::ops::Range;
 
-use toml_edit::{Document, Item, Key, TableLike, TomlError, Value as TomlValue};
+use toml_edit::{Document, Item, Key, Table, TableLike, TomlError, Value as TomlValue};
 
 /// A value and where it stands.
 #[derive(Clone, Debug)]
-pub(crate) struct Node {
+pub struct Node {
     /// The key path, for people: `service.api.needs[1]`.
-    pub(crate) path: String,
+    pub path: String,
     /// The bytes of the text. For a table its header or its key.
-    pub(crate) span: Range<usize>,
-    pub(crate) value: Value,
+    pub span: Range<usize>,
+    /// The bytes of the value itself. `None` if it has none, like an implicit table.
+    pub value_span: Option<Range<usize>>,
+    /// Whether the value is written after `=`, as opposed to with headers or dotted keys.
+    pub is_inline: bool,
+    pub value: Value,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Value {
+pub enum Value {
     Array(Vec<Node>),
     Boolean(bool),
     Datetime,
@@ -29,21 +33,30 @@ pub(crate) enum Value {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
-    pub(crate) key: String,
-    pub(crate) key_span: Range<usize>,
-    pub(crate) node: Node,
+pub struct Entry {
+    pub key: String,
+    pub key_span: Range<usize>,
+    pub node: Node,
 }
 
 impl Node {
-    pub(crate) fn parse(text: &str) -> Result<Self, TomlError> {
+    /// Creates a node that has no position in a text.
+    pub fn detached(path: String, value: Value) -> Self {
+        Self { path, span: 0..0, value_span: None, is_inline: false, value }
+    }
+
+    /// Parses a document and returns its root table.
+    ///
+    /// # Errors
+    /// If the text is not valid TOML.
+    pub fn parse(text: &str) -> Result<Self, TomlError> {
         let document = Document::parse(text)?;
         let entries = entries_of(document.as_table(), "");
-        Ok(Self { path: String::new(), span: 0..0, value: Value::Table(entries) })
+        Ok(Self::detached(String::new(), Value::Table(entries)))
     }
 
     /// The entries when this is a table, none otherwise.
-    pub(crate) fn entries(&self) -> &[Entry] {
+    pub fn entries(&self) -> &[Entry] {
         match &self.value {
             Value::Table(entries) => entries,
             _ => &[],
@@ -51,12 +64,35 @@ impl Node {
     }
 
     /// The value of a key when this is a table that has it.
-    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
-        self.entries().iter().find(|entry| entry.key == key).map(|entry| &entry.node)
+    pub fn get(&self, key: &str) -> Option<&Self> {
+        self.entry(key).map(|entry| &entry.node)
+    }
+
+    /// Like [`get`](Self::get), but includes the key's span.
+    pub fn entry(&self, key: &str) -> Option<&Entry> {
+        self.entries().iter().find(|entry| entry.key == key)
+    }
+
+    pub fn as_array(&self) -> Option<&[Self]> {
+        match &self.value {
+            Value::Array(nodes) => Some(nodes),
+            _ => None,
+        }
+    }
+
+    pub fn as_str(&self) -> Option<&str> {
+        match &self.value {
+            Value::String(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    pub fn is_table(&self) -> bool {
+        matches!(self.value, Value::Table(_))
     }
 
     /// Lays `over` on this value: tables are merged key by key, anything else is replaced.
-    pub(crate) fn merge(&mut self, over: &Self) {
+    pub fn merge(&mut self, over: &Self) {
         let (Value::Table(entries), Value::Table(over_entries)) = (&mut self.value, &over.value)
         else {
             *self = over.clone();
@@ -74,7 +110,7 @@ impl Node {
     }
 
     /// Adds the places of all keys and plain values below this node.
-    pub(crate) fn collect_spans(&self, spans: &mut Vec<Range<usize>>) {
+    pub fn collect_spans(&self, spans: &mut Vec<Range<usize>>) {
         spans.push(self.span.clone());
         for entry in self.entries() {
             spans.push(entry.key_span.clone());
@@ -83,7 +119,7 @@ impl Node {
     }
 
     /// What this is, for "must be ..., found ...".
-    pub(crate) fn kind(&self) -> &'static str {
+    pub fn kind(&self) -> &'static str {
         match self.value {
             Value::Array(_) => "a list",
             Value::Boolean(_) => "a boolean",
@@ -96,29 +132,28 @@ impl Node {
     }
 
     fn from_item(item: &Item, path: String, key_span: &Range<usize>) -> Self {
-        match item {
-            Item::Value(value) => Self::from_value(value, path, key_span),
-            Item::Table(table) => {
-                let span = table.span().unwrap_or_else(|| key_span.clone());
-                let value = Value::Table(entries_of(table, &path));
-                Self { path, span, value }
-            }
+        let value = match item {
+            Item::Value(value) => return Self::from_value(value, path, key_span),
+            Item::Table(table) => return Self::from_table(table, path, key_span),
             Item::ArrayOfTables(tables) => {
-                let nodes = tables.iter().enumerate().map(|(index, table)| {
-                    let path = format!("{path}[{index}]");
-                    let span = table.span().unwrap_or_else(|| key_span.clone());
-                    let value = Value::Table(entries_of(table, &path));
-                    Self { path, span, value }
-                });
-                let value = Value::Array(nodes.collect());
-                Self { path, span: key_span.clone(), value }
+                let node =
+                    |(index, table)| Self::from_table(table, format!("{path}[{index}]"), key_span);
+                Value::Array(tables.iter().enumerate().map(node).collect())
             }
-            Item::None => Self { path, span: key_span.clone(), value: Value::Table(Vec::new()) },
-        }
+            Item::None => Value::Table(Vec::new()),
+        };
+        Self { path, span: key_span.clone(), value_span: item.span(), is_inline: false, value }
+    }
+
+    fn from_table(table: &Table, path: String, key_span: &Range<usize>) -> Self {
+        let span = table.span().unwrap_or_else(|| key_span.clone());
+        let value = Value::Table(entries_of(table, &path));
+        Self { path, span, value_span: table.span(), is_inline: false, value }
     }
 
     fn from_value(value: &TomlValue, path: String, outer: &Range<usize>) -> Self {
-        let span = value.span().unwrap_or_else(|| outer.clone());
+        let value_span = value.span();
+        let span = value_span.clone().unwrap_or_else(|| outer.clone());
         let value = match value {
             TomlValue::Array(array) => {
                 let node =
@@ -132,27 +167,27 @@ impl Node {
             TomlValue::Integer(integer) => Value::Integer(*integer.value()),
             TomlValue::String(string) => Value::String(string.value().clone()),
         };
-        Self { path, span, value }
+        Self { path, span, value_span, is_inline: true, value }
     }
 }
 
 fn entries_of(table: &dyn TableLike, path: &str) -> Vec<Entry> {
     let entry = |(name, item): (&str, &Item)| {
         let key_span = table.key(name).and_then(Key::span).unwrap_or_default();
-        let node = Node::from_item(item, join(path, name), &key_span);
+        let node = Node::from_item(item, join_key(path, name), &key_span);
         Entry { key: name.to_owned(), key_span, node }
     };
     table.iter().map(entry).collect()
 }
 
 /// A key path with one more key, which is quoted when TOML would want that.
-pub(crate) fn join(path: &str, key: &str) -> String {
-    let key = if is_bare(key) { key.to_owned() } else { format!("{key:?}") };
+pub fn join_key(path: &str, key: &str) -> String {
+    let key = if is_bare_key(key) { key.to_owned() } else { format!("{key:?}") };
     if path.is_empty() { key } else { format!("{path}.{key}") }
 }
 
 /// Whether TOML takes the key without quotes.
-pub(crate) fn is_bare(key: &str) -> bool {
+pub fn is_bare_key(key: &str) -> bool {
     let bare = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     !key.is_empty() && key.bytes().all(bare)
 }

@@ -1,16 +1,16 @@
-//! What is wrong with a manifest, and where.
+//! Errors with a position in a file, and their rendering.
 
 use std::fmt;
 use std::ops::Range;
 
-/// One thing that is wrong with a manifest.
+/// One error in a TOML file.
 ///
 /// `Display` gives one line such as
 /// `app.toml:12:1: service.api.helth: unknown key, did you mean "health"?`;
-/// [`render`] adds the line of the manifest and the help.
+/// [`render`] adds the line of the file and the help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Problem {
-    /// The name of the manifest, without its directory.
+    /// The name of the file, without its directory.
     pub file: String,
     /// The line, from 1.
     pub line: usize,
@@ -78,7 +78,7 @@ fn blank(character: char) -> char {
     if character == '\t' { '\t' } else { ' ' }
 }
 
-/// A manifest must not be able to steer the terminal it is shown on.
+/// A file must not be able to steer the terminal it is shown on.
 fn visible(character: char) -> char {
     if character.is_control() && character != '\t' { '\u{fffd}' } else { character }
 }
