@@ -1,5 +1,15 @@
 //! Splits a command into words the way a shell does, and nothing else of a shell.
 
+use crate::lexer::{Dialect, Lexer, Token};
+
+const DIALECT: Dialect = Dialect {
+    is_separator: char::is_whitespace,
+    is_escapable_in_quotes: |c| matches!(c, '"' | '\\'),
+    has_comments: false,
+    has_line_continuations: false,
+    has_substitutions: false,
+};
+
 /// Why a command cannot be split.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WordsError {
@@ -21,46 +31,19 @@ const OPERATORS: [&str; 10] = ["&", "&&", "<", ">", ">>", "2>", "2>&1", ";", "|"
 /// outside of quotes a backslash keeps the next character.
 pub fn split_words(text: &str) -> Result<Vec<String>, WordsError> {
     let mut words = Vec::new();
-    let mut characters = text.chars().peekable();
-    loop {
-        while characters.next_if(|character| character.is_whitespace()).is_some() {}
-        if characters.peek().is_none() {
-            return Ok(words);
+    let mut lexer = Lexer::new(text, DIALECT);
+    for token in &mut lexer {
+        let Token::Word { text, is_quoted } = token else { continue };
+        if !is_quoted && (OPERATORS.contains(&text.as_str()) || text.ends_with(';')) {
+            return Err(WordsError::Operator(text));
         }
-        words.push(next_word(&mut characters)?);
+        words.push(text);
     }
-}
-
-fn next_word(
-    characters: &mut std::iter::Peekable<std::str::Chars<'_>>,
-) -> Result<String, WordsError> {
-    let mut word = String::new();
-    let mut is_plain = true;
-    while let Some(character) = characters.next_if(|character| !character.is_whitespace()) {
-        is_plain &= !matches!(character, '\'' | '"' | '\\');
-        match character {
-            '\'' => loop {
-                match characters.next().ok_or(WordsError::OpenQuote('\''))? {
-                    '\'' => break,
-                    other => word.push(other),
-                }
-            },
-            '"' => loop {
-                match characters.next().ok_or(WordsError::OpenQuote('"'))? {
-                    '"' => break,
-                    '\\' => match characters.next().ok_or(WordsError::OpenQuote('"'))? {
-                        escaped @ ('"' | '\\') => word.push(escaped),
-                        other => word.extend(['\\', other]),
-                    },
-                    other => word.push(other),
-                }
-            },
-            '\\' => word.push(characters.next().ok_or(WordsError::TrailingBackslash)?),
-            other => word.push(other),
-        }
+    match lexer.unterminated() {
+        None => Ok(words),
+        Some('\\') => Err(WordsError::TrailingBackslash),
+        Some(quote) => Err(WordsError::OpenQuote(quote)),
     }
-    let means_shell = OPERATORS.contains(&word.as_str()) || word.ends_with(';');
-    if is_plain && means_shell { Err(WordsError::Operator(word)) } else { Ok(word) }
 }
 
 #[cfg(test)]

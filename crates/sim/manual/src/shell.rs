@@ -1,5 +1,15 @@
 //! The simple commands of a shell script, as far as pages write them. Variables stay as they are.
 
+use synod_shell::{Dialect, Lexer, Token};
+
+const DIALECT: Dialect = Dialect {
+    is_separator: |c| " \t\n;&|()".contains(c),
+    is_escapable_in_quotes: |_| true,
+    has_comments: true,
+    has_line_continuations: true,
+    has_substitutions: false,
+};
+
 /// Words after which a command begins.
 const BEFORE_A_COMMAND: [&str; 9] =
     ["!", "do", "else", "exec", "if", "sudo", "then", "until", "while"];
@@ -26,30 +36,17 @@ pub(crate) fn is_complete(script: &str) -> bool {
 
 /// The commands, and the quote that is left open.
 fn split(script: &str) -> (Vec<Vec<String>>, Option<char>) {
-    let (mut commands, mut words, mut word) = (Vec::new(), Vec::new(), None::<String>);
-    let mut quote = None;
-    let mut chars = script.chars().chain(['\n']).peekable();
-    while let Some(c) = chars.next() {
-        match (c, quote) {
-            (c, Some(open)) if c == open => quote = None,
-            ('\\', None | Some('"')) => match chars.next() {
-                Some('\n') | None => {}
-                Some(escaped) => word.get_or_insert_default().push(escaped),
-            },
-            ('\'' | '"', None) => {
-                quote = Some(c);
-                word.get_or_insert_default();
-            }
-            ('#', None) if word.is_none() => while chars.next_if(|c| *c != '\n').is_some() {},
-            (' ' | '\t', None) => words.extend(word.take()),
-            ('\n' | ';' | '&' | '|' | '(' | ')', None) => {
-                words.extend(word.take());
-                commands.push(std::mem::take(&mut words));
-            }
-            (c, _) => word.get_or_insert_default().push(c),
+    let (mut commands, mut words) = (Vec::new(), Vec::new());
+    let script = format!("{script}\n");
+    let mut lexer = Lexer::new(&script, DIALECT);
+    for token in &mut lexer {
+        match token {
+            Token::Word { text, .. } => words.push(text),
+            Token::Separator(' ' | '\t') => {}
+            Token::Separator(_) => commands.push(std::mem::take(&mut words)),
         }
     }
-    (commands, quote)
+    (commands, lexer.unterminated())
 }
 
 #[cfg(test)]

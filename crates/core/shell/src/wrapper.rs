@@ -1,0 +1,115 @@
+//! Finds the programs that shells and wrappers such as `sudo` run.
+
+use crate::command::{Command, base, is_assignment};
+use crate::script::split_script;
+
+/// Programs that fill in variables.
+const SHELLS: [&str; 7] = ["ash", "bash", "dash", "fish", "ksh", "sh", "zsh"];
+
+/// Words that stand before a command, or after the last one.
+const KEYWORDS: [&str; 15] = [
+    "!", "builtin", "busybox", "command", "do", "done", "elif", "else", "fi", "if", "then",
+    "until", "while", "{", "}",
+];
+
+/// A program that runs the one that is meant.
+struct Wrapper {
+    name: &'static str,
+    /// Options whose value is a word of its own.
+    options: &'static [&'static str],
+    /// How many words stand before the program.
+    words: usize,
+}
+
+const fn wrapper(name: &'static str, options: &'static [&'static str], words: usize) -> Wrapper {
+    Wrapper { name, options, words }
+}
+
+const WRAPPERS: [Wrapper; 22] = [
+    wrapper("chpst", &["-b", "-d", "-e", "-l", "-m", "-n", "-o", "-p", "-u", "-U"], 0),
+    wrapper("chrt", &[], 1),
+    wrapper("doas", &["-C", "-u"], 0),
+    wrapper("dumb-init", &["-r"], 0),
+    wrapper("env", &["-C", "-u"], 0),
+    wrapper("exec", &["-a"], 0),
+    wrapper("gosu", &[], 1),
+    wrapper("ionice", &["-c", "-n"], 0),
+    wrapper("nice", &["-n"], 0),
+    wrapper("nohup", &[], 0),
+    wrapper("runuser", &["-g", "-G", "-u"], 0),
+    wrapper("setpriv", &["--groups", "--regid", "--reuid"], 0),
+    wrapper("setsid", &[], 0),
+    wrapper("setuidgid", &[], 1),
+    wrapper("stdbuf", &["-e", "-i", "-o"], 0),
+    wrapper("su", &["-g", "-G", "-s"], 0),
+    wrapper("su-exec", &[], 1),
+    wrapper("sudo", &["-C", "-D", "-g", "-h", "-p", "-u"], 0),
+    wrapper("taskset", &[], 1),
+    wrapper("time", &["-f", "-o"], 0),
+    wrapper("timeout", &["-k", "-s"], 1),
+    wrapper("tini", &["-e", "-p"], 0),
+];
+
+/// Returns the commands that an argument list runs, in order, without shells and wrappers.
+pub fn unwrap_commands(words: Vec<String>) -> Vec<Command> {
+    let mut found = Vec::new();
+    unwrap(Command { words, is_background: false }, &mut found);
+    found
+}
+
+/// Whether one of the words is a shell.
+pub fn has_shell(words: &[String]) -> bool {
+    words.iter().any(|word| SHELLS.contains(&base(word)))
+}
+
+/// Takes shells and wrappers away, and adds what is left.
+fn unwrap(mut command: Command, found: &mut Vec<Command>) {
+    loop {
+        let first = command.words.iter().position(|word| !is_assignment(word));
+        command.words.drain(..first.unwrap_or(command.words.len()));
+        let Some(program) = command.words.first().map(|word| base(word).to_owned()) else { return };
+        let known = WRAPPERS.iter().find(|wrapper| wrapper.name == program);
+        if SHELLS.contains(&program.as_str()) || ["runuser", "su"].contains(&program.as_str()) {
+            let is_script = |word: &String| {
+                word.starts_with('-') && !word.starts_with("--") && word.ends_with('c')
+            };
+            if let Some(at) = command.words.iter().position(is_script) {
+                let script = command.words.get(at + 1).map(|script| split_script(script));
+                let before = found.len();
+                script.into_iter().flatten().for_each(|part| unwrap(part, found));
+                if let Some(last) = found[before..].last_mut() {
+                    last.is_background |= command.is_background;
+                }
+                return;
+            }
+        }
+        let own = match known {
+            Some(wrapper) => wrapper.own_words(&command.words),
+            None if KEYWORDS.contains(&program.as_str()) => 1,
+            None => return found.push(command),
+        };
+        command.words.drain(..own);
+    }
+}
+
+impl Wrapper {
+    /// How many of the words are not of the program that it runs.
+    fn own_words(&self, words: &[String]) -> usize {
+        let mut at = 1;
+        let mut left = self.words;
+        while let Some(word) = words.get(at) {
+            match word.as_str() {
+                "--" => return at + 1 + left.min(words.len() - at - 1),
+                option if option.starts_with('-') => {
+                    at += if self.options.contains(&option) { 2 } else { 1 };
+                }
+                _ if left > 0 => {
+                    left -= 1;
+                    at += 1;
+                }
+                _ => break,
+            }
+        }
+        at.min(words.len())
+    }
+}
