@@ -1,6 +1,14 @@
 //! Shared test support. Product crates use it only as a dev-dependency.
 
 pub mod conformance;
+mod faulty_store;
+mod gate;
 mod memory_store;
+#[cfg(test)]
+mod tests;
 
+pub use faulty_store::{
+    Availability, FaultyStore, HeldTxn, StalledWatch, WritePhase, unreachable_error,
+};
+pub use gate::WriteGate;
 pub use memory_store::MemoryStore;

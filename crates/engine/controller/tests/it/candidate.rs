@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use synod_controller::{Candidate, Interrupt};
 use synod_store::{Op, Put, SYNOD};
+use synod_testkit::{FaultyStore, unreachable_error};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
-
-use crate::shaky::{Shaky, away};
 
 const TTL: Duration = Duration::from_secs(5);
 
 #[tokio::test(start_paused = true)]
 async fn a_loop_that_cannot_work_keeps_its_epoch_until_it_is_cancelled() {
-    let store = Shaky::new();
+    let store = FaultyStore::in_memory();
+    store.yield_in_reads();
     let candidate = |holder: &str| {
         let (store, holder) = (store.clone(), holder.to_owned());
         Candidate { store, name: "test", holder, lease_ttl: TTL }
@@ -24,7 +24,7 @@ async fn a_loop_that_cannot_work_keeps_its_epoch_until_it_is_cancelled() {
     let first = candidate("first").run(sleep(TTL * 10), move |_| {
         // Fails when there is nobody left to be told.
         let _ = rounds.send(());
-        async { Interrupt::Store(away()) }
+        async { Interrupt::Store(unreachable_error()) }
     });
     tokio::spawn(first);
     begun.recv().await;

@@ -9,14 +9,28 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use synod_controller::{Follow, News, list};
-use synod_store::{Bytes, Error, EventKind, KeyRange, Revision, SYNOD, Store};
+use synod_store::{
+    Bytes, DeleteRange, Error, EventKind, KeyRange, Op, Put, Revision, SYNOD, Store, Txn,
+};
+use synod_testkit::{FaultyStore, unreachable_error};
 use tokio::time::timeout;
 
-use crate::shaky::{Shaky, away};
+async fn put(store: &FaultyStore, key: &str, value: &str) -> Revision {
+    change(store, Op::Put(Put::new(SYNOD, key, value))).await.expect("a put is a change")
+}
+
+async fn delete(store: &FaultyStore, key: &str) -> Option<Revision> {
+    change(store, Op::Delete(DeleteRange::new(SYNOD, KeyRange::key(key)))).await
+}
+
+async fn change(store: &FaultyStore, op: Op) -> Option<Revision> {
+    let response = store.txn(Txn::new(vec![op])).await.unwrap();
+    response.changed.first().map(|(_, revision)| *revision)
+}
 
 /// A follower, what it has told, and what there was to be told.
 struct Copy {
-    store: Arc<Shaky>,
+    store: Arc<FaultyStore>,
     ranges: Vec<KeyRange>,
     follow: Follow,
     entries: BTreeMap<Bytes, Bytes>,
@@ -27,7 +41,8 @@ struct Copy {
 
 impl Copy {
     fn new(prefixes: &[&str]) -> Self {
-        let store = Shaky::new();
+        let store = FaultyStore::in_memory();
+        store.yield_in_reads();
         let ranges: Vec<_> = prefixes.iter().map(|prefix| KeyRange::prefix(*prefix)).collect();
         let follow = Follow::new(store.clone(), SYNOD, ranges.clone());
         let (entries, revision, written) = Default::default();
@@ -35,7 +50,7 @@ impl Copy {
     }
 
     async fn put(&mut self, key: &str, value: &str) -> Revision {
-        let revision = self.store.put(key, value).await;
+        let revision = put(&self.store, key, value).await;
         self.note(key, revision)
     }
 
@@ -121,10 +136,10 @@ async fn whoever_was_overtaken_by_compaction_gets_everything_again() {
 #[tokio::test(start_paused = true)]
 async fn a_store_that_is_away_is_outlasted_or_told() {
     let mut copy = Copy::new(&["a/"]);
-    copy.store.fail(&away(), 1);
+    copy.store.fail_reads(&unreachable_error(), 1);
     copy.follow.try_next().await.unwrap_err();
     assert!(copy.next().await.is_all());
-    copy.store.fail(&away(), 20);
+    copy.store.fail_reads(&unreachable_error(), 20);
     copy.put("a/1", "x").await;
     // Whoever waits for it does so for other things, too, and begins anew after each.
     let moment = Duration::from_millis(5);
@@ -141,7 +156,7 @@ async fn a_store_that_is_away_is_outlasted_or_told() {
 async fn a_store_that_has_stopped_is_told_or_waited_for() {
     let mut copy = Copy::new(&["a/"]);
     copy.next().await;
-    copy.store.fail(&Error::Stopped { reason: "it was time".into() }, 2);
+    copy.store.fail_reads(&Error::Stopped { reason: "it was time".into() }, 2);
     let told = copy.follow.try_next().await;
     assert!(matches!(told, Err(Error::Stopped { .. })), "{told:?}");
     timeout(Duration::from_secs(60), copy.next()).await.unwrap_err();
@@ -149,14 +164,15 @@ async fn a_store_that_has_stopped_is_told_or_waited_for() {
 
 #[tokio::test(start_paused = true)]
 async fn whoever_knows_a_revision_gets_what_changed_since_or_everything() {
-    let store = Shaky::new();
-    let known = store.put("a/1", "x").await;
+    let store = FaultyStore::in_memory();
+    store.yield_in_reads();
+    let known = put(&store, "a/1", "x").await;
     let since = || Follow::since(store.clone(), SYNOD, KeyRange::prefix("a/"), known);
-    let newest = store.put("a/2", "x").await;
+    let newest = put(&store, "a/2", "x").await;
     let news = since().next().await;
     assert_eq!((news.is_all(), news.changes().count()), (false, 1));
     store.compact(SYNOD, newest.next()).await.unwrap_err();
-    let newest = store.put("a/3", "x").await;
+    let newest = put(&store, "a/3", "x").await;
     store.compact(SYNOD, newest).await.unwrap();
     let news = since().next().await;
     assert_eq!((news.is_all(), news.changes().count()), (true, 3));
@@ -192,7 +208,7 @@ async fn follow_through(prefixes: &[&str], steps: &[Step]) {
     let mut newest = Revision::ZERO;
     for (at, step) in steps.iter().enumerate() {
         match *step {
-            Step::Away(reads) => copy.store.fail(&away(), reads),
+            Step::Away(reads) => copy.store.fail_reads(&unreachable_error(), reads),
             Step::Cancel(polls) => {
                 if let Some(news) = poll_times(polls, copy.follow.next()).await {
                     copy.take(&news);
@@ -202,7 +218,7 @@ async fn follow_through(prefixes: &[&str], steps: &[Step]) {
             // Refused when that much is compacted already, which changes nothing.
             Step::Compact => drop(copy.store.compact(SYNOD, newest).await),
             Step::Delete(key) => {
-                if let Some(revision) = copy.store.delete(KEYS[key]).await {
+                if let Some(revision) = delete(&copy.store, KEYS[key]).await {
                     newest = copy.note(KEYS[key], revision);
                 }
             }

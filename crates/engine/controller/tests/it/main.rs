@@ -2,4 +2,3 @@
 
 mod candidate;
 mod follow;
-mod shaky;

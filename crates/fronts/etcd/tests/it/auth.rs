@@ -10,10 +10,10 @@ use synod_etcd_proto::etcdserverpb::request_op::Request as Op;
 use synod_etcd_proto::etcdserverpb::watch_client::WatchClient;
 use synod_etcd_proto::etcdserverpb::watch_request::RequestUnion;
 use synod_etcd_proto::etcdserverpb::*;
+use synod_testkit::{FaultyStore, WriteGate, WritePhase};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tonic::{Code, Request, Streaming};
 
-use crate::gate::{Gate, Gated};
 use crate::secured::Secured;
 use crate::world::{Connection, SOON, World, assert_refused, bytes, dial, origin, text};
 
@@ -100,8 +100,9 @@ async fn a_key_that_was_attached_on_the_way_does_not_go_with_the_lease() {
     secured.world.rise().await;
     secured.role("a", Type::Readwrite, "a", "b").await;
     secured.user("user", "a").await;
-    let gate = Gate::default();
-    let front = secured.world.front(|store| Gated::on_the_way(store, &gate)).await;
+    let gate = WriteGate::default();
+    let front =
+        secured.world.front(|store| FaultyStore::gated(store, WritePhase::Before, &gate)).await;
     let connection = Connection::certified(&front, "user").await;
     let mut leases = LeaseClient::with_origin(connection, origin());
     leases.lease_grant(LeaseGrantRequest { id: 1, ttl: 60 }).await.unwrap();
@@ -184,8 +185,9 @@ async fn a_right_that_is_revoked_on_the_way_is_of_no_use() {
     secured.role("kept", Type::Readwrite, "k", "").await;
     secured.user("user", "a").await;
     secured.user("other", "kept").await;
-    let gate = Gate::default();
-    let front = secured.world.front(|store| Gated::on_the_way(store, &gate)).await;
+    let gate = WriteGate::default();
+    let front =
+        secured.world.front(|store| FaultyStore::gated(store, WritePhase::Before, &gate)).await;
     let kv = KvClient::with_origin(Connection::certified(&front, "user").await, origin());
     let calls = [Op::RequestPut(put("a/1")), Op::RequestTxn(txn(Op::RequestPut(put("a/2"))))];
     let calls = calls.map(|op| {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use synod_etcd_proto::v3lockpb::lock_client::LockClient;
 use synod_etcd_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
+use synod_testkit::{FaultyStore, WriteGate, WritePhase};
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
-use crate::gate::{Gate, Gated};
 use crate::world::{Connection, SOON, World, assert_refused, bytes, origin, text};
 
 type Lock = JoinHandle<Result<LockResponse, Status>>;
@@ -124,8 +124,8 @@ async fn a_lock_that_is_not_free_in_time_is_given_up() {
 async fn who_goes_before_the_place_is_told_leaves_no_key() {
     let world = World::new().await;
     world.grant(1).await;
-    let gate = Gate::default();
-    let front = world.front(|store| Gated::on_the_way_back(store, &gate)).await;
+    let gate = WriteGate::default();
+    let front = world.front(|store| FaultyStore::gated(store, WritePhase::After, &gate)).await;
     let mut client = LockClient::with_origin(Connection::open(&front).await, origin());
     let request = LockRequest { name: bytes("name"), lease: 1 };
     let call = tokio::spawn(async move { client.lock(request).await });

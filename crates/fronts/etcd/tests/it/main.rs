@@ -3,7 +3,6 @@
 mod auth;
 mod cluster;
 mod election;
-mod gate;
 mod gzip;
 mod http;
 mod json;

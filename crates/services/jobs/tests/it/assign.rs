@@ -5,10 +5,10 @@ use std::sync::Arc;
 use synod_jobs::{AppStatus, AssignmentChange, Assignments, Jobs, StatusUpdate};
 use synod_placement::{Desired, JobState, Phase};
 use synod_store::Store;
+use synod_testkit::{FaultyStore, unreachable_error};
 
 use crate::agent::Agent;
 use crate::cluster::{Cluster, app, service};
-use crate::meddler::Meddler;
 
 #[tokio::test(start_paused = true)]
 async fn the_list_is_whole_and_the_changes_follow_it() {
@@ -48,8 +48,9 @@ async fn a_watch_overtaken_by_compaction_reads_again_and_tells_what_differs() {
     let _agent = Agent::start(&cluster, "laptop", &[]).await;
     cluster.jobs.apply(&app("shop", [service("web"), service("api")])).await.unwrap();
     cluster.until("shop", AppStatus::is_settled).await;
-    let (deaf, overtake) = Meddler::deaf(&cluster.store);
-    let (list, mut changes) = Assignments::open(deaf, "laptop").await.unwrap();
+    let store = FaultyStore::new(cluster.store.clone());
+    let stalled = store.stall_next_watch();
+    let (list, mut changes) = Assignments::open(store, "laptop").await.unwrap();
     let id = |service: &str| {
         let of = list.iter().find(|assignment| assignment.instance.service == service);
         of.unwrap().instance.id.clone()
@@ -60,7 +61,7 @@ async fn a_watch_overtaken_by_compaction_reads_again_and_tells_what_differs() {
         api.desired == JobState::Stop && api.instances.is_empty()
     };
     cluster.until("shop", stopped).await;
-    overtake.now().await;
+    stalled.fail(compacted());
     let told = changes.next().await.unwrap();
     assert_eq!(told, [AssignmentChange::Removed { app: "shop".into(), id: id("api") }]);
 }
@@ -68,14 +69,16 @@ async fn a_watch_overtaken_by_compaction_reads_again_and_tells_what_differs() {
 #[tokio::test(start_paused = true)]
 async fn a_store_that_is_away_for_a_while_costs_no_change() {
     let cluster = Cluster::new();
-    let (deaf, overtake) = Meddler::deaf(&cluster.store);
-    let (none, mut changes) = Assignments::open(deaf.clone(), "laptop").await.unwrap();
+    let store = FaultyStore::new(cluster.store.clone());
+    let stalled = store.stall_next_watch();
+    let (none, mut changes) = Assignments::open(store.clone(), "laptop").await.unwrap();
     assert!(none.is_empty());
     let _control = cluster.start_loop("a");
     let _agent = Agent::start(&cluster, "laptop", &[]).await;
     cluster.jobs.apply(&app("shop", [service("web")])).await.unwrap();
     cluster.until("shop", AppStatus::is_settled).await;
-    overtake.by_absence(&deaf, 3).await;
+    store.fail_reads(&unreachable_error(), 3);
+    stalled.fail(unreachable_error());
     // Whoever waits for it does so for other things, too, and begins anew after each.
     let moment = std::time::Duration::from_millis(50);
     tokio::time::timeout(moment, changes.next()).await.expect_err("the store is away");
@@ -87,19 +90,21 @@ async fn a_store_that_is_away_for_a_while_costs_no_change() {
 async fn status_and_loop_go_on_after_compaction_too() {
     let cluster = Cluster::new();
     let _agent = Agent::start(&cluster, "laptop", &[]).await;
-    let (deaf, overtake_loop) = Meddler::deaf(&cluster.store);
-    let _control = cluster.start_loop_on(deaf, "a");
+    let store = FaultyStore::new(cluster.store.clone());
+    let stalled_loop = store.stall_next_watch();
+    let _control = cluster.start_loop_on(store, "a");
     // Until the loop holds its epoch and watches.
     while cluster.keys("loops/").await.is_empty() {
         tokio::task::yield_now().await;
     }
-    let (deaf, overtake_watch) = Meddler::deaf(&cluster.store);
-    let mut watch = Jobs::new(deaf).watch_status("shop").await.unwrap();
+    let store = FaultyStore::new(cluster.store.clone());
+    let stalled_watch = store.stall_next_watch();
+    let mut watch = Jobs::new(store).watch_status("shop").await.unwrap();
     assert_eq!(watch.next().await.unwrap(), None);
     cluster.jobs.apply(&app("shop", [service("web")])).await.unwrap();
-    overtake_loop.now().await;
+    stalled_loop.fail(compacted());
     cluster.until("shop", AppStatus::is_settled).await;
-    overtake_watch.now().await;
+    stalled_watch.fail(compacted());
     assert!(watch.next().await.unwrap().is_some_and(|status| status.is_settled()));
 }
 
@@ -117,4 +122,9 @@ async fn a_status_does_not_outlive_its_instance() {
     let writer = synod_jobs::StatusWriter::new(Arc::clone(&cluster.store) as Arc<dyn Store>);
     writer.write(&[late]).await.unwrap();
     assert!(cluster.keys("status/").await.is_empty());
+}
+
+fn compacted() -> synod_store::Error {
+    let [requested, compacted] = [2, 3].map(synod_store::Revision::new);
+    synod_keyspace::Error::Compacted { requested, compacted }.into()
 }

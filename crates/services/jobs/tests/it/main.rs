@@ -8,7 +8,6 @@ mod cluster;
 mod corrupt;
 mod epoch;
 mod home;
-mod meddler;
 mod races;
 mod rebuilding;
 mod released;

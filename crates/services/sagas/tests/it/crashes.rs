@@ -9,9 +9,9 @@ use std::sync::Arc;
 use serde_json::json;
 use synod_caller::Answer;
 use synod_sagas::Decision;
+use synod_testkit::{FaultyStore, WritePhase};
 
-use crate::flaky::{Flaky, Moment};
-use crate::world::{Asked, World};
+use crate::world::{Asked, World, nth_saga_write};
 
 const ID: &str = "story.1";
 
@@ -49,13 +49,13 @@ enum Fate {
 #[derive(Clone, Debug)]
 enum Mishap {
     /// The daemon dies before or after a request takes effect.
-    CrashAtCall(Moment),
+    CrashAtCall(WritePhase),
     /// The daemon dies before or after a write.
-    CrashAtWrite(Moment),
+    CrashAtWrite(WritePhase),
     /// People decide while a write is on its way.
-    Decided(Moment, Vec<Decision>),
+    Decided(WritePhase, Vec<Decision>),
     /// A write fails, or its answer is lost.
-    Failure(Moment),
+    Failure(WritePhase),
 }
 
 /// Services that follow `docs/sagas.md`.
@@ -101,14 +101,14 @@ impl Services {
 
 /// Runs a story with a mishap after so many writes or requests. False when it has not that many.
 async fn run(lines: &str, fates: &[(&'static str, Fate)], mishap: &Mishap, nth: usize) -> bool {
-    let store = Arc::new(Flaky::default());
+    let store = FaultyStore::in_memory();
     let mut world = World::on(Arc::clone(&store) as _, lines).await;
     let mut services = Services { fates: fates.to_vec(), ..Services::default() };
     world.begin("story", "1", json!(1)).await.unwrap();
     let mut trap = match *mishap {
-        Mishap::CrashAtCall(_) => store.trap(usize::MAX, Moment::Before),
+        Mishap::CrashAtCall(_) => store.hold_txn(WritePhase::Before, nth_saga_write(usize::MAX)),
         Mishap::CrashAtWrite(at) | Mishap::Decided(at, _) | Mishap::Failure(at) => {
-            store.trap(nth, at)
+            store.hold_txn(at, nth_saga_write(nth))
         }
     };
     let (mut has_happened, mut calls, mut pauses) = (false, 0, 0);
@@ -131,12 +131,12 @@ async fn run(lines: &str, fates: &[(&'static str, Fate)], mishap: &Mishap, nth: 
                     // Not each one fits at each moment.
                     let _ = world.decide(ID, decision.clone()).await;
                 }
-                held.send(()).expect("the write waits");
+                held.resume();
             }
             (Err(_), _) => has_happened = true,
             (Ok(Some(asked)), Mishap::CrashAtCall(at)) if calls == nth && !has_happened => {
                 has_happened = true;
-                if *at == Moment::After {
+                if *at == WritePhase::After {
                     services.take(&asked.to.path);
                 }
                 world = World::over(world.crash().await, lines).await;
@@ -181,7 +181,7 @@ async fn check(lines: &str, fates: &[(&'static str, Fate)]) {
         vec![Decision::Retry { step: None, input: None }],
         vec![Decision::Undo],
     ];
-    for at in [Moment::Before, Moment::After] {
+    for at in [WritePhase::Before, WritePhase::After] {
         let decided = decisions.iter().map(|decisions| Mishap::Decided(at, decisions.clone()));
         let others = [Mishap::CrashAtCall(at), Mishap::CrashAtWrite(at), Mishap::Failure(at)];
         for mishap in others.into_iter().chain(decided) {

@@ -7,10 +7,10 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use synod_caller::Answer;
 use synod_sagas::{Decision, Which};
+use synod_testkit::{FaultyStore, WritePhase};
 use tokio::time::sleep;
 
-use crate::flaky::{Flaky, Moment};
-use crate::world::{CHECKOUT, World, outline};
+use crate::world::{CHECKOUT, World, nth_saga_write, outline};
 
 #[tokio::test(start_paused = true)]
 async fn a_person_approves_or_refuses() {
@@ -228,17 +228,17 @@ async fn a_decision_that_overtakes_a_write_loses_no_event_and_doubles_none() {
     let lines = "[saga.rent]\nsteps = [{ name = 'boss', approval = 'May we?' },\n\
         { name = 'ask', call = 'payment:/ask', after = [] }, { name = 'tell', publish = 'rent.due' },\n\
         { name = 'paid', wait_for = 'rent.paid' }]";
-    let store = Arc::new(Flaky::default());
+    let store = FaultyStore::in_memory();
     let mut world = World::on(Arc::clone(&store) as _, lines).await;
     let id = world.begin("rent", "1", json!(1)).await.unwrap();
     let ask = world.asks("/ask").await;
     world.publish("rent.paid", &id, json!(5)).await;
     world.is_quiet().await;
-    let trap = store.trap(0, Moment::Before);
+    let trap = store.hold_txn(WritePhase::Before, nth_saga_write(0));
     ask.answer(200, "");
     let held = trap.await.unwrap();
     world.decide(&id, Decision::Approve { step: None, answer: None }).await.unwrap();
-    held.send(()).unwrap();
+    held.resume();
     let end = world.end(&id).await;
     assert_eq!(outline(&end), "done: boss=done ask=done tell=done paid=done");
     assert_eq!((&end["steps"][2]["attempts"], &end["steps"][3]["answer"]), (&json!(1), &json!(5)));

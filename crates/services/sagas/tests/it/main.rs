@@ -5,7 +5,6 @@ mod crashes;
 mod decisions;
 mod events;
 mod failures;
-mod flaky;
 mod nested;
 mod outcomes;
 mod restores;

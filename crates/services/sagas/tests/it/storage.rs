@@ -7,9 +7,9 @@ use serde_json::json;
 use synod_caller::Answer;
 use synod_sagas::Decision;
 use synod_store::{Bytes, Op, Put, Txn};
+use synod_testkit::{Availability, FaultyStore};
 use tokio::time::sleep;
 
-use crate::flaky::{Flaky, Mood};
 use crate::world::{CHECKOUT, World, outline};
 
 const NESTED: &str = "[saga.hold]\nsteps = [{ name = 'take', call = 'stock:/take', undo = 'stock:/put' }]\n\
@@ -17,8 +17,8 @@ const NESTED: &str = "[saga.hold]\nsteps = [{ name = 'take', call = 'stock:/take
 
 #[tokio::test(start_paused = true)]
 async fn s22_a_store_that_fails_for_a_while_stops_no_saga() {
-    for mood in [Mood::Away, Mood::Mute] {
-        let store = Arc::new(Flaky::default());
+    for availability in [Availability::Unreachable, Availability::ResponsesLost] {
+        let store = FaultyStore::in_memory();
         let lines = format!("{CHECKOUT}\n{NESTED}");
         let mut world = World::on(Arc::clone(&store) as _, &lines).await;
         let id = world.begin("checkout", "7", json!(1)).await.unwrap();
@@ -30,50 +30,54 @@ async fn s22_a_store_that_fails_for_a_while_stops_no_saga() {
         let wait = Duration::from_secs(3600);
         let waits = tokio::spawn(async move { sagas.wait(keyspace, &waited, wait).await });
 
-        store.be(mood);
+        store.set_availability(availability);
         charge.answer(500, "");
         take.answer(200, "");
         sleep(Duration::from_secs(5)).await;
-        store.be(Mood::Well);
+        store.set_availability(Availability::Available);
 
         // Each goes on at its own pace.
         for _ in 0..3 {
             let asked = world.next().await;
             assert!(["/charges", "/parcels", "/pay"].contains(&&*asked.to.path));
             if asked.to.path == "/charges" {
-                assert_eq!(asked.header("synod-attempt"), "2", "{mood:?}: one has failed");
+                assert_eq!(asked.header("synod-attempt"), "2", "{availability:?}: one has failed");
             }
             asked.answer(200, "");
         }
         let end = world.end(&id).await;
-        assert_eq!(outline(&end), "done: reserve=done pay=done ship=done", "{mood:?}");
-        assert_eq!(end["steps"][1]["attempts"], 2, "{mood:?}");
-        assert_eq!(outline(&world.end(&nested).await), "done: hold=done pay=done", "{mood:?}");
+        assert_eq!(outline(&end), "done: reserve=done pay=done ship=done", "{availability:?}");
+        assert_eq!(end["steps"][1]["attempts"], 2, "{availability:?}");
+        assert_eq!(
+            outline(&world.end(&nested).await),
+            "done: hold=done pay=done",
+            "{availability:?}"
+        );
         waits.await.unwrap().expect("who waits does so while the store fails");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_saga_that_gets_stuck_while_the_store_fails_is_shown_and_told_of_once() {
-    for mood in [Mood::Away, Mood::Mute] {
-        let store = Arc::new(Flaky::default());
+    for availability in [Availability::Unreachable, Availability::ResponsesLost] {
+        let store = FaultyStore::in_memory();
         let mut world = World::on(Arc::clone(&store) as _, CHECKOUT).await;
         let id = world.begin("checkout", "7", json!(1)).await.unwrap();
         world.serve(&["/reservations", "/charges"]).await;
         world.asks("/parcels").await.answer(400, "");
         let refund = world.asks("/refunds").await;
-        store.be(mood);
+        store.set_availability(availability);
         refund.answer(409, "");
         sleep(Duration::from_secs(5)).await;
-        store.be(Mood::Well);
+        store.set_availability(Availability::Available);
         sleep(Duration::from_secs(5)).await;
-        assert_eq!(world.list(Some("stuck")).await, ["checkout.7 stuck"], "{mood:?}");
-        assert_eq!(world.kinds().await, ["synod.saga.stuck"], "{mood:?}");
+        assert_eq!(world.list(Some("stuck")).await, ["checkout.7 stuck"], "{availability:?}");
+        assert_eq!(world.kinds().await, ["synod.saga.stuck"], "{availability:?}");
         assert_eq!(world.stream("7").await, Vec::<String>::new(), "that one is the app's");
         world.decide(&id, Decision::Skip { step: None }).await.unwrap();
         world.serve(&["/reservations/undo"]).await;
         assert_eq!(world.end(&id).await["state"], "undone");
-        assert_eq!(world.keys().await, Vec::<String>::new(), "{mood:?}");
+        assert_eq!(world.keys().await, Vec::<String>::new(), "{availability:?}");
     }
 }
 
@@ -153,7 +157,10 @@ async fn events_that_do_not_fit_into_one_write_are_published_by_several() {
     let step = |nth: u32| format!("{{ name = 's{nth}', publish = 'part.{nth}' }}");
     let steps = (0..20).map(step).collect::<Vec<_>>().join(", ");
     let lines = format!("[saga.long]\nsteps = [{steps}]");
-    let mut world = World::on(Arc::new(Flaky::default()), &lines).await;
+    let store = FaultyStore::in_memory();
+    // The limit of a real member.
+    store.limit_appended_bytes(8 << 20);
+    let mut world = World::on(store, &lines).await;
     let id = world.begin("long", "1", json!("a".repeat(450_000))).await.unwrap();
     world.is_quiet().await;
     assert_eq!(world.show(&id).await["state"], "done");

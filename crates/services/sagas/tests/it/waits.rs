@@ -7,9 +7,9 @@ use serde_json::json;
 use synod_events::last_position;
 use synod_sagas::Decision;
 use synod_store::{KeyRange, Position};
+use synod_testkit::FaultyStore;
 use tokio::time::sleep;
 
-use crate::flaky::Flaky;
 use crate::world::World;
 
 const WAIT: &str = "[saga.w]\nsteps = [{ name = 'paid', wait_for = 'paid' }]";
@@ -30,12 +30,12 @@ async fn hold(world: &World) -> Option<String> {
 async fn early_event_survives_retention_and_a_restart() {
     let lines = "[saga.w]\nsteps = [{ name = 'boss', approval = 'Ok?' }, \
         { name = 'paid', wait_for = 'paid' }, { name = 'ship', call = 'shipping:/parcels' }]";
-    let store = Arc::new(Flaky::default());
+    let store = FaultyStore::in_memory();
     let mut world = World::on(store.clone(), lines).await;
     let id = world.begin("w", "7", json!(1)).await.unwrap();
     world.publish("paid", &id, json!({ "cents": 5 })).await;
     world.is_quiet().await;
-    *store.removed.lock().unwrap() = last(&world).await;
+    store.hide_records_through(last(&world).await);
     let mut world = World::over(world.crash().await, lines).await;
     world.decide(&id, Decision::Approve { step: None, answer: None }).await.unwrap();
     assert_eq!(world.asks("/parcels").await.body()["steps"]["paid"], json!({ "cents": 5 }));
@@ -54,7 +54,7 @@ async fn waiting_saga_holds_only_unread_events() {
 
 #[tokio::test(start_paused = true)]
 async fn new_sagas_do_not_wait_for_the_history_of_an_old_one() {
-    let store = Arc::new(Flaky::default());
+    let store = FaultyStore::in_memory();
     let mut world = World::on(store.clone(), WAIT).await;
     world.begin("w", "old", json!(1)).await.unwrap();
     for number in 0..2100 {
@@ -62,7 +62,7 @@ async fn new_sagas_do_not_wait_for_the_history_of_an_old_one() {
     }
     world.begin("w", "recent", json!(1)).await.unwrap();
     world.is_quiet().await;
-    store.blocked.send_replace(last(&world).await);
+    store.block_records_before(last(&world).await);
     let mut world = World::over(world.crash().await, WAIT).await;
     world.is_quiet().await;
     world.begin("w", "new", json!(1)).await.unwrap();
@@ -72,7 +72,7 @@ async fn new_sagas_do_not_wait_for_the_history_of_an_old_one() {
         assert_eq!(world.end(id).await["state"], "done");
     }
     assert_eq!(world.stands("w.old").await, "running: paid=running", "it reads in order");
-    store.blocked.send_replace(Position::ZERO);
+    store.block_records_before(Position::ZERO);
     assert_eq!(world.end("w.old").await["state"], "done");
 }
 

@@ -329,3 +329,12 @@ pub(crate) fn outline(view: &Value) -> String {
     });
     format!("{}:{}", view["state"].as_str().unwrap(), steps.collect::<String>())
 }
+
+/// Matches the write of a saga record that follows `nth` others.
+pub(crate) fn nth_saga_write(nth: usize) -> impl FnMut(&synod_store::Txn) -> bool {
+    let mut writes = 0..;
+    move |txn| {
+        txn.compares.iter().any(|compare| format!("{:?}", compare.range).contains("sagas/"))
+            && writes.next() == Some(nth)
+    }
+}

@@ -1,12 +1,13 @@
-//! The in-memory body keeps the port's promise.
+//! The test stores behave like real ones.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_store::WatchRequest;
-use synod_store::{Consistency, Error, KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn};
-use synod_testkit::MemoryStore;
-use synod_testkit::conformance;
+use synod_store::{
+    Consistency, Error, KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn, WatchRequest,
+};
+
+use crate::{FaultyStore, MemoryStore, conformance};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_memory_store_conforms() {
@@ -33,4 +34,9 @@ async fn a_watch_ends_with_its_store() {
     let mut watch = store.watch(request).await.expect("watched");
     drop(store);
     assert!(matches!(watch.next().await, Err(Error::Stopped { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_faulty_store_without_faults_conforms() {
+    conformance::run(|| async { FaultyStore::in_memory() as Arc<dyn Store> }).await;
 }
