@@ -1,18 +1,13 @@
 //! Answers of the proxy's own: RFC 9457 problem details that name the cause, or a status of gRPC.
 
 use bytes::Bytes;
-use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
-use http::{HeaderMap, Response, StatusCode};
+use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
+use http::{Response, StatusCode};
 use serde::Serialize;
 use synod_routing::{Cause, grpc_message, grpc_status};
 
-use crate::body::Content;
-
-/// Marks a response that the gateway generated. Clients rely on it to know that a request was not sent.
-pub(crate) const CAUSE_HEADER: &str = "x-synod-cause";
-const X_SYNOD_CAUSE: HeaderName = HeaderName::from_static(CAUSE_HEADER);
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
-const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+use crate::error_headers::{GRPC_MESSAGE, GRPC_STATUS, X_SYNOD_CAUSE};
+use crate::response_body::Content;
 
 /// What strangers read in place of the reason.
 const UNTOLD: &str = "whoever runs the service sees the reason with `synod ps`";
@@ -70,15 +65,6 @@ fn trailers(cause: &Cause, media_type: HeaderValue, is_told: bool) -> Response<C
     let message = HeaderValue::try_from(message).expect("it is printable ASCII");
     headers.insert(GRPC_MESSAGE, message);
     response
-}
-
-/// The end of an answer by gRPC that was cut off. Callers try again on this status, and drop half a message.
-pub(crate) fn cut_off() -> HeaderMap {
-    let message = "the connection to the instance ended before its answer";
-    HeaderMap::from_iter([
-        (GRPC_STATUS, HeaderValue::from_static("14")),
-        (GRPC_MESSAGE, HeaderValue::from_static(message)),
-    ])
 }
 
 fn problem(cause: &Cause, is_told: bool) -> Response<Content> {

@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::Version;
 use http::header::{self, HeaderValue};
@@ -11,19 +10,10 @@ use hyper::body::Incoming;
 use synod_routing::{Cause, Host, is_grpc, is_neighbour};
 
 use crate::answer::Manner;
-use crate::body::{Progress, RequestBody};
+use crate::downstream::Downstream;
 use crate::link::Link;
-use crate::serve::Downstream;
-
-/// How it went with a request so far.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Course {
-    /// The place of the endpoint that was asked last in its cluster.
-    pub(crate) endpoint: Option<usize>,
-    pub(crate) held: Duration,
-    /// How often it was sent again.
-    pub(crate) retries: u32,
-}
+use crate::request_body::{Progress, RequestBody};
+use crate::spans::Course;
 
 /// A request as its answer needs it.
 pub(crate) struct Asked {

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use synod_routing::Timeout;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::body::Progress;
+use crate::request_body::Progress;
 
 /// The deadline of one request and its answer.
 ///

@@ -4,8 +4,7 @@
 //! as soon as the body is read. So nobody reads it until the service has asked. Other interim answers go to
 //! the client's [`Interim`](crate::interim::Interim).
 
-use std::future::{Future, pending};
-use std::pin::Pin;
+use std::future::pending;
 use std::time::Duration;
 
 use http::{Request, StatusCode};
@@ -13,14 +12,11 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::asked::Asked;
-use crate::body::RequestBody;
+use crate::request_body::RequestBody;
 
 /// How long a service may take to ask. Some never do, and wait for the body. Clients wait about as long.
 /// The library hides the word of an HTTP/2 service, which therefore has this time to refuse.
 const WORD_MAX: Duration = Duration::from_secs(1);
-
-/// Completes when a body may be read.
-pub(crate) type Word = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Passes the interim answers to `request` on to its client.
 pub(crate) fn hear_interim(request: &mut Request<RequestBody>, asked: &Asked) {

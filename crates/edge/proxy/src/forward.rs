@@ -20,18 +20,19 @@ use tokio::time::Instant;
 use crate::abandoned::Abandoned;
 use crate::answer::answer;
 use crate::asked::Asked;
-use crate::body::{Content, InFlight, Kept, RequestBody, ResponseBody, UpstreamBody};
 use crate::deadline::Deadline;
+use crate::downstream::Downstream;
 use crate::expectation::hear_interim;
 use crate::hold::{Failed, Hope, Wait, take_patience};
 use crate::index;
 use crate::link::Upgrade;
 use crate::pool::{Lease, Unavailable, Want};
+use crate::request_body::{Kept, RequestBody};
+use crate::response_body::{Content, InFlight, ResponseBody, UpstreamBody};
 use crate::sanitize::{
     Sanitized, X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO, sanitize, strip_response,
 };
 use crate::sequel::Sequel;
-use crate::serve::Downstream;
 use crate::snapshot::{Picked, Snapshot};
 use crate::spans::{End, Request as Begun};
 use crate::traffic::Tally;

@@ -36,11 +36,10 @@ use self::acknowledged::Acknowledged;
 use self::compile::compile;
 use self::mirror::Mirror;
 pub use self::routes::Routes;
+use crate::downstream::GATEWAY;
 use crate::{BindError, Counts, Options, Proxy, RequestSpan, Served};
 
 const FOLLOW: TaskKind = TaskKind::lasting("gateway");
-/// The name of the listener for people.
-pub(crate) const GATEWAY: &str = "gateway";
 
 /// Listeners by their names.
 pub type Inherited = BTreeMap<String, TcpListener>;

@@ -11,9 +11,8 @@ use http::{Method, Response};
 use synod_routing::{Cause, Config, Host, HostPattern, Listener};
 
 use crate::asked::Asked;
-use crate::body::Content;
-use crate::gateway::GATEWAY;
-use crate::serve::Downstream;
+use crate::downstream::{Downstream, GATEWAY};
+use crate::response_body::Content;
 
 #[derive(Template)]
 #[template(path = "index.html")]

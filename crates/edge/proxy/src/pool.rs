@@ -30,12 +30,12 @@ use synod_task::{TaskKind, Tasks};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::body::RequestBody;
 use crate::departure::Departure;
 use crate::descriptors;
 use crate::failed_connection::Told;
 use crate::hold::Hope;
 use crate::joined::Joined;
+use crate::request_body::RequestBody;
 use crate::spawner::Spawner;
 use crate::trailing::{Trailers, Trailing};
 use crate::visits::Visits;

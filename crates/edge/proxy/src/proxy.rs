@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -16,9 +16,11 @@ use thiserror::Error as ThisError;
 use tokio::net::TcpListener;
 
 use crate::descriptors;
+use crate::downstream::Entrance;
 use crate::hold::Hold;
 use crate::pool::Pool;
-use crate::serve::Entrance;
+use crate::serve::serve;
+use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 use crate::spans::Spans;
 use crate::traffic::Traffic;
@@ -49,17 +51,6 @@ pub struct Proxy {
     /// Above what accepts, which may end before the connections do.
     doors: Tasks,
     upstreams: Tasks,
-}
-
-/// What every request needs.
-pub(crate) struct Shared {
-    pub(crate) snapshot: ArcSwap<Snapshot>,
-    pub(crate) options: Arc<Options>,
-    pub(crate) hold: Hold,
-    pub(crate) spans: Spans,
-    pub(crate) traffic: Traffic,
-    pool: Pool,
-    random: AtomicU64,
 }
 
 struct Bound {
@@ -283,17 +274,6 @@ impl Drop for Proxy {
     }
 }
 
-impl Shared {
-    /// The next number of a sequence that looks random (SplitMix64).
-    pub(crate) fn random(&self) -> u64 {
-        const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
-        let mut z = self.random.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-}
-
 /// A number that differs from process to process, from the keys that hash maps are seeded with.
 fn some_seed() -> u64 {
     use std::hash::{BuildHasher, RandomState};
@@ -321,7 +301,7 @@ async fn accept(socket: Arc<TcpListener>, entrance: Entrance) {
         };
         match accepted {
             Ok(client) => {
-                entrance.tasks.spawn(CONNECTION, entrance.clone().serve(client));
+                entrance.tasks.spawn(CONNECTION, serve(entrance.clone(), client));
             }
             Err(error) => {
                 tracing::warn!(listener = &*entrance.listener, %error, "cannot accept");

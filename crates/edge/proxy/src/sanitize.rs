@@ -12,7 +12,7 @@ use synod_routing::{
     header_rule, is_usual_name, nomination,
 };
 
-use crate::answer::CAUSE_HEADER;
+use crate::error_headers::CAUSE_HEADER;
 
 pub(crate) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");

@@ -3,9 +3,8 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-use crate::asked::Course;
-use crate::serve::Downstream;
-use crate::spans::{End, Request};
+use crate::downstream::Downstream;
+use crate::spans::{Course, End, Request};
 use crate::traffic::Tally;
 
 /// Goes with an answer's body. It is made of what the request had, so it costs no allocation.

@@ -1,7 +1,6 @@
 //! One client's connection: which protocol it speaks, and its requests until it ends.
 
 use std::convert::Infallible;
-use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -11,18 +10,15 @@ use http::{HeaderValue, StatusCode};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use synod_routing::Listener;
 use synod_task::Tasks;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use crate::Counters;
 use crate::alarm::Alarm;
+use crate::downstream::{Downstream, Entrance};
 use crate::forward::forward;
 use crate::inspected::Inspected;
-use crate::link::Link;
 use crate::pool::{CONNECTION_WINDOW, STREAM_WINDOW};
-use crate::proxy::Shared;
 use crate::spawner::Spawner;
 use crate::trailing::Trailing;
 use crate::tunnel;
@@ -35,89 +31,52 @@ const HEADERS_INLINE: usize = 100;
 /// The most requests at once on a client's HTTP/2 connection.
 const STREAMS_MAX: u32 = 200;
 
-/// What the requests of a connection have in common.
-pub(crate) struct Downstream {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) listener: Arc<str>,
-    pub(crate) counters: Arc<Counters>,
-    pub(crate) peer: IpAddr,
-    /// The client's address, as `X-Forwarded-For` tells it.
-    pub(crate) peer_name: HeaderValue,
-    /// Whether it is a proxy whose word about its client counts.
-    pub(crate) is_trusted: bool,
-    /// For the deadlines of its requests.
-    pub(crate) alarm: Alarm,
-    /// The reader's side, for HTTP/1.1.
-    pub(crate) link: Option<Arc<Link>>,
-    /// Where joined connections run.
-    pub(crate) tunnels: Tasks,
-}
-
-/// Where a connection came in.
-#[derive(Clone)]
-pub(crate) struct Entrance {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) listener: Arc<str>,
-    pub(crate) counters: Arc<Counters>,
-    /// Ends the connections.
-    pub(crate) tasks: Tasks,
-    /// Ends accepting. Connections get one more answer and go on, if they have no end of their own.
-    pub(crate) door: Tasks,
-}
-
-impl Entrance {
-    /// Serves a connection until it ends, or until the listener is told to and its requests are
-    /// answered.
-    pub(crate) async fn serve(self, mut socket: TcpStream) {
-        let _held = self.counters.connected();
-        // A socket that cannot be set is about to fail anyway.
-        let _ = socket.set_nodelay(true);
-        if self.is_tcp() {
-            tokio::select! {
-                biased;
-                () = self.tasks.cancelled() => {}
-                () = tunnel::relay(&self, socket) => {}
-            }
-            return;
-        }
-        let Ok(peer) = socket.peer_addr() else { return };
-        let peer = peer.ip().to_canonical();
-        let Ok(peer_name) = HeaderValue::try_from(peer.to_string()) else { return };
-        let mut first = BytesMut::new();
-        let begun = tokio::select! {
+/// Serves a connection until it ends, or until the listener is told to and its requests are
+/// answered.
+pub(crate) async fn serve(entrance: Entrance, mut socket: TcpStream) {
+    let _held = entrance.counters.connected();
+    // A socket that cannot be set is about to fail anyway.
+    let _ = socket.set_nodelay(true);
+    if entrance.is_tcp() {
+        tokio::select! {
             biased;
-            () = self.tasks.cancelled() => return,
-            begun = tokio::time::timeout(
-                self.shared.options.head_timeout,
-                speaks_http2(&mut socket, &mut first),
-            ) => begun,
-        };
-        let mut downstream = Downstream {
-            is_trusted: self.shared.options.trusted_proxies.covers(peer),
-            shared: self.shared,
-            listener: self.listener,
-            counters: self.counters,
-            peer,
-            peer_name,
-            alarm: Alarm::default(),
-            link: None,
-            tunnels: self.tasks.clone(),
-        };
-        match begun {
-            // Boxed, so that connections of HTTP/1.1 have no room for it.
-            Ok(Some(true)) => Box::pin(serve_http2(downstream, self.door, socket, first)).await,
-            Ok(Some(false)) => {
-                downstream.link = Some(Arc::default());
-                serve_http1(downstream, self.tasks, self.door, socket, first).await;
-            }
-            // The client left, or said nothing that could be answered.
-            Ok(None) | Err(_) => {}
+            () = entrance.tasks.cancelled() => {}
+            () = tunnel::relay(&entrance, socket) => {}
         }
+        return;
     }
-
-    fn is_tcp(&self) -> bool {
-        let snapshot = self.shared.snapshot.load();
-        matches!(snapshot.config.listener(&self.listener), Some(Listener::Tcp(_)))
+    let Ok(peer) = socket.peer_addr() else { return };
+    let peer = peer.ip().to_canonical();
+    let Ok(peer_name) = HeaderValue::try_from(peer.to_string()) else { return };
+    let mut first = BytesMut::new();
+    let begun = tokio::select! {
+        biased;
+        () = entrance.tasks.cancelled() => return,
+        begun = tokio::time::timeout(
+            entrance.shared.options.head_timeout,
+            speaks_http2(&mut socket, &mut first),
+        ) => begun,
+    };
+    let mut downstream = Downstream {
+        is_trusted: entrance.shared.options.trusted_proxies.covers(peer),
+        shared: entrance.shared,
+        listener: entrance.listener,
+        counters: entrance.counters,
+        peer,
+        peer_name,
+        alarm: Alarm::default(),
+        link: None,
+        tunnels: entrance.tasks.clone(),
+    };
+    match begun {
+        // Boxed, so that connections of HTTP/1.1 have no room for it.
+        Ok(Some(true)) => Box::pin(serve_http2(downstream, entrance.door, socket, first)).await,
+        Ok(Some(false)) => {
+            downstream.link = Some(Arc::default());
+            serve_http1(downstream, entrance.tasks, entrance.door, socket, first).await;
+        }
+        // The client left, or said nothing that could be answered.
+        Ok(None) | Err(_) => {}
     }
 }
 

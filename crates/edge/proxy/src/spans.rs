@@ -8,7 +8,6 @@
 
 use std::collections::VecDeque;
 use std::fmt::Display;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
@@ -18,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use synod_routing::TraceContext;
 use tokio::time::Instant;
 
-use crate::asked::Course;
+use crate::per_second::PerSecond;
 use crate::traffic::{Tally, is_failure};
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
@@ -37,6 +36,16 @@ const RESERVE_PER_SECOND: u32 = 5;
 const WAITING_MAX: usize = 1000;
 /// How much is told of a path, in bytes.
 const PATH_MAX: usize = 1024;
+
+/// How it went with a request so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Course {
+    /// The place of the endpoint that was asked last in its cluster.
+    pub(crate) endpoint: Option<usize>,
+    pub(crate) held: Duration,
+    /// How often it was sent again.
+    pub(crate) retries: u32,
+}
 
 /// A request that was served or refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -242,35 +251,4 @@ fn given(headers: &HeaderMap) -> Option<TraceContext> {
     let mut given = headers.get_all(TRACEPARENT).iter();
     let (Some(given), None) = (given.next(), given.next()) else { return None };
     TraceContext::parse(given.as_bytes())
-}
-
-/// Lets only so many pass in each second.
-#[derive(Debug, Default)]
-pub(crate) struct PerSecond {
-    /// The second, and how many have passed in it.
-    state: AtomicU64,
-}
-
-impl PerSecond {
-    fn pass(&self, second: u32, max: u32) -> bool {
-        let next = |state: u64| {
-            let is_same = state >> 32 == u64::from(second);
-            let passed = if is_same { state as u32 } else { 0 };
-            (passed < max).then(|| u64::from(second) << 32 | u64::from(passed + 1))
-        };
-        self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_second_has_its_own_bound() {
-        let bound = PerSecond::default();
-        for second in [0, 1, 7] {
-            assert_eq!((0..1000).filter(|_| bound.pass(second, 100)).count(), 100);
-        }
-    }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::spans::PerSecond;
+use crate::per_second::PerSecond;
 
 /// In the place of a status: the service kept its client waiting until that left.
 pub const UNANSWERED: u16 = 0;

@@ -9,8 +9,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use http::HeaderMap;
+use http_body::Frame;
 use parking_lot::Mutex;
+use synod_routing::is_trailer_allowed;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The trailers of the body that has just ended on a connection, in their wire form.
@@ -123,5 +126,31 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Trailing<T> {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.as_mut().poll_flush(cx))?;
         Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
+
+/// The frame for the library. `None` ends a chunked body, whose trailers its connection writes.
+pub(crate) fn pass_on(frame: Frame<Bytes>, chunked: Option<&Trailers>) -> Option<Frame<Bytes>> {
+    let frame = without_forbidden_trailers(frame);
+    let Some((trailers, chunked)) = frame.trailers_ref().zip(chunked) else { return Some(frame) };
+    chunked.leave(trailers);
+    None
+}
+
+fn without_forbidden_trailers(frame: Frame<Bytes>) -> Frame<Bytes> {
+    match frame.into_trailers() {
+        Ok(trailers) if trailers.keys().all(|name| is_trailer_allowed(name.as_str())) => {
+            Frame::trailers(trailers)
+        }
+        Ok(trailers) => {
+            let mut kept = HeaderMap::with_capacity(trailers.len());
+            for (name, value) in &trailers {
+                if is_trailer_allowed(name.as_str()) {
+                    kept.append(name, value.clone());
+                }
+            }
+            Frame::trailers(kept)
+        }
+        Err(frame) => frame,
     }
 }

@@ -9,9 +9,9 @@ use tokio::net::TcpStream;
 
 use crate::Options;
 use crate::counters::Held;
+use crate::downstream::Entrance;
 use crate::hold::{Failed, Wait};
 use crate::pool::connect;
-use crate::serve::Entrance;
 use crate::snapshot::Snapshot;
 
 const TUNNEL: TaskKind = TaskKind::errand("proxy-tunnel");

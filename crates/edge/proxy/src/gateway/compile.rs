@@ -12,8 +12,9 @@ use synod_routing::{
 };
 use synod_spec::{App, Port, Protocol as Spoken, ROUTE_TIMEOUT, Service};
 
+use super::Rejected;
 use super::mirror::Mirror;
-use super::{GATEWAY, Rejected};
+use crate::downstream::GATEWAY;
 
 /// What the proxy should do, and what of the objects it cannot.
 pub(super) struct Compiled {

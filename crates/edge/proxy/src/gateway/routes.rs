@@ -6,9 +6,10 @@ use synod_controller::Follow;
 use synod_routing::{Config, Listener, Table};
 use synod_store::{Error, KeyRange, SYNOD, Store};
 
+use super::Rejected;
 use super::compile::compile;
 use super::mirror::Mirror;
-use super::{GATEWAY, Rejected};
+use crate::downstream::GATEWAY;
 
 /// What a gateway makes of the store at one moment.
 pub struct Routes {

@@ -22,7 +22,7 @@ use super::line::{Receiver, Sender, connect};
 use super::message::{Setup, ToDaemon, ToPlane};
 use super::pulse::Pulse;
 use super::stand_in::StandIn;
-use crate::gateway::GATEWAY;
+use crate::downstream::GATEWAY;
 use crate::{
     FailedConnection, Inherited, OnFailedConnection, Rejected, RequestSpan, Served, ServedSoFar,
 };

@@ -1,0 +1,19 @@
+//! The headers and trailers in which the proxy reports its own errors.
+
+use http::HeaderMap;
+use http::header::{HeaderName, HeaderValue};
+
+/// Marks a response that the gateway generated. Clients rely on it to know that a request was not sent.
+pub(crate) const CAUSE_HEADER: &str = "x-synod-cause";
+pub(crate) const X_SYNOD_CAUSE: HeaderName = HeaderName::from_static(CAUSE_HEADER);
+pub(crate) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+pub(crate) const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+
+/// The end of an answer by gRPC that was cut off. Callers try again on this status, and drop half a message.
+pub(crate) fn cut_off() -> HeaderMap {
+    let message = "the connection to the instance ended before its answer";
+    HeaderMap::from_iter([
+        (GRPC_STATUS, HeaderValue::from_static("14")),
+        (GRPC_MESSAGE, HeaderValue::from_static(message)),
+    ])
+}
