@@ -6,3 +6,4 @@ mod network;
 mod nonsense;
 mod safety;
 mod slow_link;
+mod trace;

@@ -72,7 +72,7 @@ fn options(member: u64) -> Options {
 
 #[test]
 fn a_member_starts_and_stops_while_no_name_is_answered() {
-    within("a_member_starts_and_stops_while_no_name_is_answered", || {
+    within("names::a_member_starts_and_stops_while_no_name_is_answered", || {
         let server = UdpSocket::bind("127.0.0.1:53").unwrap();
         let mut options = options(1);
         options.own_addresses = vec!["own.test:1".to_owned()];
@@ -92,7 +92,7 @@ fn a_member_starts_and_stops_while_no_name_is_answered() {
 
 #[test]
 fn a_peer_is_reached_although_the_first_address_of_its_name_is_dead() {
-    within("a_peer_is_reached_although_the_first_address_of_its_name_is_dead", || {
+    within("names::a_peer_is_reached_although_the_first_address_of_its_name_is_dead", || {
         let (sender, received) = channel();
         let two = Transport::bind(options(2), Told(sender)).unwrap();
         let one = Transport::bind(options(1), Told(channel().0)).unwrap();

@@ -1,5 +1,5 @@
 //! Data-driven traces: each file of `testdata` holds commands, and under each the whole trace that
-//! must follow. `UPDATE_TRACES=1 cargo test -p synod-raft --test trace` writes the traces anew; read
+//! must follow. `UPDATE_TRACES=1 cargo test -p synod-raft trace::` writes the traces anew; read
 //! the difference.
 //!
 //! ```text
@@ -17,7 +17,7 @@ mod print;
 use std::path::Path;
 use std::{env, fs};
 
-use crate::cluster::Cluster;
+use self::cluster::Cluster;
 
 /// One command and what followed it.
 struct Case {

@@ -10,7 +10,7 @@ use synod_raft::{
     Restored, SnapshotMeta, Token,
 };
 
-use crate::print;
+use super::print;
 
 type Answer<T> = Result<T, String>;
 

@@ -1,0 +1,4 @@
+//! Signatures and handshakes through the public API.
+
+mod ed25519;
+mod handshake;

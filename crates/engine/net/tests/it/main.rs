@@ -1,0 +1,5 @@
+//! The peer transport over loopback sockets.
+
+mod keys;
+mod names;
+mod transport;
