@@ -11,7 +11,7 @@ use synod_base::{GroupId, MemberId, Reader as ByteReader, decode_all};
 use synod_crypto::ed25519::PublicKey;
 use synod_crypto::{MemberIdentity, proven_key};
 use synod_serve::{Connection, Io, Limit};
-use synod_task::Tasks;
+use synod_task::{BoxFuture, Tasks};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -140,26 +140,23 @@ pub(crate) struct Entrance<H> {
     pub(crate) tasks: Tasks,
 }
 
-impl<H> Clone for Entrance<H> {
-    fn clone(&self) -> Self {
-        Self { listen: self.listen.clone(), tasks: self.tasks.clone() }
-    }
-}
-
 impl<H: Handler> synod_serve::Front for Entrance<H> {
-    async fn serve(self, connection: Connection) {
-        // What is spoken is seen by the first byte, so keys are agreed on here.
-        let Io::Tcp(stream) = connection.io else { return };
-        let Ok(address) = stream.peer_addr() else { return };
-        tokio::select! {
-            biased;
-            () = self.tasks.cancelled() => {}
-            ended = self.listen.serve(stream) => {
-                if let Err(error) = ended {
-                    self.listen.on_end(address, &error);
+    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
+        let (listen, tasks) = (Arc::clone(&self.listen), self.tasks.clone());
+        Box::pin(async move {
+            // What is spoken is seen by the first byte, so keys are agreed on here.
+            let Io::Tcp(stream) = connection.io else { return };
+            let Ok(address) = stream.peer_addr() else { return };
+            tokio::select! {
+                biased;
+                () = tasks.cancelled() => {}
+                ended = listen.serve(stream) => {
+                    if let Err(error) = ended {
+                        listen.on_end(address, &error);
+                    }
                 }
             }
-        }
+        })
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) async fn accept(
     listener: Listener,
     room: Room,
     counts: Arc<Counts>,
-    front: impl Front,
+    front: Arc<dyn Front>,
     tasks: Tasks,
 ) {
     let kind = TaskKind::errand(counts.front).waits();

@@ -5,25 +5,15 @@ use std::sync::Arc;
 use synod_task::{TaskKind, Tasks};
 
 use crate::accept::accept;
-use crate::metrics::Counts;
-use crate::{Connection, Listener, Metrics, Room};
-
-/// What speaks on connections. Clones are the same front.
-pub trait Front: Clone + Send + 'static {
-    /// Serves one connection to its end. Once the front's tasks are cancelled, it finishes what the
-    /// client waits for and hangs up.
-    fn serve(self, connection: Connection) -> impl Future<Output = ()> + Send;
-}
+use crate::{Front, Listener, Metrics, Room};
 
 /// A front, and where it listens.
 pub struct Entry {
     name: &'static str,
     listeners: Vec<Listener>,
-    start: Start,
+    room: Room,
+    front: Arc<dyn Front>,
 }
-
-/// Starts to accept from a listener.
-type Start = Box<dyn Fn(Listener, &Arc<Counts>, &Tasks) + Send>;
 
 impl Entry {
     /// A front called `name` in logs and metrics, with as many connections as `room` has places.
@@ -33,13 +23,8 @@ impl Entry {
         room: &Room,
         front: impl Front,
     ) -> Self {
-        let room = room.clone();
-        let start = move |listener, counts: &Arc<Counts>, tasks: &Tasks| {
-            let (room, counts) = (room.clone(), Arc::clone(counts));
-            let accepting = accept(listener, room, counts, front.clone(), tasks.clone());
-            tasks.spawn(TaskKind::lasting(name), accepting);
-        };
-        Self { name, listeners: listeners.into_iter().collect(), start: Box::new(start) }
+        let listeners = listeners.into_iter().collect();
+        Self { name, listeners, room: room.clone(), front: Arc::new(front) }
     }
 
     /// Serves whoever connects until `tasks` are cancelled, and counts them in `metrics`.
@@ -49,7 +34,9 @@ impl Entry {
     pub fn open(self, metrics: &Metrics, tasks: &Tasks) {
         let counts = metrics.of(self.name);
         for listener in self.listeners {
-            (self.start)(listener, &counts, tasks);
+            let (room, front) = (self.room.clone(), Arc::clone(&self.front));
+            let accepting = accept(listener, room, Arc::clone(&counts), front, tasks.clone());
+            tasks.spawn(TaskKind::lasting(self.name), accepting);
         }
     }
 }

@@ -11,6 +11,7 @@
 mod accept;
 mod connection;
 mod entry;
+mod front;
 mod guard;
 mod http_options;
 mod http_server;
@@ -25,7 +26,8 @@ mod room;
 mod tls;
 
 pub use connection::{Connection, Io};
-pub use entry::{Entry, Front};
+pub use entry::Entry;
+pub use front::Front;
 pub use guard::{Guard, Refusal};
 pub use http_options::{Http2Options, HttpOptions, RequestExecutor};
 pub use http_server::serve_http;

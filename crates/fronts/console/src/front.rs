@@ -1,6 +1,8 @@
 //! The console on connections, and the part of the admin API that lets people in.
 
+use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::middleware::from_fn_with_state;
@@ -8,12 +10,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{StatusCode, header};
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use serde_json::json;
-use synod_serve::Connection;
-use synod_task::Tasks;
+use synod_serve::{Connection, HttpOptions, HttpService, HttpStream, serve_http};
+use synod_task::{BoxFuture, Tasks};
 
 use crate::console::Console;
 use crate::grants::{Grants, Holder};
@@ -21,6 +20,9 @@ use crate::{access, actions, assets, lines, live, pages};
 
 /// Characters of a holder's name.
 const NAME_MAX: usize = 64;
+
+/// How long a browser may take to send a request head.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The console for whoever connects.
 #[derive(Clone)]
@@ -63,15 +65,17 @@ impl Console {
 }
 
 impl synod_serve::Front for Front {
-    async fn serve(self, Connection { io, .. }: Connection) {
-        let service = TowerToHyperService::new(self.router);
-        let mut http = http1::Builder::new();
-        let connection = http.timer(TokioTimer::new()).serve_connection(TokioIo::new(io), service);
-        // A browser asks the next daemon again, so none is waited for.
-        tokio::select! {
-            _ = connection => {}
-            () = self.tasks.cancelled() => {}
-        }
+    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
+        let (stream, tasks) = (HttpStream::new(connection.io), self.tasks.clone());
+        let service = HttpService::from_router(self.router.clone());
+        let options = HttpOptions { head_timeout: Some(HEAD_TIMEOUT), http2: None };
+        Box::pin(async move {
+            // Browsers reconnect to the next daemon, so connections are not drained.
+            tokio::select! {
+                () = serve_http(stream, service, options, Box::pin(pending())) => {}
+                () = tasks.cancelled() => {}
+            }
+        })
     }
 }
 

@@ -14,7 +14,6 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use hyper::rt::Executor;
 use synod_store::together;
 use tokio::io::AsyncWrite;
 
@@ -30,13 +29,11 @@ type Call = Pin<Box<dyn Future<Output = ()> + Send>>;
 #[derive(Clone, Default)]
 pub(crate) struct Begun(Arc<Mutex<Vec<Call>>>);
 
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Begun {
-    fn execute(&self, call: F) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Box::pin(call));
-    }
-}
-
 impl Begun {
+    pub(crate) fn push(&self, call: Call) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(call);
+    }
+
     fn take(&self) -> Vec<Call> {
         mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }

@@ -1,18 +1,19 @@
 //! The server: connections, and who answers which path.
 
-use std::convert::Infallible;
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Request, Response, Version};
 use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
-use synod_serve::{Connection, Guard};
+use synod_serve::{
+    Connection, Guard, Http2Options, HttpOptions, HttpService, HttpStream, RequestExecutor,
+    ResponseBody, serve_http,
+};
 use synod_store::{BoxFuture, Cluster, Error as StoreError, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};
+use tokio::sync::oneshot;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -22,7 +23,7 @@ use crate::auth::Auth;
 use crate::authority::LenientAuthority;
 use crate::call::{Common, Shared};
 use crate::connection::{Begun, Calls};
-use crate::metrics::{Counted, Metrics};
+use crate::metrics::Metrics;
 use crate::standing::Standing;
 use crate::watch::Hub;
 use crate::wire::Wire;
@@ -125,44 +126,46 @@ impl Front {
 impl synod_serve::Front for Front {
     /// Serves HTTP/2 and HTTP/1.1. The common name of the client's certificate is the user of calls that
     /// bring no token, but for those in JSON.
-    async fn serve(self, connection: Connection) {
+    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
         let Connection { io, certified, is_local, .. } = connection;
         let certified = certified.map(|name| CertifiedName(name.into()));
         let (wire, begun) = (Wire::new(LenientAuthority::new(io)), Begun::default());
         let mut calls = Calls::new(wire.clone(), begun.clone());
-        let options = &self.shared.options;
-        let mut server = auto::Builder::new(begun);
-        server
-            .http2()
-            .timer(TokioTimer::new())
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_concurrent_streams(STREAMS_MAX)
-            .keep_alive_interval(options.ping_interval)
-            .keep_alive_timeout(options.ping_timeout)
-            // gRPC has no use for it, and it would be sent with every answer.
-            .auto_date_header(false);
+        let http2 = Http2Options {
+            executor: RequestExecutor::new(move |call| begun.push(call)),
+            stream_window: STREAM_WINDOW,
+            connection_window: CONNECTION_WINDOW,
+            streams_max: STREAMS_MAX,
+            ping_interval: self.shared.options.ping_interval,
+            ping_timeout: self.shared.options.ping_timeout,
+            // gRPC has no use for it, and it would be sent with every response.
+            sends_date: false,
+        };
         // Clients keep a connection for their next request as long as they like.
-        server.http1().header_read_timeout(None);
-        let (shared, serves) = (self.shared, self.serves);
-        let service = service_fn(move |mut request: Request<Incoming>| {
+        let options = HttpOptions { head_timeout: None, http2: Some(http2) };
+        let Self { shared, serves, tasks } = self.clone();
+        let service = HttpService::new(move |mut request: Request<Incoming>| {
             // The JSON API does not pass it on: the certificate would be the gateway's.
             if let Some(name) = certified.clone() {
                 request.extensions_mut().insert(name);
             }
-            answer(Arc::clone(&shared), serves.clone(), is_local, request)
+            Box::pin(answer(Arc::clone(&shared), serves.clone(), is_local, request))
         });
-        let mut connection = pin!(server.serve_connection(TokioIo::new(wire), service));
-        let served = tokio::select! {
-            served = calls.run(connection.as_mut()) => served,
-            () = self.tasks.cancelled() => {
-                connection.as_mut().graceful_shutdown();
-                calls.run(connection).await
+        Box::pin(async move {
+            // `calls` polls the connection several times per wake-up. Polling the cancellation token
+            // that often would contend on its lock, so a channel relays the cancellation.
+            let (drain, draining) = oneshot::channel::<()>();
+            let shutdown = Box::pin(async { draining.await.unwrap_or_default() });
+            let mut connection =
+                pin!(serve_http(HttpStream::new(wire), service, options, shutdown));
+            tokio::select! {
+                () = calls.run(connection.as_mut()) => {}
+                () = tasks.cancelled() => {
+                    drop(drain);
+                    calls.run(connection).await;
+                }
             }
-        };
-        if let Err(error) = served {
-            tracing::debug!(error, "an etcd client's connection broke");
-        }
+        })
     }
 }
 
@@ -171,7 +174,7 @@ async fn answer(
     serves: Serves,
     is_local: bool,
     request: Request<Incoming>,
-) -> Result<Response<Counted<Body>>, Infallible> {
+) -> io::Result<Response<ResponseBody>> {
     let (path, mark) = (request.uri().path(), unverified::marker(&*shared.cluster));
     let response = match serves {
         Serves::Everything(_) if is_grpc(&request) => {
@@ -180,7 +183,7 @@ async fn answer(
             let request = request.map(|body| Body::new(received.count(body)));
             let longest = shared.longest();
             let answer = gzip::answer(request, longest, |request| routes::answer(shared, request));
-            return Ok(mark(answer.await).map(|body| sent.count(body)));
+            return Ok(mark(answer.await).map(|body| ResponseBody::new(sent.count(body))));
         }
         // It has a guard of its own, which lets its own pages in.
         Serves::Everything(Some(answer)) if path.starts_with("/v1/") => {
@@ -198,7 +201,7 @@ async fn answer(
             Err(status) => json_api::refuse(&status),
         },
     };
-    Ok(mark(response).map(Counted::not))
+    Ok(mark(response).map(ResponseBody::new))
 }
 
 /// Web pages can send this content type over HTTP/1.1, but not speak HTTP/2 without TLS.

@@ -1,15 +1,10 @@
 //! The API on connections.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use axum::Router;
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
-use synod_serve::{Connection, Guard};
-use synod_task::Tasks;
-use tokio::io::{AsyncRead, AsyncWrite};
+use synod_serve::{Connection, Guard, HttpOptions, HttpService, HttpStream, serve_http};
+use synod_task::{BoxFuture, Tasks};
 
 use crate::api::Api;
 use crate::cluster::ClusterApi;
@@ -53,35 +48,14 @@ impl ClusterApi {
 }
 
 impl synod_serve::Front for Front {
-    async fn serve(self, Connection { io, is_local, .. }: Connection) {
-        if !is_local {
-            return tracing::error!("the admin API is served on this machine only");
+    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
+        if !connection.is_local {
+            tracing::error!("the admin API is served on this machine only");
+            return Box::pin(async {});
         }
-        serve(io, self.router, Some(HEAD_TIMEOUT), &self.tasks).await;
-    }
-}
-
-/// Answers what comes on a connection until that ends, or until `tasks` are cancelled.
-/// A client that sends no whole head within a time is hung up on, if there is one.
-pub(crate) async fn serve(
-    io: impl AsyncRead + AsyncWrite + Unpin,
-    router: Router,
-    head_within: Option<Duration>,
-    tasks: &Tasks,
-) {
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(head_within);
-    let service = TowerToHyperService::new(router);
-    let mut connection = pin!(http.serve_connection(TokioIo::new(io), service));
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        () = tasks.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
-    };
-    if let Err(error) = ended {
-        // A client that went away, most often.
-        tracing::debug!(%error, "a connection of the API ended");
+        let (stream, tasks) = (HttpStream::new(connection.io), self.tasks.clone());
+        let service = HttpService::from_router(self.router.clone());
+        let options = HttpOptions { head_timeout: Some(HEAD_TIMEOUT), http2: None };
+        serve_http(stream, service, options, Box::pin(async move { tasks.cancelled().await }))
     }
 }

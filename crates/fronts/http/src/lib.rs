@@ -24,7 +24,6 @@ mod extract;
 mod front;
 mod guard;
 mod health;
-mod http2;
 mod json;
 mod logs;
 mod metrics;

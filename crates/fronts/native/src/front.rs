@@ -10,7 +10,7 @@ use synod_remote::wire::{
     push_frame,
 };
 use synod_store::{Capabilities, Cluster, ClusterId, Error, MemberId, Store};
-use synod_task::Tasks;
+use synod_task::{BoxFuture, Tasks};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::connection::Connection;
@@ -116,7 +116,13 @@ impl Front {
 }
 
 impl synod_serve::Front for Front {
-    async fn serve(self, client: synod_serve::Connection) {
+    fn serve(&self, connection: synod_serve::Connection) -> BoxFuture<'static, ()> {
+        Box::pin(self.clone().serve_client(connection))
+    }
+}
+
+impl Front {
+    async fn serve_client(self, client: synod_serve::Connection) {
         let mut stream = client.io;
         let greeted = tokio::select! {
             () = self.tasks.cancelled() => return,

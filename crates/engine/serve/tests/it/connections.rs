@@ -6,7 +6,7 @@ use std::time::Duration;
 use synod_base::{ClusterId, MemberId};
 use synod_crypto::{ClusterCa, MemberKey};
 use synod_serve::{Connection, Connections, Entry, Front, Listener, Metrics, Room, Tls};
-use synod_task::Tasks;
+use synod_task::{BoxFuture, Tasks};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -18,14 +18,17 @@ const SOON: Duration = Duration::from_secs(30);
 struct Host(Tasks);
 
 impl Front for Host {
-    async fn serve(self, mut connection: Connection) {
-        connection.io.write_all(b"hello").await.unwrap();
-        let mut byte = [0];
-        tokio::select! {
-            _ = connection.io.read(&mut byte) => {}
-            () = self.0.cancelled() => {}
-        }
-        let _ = connection.io.write_all(b" bye").await;
+    fn serve(&self, mut connection: Connection) -> BoxFuture<'static, ()> {
+        let tasks = self.0.clone();
+        Box::pin(async move {
+            connection.io.write_all(b"hello").await.unwrap();
+            let mut byte = [0];
+            tokio::select! {
+                _ = connection.io.read(&mut byte) => {}
+                () = tasks.cancelled() => {}
+            }
+            let _ = connection.io.write_all(b" bye").await;
+        })
     }
 }
 

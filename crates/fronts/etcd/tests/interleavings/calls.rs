@@ -4,7 +4,6 @@ use std::future::{Future, pending, poll_fn};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use hyper::rt::Executor;
 use shuttle::future::{block_on, spawn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::sync::{mpsc, oneshot};
@@ -21,13 +20,13 @@ fn a_call_that_is_woken_from_elsewhere_moves_its_connection_on() {
         let mut calls = Calls::new(wire.clone(), begun.clone());
         let (answers, mut answered) = mpsc::channel(2);
         let (go, gone) = oneshot::channel();
-        begun.execute(async move {
+        begun.push(Box::pin(async move {
             gone.await.unwrap();
             // This wakes the connection while the task is at work.
             answers.send(b"done").await.unwrap();
             answers.send(b"more").await.unwrap();
             pending::<()>().await;
-        });
+        }));
         let connection = async move {
             while let Some(answer) = answered.recv().await {
                 wire.write_all(answer).await.unwrap();
@@ -48,10 +47,10 @@ fn calls_that_never_rest_let_others_have_their_turn() {
         let (client, _server) = duplex(1024);
         let begun = Begun::default();
         let mut calls = Calls::new(Wire::new(client), begun.clone());
-        begun.execute(poll_fn(|context| {
+        begun.push(Box::pin(poll_fn(|context| {
             context.waker().wake_by_ref();
             Poll::Pending
-        }));
+        })));
         let mut connection = pin!(pending::<()>());
         let mut running = pin!(calls.run(connection.as_mut()));
         let mut context = Context::from_waker(Waker::noop());

@@ -5,22 +5,24 @@ use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use synod_agent::{Holder, Passes};
-use synod_serve::Connection;
+use synod_serve::{
+    Connection, Http2Options, HttpOptions, HttpService, HttpStream, RequestExecutor, serve_http,
+};
+use synod_task::{BoxFuture, TaskKind};
 use synod_telemetry::Source;
-use tokio::io::AsyncReadExt;
 
 use super::groups::Groups;
 use super::{publisher, routes_of_app};
 use crate::api::{Api, no_such_endpoint, no_such_method};
 use crate::extract::BODY_BYTES_MAX;
-use crate::front::serve;
 use crate::guard::bearer;
-use crate::http2;
 use crate::problem::{Kind, Problem};
 use crate::subscriptions::Subject;
 
-/// The beginning of a connection with HTTP/2, RFC 9113 §3.4, as far as it is no request of HTTP/1.
-const HTTP2: &[u8] = b"PRI * HTTP/2";
+const REQUEST: TaskKind = TaskKind::errand("api-request").waits();
+
+/// Bytes that an HTTP/2 client may send ahead per connection.
+const CONNECTION_WINDOW: u32 = 4 << 20;
 
 /// What an app has in Synod, for its own programs. Web pages are kept out by the token, which none can know.
 #[derive(Clone)]
@@ -49,19 +51,23 @@ impl Api {
 }
 
 impl synod_serve::Front for ForPrograms {
-    async fn serve(self, Connection { mut io, .. }: Connection) {
-        let Self { api, passes, groups, router } = self;
-        let Some(received) = publisher::serve(&mut io, &api, &passes, &groups).await else {
-            return;
-        };
-        let (rest, writer) = tokio::io::split(io);
-        let speaks_http2 = received.get_ref().starts_with(HTTP2);
-        let io = tokio::io::join(received.chain(rest), writer);
-        if speaks_http2 {
-            return http2::serve(io, router, api.tasks()).await;
-        }
-        // Programs keep connections for later, so there is no time within which the next request must come.
-        serve(io, router, None, api.tasks()).await;
+    fn serve(&self, Connection { mut io, .. }: Connection) -> BoxFuture<'static, ()> {
+        let Self { api, passes, groups, router } = self.clone();
+        Box::pin(async move {
+            let Some(received) = publisher::serve(&mut io, &api, &passes, &groups).await else {
+                return;
+            };
+            let executor = RequestExecutor::spawning(api.tasks(), REQUEST);
+            let http2 = Http2Options {
+                connection_window: CONNECTION_WINDOW,
+                ..Http2Options::new(executor)
+            };
+            // Programs keep idle connections, so request heads have no timeout.
+            let options = HttpOptions { head_timeout: None, http2: Some(http2) };
+            let stream = HttpStream::with_prefix(received.into(), io);
+            let service = HttpService::from_router(router);
+            serve_http(stream, service, options, Box::pin(api.tasks().cancelled())).await;
+        })
     }
 }
 

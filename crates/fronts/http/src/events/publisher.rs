@@ -4,7 +4,7 @@
 //! such a request than all the rest. So each connection begins here; with the first request that is another one, or that
 //! fails, it goes on in the usual way. An event that is published twice is there once, so nothing is done twice then.
 
-use std::io::{Cursor, Write};
+use std::io::Write;
 use std::pin::{Pin, pin};
 use std::time::SystemTime;
 
@@ -60,18 +60,18 @@ pub(super) async fn serve(
     api: &Api,
     passes: &Passes,
     groups: &Groups,
-) -> Option<Cursor<BytesMut>> {
+) -> Option<BytesMut> {
     let mut received = BytesMut::new();
     let mut answer = Vec::new();
     let mut cancelled = pin!(api.tasks().cancelled());
     loop {
         let len = match parse(&received) {
-            Parsed::Other => return Some(Cursor::new(received)),
+            Parsed::Other => return Some(received),
             Parsed::Publish(head) if head.len + head.body_len <= received.len() => {
                 let len = head.len + head.body_len;
                 match publish(api, passes, groups, head.token, &received[head.len..len]).await {
                     Some(published) => write(&mut answer, &published, api.tasks().is_cancelled()),
-                    None => return Some(Cursor::new(received)),
+                    None => return Some(received),
                 }
                 len
             }
