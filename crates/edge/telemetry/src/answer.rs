@@ -12,8 +12,9 @@ use opentelemetry_proto::tonic::trace::v1::Span as OtlpSpan;
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
 use prost::Message;
 
-use crate::attributes::{map_of, map_with, source_of, text_of};
+use crate::attributes::{map_of, map_with, text_of};
 use crate::intake::STATUS_ERROR;
+use crate::resource::source_of;
 use crate::rows::Columns;
 use crate::search::Hit;
 use crate::view::{Log, Point, Series, Span, SpanEvent, SpanLink, TraceSummary};

@@ -10,7 +10,6 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::OpenError;
 use crate::block::{self, Block};
 use crate::rows::Rows;
 
@@ -238,4 +237,16 @@ impl Slice {
         self.bytes += block.head.length;
         self.blocks += 1;
     }
+}
+
+/// Why nothing can be kept.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The directory can't be used.
+    #[error("telemetry cannot be kept in {path}")]
+    Io {
+        path: PathBuf,
+        #[source]
+        source: std::io::Error,
+    },
 }

@@ -7,7 +7,8 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
 use prost::Message;
 
-use crate::attributes::{NAME_BYTES_MAX, cut_text, sender};
+use crate::attributes::{NAME_BYTES_MAX, cut_text};
+use crate::resource::sender;
 use crate::rows::{Key, Row, Rows};
 use crate::shorten::{cut_middle, shorten};
 use crate::{Event, Source, SpanId, TraceId};

@@ -1,7 +1,7 @@
 //! The store as its users see it.
 
 use std::collections::{HashMap, HashSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::answer::{self, Plotting, Summing};
 use crate::doubles::Doubles;
-use crate::files::{Bounds, Files};
+use crate::files::{Bounds, Files, OpenError};
 use crate::intake::Intake;
 use crate::names::{self, Names};
 use crate::rows::Rows;
@@ -78,18 +78,6 @@ impl Default for Options {
             free_bytes_min: 512 << 20,
         }
     }
-}
-
-/// Why nothing can be kept.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// The directory can't be used.
-    #[error("telemetry cannot be kept in {path}")]
-    Io {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
 }
 
 /// One of the things that are kept, each in its share of the space.
