@@ -145,7 +145,7 @@ mod tests {
     async fn members_take_turns_and_those_that_are_away_are_passed_by() {
         let mut listeners = Vec::new();
         for _ in 0..3 {
-            listeners.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
+            listeners.push(TcpListener::bind(synod_testkit::reserved_address()).await.unwrap());
         }
         let addresses: Vec<_> =
             listeners.iter().map(|one| one.local_addr().unwrap().to_string()).collect();

@@ -64,8 +64,7 @@ impl Etcd {
 
     fn spawn(program: &Path) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let free = || TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let [client, peer] = [free(), free()].map(|port| port.local_addr().unwrap().to_string());
+        let [client, peer] = [(); 2].map(|()| synod_testkit::reserved_address().to_string());
         let url = |address: &str| format!("http://{address}");
         let process = Command::new(program)
             .arg("--data-dir")

@@ -4,6 +4,7 @@ pub mod conformance;
 mod faulty_store;
 mod gate;
 mod memory_store;
+mod ports;
 #[cfg(test)]
 mod tests;
 
@@ -12,3 +13,4 @@ pub use faulty_store::{
 };
 pub use gate::WriteGate;
 pub use memory_store::MemoryStore;
+pub use ports::{reserved_address, reserved_address_on};

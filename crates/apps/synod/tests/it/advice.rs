@@ -145,7 +145,7 @@ fn a_program_that_is_missing_is_named_rightly() {
 
 #[test]
 fn a_port_that_is_taken_becomes_a_free_one_and_the_gateway_moves() {
-    let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let taken = TcpListener::bind(synod_testkit::reserved_address()).expect("a free port");
     let port = taken.local_addr().expect("an address").port();
     let home = home_with(&APP.replace("\"auto\"", &port.to_string()));
     expect_error(&home.run(UP), &port.to_string());

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -291,8 +291,8 @@ fn upgrades_in_a_row_and_a_stop_leave_one_gateway() {
         restart(&home, &program);
     }
     let program = Path::new(env!("CARGO_BIN_EXE_synod"));
-    let other = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
-    for port in [other.expect("a free port").port(), port] {
+    let other = synod_testkit::reserved_address();
+    for port in [other.port(), port] {
         restart_at(&home, program, port);
         assert_eq!(home.gateway_port(), port, "it moves, and back at once");
     }

@@ -1,7 +1,7 @@
 //! Clusters that come back as they were, and the authority that lets them grow again.
 
 use std::fs;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::process::Command;
 
 use synod_etcd_proto::etcdserverpb::auth_client::AuthClient;
@@ -55,7 +55,7 @@ async fn a_cluster_with_certificates_is_restored_at_new_addresses() {
     drop((home, old));
 
     // Only a member with certificates may listen beyond loopback, as n2 does.
-    let port = TcpListener::bind("0.0.0.0:0").and_then(|free| free.local_addr()).expect("a port");
+    let port = synod_testkit::reserved_address_on(Ipv4Addr::UNSPECIFIED);
     let wide = format!("http://{}:{}", new.address("n2"), port.port());
     let members = format!("n1={},n2={wide}", new.peer_url("n1"));
     for name in ["n1", "n2"] {

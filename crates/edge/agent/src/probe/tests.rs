@@ -10,7 +10,7 @@ use super::*;
 
 /// A server that answers each connection with the next of some texts, the last one for ever.
 async fn server(answers: &'static [&'static str]) -> Target {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(synod_testkit::reserved_address()).await.unwrap();
     let number = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
         for number in 0.. {
@@ -221,7 +221,7 @@ async fn after(time: Duration, target: Target, health: Health) -> Verdict {
 #[tokio::test(start_paused = true)]
 async fn the_last_instance_takes_requests_however_slow_it_is() {
     // Connections to it succeed, and nobody ever answers.
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(synod_testkit::reserved_address()).await.unwrap();
     let number = listener.local_addr().unwrap().port();
     let target = Target { ports: BTreeMap::from([("http".into(), number)]), ..server(&[""]).await };
     let health = Health { ready: Some(probe(1)), live: None, start: None };

@@ -89,7 +89,7 @@ async fn readiness_follows_the_answers() {
 /// A server with one worker would wait for a probe that says nothing more, and answer nobody else.
 #[tokio::test]
 async fn a_probe_under_way_ends_before_the_instance_drains() {
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let free = synod_testkit::reserved_address();
     let world = World::new().await;
     let mut service = world.script("exec sleep 1000");
     service.ports = vec![port("http", Some(free.port()))];

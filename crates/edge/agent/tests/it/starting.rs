@@ -166,7 +166,7 @@ async fn a_taken_port_is_named_with_the_remedy() {
 #[tokio::test]
 async fn a_port_of_another_instance_is_waited_for() {
     let world = World::new().await;
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let free = synod_testkit::reserved_address().port();
     let addresses = Addresses::of_node(std::sync::Arc::new(world.store.clone()), "local");
     for name in ["web", "api"] {
         // A start would wait for it.

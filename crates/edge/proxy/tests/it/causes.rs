@@ -2,10 +2,11 @@
 
 use synod_proxy::Options;
 use synod_routing::Protocol;
+use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
-use crate::world::{OK, World, config, read_to_end, read_until, reserved_address, serve, soon};
+use crate::world::{OK, World, config, read_to_end, read_until, serve, soon};
 
 const LAST_GET: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
 

@@ -8,10 +8,9 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use synod_proxy::{OnFailedConnection, Options};
 use synod_routing::{ClusterIndex, Config, Listener, Protocol};
+use synod_testkit::reserved_address;
 
-use crate::world::{
-    StillClock, World, cluster, config, read_to_end, read_until, reserved_address, scripted, serve,
-};
+use crate::world::{StillClock, World, cluster, config, read_to_end, read_until, scripted, serve};
 
 type Told = Arc<Mutex<Vec<(String, SocketAddr)>>>;
 

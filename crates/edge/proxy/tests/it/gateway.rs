@@ -16,12 +16,12 @@ use synod_store::{
 };
 use synod_task::Tasks;
 use synod_testkit::MemoryStore;
+use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use crate::world::{
-    StillClock, any_port, holding, read_to_end, read_until, reserved_address, says, scripted, soon,
-    split,
+    StillClock, any_port, holding, read_to_end, read_until, says, scripted, soon, split,
 };
 
 /// The node that gateways are on, but for those that share a store.

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use synod_proxy::Options;
 use synod_routing::{ClusterIndex, Config, Listener, Protocol, Table, Target};
+use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
 use crate::world::{
-    OK, World, cluster, config, holding, read_to_end, read_until, reserved_address, route, says,
-    scripted, soon, split,
+    OK, World, cluster, config, holding, read_to_end, read_until, route, says, scripted, soon,
+    split,
 };
 
 const POST: &[u8] =

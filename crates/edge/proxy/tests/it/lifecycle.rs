@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use synod_proxy::Options;
 use synod_routing::{ClusterIndex, Config, Listener, Protocol};
+use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::world::{
-    OK, World, cluster, config, holding, read_to_end, read_until, reserved_address, says, scripted,
-    soon,
+    OK, World, cluster, config, holding, read_to_end, read_until, says, scripted, soon,
 };
 
 /// Longer than any test.

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use synod_proxy::Options;
 use synod_routing::Protocol;
+use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use crate::world::{
-    World, config, read_to_end, read_until, reserved_address, says, scripted, soon,
-};
+use crate::world::{World, config, read_to_end, read_until, says, scripted, soon};
 
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 

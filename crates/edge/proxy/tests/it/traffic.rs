@@ -10,11 +10,11 @@ use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use synod_proxy::{Options, RequestSpan, Served, UNANSWERED};
 use synod_routing::Protocol;
+use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 
 use crate::world::{
-    OK, SOON, StillClock, World, config, echo, holding, only_for, read_until, reserved_address,
-    scripted,
+    OK, SOON, StillClock, World, config, echo, holding, only_for, read_until, scripted,
 };
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";

@@ -19,8 +19,9 @@ use synod_routing::{
     Timeout,
 };
 use synod_task::Tasks;
+use synod_testkit::reserved_address;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 /// An upper bound for anything that should happen.
@@ -85,19 +86,6 @@ impl StillClock {
 
 pub(crate) fn any_port() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))
-}
-
-/// Returns a loopback address that refuses connections, unless the test listens on it.
-///
-/// A socket stays bound to it until the process exits, so the kernel gives the port to no other
-/// test. That socket never listens, and `SO_REUSEADDR` lets a listener bind the port explicitly.
-pub(crate) fn reserved_address() -> SocketAddr {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(any_port()).unwrap();
-    let address = socket.local_addr().unwrap();
-    std::mem::forget(socket);
-    address
 }
 
 /// Status and body of an answer.

@@ -83,7 +83,7 @@ fn options(member: u8, seed: u8) -> Options {
     let pins = pins(&[(1, 1), (2, 2), (3, 3)]).into_iter().collect();
     let identity = MemberIdentity { cluster: ClusterId::new(1), member: id(member) };
     let security = Security::Keys { key: Arc::new(key(seed)), pins };
-    Options::new(identity, ([127, 0, 0, 1], 0).into(), security)
+    Options::new(identity, synod_testkit::reserved_address(), security)
 }
 
 fn start(options: Options) -> Member {

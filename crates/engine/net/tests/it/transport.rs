@@ -50,7 +50,7 @@ struct Member {
 fn options(cluster: u64, member: u64, security: Security) -> Options {
     let identity =
         MemberIdentity { cluster: ClusterId::new(cluster), member: MemberId::new(member) };
-    Options::new(identity, ([127, 0, 0, 1], 0).into(), security)
+    Options::new(identity, synod_testkit::reserved_address(), security)
 }
 
 fn start(options: Options) -> Member {

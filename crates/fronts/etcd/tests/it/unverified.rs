@@ -25,9 +25,8 @@ use crate::world::{Connection, World, dial, origin};
 async fn start(directory: &TempDir, tasks: &Tasks) -> (Vec<PartyMember>, Front) {
     let key = |seed| SigningKey::from_seed([seed; 32]);
     let member = |seed: u8| {
-        // Connections leave from 127.0.0.1, so none takes this port before the member has.
-        let peer = TcpListener::bind(SocketAddr::from(([127, 0, 1, seed], 0))).unwrap();
-        let (name, address) = (format!("m{seed}"), peer.local_addr().unwrap().to_string());
+        let peer = synod_testkit::reserved_address_on([127, 0, 1, seed].into());
+        let (name, address) = (format!("m{seed}"), peer.to_string());
         Member {
             id: Member::id_of(&name),
             name,

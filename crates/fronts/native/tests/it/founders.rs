@@ -53,7 +53,7 @@ pub(crate) fn options(epochs: &Epochs, seed: u8) -> Options {
 }
 
 pub(crate) async fn listen() -> (Listener, SocketAddr) {
-    let listener = Listener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let listener = Listener::tcp(synod_testkit::reserved_address()).await.unwrap();
     let address = listener.address().unwrap();
     (listener, address)
 }

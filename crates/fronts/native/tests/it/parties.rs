@@ -41,10 +41,9 @@ impl Drop for Running {
 
 /// A new member's entry, and the listener of its native port.
 async fn candidate(seed: u8) -> (Member, Listener) {
-    // Connections leave from 127.0.0.1, so none takes this port before the member has.
-    let peer = TcpListener::bind(SocketAddr::from(([127, 0, 1, seed], 0))).unwrap();
+    let peer = synod_testkit::reserved_address_on([127, 0, 1, seed].into());
     let (listener, native) = listen().await;
-    (member(seed, peer.local_addr().unwrap(), native), listener)
+    (member(seed, peer, native), listener)
 }
 
 impl Parties {

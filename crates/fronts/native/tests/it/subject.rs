@@ -39,7 +39,7 @@ impl Subject {
 pub(crate) async fn serve(member: &Member, tasks: &Tasks) -> SocketAddr {
     let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
     let front = Front::new(store, cluster, tasks).await.unwrap();
-    let listener = Listener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let listener = Listener::tcp(synod_testkit::reserved_address()).await.unwrap();
     let address = listener.address().unwrap();
     Entry::new("native", [listener], &Room::new(64), front).open(&Metrics::default(), tasks);
     address
