@@ -10,10 +10,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, LOCATION, RETRY_AFTER};
 use http::{Method, Request, Uri};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use synod_http_client::{ConnectionPool, ReadBodyError, RequestBody, SendError, read_body};
 use synod_spec::Listener;
 
 /// How long the gateway may hold a request while no instance takes it. Without this header a call says half its time:
@@ -25,6 +22,8 @@ pub const HOLD_MS: HeaderName = HeaderName::from_static("synod-hold-ms");
 const ABSENCES: [&[u8]; 4] = [b"connect_failed", b"no_endpoints", b"no_route", b"overloaded"];
 /// What is told of an answer.
 const TEXT_CHARS: usize = 200;
+/// How long an unused connection stays open.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where a service's port is reached, whichever instances it has; `None` while it is not known.
 pub type Addresses = Arc<dyn Fn(&str, &Listener) -> Option<SocketAddr> + Send + Sync>;
@@ -32,7 +31,7 @@ pub type Addresses = Arc<dyn Fn(&str, &Listener) -> Option<SocketAddr> + Send + 
 /// Asks services. Clones share their connections.
 #[derive(Clone)]
 pub struct Caller {
-    client: Client<HttpConnector, Full<Bytes>>,
+    pool: ConnectionPool,
     addresses: Addresses,
 }
 
@@ -86,13 +85,7 @@ impl Caller {
     /// One that finds services at these addresses.
     #[must_use]
     pub fn new(addresses: Addresses) -> Self {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(Duration::from_secs(30))
-            .build(connector);
-        Self { client, addresses }
+        Self { pool: ConnectionPool::new(IDLE_TIMEOUT), addresses }
     }
 
     /// Where a service of an app is.
@@ -118,12 +111,12 @@ impl Caller {
         })
     }
 
-    async fn ask(&self, request: Request<Full<Bytes>>, to: &Listener, answer_max: usize) -> Answer {
-        let answer = match self.client.request(request).await {
+    async fn ask(&self, request: Request<RequestBody>, to: &Listener, answer_max: usize) -> Answer {
+        let answer = match self.pool.send(request).await {
             Ok(answer) => answer,
             // The gateway, which comes back.
-            Err(error) if error.is_connect() => return Answer::Absent { reason: told(&error) },
-            Err(error) => return Answer::Broken { reason: told(&error) },
+            Err(SendError::NotSent { reason }) => return Answer::Absent { reason },
+            Err(SendError::MaybeSent { reason }) => return Answer::Broken { reason },
         };
         let status = answer.status().as_u16();
         let cause = answer.headers().get("x-synod-cause").map(HeaderValue::as_bytes);
@@ -132,10 +125,10 @@ impl Caller {
         let location = answer.headers().get(LOCATION);
         let location = location.map(|to| String::from_utf8_lossy(to.as_bytes()).into_owned());
         // Read whole, so that the connection serves the next request.
-        let body = match Limited::new(answer.into_body(), answer_max).collect().await {
-            Ok(body) => Body::Whole(body.to_bytes()),
-            Err(error) if error.is::<LengthLimitError>() => Body::TooLong,
-            Err(_) => Body::Broken,
+        let body = match read_body(answer.into_body(), answer_max).await {
+            Ok(body) => Body::Whole(body),
+            Err(ReadBodyError::TooLong) => Body::TooLong,
+            Err(ReadBodyError::Connection(_)) => Body::Broken,
         };
         if is_absent {
             return Answer::Absent { reason: format!("no instance of {} is ready", to.service) };
@@ -169,10 +162,10 @@ fn request(
     address: SocketAddr,
     to: &Listener,
     Call { headers, body, timeout, .. }: Call,
-) -> Result<Request<Full<Bytes>>, http::Error> {
+) -> Result<Request<RequestBody>, http::Error> {
     let uri = Uri::try_from(format!("http://{address}{}", to.path))?;
     let len = body.len();
-    let mut request = Request::new(Full::new(body));
+    let mut request = Request::new(RequestBody::Full(body));
     (*request.method_mut(), *request.uri_mut()) = (Method::POST, uri);
     *request.headers_mut() = headers;
     // Also of nothing: small servers read as much as this says.
@@ -200,15 +193,6 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
         return Some(Duration::from_secs(seconds));
     }
     httpdate::parse_http_date(text).ok()?.duration_since(now).ok()
-}
-
-/// The innermost cause, which says most.
-fn told(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }
 
 #[cfg(test)]
