@@ -9,10 +9,10 @@ use http::header::{CONNECTION, EXPECT, HOST, HeaderValue, LOCATION, TRANSFER_ENC
 use http::request::Parts;
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::Body;
-use http_body_util::{BodyExt, Either, Full, Limited};
+use http_body_util::{BodyExt, Either, Full};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use synod_http_client::{HttpConnection, RequestBody, read_body};
 use synod_task::TaskKind;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -99,7 +99,8 @@ impl<'a> Exchange<'a> {
         let (mut head, body) = request.into_parts();
         let body = body.collect().await.map_err(|_| Unanswered)?.to_bytes();
         let Some((number, identity, fault)) = self.meet(&mut head, &body) else {
-            let answer = self.send(&upstream, Request::from_parts(head, Full::new(body))).await?;
+            let answer =
+                self.send(&upstream, Request::from_parts(head, RequestBody::Full(body))).await?;
             return Ok(answer.map(Either::Right));
         };
         self.suffer(fault, &Known { head, body, upstream, number, identity }).await
@@ -210,7 +211,7 @@ impl<'a> Exchange<'a> {
     async fn read(&self, call: &Known, answer: Response<Incoming>) -> Result<Whole, Unanswered> {
         let (mut head, body) = answer.into_parts();
         let limit = usize::try_from(BODY_LEN_MAX).expect("a megabyte has an address");
-        let body = Limited::new(body, limit).collect().await.map_err(|_| Unanswered)?.to_bytes();
+        let body = read_body(body, limit).await.map_err(|_| Unanswered)?;
         let answer = Answer { status: head.status.as_u16(), body: excerpt(&body) };
         self.intermediary.answered(call.number, answer);
         if let Some(identity) = call.identity {
@@ -231,7 +232,8 @@ impl<'a> Exchange<'a> {
     async fn patiently(&self, call: &Known) -> Result<Response<Incoming>, Unanswered> {
         let give_up = Instant::now() + AWAY_MAX;
         loop {
-            let request = Request::from_parts(call.head.clone(), Full::new(call.body.clone()));
+            let request =
+                Request::from_parts(call.head.clone(), RequestBody::Full(call.body.clone()));
             let answer = self.send(&call.upstream, request).await?;
             let is_away = answer.status() == StatusCode::SERVICE_UNAVAILABLE
                 && answer.headers().contains_key(CAUSE);
@@ -249,7 +251,7 @@ impl<'a> Exchange<'a> {
         mut request: Request<Incoming>,
     ) -> Result<Response<Content>, Unanswered> {
         let caller = hyper::upgrade::on(&mut request);
-        let mut answer = self.send(upstream, request).await?;
+        let mut answer = self.send(upstream, request.map(RequestBody::Forwarded)).await?;
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
             let called = hyper::upgrade::on(&mut answer);
             self.intermediary.tasks().spawn(TUNNEL, async move {
@@ -262,28 +264,21 @@ impl<'a> Exchange<'a> {
         Ok(answer.map(Either::Right))
     }
 
-    async fn send<B>(
+    async fn send(
         &self,
         upstream: &Upstream,
-        mut request: Request<B>,
-    ) -> Result<Response<Incoming>, Unanswered>
-    where
-        B: Body<Data = Bytes> + Send + 'static,
-        B::Error: Into<Box<dyn Error + Send + Sync>>,
-    {
+        mut request: Request<RequestBody>,
+    ) -> Result<Response<Incoming>, Unanswered> {
         let host = upstream.host.clone().unwrap_or_else(|| upstream.address.to_string());
         let host = HeaderValue::try_from(host).map_err(|_| Unanswered)?;
         strip(request.headers_mut());
         request.headers_mut().insert(HOST, host);
         let stream = TcpStream::connect(upstream.address).await.map_err(|_| Unanswered)?;
         let _ = stream.set_nodelay(true);
-        let handshake = http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = handshake.map_err(|_| Unanswered)?;
-        self.intermediary.tasks().spawn(UPSTREAM, async {
-            // The answer tells how it went.
-            let _ = connection.with_upgrades().await;
-        });
-        let mut answer = sender.send_request(request).await.map_err(|_| Unanswered)?;
+        let connection =
+            HttpConnection::open(Box::new(stream), self.intermediary.tasks(), UPSTREAM);
+        let mut connection = connection.await.map_err(|_| Unanswered)?;
+        let mut answer = connection.send(request).await.map_err(|_| Unanswered)?;
         strip(answer.headers_mut());
         Ok(answer)
     }

@@ -1,13 +1,12 @@
 //! Who stands between services and those who call them.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use synod_serve::{HttpOptions, HttpService, HttpStream, ResponseBody, serve_http};
 use synod_task::{TaskKind, Tasks};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -133,10 +132,16 @@ impl Intermediary {
     async fn serve(self, stream: TcpStream, edge: Arc<Edge>) {
         // Only delays what is small.
         let _ = stream.set_nodelay(true);
-        let answer = service_fn(|request| Exchange::new(&self, &edge).answer(request));
-        let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), answer);
-        // A call without an answer ends its connection: that is what the caller is to see.
-        let _ = connection.with_upgrades().await;
+        let service = HttpService::new(move |request| {
+            let (intermediary, edge) = (self.clone(), Arc::clone(&edge));
+            Box::pin(async move {
+                let response = Exchange::new(&intermediary, &edge).answer(request).await;
+                // An error closes the connection, which is the fault that the caller should see.
+                Ok(response.map_err(io::Error::other)?.map(ResponseBody::new))
+            })
+        });
+        let stream = HttpStream::new(stream);
+        serve_http(stream, service, HttpOptions::default(), Box::pin(pending())).await;
     }
 
     pub(crate) async fn upstream(&self, target: &str) -> Option<Upstream> {
