@@ -2,16 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::time::Duration;
 
 use axum::extract::State;
 use futures_util::future::join_all;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST};
 use http::{Request, StatusCode};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
+use synod_http_client::{RequestBody, send_once};
 use synod_registry::{Filter, Health, Protocol, RegisteredPort, Registration};
 use tokio::net::TcpStream;
 
@@ -79,17 +77,10 @@ impl Target {
 /// Whether what is there is a page of metrics. Only the head of the answer is read.
 async fn offers_metrics(address: SocketAddr) -> Option<bool> {
     let stream = TcpStream::connect(address).await.ok()?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
     let request =
         Request::get("/metrics").header(HOST, address.to_string()).header(ACCEPT, "text/plain");
-    let mut answer = pin!(sender.send_request(request.body(String::new()).ok()?));
-    let answer = tokio::select! {
-        biased;
-        answer = &mut answer => answer,
-        // The answer may have come with the end.
-        _ = connection => answer.await,
-    };
-    let (head, _) = answer.ok()?.into_parts();
+    let request = request.body(RequestBody::empty()).ok()?;
+    let (head, _) = send_once(Box::new(stream), request).await.ok()?.into_parts();
     let kind = head.headers.get(CONTENT_TYPE)?.to_str().ok()?;
     // Pages for browsers answer to every path.
     let is_metrics =
