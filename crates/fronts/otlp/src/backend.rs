@@ -7,16 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST, RETRY_AFTER};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
+use synod_http_client::{HttpConnection, RequestBody, connect_tls, read_body};
 use synod_task::{TaskKind, Tasks};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
 
 const CONNECTION: TaskKind = TaskKind::errand("otlp-backend");
 /// How long an answer may take.
@@ -27,9 +22,9 @@ const ANSWER_BYTES_MAX: usize = 64 << 10;
 pub struct Backend {
     endpoint: Endpoint,
     /// For endpoints with `https`.
-    tls: Option<TlsConnector>,
+    tls: Option<Arc<ClientConfig>>,
     tasks: Tasks,
-    connection: Option<SendRequest<Full<Bytes>>>,
+    connection: Option<HttpConnection>,
 }
 
 /// Where a backend is, and what it is told with each request.
@@ -58,11 +53,6 @@ pub(crate) enum Failure {
     /// Parts of it may be.
     TooLarge { reason: String },
 }
-
-/// A connection, encrypted or not.
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl Endpoint {
     /// Reads what `OTEL_EXPORTER_OTLP_ENDPOINT` and `OTEL_EXPORTER_OTLP_HEADERS` of an SDK may be: a URL, and
@@ -161,7 +151,7 @@ impl Backend {
     /// A backend that is asked by tasks of `tasks`, with `tls` where its endpoint needs that.
     #[must_use]
     pub fn new(endpoint: Endpoint, tls: Option<Arc<ClientConfig>>, tasks: &Tasks) -> Self {
-        Self { endpoint, tls: tls.map(Into::into), tasks: tasks.clone(), connection: None }
+        Self { endpoint, tls, tasks: tasks.clone(), connection: None }
     }
 
     /// Posts a message in protobuf, and returns the answer.
@@ -197,7 +187,7 @@ impl Backend {
         path: &str,
         message: Bytes,
     ) -> io::Result<(StatusCode, HeaderMap, Bytes)> {
-        let mut request = Request::new(Full::new(message));
+        let mut request = Request::new(RequestBody::Full(message));
         *request.method_mut() = http::Method::POST;
         *request.uri_mut() =
             format!("{}{path}", self.endpoint.path).parse().map_err(io::Error::other)?;
@@ -209,38 +199,29 @@ impl Backend {
             Some(open) => open,
             None => self.connect().await?,
         };
-        let (head, body) =
-            connection.send_request(request).await.map_err(io::Error::other)?.into_parts();
-        let body =
-            Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(io::Error::other)?;
+        let (head, body) = connection.send(request).await.map_err(io::Error::other)?.into_parts();
+        let body = read_body(body, ANSWER_BYTES_MAX).await.map_err(io::Error::other)?;
         self.connection = Some(connection);
-        Ok((head.status, head.headers, body.to_bytes()))
+        Ok((head.status, head.headers, body))
     }
 
     /// The one of the last request, if the backend has kept it.
-    async fn open_connection(&mut self) -> Option<SendRequest<Full<Bytes>>> {
+    async fn open_connection(&mut self) -> Option<HttpConnection> {
         let mut open = self.connection.take()?;
         open.ready().await.is_ok().then_some(open)
     }
 
-    async fn connect(&self) -> io::Result<SendRequest<Full<Bytes>>> {
+    async fn connect(&self) -> io::Result<HttpConnection> {
         let Endpoint { host, port, .. } = &self.endpoint;
         let stream = TcpStream::connect((host.as_str(), *port)).await?;
         stream.set_nodelay(true)?;
-        let stream: Box<dyn Stream> = match &self.tls {
+        let stream = match &self.tls {
+            Some(config) => connect_tls(stream, host, Arc::clone(config)).await?,
             None => Box::new(stream),
-            Some(tls) => {
-                let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
-                Box::new(tls.connect(name, stream).await?)
-            }
         };
-        let (requests, connection) =
-            handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-        self.tasks.spawn(CONNECTION.waits(), async move {
-            // Whoever asks hears of it.
-            let _ = connection.await;
-        });
-        Ok(requests)
+        HttpConnection::open(stream, &self.tasks, CONNECTION.waits())
+            .await
+            .map_err(io::Error::other)
     }
 }
 
