@@ -5,12 +5,13 @@ use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use regex_lite::Regex;
+use synod_http_client::{ProbeError, StatusProbe};
 use synod_logs::{LogQuery, LogReader};
 use synod_placement::ProbeFailure;
 use synod_spec::ProbeAction;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 
@@ -20,8 +21,8 @@ use crate::beside::beside;
 use crate::one_line::one_line;
 use crate::remains::Remains;
 
-/// As much of an answer as is read; the status line, and enough to quote on failure.
-const ANSWER_BYTES_MAX: usize = 4096;
+/// How long to wait for the body of an error response, which often names the cause.
+const BODY_TIMEOUT: Duration = Duration::from_millis(50);
 /// As much of a body as is quoted.
 const QUOTE_CHARS_MAX: usize = 120;
 
@@ -148,10 +149,8 @@ impl Target {
     }
 
     /// The beginning of a response's body, as it goes behind the status.
-    async fn quote(&self, response: &[u8]) -> String {
-        let text = String::from_utf8_lossy(response);
-        let body = text.split_once("\r\n\r\n").map_or("", |(_, body)| body.trim());
-        let Some(line) = body.lines().next() else { return String::new() };
+    async fn quote(&self, body: &str) -> String {
+        let Some(line) = body.trim().lines().next() else { return String::new() };
         // Mask first: a value that is cut in half would not be found.
         let line = self.mask(line.to_owned()).await;
         let quoted: String = line.chars().take(QUOTE_CHARS_MAX).collect();
@@ -166,47 +165,28 @@ impl Target {
     }
 
     async fn get(&self, port: &str, path: &str) -> Result<Option<IpAddr>, Trouble> {
-        let (mut stream, address) = self.connect(port).await?;
-        self.get_from(&mut stream, port, path).await?;
-        Ok(Some(address))
-    }
-
-    async fn get_from(
-        &self,
-        stream: &mut TcpStream,
-        port: &str,
-        path: &str,
-    ) -> Result<(), Trouble> {
-        let failed = |error: io::Error| Trouble::unasked(format!("failed: {error}"));
-        let request = format!(
-            "GET {path} HTTP/1.1\r\nhost: localhost:{}\r\nuser-agent: synod-probe\r\n\
-             accept: */*\r\ntraceparent: {}\r\nconnection: close\r\n\r\n",
-            self.ports.get(port).copied().unwrap_or_default(),
-            super::untraced()
-        );
-        stream.write_all(request.as_bytes()).await.map_err(failed)?;
-        let mut answer = Vec::new();
-        loop {
-            if let Some(status) = status(&answer).map_err(Trouble::declined)? {
-                if (200..400).contains(&status) {
-                    return Ok(());
-                }
-                // The rest often says why. It need not come.
-                let mut rest = stream.take(ANSWER_BYTES_MAX as u64);
-                let reading = rest.read_to_end(&mut answer);
-                let _ = tokio::time::timeout(std::time::Duration::from_millis(50), reading).await;
-                let quote = self.quote(&answer).await;
-                return Err(Trouble::declined(format!("answered {status}{quote}")));
-            }
-            let mut chunk = [0; 1024];
-            let count = stream.read(&mut chunk).await.map_err(failed)?;
-            if count == 0 || answer.len() > ANSWER_BYTES_MAX {
-                // A server that has too many connections closes some without a word.
-                let judge = if answer.is_empty() { Trouble::unasked } else { Trouble::declined };
-                return Err(judge("got no HTTP answer".into()));
-            }
-            answer.extend_from_slice(&chunk[..count]);
+        let (stream, address) = self.connect(port).await?;
+        let host = format!("localhost:{}", self.ports.get(port).copied().unwrap_or_default());
+        let traceparent = super::untraced();
+        let headers = [
+            ("host", &*host),
+            ("user-agent", "synod-probe"),
+            ("accept", "*/*"),
+            ("traceparent", &traceparent),
+        ];
+        let response = StatusProbe::get(stream, path, &headers).await;
+        let response = response.map_err(|error| match error {
+            // A server that has too many connections closes some without a response.
+            ProbeError::Closed => Trouble::unasked("got no HTTP answer".into()),
+            ProbeError::Io(error) => Trouble::unasked(format!("failed: {error}")),
+            ProbeError::NotHttp => Trouble::declined("got no HTTP answer".into()),
+        })?;
+        let status = response.status;
+        if (200..400).contains(&status) {
+            return Ok(Some(address));
         }
+        let quote = self.quote(&response.body_start(BODY_TIMEOUT).await).await;
+        Err(Trouble::declined(format!("answered {status}{quote}")))
     }
 
     /// Many a development server listens on `::1` only, where browsers find it as `localhost`.
@@ -246,17 +226,5 @@ impl Trouble {
     /// It could not be asked, or said nothing.
     pub(super) fn unasked(text: String) -> Self {
         Self { failure: ProbeFailure::Silent, text }
-    }
-}
-
-/// The status of an answer; `None` while its first line is not there.
-fn status(answer: &[u8]) -> Result<Option<u16>, String> {
-    let Some(end) = answer.iter().position(|&byte| byte == b'\n') else { return Ok(None) };
-    let line = String::from_utf8_lossy(&answer[..end]);
-    let status =
-        line.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1)?.trim().parse().ok());
-    match status {
-        Some(status) => Ok(Some(status)),
-        None => Err("got no HTTP answer".into()),
     }
 }
