@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_controller::list;
 use synod_delivery::{Checkpoint, Open};
@@ -35,19 +35,19 @@ pub enum Goal {
 }
 
 /// Where a subscription goes on, and what becomes of events that it had not delivered.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Moved {
     /// After this position.
     pub position: u64,
     /// So many events before it are still tried.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub open: u64,
     /// So many events before it had been tried in vain, and are dead letters now.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub dead: u64,
     /// So many are passed over. From 1000 on it may be more.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub passed: u64,
 }
 

@@ -1,6 +1,8 @@
 //! A saga as people and programs see it.
 
-use serde::Serialize;
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use synod_saga::{Entry, Stage, State, Turn};
 use synod_spec::Action;
@@ -12,13 +14,13 @@ const RESTORED: &str = "restored from a backup, and may have continued or finish
     check the services, then run `synod saga retry`, `undo` or `give-up` with its id or with --restored";
 
 /// A saga as people and programs see it. Times are in milliseconds since the Unix epoch.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Saga"))]
 pub struct View {
     /// What tells it from all others of the app.
     pub id: String,
     /// `running`, `done`, `undone`, `stuck` or `given-up`.
-    pub state: &'static str,
+    pub state: Cow<'static, str>,
     /// Its name in the manifest, or in the request that brought it.
     pub saga: String,
     /// The key or the subject with which it began, where its id does not tell.
@@ -57,14 +59,14 @@ pub struct View {
 }
 
 /// A step of a saga.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SagaStep"))]
 pub struct StepView {
     /// Its name.
     pub name: String,
     /// `waiting`, `ready`, `running`, `done`, `refused`, `undoing`, `undone`, `skipped`, or `unknown` when it may have
     /// been done and nobody undoes it.
-    pub state: &'static str,
+    pub state: Cow<'static, str>,
     /// Whether a skipped step, or a waiting step after a restore, may be done. Undoing the saga then undoes it too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub may_be_done: Option<bool>,
@@ -97,7 +99,7 @@ impl View {
         let journal = saga.journal();
         Self {
             id: id.to_owned(),
-            state: state(saga.state()),
+            state: state(saga.state()).into(),
             saga: definition.spec.name.clone(),
             subject: record.subject.clone(),
             why: why(id, record),
@@ -127,7 +129,7 @@ impl StepView {
         let Told { begun_ms, attempts, answer, reason, .. } = told.clone();
         Self {
             name: step.name.clone(),
-            state: word(stage),
+            state: word(stage).into(),
             may_be_done: (stage == Stage::Skipped || entry.may_be_done)
                 .then_some(entry.may_be_done),
             action: action(&step.action),

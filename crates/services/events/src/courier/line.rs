@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_delivery::{
     Answer, Arrival, Checkpoint, Delivery, Input, Lent, OnDead, Outputs, Policy, Sent, Wanted,
@@ -50,7 +50,7 @@ pub(crate) struct LineStatus {
 }
 
 /// An event that somebody has and has not answered yet. Times are in milliseconds since the Unix epoch.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AtWork {
     /// Where the event is.
@@ -64,7 +64,7 @@ pub struct AtWork {
 }
 
 /// The last time that an event was not taken.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "DeliveryFailure"))]
 pub struct Failure {
     /// Where the event is.

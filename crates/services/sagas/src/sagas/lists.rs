@@ -108,7 +108,7 @@ impl Sagas {
                 let id = key.strip_prefix(STUCK).unwrap_or_default();
                 let Some((_, record)) = self.read(keyspace, id).await? else { continue };
                 let view = View::new(id, &record, None);
-                if is_listed_first(&record, &view) && which.wants(view.state, &view.saga) {
+                if is_listed_first(&record, &view) && which.wants(&view.state, &view.saga) {
                     found.push(view.to_json());
                 }
                 if found.len() >= which.limit {
@@ -135,7 +135,7 @@ impl Sagas {
                 let key = kv.key.to_text_lossy();
                 let view = View::new(key.strip_prefix(SAGAS).unwrap_or_default(), &record, None);
                 let is_new = !is_listed_first(&record, &view) && found.len() < which.limit;
-                if is_new && which.wants(view.state, &view.saga) {
+                if is_new && which.wants(&view.state, &view.saga) {
                     found.push(view.to_json());
                 }
             }
