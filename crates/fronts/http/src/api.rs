@@ -7,6 +7,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::middleware::from_fn_with_state;
 use http::{Method, Uri};
 use synod_agent::{CallerEnvironment, KeptSurroundings, UsageReader};
+use synod_api::{DaemonInfo, RejectedObject};
 use synod_events::{Keyspaces, Projections, Subscriptions};
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
@@ -22,7 +23,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, RwLock, Semaphore};
 use crate::cluster::ClusterApi;
 use crate::extract::BODY_BYTES_MAX;
 use crate::guard::{self, Terms};
-use crate::health::{Health, Rejected};
+
 use crate::problem::{Kind, Problem};
 use crate::routes::routes;
 use crate::{
@@ -61,9 +62,9 @@ pub struct Parts {
     /// The members behind the store.
     pub cluster: ClusterApi,
     /// What the daemon says of itself.
-    pub health: Health,
+    pub health: DaemonInfo,
     /// What the gateway does not apply now.
-    pub rejected: Arc<dyn Fn() -> Vec<Rejected> + Send + Sync>,
+    pub rejected: Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync>,
     /// What services were asked since the daemon began.
     pub served: Arc<dyn Fn() -> ServedSoFar + Send + Sync>,
     /// What instances take of the machine.
@@ -129,7 +130,7 @@ impl Api {
         &self.shared.parts.addresses
     }
 
-    pub(crate) fn rejected(&self) -> Vec<Rejected> {
+    pub(crate) fn rejected(&self) -> Vec<RejectedObject> {
         (self.shared.parts.rejected)()
     }
 
@@ -209,7 +210,7 @@ impl Api {
         &self.shared.parts.telemetry
     }
 
-    pub(crate) fn health(&self) -> &Health {
+    pub(crate) fn health(&self) -> &DaemonInfo {
         &self.shared.parts.health
     }
 
@@ -282,10 +283,10 @@ routes! {
         read_logs: get "/v1/apps/{app}/logs" => logs::read, lines::<synod_logs::LogLine>();
         /// Replace the instances of every service
         restart_app: post "/v1/apps/{app}/restart" => apps::restart_all,
-            body::<apps::RestartBody>(), status(202);
+            body::<synod_api::RestartBody>(), status(202);
         /// Replace the instances of a service
         restart_service: post "/v1/apps/{app}/services/{service}/restart" => apps::restart,
-            body::<apps::RestartBody>(), status(202);
+            body::<synod_api::RestartBody>(), status(202);
         /// Stop a service
         stop_service: post "/v1/apps/{app}/services/{service}/stop" => apps::stop, status(202);
     }
@@ -305,7 +306,7 @@ routes! {
         ///
         /// With `index` this is a blocking query.
         list_services: get "/v1/services" => services::list,
-            json::<services::Answer>(200), returns_header("X-Synod-Index", "The same as `index`.");
+            json::<synod_api::Registrations>(200), returns_header("X-Synod-Index", "The same as `index`.");
         /// Show each service's requests and resource usage
         show_usage: get "/v1/usage" => usage::usage;
     }

@@ -1,69 +1,33 @@
 //! The body of plan and apply.
 
-use std::collections::BTreeMap;
-
-use serde::Deserialize;
 use synod_agent::{CallerEnvironment, Reference, references};
+use synod_api::ApplyBody;
+use synod_jobs::Apply;
 use synod_jobs::format::NEWEST;
-use synod_jobs::{Apply, Sources};
 use synod_spec::App;
 
 use crate::extract::is_name;
 use crate::problem::{Kind, Problem};
 
-/// A checked manifest, to be planned or applied.
-///
-/// The command line has checked the file. What others rely on without looking again is checked
-/// here once more, since anybody may send anything: names become keys and paths of files.
-#[derive(Debug, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(description = "An app to plan or apply."))]
-#[serde(deny_unknown_fields)]
-pub(crate) struct ApplyBody {
-    /// The format that a daemon must understand to run the app. The default is the first.
-    format: Option<u32>,
-    #[serde(with = "synod_jobs::format")]
-    #[cfg_attr(test, schemars(with = "synod_jobs::format::FormOf<App>"))]
-    app: App,
-    #[serde(default)]
-    builds: BTreeMap<String, String>,
-    #[serde(default, with = "synod_jobs::format")]
-    #[cfg_attr(test, schemars(with = "synod_jobs::format::FormOf<BTreeMap<String, Sources>>"))]
-    sources: BTreeMap<String, Sources>,
-    #[serde(default)]
-    orphan_after_ms: Option<u64>,
-    /// What the instances inherit; the daemon's own environment where it is missing.
-    #[serde(default)]
-    surroundings: Option<CallerEnvironment>,
-    /// Whether the manifest takes the place of another one that has the app's name, and whether the app may
-    /// move away from the node that has its data.
-    #[serde(default)]
-    force: bool,
-    /// Whether what was stopped or taken down stays so.
-    #[serde(default)]
-    on_save: bool,
-}
-
-impl ApplyBody {
-    /// What is to be applied, and for whom. Who sends no surroundings has the daemon's `own`.
-    pub(crate) fn check(
-        self,
-        own: &CallerEnvironment,
-    ) -> Result<(Apply, Option<CallerEnvironment>), Problem> {
-        let Self { format, app, builds, sources, orphan_after_ms, surroundings, force, on_save } =
-            self;
-        if let Some(format) = format.filter(|format| *format > NEWEST) {
-            let detail = format!(
-                "the manifest says what only a newer daemon understands (format {format}, and this \
+/// What is to be applied, and for whom. Who sends no surroundings has the daemon's `own`.
+pub(crate) fn validate(
+    body: ApplyBody,
+    own: &CallerEnvironment,
+) -> Result<(Apply, Option<CallerEnvironment>), Problem> {
+    let ApplyBody { format, app, builds, sources, orphan_after_ms, surroundings, force, on_save } =
+        body;
+    if let Some(format) = format.filter(|format| *format > NEWEST) {
+        let detail = format!(
+            "the manifest says what only a newer daemon understands (format {format}, and this \
                  one reads up to {NEWEST}); `synod daemon restart` finishes the upgrade"
-            );
-            return Err(Problem::new(Kind::Unsupported, detail));
-        }
-        check(&app).map_err(|detail| Problem::new(Kind::InvalidBody, detail))?;
-        check_surroundings(&app, surroundings.as_ref().unwrap_or(own))
-            .map_err(|detail| Problem::new(Kind::InvalidBody, detail))?;
-        let apply = Apply { app, builds, sources, orphan_after_ms, force, on_save };
-        Ok((apply, surroundings))
+        );
+        return Err(Problem::new(Kind::Unsupported, detail));
     }
+    check(&app).map_err(|detail| Problem::new(Kind::InvalidBody, detail))?;
+    check_surroundings(&app, surroundings.as_ref().unwrap_or(own))
+        .map_err(|detail| Problem::new(Kind::InvalidBody, detail))?;
+    let apply = Apply { app, builds, sources, orphan_after_ms, force, on_save };
+    Ok((apply, surroundings))
 }
 
 fn check(app: &App) -> Result<(), String> {

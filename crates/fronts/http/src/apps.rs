@@ -6,30 +6,23 @@ use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
-use serde::{Deserialize, Serialize};
 use synod_agent::{CallerEnvironment, check_users, service_environment, service_urls};
-use synod_jobs::{AppOverview, AppStatus, Apply, Files, Plan, Sources, StatusWatch};
+use synod_api::{AffectedServices, AppliedManifest, ApplyBody, RestartBody, ServiceUrls};
+use synod_jobs::{AppOverview, AppStatus, Apply, Files, Plan, StatusWatch};
 use synod_spec::App;
 
 use crate::api::Api;
-use crate::app_body::ApplyBody;
+use crate::app_body;
 use crate::extract::{AppName, Body, ServiceName};
 use crate::json::Json;
 use crate::ndjson;
 use crate::pending::change_notes;
 use crate::problem::{Kind, Problem};
 
-/// The services that something was begun with.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "AffectedServices"))]
-pub(crate) struct Begun {
-    services: Vec<String>,
-}
-
-type Accepted = (StatusCode, Json<Begun>);
+type Accepted = (StatusCode, Json<AffectedServices>);
 
 fn accepted(services: Vec<String>) -> Accepted {
-    (StatusCode::ACCEPTED, Json(Begun { services }))
+    (StatusCode::ACCEPTED, Json(AffectedServices { services }))
 }
 
 /// What is to be applied, and for whom, if this machine can run it.
@@ -37,7 +30,7 @@ async fn runnable(
     api: &Api,
     body: ApplyBody,
 ) -> Result<(Apply, Option<CallerEnvironment>), Problem> {
-    let (apply, caller) = body.check(api.surroundings().own())?;
+    let (apply, caller) = app_body::validate(body, api.surroundings().own())?;
     let checked =
         check_users(&apply.app).await.and_then(|()| api.subscriptions().check(&apply.app));
     checked.map_err(|reason| Problem::new(Kind::Unsupported, reason))?;
@@ -100,21 +93,12 @@ pub(crate) async fn status(
     Ok(Json(api.jobs().status(&app).await?))
 }
 
-/// An app as it was applied, in the words of `plan` and `apply`.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "AppliedManifest"))]
-pub(crate) struct Applied {
-    #[serde(with = "synod_jobs::format")]
-    #[cfg_attr(test, schemars(with = "synod_jobs::format::FormOf<App>"))]
-    app: App,
-}
-
 /// What the app's manifest said: it may have changed since, or be gone.
 pub(crate) async fn manifest(
     State(api): State<Api>,
     AppName(app): AppName,
-) -> Result<Json<Applied>, Problem> {
-    Ok(Json(Applied { app: api.jobs().app(&app).await? }))
+) -> Result<Json<AppliedManifest>, Problem> {
+    Ok(Json(AppliedManifest { app: api.jobs().app(&app).await? }))
 }
 
 /// Where the app's services are reached, in the variables that they themselves get.
@@ -131,7 +115,7 @@ pub(crate) async fn environment(
 pub(crate) async fn addresses(
     State(api): State<Api>,
     AppName(app): AppName,
-) -> Result<Json<BTreeMap<String, BTreeMap<String, String>>>, Problem> {
+) -> Result<Json<ServiceUrls>, Problem> {
     let record = api.jobs().app(&app).await?;
     let addresses = api.addresses().list(Some(&app)).await?;
     Ok(Json(service_urls(&record, &addresses)))
@@ -161,17 +145,6 @@ pub(crate) async fn restart(
 ) -> Result<Accepted, Problem> {
     let service = Some(name.service.as_str());
     Ok(accepted(api.jobs().restart_from(&name.app, service, &files(&body)).await?))
-}
-
-/// What a restart may say of the files that services run from.
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub(crate) struct RestartBody {
-    #[serde(default)]
-    builds: BTreeMap<String, String>,
-    #[serde(default, with = "synod_jobs::format")]
-    #[cfg_attr(test, schemars(with = "synod_jobs::format::FormOf<BTreeMap<String, Sources>>"))]
-    sources: BTreeMap<String, Sources>,
 }
 
 /// The first release read no body, so any other one means nothing.

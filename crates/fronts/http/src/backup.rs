@@ -11,12 +11,10 @@ use axum::response::Response;
 use futures_util::stream::{self, Stream, TryStreamExt};
 use http::HeaderValue;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use synod_api::WITHOUT_QUORUM;
 use synod_store::{BoxFuture, Cluster, Error, SnapshotStream};
 
 use crate::problem::Problem;
-
-/// The header of a backup from a member without a quorum. It says where that member's log ends: `term 2, index 215`.
-pub const WITHOUT_QUORUM: &str = "synod-without-quorum";
 
 /// How long the answer waits for the backup's length, or for the reason why there is none.
 const LENGTH_WAIT_MAX: Duration = Duration::from_secs(2);

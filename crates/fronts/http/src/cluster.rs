@@ -14,10 +14,13 @@ use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
-use serde::{Deserialize, Serialize};
+use synod_api::{
+    Invitation, Leader, LeaderTransfer, Member, MemberAddition, MemberList, MemberParams,
+    MemberStatus, MemberUpdate, SlowWrite,
+};
 use synod_serve::Guard;
 use synod_store::{
-    BoxFuture, Cluster, Consistency, KeyspaceId, Measured, MemberId, MemberInfo, NewMember, Store,
+    BoxFuture, Cluster, Consistency, KeyspaceId, Measured, MemberId, NewMember, Store,
 };
 
 use crate::api::{no_such_endpoint, no_such_method};
@@ -39,166 +42,6 @@ pub struct ClusterApi {
     cluster: Arc<dyn Cluster>,
     version: Arc<str>,
     shown: Option<Shown>,
-}
-
-/// A member, as others know it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Member {
-    /// Its id, in hexadecimal.
-    pub id: String,
-    /// Its name; empty until it was started for the first time.
-    pub name: String,
-    /// Where other members reach it.
-    pub peer_urls: Vec<String>,
-    /// Where clients reach it.
-    pub client_urls: Vec<String>,
-    /// Whether it has no vote.
-    pub is_learner: bool,
-}
-
-/// How the member that was asked stands.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "MemberStatus"))]
-pub struct Status {
-    /// The release that it runs.
-    pub version: String,
-    /// `pbft` on a member of a PBFT store, whose word alone proves nothing. Absent under Raft.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consensus: Option<String>,
-    /// The cluster, in hexadecimal.
-    pub cluster_id: String,
-    /// The member.
-    pub id: String,
-    /// Whom it takes for the leader.
-    pub leader: Option<String>,
-    /// Its term.
-    pub term: u64,
-    /// The last log entry that it knows to be committed.
-    pub committed: u64,
-    /// The last log entry applied.
-    pub applied: u64,
-    /// The digest of the state there: equal on all members that have applied the same.
-    pub digest: String,
-    /// Whether it has no vote.
-    pub is_learner: bool,
-    /// The cluster's feature level: what its members may be asked for.
-    pub feature_level: u32,
-    /// Its clock, in milliseconds since the Unix epoch.
-    pub clock_ms: u64,
-    /// The members that it has no connection to. Only a member itself can tell.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub missing: Option<Vec<String>>,
-    /// The members that it saw run twice within the last ten minutes, as on a cloned machine.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub twice: Vec<String>,
-    /// The newest slow writes that it was asked for, the oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub slow_writes: Vec<SlowWrite>,
-}
-
-impl Status {
-    #[must_use]
-    pub fn is_pbft(&self) -> bool {
-        self.consensus.as_deref() == Some("pbft")
-    }
-}
-
-/// A write to the store that took long.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct SlowWrite {
-    /// When it was answered, in microseconds since the Unix epoch.
-    pub ended_us: u64,
-    /// How long it waited for its turn, because the member or the disk was busy.
-    pub turn_us: u64,
-    /// How long for the disk.
-    pub disk_us: u64,
-    /// How long for other members.
-    pub members_us: u64,
-}
-
-impl From<synod_store::SlowWrite> for SlowWrite {
-    fn from(write: synod_store::SlowWrite) -> Self {
-        let us = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        Self {
-            ended_us: us(write.ended),
-            turn_us: us(write.turn),
-            disk_us: us(write.disk),
-            members_us: us(write.members),
-        }
-    }
-}
-
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-struct Members {
-    members: Vec<Member>,
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-struct Listing {
-    /// Answered from the state of the member that is asked, also where there is no quorum.
-    #[serde(default)]
-    local: bool,
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NewMember"))]
-#[serde(deny_unknown_fields)]
-struct Addition {
-    peer_urls: Vec<String>,
-    /// To stay without a vote.
-    #[serde(default)]
-    learner: bool,
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "MemberUpdate"))]
-#[serde(deny_unknown_fields)]
-struct Update {
-    peer_urls: Vec<String>,
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LeaderTransfer"))]
-#[serde(deny_unknown_fields)]
-struct Transfer {
-    /// To whom; without it the voter that is closest behind.
-    #[serde(default)]
-    to: Option<String>,
-}
-
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-struct Invitation {
-    token: String,
-    /// How long it is good.
-    seconds: u64,
-}
-
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-struct Leader {
-    leader: String,
-}
-
-impl Member {
-    /// Its name, or what else tells people which one it is.
-    #[must_use]
-    pub fn called(&self) -> &str {
-        let first_url = self.peer_urls.first().unwrap_or(&self.id);
-        if self.name.is_empty() { first_url } else { &self.name }
-    }
-}
-
-impl From<MemberInfo> for Member {
-    fn from(info: MemberInfo) -> Self {
-        let MemberInfo { id, name, peer_urls, client_urls, is_learner } = info;
-        Self { id: id.to_string(), name, peer_urls, client_urls, is_learner }
-    }
 }
 
 impl ClusterApi {
@@ -276,11 +119,11 @@ routes! {
     }
 }
 
-async fn status(State(api): State<ClusterApi>) -> Result<Json<Status>, Problem> {
+async fn status(State(api): State<ClusterApi>) -> Result<Json<MemberStatus>, Problem> {
     let status = api.cluster.status().await?;
     let measured = api.cluster.measured();
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Ok(Json(Status {
+    Ok(Json(MemberStatus {
         version: api.version.to_string(),
         consensus: api.cluster.party().map(|_| "pbft".into()),
         cluster_id: status.cluster.to_string(),
@@ -311,17 +154,17 @@ async fn status(State(api): State<ClusterApi>) -> Result<Json<Status>, Problem> 
 
 async fn list(
     State(api): State<ClusterApi>,
-    Params(listing): Params<Listing>,
-) -> Result<Json<Members>, Problem> {
+    Params(listing): Params<MemberParams>,
+) -> Result<Json<MemberList>, Problem> {
     let consistency =
         if listing.local { Consistency::Serializable } else { Consistency::Linearizable };
     let members = api.cluster.members(consistency).await?;
-    Ok(Json(Members { members: members.into_iter().map(Member::from).collect() }))
+    Ok(Json(MemberList { members: members.into_iter().map(Member::from).collect() }))
 }
 
 async fn add(
     State(api): State<ClusterApi>,
-    Body(Addition { peer_urls, learner }): Body<Addition>,
+    Body(MemberAddition { peer_urls, learner }): Body<MemberAddition>,
 ) -> Result<(StatusCode, Json<Member>), Problem> {
     let added = api.cluster.add_member(NewMember { peer_urls, is_learner: learner }).await?;
     Ok((StatusCode::CREATED, Json(added.into())))
@@ -335,7 +178,7 @@ async fn remove(State(api): State<ClusterApi>, Id(id): Id) -> Result<StatusCode,
 async fn update(
     State(api): State<ClusterApi>,
     Id(id): Id,
-    Body(Update { peer_urls }): Body<Update>,
+    Body(MemberUpdate { peer_urls }): Body<MemberUpdate>,
 ) -> Result<StatusCode, Problem> {
     api.cluster.update_member(id, peer_urls).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -348,7 +191,7 @@ async fn promote(State(api): State<ClusterApi>, Id(id): Id) -> Result<StatusCode
 
 async fn transfer(
     State(api): State<ClusterApi>,
-    Body(Transfer { to }): Body<Transfer>,
+    Body(LeaderTransfer { to }): Body<LeaderTransfer>,
 ) -> Result<Json<Leader>, Problem> {
     let to = to.as_deref().map(member_id).transpose()?;
     let leader = api.cluster.transfer_leadership(to).await?;

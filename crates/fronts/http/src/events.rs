@@ -51,7 +51,7 @@ routes! {
         /// With `Accept: text/event-stream` the events come as server-sent events.
         list_events: get "/events" => read::events,
             header("Last-Event-ID", "Resumes server-sent events after this position."),
-            json::<shapes::Events>(200), text("text/event-stream");
+            json::<synod_api::EventPage>(200), text("text/event-stream");
         /// Publish one event or a batch
         publish_events: post "/events" => publish::publish, events(), idempotent();
         /// Delete all events and keys of an app that is down
@@ -67,7 +67,7 @@ routes! {
         /// Append events to a stream, if a condition holds
         append_to_stream: post "/streams/{stream}" => publish::publish_to, events(), idempotent();
         /// List the events that are scheduled for later
-        list_timers: get "/timers" => timers::list, json::<shapes::Timers>(200);
+        list_timers: get "/timers" => timers::list, json::<synod_api::TimerPage>(200);
         /// Cancel a scheduled event
         cancel_timer: delete "/timers" => timers::delete;
         /// Change events, timers and keys atomically

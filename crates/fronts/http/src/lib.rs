@@ -47,14 +47,8 @@ mod usage;
 mod watchers;
 
 pub use api::{Api, CONNECTIONS_MAX, Parts};
-pub use backup::WITHOUT_QUORUM;
-pub use checkup::{CertificateEnd, CheckedMember, Checkup, DiskSpace, Vitals};
-pub use cluster::{ClusterApi, Member, SlowWrite, Status};
+pub use cluster::ClusterApi;
 pub use events::ForPrograms;
 pub use front::Front;
-pub use health::{Health, Rejected};
-pub use pending::{PendingWork, change_notes};
-pub use quota::Quota;
+pub use pending::change_notes;
 pub use token::Token;
-pub use usage::{InstanceUse, ServiceUsage, Usage};
-pub use watchers::{Watched, Watchers};

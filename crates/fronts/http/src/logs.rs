@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
-use serde::Deserialize;
+use synod_api::LogLineParams;
 use synod_logs::{Level, LogFilter, LogLine, LogLines, LogQuery, trace_id};
 
 use crate::api::Api;
@@ -12,34 +12,11 @@ use crate::extract::{AppName, Params, is_name};
 use crate::ndjson;
 use crate::problem::{Kind, Problem};
 
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Query {
-    /// Only these services, separated by commas.
-    service: Option<String>,
-    /// Only this instance.
-    instance: Option<String>,
-    /// From this time on, in milliseconds since the Unix epoch.
-    since_ms: Option<u64>,
-    /// The lowest level: `trace`, `debug`, `info`, `warn` or `error`.
-    level: Option<String>,
-    /// Only lines that contain this text.
-    text: Option<String>,
-    /// Only lines with this trace id.
-    trace: Option<String>,
-    /// Only the last so many lines.
-    tail: Option<usize>,
-    /// Keeps the response open for new lines.
-    #[serde(default)]
-    follow: bool,
-}
-
 /// The lines of an app. There need be no such app any more: logs outlive it.
 pub(crate) async fn read(
     State(api): State<Api>,
     AppName(app): AppName,
-    Params(query): Params<Query>,
+    Params(query): Params<LogLineParams>,
 ) -> Result<Response, Problem> {
     let permit = api.begin_wait()?;
     let services: Vec<_> = query.service.iter().flat_map(|names| names.split(',')).collect();

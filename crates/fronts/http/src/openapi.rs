@@ -14,6 +14,7 @@ use std::{env, fs};
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use synod_api::{ConsoleLink, ConsoleUser};
 
 pub(crate) use operation::Operation;
 pub(crate) use schemas::Schemas;
@@ -90,8 +91,8 @@ fn console(schemas: &Schemas) -> Vec<Operation<'_>> {
     vec![
         Operation::new(schemas, "post", "/v1/console")
             .named("daemon", "create_console_link", &["Create a single-use link to the console"])
-            .body::<shapes::ConsoleUser>()
-            .json::<shapes::ConsoleLink>(201),
+            .body::<ConsoleUser>()
+            .json::<ConsoleLink>(201),
         Operation::new(schemas, "delete", "/v1/console")
             .named("daemon", "revoke_console", &["Revoke all links and sessions of the console"])
             .empty(),

@@ -3,7 +3,7 @@
 mod saga_notes;
 
 use axum::extract::State;
-use serde::{Deserialize, Serialize};
+use synod_api::PendingWork;
 use synod_events::Subscriptions;
 use synod_jobs::{Jobs, ReadError};
 use synod_sagas::{SagaError, Sagas};
@@ -13,14 +13,6 @@ use crate::api::Api;
 use crate::extract::AppName;
 use crate::json::Json;
 use crate::problem::Problem;
-
-/// An app's undelivered events, dead letters, delayed events and unfinished sagas.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct PendingWork {
-    /// Descriptions for people. The list is empty if nothing is pending.
-    pub notes: Vec<String>,
-}
 
 pub(crate) async fn show(
     State(api): State<Api>,

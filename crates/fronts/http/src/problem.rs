@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, StatusCode};
-use serde::Serialize;
+use synod_api::ProblemDocument;
 
 use crate::json::Json;
 
@@ -242,27 +242,16 @@ impl Problem {
     }
 }
 
-#[derive(Serialize)]
-struct Document<'a> {
-    r#type: String,
-    title: &'a str,
-    status: u16,
-    detail: &'a str,
-    code: &'a str,
-    #[serde(flatten)]
-    facts: &'a BTreeMap<&'static str, u64>,
-}
-
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let Facts { status, name, title, code } = self.kind.facts();
-        let document = Document {
+        let document = ProblemDocument {
             r#type: format!("urn:synod:problem:{name}"),
-            title,
+            title: title.to_owned(),
             status: status.as_u16(),
-            detail: &self.detail,
-            code: code.unwrap_or(name),
-            facts: &self.facts,
+            detail: Some(self.detail),
+            code: Some(code.unwrap_or(name).to_owned()),
+            facts: self.facts,
         };
         let mut response = (status, Json(document)).into_response();
         let headers = response.headers_mut();

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use http::StatusCode;
-use serde::Serialize;
+use synod_api::ProjectionChange;
 use synod_events::Projection;
 
 use crate::api::Api;
@@ -17,40 +17,29 @@ pub(crate) async fn list(
     Ok(Json(api.projections().list(&app).await?))
 }
 
-/// What became of a request.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ProjectionChange"))]
-pub(crate) struct Done {
-    /// Whether there was something to do.
-    done: bool,
-    /// For a rebuild: retention has removed the events before this position, so the new rows will lack them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    removed_before: Option<u64>,
-}
-
 pub(crate) async fn rebuild(
     State(api): State<Api>,
     name: ServiceName,
-) -> Result<(StatusCode, Json<Done>), Problem> {
+) -> Result<(StatusCode, Json<ProjectionChange>), Problem> {
     let node = &api.health().node;
     api.projections().rebuild(&name.app, &name.service, node).await?;
     let removed_before = api.projections().removed_before(&name.app).await?;
-    Ok((StatusCode::ACCEPTED, Json(Done { done: true, removed_before })))
+    Ok((StatusCode::ACCEPTED, Json(ProjectionChange { done: true, removed_before })))
 }
 
 pub(crate) async fn abort(
     State(api): State<Api>,
     name: ServiceName,
-) -> Result<Json<Done>, Problem> {
+) -> Result<Json<ProjectionChange>, Problem> {
     let why = "`synod projection abort` ended it";
     let done = api.jobs().abort_rebuild(&name.app, &name.service, why).await?;
-    Ok(Json(Done { done, removed_before: None }))
+    Ok(Json(ProjectionChange { done, removed_before: None }))
 }
 
 pub(crate) async fn prune(
     State(api): State<Api>,
     name: ServiceName,
-) -> Result<Json<Done>, Problem> {
+) -> Result<Json<ProjectionChange>, Problem> {
     let done = api.jobs().prune_rebuild(&name.app, &name.service).await?;
-    Ok(Json(Done { done, removed_before: None }))
+    Ok(Json(ProjectionChange { done, removed_before: None }))
 }

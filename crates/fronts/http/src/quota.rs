@@ -1,7 +1,7 @@
 //! An app's use of its quota for keys, sagas, delayed events and dead letters.
 
 use axum::extract::State;
-use serde::{Deserialize, Serialize};
+use synod_api::Quota;
 use synod_events::Keyspaces;
 use synod_store::KeyspaceId;
 
@@ -13,29 +13,15 @@ use crate::problem::Problem;
 /// The size of the largest event. With less free space, valid writes are rejected.
 const FREE_BYTES_MIN: u64 = 4 << 20;
 
-/// An app's use of its quota for keys, sagas, delayed events and dead letters.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Quota {
-    /// The bytes that count against the quota.
-    pub used_bytes: u64,
-    /// Whether less than 4 MiB are free, or saga starts are paused.
-    pub is_full: bool,
-    /// Whether events wait for space to start their sagas.
-    pub are_saga_starts_paused: bool,
-}
-
-impl Quota {
-    pub(crate) async fn read(
-        api: &Api,
-        keyspace: KeyspaceId,
-        are_saga_starts_paused: bool,
-    ) -> Result<Self, Problem> {
-        let used_bytes = api.store().stats(keyspace).await?.live_bytes;
-        let free_bytes = Keyspaces::free_bytes(api.store(), keyspace).await?;
-        let is_full = are_saga_starts_paused || free_bytes < FREE_BYTES_MIN;
-        Ok(Self { used_bytes, is_full, are_saga_starts_paused })
-    }
+pub(crate) async fn read(
+    api: &Api,
+    keyspace: KeyspaceId,
+    are_saga_starts_paused: bool,
+) -> Result<Quota, Problem> {
+    let used_bytes = api.store().stats(keyspace).await?.live_bytes;
+    let free_bytes = Keyspaces::free_bytes(api.store(), keyspace).await?;
+    let is_full = are_saga_starts_paused || free_bytes < FREE_BYTES_MIN;
+    Ok(Quota { used_bytes, is_full, are_saga_starts_paused })
 }
 
 pub(crate) async fn show(
@@ -48,5 +34,5 @@ pub(crate) async fn show(
         return Ok(Json(Quota::default()));
     };
     let sagas = api.sagas().counts(keyspace).await?;
-    Ok(Json(Quota::read(&api, keyspace, sagas.are_starts_paused).await?))
+    Ok(Json(read(&api, keyspace, sagas.are_starts_paused).await?))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::State;
 use http::StatusCode;
-use serde::Deserialize;
+use synod_api::RevisionSkip;
 use synod_keyspace::{Command, Origin};
 use synod_store::{KeyspaceId, Revision, Store};
 
@@ -21,13 +21,6 @@ const PAST_MAX: u64 = 1 << 62;
 pub(crate) struct Shown {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) keyspace: KeyspaceId,
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RevisionSkip"))]
-#[serde(deny_unknown_fields)]
-struct Skip {
-    past: u64,
 }
 
 impl Shown {
@@ -48,7 +41,7 @@ routes! {
 
 async fn skip(
     State(Shown { store, keyspace }): State<Shown>,
-    Body(Skip { past }): Body<Skip>,
+    Body(RevisionSkip { past }): Body<RevisionSkip>,
 ) -> Result<StatusCode, Problem> {
     if past > PAST_MAX {
         let detail = format!("revisions go on past {PAST_MAX} at most");

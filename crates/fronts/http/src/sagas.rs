@@ -5,9 +5,10 @@ use std::time::Duration;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::{HeaderMap, StatusCode};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
+use synod_api::{SagaDecision, SagaDecisionDetails, SagaList, SagaListParams, SagaWaitParams};
 use synod_sagas::{Begin, Decision, RestoredDecision, RestoredReport, What, Which};
 use synod_store::{Op, Put};
 use tokio::sync::OwnedSemaphorePermit;
@@ -41,7 +42,7 @@ routes! {
         start_saga: post "/sagas/{saga}" => begin_named, body::<Value>(), idempotent(), saga();
         /// Approve, refuse, retry or skip a step, or undo or give up a saga
         decide_saga: post "/sagas/{saga}/{decision}" => decide,
-            in_path::<Verb>("decision"), saga();
+            in_path::<SagaDecision>("decision"), saga();
         /// Retry, undo or give up all sagas that wait after a restore
         decide_restored_sagas: post "/restored-sagas/{decision}" => decide_restored,
             in_path::<RestoredDecision>("decision");
@@ -53,19 +54,9 @@ struct InPath {
     saga: String,
 }
 
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-struct Patience {
-    /// How long to wait for the end, with its unit: `5s`.
-    wait: Option<String>,
-}
-
-impl Patience {
-    fn duration(&self) -> Result<Duration, Problem> {
-        let wait = self.wait.as_deref().map(parse_wait).transpose()?;
-        Ok(wait.unwrap_or_default().min(WAIT_MAX))
-    }
+fn wait_of(params: &SagaWaitParams) -> Result<Duration, Problem> {
+    let wait = params.wait.as_deref().map(parse_wait).transpose()?;
+    Ok(wait.unwrap_or_default().min(WAIT_MAX))
 }
 
 /// Begins a saga of the manifest. The body is its input.
@@ -73,7 +64,7 @@ async fn begin_named(
     State(api): State<Api>,
     whose: Whose,
     Path(InPath { saga }): Path<InPath>,
-    Params(patience): Params<Patience>,
+    Params(patience): Params<SagaWaitParams>,
     headers: HeaderMap,
     Raw(body): Raw,
 ) -> Result<Response, Problem> {
@@ -95,7 +86,7 @@ fn input(body: &[u8]) -> Result<Box<RawValue>, Problem> {
 async fn begin_given(
     State(api): State<Api>,
     whose: Whose,
-    Params(patience): Params<Patience>,
+    Params(patience): Params<SagaWaitParams>,
     headers: HeaderMap,
     Raw(body): Raw,
 ) -> Result<Response, Problem> {
@@ -131,10 +122,10 @@ async fn begin(
     whose: &Whose,
     what: What,
     input: Box<RawValue>,
-    patience: &Patience,
+    patience: &SagaWaitParams,
     headers: &HeaderMap,
 ) -> Result<Response, Problem> {
-    let (wait, key) = (patience.duration()?, idempotency_key(headers)?);
+    let (wait, key) = (wait_of(patience)?, idempotency_key(headers)?);
     // Who can't wait begins nothing.
     let _permit = begin_wait(api, whose, wait)?;
     let room = [Op::Put(Put::new(whose.keyspace, "", input.get()))];
@@ -160,9 +151,9 @@ async fn show(
     State(api): State<Api>,
     whose: Whose,
     Path(InPath { saga }): Path<InPath>,
-    Params(patience): Params<Patience>,
+    Params(patience): Params<SagaWaitParams>,
 ) -> Result<Response, Problem> {
-    let wait = patience.duration()?;
+    let wait = wait_of(&patience)?;
     let _permit = begin_wait(&api, &whose, wait)?;
     answer(&api, &whose, &saga, wait).await
 }
@@ -186,102 +177,57 @@ async fn answer(api: &Api, whose: &Whose, id: &str, wait: Duration) -> Result<Re
     Ok(response)
 }
 
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-struct Page {
-    /// `running`, `done`, `undone`, `stuck` or `given-up`.
-    state: Option<String>,
-    /// Only sagas of this name.
-    saga: Option<String>,
-    /// The most to return: 50 by default, at most 1000.
-    limit: Option<usize>,
-}
-
 /// How a saga can stand.
 const STATES: [&str; 5] = ["done", "given-up", "running", "stuck", "undone"];
-
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Sagas"))]
-struct Listed {
-    #[cfg_attr(test, schemars(with = "Vec<synod_sagas::View>"))]
-    sagas: Vec<Box<RawValue>>,
-}
 
 async fn list(
     State(api): State<Api>,
     whose: Whose,
-    Params(Page { state, saga, limit }): Params<Page>,
-) -> Result<Json<Listed>, Problem> {
+    Params(SagaListParams { state, saga, limit }): Params<SagaListParams>,
+) -> Result<Json<SagaList>, Problem> {
     if let Some(state) = state.as_deref().filter(|state| !STATES.contains(state)) {
         let detail = format!("a saga is never {state:?}, but {}", STATES.join(", "));
         return Err(Problem::new(Kind::BadQuery, detail));
     }
     let limit = limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX);
     let sagas = api.sagas().list(whose.keyspace, &Which { state, saga, limit }).await?;
-    Ok(Json(Listed { sagas }))
+    Ok(Json(SagaList { sagas }))
 }
 
 #[derive(Deserialize)]
 struct Deciding {
     saga: String,
-    decision: Verb,
-}
-
-#[derive(Clone, Copy, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SagaDecision"))]
-#[serde(rename_all = "kebab-case")]
-enum Verb {
-    Approve,
-    GiveUp,
-    Refuse,
-    Retry,
-    Skip,
-    Undo,
-}
-
-/// What goes with a decision.
-#[derive(Default, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SagaDecisionDetails"))]
-#[serde(deny_unknown_fields)]
-struct Details {
-    step: Option<String>,
-    answer: Option<Box<RawValue>>,
-    input: Option<Box<RawValue>>,
-    reason: Option<String>,
-    /// Whether a retry asks where the present manifest says.
-    #[serde(default)]
-    renew: bool,
+    decision: SagaDecision,
 }
 
 async fn decide(
     State(api): State<Api>,
     whose: Whose,
     Path(Deciding { saga, decision }): Path<Deciding>,
-    Body(details): Body<Details>,
+    Body(details): Body<SagaDecisionDetails>,
 ) -> Result<Response, Problem> {
-    let Details { step, answer: given, input, reason, renew } = details;
+    let SagaDecisionDetails { step, answer: given, input, reason, renew } = details;
     let extra = match decision {
-        Verb::Approve => input.is_some() || reason.is_some(),
-        Verb::Refuse => input.is_some() || given.is_some(),
-        Verb::Retry => given.is_some() || reason.is_some(),
-        Verb::Skip => input.is_some() || given.is_some() || reason.is_some(),
-        Verb::GiveUp | Verb::Undo => {
+        SagaDecision::Approve => input.is_some() || reason.is_some(),
+        SagaDecision::Refuse => input.is_some() || given.is_some(),
+        SagaDecision::Retry => given.is_some() || reason.is_some(),
+        SagaDecision::Skip => input.is_some() || given.is_some() || reason.is_some(),
+        SagaDecision::GiveUp | SagaDecision::Undo => {
             step.is_some() || input.is_some() || given.is_some() || reason.is_some()
         }
     };
-    if extra || (renew && !matches!(decision, Verb::Retry)) {
+    if extra || (renew && !matches!(decision, SagaDecision::Retry)) {
         let detail = "approve takes `step` and `answer`, refuse `step` and `reason`, retry `step`, `input` and \
              `renew`, skip `step`, and the others take nothing";
         return Err(Problem::new(Kind::InvalidBody, detail));
     }
     let decision = match decision {
-        Verb::Approve => Decision::Approve { step, answer: given },
-        Verb::GiveUp => Decision::GiveUp,
-        Verb::Refuse => Decision::Refuse { step, reason },
-        Verb::Retry => Decision::Retry { step, input },
-        Verb::Skip => Decision::Skip { step },
-        Verb::Undo => Decision::Undo,
+        SagaDecision::Approve => Decision::Approve { step, answer: given },
+        SagaDecision::GiveUp => Decision::GiveUp,
+        SagaDecision::Refuse => Decision::Refuse { step, reason },
+        SagaDecision::Retry => Decision::Retry { step, input },
+        SagaDecision::Skip => Decision::Skip { step },
+        SagaDecision::Undo => Decision::Undo,
     };
     if renew {
         api.sagas().renew(&whose.app, whose.keyspace, &saga).await?;

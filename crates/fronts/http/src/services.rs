@@ -5,8 +5,8 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderName, HeaderValue};
-use serde::{Deserialize, Serialize};
-use synod_registry::{Filter, Registration};
+use synod_api::{Registrations, ServiceParams};
+use synod_registry::Filter;
 use synod_store::Revision;
 
 use crate::api::Api;
@@ -20,31 +20,9 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(60);
 /// Longer waits are cut to this: what sits between may have given up by then.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(600);
 
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Query {
-    /// Only this app.
-    app: Option<String>,
-    /// Only this service.
-    service: Option<String>,
-    /// The last answer's index. Without it, or with 0, the answer comes at once.
-    #[serde(default)]
-    index: u64,
-    /// The longest wait, with its unit: `30s`, `5m`.
-    wait: Option<String>,
-}
-
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Registrations"))]
-pub(crate) struct Answer {
-    index: u64,
-    services: Vec<Registration>,
-}
-
 pub(crate) async fn list(
     State(api): State<Api>,
-    Params(query): Params<Query>,
+    Params(query): Params<ServiceParams>,
 ) -> Result<Response, Problem> {
     let wait = query.wait.as_deref().map(parse_wait).transpose()?.unwrap_or(WAIT_DEFAULT);
     let filter = Filter { app: query.app, service: query.service };
@@ -61,7 +39,7 @@ pub(crate) async fn list(
         }
     };
     let index = listing.revision.get();
-    let answer = Answer { index, services: listing.registrations };
+    let answer = Registrations { index, services: listing.registrations };
     Ok(([(INDEX, HeaderValue::from(index))], Json(answer)).into_response())
 }
 

@@ -8,11 +8,13 @@ use axum::response::Response;
 use http::StatusCode;
 use http::request::Parts;
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
-use synod_events::{
-    Ack, DeadLetter, Decision, Event, Goal, Moved, Pulled, SkippedEvent, SubscriptionStatus,
+use synod_api::{
+    Acks, DeadLetterAction, DeadLetterDecision, DeadLetterParams, DeadLetters, EventPosition,
+    LateAcks, PositionForm, SkipEvent, SubscriptionList, SubscriptionMove,
 };
+use synod_events::{Ack, Decision, Event, Goal, Moved, Pulled, SkippedEvent, SubscriptionStatus};
 use synod_spec::{App, Subscription};
 use synod_store::Position;
 use synod_text::did_you_mean;
@@ -142,15 +144,9 @@ impl Place {
     }
 }
 
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Subscriptions"))]
-struct Listed {
-    subscriptions: Vec<SubscriptionStatus>,
-}
-
-async fn list(State(api): State<Api>, place: Place) -> Result<Json<Listed>, Problem> {
+async fn list(State(api): State<Api>, place: Place) -> Result<Json<SubscriptionList>, Problem> {
     let app = place.app(&api).await?;
-    Ok(Json(Listed { subscriptions: api.subscriptions().list(&app).await? }))
+    Ok(Json(SubscriptionList { subscriptions: api.subscriptions().list(&app).await? }))
 }
 
 async fn show(State(api): State<Api>, place: Place) -> Result<Json<SubscriptionStatus>, Problem> {
@@ -164,101 +160,31 @@ async fn show(State(api): State<Api>, place: Place) -> Result<Json<SubscriptionS
     })
 }
 
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-struct Page {
-    /// Only dead letters after this position.
-    #[serde(default)]
-    after: u64,
-    /// The most to return: 100 by default, at most 1000.
-    limit: Option<usize>,
-}
-
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "DeadLetters"))]
-struct Dead {
-    dead: Vec<DeadLetter>,
-}
-
 async fn dead(
     State(api): State<Api>,
     _whose: Whose,
     place: Place,
-    Params(page): Params<Page>,
-) -> Result<Json<Dead>, Problem> {
+    Params(page): Params<DeadLetterParams>,
+) -> Result<Json<DeadLetters>, Problem> {
     let name = place.with_letters(&api).await?;
     let limit = page.limit.unwrap_or(DEAD_DEFAULT).clamp(1, DEAD_MAX);
     let after = Position::new(page.after);
-    Ok(Json(Dead { dead: api.subscriptions().dead(&place.app, &name, after, limit).await? }))
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "DeadLetterDecision"))]
-#[serde(deny_unknown_fields)]
-struct Decided {
-    action: Action,
-}
-
-#[derive(Clone, Copy, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "DeadLetterAction"))]
-#[serde(rename_all = "kebab-case")]
-enum Action {
-    Retry,
-    Skip,
+    Ok(Json(DeadLetters { dead: api.subscriptions().dead(&place.app, &name, after, limit).await? }))
 }
 
 async fn decide(
     State(api): State<Api>,
     _whose: Whose,
     place: Place,
-    Body(body): Body<Decided>,
+    Body(body): Body<DeadLetterDecision>,
 ) -> Result<StatusCode, Problem> {
     let position = place.position()?;
     let (name, decision) = match body.action {
-        Action::Retry => (place.served(&api).await?, Decision::Retry),
-        Action::Skip => (place.with_letters(&api).await?, Decision::Skip),
+        DeadLetterAction::Retry => (place.served(&api).await?, Decision::Retry),
+        DeadLetterAction::Skip => (place.with_letters(&api).await?, Decision::Skip),
     };
     api.subscriptions().decide(&place.app, &name, position, decision).await?;
     Ok(StatusCode::NO_CONTENT)
-}
-
-/// A position as a number, or as the text that events have.
-#[derive(Clone, Copy, Deserialize)]
-#[serde(try_from = "PositionForm")]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline, with = "PositionForm"))]
-struct At(u64);
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Position"))]
-#[serde(untagged)]
-enum PositionForm {
-    Number(u64),
-    Text(String),
-}
-
-impl TryFrom<PositionForm> for At {
-    type Error = String;
-
-    fn try_from(form: PositionForm) -> Result<Self, String> {
-        match form {
-            PositionForm::Number(position) => Ok(Self(position)),
-            PositionForm::Text(text) => {
-                text.parse().map(Self).map_err(|_| format!("{text:?} is no position of an event"))
-            }
-        }
-    }
-}
-
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-struct SkipEvent {
-    /// The event to skip; by default the oldest one that is failing or holds its key.
-    position: Option<At>,
-    /// Skip it in the running rebuild of the subscription's service.
-    #[serde(default)]
-    rebuild: bool,
 }
 
 async fn skip(
@@ -267,7 +193,7 @@ async fn skip(
     Body(body): Body<SkipEvent>,
 ) -> Result<Json<SkippedEvent>, Problem> {
     let spec = place.subscription(&api).await?;
-    let position = body.position.map(|At(position)| Position::new(position));
+    let position = body.position.map(|EventPosition(position)| Position::new(position));
     Ok(Json(if body.rebuild {
         api.projections().skip(&place.app, &spec, position).await?
     } else {
@@ -275,28 +201,18 @@ async fn skip(
     }))
 }
 
-/// Where a subscription goes on: one of the two.
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Move"))]
-#[serde(deny_unknown_fields)]
-struct Whither {
-    /// After this position.
-    position: Option<PositionForm>,
-    /// With the first event of this time, by RFC 3339, or later.
-    time: Option<String>,
-}
-
 async fn go_to(
     State(api): State<Api>,
     place: Place,
-    Body(body): Body<Whither>,
+    Body(body): Body<SubscriptionMove>,
 ) -> Result<Json<Moved>, Problem> {
     let goal = match (body.position, body.time) {
         (Some(PositionForm::Text(word)), None) if word == "start" => Goal::After(Position::ZERO),
         (Some(PositionForm::Text(word)), None) if matches!(&*word, "end" | "now") => Goal::End,
         (Some(form), None) => {
-            let at = At::try_from(form);
-            let At(position) = at.map_err(|reason| Problem::new(Kind::InvalidBody, reason))?;
+            let at = EventPosition::try_from(form);
+            let EventPosition(position) =
+                at.map_err(|reason| Problem::new(Kind::InvalidBody, reason))?;
             Goal::After(Position::new(position))
         }
         (None, Some(text)) => {
@@ -374,40 +290,20 @@ fn json(pulled: &[Pulled]) -> Vec<u8> {
     body
 }
 
-/// What became of events, by their positions.
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-struct Acks {
-    #[serde(default)]
-    taken: Vec<At>,
-    #[serde(default)]
-    failed: Vec<At>,
-    #[serde(default)]
-    refused: Vec<At>,
-}
-
-/// Those that were offered to others meanwhile.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LateAcks"))]
-struct Late {
-    late: Vec<u64>,
-}
-
 async fn ack(
     State(api): State<Api>,
     place: Place,
     Body(body): Body<Acks>,
-) -> Result<Json<Late>, Problem> {
+) -> Result<Json<LateAcks>, Problem> {
     let spec = place.subscription(&api).await?;
     let Acks { taken, failed, refused } = body;
     let all = [(taken, Ack::Taken), (failed, Ack::Failed), (refused, Ack::Refused)];
     let acks = all.into_iter().flat_map(|(positions, ack)| {
-        positions.into_iter().map(move |At(position)| (Position::new(position), ack))
+        positions.into_iter().map(move |EventPosition(position)| (Position::new(position), ack))
     });
     let (subscriptions, by) = (api.subscriptions(), place.instance.as_deref());
     let late = subscriptions.ack(&place.app, &spec, acks.collect(), by).await?;
-    Ok(Json(Late { late: late.into_iter().map(Position::get).collect() }))
+    Ok(Json(LateAcks { late: late.into_iter().map(Position::get).collect() }))
 }
 
 #[cfg(test)]

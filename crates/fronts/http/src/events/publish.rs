@@ -3,7 +3,8 @@
 use axum::extract::{Path, State};
 use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderValue, Uri};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use synod_api::{EventPositions, PublishResult};
 use synod_events::{Event, Message};
 use synod_store::{Expect, Revision};
 
@@ -16,28 +17,6 @@ use crate::extract::{Params, Raw};
 use crate::json::Json;
 use crate::problem::{Kind, Problem};
 
-/// The positions of the published events.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub(crate) struct Published {
-    #[serde(flatten)]
-    places: Places,
-    /// How many events the stream has now.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    revision: Option<u64>,
-    /// Whether all of them were there already.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    duplicate: bool,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "lowercase")]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(with = "crate::openapi::shapes::Places"))]
-enum Places {
-    Position(Option<u64>),
-    Positions(Vec<Option<u64>>),
-}
-
 /// Appends each event to its stream, all of a batch or none.
 pub(crate) async fn publish(
     State(api): State<Api>,
@@ -45,12 +24,12 @@ pub(crate) async fn publish(
     uri: Uri,
     headers: HeaderMap,
     Raw(body): Raw,
-) -> Result<Json<Published>, Problem> {
+) -> Result<Json<PublishResult>, Problem> {
     check_no_condition(&uri)?;
     let (events, is_batch) = read(&whose, &headers, &body)?;
     let commit = Commit::new(&headers)?;
     let done = append(&api, &whose, commit, &events, Expect::Any).await?;
-    Ok(Json(Published { revision: None, ..answer(done, is_batch) }))
+    Ok(Json(PublishResult { revision: None, ..answer(done, is_batch) }))
 }
 
 /// Rejects the parameters of [`Condition`], which only the route of a stream evaluates.
@@ -72,18 +51,18 @@ pub(super) async fn publish_one(
     groups: &Groups,
     whose: &Whose,
     event: &Event,
-) -> Result<Published, Problem> {
+) -> Result<PublishResult, Problem> {
     let mut commit = Commit::default();
     commit.append(whose, event, Expect::Any)?;
     if let Some(append) = commit.into_single()
         && let Some(position) = groups.append(api.store(), append).await?
     {
-        let places = Places::Position(Some(position.get()));
-        return Ok(Published { places, revision: None, duplicate: false });
+        let places = EventPositions::Position(Some(position.get()));
+        return Ok(PublishResult { places, revision: None, duplicate: false });
     }
     let events = std::slice::from_ref(event);
     let done = append(api, whose, Commit::default(), events, Expect::Any).await?;
-    Ok(Published { revision: None, ..answer(done, false) })
+    Ok(PublishResult { revision: None, ..answer(done, false) })
 }
 
 #[derive(Deserialize)]
@@ -132,7 +111,7 @@ pub(crate) async fn publish_to(
     Params(condition): Params<Condition>,
     headers: HeaderMap,
     Raw(body): Raw,
-) -> Result<Json<Published>, Problem> {
+) -> Result<Json<PublishResult>, Problem> {
     let expect = condition.expect()?;
     let (mut events, is_batch) = read(&whose, &headers, &body)?;
     for event in &mut events {
@@ -196,13 +175,13 @@ async fn append(
     })
 }
 
-fn answer(Done { mut positions, revision, is_duplicate }: Done, is_batch: bool) -> Published {
+fn answer(Done { mut positions, revision, is_duplicate }: Done, is_batch: bool) -> PublishResult {
     let places = match positions.pop() {
-        Some(position) if !is_batch => Places::Position(position),
+        Some(position) if !is_batch => EventPositions::Position(position),
         last => {
             positions.extend(last);
-            Places::Positions(positions)
+            EventPositions::Positions(positions)
         }
     };
-    Published { places, revision, duplicate: is_duplicate }
+    PublishResult { places, revision, duplicate: is_duplicate }
 }

@@ -11,6 +11,7 @@ use futures_util::stream;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
+use synod_api::EventParams;
 use synod_events::{json_of, last_position};
 use synod_keyspace::Error as Refused;
 use synod_store::{
@@ -35,29 +36,11 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 /// How often a quiet stream says that it is there.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
 
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Wanted {
-    /// A position, `start` (the default) or `end`.
-    after: Option<String>,
-    /// The most to return: 100 by default, at most 1000.
-    limit: Option<usize>,
-    /// Any of these types, separated by commas: `order.*,stock.low`.
-    r#type: Option<String>,
-    /// All of these tags, separated by commas.
-    tag: Option<String>,
-    /// With `false`, `type` and `tag` are one value each, including any commas and spaces.
-    split: Option<bool>,
-    /// How long to wait for the first event, with its unit: `30s`.
-    wait: Option<String>,
-}
-
 /// The events after a position, as one answer or as they come.
 pub(crate) async fn events(
     State(api): State<Api>,
     whose: Whose,
-    Params(wanted): Params<Wanted>,
+    Params(wanted): Params<EventParams>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let is_stream = headers.get_all(ACCEPT).iter().any(|accepted| {

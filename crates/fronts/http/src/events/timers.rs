@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
-use serde::Deserialize;
+use synod_api::{CancelTimerParams, TimerParams};
 use synod_events::{cancel, later};
 
 use super::Whose;
@@ -15,21 +15,11 @@ use crate::problem::{Kind, Problem};
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Page {
-    /// The `next` of the previous page.
-    after: Option<String>,
-    /// The most to return: 100 by default, at most 1000.
-    limit: Option<usize>,
-}
-
 /// The events that are to come, the next one first.
 pub(crate) async fn list(
     State(api): State<Api>,
     whose: Whose,
-    Params(Page { after, limit }): Params<Page>,
+    Params(TimerParams { after, limit }): Params<TimerParams>,
 ) -> Result<Response, Problem> {
     let after = after.as_deref().map(|text| {
         from_hex(text).ok_or_else(|| {
@@ -50,21 +40,11 @@ pub(crate) async fn list(
     Ok(written(body))
 }
 
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Name {
-    /// The event's `source`.
-    source: String,
-    /// The event's `id`.
-    id: String,
-}
-
 /// Cancels an event.
 pub(crate) async fn delete(
     State(api): State<Api>,
     whose: Whose,
-    Params(Name { source, id }): Params<Name>,
+    Params(CancelTimerParams { source, id }): Params<CancelTimerParams>,
 ) -> Result<StatusCode, Problem> {
     let was_there = cancel(api.store(), whose.keyspace, &source, &id).await;
     if was_there.map_err(|error| whose.refused(error))? {

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use synod_api::{Quota, Usage};
 use synod_events::SubscriptionStatus;
 use synod_sagas::SagaCounts;
 use synod_serve::MetricsPage;
 
 use crate::api::Api;
 use crate::problem::Problem;
-use crate::quota::Quota;
-use crate::usage::Usage;
+use crate::quota;
 
 /// A gauge's name, help text and value.
 type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
@@ -73,6 +73,6 @@ async fn read(api: &Api, app: &str) -> Result<AppWork, Problem> {
         subscriptions: api.subscriptions().list(&api.jobs().app(app).await?).await?,
         delayed: api.subscriptions().count_delayed(keyspace).await?,
         sagas,
-        quota: Quota::read(api, keyspace, sagas.are_starts_paused).await?,
+        quota: quota::read(api, keyspace, sagas.are_starts_paused).await?,
     })
 }

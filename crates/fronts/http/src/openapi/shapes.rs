@@ -32,24 +32,6 @@ pub(crate) struct Problem {
     oldest: Option<u64>,
 }
 
-#[derive(JsonSchema)]
-pub(crate) struct Places {
-    /// The position of a single event; null for a timer.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    position: Option<u64>,
-    /// The positions of a batch, in its order.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    positions: Vec<Option<u64>>,
-}
-
-/// A page of events.
-#[derive(JsonSchema)]
-pub(crate) struct Events {
-    events: Vec<Event>,
-    /// How far the log was searched. Pass it as `after` for the next page.
-    position: u64,
-}
-
 /// A page of a stream.
 #[derive(JsonSchema)]
 pub(crate) struct StreamEvents {
@@ -58,15 +40,6 @@ pub(crate) struct StreamEvents {
     revision: u64,
     /// How far the log was searched.
     position: u64,
-}
-
-/// A page of scheduled events, the next one first.
-#[derive(JsonSchema)]
-pub(crate) struct Timers {
-    events: Vec<Event>,
-    /// Set if there may be more. Pass it as `after` for the next page.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<String>,
 }
 
 /// Events to process and acknowledge.
@@ -121,30 +94,4 @@ struct InlineStep {
     retry: Option<String>,
     /// The timeout of a call: `30s`.
     timeout: Option<String>,
-}
-
-/// Whom a link to the console is for.
-#[derive(JsonSchema)]
-pub(crate) struct ConsoleUser {
-    /// The user's name in the timeline.
-    name: String,
-    role: ConsoleRole,
-}
-
-#[derive(JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-enum ConsoleRole {
-    Operator,
-    Viewer,
-}
-
-/// A link to the console.
-#[derive(JsonSchema)]
-pub(crate) struct ConsoleLink {
-    /// It works once.
-    url: String,
-    /// The console's port on 127.0.0.1.
-    port: u16,
-    /// How long the link is valid.
-    seconds: u64,
 }

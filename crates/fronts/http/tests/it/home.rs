@@ -13,8 +13,9 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use synod_agent::{KeptSurroundings, UsageReader};
+use synod_api::{DaemonInfo, RejectedObject};
 use synod_events::{Keyspaces, Subscriptions};
-use synod_http::{Api, ClusterApi, Health, Parts, Rejected, Token};
+use synod_http::{Api, ClusterApi, Parts, Token};
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
 use synod_manifest::Options;
@@ -85,7 +86,7 @@ impl Home {
             logs: LogReader::new(&dir.path().join("data")),
             telemetry: telemetry.clone(),
             surroundings: KeptSurroundings::new(&dir.path().join("data")),
-            health: Health {
+            health: DaemonInfo {
                 version: "1.2.3".into(),
                 pid: 4711,
                 node: node.into(),
@@ -95,7 +96,7 @@ impl Home {
             },
             rejected: Arc::new(|| {
                 let (object, reason) = ("route shop/web".into(), "its host is taken".into());
-                vec![Rejected { object, reason }]
+                vec![RejectedObject { object, reason }]
             }),
             served: Arc::new(|| {
                 let answers = [(200, 2), (499, 1), (503, 1)].into();

@@ -1,0 +1,110 @@
+//! Apps and their services.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use synod_agent::CallerEnvironment;
+use synod_jobs::{Apply, Sources};
+use synod_spec::App;
+
+/// A checked manifest, to be planned or applied.
+///
+/// The command line has checked the file. What others rely on without looking again is checked
+/// here once more, since anybody may send anything: names become keys and paths of files.
+#[derive(Debug, Deserialize)]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(description = "An app to plan or apply.")
+)]
+#[serde(deny_unknown_fields)]
+pub struct ApplyBody {
+    /// The format that a daemon must understand to run the app. The default is the first.
+    pub format: Option<u32>,
+    #[serde(with = "synod_jobs::format")]
+    #[cfg_attr(feature = "schema", schemars(with = "synod_jobs::format::FormOf<App>"))]
+    pub app: App,
+    #[serde(default)]
+    pub builds: BTreeMap<String, String>,
+    #[serde(default, with = "synod_jobs::format")]
+    #[cfg_attr(
+        feature = "schema",
+        schemars(with = "synod_jobs::format::FormOf<BTreeMap<String, Sources>>")
+    )]
+    pub sources: BTreeMap<String, Sources>,
+    #[serde(default)]
+    pub orphan_after_ms: Option<u64>,
+    /// What the instances inherit; the daemon's own environment where it is missing.
+    #[serde(default)]
+    pub surroundings: Option<CallerEnvironment>,
+    /// Whether the manifest takes the place of another one that has the app's name, and whether the app may
+    /// move away from the node that has its data.
+    #[serde(default)]
+    pub force: bool,
+    /// Whether what was stopped or taken down stays so.
+    #[serde(default)]
+    pub on_save: bool,
+}
+
+/// The client's form of [`ApplyBody`]. It omits unused fields, because older daemons reject unknown ones.
+#[derive(Debug, Serialize)]
+pub struct ApplyRequest {
+    #[serde(flatten)]
+    pub apply: Apply,
+    /// `None` for a 0.1.0 daemon.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub surroundings: Option<CallerEnvironment>,
+}
+
+/// URLs by service and port.
+pub type ServiceUrls = BTreeMap<String, BTreeMap<String, String>>;
+
+/// The services that something was begun with.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AffectedServices {
+    pub services: Vec<String>,
+}
+
+/// An app as it was applied, in the words of `plan` and `apply`.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AppliedManifest {
+    #[serde(with = "synod_jobs::format")]
+    #[cfg_attr(feature = "schema", schemars(with = "synod_jobs::format::FormOf<App>"))]
+    pub app: App,
+}
+
+/// What a restart may say of the files that services run from.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RestartBody {
+    #[serde(default)]
+    pub builds: BTreeMap<String, String>,
+    #[serde(default, with = "synod_jobs::format")]
+    #[cfg_attr(
+        feature = "schema",
+        schemars(with = "synod_jobs::format::FormOf<BTreeMap<String, Sources>>")
+    )]
+    pub sources: BTreeMap<String, Sources>,
+}
+
+/// An app's undelivered events, dead letters, delayed events and unfinished sagas.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PendingWork {
+    /// Descriptions for people. The list is empty if nothing is pending.
+    pub notes: Vec<String>,
+}
+
+/// An app's use of its quota for keys, sagas, delayed events and dead letters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Quota {
+    /// The bytes that count against the quota.
+    pub used_bytes: u64,
+    /// Whether less than 4 MiB are free, or saga starts are paused.
+    pub is_full: bool,
+    /// Whether events wait for space to start their sagas.
+    pub are_saga_starts_paused: bool,
+}

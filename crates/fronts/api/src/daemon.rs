@@ -1,0 +1,73 @@
+//! The daemon's health, version and shutdown.
+
+use serde::{Deserialize, Serialize};
+
+/// How the daemon is. Whoever gets this answer has reached one that runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Health"))]
+pub struct DaemonInfo {
+    /// The daemon's version.
+    pub version: String,
+    /// Its process id.
+    pub pid: u32,
+    /// The node it runs instances on.
+    pub node: String,
+    /// The gateway's port.
+    pub gateway_port: u16,
+    /// The port of the admin API, if it has one.
+    pub api_port: Option<u16>,
+    /// When it started, in milliseconds since the Unix epoch.
+    pub started_ms: u64,
+}
+
+/// An object of the store that the gateway does not apply.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Rejected"))]
+pub struct RejectedObject {
+    /// Which.
+    pub object: String,
+    /// What is wrong with it.
+    pub reason: String,
+}
+
+impl RejectedObject {
+    /// Returns the warning that commands print.
+    #[must_use]
+    pub fn warning(&self) -> String {
+        format!("warning: the gateway does not apply {}: {}", self.object, self.reason)
+    }
+}
+
+/// The daemon, and the objects that its gateway rejects.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DaemonHealth {
+    #[serde(flatten)]
+    pub info: DaemonInfo,
+    pub rejected: Vec<RejectedObject>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Version {
+    #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(!default))]
+    pub version: String,
+}
+
+/// When to end.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ShutdownParams {
+    /// Stops the daemon only if it was started for an app and has no apps left.
+    #[serde(default)]
+    pub if_idle: bool,
+}
+
+/// Whether the daemon ends.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Shutdown {
+    pub stopping: bool,
+}

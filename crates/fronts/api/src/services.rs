@@ -1,0 +1,26 @@
+//! Service discovery.
+
+use serde::{Deserialize, Serialize};
+use synod_registry::Registration;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ServiceParams {
+    /// Only this app.
+    pub app: Option<String>,
+    /// Only this service.
+    pub service: Option<String>,
+    /// The last answer's index. Without it, or with 0, the answer comes at once.
+    #[serde(default)]
+    pub index: u64,
+    /// The longest wait, with its unit: `30s`, `5m`.
+    pub wait: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Registrations {
+    pub index: u64,
+    pub services: Vec<Registration>,
+}

@@ -1,0 +1,126 @@
+//! Subscriptions, dead letters and read models.
+
+use serde::{Deserialize, Serialize};
+use synod_events::{DeadLetter, SubscriptionStatus};
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Subscriptions"))]
+pub struct SubscriptionList {
+    pub subscriptions: Vec<SubscriptionStatus>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DeadLetterParams {
+    /// Only dead letters after this position.
+    #[serde(default)]
+    pub after: u64,
+    /// The most to return: 100 by default, at most 1000.
+    pub limit: Option<usize>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DeadLetters {
+    pub dead: Vec<DeadLetter>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DeadLetterDecision {
+    pub action: DeadLetterAction,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum DeadLetterAction {
+    Retry,
+    Skip,
+}
+
+/// A position as a number, or as the text that events have.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(try_from = "PositionForm")]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(inline, with = "PositionForm")
+)]
+pub struct EventPosition(pub u64);
+
+impl TryFrom<PositionForm> for EventPosition {
+    type Error = String;
+
+    fn try_from(form: PositionForm) -> Result<Self, String> {
+        match form {
+            PositionForm::Number(position) => Ok(Self(position)),
+            PositionForm::Text(text) => {
+                text.parse().map(Self).map_err(|_| format!("{text:?} is no position of an event"))
+            }
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Position"))]
+#[serde(untagged)]
+pub enum PositionForm {
+    Number(u64),
+    Text(String),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SkipEvent {
+    /// The event to skip; by default the oldest one that is failing or holds its key.
+    pub position: Option<EventPosition>,
+    /// Skip it in the running rebuild of the subscription's service.
+    #[serde(default)]
+    pub rebuild: bool,
+}
+
+/// Where a subscription goes on: one of the two.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Move"))]
+#[serde(deny_unknown_fields)]
+pub struct SubscriptionMove {
+    /// After this position.
+    pub position: Option<PositionForm>,
+    /// With the first event of this time, by RFC 3339, or later.
+    pub time: Option<String>,
+}
+
+/// What became of events, by their positions.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Acks {
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub taken: Vec<EventPosition>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed: Vec<EventPosition>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<EventPosition>,
+}
+
+/// Those that were offered to others meanwhile.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LateAcks {
+    pub late: Vec<u64>,
+}
+
+/// What became of a request.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ProjectionChange {
+    /// Whether there was something to do.
+    pub done: bool,
+    /// For a rebuild: retention has removed the events before this position, so the new rows will lack them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub removed_before: Option<u64>,
+}

@@ -1,0 +1,150 @@
+//! Logs, traces, metrics and the timeline.
+
+use serde::{Deserialize, Serialize};
+use synod_logs::LogLine;
+use synod_telemetry::{Event, Log, Series, Trace, Usage};
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct LogLineParams {
+    /// Only these services, separated by commas.
+    pub service: Option<String>,
+    /// Only this instance.
+    pub instance: Option<String>,
+    /// From this time on, in milliseconds since the Unix epoch.
+    pub since_ms: Option<u64>,
+    /// The lowest level: `trace`, `debug`, `info`, `warn` or `error`.
+    pub level: Option<String>,
+    /// Only lines that contain this text.
+    pub text: Option<String>,
+    /// Only lines with this trace id.
+    pub trace: Option<String>,
+    /// Only the last so many lines.
+    pub tail: Option<usize>,
+    /// Keeps the response open for new lines.
+    #[serde(default)]
+    pub follow: bool,
+}
+
+/// A result, with what telemetry keeps: `kept` tells dropped data from data that never existed.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "{T}Result"))]
+pub struct TelemetryResult<T> {
+    #[serde(flatten)]
+    pub data: T,
+    pub kept: Usage,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TraceParams {
+    /// Only this app.
+    pub app: Option<String>,
+    /// Only this service.
+    pub service: Option<String>,
+    /// The name of the span.
+    pub operation: Option<String>,
+    /// `error` or `ok`.
+    pub status: Option<String>,
+    /// The shortest duration of the span.
+    pub min_us: Option<u64>,
+    /// The longest duration of the span.
+    pub max_us: Option<u64>,
+    /// `name=value` of the span, of one of its events or of its service.
+    pub attribute: Option<String>,
+    /// A text to search for.
+    pub text: Option<String>,
+    /// From this time on, in microseconds since the Unix epoch.
+    pub since_us: Option<u64>,
+    /// Up to this time, in microseconds since the Unix epoch.
+    pub until_us: Option<u64>,
+    /// The most traces: 0 stands for 20, and the maximum is 500.
+    #[serde(default)]
+    pub limit: usize,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Trace"))]
+pub struct TraceDetails {
+    #[serde(flatten)]
+    pub trace: Trace,
+    /// What SDKs logged in it.
+    pub logs: Vec<Log>,
+    /// What instances printed with its id.
+    pub printed: Vec<LogLine>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct LogRecordParams {
+    /// Only this app.
+    pub app: Option<String>,
+    /// Only this service.
+    pub service: Option<String>,
+    /// Only records of this trace.
+    pub trace: Option<String>,
+    /// The lowest severity, as OTLP's number: 9 is INFO, 13 WARN, 17 ERROR.
+    pub severity: Option<u8>,
+    /// Only records that contain this text.
+    pub text: Option<String>,
+    /// From this time on, in microseconds since the Unix epoch.
+    pub since_us: Option<u64>,
+    /// Up to this time, in microseconds since the Unix epoch.
+    pub until_us: Option<u64>,
+    /// The most records: 0 stands for 200, and the maximum is 5000.
+    #[serde(default)]
+    pub limit: usize,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct MetricParams {
+    /// Only this app.
+    pub app: Option<String>,
+    /// Only this service.
+    pub service: Option<String>,
+    /// Only this metric.
+    pub name: Option<String>,
+    /// From this time on, in microseconds since the Unix epoch.
+    pub since_us: Option<u64>,
+    /// Up to this time, in microseconds since the Unix epoch.
+    pub until_us: Option<u64>,
+    /// Limits the response; 0 stands for the default.
+    #[serde(default)]
+    pub limit: usize,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Metrics"))]
+pub struct MetricList {
+    pub series: Vec<Series>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TimelineParams {
+    /// Only this app.
+    pub app: Option<String>,
+    /// Only this service.
+    pub service: Option<String>,
+    /// Only this kind, such as `deployed`.
+    pub kind: Option<String>,
+    /// From this time on, in microseconds since the Unix epoch.
+    pub since_us: Option<u64>,
+    /// Up to this time, in microseconds since the Unix epoch.
+    pub until_us: Option<u64>,
+    /// The most events; 0 stands for the default.
+    #[serde(default)]
+    pub limit: usize,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Timeline {
+    pub events: Vec<Event>,
+}

@@ -1,0 +1,44 @@
+//! The watches on a member.
+
+use serde::{Deserialize, Serialize};
+use synod_store::KeyRange;
+
+/// The watches of the member that was asked.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Watchers {
+    /// By keyspace and first key. Missing where the store is elsewhere: only a member itself can tell.
+    pub watched: Option<Vec<WatchedRange>>,
+}
+
+/// Keys that are watched.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Watched"))]
+pub struct WatchedRange {
+    /// The id of their keyspace.
+    pub keyspace: u64,
+    /// A key, a prefix with `*` behind it, or two bounds with `..` between them.
+    pub keys: String,
+    /// By how many watchers.
+    pub watchers: usize,
+    /// How many of these have not read what they were sent.
+    pub slow: usize,
+}
+
+impl From<synod_store::Watched> for WatchedRange {
+    fn from(watched: synod_store::Watched) -> Self {
+        let keys = match &watched.range {
+            range if *range == KeyRange::all() => "*".to_owned(),
+            KeyRange::From(first) => format!("{}..", first.to_text_lossy()),
+            KeyRange::Key(key) => key.to_text_lossy(),
+            range @ KeyRange::Span(first, _) if *range == KeyRange::prefix(first.clone()) => {
+                format!("{}*", first.to_text_lossy())
+            }
+            KeyRange::Span(first, end) => {
+                format!("{}..{}", first.to_text_lossy(), end.to_text_lossy())
+            }
+        };
+        let synod_store::Watched { keyspace, watchers, slow, .. } = watched;
+        Self { keyspace: keyspace.get().into(), keys, watchers, slow }
+    }
+}
