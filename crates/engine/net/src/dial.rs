@@ -14,12 +14,11 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, ClientConfig};
 
 use crate::frame::{Foreign, Frame, KEYED_PAYLOAD_BYTES_MAX, Kind, PAYLOAD_BYTES_MAX};
-use crate::hello::{HELLO_BYTES_MAX, Hello, Refusal, Welcome, decode_answer};
+use crate::hello::{HELLO_BYTES_MAX, Hello, REPORTS, Refusal, Welcome, decode_answer};
 use crate::inbox::Inbox;
 use crate::keyring::{Keyring, WrongKey};
 use crate::outbox::Writer;
 use crate::renewable::Renewable;
-use crate::report::REPORTS;
 
 /// For shaking hands.
 const STEP_TIME_MAX: Duration = Duration::from_secs(3);

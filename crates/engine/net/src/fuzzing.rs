@@ -6,7 +6,7 @@ use synod_peer_identity::{GoneBack, Incarnation, Reach, Report};
 
 use crate::frame::{Frame, HEADER_BYTES, Header, Kind, PAYLOAD_BYTES_MAX};
 use crate::hello::{Hello, Refusal, Welcome, decode_answer, encode_answer};
-use crate::report::Statement;
+use crate::statement::Statement;
 
 /// One of each kind.
 #[must_use]

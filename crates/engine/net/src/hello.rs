@@ -9,6 +9,9 @@ use crate::frame::VERSION;
 /// A hello is short; nobody may send more before saying who they are.
 pub(crate) const HELLO_BYTES_MAX: usize = 1024;
 
+/// The topic of a hello or welcome whose sender goes on to exchange reports.
+pub(crate) const REPORTS: u16 = 1;
+
 /// What members with pinned keys send as their incarnation. Nobody looks at it.
 pub(crate) const NO_INCARNATION: Incarnation = Incarnation::new(u64::MAX);
 

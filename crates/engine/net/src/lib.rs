@@ -75,6 +75,7 @@ mod outsiders;
 mod peer;
 mod renewable;
 mod report;
+mod statement;
 mod transport;
 
 pub use frame::Frame;

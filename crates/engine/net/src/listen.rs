@@ -20,7 +20,9 @@ use tokio_rustls::rustls::ServerConfig;
 use crate::dial::{Reader, SILENCE_MAX};
 use crate::frame::{Frame, Kind};
 use crate::handler::{Handler, Messages, QUESTIONS_MAX, Question, answer_frame};
-use crate::hello::{HELLO_BYTES_MAX, Hello, NO_INCARNATION, Refusal, Welcome, encode_answer};
+use crate::hello::{
+    HELLO_BYTES_MAX, Hello, NO_INCARNATION, REPORTS, Refusal, Welcome, encode_answer,
+};
 use crate::inbox::Inbox;
 use crate::incarnations::Incarnations;
 use crate::keyring::{Keyring, Pin, WrongKey};
@@ -29,7 +31,7 @@ use crate::notebook::Notebook;
 use crate::outbox::Writer;
 use crate::outsiders::Outsiders;
 use crate::renewable::Renewable;
-use crate::report::{REPORTS, Reporter};
+use crate::report::Reporter;
 
 /// Far more than a cluster has members. Others may knock, but not use up the descriptors.
 pub(crate) const CONNECTIONS_MAX: usize = 256;

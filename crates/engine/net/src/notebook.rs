@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::birthmark::{self, Origin};
 use crate::notes_file::NotesFile;
-use crate::report::Statement;
+use crate::statement::Statement;
 
 /// News are passed on and written down at most this often. A note that is passed on waits twice, and is on disk
 /// within a second.

@@ -15,11 +15,12 @@ use tokio::sync::{Notify, oneshot};
 use crate::dial::{DialError, Guard, Link, Reader, dial_about, parse_answer};
 use crate::frame::{Frame, Kind};
 use crate::handler::Handler;
-use crate::hello::{Hello, Refusal};
+use crate::hello::{Hello, REPORTS, Refusal};
 use crate::inbox::Inbox;
 use crate::incarnations::Incarnations;
 use crate::outbox::Outbox;
-use crate::report::{REPORTS, Reporter, Statement};
+use crate::report::Reporter;
+use crate::statement::Statement;
 
 /// More than this is written by the connection's task: a copy into the socket, and the encryption
 /// before it, take the sender some ten microseconds at most.

@@ -1,6 +1,6 @@
 //! How two members find out whether one of them has gone back in time, or runs twice.
 //!
-//! A member that keeps notes sets the topic of its hello, or of its welcome, to [`REPORTS`]. Release 0.1.0 sends
+//! A member that keeps notes sets the topic of its hello, or of its welcome, to `REPORTS`. Release 0.1.0 sends
 //! zero there and does not look at it. If both have set it, three frames follow the welcome:
 //!
 //! 1. The callee sends its [`Statement`].
@@ -12,27 +12,18 @@
 use std::io;
 use std::sync::{Arc, Weak};
 
-use synod_base::{Decode, DecodeError, Encode, GroupId, MemberId, Reader, decode_all};
+use synod_base::MemberId;
 use synod_peer_identity::{Report, Sighting};
-use tokio::io::AsyncWriteExt;
 
 use crate::dial::{self, DialError, Link, within};
-use crate::frame::{Frame, Kind};
+use crate::frame::Kind;
 use crate::handler::Handler;
 use crate::hello::{Refusal, decode_answer};
 use crate::inbox::Inbox;
 use crate::incarnations::Incarnations;
 use crate::notebook::Notebook;
 use crate::outbox::Writer;
-
-pub(crate) const REPORTS: u16 = 1;
-
-/// A report, and the process that makes it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Statement {
-    pub(crate) run: u64,
-    pub(crate) report: Report,
-}
+use crate::statement::{Statement, invalid, next};
 
 /// A member's side of the exchange. Clones are the same.
 #[derive(Clone)]
@@ -122,47 +113,4 @@ impl Reporter {
             handler.on_refused(refusal.to_string());
         }
     }
-}
-
-impl Statement {
-    pub(crate) fn read(payload: &[u8]) -> io::Result<Self> {
-        decode_all(payload).map_err(invalid)
-    }
-
-    pub(crate) async fn send(&self, writer: &mut Writer) -> io::Result<()> {
-        let mut frame = Frame::of(self);
-        frame.seal(Kind::Statement, 0, GroupId::default());
-        writer.write_all(&frame.into_vec()).await?;
-        writer.flush().await
-    }
-
-    async fn receive(inbox: &mut Inbox<dial::Reader>) -> io::Result<Self> {
-        Self::read(next(inbox, Kind::Statement).await?)
-    }
-}
-
-impl Encode for Statement {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.run.encode(out);
-        self.report.encode(out);
-    }
-}
-
-impl Decode for Statement {
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { run: Decode::decode(input)?, report: Decode::decode(input)? })
-    }
-}
-
-/// The payload of the next frame, which must be of this kind.
-async fn next(inbox: &mut Inbox<dial::Reader>, kind: Kind) -> io::Result<&[u8]> {
-    let (header, payload) = inbox.next().await?;
-    if header.kind != kind {
-        return Err(invalid(format!("it sent a {:?} in the place of a {kind:?}", header.kind)));
-    }
-    Ok(&inbox.bytes()[payload])
-}
-
-fn invalid(what: impl std::fmt::Display) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what.to_string())
 }
