@@ -24,7 +24,7 @@ pub(crate) fn find(
         let answers = async |address: &String| {
             dial(address, guard, &hello).await.is_ok_and(|link| link.welcome.incarnation == own)
         };
-        let found = runtime.block_on(async {
+        let found = synod_task::block_on(&runtime, async {
             for address in addresses {
                 if answers(address).await {
                     return Some(address.clone());

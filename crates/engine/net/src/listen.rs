@@ -91,7 +91,7 @@ impl Door {
 }
 
 /// What all connections share.
-pub(crate) struct Listen<H> {
+pub(crate) struct Listen {
     pub(crate) identity: MemberIdentity,
     /// Members with pinned keys have none.
     pub(crate) incarnations: Option<Arc<Incarnations>>,
@@ -99,7 +99,7 @@ pub(crate) struct Listen<H> {
     pub(crate) payload_bytes_max: usize,
     pub(crate) feature_level: u32,
     pub(crate) door: Door,
-    pub(crate) handler: Arc<H>,
+    pub(crate) handler: Arc<dyn Handler>,
     pub(crate) newest: Newest,
     pub(crate) outsiders: Arc<Outsiders>,
     pub(crate) warnings: Limit,
@@ -137,12 +137,12 @@ struct Subscription {
 }
 
 /// Serves whoever connects.
-pub(crate) struct Entrance<H> {
-    pub(crate) listen: Arc<Listen<H>>,
+pub(crate) struct Entrance {
+    pub(crate) listen: Arc<Listen>,
     pub(crate) tasks: Tasks,
 }
 
-impl<H: Handler> synod_serve::Front for Entrance<H> {
+impl synod_serve::Front for Entrance {
     fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
         let (listen, tasks) = (Arc::clone(&self.listen), self.tasks.clone());
         Box::pin(async move {
@@ -162,7 +162,7 @@ impl<H: Handler> synod_serve::Front for Entrance<H> {
     }
 }
 
-impl<H: Handler> Listen<H> {
+impl Listen {
     async fn serve(&self, stream: TcpStream) -> io::Result<()> {
         synod_sys::socket::make_prompt(&stream, SILENCE_MAX)?;
         let mut session = self.admit(stream).await?;

@@ -134,6 +134,10 @@ impl Transport {
     /// # Errors
     /// When the address is taken, or too open for the security asked for.
     pub fn bind(options: Options, handler: impl Handler) -> Result<Self, BindError> {
+        Self::bind_erased(options, Arc::new(handler))
+    }
+
+    fn bind_erased(options: Options, handler: Arc<dyn Handler>) -> Result<Self, BindError> {
         let address = options.listen;
         let (door, guard) = secure(&options)?;
         let shown = door.certificates();
@@ -150,8 +154,8 @@ impl Transport {
         let address = listener.local_addr().map_err(failed)?;
         let open = || Incarnations::open(member, options.data_dir.as_deref()).map(Arc::new);
         let incarnations = trusts_peers.then(open).transpose().map_err(BindError::Incarnations)?;
-        let (handler, newest) = (Arc::new(handler), Newest::default());
-        let weak = Arc::downgrade(&handler) as Weak<dyn Handler>;
+        let newest = Newest::default();
+        let weak = Arc::downgrade(&handler);
         let reporter =
             options.notebook.clone().zip(incarnations.clone()).map(|(notebook, incarnations)| {
                 Reporter { notebook, incarnations, handler: weak.clone() }
@@ -231,7 +235,7 @@ impl Drop for Transport {
 /// transport may be a task of another.
 fn serve(
     listener: TcpListener,
-    listen: Arc<Listen<impl Handler>>,
+    listen: Arc<Listen>,
     tasks: &Tasks,
     started: &Sender<io::Result<runtime::Handle>>,
 ) {
@@ -251,7 +255,7 @@ fn serve(
         Err(error) => return started.send(Err(error)).unwrap_or_default(),
     };
     let _ = started.send(Ok(runtime.handle().clone()));
-    runtime.block_on(async {
+    synod_task::block_on(&runtime, async {
         tasks.cancelled().await;
         // Those that outlive it are logged, and end with the runtime.
         let _ = tasks.shutdown(STOP_TIME_MAX).await;
