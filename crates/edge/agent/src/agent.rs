@@ -27,7 +27,7 @@ use synod_logs::SegmentLimits;
 use synod_placement::{Desired, InstanceStatus, Node, Phase};
 use synod_registry::{Addresses, NODE_LEASE_TTL, NodeLease, Registry};
 use synod_shim::{InstanceDirectory, ShimLauncher};
-use synod_store::{Error as StoreError, Store};
+use synod_store::{BoxFuture, Error as StoreError, Store};
 use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
 use tokio::sync::{mpsc, watch};
@@ -151,73 +151,75 @@ impl Agent {
     ///
     /// # Errors
     /// When the data directory can't be used, or the store fails or stops.
-    pub async fn run(mut options: AgentOptions) -> Result<(), Error> {
-        // Shims have other working directories.
-        options.data_dir = std::path::absolute(&options.data_dir)
-            .map_err(|source| Error::DataDir { path: options.data_dir, source })?;
-        make_directories(&options.data_dir)?;
-        let tasks = options.tasks.clone();
-        let _end = CancelOnDrop(tasks.clone());
-        let store = options.store.clone();
-        let lease = Arc::new(NodeLease::grant(store.clone(), options.lease_ttl).await?);
-        let (found, mut assignments) = Assignments::open(store.clone(), &options.node).await?;
-        let writer = assignments.writer();
-        let statuses = Arc::new(Statuses::default());
+    pub fn run(mut options: AgentOptions) -> BoxFuture<'static, Result<(), Error>> {
+        Box::pin(async move {
+            // Shims have other working directories.
+            options.data_dir = std::path::absolute(&options.data_dir)
+                .map_err(|source| Error::DataDir { path: options.data_dir, source })?;
+            make_directories(&options.data_dir)?;
+            let tasks = options.tasks.clone();
+            let _end = CancelOnDrop(tasks.clone());
+            let store = options.store.clone();
+            let lease = Arc::new(NodeLease::grant(store.clone(), options.lease_ttl).await?);
+            let (found, mut assignments) = Assignments::open(store.clone(), &options.node).await?;
+            let writer = assignments.writer();
+            let statuses = Arc::new(Statuses::default());
 
-        let kept = lease.clone();
-        tasks.spawn(TaskKind::lasting("node-lease"), async move { kept.keep_alive().await });
-        let node = announce(options.node.clone(), lease.clone(), writer.clone());
-        tasks.spawn(TaskKind::lasting("node-record"), node);
-        let written = statuses.clone();
-        tasks.spawn(TaskKind::lasting("statuses"), async move { written.run(&writer).await });
-        let book = Addresses::of_node(store.clone(), &options.node).watch(None).await?;
-        let (addresses, known) = watch::channel(Arc::new(book.entries().clone()));
-        tasks.spawn(TaskKind::lasting("addresses"), book.publish(addresses));
+            let kept = lease.clone();
+            tasks.spawn(TaskKind::lasting("node-lease"), async move { kept.keep_alive().await });
+            let node = announce(options.node.clone(), lease.clone(), writer.clone());
+            tasks.spawn(TaskKind::lasting("node-record"), node);
+            let written = statuses.clone();
+            tasks.spawn(TaskKind::lasting("statuses"), async move { written.run(&writer).await });
+            let book = Addresses::of_node(store.clone(), &options.node).watch(None).await?;
+            let (addresses, known) = watch::channel(Arc::new(book.entries().clone()));
+            tasks.spawn(TaskKind::lasting("addresses"), book.publish(addresses));
 
-        let (finished, mut ends) = mpsc::channel(FINISHED_AHEAD);
-        let context = Arc::new(Context {
-            node: options.node,
-            logs: options.data_dir.join("logs"),
-            data_dir: options.data_dir,
-            driver: ShimLauncher::new(options.shim),
-            registry: Registry::new(store),
-            lease,
-            statuses,
-            addresses: known,
-            gateway: options.gateway,
-            roster: options.roster,
-            surroundings: options.surroundings,
-            log_limits: options.log_limits,
-            passes: options.passes,
-            ports: Arc::new(Ports::new(options.gateway_port)),
-        });
-        let mut agent = Self {
-            context,
-            tasks,
-            assignments: BTreeMap::new(),
-            running: BTreeMap::new(),
-            ended: BTreeMap::new(),
-            finished,
-        };
-        agent.context.surroundings.remove_left(|id| assignments.may_need(id));
-        agent.begin(found, &assignments)?;
-        if let Some(passes) = &agent.context.passes {
-            passes.are_complete();
-        }
-        loop {
-            // Ends first: an instance may be followed by another of its id.
-            tokio::select! {
-                biased;
-                ended = ends.recv() => {
-                    agent.on_finished(&ended.expect("the agent keeps a sender"));
-                }
-                changes = assignments.next() => {
-                    for change in changes? {
-                        agent.on_change(change);
+            let (finished, mut ends) = mpsc::channel(FINISHED_AHEAD);
+            let context = Arc::new(Context {
+                node: options.node,
+                logs: options.data_dir.join("logs"),
+                data_dir: options.data_dir,
+                driver: ShimLauncher::new(options.shim),
+                registry: Registry::new(store),
+                lease,
+                statuses,
+                addresses: known,
+                gateway: options.gateway,
+                roster: options.roster,
+                surroundings: options.surroundings,
+                log_limits: options.log_limits,
+                passes: options.passes,
+                ports: Arc::new(Ports::new(options.gateway_port)),
+            });
+            let mut agent = Self {
+                context,
+                tasks,
+                assignments: BTreeMap::new(),
+                running: BTreeMap::new(),
+                ended: BTreeMap::new(),
+                finished,
+            };
+            agent.context.surroundings.remove_left(|id| assignments.may_need(id));
+            agent.begin(found, &assignments)?;
+            if let Some(passes) = &agent.context.passes {
+                passes.are_complete();
+            }
+            loop {
+                // Ends first: an instance may be followed by another of its id.
+                tokio::select! {
+                    biased;
+                    ended = ends.recv() => {
+                        agent.on_finished(&ended.expect("the agent keeps a sender"));
+                    }
+                    changes = assignments.next() => {
+                        for change in changes? {
+                            agent.on_change(change);
+                        }
                     }
                 }
             }
-        }
+        })
     }
 
     /// Takes up what is assigned and what is found on disk.

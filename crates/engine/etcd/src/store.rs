@@ -104,27 +104,31 @@ impl EtcdStore {
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub async fn connect(options: Options) -> Result<Self, Error> {
-        let count = options.endpoints.addresses().len();
-        if count == 0 {
-            return Err(Error::Unreachable { reason: "no endpoint was given".into() });
-        }
-        let members = Members::new(options.endpoints, options.tls, options.user);
-        let connection = Connection::new(members, &options.tasks);
-        let prefix = Prefix::new(&options.prefix);
-        let probe = KeyRange::key(options.probe.as_bytes());
-        let store = Self { connection, prefix, probe, tasks: options.tasks };
-        let mut probed = store.probe().await;
-        for _ in 1..count {
-            if probed.is_err() {
-                probed = store.probe().await;
+    pub fn connect(options: Options) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let count = options.endpoints.addresses().len();
+            if count == 0 {
+                return Err(Error::Unreachable { reason: "no endpoint was given".into() });
             }
-        }
-        let headers = probed.as_ref().map_or_else(Status::metadata, Response::metadata);
-        if headers.get(VERIFIED_HEADER).is_some_and(|it| it == "no") && !options.takes_unverified {
-            return Err(Error::runs_pbft());
-        }
-        probed.map(|_| store).map_err(|status| plain(Asked::Read, &status))
+            let members = Members::new(options.endpoints, options.tls, options.user);
+            let connection = Connection::new(members, &options.tasks);
+            let prefix = Prefix::new(&options.prefix);
+            let probe = KeyRange::key(options.probe.as_bytes());
+            let store = Self { connection, prefix, probe, tasks: options.tasks };
+            let mut probed = store.probe().await;
+            for _ in 1..count {
+                if probed.is_err() {
+                    probed = store.probe().await;
+                }
+            }
+            let headers = probed.as_ref().map_or_else(Status::metadata, Response::metadata);
+            if headers.get(VERIFIED_HEADER).is_some_and(|it| it == "no")
+                && !options.takes_unverified
+            {
+                return Err(Error::runs_pbft());
+            }
+            probed.map(|_| store).map_err(|status| plain(Asked::Read, &status))
+        })
     }
 
     /// How full the cluster is.

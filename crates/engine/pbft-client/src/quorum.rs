@@ -7,7 +7,7 @@ use synod_base::{Bytes, KeyspaceId, Revision, encode_to_vec};
 use synod_byzantine::{Answer, Call, Response};
 use synod_crypto::ed25519::is_weak;
 use synod_pbft::{Epoch, Epochs, Operation, Roster};
-use synod_store::Error;
+use synod_store::{BoxFuture, Error};
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -58,19 +58,21 @@ impl Quorum {
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub async fn connect(options: Options) -> Result<Self, Error> {
-        let Options { epochs, key, patience, tasks } = options;
-        let id = synod_crypto::random().map(u64::from_le_bytes);
-        let id = id.map_err(|error| Error::Stopped { reason: error.to_string() })?;
-        let tasks = tasks.child();
-        let members = Members::start(epochs, tasks.clone());
-        let (jobs, taken) = mpsc::channel(CALLS_MAX);
-        let session = Session::new(Arc::clone(&members), key, id, taken, tasks.clone());
-        tasks.spawn(SESSION, session.run());
-        let bells = Bells::new(Arc::clone(&members), tasks.clone());
-        let shared = Shared { members, jobs, bells, patience, tasks };
-        shared.members.meet(patience).await?;
-        Ok(Self(Arc::new(shared)))
+    pub fn connect(options: Options) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let Options { epochs, key, patience, tasks } = options;
+            let id = synod_crypto::random().map(u64::from_le_bytes);
+            let id = id.map_err(|error| Error::Stopped { reason: error.to_string() })?;
+            let tasks = tasks.child();
+            let members = Members::start(epochs, tasks.clone());
+            let (jobs, taken) = mpsc::channel(CALLS_MAX);
+            let session = Session::new(Arc::clone(&members), key, id, taken, tasks.clone());
+            tasks.spawn(SESSION, session.run());
+            let bells = Bells::new(Arc::clone(&members), tasks.clone());
+            let shared = Shared { members, jobs, bells, patience, tasks };
+            shared.members.meet(patience).await?;
+            Ok(Self(Arc::new(shared)))
+        })
     }
 
     /// The rosters that are known by now.

@@ -66,32 +66,34 @@ impl Remote {
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub async fn connect(options: Options) -> Result<Self, Error> {
-        let addresses = options.endpoints.addresses();
-        if addresses.is_empty() {
-            return Err(Error::Unreachable { reason: "no endpoint was given".into() });
-        }
-        let (words, taken) = mpsc::unbounded_channel();
-        let (found, mut peer) = watch::channel(Err("no answer yet".into()));
-        options.tasks.spawn(LINK, Link::new(&options, taken, found).run());
-        let connected = async { peer.wait_for(Result::is_ok).await.is_ok() };
-        // Machines that are gone must not use up the time of the members that replaced them.
-        let has_learned = addresses.iter().any(|address| address.cluster.is_some());
-        let round = addresses.iter().filter(|_| has_learned).map(|_| STEP_TIME_MAX).sum();
-        let _ = tokio::time::timeout(options.patience.max(round), connected).await;
-        let found = peer.borrow().clone().map_err(|reason| Error::Unreachable { reason })?;
-        if found.capabilities == SIGNED_ONLY {
-            return Err(Error::runs_pbft());
-        }
-        let shared = Shared {
-            words,
-            places: Arc::new(Semaphore::new(PLACES as usize)),
-            waits: Arc::new(Semaphore::new(WAITS)),
-            next_id: AtomicU64::new(FIRST_ID),
-            tasks: options.tasks,
-            peer,
-        };
-        Ok(Self { shared: Arc::new(shared) })
+    pub fn connect(options: Options) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let addresses = options.endpoints.addresses();
+            if addresses.is_empty() {
+                return Err(Error::Unreachable { reason: "no endpoint was given".into() });
+            }
+            let (words, taken) = mpsc::unbounded_channel();
+            let (found, mut peer) = watch::channel(Err("no answer yet".into()));
+            options.tasks.spawn(LINK, Link::new(&options, taken, found).run());
+            let connected = async { peer.wait_for(Result::is_ok).await.is_ok() };
+            // Machines that are gone must not use up the time of the members that replaced them.
+            let has_learned = addresses.iter().any(|address| address.cluster.is_some());
+            let round = addresses.iter().filter(|_| has_learned).map(|_| STEP_TIME_MAX).sum();
+            let _ = tokio::time::timeout(options.patience.max(round), connected).await;
+            let found = peer.borrow().clone().map_err(|reason| Error::Unreachable { reason })?;
+            if found.capabilities == SIGNED_ONLY {
+                return Err(Error::runs_pbft());
+            }
+            let shared = Shared {
+                words,
+                places: Arc::new(Semaphore::new(PLACES as usize)),
+                waits: Arc::new(Semaphore::new(WAITS)),
+                next_id: AtomicU64::new(FIRST_ID),
+                tasks: options.tasks,
+                peer,
+            };
+            Ok(Self { shared: Arc::new(shared) })
+        })
     }
 
     /// The cluster that the store belongs to.

@@ -102,62 +102,64 @@ struct Served {
 
 impl Deliveries {
     /// Delivers until `tasks` is cancelled.
-    pub async fn run(self, tasks: Tasks) {
-        let mut backoff = StoreBackoff::default();
-        while let Err(error) = self.keyspaces.find().await {
-            tracing::warn!(%error, "events can't be delivered yet");
-            tokio::select! {
-                biased;
-                () = tasks.cancelled() => return,
-                () = backoff.rest() => {}
-            }
-        }
-        let mut residents = Residents::new(Arc::clone(&self.store), &self.node);
-        let mut keyspaces = self.keyspaces.known();
-        let mut apps: BTreeMap<String, Arc<AppRecord>> = BTreeMap::new();
-        let mut served: BTreeMap<String, Served> = BTreeMap::new();
-        loop {
-            tokio::select! {
-                biased;
-                () = tasks.cancelled() => return,
-                now = residents.next() => apps.clone_from(now),
-                Ok(()) = keyspaces.changed() => {}
-            }
-            let used = keyspaces.borrow_and_update().clone();
-            // An app that publishes nothing, and listens to nothing, costs nothing.
-            let wanted = |name: &String| {
-                let app = &apps.get(name)?.app;
-                let has_events = used.contains_key(name)
-                    || !app.subscriptions.is_empty()
-                    || !app.sagas.is_empty()
-                    || !app.schedules.is_empty();
-                has_events.then_some(app)
-            };
-            served.retain(|name, served| {
-                let stays = wanted(name).is_some();
-                if !stays {
-                    self.couriers.set(name, None);
-                    served.is_down.store(true, Ordering::Release);
-                    served.tasks.cancel();
+    pub fn run(self, tasks: Tasks) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut backoff = StoreBackoff::default();
+            while let Err(error) = self.keyspaces.find().await {
+                tracing::warn!(%error, "events can't be delivered yet");
+                tokio::select! {
+                    biased;
+                    () = tasks.cancelled() => return,
+                    () = backoff.rest() => {}
                 }
-                stays
-            });
-            for app in apps.keys().filter_map(wanted) {
-                match served.get(&app.name) {
-                    Some(served) => drop(served.app.send_if_modified(|known| {
-                        let differs = **known != *app;
-                        if differs {
-                            *known = Arc::new(app.clone());
+            }
+            let mut residents = Residents::new(Arc::clone(&self.store), &self.node);
+            let mut keyspaces = self.keyspaces.known();
+            let mut apps: BTreeMap<String, Arc<AppRecord>> = BTreeMap::new();
+            let mut served: BTreeMap<String, Served> = BTreeMap::new();
+            loop {
+                tokio::select! {
+                    biased;
+                    () = tasks.cancelled() => return,
+                    now = residents.next() => apps.clone_from(now),
+                    Ok(()) = keyspaces.changed() => {}
+                }
+                let used = keyspaces.borrow_and_update().clone();
+                // An app that publishes nothing, and listens to nothing, costs nothing.
+                let wanted = |name: &String| {
+                    let app = &apps.get(name)?.app;
+                    let has_events = used.contains_key(name)
+                        || !app.subscriptions.is_empty()
+                        || !app.sagas.is_empty()
+                        || !app.schedules.is_empty();
+                    has_events.then_some(app)
+                };
+                served.retain(|name, served| {
+                    let stays = wanted(name).is_some();
+                    if !stays {
+                        self.couriers.set(name, None);
+                        served.is_down.store(true, Ordering::Release);
+                        served.tasks.cancel();
+                    }
+                    stays
+                });
+                for app in apps.keys().filter_map(wanted) {
+                    match served.get(&app.name) {
+                        Some(served) => drop(served.app.send_if_modified(|known| {
+                            let differs = **known != *app;
+                            if differs {
+                                *known = Arc::new(app.clone());
+                            }
+                            differs
+                        })),
+                        None => {
+                            let begun = self.serve(Arc::new(app.clone()), tasks.child());
+                            served.insert(app.name.clone(), begun);
                         }
-                        differs
-                    })),
-                    None => {
-                        let begun = self.serve(Arc::new(app.clone()), tasks.child());
-                        served.insert(app.name.clone(), begun);
                     }
                 }
             }
-        }
+        })
     }
 
     fn serve(&self, app: Arc<App>, tasks: Tasks) -> Served {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_controller::Candidate;
-use synod_store::{Error as StoreError, Store};
+use synod_store::{BoxFuture, Error as StoreError, Store};
 
 use reign::Reign;
 
@@ -70,20 +70,22 @@ impl Loop {
     ///
     /// # Errors
     /// When the store stopped.
-    pub async fn run(self, cancel: impl Future<Output = ()>) -> Result<(), StoreError> {
-        let Self { store, options } = &self;
-        let candidate = Candidate {
-            store: store.clone(),
-            name: "jobs",
-            holder: options.holder.clone(),
-            lease_ttl: options.lease_ttl,
-        };
-        let reign = |epoch| async move {
-            match Reign::begin(store.clone(), options, epoch).await {
-                Ok(mut reign) => reign.rule().await,
-                Err(error) => error.into(),
-            }
-        };
-        candidate.run(cancel, reign).await
+    pub fn run(self, cancel: BoxFuture<'static, ()>) -> BoxFuture<'static, Result<(), StoreError>> {
+        Box::pin(async move {
+            let Self { store, options } = &self;
+            let candidate = Candidate {
+                store: store.clone(),
+                name: "jobs",
+                holder: options.holder.clone(),
+                lease_ttl: options.lease_ttl,
+            };
+            let reign = |epoch| async move {
+                match Reign::begin(store.clone(), options, epoch).await {
+                    Ok(mut reign) => reign.rule().await,
+                    Err(error) => error.into(),
+                }
+            };
+            candidate.run(cancel, reign).await
+        })
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use synod_base::Backoff;
 use synod_remote::Remote;
-use synod_store::{Error as StoreError, Revision};
+use synod_store::{BoxFuture, Error as StoreError, Revision};
 use synod_sys::socket::ShortPath;
 use synod_task::Tasks;
 use thiserror::Error as ThisError;
@@ -72,7 +72,7 @@ pub enum Absence {
 }
 
 /// Starts daemons in the place of those that died.
-pub trait Reviver {
+pub trait Reviver: Sync {
     /// Why there is no daemon now.
     fn absence(&self) -> Absence;
 
@@ -133,19 +133,24 @@ impl Plane {
     ///
     /// # Errors
     /// When it can't serve.
-    pub async fn run(&mut self, reviver: &impl Reviver) -> Result<(), PlaneError> {
-        loop {
-            let daemon = tokio::select! {
-                biased;
-                () = retired(self.serving.as_ref().filter(|_| self.is_retired)) => None,
-                daemon = self.next_daemon(reviver) => daemon,
-            };
-            let Some(daemon) = daemon else { return Ok(()) };
-            let (sender, mut receiver) = split(daemon);
-            if self.serve(&sender, &mut receiver).await? {
-                return Ok(());
+    pub fn run<'a>(
+        &'a mut self,
+        reviver: &'a dyn Reviver,
+    ) -> BoxFuture<'a, Result<(), PlaneError>> {
+        Box::pin(async move {
+            loop {
+                let daemon = tokio::select! {
+                    biased;
+                    () = retired(self.serving.as_ref().filter(|_| self.is_retired)) => None,
+                    daemon = self.next_daemon(reviver) => daemon,
+                };
+                let Some(daemon) = daemon else { return Ok(()) };
+                let (sender, mut receiver) = split(daemon);
+                if self.serve(&sender, &mut receiver).await? {
+                    return Ok(());
+                }
             }
-        }
+        })
     }
 
     /// Lets requests be answered until `deadline` is over.
@@ -156,7 +161,7 @@ impl Plane {
     }
 
     /// The next daemon; `None` when none is to be expected.
-    async fn next_daemon(&self, reviver: &impl Reviver) -> Option<UnixStream> {
+    async fn next_daemon(&self, reviver: &dyn Reviver) -> Option<UnixStream> {
         let since = Instant::now();
         let (mut pause, mut pause_max) = (DEAD_LOOK, DEAD_LOOK_MAX);
         loop {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use synod_store::Revision;
+use synod_store::{BoxFuture, Revision};
 use synod_task::Tasks;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -373,27 +373,29 @@ impl Steering {
     ///
     /// # Errors
     /// When it has ended.
-    pub async fn follow(&mut self, view: &View) -> io::Result<Infallible> {
-        let pulse = Pulse::new(self.sender.peer());
-        loop {
-            tokio::select! {
-                biased;
-                heard = self.hear(view) => heard?,
-                () = sleep(ASK) => {
-                    self.sender.send(&ToPlane::Ping, None).await?;
-                    tokio::select! {
-                        biased;
-                        heard = self.hear(view) => heard?,
-                        () = pulse.stands_still(STILL_MAX) => drop(end(&pulse).await),
+    pub fn follow<'a>(&'a mut self, view: &'a View) -> BoxFuture<'a, io::Result<Infallible>> {
+        Box::pin(async move {
+            let pulse = Pulse::new(self.sender.peer());
+            loop {
+                tokio::select! {
+                    biased;
+                    heard = self.hear(view) => heard?,
+                    () = sleep(ASK) => {
+                        self.sender.send(&ToPlane::Ping, None).await?;
+                        tokio::select! {
+                            biased;
+                            heard = self.hear(view) => heard?,
+                            () = pulse.stands_still(STILL_MAX) => drop(end(&pulse).await),
+                        }
                     }
                 }
             }
-        }
+        })
     }
 
     /// Keeps `view` as it says until it ends.
-    pub async fn outlast(&mut self, view: &View) {
-        while self.hear(view).await.is_ok() {}
+    pub fn outlast<'a>(&'a mut self, view: &'a View) -> BoxFuture<'a, ()> {
+        Box::pin(async move { while self.hear(view).await.is_ok() {} })
     }
 
     /// Takes in what it says next. Cancel safety: nothing is lost.
@@ -410,23 +412,27 @@ impl Steering {
 
     /// Tells it that another one serves now, and waits until it has ended, which it does with its last
     /// connection.
-    pub async fn retire(mut self, view: &View) {
-        if self.sender.send(&ToPlane::Retire, None).await.is_ok() {
-            while let Ok(Some(message)) = self.receiver.receive().await {
-                match message {
-                    ToDaemon::Progress { applied, .. } => {
-                        view.has_applied(self.number, Some(Revision::new(applied)));
+    pub fn retire(mut self, view: &View) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.sender.send(&ToPlane::Retire, None).await.is_ok() {
+                while let Ok(Some(message)) = self.receiver.receive().await {
+                    match message {
+                        ToDaemon::Progress { applied, .. } => {
+                            view.has_applied(self.number, Some(Revision::new(applied)));
+                        }
+                        // The listeners are another's.
+                        ToDaemon::Kept | ToDaemon::Listener { .. } => {
+                            drop(self.receiver.descriptor())
+                        }
+                        served @ ToDaemon::Served { .. } => {
+                            let _ = view.take(self.number, served, &mut self.receiver);
+                        }
+                        _ => {}
                     }
-                    // The listeners are another's.
-                    ToDaemon::Kept | ToDaemon::Listener { .. } => drop(self.receiver.descriptor()),
-                    served @ ToDaemon::Served { .. } => {
-                        let _ = view.take(self.number, served, &mut self.receiver);
-                    }
-                    _ => {}
                 }
             }
-        }
-        view.has_applied(self.number, None);
+            view.has_applied(self.number, None);
+        })
     }
 }
 

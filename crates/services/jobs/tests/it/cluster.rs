@@ -52,7 +52,7 @@ impl Cluster {
         let control = Loop::new(store, options);
         let run = async move {
             let cancelled = async { drop(cancelled.await) };
-            control.run(cancelled).await.expect("the store goes on");
+            control.run(Box::pin(cancelled)).await.expect("the store goes on");
         };
         (cancel, tokio::spawn(run))
     }

@@ -108,7 +108,7 @@ async fn an_upgrade_changes_nothing_and_runs_no_finished_task_again() {
     let began = Instant::now();
     let now_ms = move || 1_797_637_680_000 + u64::try_from(began.elapsed().as_millis()).unwrap();
     let control = Loop::new(cluster.store.clone(), LoopOptions::new("new", now_ms));
-    let _control = tokio::spawn(control.run(pending()));
+    let _control = tokio::spawn(control.run(Box::pin(pending())));
     let mut shop = shop();
     let files = BTreeMap::from([("api.py".to_owned(), "print".to_owned())]);
     let sources = Sources { files, ..Sources::default() };

@@ -69,7 +69,7 @@ async fn a_clock_that_is_set_back_stretches_no_wait() {
         1_000_000 + elapsed_ms - back_ms.load(Ordering::Relaxed)
     };
     let control = Loop::new(cluster.store.clone(), LoopOptions::new("a", now_ms));
-    tokio::spawn(control.run(std::future::pending()));
+    tokio::spawn(control.run(Box::pin(std::future::pending())));
     let _agent = Agent::start(&cluster, "laptop", &[("web", 1)]).await;
     cluster.jobs.apply(&app("shop", [service("web")])).await.unwrap();
     let waits = |status: &synod_jobs::AppStatus| {
