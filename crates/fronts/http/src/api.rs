@@ -1,39 +1,25 @@
-//! The API as a value: what it speaks to, and its routes.
+//! The API as a value: what it speaks to.
 
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::DefaultBodyLimit;
-use axum::middleware::from_fn_with_state;
-use http::{Method, Uri};
 use synod_agent::{CallerEnvironment, KeptSurroundings, UsageReader};
 use synod_api::{DaemonInfo, RejectedObject};
-use synod_events::{Keyspaces, Projections, Subscriptions};
+use synod_app::{AppApi, WAITS_MAX};
+use synod_events::{Keyspaces, Subscriptions};
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
 use synod_proxy::ServedSoFar;
 use synod_registry::{Addresses, Registry};
+use synod_rest::{Problem, ProblemKind};
 use synod_sagas::Sagas;
 use synod_serve::Metrics;
 use synod_store::{Cluster, KeyspaceId, Store};
 use synod_task::Tasks;
 use synod_telemetry::Telemetry;
-use tokio::sync::{Notify, OwnedSemaphorePermit, RwLock, Semaphore};
+use tokio::sync::{Notify, RwLock};
 
 use crate::cluster::ClusterApi;
-use crate::extract::BODY_BYTES_MAX;
-use crate::guard::{self, Terms};
-
-use crate::problem::{Kind, Problem};
-use crate::routes::routes;
-use crate::{
-    apps, events, health, logs, metrics, pending, projections, quota, services, targets, traces,
-    usage,
-};
-
-/// Blocking queries and streams that may be open at once. Each holds a watch or a thread and a few
-/// descriptors; people and their tools open a handful.
-const WAITS_MAX: usize = 128;
 
 /// Connections that a front of the API needs room for: twice as many as may wait, so that a plain
 /// request always finds a place.
@@ -86,8 +72,7 @@ pub struct Api {
 struct Shared {
     parts: Parts,
     tasks: Tasks,
-    waits: Arc<Semaphore>,
-    ahead: events::Ahead,
+    app: AppApi,
     shutdown: Notify,
     /// Whether the daemon ends for want of apps. Whoever applies one holds this meanwhile.
     is_deserted: RwLock<bool>,
@@ -98,9 +83,15 @@ impl Api {
     /// accepting, ends streams and blocking queries, and lets other requests finish.
     #[must_use]
     pub fn new(parts: Parts, tasks: Tasks) -> Self {
-        let waits = Arc::new(Semaphore::new(WAITS_MAX));
-        let (ahead, shutdown, is_deserted) = Default::default();
-        Self { shared: Arc::new(Shared { parts, tasks, waits, ahead, shutdown, is_deserted }) }
+        let app = AppApi::new(
+            parts.store.clone(),
+            parts.jobs.clone(),
+            parts.subscriptions.clone(),
+            parts.sagas.clone(),
+            tasks.clone(),
+        );
+        let (shutdown, is_deserted) = Default::default();
+        Self { shared: Arc::new(Shared { parts, tasks, app, shutdown, is_deserted }) }
     }
 
     /// Completes once a client has asked for the daemon's end. Cancel safe.
@@ -108,10 +99,14 @@ impl Api {
         self.shared.shutdown.notified().await;
     }
 
-    /// How many streams and blocking queries are open.
+    /// Returns the app API, whose routes this API also serves.
     #[must_use]
-    pub fn waits(&self) -> usize {
-        WAITS_MAX - self.shared.waits.available_permits()
+    pub fn app_api(&self) -> &AppApi {
+        &self.shared.app
+    }
+
+    pub(crate) fn parts(&self) -> &Parts {
+        &self.shared.parts
     }
 
     pub(crate) fn request_shutdown(&self) {
@@ -120,10 +115,6 @@ impl Api {
 
     pub(crate) fn is_deserted(&self) -> &RwLock<bool> {
         &self.shared.is_deserted
-    }
-
-    pub(crate) fn ahead(&self) -> &events::Ahead {
-        &self.shared.ahead
     }
 
     pub(crate) fn addresses(&self) -> &Addresses {
@@ -182,10 +173,6 @@ impl Api {
         &self.shared.parts.sagas
     }
 
-    pub(crate) fn projections(&self) -> Projections {
-        Projections::new(self.jobs().clone(), self.subscriptions().clone())
-    }
-
     pub(crate) fn surroundings(&self) -> &KeptSurroundings {
         &self.shared.parts.surroundings
     }
@@ -194,7 +181,7 @@ impl Api {
     pub(crate) fn jobs_for(&self, caller: Option<CallerEnvironment>) -> Result<Jobs, Problem> {
         let Some(environment) = caller else { return Ok(self.jobs().on_node(&self.health().node)) };
         let call = self.surroundings().call(&self.health().node, environment);
-        let call = call.map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
+        let call = call.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
         Ok(self.jobs().called_by(Arc::new(call)))
     }
 
@@ -217,121 +204,4 @@ impl Api {
     pub(crate) fn tasks(&self) -> &Tasks {
         &self.shared.tasks
     }
-
-    /// The right to wait or stream, for as long as the permit is held.
-    pub(crate) fn begin_wait(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        Arc::clone(&self.shared.waits).try_acquire_owned().map_err(|_| {
-            let detail = format!("{WAITS_MAX} streams and blocking queries are open; close some");
-            Problem::new(Kind::Busy, detail)
-        })
-    }
-
-    /// The routes, for requests that meet `terms`.
-    pub(crate) fn router(&self, terms: Terms) -> Router {
-        routes()
-            .nest("/v1/apps/{app}", events::routes_of_app())
-            .merge(self.shared.parts.cluster.routes())
-            .merge(self.shared.parts.beside.clone().with_state(()))
-            .fallback(no_such_endpoint)
-            .method_not_allowed_fallback(no_such_method)
-            .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-            .layer(from_fn_with_state(terms, guard::check))
-            .with_state(self.clone())
-    }
-}
-
-routes! {
-    Api;
-    "daemon" {
-        /// Show the daemon's health
-        show_health: get "/v1/health" => health::health;
-        /// Show the daemon's version
-        show_version: get "/v1/version" => health::version;
-        /// Stop the daemon
-        ///
-        /// Instances keep running.
-        shutdown: post "/v1/shutdown" => health::shutdown, status(202);
-    }
-    "apps" {
-        /// Show what an apply would change
-        plan_app: post "/v1/plan" => apps::plan;
-        /// Deploy an app
-        apply_app: post "/v1/apply" => apps::apply;
-        /// List the apps
-        list_apps: get "/v1/apps" => apps::list;
-        /// Show an app's services, instances and routes
-        show_app: get "/v1/apps/{app}" => apps::status;
-        /// Take an app down
-        delete_app: delete "/v1/apps/{app}" => apps::down, status(202);
-        /// Stream an app's status on each change
-        ///
-        /// The stream ends when the app is gone.
-        watch_app: get "/v1/apps/{app}/watch" => apps::watch, lines::<synod_jobs::AppStatus>();
-        /// Show the stable address of each port, by service and port
-        show_addresses: get "/v1/apps/{app}/addresses" => apps::addresses;
-        /// Show the variables with which an app's services find each other
-        show_environment: get "/v1/apps/{app}/environment" => apps::environment;
-        /// Show an app as it was last applied
-        show_manifest: get "/v1/apps/{app}/manifest" => apps::manifest;
-        /// Describe an app's undelivered events and unfinished sagas
-        ///
-        /// The app may be down.
-        show_pending_work: get "/v1/apps/{app}/pending" => pending::show;
-        /// Show how much of its quota an app uses
-        show_quota: get "/v1/apps/{app}/quota" => quota::show;
-        /// Stream what an app's instances printed
-        read_logs: get "/v1/apps/{app}/logs" => logs::read, lines::<synod_logs::LogLine>();
-        /// Replace the instances of every service
-        restart_app: post "/v1/apps/{app}/restart" => apps::restart_all,
-            body::<synod_api::RestartBody>(), status(202);
-        /// Replace the instances of a service
-        restart_service: post "/v1/apps/{app}/services/{service}/restart" => apps::restart,
-            body::<synod_api::RestartBody>(), status(202);
-        /// Stop a service
-        stop_service: post "/v1/apps/{app}/services/{service}/stop" => apps::stop, status(202);
-    }
-    "projections" {
-        /// List an app's read models
-        list_projections: get "/v1/apps/{app}/projections" => projections::list;
-        /// Start to rebuild a read model
-        rebuild_projection: post "/v1/apps/{app}/projections/{service}/rebuild"
-            => projections::rebuild, status(202);
-        /// Abort a rebuild
-        abort_rebuild: post "/v1/apps/{app}/projections/{service}/abort" => projections::abort;
-        /// Delete the directory from before the last rebuild
-        prune_projection: post "/v1/apps/{app}/projections/{service}/prune" => projections::prune;
-    }
-    "services" {
-        /// List the registered instances
-        ///
-        /// With `index` this is a blocking query.
-        list_services: get "/v1/services" => services::list,
-            json::<synod_api::Registrations>(200), returns_header("X-Synod-Index", "The same as `index`.");
-        /// Show each service's requests and resource usage
-        show_usage: get "/v1/usage" => usage::usage;
-    }
-    "telemetry" {
-        /// List the instances that have metrics, for Prometheus' HTTP discovery
-        list_prometheus_targets: get "/v1/prometheus/targets" => targets::list;
-        /// Show all metrics in Prometheus' text format
-        scrape_metrics: get "/metrics" => metrics::page, text("text/plain");
-        /// Search traces
-        list_traces: get "/v1/traces" => traces::list;
-        /// Show a trace with its spans and logs
-        show_trace: get "/v1/traces/{trace}" => traces::show;
-        /// Search the log records of SDKs
-        list_log_records: get "/v1/logs" => traces::logs;
-        /// Search the metrics of SDKs and of Synod
-        list_metrics: get "/v1/metrics" => traces::metrics;
-        /// List what happened on this node
-        show_timeline: get "/v1/timeline" => traces::timeline;
-    }
-}
-
-pub(crate) async fn no_such_endpoint(uri: Uri) -> Problem {
-    Problem::new(Kind::EndpointNotFound, format!("there is nothing at {}", uri.path()))
-}
-
-pub(crate) async fn no_such_method(method: Method, uri: Uri) -> Problem {
-    Problem::new(Kind::MethodNotAllowed, format!("{} takes no {method}", uri.path()))
 }

@@ -4,10 +4,8 @@ use synod_agent::{CallerEnvironment, Reference, references};
 use synod_api::ApplyBody;
 use synod_jobs::Apply;
 use synod_jobs::format::NEWEST;
+use synod_rest::{Problem, ProblemKind, is_name};
 use synod_spec::App;
-
-use crate::extract::is_name;
-use crate::problem::{Kind, Problem};
 
 /// What is to be applied, and for whom. Who sends no surroundings has the daemon's `own`.
 pub(crate) fn validate(
@@ -21,11 +19,11 @@ pub(crate) fn validate(
             "the manifest says what only a newer daemon understands (format {format}, and this \
                  one reads up to {NEWEST}); `synod daemon restart` finishes the upgrade"
         );
-        return Err(Problem::new(Kind::Unsupported, detail));
+        return Err(Problem::new(ProblemKind::Unsupported, detail));
     }
-    check(&app).map_err(|detail| Problem::new(Kind::InvalidBody, detail))?;
+    check(&app).map_err(|detail| Problem::new(ProblemKind::InvalidBody, detail))?;
     check_surroundings(&app, surroundings.as_ref().unwrap_or(own))
-        .map_err(|detail| Problem::new(Kind::InvalidBody, detail))?;
+        .map_err(|detail| Problem::new(ProblemKind::InvalidBody, detail))?;
     let apply = Apply { app, builds, sources, orphan_after_ms, force, on_save };
     Ok((apply, surroundings))
 }

@@ -9,15 +9,14 @@ use http::StatusCode;
 use synod_agent::{CallerEnvironment, check_users, service_environment, service_urls};
 use synod_api::{AffectedServices, AppliedManifest, ApplyBody, RestartBody, ServiceUrls};
 use synod_jobs::{AppOverview, AppStatus, Apply, Files, Plan, StatusWatch};
+use synod_rest::{
+    AppName, Body, Json, LineSource, Problem, ProblemKind, ServiceName, ndjson_response,
+};
 use synod_spec::App;
 
 use crate::api::Api;
 use crate::app_body;
-use crate::extract::{AppName, Body, ServiceName};
-use crate::json::Json;
-use crate::ndjson;
 use crate::pending::change_notes;
-use crate::problem::{Kind, Problem};
 
 type Accepted = (StatusCode, Json<AffectedServices>);
 
@@ -33,7 +32,7 @@ async fn runnable(
     let (apply, caller) = app_body::validate(body, api.surroundings().own())?;
     let checked =
         check_users(&apply.app).await.and_then(|()| api.subscriptions().check(&apply.app));
-    checked.map_err(|reason| Problem::new(Kind::Unsupported, reason))?;
+    checked.map_err(|reason| Problem::new(ProblemKind::Unsupported, reason))?;
     Ok((apply, caller))
 }
 
@@ -61,7 +60,7 @@ pub(crate) async fn apply(
         // From then on another daemon can be started.
         api.tasks().cancelled().await;
         let detail = "the daemon ended with its last app, and nothing was changed; try again";
-        return Err(Problem::new(Kind::Ended, detail));
+        return Err(Problem::new(ProblemKind::Ended, detail));
     }
     let name = &apply.app.name;
     let has_keyspace = api.keyspaces().has(name).await?;
@@ -163,14 +162,14 @@ pub(crate) async fn watch(
     State(api): State<Api>,
     AppName(app): AppName,
 ) -> Result<Response, Problem> {
-    let permit = api.begin_wait()?;
+    let permit = api.app_api().begin_wait()?;
     let mut watch = api.jobs().watch_status(&app).await?;
     let first = match watch.next().await? {
         Some(status) => status,
         // Fails for an app that is not there, naming the nearest, which the watch cannot.
         None => api.jobs().status(&app).await?,
     };
-    Ok(ndjson::response(&api, permit, Statuses { first: Some(first), watch }))
+    Ok(ndjson_response(api.tasks(), permit, Statuses { first: Some(first), watch }))
 }
 
 /// How an app stands, again and again.
@@ -179,7 +178,7 @@ struct Statuses {
     watch: StatusWatch,
 }
 
-impl ndjson::Source for Statuses {
+impl LineSource for Statuses {
     type Line = AppStatus;
 
     async fn next(&mut self) -> Result<Option<AppStatus>, String> {

@@ -2,12 +2,15 @@
 //!
 //! This part needs neither apps nor a gateway, so a member that serves nothing else serves it alone.
 
+mod checkup;
+pub(crate) mod revision;
+mod watchers;
+
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, State};
-use axum::middleware::from_fn_with_state;
+use axum::extract::{FromRequestParts, Path, State};
 use axum::response::Response;
 use http::request::Parts;
 use http::{Request, StatusCode};
@@ -18,20 +21,15 @@ use synod_api::{
     Invitation, Leader, LeaderTransfer, Member, MemberAddition, MemberList, MemberParams,
     MemberStatus, MemberUpdate, SlowWrite,
 };
+use synod_rest::{
+    AccessPolicy, Body, Json, Params, Problem, ProblemKind, backup_response, guarded, routes,
+};
 use synod_serve::Guard;
 use synod_store::{
     BoxFuture, Cluster, Consistency, KeyspaceId, Measured, MemberId, NewMember, Store,
 };
 
-use crate::api::{no_such_endpoint, no_such_method};
-use crate::backup;
-use crate::extract::{BODY_BYTES_MAX, Body, Params};
-use crate::guard::{self, Terms};
-use crate::json::Json;
-use crate::problem::{Kind, Problem};
-use crate::revision::Shown;
-use crate::routes::routes;
-use crate::{checkup, watchers};
+use revision::Shown;
 
 /// How long a join token is good: long enough to start a machine.
 const INVITED_FOR: Duration = Duration::from_secs(3600);
@@ -63,7 +61,7 @@ impl ClusterApi {
         &self,
         hosts: &[String],
     ) -> impl Fn(Request<Incoming>) -> BoxFuture<'static, Response> + Clone + use<> {
-        let router = self.router(Terms { guard: Guard::new(hosts), token: None });
+        let router = self.router(AccessPolicy { guard: Guard::new(hosts), token: None });
         let service = TowerToHyperService::new(router);
         move |request| {
             let answer = service.call(request);
@@ -71,25 +69,22 @@ impl ClusterApi {
         }
     }
 
-    pub(crate) fn router(&self, terms: Terms) -> Router {
-        self.routes::<()>()
-            .fallback(no_such_endpoint)
-            .method_not_allowed_fallback(no_such_method)
-            .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-            .layer(from_fn_with_state(terms, guard::check))
+    pub(crate) fn router(&self, policy: AccessPolicy) -> Router {
+        guarded(self.routes(), policy)
     }
 
     pub(crate) fn cluster(&self) -> &dyn Cluster {
         &*self.cluster
     }
 
-    pub(crate) fn routes<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+    pub(crate) fn routes(&self) -> Router {
         let shown = self.shown.as_ref().map(Shown::routes).unwrap_or_default();
         routes().with_state(self.clone()).merge(shown)
     }
 }
 
 routes! {
+    #[cfg(test)]
     ClusterApi;
     "cluster" {
         /// Show the status of the member that answers
@@ -209,14 +204,14 @@ async fn share_authority(State(api): State<ClusterApi>, Id(id): Id) -> Result<St
 }
 
 async fn snapshot(State(api): State<ClusterApi>) -> Result<Response, Problem> {
-    backup::answer(api.cluster).await
+    backup_response(api.cluster).await
 }
 
 /// The member of the path.
 struct Id(MemberId);
 
 #[cfg(test)]
-impl crate::openapi::Part for Id {}
+impl synod_rest::openapi::Part for Id {}
 
 impl<S: Send + Sync> FromRequestParts<S> for Id {
     type Rejection = Problem;
@@ -224,7 +219,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Id {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let path = Path::<String>::from_request_parts(parts, state).await;
         let Path(id) =
-            path.map_err(|error| Problem::new(Kind::EndpointNotFound, error.body_text()))?;
+            path.map_err(|error| Problem::new(ProblemKind::EndpointNotFound, error.body_text()))?;
         member_id(&id).map(Self)
     }
 }
@@ -232,7 +227,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Id {
 fn member_id(text: &str) -> Result<MemberId, Problem> {
     let id = u64::from_str_radix(text, 16).map_err(|_| {
         let detail = format!("there is no member {text:?}: an id is a hexadecimal number");
-        Problem::new(Kind::MemberNotFound, detail)
+        Problem::new(ProblemKind::MemberNotFound, detail)
     })?;
     Ok(MemberId::new(id))
 }

@@ -4,12 +4,10 @@ use axum::extract::State;
 use http::StatusCode;
 use synod_api::{DaemonHealth, Shutdown, ShutdownParams, Version};
 use synod_jobs::{AppState, ReadError};
+use synod_rest::{Json, Params, Problem};
 use synod_task::TaskKind;
 
 use crate::api::Api;
-use crate::extract::Params;
-use crate::json::Json;
-use crate::problem::Problem;
 
 pub(crate) async fn health(State(api): State<Api>) -> Json<DaemonHealth> {
     Json(DaemonHealth { info: api.health().clone(), rejected: api.rejected() })

@@ -10,45 +10,31 @@
 //! answer (header `X-Synod-Index`) and answer once it is out of date, or after `wait`. Errors are
 //! problem documents of RFC 9457 with a stable `code`.
 //!
+//! This crate is cold, and release builds do not optimise it. The routes that apps call are in `synod-app`, and the
+//! encoders of large responses are in `synod-rest`.
+//!
 //! Each route is declared once, in a `routes!` table. The tables give the routers and, in tests,
 //! `docs/openapi.json`.
 
 mod api;
 mod app_body;
 mod apps;
-mod backup;
-mod checkup;
 mod cluster;
-mod events;
-mod extract;
 mod front;
-mod guard;
 mod health;
-mod json;
 mod logs;
 mod metrics;
-mod ndjson;
 #[cfg(test)]
 mod openapi;
 mod pending;
-mod problem;
 mod projections;
 mod quota;
-mod refusal;
-mod revision;
-mod routes;
-mod sagas;
+mod router;
 mod services;
-mod subscriptions;
 mod targets;
-mod token;
 mod traces;
 mod usage;
-mod watchers;
 
 pub use api::{Api, CONNECTIONS_MAX, Parts};
 pub use cluster::ClusterApi;
-pub use events::ForPrograms;
-pub use front::Front;
 pub use pending::change_notes;
-pub use token::Token;

@@ -5,12 +5,10 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use synod_api::LogLineParams;
-use synod_logs::{Level, LogFilter, LogLine, LogLines, LogQuery, trace_id};
+use synod_logs::{Level, LogFilter, LogQuery, trace_id};
+use synod_rest::{AppName, Params, Problem, ProblemKind, is_name, log_response};
 
 use crate::api::Api;
-use crate::extract::{AppName, Params, is_name};
-use crate::ndjson;
-use crate::problem::{Kind, Problem};
 
 /// The lines of an app. There need be no such app any more: logs outlive it.
 pub(crate) async fn read(
@@ -18,13 +16,13 @@ pub(crate) async fn read(
     AppName(app): AppName,
     Params(query): Params<LogLineParams>,
 ) -> Result<Response, Problem> {
-    let permit = api.begin_wait()?;
+    let permit = api.app_api().begin_wait()?;
     let services: Vec<_> = query.service.iter().flat_map(|names| names.split(',')).collect();
     if let Some(bad) = services.iter().find(|name| !is_name(name)) {
-        return Err(Problem::new(Kind::BadQuery, format!("service={bad:?} is not a name")));
+        return Err(Problem::new(ProblemKind::BadQuery, format!("service={bad:?} is not a name")));
     }
     let bad = |name, value: &str, wanted| {
-        Problem::new(Kind::BadQuery, format!("{name}={value:?} is not {wanted}"))
+        Problem::new(ProblemKind::BadQuery, format!("{name}={value:?} is not {wanted}"))
     };
     let level = query.level.as_deref().map(|word| {
         Level::parse(word).ok_or_else(|| bad("level", word, "trace, debug, info, warn or error"))
@@ -46,15 +44,7 @@ pub(crate) async fn read(
         gathering: Duration::ZERO,
     };
     let lines = api.logs().query(query).map_err(|error| {
-        Problem::new(Kind::Internal, format!("the logs cannot be read: {error}"))
+        Problem::new(ProblemKind::Internal, format!("the logs cannot be read: {error}"))
     })?;
-    Ok(ndjson::response(&api, permit, lines))
-}
-
-impl ndjson::Source for LogLines {
-    type Line = LogLine;
-
-    async fn next(&mut self) -> Result<Option<LogLine>, String> {
-        Self::next(self).await.map_err(|error| error.to_string())
-    }
+    Ok(log_response(api.tasks(), permit, lines))
 }

@@ -7,11 +7,11 @@ use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 use synod_api::{InstanceUse, Usage};
 use synod_proxy::{LATENCY_BOUNDS_US, Served};
+use synod_rest::Problem;
 use synod_serve::MetricsPage;
 use synod_store::{Durations, Error, SYNOD};
 
 use crate::api::Api;
-use crate::problem::Problem;
 use crate::usage;
 
 pub(crate) async fn page(State(api): State<Api>) -> Result<Response, Problem> {

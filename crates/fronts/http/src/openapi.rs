@@ -3,11 +3,6 @@
 //! `UPDATE_OPENAPI=1 cargo test -p synod-http --lib openapi` rewrites the file; read the difference
 //! before keeping it. `tests/it/openapi.rs` compares the file with what a running API answers.
 
-mod operation;
-mod schemas;
-pub(crate) mod shapes;
-mod signature;
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -15,12 +10,10 @@ use std::{env, fs};
 use serde::Serialize;
 use serde_json::{Value, json};
 use synod_api::{ConsoleLink, ConsoleUser};
+use synod_rest::openapi::{Operation, Schemas, shapes};
 
-pub(crate) use operation::Operation;
-pub(crate) use schemas::Schemas;
-pub(crate) use signature::Part;
-
-use crate::{api, cluster, events, revision, sagas, subscriptions};
+use crate::cluster::{self, revision};
+use crate::router;
 
 const DESCRIPTION: &str = "The admin API of a Synod daemon, and the app API that instances find at \
     `$SYNOD_URL`. Operations whose id begins with `admin_` are the app API's as the admin API serves \
@@ -38,7 +31,7 @@ struct Document {
 }
 
 fn document() -> Document {
-    let schemas = Schemas::new();
+    let schemas = Schemas::default();
     let mut paths = BTreeMap::<_, BTreeMap<_, _>>::new();
     for operation in operations(&schemas) {
         let (path, method, operation) = operation.finish();
@@ -73,10 +66,9 @@ fn document() -> Document {
 
 /// A table that is missing here leaves its `operations()` unused, which fails the lints.
 fn operations(schemas: &Schemas) -> Vec<Operation<'_>> {
-    let admin = [api::operations, cluster::operations, revision::operations, console];
-    let of_app = [events::operations, sagas::operations, subscriptions::operations];
+    let admin = [router::operations, cluster::operations, revision::operations, console];
     let mut all: Vec<_> = admin.iter().flat_map(|table| table(schemas)).collect();
-    for operation in of_app.iter().flat_map(|table| table(schemas)) {
+    for operation in synod_app::operations(schemas) {
         all.push(operation.clone().below("/v1/apps/{app}", "admin_"));
         let mut own = operation.below("/v1", "");
         own.set("servers", server("The app API, at `$SYNOD_URL`.", "http://127.0.0.1"));
@@ -123,11 +115,11 @@ fn the_file_is_what_the_routes_give() {
 
 #[test]
 fn every_route_is_in_a_table() {
-    let mut paths = vec![in_crate("src")];
+    let mut paths = vec![in_crate("src"), in_crate("../app/src")];
     while let Some(path) = paths.pop() {
         if let Ok(entries) = fs::read_dir(&path) {
             paths.extend(entries.map(|entry| entry.expect("an entry").path()));
-        } else if !path.ends_with("routes.rs") && !path.ends_with("openapi.rs") {
+        } else if !path.ends_with("openapi.rs") {
             let text = fs::read_to_string(&path).expect("source code");
             let has_route = text.contains(".route(") || text.contains("_service(");
             assert!(!has_route, "{} has a route outside `routes!`", path.display());

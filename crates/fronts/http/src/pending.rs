@@ -6,13 +6,11 @@ use axum::extract::State;
 use synod_api::PendingWork;
 use synod_events::Subscriptions;
 use synod_jobs::{Jobs, ReadError};
+use synod_rest::{AppName, Json, Problem};
 use synod_sagas::{SagaError, Sagas};
 use synod_spec::App;
 
 use crate::api::Api;
-use crate::extract::AppName;
-use crate::json::Json;
-use crate::problem::Problem;
 
 pub(crate) async fn show(
     State(api): State<Api>,

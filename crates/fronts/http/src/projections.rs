@@ -4,17 +4,15 @@ use axum::extract::State;
 use http::StatusCode;
 use synod_api::ProjectionChange;
 use synod_events::Projection;
+use synod_rest::{AppName, Json, Problem, ServiceName};
 
 use crate::api::Api;
-use crate::extract::{AppName, ServiceName};
-use crate::json::Json;
-use crate::problem::Problem;
 
 pub(crate) async fn list(
     State(api): State<Api>,
     AppName(app): AppName,
 ) -> Result<Json<Vec<Projection>>, Problem> {
-    Ok(Json(api.projections().list(&app).await?))
+    Ok(Json(api.app_api().projections().list(&app).await?))
 }
 
 pub(crate) async fn rebuild(
@@ -22,8 +20,8 @@ pub(crate) async fn rebuild(
     name: ServiceName,
 ) -> Result<(StatusCode, Json<ProjectionChange>), Problem> {
     let node = &api.health().node;
-    api.projections().rebuild(&name.app, &name.service, node).await?;
-    let removed_before = api.projections().removed_before(&name.app).await?;
+    api.app_api().projections().rebuild(&name.app, &name.service, node).await?;
+    let removed_before = api.app_api().projections().removed_before(&name.app).await?;
     Ok((StatusCode::ACCEPTED, Json(ProjectionChange { done: true, removed_before })))
 }
 

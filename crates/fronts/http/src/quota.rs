@@ -3,12 +3,10 @@
 use axum::extract::State;
 use synod_api::Quota;
 use synod_events::Keyspaces;
+use synod_rest::{AppName, Json, Problem};
 use synod_store::KeyspaceId;
 
 use crate::api::Api;
-use crate::extract::AppName;
-use crate::json::Json;
-use crate::problem::Problem;
 
 /// The size of the largest event. With less free space, valid writes are rejected.
 const FREE_BYTES_MIN: u64 = 4 << 20;

@@ -11,12 +11,10 @@ use http::{Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use synod_http_client::{RequestBody, send_once};
 use synod_registry::{Filter, Health, Protocol, RegisteredPort, Registration};
+use synod_rest::{Json, Params, Problem};
 use tokio::net::TcpStream;
 
 use crate::api::Api;
-use crate::extract::Params;
-use crate::json::Json;
-use crate::problem::Problem;
 
 /// How long an instance may take to begin its answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);

@@ -5,15 +5,13 @@ use synod_api::{
     LogRecordParams, MetricList, MetricParams, TelemetryResult, Timeline, TimelineParams,
     TraceDetails, TraceParams,
 };
+use synod_rest::{Params, Problem, ProblemKind, TelemetryJson};
 use synod_telemetry::{
     EventQuery, LogPage, LogQuery, MetricQuery, QueryError, Share, Status, Telemetry, TraceId,
     TracePage, TraceQuery,
 };
 
 use crate::api::Api;
-use crate::extract::Params;
-use crate::json::Json;
-use crate::problem::{Kind, Problem};
 
 /// So many log records come with a trace.
 const LINES_MAX: usize = 1000;
@@ -21,7 +19,7 @@ const LINES_MAX: usize = 1000;
 pub(crate) async fn list(
     State(api): State<Api>,
     Params(asked): Params<TraceParams>,
-) -> Result<Json<TelemetryResult<TracePage>>, Problem> {
+) -> Result<TelemetryJson<TracePage>, Problem> {
     let status = match asked.status.as_deref() {
         None => None,
         Some("error") => Some(Status::Error),
@@ -51,32 +49,32 @@ pub(crate) async fn list(
 pub(crate) async fn show(
     State(api): State<Api>,
     Path(id): Path<String>,
-) -> Result<Json<TelemetryResult<TraceDetails>>, Problem> {
+) -> Result<TelemetryJson<TraceDetails>, Problem> {
     let id = id
         .parse::<TraceId>()
-        .map_err(|error| Problem::new(Kind::TraceNotFound, error.to_string()))?;
+        .map_err(|error| Problem::new(ProblemKind::TraceNotFound, error.to_string()))?;
     let found = ask(&api, Share::Spans, move |telemetry| {
         let Some(trace) = telemetry.trace(id)? else { return Ok(None) };
         let query = LogQuery { trace: Some(id), limit: LINES_MAX, ..LogQuery::default() };
         Ok(Some((trace, telemetry.logs(&query)?.logs)))
     });
-    let Json(TelemetryResult { data, kept }) = found.await?;
+    let TelemetryJson(TelemetryResult { data, kept }) = found.await?;
     let Some((trace, logs)) = data else {
         let detail = format!(
             "there is no trace {id}: it has no span yet, was not sampled, or is kept no longer"
         );
-        return Err(Problem::new(Kind::TraceNotFound, detail));
+        return Err(Problem::new(ProblemKind::TraceNotFound, detail));
     };
     let printed = synod_correlate::printed(api.logs(), &trace).await.map_err(|error| {
-        Problem::new(Kind::Internal, format!("the logs cannot be read: {error}"))
+        Problem::new(ProblemKind::Internal, format!("the logs cannot be read: {error}"))
     })?;
-    Ok(Json(TelemetryResult { data: TraceDetails { trace, logs, printed }, kept }))
+    Ok(TelemetryJson(TelemetryResult { data: TraceDetails { trace, logs, printed }, kept }))
 }
 
 pub(crate) async fn logs(
     State(api): State<Api>,
     Params(asked): Params<LogRecordParams>,
-) -> Result<Json<TelemetryResult<LogPage>>, Problem> {
+) -> Result<TelemetryJson<LogPage>, Problem> {
     let trace = asked.trace.map(|id| id.parse::<TraceId>()).transpose();
     let query = LogQuery {
         app: asked.app,
@@ -94,7 +92,7 @@ pub(crate) async fn logs(
 pub(crate) async fn metrics(
     State(api): State<Api>,
     Params(asked): Params<MetricParams>,
-) -> Result<Json<TelemetryResult<MetricList>>, Problem> {
+) -> Result<TelemetryJson<MetricList>, Problem> {
     let MetricParams { app, service, name, since_us, until_us, limit } = asked;
     let query = MetricQuery { app, service, name, since_us, until_us, step_us: 0, limit };
     ask(&api, Share::Metrics, move |telemetry| {
@@ -106,7 +104,7 @@ pub(crate) async fn metrics(
 pub(crate) async fn timeline(
     State(api): State<Api>,
     Params(asked): Params<TimelineParams>,
-) -> Result<Json<TelemetryResult<Timeline>>, Problem> {
+) -> Result<TelemetryJson<Timeline>, Problem> {
     let TimelineParams { app, service, kind, since_us, until_us, limit } = asked;
     let query = EventQuery { app, service, kind, since_us, until_us, limit };
     ask(&api, Share::Events, move |telemetry| Ok(Timeline { events: telemetry.events(&query)? }))
@@ -118,8 +116,8 @@ async fn ask<T: Send + 'static>(
     api: &Api,
     share: Share,
     question: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
-) -> Result<Json<TelemetryResult<T>>, Problem> {
-    let permit = api.begin_wait()?;
+) -> Result<TelemetryJson<T>, Problem> {
+    let permit = api.app_api().begin_wait()?;
     let telemetry = api.telemetry().clone();
     let asked = tokio::task::spawn_blocking(move || {
         let _permit = permit;
@@ -129,14 +127,16 @@ async fn ask<T: Send + 'static>(
         })
     });
     match asked.await {
-        Ok(Ok(answer)) => Ok(Json(answer)),
+        Ok(Ok(answer)) => Ok(TelemetryJson(answer)),
         Ok(Err(QueryError::Unreadable(error))) => {
-            Err(Problem::new(Kind::Internal, format!("telemetry cannot be read: {error}")))
+            Err(Problem::new(ProblemKind::Internal, format!("telemetry cannot be read: {error}")))
         }
-        Err(error) => Err(Problem::new(Kind::Internal, format!("the search ended early: {error}"))),
+        Err(error) => {
+            Err(Problem::new(ProblemKind::Internal, format!("the search ended early: {error}")))
+        }
     }
 }
 
 fn bad(detail: String) -> Problem {
-    Problem::new(Kind::BadQuery, detail)
+    Problem::new(ProblemKind::BadQuery, detail)
 }

@@ -8,11 +8,9 @@ use synod_agent::InstanceUsage;
 use synod_api::{InstanceUse, ServiceUsage, Usage, UsageParams};
 use synod_jobs::{InstanceReport, ReadError};
 use synod_proxy::{LATENCY_BOUNDS_US, Served, ServedSoFar};
+use synod_rest::{Json, Params, Problem, ProblemKind};
 
 use crate::api::Api;
-use crate::extract::Params;
-use crate::json::Json;
-use crate::problem::{Kind, Problem};
 
 pub(crate) async fn usage(
     State(api): State<Api>,
@@ -30,7 +28,7 @@ pub(crate) async fn read(
     let reader = api.usages().clone();
     let read = tokio::task::spawn_blocking(move || reader.read()).await;
     let (at, running) = read.map_err(std::io::Error::other).flatten().map_err(|error| {
-        Problem::new(Kind::Internal, format!("instances can't be read: {error}"))
+        Problem::new(ProblemKind::Internal, format!("instances can't be read: {error}"))
     })?;
     let running: BTreeMap<_, _> =
         running.iter().map(|one| ((&*one.app, &*one.instance), one)).collect();

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use synod_api::{Quota, Usage};
 use synod_events::SubscriptionStatus;
+use synod_rest::Problem;
 use synod_sagas::SagaCounts;
 use synod_serve::MetricsPage;
 
 use crate::api::Api;
-use crate::problem::Problem;
 use crate::quota;
 
 /// A gauge's name, help text and value.

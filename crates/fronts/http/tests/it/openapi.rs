@@ -11,8 +11,8 @@ use http::Request;
 use http_body_util::Full;
 use serde_json::{Value, json};
 use synod_agent::Passes;
+use synod_app::AppFront;
 use synod_events::Reply;
-use synod_http::ForPrograms;
 use synod_serve::{Connection, Front as _, Io};
 use synod_telemetry::{Batch, Event, Source};
 use tokio::net::TcpListener;
@@ -243,7 +243,7 @@ struct Tour<'a> {
     base: &'static str,
     token: String,
     /// Set when requests go to `$SYNOD_URL`, and not to the admin API's port.
-    programs: Option<ForPrograms>,
+    programs: Option<AppFront>,
 }
 
 impl<'a> Tour<'a> {
@@ -266,7 +266,7 @@ impl<'a> Tour<'a> {
     fn become_a_program(&mut self) {
         let passes = Passes::new(self.home.dir.path(), "http://127.0.0.1:1".into()).expect("a key");
         self.token = passes.of_app("bank").remove("SYNOD_TOKEN").expect("a token");
-        self.programs = Some(self.home.api.for_programs(passes, Router::new()));
+        self.programs = Some(self.home.api.app_api().front(passes, Router::new()));
     }
 
     async fn call(&mut self, line: &str, status: u16) -> Value {

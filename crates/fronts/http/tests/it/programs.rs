@@ -24,7 +24,7 @@ async fn http2_is_spoken_and_who_asks_is_known_beside_the_api() {
     home.apply_shop().await;
     let passes = Passes::new(home.dir.path(), "http://127.0.0.1:1".into()).expect("a key");
     let token = passes.of_app("shop").remove("SYNOD_TOKEN").expect("a token");
-    let front = home.api.for_programs(passes, Router::new().route("/who", get(who)));
+    let front = home.api.app_api().front(passes, Router::new().route("/who", get(who)));
     let (client, server) = tokio::io::duplex(4096);
     tokio::spawn(front.serve(Connection::new(Io::Pipe(server))));
     let connected = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await;

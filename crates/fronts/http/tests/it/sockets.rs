@@ -2,7 +2,7 @@
 
 use http::{Method, Request};
 use http_body_util::Full;
-use synod_http::Token;
+use synod_rest::Token;
 use synod_serve::{Connection, Front as _, Io};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

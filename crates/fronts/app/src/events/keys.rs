@@ -1,0 +1,168 @@
+//! What an app's programs keep under names: JSON values.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use axum::response::{IntoResponse, Response};
+use http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use synod_rest::{Json, Params, Problem, ProblemKind, RawBody};
+use synod_store::{
+    Check, Compare, Consistency, DeleteRange, KeyRange, KeyValue, Op, Ordering, Put, RangeRequest,
+    Revision, Txn,
+};
+
+use crate::state::AppApi;
+use crate::whose::Whose;
+
+const LIMIT_DEFAULT: usize = 100;
+const LIMIT_MAX: usize = 1000;
+
+#[derive(Deserialize)]
+pub(crate) struct InPath {
+    key: String,
+}
+
+/// Where a key of an app's programs is.
+pub(super) fn place(key: &str) -> String {
+    format!("keys/{key}")
+}
+
+/// That a key has this revision; zero for one that is not there.
+pub(super) fn compare(whose: &Whose, key: &str, revision: u64) -> Compare {
+    let check = match revision {
+        0 => Check::Absent,
+        revision => Check::ModRevision(Ordering::Equal, Revision::new(revision)),
+    };
+    Compare { keyspace: whose.keyspace, range: KeyRange::key(place(key)), check }
+}
+
+pub(crate) async fn get(
+    State(api): State<AppApi>,
+    whose: Whose,
+    Path(InPath { key }): Path<InPath>,
+) -> Result<Response, Problem> {
+    let request = RangeRequest::new(whose.keyspace, KeyRange::key(place(&key)));
+    let found = api.store().range(request, Consistency::Linearizable).await;
+    let found = found.map_err(|error| whose.refused(error))?;
+    let Some(found) = found.kvs.first() else {
+        return Err(Problem::new(
+            ProblemKind::KeyNotFound,
+            format!("app {} has no key {key:?}", whose.app),
+        ));
+    };
+    let json = (CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    let value = found.value.to_vec();
+    Ok(([json, (ETAG, etag(found.mod_revision))], value).into_response())
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Page {
+    /// Only keys that begin so.
+    #[serde(default)]
+    prefix: String,
+    /// Only those after this one.
+    after: Option<String>,
+    /// The most to return: 100 by default, at most 1000.
+    limit: Option<usize>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Keys"))]
+pub(crate) struct Listed {
+    keys: Vec<String>,
+}
+
+/// The names of keys, in their order.
+pub(crate) async fn list(
+    State(api): State<AppApi>,
+    whose: Whose,
+    Params(Page { prefix, after, limit }): Params<Page>,
+) -> Result<Json<Listed>, Problem> {
+    let mut range = KeyRange::prefix(place(&prefix));
+    if let (Some(after), KeyRange::Span(first, _)) = (after, &mut range) {
+        // The next name that there can be.
+        *first = (place(&after) + "\0").max(place(&prefix)).into();
+    }
+    let mut request = RangeRequest::new(whose.keyspace, range);
+    request.limit = Some(limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX));
+    request.keys_only = true;
+    let found = api.store().range(request, Consistency::Linearizable).await;
+    let found = found.map_err(|error| whose.refused(error))?.kvs;
+    let name = |kv: &Arc<KeyValue>| kv.key.to_text_lossy()[place("").len()..].to_owned();
+    Ok(Json(Listed { keys: found.iter().map(name).collect() }))
+}
+
+pub(crate) async fn put(
+    State(api): State<AppApi>,
+    whose: Whose,
+    Path(InPath { key }): Path<InPath>,
+    headers: HeaderMap,
+    RawBody(body): RawBody,
+) -> Result<Response, Problem> {
+    let value: &RawValue = serde_json::from_slice(&body).map_err(|error| {
+        let detail = format!("a key's value is JSON; a text is in quotes: {error}");
+        Problem::new(ProblemKind::MalformedBody, detail)
+    })?;
+    let put = Put::new(whose.keyspace, place(&key), value.get());
+    write(&api, &whose, &key, &headers, Op::Put(put)).await
+}
+
+pub(crate) async fn delete(
+    State(api): State<AppApi>,
+    whose: Whose,
+    Path(InPath { key }): Path<InPath>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let delete = DeleteRange::new(whose.keyspace, KeyRange::key(place(&key)));
+    write(&api, &whose, &key, &headers, Op::Delete(delete)).await
+}
+
+async fn write(
+    api: &AppApi,
+    whose: &Whose,
+    key: &str,
+    headers: &HeaderMap,
+    op: Op,
+) -> Result<Response, Problem> {
+    let is_put = matches!(op, Op::Put(_));
+    let ops = std::slice::from_ref(&op);
+    api.keyspaces().admit(whose.keyspace, ops).await.map_err(|error| whose.refused(error))?;
+    let mut txn = Txn::new(vec![op]);
+    if let Some(revision) = condition(headers)? {
+        txn = txn.when(compare(whose, key, revision));
+    }
+    let done = api.store().txn(txn).await.map_err(|error| whose.refused(error))?;
+    if !done.succeeded {
+        let detail = format!("key {key:?} was changed meanwhile; read it and decide again");
+        return Err(Problem::new(ProblemKind::PreconditionFailed, detail));
+    }
+    let mut response = StatusCode::NO_CONTENT.into_response();
+    if let Some((_, revision)) = done.changed.first().filter(|_| is_put) {
+        response.headers_mut().insert(ETAG, etag(*revision));
+    }
+    Ok(response)
+}
+
+/// The revision that the key must have, if the request says so.
+fn condition(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
+    let revision = match (headers.get(IF_MATCH), headers.get(IF_NONE_MATCH)) {
+        (None, None) => return Ok(None),
+        (None, Some(value)) => (value == "*").then_some(0),
+        (Some(value), None) => {
+            value.to_str().ok().and_then(|value| value.trim_matches('"').parse().ok())
+        }
+        (Some(_), Some(_)) => None,
+    };
+    let detail =
+        "unsupported precondition: send either If-Match with the key's ETag, or If-None-Match: *";
+    revision.map(Some).ok_or_else(|| Problem::new(ProblemKind::BadQuery, detail))
+}
+
+fn etag(revision: Revision) -> HeaderValue {
+    HeaderValue::try_from(format!("\"{}\"", revision.get())).expect("digits fit into a header")
+}

@@ -1,0 +1,185 @@
+//! Events come in.
+
+use axum::extract::{Path, State};
+use http::header::CONTENT_ENCODING;
+use http::{HeaderMap, HeaderValue, Uri};
+use serde::Deserialize;
+use synod_api::{EventPositions, PublishResult};
+use synod_events::{Event, Message};
+use synod_rest::{Json, Params, Problem, ProblemKind, RawBody};
+use synod_store::{Expect, Revision};
+
+use super::commit::{Commit, Done, Failure, check_count};
+use super::groups::Groups;
+use super::query::NoneCame;
+use crate::state::AppApi;
+use crate::whose::Whose;
+
+/// Appends each event to its stream, all of a batch or none.
+pub(crate) async fn publish(
+    State(api): State<AppApi>,
+    whose: Whose,
+    uri: Uri,
+    headers: HeaderMap,
+    RawBody(body): RawBody,
+) -> Result<Json<PublishResult>, Problem> {
+    check_no_condition(&uri)?;
+    let (events, is_batch) = read(&whose, &headers, &body)?;
+    let commit = Commit::new(&headers)?;
+    let done = append(&api, &whose, commit, &events, Expect::Any).await?;
+    Ok(Json(PublishResult { revision: None, ..answer(done, is_batch) }))
+}
+
+/// Rejects the parameters of [`Condition`], which only the route of a stream evaluates.
+fn check_no_condition(uri: &Uri) -> Result<(), Problem> {
+    let mut pairs =
+        uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
+    let Some((name, _)) = pairs.find(|(name, _)| matches!(*name, "if_none" | "revision")) else {
+        return Ok(());
+    };
+    let detail = format!(
+        "POST /v1/events does not support the condition `{name}`: use POST /v1/streams/{{stream}}"
+    );
+    Err(Problem::new(ProblemKind::BadQuery, detail))
+}
+
+/// Appends an event to its stream, with others of the moment if it can.
+pub(super) async fn publish_one(
+    api: &AppApi,
+    groups: &Groups,
+    whose: &Whose,
+    event: &Event,
+) -> Result<PublishResult, Problem> {
+    let mut commit = Commit::default();
+    commit.append(whose, event, Expect::Any)?;
+    if let Some(append) = commit.into_single()
+        && let Some(position) = groups.append(api.store(), append).await?
+    {
+        let places = EventPositions::Position(Some(position.get()));
+        return Ok(PublishResult { places, revision: None, duplicate: false });
+    }
+    let events = std::slice::from_ref(event);
+    let done = append(api, whose, Commit::default(), events, Expect::Any).await?;
+    Ok(PublishResult { revision: None, ..answer(done, false) })
+}
+
+#[derive(Deserialize)]
+pub(crate) struct InPath {
+    pub(crate) stream: String,
+}
+
+/// What must hold, so that the events are appended.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Condition {
+    /// The revision of the stream's last event; 0 for a new stream.
+    revision: Option<u64>,
+    /// No such event came, as JSON: `{"any": [{"types": [], "tags": []}], "after": 40}`.
+    if_none: Option<String>,
+}
+
+impl Condition {
+    fn expect(self) -> Result<Expect, Problem> {
+        match (self.revision, self.if_none) {
+            (None, None) => Ok(Expect::Any),
+            (Some(revision), None) => Ok(Expect::Revision(Revision::new(revision))),
+            (None, Some(text)) => match serde_json::from_str::<NoneCame>(&text) {
+                Ok(none) => none.expect(),
+                Err(error) => Err(Problem::new(
+                    ProblemKind::BadQuery,
+                    format!(
+                        r#"if_none is {{"any":[{{"types":[],"tags":[]}}],"after":40}}: {error}"#
+                    ),
+                )),
+            },
+            (Some(_), Some(_)) => {
+                let detail = "give `revision` or `if_none`; POST /v1/tx takes both";
+                Err(Problem::new(ProblemKind::BadQuery, detail))
+            }
+        }
+    }
+}
+
+/// Appends events to the stream of the path.
+pub(crate) async fn publish_to(
+    State(api): State<AppApi>,
+    whose: Whose,
+    Path(InPath { stream }): Path<InPath>,
+    Params(condition): Params<Condition>,
+    headers: HeaderMap,
+    RawBody(body): RawBody,
+) -> Result<Json<PublishResult>, Problem> {
+    let expect = condition.expect()?;
+    let (mut events, is_batch) = read(&whose, &headers, &body)?;
+    for event in &mut events {
+        if event.subject().is_some_and(|subject| subject != stream) {
+            let detail = format!(
+                "attribute `subject` names another stream than {stream:?}, to which it is sent: leave it out"
+            );
+            return Err(Problem::new(ProblemKind::InvalidEvent, detail));
+        }
+        *event = event.clone().with("subject", stream.as_str())?;
+        // Fails before an overlong name is copied into every event.
+        event.check_size()?;
+    }
+    let commit = Commit::new(&headers)?;
+    let done = append(&api, &whose, commit, &events, expect).await?;
+    Ok(Json(answer(done, is_batch)))
+}
+
+fn read(whose: &Whose, headers: &HeaderMap, body: &[u8]) -> Result<(Vec<Event>, bool), Problem> {
+    check_encoding(headers)?;
+    match Message::read(headers, body)? {
+        Message::Batch(events) => check_count(whose, events.len()).map(|()| (events, true)),
+        Message::One(event) => Ok((vec![event], false)),
+    }
+}
+
+/// Rejects a compressed body (RFC 9110 §8.4), which subscribers would receive without its `Content-Encoding`.
+fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
+    // Some clients put the charset of an uncompressed body into this header.
+    const UNENCODED: [&str; 4] = ["", "identity", "utf-8", "utf8"];
+    let is_encoded = |value: &&HeaderValue| {
+        !UNENCODED.iter().any(|name| value.as_bytes().eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let Some(coding) = headers.get_all(CONTENT_ENCODING).iter().find(is_encoded) else {
+        return Ok(());
+    };
+    let detail = format!(
+        "Content-Encoding {coding:?} is not supported for events: send the body uncompressed"
+    );
+    Err(Problem::new(ProblemKind::UnsupportedMediaType, detail))
+}
+
+/// Appends events, the first of which needs something to hold.
+async fn append(
+    api: &AppApi,
+    whose: &Whose,
+    mut commit: Commit,
+    events: &[Event],
+    mut expect: Expect,
+) -> Result<Done, Problem> {
+    for event in events {
+        commit.append(whose, event, std::mem::replace(&mut expect, Expect::Any))?;
+    }
+    commit.run(api, whose).await.map_err(|failure| match failure {
+        Failure::Problem(problem) => problem,
+        Failure::Compared => {
+            let detail =
+                "an event of this `source` and `id` was to come until just now; send it again";
+            Problem::new(ProblemKind::ChangedMeanwhile, detail)
+        }
+    })
+}
+
+fn answer(Done { mut positions, revision, is_duplicate }: Done, is_batch: bool) -> PublishResult {
+    let places = match positions.pop() {
+        Some(position) if !is_batch => EventPositions::Position(position),
+        last => {
+            positions.extend(last);
+            EventPositions::Positions(positions)
+        }
+    };
+    PublishResult { places, revision, duplicate: is_duplicate }
+}

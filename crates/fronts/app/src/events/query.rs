@@ -1,0 +1,92 @@
+//! Which events are meant.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+use synod_events::Types;
+use synod_rest::{Problem, ProblemKind};
+use synod_store::{Appended, Bytes, Criterion, Expect, Position, Query};
+
+/// The events of these types that have all these tags.
+pub(crate) struct Filter {
+    types: Option<Types>,
+    tags: Vec<String>,
+    /// A tag that is accepted in place of all of `tags`.
+    whole_tag: Option<String>,
+}
+
+impl Filter {
+    /// From lists with commas. Without any, all events are meant.
+    ///
+    /// A type or subject can itself contain commas and outer spaces, so each list also matches as one value.
+    /// Otherwise a caller that checks whether a name is taken would miss it.
+    pub(crate) fn new(types: Option<&str>, tags: Option<&str>) -> Self {
+        let (mut patterns, whole_type) = split(types.unwrap_or_default());
+        let (tags, whole_tag) = split(tags.unwrap_or_default());
+        patterns.extend(whole_type);
+        Self { types: (!patterns.is_empty()).then(|| Types::new(&patterns)), tags, whole_tag }
+    }
+
+    /// From at most one type and one tag.
+    pub(crate) fn unsplit(kind: Option<String>, tag: Option<String>) -> Self {
+        Self {
+            types: kind.map(|kind| Types::new(&[kind])),
+            tags: Vec::from_iter(tag),
+            whole_tag: None,
+        }
+    }
+
+    pub(crate) fn fits_all(&self) -> bool {
+        self.types.is_none() && self.tags.is_empty()
+    }
+
+    pub(crate) fn fits(&self, Appended { record, .. }: &Appended) -> bool {
+        let has = |tag: &String| record.tags.iter().any(|one| **one == *tag.as_bytes());
+        // What has no type is a mark and no event.
+        !record.kind.is_empty()
+            && self.types.as_ref().is_none_or(|types| types.contain(&record.kind))
+            && (self.tags.iter().all(has) || self.whole_tag.as_ref().is_some_and(has))
+    }
+}
+
+/// Returns the distinct items of a list, and the whole list if it has items but is not equal to the only one.
+fn split(list: &str) -> (Vec<String>, Option<String>) {
+    let items: BTreeSet<_> =
+        list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+    let whole = (!items.is_empty() && !items.contains(list)).then(|| list.to_owned());
+    (items.into_iter().map(str::to_owned).collect(), whole)
+}
+
+/// That no event which one of these describes came after a position.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NoneCame {
+    any: Vec<Described>,
+    after: u64,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "EventCriterion"))]
+#[serde(deny_unknown_fields)]
+struct Described {
+    #[serde(default)]
+    types: Vec<String>,
+    #[serde(default)]
+    tags: Vec<String>,
+}
+
+impl NoneCame {
+    pub(crate) fn expect(self) -> Result<Expect, Problem> {
+        let types = self.any.iter().flat_map(|one| &one.types);
+        if let Some(pattern) = types.into_iter().find(|one| one.ends_with('*')) {
+            let detail = format!("{pattern:?} is no type: a condition names each type whole");
+            return Err(Problem::new(ProblemKind::BadQuery, detail));
+        }
+        let bytes = |texts: Vec<String>| texts.into_iter().map(Bytes::from).collect();
+        let criterion =
+            |one: Described| Criterion { kinds: bytes(one.types), tags: bytes(one.tags) };
+        let any = self.any.into_iter().map(criterion).collect();
+        Ok(Expect::Unmatched { query: Query { any }, after: Position::new(self.after) })
+    }
+}

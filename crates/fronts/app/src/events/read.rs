@@ -1,0 +1,255 @@
+//! Events are read: once, as they come, and those of one stream.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::response::{IntoResponse, Response};
+use futures_util::stream;
+use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue};
+use serde::Deserialize;
+use synod_api::EventParams;
+use synod_events::{json_of, last_position};
+use synod_keyspace::Error as Refused;
+use synod_rest::{Params, Problem, ProblemKind, WAIT_MAX, json_response, parse_wait};
+use synod_store::{
+    Appended, Bytes, Consistency, Error as StoreError, Pick, Position, RecordsRequest, Revision,
+};
+
+use super::list::List;
+use super::publish::InPath;
+use super::query::Filter;
+use super::reader::{ANSWER_BYTES, PAGE_BYTES, Reader};
+use crate::state::AppApi;
+use crate::whose::Whose;
+
+const LIMIT_DEFAULT: usize = 100;
+const LIMIT_MAX: usize = 1000;
+/// How often a quiet stream says that it is there.
+const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
+
+/// The events after a position, as one answer or as they come.
+pub(crate) async fn events(
+    State(api): State<AppApi>,
+    whose: Whose,
+    Params(wanted): Params<EventParams>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let is_stream = headers.get_all(ACCEPT).iter().any(|accepted| {
+        accepted
+            .to_str()
+            .is_ok_and(|accepted| accepted.to_ascii_lowercase().contains("text/event-stream"))
+    });
+    // A browser that connects again says how far it had come.
+    let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
+    let after = last.filter(|id| is_stream && !id.is_empty()).or(wanted.after);
+    let after = match after.as_deref() {
+        None | Some("start") => Position::ZERO,
+        Some("end") => {
+            let last = last_position(api.store(), whose.keyspace).await;
+            last.map_err(|error| whose.refused(error))?
+        }
+        Some(text) => {
+            let after = text.parse().map(Position::new).map_err(|_| {
+                let detail = format!("after={text} is neither a position nor `start` or `end`");
+                Problem::new(ProblemKind::BadQuery, detail)
+            })?;
+            let newest = last_position(api.store(), whose.keyspace).await;
+            let newest = newest.map_err(|error| whose.refused(error))?;
+            if after > newest {
+                // As after a backup was restored: what comes now would be passed over.
+                let detail = format!("position {text} lies ahead; the newest is {}", newest.get());
+                let problem = Problem::new(ProblemKind::BadQuery, detail);
+                return Err(problem.with("position", newest.get()));
+            }
+            after
+        }
+    };
+    let filter = match wanted.split {
+        Some(false) => Filter::unsplit(wanted.r#type, wanted.tag),
+        Some(true) | None => Filter::new(wanted.r#type.as_deref(), wanted.tag.as_deref()),
+    };
+    let permit = whose.begin_wait(&api)?;
+    let mut reader = Reader { api, whose, filter, after };
+    if is_stream && wanted.limit.is_some() {
+        let detail = "a stream has no end, and so no `limit`: leave one of them out";
+        return Err(Problem::new(ProblemKind::BadQuery, detail));
+    }
+    if is_stream {
+        // Errors should come as such.
+        let first = reader.next(LIMIT_DEFAULT, Duration::ZERO).await?;
+        return Ok(server_sent(reader, first, permit));
+    }
+    let wait =
+        wanted.wait.as_deref().map(parse_wait).transpose()?.unwrap_or_default().min(WAIT_MAX);
+    let limit = wanted.limit.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
+    reader.answer(limit, wait).await.map(json_response)
+}
+
+/// Events as they come, until the client has had enough or the daemon ends.
+fn server_sent(reader: Reader, first: Vec<Arc<Appended>>, permit: impl Send + 'static) -> Response {
+    let state = (reader, Some(first), permit);
+    let parts = stream::unfold(state, async |(mut reader, first, permit)| {
+        let found = match first {
+            Some(first) => first,
+            None => match reader.next(LIMIT_DEFAULT, SIGN_OF_LIFE).await {
+                Ok(found) if !reader.api.tasks().is_cancelled() => found,
+                // It connects again, and goes on where it was.
+                _ => return None,
+            },
+        };
+        let mut text = Vec::new();
+        for event in &found {
+            text.extend_from_slice(format!("id: {}\ndata: ", event.position.get()).as_bytes());
+            let begin = text.len();
+            json_of(event, &mut text);
+            // Only blanks between JSON's parts can be line ends.
+            text[begin..]
+                .iter_mut()
+                .filter(|byte| matches!(**byte, b'\n' | b'\r'))
+                .for_each(|byte| *byte = b' ');
+            text.extend_from_slice(b"\n\n");
+        }
+        if found.is_empty() {
+            // Without data it only says how far to look next time.
+            text = format!("id: {}\n\n", reader.after.get()).into_bytes();
+        }
+        Some((Ok::<_, Infallible>(text), (reader, None, permit)))
+    });
+    let headers = [
+        (CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
+        (CACHE_CONTROL, HeaderValue::from_static("no-store")),
+    ];
+    (headers, Body::from_stream(parts)).into_response()
+}
+
+#[derive(Deserialize)]
+pub(crate) struct At {
+    position: u64,
+}
+
+/// One event by its position.
+pub(crate) async fn event(
+    State(api): State<AppApi>,
+    whose: Whose,
+    Path(At { position }): Path<At>,
+) -> Result<Response, Problem> {
+    let pick = Pick::Back(Position::new(position));
+    let request =
+        RecordsRequest { keyspace: whose.keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
+    let found = match api.store().records(request, Consistency::Linearizable).await {
+        Err(StoreError::Refused(Refused::FuturePosition { .. })) => None,
+        found => found.map_err(|error| whose.refused(error))?.records.into_iter().next(),
+    };
+    let mut body = Vec::new();
+    match found {
+        Some(found) if found.position.get() == position && json_of(&found, &mut body) => {
+            Ok(json_response(body))
+        }
+        _ => {
+            let detail = format!("app {} has no event at position {position}", whose.app);
+            Err(Problem::new(ProblemKind::EventNotFound, detail))
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Part {
+    /// Reads forwards, after this revision.
+    after: Option<u64>,
+    /// With `backwards`: reads before this revision.
+    before: Option<u64>,
+    /// The most to return: 100 by default, at most 1000.
+    limit: Option<usize>,
+    /// Returns the newest event first.
+    #[serde(default)]
+    backwards: bool,
+}
+
+/// The events of one stream.
+pub(crate) async fn stream_of(
+    State(api): State<AppApi>,
+    whose: Whose,
+    Path(InPath { stream }): Path<InPath>,
+    Params(part): Params<Part>,
+) -> Result<Response, Problem> {
+    let limit = part.limit.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
+    let name = Bytes::from(stream);
+    if part.backwards != part.before.is_some() && part.before.is_some()
+        || part.backwards && part.after.is_some()
+    {
+        let detail =
+            "`after` reads forwards; give `backwards=true` with `before` or without either";
+        return Err(Problem::new(ProblemKind::BadQuery, detail));
+    }
+    let read = async |pick, bytes_max| {
+        let (keyspace, wait) = (whose.keyspace, Duration::ZERO);
+        let request = RecordsRequest { keyspace, pick, bytes_max, wait };
+        let found = api.store().records(request, Consistency::Linearizable).await;
+        found.map_err(|error| whose.refused(error))
+    };
+    let forwards = |after| Pick::Stream { stream: name.clone(), after: Revision::new(after) };
+    let mut pick = match part.before {
+        _ if !part.backwards => Some(forwards(part.after.unwrap_or_default())),
+        None => Some(Pick::Last(name.clone())),
+        Some(0 | 1) => None,
+        Some(before) => match read(forwards(before - 2), 1).await?.records.first() {
+            Some(last) if last.revision.get() < before => Some(Pick::Back(last.position)),
+            Some(_) => None,
+            None => Some(Pick::Last(name.clone())),
+        },
+    };
+    let (mut found, mut bytes, mut known) = (Vec::new(), 0, Position::ZERO);
+    let mut stream_revision = 0;
+    while let Some(next) = pick.take() {
+        let page = match read(next, PAGE_BYTES).await {
+            // Further back there is nothing.
+            Err(problem) if part.backwards && problem.kind == ProblemKind::EventsGone => break,
+            Err(problem) if problem.kind == ProblemKind::EventsGone => return Err(stream_gone()),
+            page => page?,
+        };
+        let is_end = page.records.is_empty() || part.backwards && page.next == Position::ZERO;
+        known = if part.backwards { known } else { page.next };
+        stream_revision = page.revision.get().max(stream_revision);
+        for record in page.records {
+            if found.len() == limit {
+                break;
+            }
+            bytes += record.record.body.len();
+            found.push(record);
+        }
+        if !is_end && found.len() < limit && bytes < ANSWER_BYTES {
+            let last = found.last().map_or(0, |last: &Arc<Appended>| last.revision.get());
+            pick = Some(if part.backwards { Pick::Back(page.next) } else { forwards(last) });
+        } else if !is_end && !part.backwards {
+            // There may be more of it, which was not read.
+            known = found.last().map_or(Position::ZERO, |last| last.position);
+        }
+    }
+    let newest = if part.backwards { found.first() } else { found.last() };
+    let revision = newest.map_or(stream_revision, |newest| newest.revision.get());
+    if let Some(after) = part.after.filter(|after| *after > revision) {
+        // As after a backup was restored: what comes now would be passed over.
+        let detail = format!("revision {after} lies ahead; the stream is at revision {revision}");
+        return Err(Problem::new(ProblemKind::BadQuery, detail).with("revision", revision));
+    }
+    let before = found.first().map_or(revision, |first| first.revision.get() - 1);
+    if part.after == Some(0) && before > 0 && limit > 0 {
+        return Err(stream_gone());
+    }
+    let known = known.max(newest.map_or(Position::ZERO, |newest| newest.position)).get();
+    let mut list = List::new();
+    list.add(&found, 0, 0);
+    Ok(json_response(list.end(&format!(r#""revision":{revision},"position":{known}"#))))
+}
+
+/// Whoever adds up a stream from a revision on must not miss an event.
+fn stream_gone() -> Problem {
+    let detail = "the next events of this stream are kept no longer; without `after` you get those that are left";
+    Problem::new(ProblemKind::EventsGone, detail)
+}

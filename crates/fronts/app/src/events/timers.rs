@@ -1,0 +1,64 @@
+//! Events that are to come: who looks after them sees and cancels them.
+
+use axum::extract::State;
+use axum::response::Response;
+use http::StatusCode;
+use synod_api::{CancelTimerParams, TimerParams};
+use synod_events::{cancel, later};
+use synod_rest::{Params, Problem, ProblemKind, json_response};
+
+use crate::state::AppApi;
+use crate::whose::Whose;
+
+const LIMIT_DEFAULT: usize = 100;
+const LIMIT_MAX: usize = 1000;
+
+/// The events that are to come, the next one first.
+pub(crate) async fn list(
+    State(api): State<AppApi>,
+    whose: Whose,
+    Params(TimerParams { after, limit }): Params<TimerParams>,
+) -> Result<Response, Problem> {
+    let after = after.as_deref().map(|text| {
+        from_hex(text).ok_or_else(|| {
+            let detail = format!("after={text} is not what `next` of an answer said");
+            Problem::new(ProblemKind::BadQuery, detail)
+        })
+    });
+    let limit = limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX);
+    let found = later(api.store(), whose.keyspace, after.transpose()?.as_deref(), limit).await;
+    let found = found.map_err(|error| whose.refused(error))?;
+    let mut body = br#"{"events":["#.to_vec();
+    body.extend_from_slice(&found.events.join(&b',')[..]);
+    body.push(b']');
+    if let Some(next) = found.next {
+        body.extend_from_slice(format!(r#","next":"{}""#, to_hex(&next)).as_bytes());
+    }
+    body.push(b'}');
+    Ok(json_response(body))
+}
+
+/// Cancels an event.
+pub(crate) async fn delete(
+    State(api): State<AppApi>,
+    whose: Whose,
+    Params(CancelTimerParams { source, id }): Params<CancelTimerParams>,
+) -> Result<StatusCode, Problem> {
+    let was_there = cancel(api.store(), whose.keyspace, &source, &id).await;
+    if was_there.map_err(|error| whose.refused(error))? {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    let detail = format!(
+        "no event with source {source:?} and id {id:?} is to come; it may have come already"
+    );
+    Err(Problem::new(ProblemKind::TimerNotFound, detail))
+}
+
+fn to_hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let digits = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+    text.as_bytes().chunks(2).map(|pair| digits(pair).filter(|_| pair.len() == 2)).collect()
+}

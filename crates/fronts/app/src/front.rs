@@ -1,0 +1,105 @@
+//! The front that an app's programs find at `$SYNOD_URL`.
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use synod_agent::{Holder, Passes};
+use synod_rest::{Problem, ProblemKind, bearer, with_defaults};
+use synod_serve::{
+    Connection, Http2Options, HttpOptions, HttpService, HttpStream, RequestExecutor, serve_http,
+};
+use synod_task::{BoxFuture, TaskKind};
+use synod_telemetry::Source;
+
+use crate::events::groups::Groups;
+use crate::events::publisher;
+use crate::router::routes_below;
+use crate::state::AppApi;
+use crate::whose::Subject;
+
+const REQUEST: TaskKind = TaskKind::errand("api-request").waits();
+
+/// Bytes that an HTTP/2 client may send ahead per connection.
+const CONNECTION_WINDOW: u32 = 4 << 20;
+
+/// What an app has in Synod, for its own programs. Web pages are kept out by the token, which none can know.
+#[derive(Clone)]
+pub struct AppFront {
+    api: AppApi,
+    passes: Passes,
+    groups: Groups,
+    router: Router,
+}
+
+impl AppApi {
+    /// The part of the API that an app's programs may use, for those who have one of these tokens; and what else they
+    /// find `beside` it, where a request has its [`Source`] as an extension.
+    #[must_use]
+    pub fn front(&self, passes: Passes, beside: Router) -> AppFront {
+        let router = with_defaults(routes_below("/v1", self).merge(beside))
+            .layer(from_fn_with_state((passes.clone(), self.clone()), check))
+            .with_state(());
+        AppFront { api: self.clone(), passes, groups: Groups::default(), router }
+    }
+}
+
+impl synod_serve::Front for AppFront {
+    fn serve(&self, Connection { mut io, .. }: Connection) -> BoxFuture<'static, ()> {
+        let Self { api, passes, groups, router } = self.clone();
+        Box::pin(async move {
+            let Some(received) = publisher::serve(&mut io, &api, &passes, &groups).await else {
+                return;
+            };
+            let executor = RequestExecutor::spawning(api.tasks(), REQUEST);
+            let http2 = Http2Options {
+                connection_window: CONNECTION_WINDOW,
+                ..Http2Options::new(executor)
+            };
+            // Programs keep idle connections, so request heads have no timeout.
+            let options = HttpOptions { head_timeout: None, http2: Some(http2) };
+            let stream = HttpStream::with_prefix(received.into(), io);
+            let service = HttpService::from_router(router);
+            serve_http(stream, service, options, Box::pin(api.tasks().cancelled())).await;
+        })
+    }
+}
+
+/// Notes whose request it is, or refuses it.
+async fn check(
+    State((passes, api)): State<(Passes, AppApi)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let Some(token) = bearer(request.headers()) else {
+        let detail = "send the instance's token as `Authorization: Bearer $SYNOD_TOKEN`";
+        return Problem::new(ProblemKind::Unauthorized, detail).into_response();
+    };
+    let known = |token| {
+        let holder = passes.holder(token)?;
+        let Holder { app, service, instance } = (*holder).clone();
+        Some(Source { app, service, instance })
+    };
+    let mut source = known(token);
+    if source.is_none() {
+        source = match passes.app(token) {
+            Some(app) => {
+                let is_there = api.jobs().version(&app).await.is_ok();
+                is_there.then(|| Source { app, ..Source::default() })
+            }
+            None => {
+                // After a restart of the daemon the instances that run are taken up first.
+                passes.complete().await;
+                known(token)
+            }
+        };
+    }
+    let Some(source) = source else {
+        let detail = "no instance that runs here has this token: it ends with the instance or command that it was given to";
+        return Problem::new(ProblemKind::Unauthorized, detail).into_response();
+    };
+    let instance = Some(source.instance.clone()).filter(|instance| !instance.is_empty());
+    request.extensions_mut().insert(Subject { app: source.app.clone(), instance });
+    request.extensions_mut().insert(source);
+    next.run(request).await
+}

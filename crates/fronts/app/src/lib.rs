@@ -1,0 +1,20 @@
+//! The API that apps call at `$SYNOD_URL`: events, keys, subscriptions and sagas.
+//!
+//! The handlers are mounted twice. [`AppFront`] serves them at `/v1`, where the token identifies the app. The admin API
+//! serves [`AppApi::admin_routes`], where the path does.
+//!
+//! These routes are hot. The entry points are not generic, so the handlers are compiled in this optimised crate.
+
+mod ahead;
+mod events;
+mod front;
+mod router;
+mod sagas;
+mod state;
+mod subscriptions;
+mod whose;
+
+pub use front::AppFront;
+#[cfg(feature = "schema")]
+pub use router::operations;
+pub use state::{AppApi, WAITS_MAX};

@@ -1,0 +1,95 @@
+//! The state that all handlers share.
+
+use std::sync::Arc;
+
+use synod_events::{Keyspaces, Projections, Subscriptions};
+use synod_jobs::Jobs;
+use synod_rest::{Problem, ProblemKind};
+use synod_sagas::Sagas;
+use synod_store::Store;
+use synod_task::Tasks;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::ahead::Ahead;
+
+/// Blocking queries and streams that may be open at once. Each holds a watch or a thread and a few
+/// descriptors; people and their tools open a handful.
+pub const WAITS_MAX: usize = 128;
+
+/// The app API. Clones share their state.
+#[derive(Clone)]
+pub struct AppApi {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    store: Arc<dyn Store>,
+    jobs: Jobs,
+    subscriptions: Subscriptions,
+    sagas: Sagas,
+    tasks: Tasks,
+    waits: Arc<Semaphore>,
+    ahead: Ahead,
+}
+
+impl AppApi {
+    /// Creates the API. Cancelling `tasks` ends its streams and blocking queries.
+    #[must_use]
+    pub fn new(
+        store: Arc<dyn Store>,
+        jobs: Jobs,
+        subscriptions: Subscriptions,
+        sagas: Sagas,
+        tasks: Tasks,
+    ) -> Self {
+        let (waits, ahead) = (Arc::new(Semaphore::new(WAITS_MAX)), Ahead::default());
+        Self { shared: Arc::new(Shared { store, jobs, subscriptions, sagas, tasks, waits, ahead }) }
+    }
+
+    /// How many streams and blocking queries are open.
+    #[must_use]
+    pub fn waits(&self) -> usize {
+        WAITS_MAX - self.shared.waits.available_permits()
+    }
+
+    /// The right to wait or stream, for as long as the permit is held.
+    pub fn begin_wait(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        Arc::clone(&self.shared.waits).try_acquire_owned().map_err(|_| {
+            let detail = format!("{WAITS_MAX} streams and blocking queries are open; close some");
+            Problem::new(ProblemKind::Busy, detail)
+        })
+    }
+
+    #[must_use]
+    pub fn projections(&self) -> Projections {
+        Projections::new(self.jobs().clone(), self.subscriptions().clone())
+    }
+
+    pub(crate) fn store(&self) -> &dyn Store {
+        &*self.shared.store
+    }
+
+    pub(crate) fn keyspaces(&self) -> &Keyspaces {
+        self.subscriptions().keyspaces()
+    }
+
+    pub(crate) fn jobs(&self) -> &Jobs {
+        &self.shared.jobs
+    }
+
+    pub(crate) fn subscriptions(&self) -> &Subscriptions {
+        &self.shared.subscriptions
+    }
+
+    pub(crate) fn sagas(&self) -> &Sagas {
+        &self.shared.sagas
+    }
+
+    pub(crate) fn tasks(&self) -> &Tasks {
+        &self.shared.tasks
+    }
+
+    pub(crate) fn ahead(&self) -> &Ahead {
+        &self.shared.ahead
+    }
+}

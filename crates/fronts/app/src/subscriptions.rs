@@ -1,0 +1,342 @@
+//! Who is told of events: how it stands, what was not taken, where it goes on; and events that are pulled.
+
+use std::collections::BTreeMap;
+
+use axum::extract::{RawPathParams, State};
+use axum::response::Response;
+use http::StatusCode;
+use http::request::Parts;
+use jiff::Timestamp;
+use serde::Deserialize;
+use serde_json::Value;
+use synod_api::{
+    Acks, DeadLetterAction, DeadLetterDecision, DeadLetterParams, DeadLetters, EventPosition,
+    LateAcks, PositionForm, SkipEvent, SubscriptionList, SubscriptionMove,
+};
+use synod_events::{Ack, Decision, Event, Goal, Moved, Pulled, SkippedEvent, SubscriptionStatus};
+use synod_rest::{
+    Body, Json, Params, Problem, ProblemKind, WAIT_MAX, is_name, json_response, parse_wait, routes,
+};
+use synod_spec::{App, Subscription};
+use synod_store::Position;
+use synod_text::did_you_mean;
+
+use crate::state::AppApi;
+use crate::whose::{Subject, Whose};
+
+const DEAD_DEFAULT: usize = 100;
+const DEAD_MAX: usize = 1000;
+const PULL_DEFAULT: usize = 1;
+const PULL_MAX: usize = 1000;
+
+routes! {
+    #[cfg(feature = "schema")]
+    AppApi;
+    "subscriptions" {
+        /// List the subscriptions
+        list_subscriptions: get "/subscriptions" => list;
+        /// Show a subscription's position, lag and last failure
+        show_subscription: get "/subscriptions/{subscription}" => show;
+        /// Acknowledge pulled events
+        ack_events: post "/subscriptions/{subscription}/ack" => ack;
+        /// List dead letters
+        list_dead_letters: get "/subscriptions/{subscription}/dead" => dead;
+        /// Retry or skip a dead letter
+        decide_dead_letter: post "/subscriptions/{subscription}/dead/{position}" => decide;
+        /// Move a subscription to a position or a time
+        move_subscription: post "/subscriptions/{subscription}/position" => go_to;
+        /// Skip one failing event and keep it as a dead letter
+        skip_event: post "/subscriptions/{subscription}/skip" => skip;
+        /// Pull events
+        pull_events: post "/subscriptions/{subscription}/pull" => pull,
+            json::<synod_rest::openapi::shapes::PulledEvents>(200);
+    }
+}
+
+/// What the path names, and who asks.
+pub(crate) struct Place {
+    app: String,
+    instance: Option<String>,
+    names: BTreeMap<String, String>,
+}
+
+impl<S: Send + Sync> axum::extract::FromRequestParts<S> for Place {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let names = RawPathParams::from_request_parts(parts, state).await;
+        let names = names
+            .map_err(|error| Problem::new(ProblemKind::EndpointNotFound, error.to_string()))?;
+        let names = names.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let names: BTreeMap<_, _> = names.collect();
+        // A token says more than a path.
+        let subject = parts.extensions.get::<Subject>();
+        let app = match (subject, names.get("app")) {
+            (Some(Subject { app, .. }), _) | (None, Some(app)) => app.clone(),
+            (None, None) => return Err(Problem::new(ProblemKind::AppNotFound, "no app is named")),
+        };
+        if !is_name(&app) {
+            let detail = format!("there is no app {app:?}: that is not a name");
+            return Err(Problem::new(ProblemKind::AppNotFound, detail));
+        }
+        let instance = subject.and_then(|subject| subject.instance.clone());
+        Ok(Self { app, instance, names })
+    }
+}
+
+#[cfg(feature = "schema")]
+impl synod_rest::openapi::Part for Place {}
+
+impl Place {
+    async fn app(&self, api: &AppApi) -> Result<App, Problem> {
+        Ok(api.jobs().app(&self.app).await?)
+    }
+
+    /// The subscription as the manifest has it.
+    async fn subscription(&self, api: &AppApi) -> Result<Subscription, Problem> {
+        let name = self.names.get("subscription").map(String::as_str).unwrap_or_default();
+        let mut app = self.app(api).await?;
+        app.subscriptions.remove(name).ok_or_else(|| {
+            let near = did_you_mean(name, app.subscriptions.keys().map(String::as_str));
+            let detail = format!("app {} has no subscription {name:?}{near}", self.app);
+            Problem::new(ProblemKind::SubscriptionNotFound, detail)
+        })
+    }
+
+    /// The name of a subscription that may have dead letters: these outlive it, and the app.
+    async fn with_letters(&self, api: &AppApi) -> Result<String, Problem> {
+        let missing = match self.subscription(api).await {
+            Ok(spec) => return Ok(spec.name),
+            Err(problem) => problem,
+        };
+        let is_down = missing.kind == ProblemKind::AppNotFound;
+        let name = self.names.get("subscription").map(String::as_str).unwrap_or_default();
+        let letters = api.subscriptions().dead(&self.app, name, Position::ZERO, 1).await?;
+        if letters.is_empty() && !is_down { Err(missing) } else { Ok(name.to_owned()) }
+    }
+
+    /// The name of a subscription that gets events now.
+    async fn served(&self, api: &AppApi) -> Result<String, Problem> {
+        let missing = match self.subscription(api).await {
+            Ok(spec) => return Ok(spec.name),
+            Err(problem) => problem,
+        };
+        let name = self.with_letters(api).await?;
+        let detail = format!(
+            "subscription {name} gets no events now, so its dead letters stay: `synod up` with a manifest that has it"
+        );
+        Err(Problem::new(missing.kind, detail))
+    }
+
+    fn position(&self) -> Result<Position, Problem> {
+        let text = self.names.get("position").map(String::as_str).unwrap_or_default();
+        text.parse().map(Position::new).map_err(|_| {
+            Problem::new(
+                ProblemKind::EndpointNotFound,
+                format!("{text:?} is no position of an event"),
+            )
+        })
+    }
+}
+
+async fn list(State(api): State<AppApi>, place: Place) -> Result<Json<SubscriptionList>, Problem> {
+    let app = place.app(&api).await?;
+    Ok(Json(SubscriptionList { subscriptions: api.subscriptions().list(&app).await? }))
+}
+
+async fn show(
+    State(api): State<AppApi>,
+    place: Place,
+) -> Result<Json<SubscriptionStatus>, Problem> {
+    let spec = place.subscription(&api).await?;
+    let mut app = place.app(&api).await?;
+    app.subscriptions.retain(|name, _| *name == spec.name);
+    let mut found = api.subscriptions().list(&app).await?;
+    found.pop().map(Json).ok_or_else(|| {
+        let detail = format!("subscription {} was removed a moment ago", spec.name);
+        Problem::new(ProblemKind::SubscriptionNotFound, detail)
+    })
+}
+
+async fn dead(
+    State(api): State<AppApi>,
+    _whose: Whose,
+    place: Place,
+    Params(page): Params<DeadLetterParams>,
+) -> Result<Json<DeadLetters>, Problem> {
+    let name = place.with_letters(&api).await?;
+    let limit = page.limit.unwrap_or(DEAD_DEFAULT).clamp(1, DEAD_MAX);
+    let after = Position::new(page.after);
+    Ok(Json(DeadLetters { dead: api.subscriptions().dead(&place.app, &name, after, limit).await? }))
+}
+
+async fn decide(
+    State(api): State<AppApi>,
+    _whose: Whose,
+    place: Place,
+    Body(body): Body<DeadLetterDecision>,
+) -> Result<StatusCode, Problem> {
+    let position = place.position()?;
+    let (name, decision) = match body.action {
+        DeadLetterAction::Retry => (place.served(&api).await?, Decision::Retry),
+        DeadLetterAction::Skip => (place.with_letters(&api).await?, Decision::Skip),
+    };
+    api.subscriptions().decide(&place.app, &name, position, decision).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn skip(
+    State(api): State<AppApi>,
+    place: Place,
+    Body(body): Body<SkipEvent>,
+) -> Result<Json<SkippedEvent>, Problem> {
+    let spec = place.subscription(&api).await?;
+    let position = body.position.map(|EventPosition(position)| Position::new(position));
+    Ok(Json(if body.rebuild {
+        api.projections().skip(&place.app, &spec, position).await?
+    } else {
+        api.subscriptions().skip(&place.app, &spec.name, position).await?
+    }))
+}
+
+async fn go_to(
+    State(api): State<AppApi>,
+    place: Place,
+    Body(body): Body<SubscriptionMove>,
+) -> Result<Json<Moved>, Problem> {
+    let goal = match (body.position, body.time) {
+        (Some(PositionForm::Text(word)), None) if word == "start" => Goal::After(Position::ZERO),
+        (Some(PositionForm::Text(word)), None) if matches!(&*word, "end" | "now") => Goal::End,
+        (Some(form), None) => {
+            let at = EventPosition::try_from(form);
+            let EventPosition(position) =
+                at.map_err(|reason| Problem::new(ProblemKind::InvalidBody, reason))?;
+            Goal::After(Position::new(position))
+        }
+        (None, Some(text)) => {
+            let time: Timestamp = text.parse().map_err(|_| {
+                let detail = format!("{text:?} is no time such as 2026-12-24T18:00:00Z");
+                Problem::new(ProblemKind::InvalidBody, detail)
+            })?;
+            Goal::Time(u64::try_from(time.as_millisecond()).unwrap_or_default())
+        }
+        (None, None) | (Some(_), Some(_)) => {
+            let detail = r#"say where it goes on, as {"position": 40}, {"position": "start"} or {"time": "2026-12-24T18:00:00Z"}"#;
+            return Err(Problem::new(ProblemKind::InvalidBody, detail));
+        }
+    };
+    let spec = place.subscription(&api).await?;
+    Ok(Json(api.subscriptions().go_to(&place.app, &spec, goal).await?))
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct Pull {
+    /// The most events.
+    limit: Option<usize>,
+    /// How long to wait for the first one, with its unit: `30s`.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    wait: Option<Value>,
+}
+
+async fn pull(
+    State(api): State<AppApi>,
+    whose: Whose,
+    place: Place,
+    Body(body): Body<Pull>,
+) -> Result<Response, Problem> {
+    let spec = place.subscription(&api).await?;
+    let wait = body.wait.map(|wait| match wait {
+        Value::String(text) => parse_wait(&text),
+        other => {
+            let detail = format!(r#"`wait` is {other}, and must be a duration such as "30s""#);
+            Err(Problem::new(ProblemKind::InvalidBody, detail))
+        }
+    });
+    let wait = wait.transpose()?;
+    let wait = wait.unwrap_or_default().min(WAIT_MAX);
+    let limit = body.limit.unwrap_or(PULL_DEFAULT).clamp(1, PULL_MAX);
+    let _permit = whose.begin_wait(&api)?;
+    let (subscriptions, by) = (api.subscriptions(), place.instance.as_deref());
+    let pulled = tokio::select! {
+        pulled = subscriptions.pull(&place.app, &spec, limit, wait, by) => pulled?,
+        // The next daemon is asked again, and goes on.
+        () = api.tasks().cancelled() => Vec::new(),
+    };
+    Ok(json_response(json(&pulled)))
+}
+
+/// `{"events":[...]}`, each with its `attempt`. The events are written as they are: a number may have more digits than
+/// we could read.
+fn json(pulled: &[Pulled]) -> Vec<u8> {
+    let mut body = br#"{"events":["#.to_vec();
+    for (nth, Pulled { event, attempt }) in pulled.iter().enumerate() {
+        body.extend_from_slice(if nth == 0 { b"" } else { b"," });
+        if event.attribute("attempt").is_some() {
+            // The attempt number replaces a publisher's extension of the same name.
+            let number = synod_events::Value::Integer(i32::try_from(*attempt).unwrap_or(i32::MAX));
+            let event = Event::clone(event).with("attempt", number);
+            body.extend(event.expect("an extension may be an integer").to_json());
+            continue;
+        }
+        body.extend(event.to_json());
+        body.pop();
+        body.extend(format!(r#","attempt":{attempt}}}"#).into_bytes());
+    }
+    body.extend_from_slice(b"]}");
+    body
+}
+
+async fn ack(
+    State(api): State<AppApi>,
+    place: Place,
+    Body(body): Body<Acks>,
+) -> Result<Json<LateAcks>, Problem> {
+    let spec = place.subscription(&api).await?;
+    let Acks { taken, failed, refused } = body;
+    let all = [(taken, Ack::Taken), (failed, Ack::Failed), (refused, Ack::Refused)];
+    let acks = all.into_iter().flat_map(|(positions, ack)| {
+        positions.into_iter().map(move |EventPosition(position)| (Position::new(position), ack))
+    });
+    let (subscriptions, by) = (api.subscriptions(), place.instance.as_deref());
+    let late = subscriptions.ack(&place.app, &spec, acks.collect(), by).await?;
+    Ok(Json(LateAcks { late: late.into_iter().map(Position::get).collect() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn the_attempt_number_replaces_an_extension_of_that_name() {
+        let event = Event::new("1", "/test", "job").unwrap().with("attempt", "mine").unwrap();
+        let body = String::from_utf8(json(&[Pulled { event: event.into(), attempt: 2 }])).unwrap();
+        assert_eq!(body.matches("attempt").count(), 1, "{body}");
+        assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["events"][0]["attempt"], 2);
+    }
+
+    #[test]
+    fn what_is_pulled_is_as_it_was_written() {
+        let data = format!(
+            r#"{{"wei":123456789012345678901234,"lat":31.245270191439438,"deep":{}1{}}}"#,
+            "[".repeat(200),
+            "]".repeat(200),
+        );
+        let event = |id| {
+            let event = Event::new(id, "/test", "job").expect("an event");
+            let event = event.with_data("application/json", data.as_bytes()).expect("JSON");
+            Pulled { event: Arc::new(event), attempt: 2 }
+        };
+        let written = |id| {
+            let head = format!(r#""specversion":"1.0","id":"{id}","source":"/test","type":"job""#);
+            format!(r#"{{{head},"datacontenttype":"application/json","data":{data},"attempt":2}}"#)
+        };
+        let text = |pulled: &[Pulled]| String::from_utf8(json(pulled)).expect("text");
+        assert_eq!(text(&[]), r#"{"events":[]}"#);
+        let expect = format!(r#"{{"events":[{},{}]}}"#, written("1"), written("2"));
+        assert_eq!(text(&[event("1"), event("2")]), expect);
+    }
+}

@@ -1,0 +1,51 @@
+//! Where the revisions of a keyspace go on: asked for when another store's content moves in.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use http::StatusCode;
+use synod_api::RevisionSkip;
+use synod_keyspace::{Command, Origin};
+use synod_rest::{Body, Problem, ProblemKind, routes};
+use synod_store::{KeyspaceId, Revision, Store};
+
+/// Clients of etcd count revisions with a sign, and there must be room to go on.
+const PAST_MAX: u64 = 1 << 62;
+
+/// The keyspace that clients see.
+#[derive(Clone)]
+pub(crate) struct Shown {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) keyspace: KeyspaceId,
+}
+
+impl Shown {
+    pub(crate) fn routes(&self) -> Router {
+        routes().with_state(self.clone())
+    }
+}
+
+routes! {
+    #[cfg(test)]
+    Shown;
+    "cluster" {
+        /// Continue the etcd API's revisions after a given one
+        ///
+        /// Earlier revisions are compacted. Only the port of the etcd API serves this.
+        skip_revisions: post "/v1/revision" => skip;
+    }
+}
+
+async fn skip(
+    State(Shown { store, keyspace }): State<Shown>,
+    Body(RevisionSkip { past }): Body<RevisionSkip>,
+) -> Result<StatusCode, Problem> {
+    if past > PAST_MAX {
+        let detail = format!("revisions go on past {PAST_MAX} at most");
+        return Err(Problem::new(ProblemKind::InvalidBody, detail));
+    }
+    let command = Command::SkipRevisions { keyspace, past: Revision::new(past) };
+    store.apply_once(Origin::default(), command).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,108 @@
+//! The routes of a daemon's admin API.
+
+use axum::Router;
+use synod_rest::{AccessPolicy, guarded, routes};
+
+use crate::api::Api;
+use crate::{
+    apps, health, logs, metrics, pending, projections, quota, services, targets, traces, usage,
+};
+
+/// Returns all routes, for requests that `policy` allows.
+pub(crate) fn router(api: &Api, policy: AccessPolicy) -> Router {
+    let routes = routes()
+        .with_state(api.clone())
+        .merge(api.app_api().admin_routes())
+        .merge(api.parts().cluster.routes())
+        .merge(api.parts().beside.clone());
+    guarded(routes, policy)
+}
+
+routes! {
+    #[cfg(test)]
+    Api;
+    "daemon" {
+        /// Show the daemon's health
+        show_health: get "/v1/health" => health::health;
+        /// Show the daemon's version
+        show_version: get "/v1/version" => health::version;
+        /// Stop the daemon
+        ///
+        /// Instances keep running.
+        shutdown: post "/v1/shutdown" => health::shutdown, status(202);
+    }
+    "apps" {
+        /// Show what an apply would change
+        plan_app: post "/v1/plan" => apps::plan;
+        /// Deploy an app
+        apply_app: post "/v1/apply" => apps::apply;
+        /// List the apps
+        list_apps: get "/v1/apps" => apps::list;
+        /// Show an app's services, instances and routes
+        show_app: get "/v1/apps/{app}" => apps::status;
+        /// Take an app down
+        delete_app: delete "/v1/apps/{app}" => apps::down, status(202);
+        /// Stream an app's status on each change
+        ///
+        /// The stream ends when the app is gone.
+        watch_app: get "/v1/apps/{app}/watch" => apps::watch, lines::<synod_jobs::AppStatus>();
+        /// Show the stable address of each port, by service and port
+        show_addresses: get "/v1/apps/{app}/addresses" => apps::addresses;
+        /// Show the variables with which an app's services find each other
+        show_environment: get "/v1/apps/{app}/environment" => apps::environment;
+        /// Show an app as it was last applied
+        show_manifest: get "/v1/apps/{app}/manifest" => apps::manifest;
+        /// Describe an app's undelivered events and unfinished sagas
+        ///
+        /// The app may be down.
+        show_pending_work: get "/v1/apps/{app}/pending" => pending::show;
+        /// Show how much of its quota an app uses
+        show_quota: get "/v1/apps/{app}/quota" => quota::show;
+        /// Stream what an app's instances printed
+        read_logs: get "/v1/apps/{app}/logs" => logs::read, lines::<synod_logs::LogLine>();
+        /// Replace the instances of every service
+        restart_app: post "/v1/apps/{app}/restart" => apps::restart_all,
+            body::<synod_api::RestartBody>(), status(202);
+        /// Replace the instances of a service
+        restart_service: post "/v1/apps/{app}/services/{service}/restart" => apps::restart,
+            body::<synod_api::RestartBody>(), status(202);
+        /// Stop a service
+        stop_service: post "/v1/apps/{app}/services/{service}/stop" => apps::stop, status(202);
+    }
+    "projections" {
+        /// List an app's read models
+        list_projections: get "/v1/apps/{app}/projections" => projections::list;
+        /// Start to rebuild a read model
+        rebuild_projection: post "/v1/apps/{app}/projections/{service}/rebuild"
+            => projections::rebuild, status(202);
+        /// Abort a rebuild
+        abort_rebuild: post "/v1/apps/{app}/projections/{service}/abort" => projections::abort;
+        /// Delete the directory from before the last rebuild
+        prune_projection: post "/v1/apps/{app}/projections/{service}/prune" => projections::prune;
+    }
+    "services" {
+        /// List the registered instances
+        ///
+        /// With `index` this is a blocking query.
+        list_services: get "/v1/services" => services::list,
+            json::<synod_api::Registrations>(200), returns_header("X-Synod-Index", "The same as `index`.");
+        /// Show each service's requests and resource usage
+        show_usage: get "/v1/usage" => usage::usage;
+    }
+    "telemetry" {
+        /// List the instances that have metrics, for Prometheus' HTTP discovery
+        list_prometheus_targets: get "/v1/prometheus/targets" => targets::list;
+        /// Show all metrics in Prometheus' text format
+        scrape_metrics: get "/metrics" => metrics::page, text("text/plain");
+        /// Search traces
+        list_traces: get "/v1/traces" => traces::list;
+        /// Show a trace with its spans and logs
+        show_trace: get "/v1/traces/{trace}" => traces::show;
+        /// Search the log records of SDKs
+        list_log_records: get "/v1/logs" => traces::logs;
+        /// Search the metrics of SDKs and of Synod
+        list_metrics: get "/v1/metrics" => traces::metrics;
+        /// List what happened on this node
+        show_timeline: get "/v1/timeline" => traces::timeline;
+    }
+}

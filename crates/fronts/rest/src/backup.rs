@@ -1,0 +1,111 @@
+//! The answer that holds a backup.
+//!
+//! A large state takes long to write, and clients give up on an answer that does not begin. So a backup that is not
+//! ready soon is sent without its length. An answer that breaks off lacks its last chunk, which every client notices.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::Response;
+use futures_util::stream::{self, Stream, TryStreamExt};
+use http::HeaderValue;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use synod_api::WITHOUT_QUORUM;
+use synod_store::{BoxFuture, Cluster, Error, SnapshotStream};
+
+use crate::problem::Problem;
+
+/// How long the answer waits for the backup's length, or for the reason why there is none.
+const LENGTH_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Streams a backup of the store.
+pub fn backup_response(cluster: Arc<dyn Cluster>) -> BoxFuture<'static, Result<Response, Problem>> {
+    Box::pin(respond(cluster))
+}
+
+async fn respond(cluster: Arc<dyn Cluster>) -> Result<Response, Problem> {
+    let log_end = cluster.log_end_without_quorum().await?;
+    let mut response = begin(Box::pin(async move {
+        match log_end {
+            Some(_) => cluster.snapshot_with_log().await,
+            None => cluster.snapshot().await,
+        }
+    }))
+    .await?;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    if let Some(last) = log_end {
+        let last = HeaderValue::from_str(&format!("term {}, index {}", last.term, last.index));
+        headers.insert(WITHOUT_QUORUM, last.expect("words and numbers make a header"));
+    }
+    Ok(response)
+}
+
+async fn begin(
+    mut cut: BoxFuture<'static, Result<SnapshotStream, Error>>,
+) -> Result<Response, Error> {
+    let Ok(snapshot) = tokio::time::timeout(LENGTH_WAIT_MAX, &mut cut).await else {
+        return Ok(streamed(stream::once(cut).map_ok(parts).try_flatten()));
+    };
+    let snapshot = snapshot?;
+    let len = snapshot.len;
+    let mut response = streamed(parts(snapshot));
+    response.headers_mut().insert(CONTENT_LENGTH, len.into());
+    Ok(response)
+}
+
+fn streamed(parts: impl Stream<Item = Result<Vec<u8>, Error>> + Send + 'static) -> Response {
+    // The client sees only that the answer ends early.
+    let parts = parts.inspect_err(|error| tracing::warn!(%error, "a backup was broken off"));
+    Response::new(Body::from_stream(parts))
+}
+
+/// The parts of a snapshot, and an error if they end before its length.
+fn parts(snapshot: SnapshotStream) -> impl Stream<Item = Result<Vec<u8>, Error>> {
+    stream::try_unfold(snapshot, next_part)
+}
+
+async fn next_part(mut rest: SnapshotStream) -> Result<Option<(Vec<u8>, SnapshotStream)>, Error> {
+    match rest.parts.recv().await.transpose()? {
+        Some(part) => {
+            rest.len = rest.len.saturating_sub(part.len() as u64);
+            Ok(Some((part.to_vec(), rest)))
+        }
+        None if rest.len == 0 => Ok(None),
+        None => Err(Error::Unknown { reason: format!("{} bytes are missing", rest.len) }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+    use tokio::sync::mpsc;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    /// The answer for four bytes that take so long to cut, and claim this length.
+    async fn answered(cut: Duration, len: u64) -> Response {
+        let (sender, parts) = mpsc::channel(1);
+        sender.send(Ok(b"data".to_vec().into())).await.unwrap();
+        drop(sender);
+        let cut = Box::pin(async move {
+            sleep(cut).await;
+            Ok(SnapshotStream { len, parts })
+        });
+        begin(cut).await.unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_backup_is_answered_at_once_and_then_streamed() {
+        let (asked, hour) = (Instant::now(), Duration::from_secs(3600));
+        let slow = answered(hour, 4).await;
+        assert!(asked.elapsed() < Duration::from_secs(3), "{:?}", asked.elapsed());
+        assert_eq!(slow.headers().get(CONTENT_LENGTH), None);
+        assert_eq!(slow.into_body().collect().await.unwrap().to_bytes(), "data");
+        assert_eq!(answered(Duration::ZERO, 4).await.headers()[CONTENT_LENGTH], "4");
+        let short = answered(hour, 5).await.into_body().collect().await;
+        assert!(short.is_err(), "a part of a backup must not look whole");
+    }
+}

@@ -1,0 +1,126 @@
+//! Taking requests apart, with problems instead of bare texts when that fails.
+
+use axum::Json;
+use axum::extract::rejection::{BytesRejection, JsonRejection};
+use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use bytes::Bytes;
+use http::StatusCode;
+use http::request::Parts;
+use http_body::Body as _;
+use serde::de::DeserializeOwned;
+
+use crate::problem::{Problem, ProblemKind};
+
+/// The largest body that is read.
+pub const BODY_BYTES_MAX: usize = 4 << 20;
+
+pub struct Body<T>(pub T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
+        // Where every field has a default, none need be sent.
+        if request.body().is_end_stream()
+            && let Ok(body) = serde_json::from_str("{}")
+        {
+            return Ok(Self(body));
+        }
+        match Json::from_request(request, state).await {
+            Ok(Json(body)) => Ok(Self(body)),
+            Err(rejection) => Err(body_problem(&rejection)),
+        }
+    }
+}
+
+fn body_problem(rejection: &JsonRejection) -> Problem {
+    let kind = match rejection {
+        JsonRejection::JsonDataError(_) => ProblemKind::InvalidBody,
+        JsonRejection::MissingJsonContentType(_) => ProblemKind::UnsupportedMediaType,
+        JsonRejection::BytesRejection(rejection) => return bytes_problem(rejection),
+        _ => ProblemKind::MalformedBody,
+    };
+    Problem::new(kind, rejection.body_text())
+}
+
+fn bytes_problem(rejection: &BytesRejection) -> Problem {
+    if rejection.status() == StatusCode::PAYLOAD_TOO_LARGE {
+        let detail = format!("a body may have {} MiB", BODY_BYTES_MAX >> 20);
+        return Problem::new(ProblemKind::BodyTooLarge, detail);
+    }
+    Problem::new(ProblemKind::MalformedBody, rejection.body_text())
+}
+
+/// A body of any kind.
+pub struct RawBody(pub Bytes);
+
+impl<S: Send + Sync> FromRequest<S> for RawBody {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
+        Bytes::from_request(request, state).await.map(Self).map_err(|error| bytes_problem(&error))
+    }
+}
+
+pub struct Params<T>(pub T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        match Query::from_request_parts(parts, state).await {
+            Ok(Query(params)) => Ok(Self(params)),
+            Err(rejection) => Err(Problem::new(ProblemKind::BadQuery, rejection.body_text())),
+        }
+    }
+}
+
+/// The app of the path.
+pub struct AppName(pub String);
+
+impl<S: Send + Sync> FromRequestParts<S> for AppName {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let Path(app) = Path::<String>::from_request_parts(parts, state).await.map_err(no_path)?;
+        check_name("app", &app, ProblemKind::AppNotFound)?;
+        Ok(Self(app))
+    }
+}
+
+/// The app and the service of the path.
+pub struct ServiceName {
+    pub app: String,
+    pub service: String,
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for ServiceName {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let path = Path::<(String, String)>::from_request_parts(parts, state).await;
+        let Path((app, service)) = path.map_err(no_path)?;
+        check_name("app", &app, ProblemKind::AppNotFound)?;
+        check_name("service", &service, ProblemKind::ServiceNotFound)?;
+        Ok(Self { app, service })
+    }
+}
+
+/// What is no name cannot be there; and it must not become part of a key or a file's path.
+pub fn check_name(what: &str, name: &str, kind: ProblemKind) -> Result<(), Problem> {
+    if is_name(name) {
+        return Ok(());
+    }
+    Err(Problem::new(kind, format!("there is no {what} {name:?}: that is not a name")))
+}
+
+/// Whether this can be part of a key and of a file's path: the characters of manifest names.
+pub fn is_name(name: &str) -> bool {
+    let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    (1..=63).contains(&name.len()) && name.bytes().all(fits)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err wants")]
+pub fn no_path(rejection: axum::extract::rejection::PathRejection) -> Problem {
+    Problem::new(ProblemKind::EndpointNotFound, rejection.body_text())
+}

@@ -1,0 +1,103 @@
+//! Who may ask: no web pages, and where a token is asked for, those who have it.
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use synod_serve::{Guard, Refusal};
+
+use crate::problem::{Problem, ProblemKind};
+use crate::token::Token;
+
+/// What is asked of every request.
+#[derive(Clone, Debug, Default)]
+pub struct AccessPolicy {
+    /// Keeps out web pages.
+    pub guard: Guard,
+    /// Keeps out other users of the machine; `None` where the socket's mode does, or another front.
+    pub token: Option<Token>,
+}
+
+/// Lets a request pass, or answers why not.
+pub(crate) async fn check(
+    State(policy): State<AccessPolicy>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match policy.check(&request) {
+        Ok(()) => next.run(request).await,
+        Err(problem) => {
+            // Its target and headers may hold secrets of whoever sent it here by mistake.
+            tracing::debug!(reason = problem.detail, "refused a request");
+            problem.into_response()
+        }
+    }
+}
+
+impl AccessPolicy {
+    fn check<B>(&self, request: &http::Request<B>) -> Result<(), Problem> {
+        self.guard.check(request).map_err(|refusal| {
+            let kind = match refusal {
+                Refusal::Host => ProblemKind::HostNotAllowed,
+                Refusal::Origin => ProblemKind::OriginNotAllowed,
+            };
+            Problem::new(kind, refusal.to_string())
+        })?;
+        match &self.token {
+            Some(token) if !is_shown(token, request.headers()) => Err(Problem::new(
+                ProblemKind::Unauthorized,
+                "send the daemon's token as `Authorization: Bearer <token>`",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn is_shown(token: &Token, headers: &HeaderMap) -> bool {
+    bearer(headers).is_some_and(|given| token.matches(given))
+}
+
+/// The token that comes with a request, if it is the only one.
+pub fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+    let mut given = headers.get_all(AUTHORIZATION).iter();
+    let (Some(given), None) = (given.next(), given.next()) else { return None };
+    token_of(given.as_bytes())
+}
+
+/// The token in the value of the header.
+pub fn token_of(value: &[u8]) -> Option<&[u8]> {
+    let (scheme, token) = value.split_at_checked("bearer ".len())?;
+    scheme.eq_ignore_ascii_case(b"bearer ").then_some(token)
+}
+
+#[cfg(test)]
+mod tests {
+    use http::Request;
+
+    use super::*;
+
+    #[test]
+    fn the_token_is_asked_for_after_host_and_origin() {
+        const SECRET: &str = "0123456789abcdef0123456789abcdef";
+        let policy = AccessPolicy { token: Token::new(SECRET), ..AccessPolicy::default() };
+        let check = |host: &str, given: &[&str]| {
+            let request = Request::get("/").header("host", host);
+            let request = given.iter().fold(request, |all, one| all.header(AUTHORIZATION, *one));
+            let request = request.body(()).expect("a well-formed request");
+            policy.check(&request).err().map(|problem| problem.kind)
+        };
+        let right = format!("bearer {SECRET}");
+        assert_eq!(check("localhost:7979", &[&right]), None);
+        for wrong in [SECRET, "Bearer", "Bearer ", "Basic abc", "Bearer wrong"] {
+            assert_eq!(
+                check("localhost:7979", &[wrong]),
+                Some(ProblemKind::Unauthorized),
+                "{wrong}"
+            );
+        }
+        assert_eq!(check("localhost:7979", &[&right, &right]), Some(ProblemKind::Unauthorized));
+        assert_eq!(check("localhost:7979", &[]), Some(ProblemKind::Unauthorized));
+        assert_eq!(check("evil.example", &[]), Some(ProblemKind::HostNotAllowed));
+    }
+}

@@ -1,0 +1,25 @@
+//! Answers in JSON.
+
+use axum::response::{IntoResponse, Response};
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, StatusCode};
+use serde::Serialize;
+
+/// A JSON answer. It ends its line, so that a shell's prompt comes on the next one.
+pub struct Json<T>(pub T);
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        let mut body = Vec::with_capacity(128);
+        if let Err(error) = serde_json::to_writer(&mut body, &self.0) {
+            return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response();
+        }
+        json_response(body)
+    }
+}
+
+/// The same of what is JSON already.
+pub fn json_response(mut body: Vec<u8>) -> Response {
+    body.push(b'\n');
+    ([(CONTENT_TYPE, HeaderValue::from_static("application/json"))], body).into_response()
+}

@@ -1,0 +1,269 @@
+//! Errors as RFC 9457 problem documents.
+
+mod convert;
+
+use std::collections::BTreeMap;
+
+use axum::response::{IntoResponse, Response};
+use http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::{HeaderValue, StatusCode};
+use synod_api::ProblemDocument;
+
+use crate::json::Json;
+
+/// Why a request was not done, as the client gets it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    pub kind: ProblemKind,
+    pub detail: String,
+    /// What a program needs to go on, by name.
+    pub facts: BTreeMap<&'static str, u64>,
+}
+
+/// What kinds of problems there are. The names of [`Facts`] are an API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProblemKind {
+    AppNameTaken,
+    AppNotFound,
+    AppOnOtherNode,
+    AppRuns,
+    BadQuery,
+    BeingRemoved,
+    BodyTooLarge,
+    Busy,
+    ChangedMeanwhile,
+    DeadLetterNotFound,
+    Ended,
+    EndpointNotFound,
+    EventCame,
+    EventIdTaken,
+    EventNotFound,
+    EventsGone,
+    EventsNotPulled,
+    EventsServedElsewhere,
+    HostNotAllowed,
+    Internal,
+    InvalidBody,
+    InvalidEvent,
+    KeyNotFound,
+    KeyReused,
+    MalformedBody,
+    MemberConflict,
+    MemberNotFound,
+    MessageTaken,
+    MethodNotAllowed,
+    NotRebuilt,
+    NothingToSkip,
+    OriginNotAllowed,
+    OutcomeUnknown,
+    PreconditionFailed,
+    QuorumAtRisk,
+    ReadOn,
+    SagaNotFound,
+    SagaRefuses,
+    ServiceNotFound,
+    StoreDenied,
+    StoreFull,
+    StoreStopped,
+    StoreUnreachable,
+    SubscriptionNotFound,
+    StreamChanged,
+    TimerNotFound,
+    TooLarge,
+    TraceNotFound,
+    Unauthorized,
+    UnreadableValue,
+    Unsupported,
+    UnsupportedMediaType,
+}
+
+/// What is the same for every problem of a kind.
+struct Facts {
+    status: StatusCode,
+    name: &'static str,
+    title: &'static str,
+    /// The code that `synod explain` knows; else the name serves as one.
+    code: Option<&'static str>,
+}
+
+impl ProblemKind {
+    fn facts(self) -> Facts {
+        use StatusCode as S;
+        let (status, name, title, code) = match self {
+            Self::AppNameTaken => {
+                (S::CONFLICT, "app-name-taken", "The app's name is taken", Some("SYN-0002"))
+            }
+            Self::AppNotFound => (S::NOT_FOUND, "app-not-found", "There is no such app", None),
+            Self::AppOnOtherNode => {
+                (S::CONFLICT, "app-on-other-node", "The app's data is on another node", None)
+            }
+            Self::AppRuns => (S::CONFLICT, "app-runs", "The app runs", None),
+            Self::BadQuery => (S::BAD_REQUEST, "bad-query", "The query is not understood", None),
+            Self::BeingRemoved => {
+                (S::CONFLICT, "app-being-removed", "The app is being taken down", None)
+            }
+            Self::BodyTooLarge => {
+                (S::PAYLOAD_TOO_LARGE, "body-too-large", "The body is too large", None)
+            }
+            Self::Busy => (S::SERVICE_UNAVAILABLE, "busy", "Too much at once", None),
+            Self::ChangedMeanwhile => {
+                (S::CONFLICT, "changed-meanwhile", "Others changed the same", None)
+            }
+            Self::DeadLetterNotFound => {
+                (S::NOT_FOUND, "dead-letter-not-found", "There is no such dead letter", None)
+            }
+            Self::Ended => (S::SERVICE_UNAVAILABLE, "ended", "The daemon has ended", None),
+            Self::EndpointNotFound => {
+                (S::NOT_FOUND, "endpoint-not-found", "There is no such endpoint", None)
+            }
+            Self::EventsNotPulled => {
+                (S::CONFLICT, "events-not-pulled", "The events are sent to a service", None)
+            }
+            Self::EventsServedElsewhere => {
+                (S::CONFLICT, "events-served-elsewhere", "Another daemon has the events", None)
+            }
+            Self::EventCame => {
+                (S::CONFLICT, "event-came", "An event came that must not have come", None)
+            }
+            Self::EventIdTaken => {
+                (S::CONFLICT, "event-id-taken", "Another event has that source and id", None)
+            }
+            Self::EventNotFound => {
+                (S::NOT_FOUND, "event-not-found", "There is no such event", None)
+            }
+            Self::EventsGone => (S::GONE, "events-gone", "The events are kept no longer", None),
+            Self::HostNotAllowed => {
+                (S::FORBIDDEN, "host-not-allowed", "The host is not allowed", None)
+            }
+            Self::Internal => {
+                (S::INTERNAL_SERVER_ERROR, "internal", "The daemon made a mistake", None)
+            }
+            Self::InvalidBody => {
+                (S::UNPROCESSABLE_ENTITY, "invalid-body", "The body does not fit", None)
+            }
+            Self::InvalidEvent => (S::BAD_REQUEST, "invalid-event", "That is no event", None),
+            Self::KeyNotFound => (S::NOT_FOUND, "key-not-found", "There is no such key", None),
+            Self::KeyReused => {
+                (S::UNPROCESSABLE_ENTITY, "idempotency-key-reused", "The key was used before", None)
+            }
+            Self::MalformedBody => (S::BAD_REQUEST, "malformed-body", "The body is no JSON", None),
+            Self::MemberConflict => {
+                (S::CONFLICT, "member-conflict", "The members do not allow that", None)
+            }
+            Self::MemberNotFound => {
+                (S::NOT_FOUND, "member-not-found", "There is no such member", None)
+            }
+            Self::MessageTaken => {
+                (S::CONFLICT, "message-taken", "The message was taken already", None)
+            }
+            Self::MethodNotAllowed => {
+                (S::METHOD_NOT_ALLOWED, "method-not-allowed", "The method is not allowed", None)
+            }
+            Self::NotRebuilt => {
+                (S::CONFLICT, "not-rebuilt", "The read model cannot be rebuilt now", None)
+            }
+            Self::NothingToSkip => {
+                (S::CONFLICT, "nothing-to-skip", "No such event blocks the subscription", None)
+            }
+            Self::OriginNotAllowed => {
+                (S::FORBIDDEN, "origin-not-allowed", "The origin is not allowed", None)
+            }
+            Self::OutcomeUnknown => {
+                (S::GATEWAY_TIMEOUT, "outcome-unknown", "The outcome is not known", None)
+            }
+            Self::PreconditionFailed => {
+                (S::PRECONDITION_FAILED, "precondition-failed", "It was changed meanwhile", None)
+            }
+            Self::QuorumAtRisk => {
+                (S::CONFLICT, "quorum-at-risk", "No quorum would be left", Some("SYN-0013"))
+            }
+            Self::ReadOn => (S::CONFLICT, "read-on", "Too much came to tell", None),
+            Self::SagaNotFound => (S::NOT_FOUND, "saga-not-found", "There is no such saga", None),
+            Self::SagaRefuses => {
+                (S::CONFLICT, "saga-refuses", "The saga does not take that now", None)
+            }
+            Self::ServiceNotFound => {
+                (S::NOT_FOUND, "service-not-found", "There is no such service", None)
+            }
+            Self::StoreDenied => {
+                let title = "The store does not permit that";
+                (S::FORBIDDEN, "store-denied", title, None)
+            }
+            Self::StoreFull => (S::INSUFFICIENT_STORAGE, "store-full", "The store is full", None),
+            Self::StoreStopped => {
+                let title = "The store has stopped";
+                (S::SERVICE_UNAVAILABLE, "store-stopped", title, Some("SYN-0009"))
+            }
+            Self::StoreUnreachable => {
+                let title = "The store cannot be reached";
+                (S::SERVICE_UNAVAILABLE, "store-unreachable", title, None)
+            }
+            Self::SubscriptionNotFound => {
+                (S::NOT_FOUND, "subscription-not-found", "There is no such subscription", None)
+            }
+            Self::StreamChanged => {
+                (S::CONFLICT, "stream-changed", "The stream is at another revision", None)
+            }
+            Self::TimerNotFound => {
+                (S::NOT_FOUND, "timer-not-found", "No such event is to come", None)
+            }
+            Self::TooLarge => {
+                (S::UNPROCESSABLE_ENTITY, "too-large", "The store cannot take that much", None)
+            }
+            Self::TraceNotFound => {
+                (S::NOT_FOUND, "trace-not-found", "There is no such trace", None)
+            }
+            Self::Unauthorized => {
+                (S::UNAUTHORIZED, "unauthorized", "The token is missing or wrong", None)
+            }
+            Self::UnreadableValue => {
+                let title = "A value in the store cannot be read";
+                (S::INTERNAL_SERVER_ERROR, "unreadable-value", title, None)
+            }
+            Self::Unsupported => {
+                (S::UNPROCESSABLE_ENTITY, "unsupported", "That is not supported", None)
+            }
+            Self::UnsupportedMediaType => {
+                let title = "The body's type is not understood";
+                (S::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", title, None)
+            }
+        };
+        Facts { status, name, title, code }
+    }
+}
+
+impl Problem {
+    pub fn new(kind: ProblemKind, detail: impl Into<String>) -> Self {
+        Self { kind, detail: detail.into(), facts: BTreeMap::new() }
+    }
+
+    /// The same with a number that a program may need.
+    pub fn with(mut self, name: &'static str, number: u64) -> Self {
+        self.facts.insert(name, number);
+        self
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let Facts { status, name, title, code } = self.kind.facts();
+        let document = ProblemDocument {
+            r#type: format!("urn:synod:problem:{name}"),
+            title: title.to_owned(),
+            status: status.as_u16(),
+            detail: Some(self.detail),
+            code: Some(code.unwrap_or(name).to_owned()),
+            facts: self.facts,
+        };
+        let mut response = (status, Json(document)).into_response();
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+        if status == StatusCode::UNAUTHORIZED {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        if status == StatusCode::SERVICE_UNAVAILABLE {
+            headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        response
+    }
+}

@@ -1,0 +1,229 @@
+//! The one place where errors from below become problems. Every variant is named, so that a new one
+//! does not compile until it has its kind.
+
+use synod_events::{ProjectionError, SubscriptionError};
+use synod_jobs::{ApplyError, ChangeError, NotFound, ReadError};
+use synod_sagas::SagaError;
+use synod_store::Error as StoreError;
+
+use crate::problem::{Problem, ProblemKind};
+
+impl From<StoreError> for Problem {
+    fn from(error: StoreError) -> Self {
+        Self::new(store_kind(&error), error.to_string())
+    }
+}
+
+fn store_kind(error: &StoreError) -> ProblemKind {
+    match error {
+        StoreError::Busy | StoreError::TooStale { .. } => ProblemKind::Busy,
+        StoreError::Denied { .. } => ProblemKind::StoreDenied,
+        StoreError::Refused(refusal) => refused_kind(refusal),
+        StoreError::Stopped { .. } => ProblemKind::StoreStopped,
+        StoreError::TooLarge { .. } => ProblemKind::TooLarge,
+        StoreError::Unknown { .. } => ProblemKind::OutcomeUnknown,
+        StoreError::Unreachable { .. } => ProblemKind::StoreUnreachable,
+        StoreError::Unsupported { .. } => ProblemKind::Unsupported,
+    }
+}
+
+/// What a state may refuse whoever asks; anything else is a mistake of the layer that asked.
+fn refused_kind(refusal: &synod_keyspace::Error) -> ProblemKind {
+    use synod_keyspace::Error as Refused;
+    match refusal {
+        Refused::FeatureLevel { .. } => ProblemKind::Unsupported,
+        Refused::QuotaExceeded { .. } | Refused::RecordsFull { .. } => ProblemKind::StoreFull,
+        Refused::TooManyOps { .. } => ProblemKind::TooLarge,
+        Refused::Compacted { .. }
+        | Refused::DuplicateKey
+        | Refused::EmptyKey
+        | Refused::EmptyStreamName
+        | Refused::FuturePosition { .. }
+        | Refused::FutureRevision { .. }
+        | Refused::InvalidName
+        | Refused::KeyNotFound
+        | Refused::LeaseExists(_)
+        | Refused::LeaseNotFound(_)
+        | Refused::LeaseTtlOutOfRange
+        | Refused::NestedTooDeep { .. }
+        | Refused::ReadOn { .. }
+        | Refused::RecordExists { .. }
+        | Refused::RecordMatches { .. }
+        | Refused::RecordsGone { .. }
+        | Refused::ReplyForgotten { .. }
+        | Refused::SessionExpired { .. }
+        | Refused::StreamRevision { .. }
+        | Refused::TooManyKeyspaces { .. }
+        | Refused::TooManyTags { .. }
+        | Refused::UnknownKeyspace(_) => ProblemKind::Internal,
+    }
+}
+
+impl From<synod_store::ChangeError> for Problem {
+    fn from(error: synod_store::ChangeError) -> Self {
+        use synod_store::ChangeError as Refused;
+        let detail = error.to_string();
+        let kind = match error {
+            Refused::Busy | Refused::NotLeader | Refused::TransferTimedOut(_) => ProblemKind::Busy,
+            Refused::InvalidUrl { .. } => ProblemKind::InvalidBody,
+            Refused::MemberExists(_)
+            | Refused::NotLearner(_)
+            | Refused::NotReady(_)
+            | Refused::PeerUrlExists(_)
+            | Refused::TooManyLearners(_) => ProblemKind::MemberConflict,
+            Refused::MemberNotFound(_) => ProblemKind::MemberNotFound,
+            Refused::QuorumAtRisk => ProblemKind::QuorumAtRisk,
+            Refused::Store(error) => return error.into(),
+        };
+        Self::new(kind, detail)
+    }
+}
+
+impl From<synod_events::Invalid> for Problem {
+    fn from(error: synod_events::Invalid) -> Self {
+        Self::new(ProblemKind::InvalidEvent, error.to_string())
+    }
+}
+
+impl From<NotFound> for Problem {
+    fn from(error: NotFound) -> Self {
+        let kind = match error.what {
+            "service" => ProblemKind::ServiceNotFound,
+            _ => ProblemKind::AppNotFound,
+        };
+        Self::new(kind, error.to_string())
+    }
+}
+
+impl From<ReadError> for Problem {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Corrupt(error) => Self::new(ProblemKind::UnreadableValue, error.to_string()),
+            ReadError::NotFound(error) => error.into(),
+            ReadError::Store(error) => error.into(),
+        }
+    }
+}
+
+impl From<ApplyError> for Problem {
+    fn from(error: ApplyError) -> Self {
+        let detail = error.to_string();
+        match error {
+            ApplyError::Conflict { .. } => Self::new(ProblemKind::ChangedMeanwhile, detail),
+            ApplyError::Corrupt(_) => Self::new(ProblemKind::UnreadableValue, detail),
+            ApplyError::DataOnOtherNode { .. } => Self::new(ProblemKind::AppOnOtherNode, detail),
+            ApplyError::PathConflict { .. } => Self::new(ProblemKind::AppNameTaken, detail),
+            ApplyError::Store(error) => error.into(),
+            ApplyError::TakenDown { .. } => Self::new(ProblemKind::BeingRemoved, detail),
+            ApplyError::TooLarge { .. } => Self::new(ProblemKind::TooLarge, detail),
+            ApplyError::Unkept { .. } => Self::new(ProblemKind::Internal, detail),
+        }
+    }
+}
+
+impl From<ChangeError> for Problem {
+    fn from(error: ChangeError) -> Self {
+        let detail = error.to_string();
+        match error {
+            ChangeError::Conflict { .. } => Self::new(ProblemKind::ChangedMeanwhile, detail),
+            ChangeError::Corrupt(_) => Self::new(ProblemKind::UnreadableValue, detail),
+            ChangeError::NotFound(error) => error.into(),
+            ChangeError::NotRebuilt { .. } => Self::new(ProblemKind::NotRebuilt, detail),
+            ChangeError::Removing { .. } => Self::new(ProblemKind::BeingRemoved, detail),
+            ChangeError::Store(error) => error.into(),
+        }
+    }
+}
+
+impl From<synod_registry::Error> for Problem {
+    fn from(error: synod_registry::Error) -> Self {
+        use synod_registry::Error as Refused;
+        match error {
+            Refused::Corrupt(error) => Self::new(ProblemKind::UnreadableValue, error.to_string()),
+            Refused::Store(error) => error.into(),
+            // Reading names nothing, and only agents change registrations.
+            Refused::BadName { .. } | Refused::NotRegistered(_) => {
+                Self::new(ProblemKind::Internal, error.to_string())
+            }
+        }
+    }
+}
+
+impl From<ProjectionError> for Problem {
+    fn from(error: ProjectionError) -> Self {
+        match error {
+            ProjectionError::App(error) => error.into(),
+            ProjectionError::Subscription(error) => error.into(),
+        }
+    }
+}
+
+impl From<SagaError> for Problem {
+    fn from(error: SagaError) -> Self {
+        let detail = error.to_string();
+        let kind = match error {
+            SagaError::App(error) => return error.into(),
+            SagaError::Conflict { .. } => ProblemKind::ChangedMeanwhile,
+            SagaError::Corrupt(_) => ProblemKind::UnreadableValue,
+            SagaError::Gone { .. } => ProblemKind::EventsGone,
+            SagaError::Invalid { .. } => ProblemKind::InvalidBody,
+            SagaError::Misfit { .. } => ProblemKind::SagaRefuses,
+            SagaError::NotFound { .. } => ProblemKind::SagaNotFound,
+            SagaError::Reused { .. } => ProblemKind::KeyReused,
+            SagaError::Store(error) => return error.into(),
+            SagaError::TooLong { .. } => ProblemKind::TooLarge,
+        };
+        Self::new(kind, detail)
+    }
+}
+
+impl From<SubscriptionError> for Problem {
+    fn from(error: SubscriptionError) -> Self {
+        let detail = error.to_string();
+        let kind = match error {
+            SubscriptionError::Ahead { .. } => ProblemKind::InvalidBody,
+            SubscriptionError::Conflict { .. } => ProblemKind::ChangedMeanwhile,
+            SubscriptionError::Corrupt(_) => ProblemKind::UnreadableValue,
+            SubscriptionError::Gone { .. } => ProblemKind::EventsGone,
+            SubscriptionError::NoDeadLetter { .. } => ProblemKind::DeadLetterNotFound,
+            SubscriptionError::NothingToSkip { .. } => ProblemKind::NothingToSkip,
+            SubscriptionError::NotPulled { .. } => ProblemKind::EventsNotPulled,
+            SubscriptionError::NotServed { .. } => ProblemKind::EventsServedElsewhere,
+            SubscriptionError::Store(error) => return error.into(),
+        };
+        Self::new(kind, detail)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use synod_keyspace::Error as Refusal;
+    use synod_store::KeyspaceId;
+
+    use super::*;
+
+    #[test]
+    fn store_errors_have_their_kinds() {
+        let keyspace = KeyspaceId::new(1);
+        let text = || String::from("text");
+        for (error, kind) in [
+            (StoreError::Busy, ProblemKind::Busy),
+            (StoreError::Denied { reason: text() }, ProblemKind::StoreDenied),
+            (Refusal::EmptyKey.into(), ProblemKind::Internal),
+            (Refusal::FeatureLevel { needed: 2, level: 1 }.into(), ProblemKind::Unsupported),
+            (Refusal::QuotaExceeded { keyspace, used: 2, quota: 1 }.into(), ProblemKind::StoreFull),
+            (Refusal::TooManyOps { max: 128 }.into(), ProblemKind::TooLarge),
+            (StoreError::Stopped { reason: text() }, ProblemKind::StoreStopped),
+            (StoreError::TooLarge { len: 2, max: 1 }, ProblemKind::TooLarge),
+            (StoreError::TooStale { age: Duration::ZERO }, ProblemKind::Busy),
+            (StoreError::Unknown { reason: text() }, ProblemKind::OutcomeUnknown),
+            (StoreError::Unreachable { reason: text() }, ProblemKind::StoreUnreachable),
+            (StoreError::Unsupported { what: "streams".into() }, ProblemKind::Unsupported),
+        ] {
+            let detail = error.to_string();
+            assert_eq!(Problem::from(error), Problem::new(kind, detail));
+        }
+    }
+}
