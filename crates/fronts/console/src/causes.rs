@@ -1,41 +1,15 @@
 //! What `synod why` says. It reads the logs of every service, so its answers are remembered for a while, and no page
 //! waits long for one.
 
-use std::collections::HashMap;
-use std::time::{Duration, Instant};
-
-use parking_lot::Mutex;
 use synod_correlate::{as_lines, severity};
 use synod_diagnosis::{Cause, Reason};
 use synod_logs::{Level, LogFilter, LogQuery};
 use synod_telemetry::{LogQuery as RecordQuery, TraceId};
-use tokio::sync::watch;
 
 use crate::console::Console;
 use crate::figure::brief;
+use crate::search_cache::{Found, Search};
 use crate::window::{MINUTE_US, now_us};
-
-/// For so long an answer holds while nothing changes.
-const HOLDS: Duration = Duration::from_secs(30);
-/// For so long it is shown while the next one is looked for.
-const KEPT: Duration = Duration::from_secs(120);
-/// Causes that take longer come with the page's next update.
-const WITHIN: Duration = Duration::from_millis(600);
-
-type Found = Result<Vec<Cause>, String>;
-
-/// The last search of each subject.
-#[derive(Default)]
-pub(crate) struct Searches(Mutex<HashMap<String, Search>>);
-
-#[derive(Clone)]
-struct Search {
-    began: Instant,
-    standing: String,
-    found: watch::Receiver<Option<Found>>,
-    /// What the search before it found.
-    before: Option<Vec<Cause>>,
-}
 
 /// Those of all apps, for the page of one. They are looked for anew when `standing` is not what it was.
 pub(crate) async fn of_all(console: &Console, app: &str, standing: String) -> Found {
@@ -47,43 +21,14 @@ pub(crate) async fn of_trace(console: &Console, trace: TraceId, spans: usize) ->
 }
 
 fn search(console: &Console, subject: String, trace: Option<TraceId>, standing: String) -> Search {
-    let mut searches = console.searches.0.lock();
-    searches.retain(|_, search| search.began.elapsed() < KEPT);
-    let mut before = None;
-    if let Some(last) = searches.get(&subject) {
-        match &*last.found.borrow() {
-            // It is waited for, so that a service which fails on and on does not heap searches up.
-            None => return last.clone(),
-            Some(Ok(_)) if last.standing == standing && last.began.elapsed() < HOLDS => {
-                return last.clone();
-            }
-            Some(found) => before = found.clone().ok(),
-        }
-    }
-    let ((tell, found), asked) = (watch::channel(None), console.clone());
-    tokio::spawn(async move {
+    let asked = console.clone();
+    console.searches.get_or_start(subject, standing, async move {
         let mut found = (asked.parts.why)(trace).await;
         for cause in found.iter_mut().flatten().filter(|_| trace.is_none()) {
             cause.why.extend(last_error(&asked, cause).await);
         }
-        tell.send(Some(found))
-    });
-    let search = Search { began: Instant::now(), standing, found, before };
-    searches.insert(subject, search.clone());
-    search
-}
-
-impl Search {
-    async fn wait(mut self) -> Found {
-        match tokio::time::timeout(WITHIN, self.found.wait_for(Option::is_some)).await {
-            Ok(Ok(found)) => found.clone().expect("it was waited for"),
-            // That nothing was wrong is not said again while something may be.
-            _ => self
-                .before
-                .filter(|causes| !causes.is_empty())
-                .ok_or_else(|| "Synod is still looking.".to_owned()),
-        }
-    }
+        found
+    })
 }
 
 /// The last error that the service to blame has printed or logged lately, unless the cause has it. Most programs do not

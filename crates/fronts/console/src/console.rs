@@ -17,8 +17,8 @@ use synod_store::{BoxFuture, Cluster, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};
 use synod_telemetry::{QueryError, Telemetry, TraceId};
 
-use crate::causes::Searches;
 use crate::grants::Grants;
+use crate::search_cache::Searches;
 use crate::trouble::Trouble;
 use crate::versions::Versions;
 
@@ -130,7 +130,10 @@ impl Console {
         question: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
     ) -> Result<T, Trouble> {
         let telemetry = self.parts.telemetry.clone();
-        Ok(tokio::task::spawn_blocking(move || question(&telemetry)).await??)
+        // Boxing compiles tokio's task code once per result type instead of once per caller.
+        let query: Box<dyn FnOnce() -> Result<T, QueryError> + Send> =
+            Box::new(move || question(&telemetry));
+        Ok(tokio::task::spawn_blocking(query).await??)
     }
 
     /// The keyspace of an app, if it has one. Looking makes none.

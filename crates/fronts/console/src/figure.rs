@@ -179,20 +179,6 @@ impl Stand {
     }
 }
 
-/// Sentences with commands and names between backticks.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Prose(pub(crate) String);
-
-impl Prose {
-    /// Each part, and whether it is code.
-    pub(crate) fn parts(&self) -> Vec<(bool, &str)> {
-        if self.0.matches('`').count() % 2 == 1 {
-            return vec![(false, &self.0)];
-        }
-        self.0.split('`').enumerate().map(|(place, part)| (place % 2 == 1, part)).collect()
-    }
-}
-
 /// The first characters of a text, and an ellipsis if it has more.
 pub(crate) fn brief(text: &str, max: usize) -> String {
     match text.char_indices().nth(max) {

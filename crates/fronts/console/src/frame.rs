@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use askama::Template;
-use axum::response::Html;
+use axum::response::{Html, IntoResponse, Response};
 use http::request::Parts;
 use synod_jobs::AppOverview;
 
@@ -14,7 +14,7 @@ use crate::console::Console;
 use crate::figure::{At, Figure, Stand};
 use crate::grants::{Holder, Role};
 use crate::link::Link;
-use crate::pages::{SECTIONS, Section};
+use crate::section::{SECTIONS, Section};
 use crate::trouble::Trouble;
 use crate::window::{RANGES, Window, now_us};
 
@@ -40,6 +40,14 @@ pub(crate) struct Frame {
     /// Whether the page is rendered again while it is open.
     pub(crate) is_live: bool,
     here: Link,
+}
+
+/// An error page with the menu, for a user who is signed in.
+#[derive(Template)]
+#[template(path = "trouble.html")]
+struct Framed<'a> {
+    frame: &'a Frame,
+    trouble: &'a Trouble,
 }
 
 impl Frame {
@@ -151,6 +159,14 @@ impl Frame {
             "No app runs here"
         };
         Err(Trouble::new(http::StatusCode::OK, title, text))
+    }
+
+    /// Renders an error inside this frame.
+    pub(crate) fn error_page(&self, trouble: Trouble) -> Response {
+        match (Framed { frame: self, trouble: &trouble }).render() {
+            Ok(page) => (trouble.status, Html(page)).into_response(),
+            Err(_) => trouble.into_response(),
+        }
     }
 
     pub(crate) fn sections(&self) -> &'static [Section] {

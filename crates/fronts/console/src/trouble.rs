@@ -7,24 +7,16 @@ use askama::Template;
 use axum::response::{Html, IntoResponse, Response};
 use http::StatusCode;
 
-use crate::figure::Prose;
 use crate::frame::Frame;
+use crate::prose::Prose;
 
 /// What went wrong, for the person who asked.
 #[derive(Clone, Debug, Template)]
 #[template(path = "outside.html")]
 pub(crate) struct Trouble {
     pub(crate) status: StatusCode,
-    title: &'static str,
+    pub(crate) title: &'static str,
     pub(crate) text: Prose,
-}
-
-/// The same for somebody who is signed in, and can go on from here.
-#[derive(Template)]
-#[template(path = "trouble.html")]
-struct Framed<'a> {
-    frame: &'a Frame,
-    trouble: &'a Trouble,
 }
 
 impl Trouble {
@@ -38,14 +30,6 @@ impl Trouble {
 
     pub(crate) fn not_found(text: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "Not found", text)
-    }
-
-    /// As a page of the console.
-    pub(crate) fn within(self, frame: &Frame) -> Response {
-        match (Framed { frame, trouble: &self }).render() {
-            Ok(page) => (self.status, Html(page)).into_response(),
-            Err(_) => self.into_response(),
-        }
     }
 }
 

@@ -6,8 +6,9 @@ use synod_proxy::{Rejected, Routes};
 use synod_routing::{Host, HostPattern, Route, Timeout, as_matched, is_below, normalize};
 
 use crate::console::Console;
-use crate::figure::{Figure, Prose, Unit};
+use crate::figure::{Figure, Unit};
 use crate::frame::{Frame, Page, render};
+use crate::prose::Prose;
 use crate::traffic::{Figures, Traffic};
 
 #[derive(Template)]
