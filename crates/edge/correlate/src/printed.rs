@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use synod_logs::{LogLine, LogQuery, LogReader};
+use synod_task::BoxFuture;
 use synod_telemetry::{Span, Trace};
 
 /// So many lines are found.
@@ -24,20 +25,25 @@ const WITHIN: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// When the logs can't be read.
-pub async fn printed(reader: &LogReader, trace: &Trace) -> io::Result<Vec<LogLine>> {
-    let id = trace.trace_id.to_string();
-    let start_us = trace.spans.iter().map(|span| span.start_us).min().unwrap_or(0);
-    let end_us = trace.spans.iter().map(Span::end_us).max().unwrap_or(0);
-    let apps: BTreeSet<&str> = trace.spans.iter().map(|span| &*span.app).collect();
-    let mut found = Vec::new();
-    // An app's name becomes a path, and what services say is no name.
-    let known = reader.services()?;
-    for app in apps.into_iter().filter(|app| known.contains_key(*app)).take(APPS_MAX) {
-        let time = start_us..=end_us.saturating_add(AFTER_US);
-        found.extend(between(reader, LogQuery::new(app), time, |line| names(line, &id)).await?);
-    }
-    found.truncate(LINES_MAX);
-    Ok(found)
+pub fn printed<'a>(
+    reader: &'a LogReader,
+    trace: &'a Trace,
+) -> BoxFuture<'a, io::Result<Vec<LogLine>>> {
+    Box::pin(async move {
+        let id = trace.trace_id.to_string();
+        let start_us = trace.spans.iter().map(|span| span.start_us).min().unwrap_or(0);
+        let end_us = trace.spans.iter().map(Span::end_us).max().unwrap_or(0);
+        let apps: BTreeSet<&str> = trace.spans.iter().map(|span| &*span.app).collect();
+        let mut found = Vec::new();
+        // An app's name becomes a path, and what services say is no name.
+        let known = reader.services()?;
+        for app in apps.into_iter().filter(|app| known.contains_key(*app)).take(APPS_MAX) {
+            let time = start_us..=end_us.saturating_add(AFTER_US);
+            found.extend(between(reader, LogQuery::new(app), time, |line| names(line, &id)).await?);
+        }
+        found.truncate(LINES_MAX);
+        Ok(found)
+    })
 }
 
 /// The first lines of a query that were printed in a time and are wanted, as far as they are found soon.

@@ -81,7 +81,7 @@ impl<'a> Index<'a> {
                 is_exact: matches!(route.host, HostPattern::Exact(_)),
             });
         }
-        apps.values_mut().for_each(|links| links.sort());
+        apps.values_mut().for_each(|links| links.sort_unstable());
         Self { apps }
     }
 }

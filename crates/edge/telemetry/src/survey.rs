@@ -41,7 +41,9 @@ pub(crate) fn operations(
     })?;
     let mut found: Vec<_> = found.into_values().collect();
     found.iter_mut().for_each(|operation| operation.durations_us.sort_unstable());
-    found.sort_by(|one, other| (&one.service, &one.name).cmp(&(&other.service, &other.name)));
+    found.sort_unstable_by(|one, other| {
+        (&one.service, &one.name).cmp(&(&other.service, &other.name))
+    });
     Ok((found, since_us))
 }
 

@@ -38,7 +38,7 @@ pub fn running(data_dir: &Path) -> io::Result<Vec<Running>> {
     let mut found: Vec<Running> =
         directories.iter().filter(|directory| has_shim(directory)).filter_map(read).collect();
     let order = |one: &Running| (one.app.clone(), one.service.clone(), one.slot, one.created_ms);
-    found.sort_by_key(order);
+    found.sort_unstable_by_key(order);
     Ok(found)
 }
 
