@@ -85,7 +85,9 @@ fn start(args: &[&str]) -> (Child, String) {
 }
 
 async fn upstream() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    // Synod sets `PORT` when it runs the endpoint as a service.
+    let port = std::env::var("PORT").map_or(0, |port| port.parse().unwrap());
+    let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
     println!("{}", listener.local_addr().unwrap());
     let mut answer = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\
         Date: Mon, 01 Jan 2024 00:00:00 GMT\r\nContent-Length: 120\r\n\r\n"
