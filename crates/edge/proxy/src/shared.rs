@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use thiserror::Error as ThisError;
 
 use crate::Options;
 use crate::hold::Hold;
