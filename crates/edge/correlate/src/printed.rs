@@ -39,7 +39,8 @@ pub fn printed<'a>(
         let known = reader.services()?;
         for app in apps.into_iter().filter(|app| known.contains_key(*app)).take(APPS_MAX) {
             let time = start_us..=end_us.saturating_add(AFTER_US);
-            found.extend(between(reader, LogQuery::new(app), time, |line| names(line, &id)).await?);
+            found
+                .extend(between(reader, LogQuery::new(app), time, &|line| names(line, &id)).await?);
         }
         found.truncate(LINES_MAX);
         Ok(found)
@@ -50,30 +51,33 @@ pub fn printed<'a>(
 ///
 /// # Errors
 /// When the logs can't be read.
-pub async fn between(
-    reader: &LogReader,
+pub fn between<'a>(
+    reader: &'a LogReader,
     query: LogQuery,
     time_us: RangeInclusive<u64>,
-    is_wanted: impl Fn(&LogLine) -> bool,
-) -> io::Result<Vec<LogLine>> {
-    let mut lines = reader.query(LogQuery { since_ms: Some(time_us.start() / 1000), ..query })?;
-    let mut found = Vec::new();
-    let reading = async {
-        while let Some(line) = lines.next().await?
-            && line.at_us <= *time_us.end()
-            && found.len() < LINES_MAX
-        {
-            if is_wanted(&line) {
-                found.push(line);
+    is_wanted: &'a (dyn Fn(&LogLine) -> bool + Sync),
+) -> BoxFuture<'a, io::Result<Vec<LogLine>>> {
+    Box::pin(async move {
+        let mut lines =
+            reader.query(LogQuery { since_ms: Some(time_us.start() / 1000), ..query })?;
+        let mut found = Vec::new();
+        let reading = async {
+            while let Some(line) = lines.next().await?
+                && line.at_us <= *time_us.end()
+                && found.len() < LINES_MAX
+            {
+                if is_wanted(&line) {
+                    found.push(line);
+                }
             }
+            Ok::<_, io::Error>(())
+        };
+        // What was found by then is worth more than an error.
+        if let Ok(read) = tokio::time::timeout(WITHIN, reading).await {
+            read?;
         }
-        Ok::<_, io::Error>(())
-    };
-    // What was found by then is worth more than an error.
-    if let Ok(read) = tokio::time::timeout(WITHIN, reading).await {
-        read?;
-    }
-    Ok(found)
+        Ok(found)
+    })
 }
 
 /// Whether a line has an id in its text or in one of its fields.

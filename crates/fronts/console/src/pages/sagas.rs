@@ -113,7 +113,7 @@ async fn printed(
     let until_us = step.end_ms() * 1000 + SECOND_US / 10;
     let time = (begun_ms * 1000).max(until_us.saturating_sub(MINUTE_US))..=until_us;
     let query = LogQuery { services: vec![service.to_owned()], ..LogQuery::new(&*frame.app) };
-    let lines = between(&console.logs, query, time, |line| names(line, &saga.id)).await?;
+    let lines = between(&console.logs, query, time, &|line| names(line, &saga.id)).await?;
     let last = lines[lines.len().saturating_sub(LINES_MAX)..].iter();
     let text =
         |line: &synod_logs::LogLine| format!("{}{}", line.text, details::fields(&line.fields));

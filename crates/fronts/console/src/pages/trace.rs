@@ -225,7 +225,7 @@ async fn nearby(
     };
     let mut records = console.ask(move |telemetry| telemetry.logs(&records)).await?.logs;
     records.retain(|log| log.trace_id.is_none());
-    let mut lines = between(&console.logs, query, time, is_unnamed).await?;
+    let mut lines = between(&console.logs, query, time, &is_unnamed).await?;
     lines.iter().for_each(|line| drop_printed(&mut records, line));
     lines.extend(records.iter().filter_map(|log| as_lines(log).into_iter().next()));
     lines.sort_by_key(|line| line.at_us);
