@@ -8,13 +8,14 @@
 
 use std::collections::VecDeque;
 use std::fmt::Display;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Uri};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use synod_routing::TraceContext;
+use synod_sys::clock::unix_time;
 use tokio::time::Instant;
 
 use crate::per_second::PerSecond;
@@ -222,7 +223,7 @@ impl Trace {
 impl Request {
     fn span(&self, end: &End<'_>) -> RequestSpan {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = unix_time();
         let path = self.uri.path();
         let is_end = |at: &usize| path.is_char_boundary(*at);
         let length = (0..=path.len().min(PATH_MAX)).rev().find(is_end).unwrap_or_default();

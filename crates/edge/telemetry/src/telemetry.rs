@@ -8,6 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use synod_sys::clock::now_us;
 
 use crate::answer::{self, Plotting, Summing};
 use crate::doubles::Doubles;
@@ -18,7 +19,7 @@ use crate::rows::Rows;
 use crate::search::{self, Enough, Found, Hit};
 use crate::table::Table;
 use crate::want::Want;
-use crate::writer::{self, Pace, Part, now_us};
+use crate::writer::{self, Pace, Part};
 use crate::{
     Batch, Event, EventQuery, LogPage, LogQuery, MetricQuery, Operation, QueryError, Series,
     Sighting, Source, Span, Status, Taken, Trace, TraceId, TracePage, TraceQuery, survey,

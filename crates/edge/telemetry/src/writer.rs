@@ -4,9 +4,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use synod_sys::clock::now_us;
 
 use crate::block::Block;
 use crate::files::{Bounds, Files, Found};
@@ -245,10 +246,4 @@ impl<'a> Writer<'a> {
             tracing::warn!(%directory, %error, "telemetry is lost: it cannot be written");
         }
     }
-}
-
-/// Microseconds since 1970.
-pub(crate) fn now_us() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }

@@ -1,8 +1,9 @@
 //! The two clocks that a replica is given.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use synod_base::Time;
+use synod_sys::clock::unix_time;
 
 /// A monotone clock for timers, counted from its making.
 #[derive(Clone, Copy, Debug)]
@@ -26,5 +27,5 @@ impl Clock {
 
 /// The wall clock for entries. Before 1970 it stands still.
 pub(crate) fn wall_clock() -> Time {
-    Time::ZERO + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    Time::ZERO + unix_time()
 }

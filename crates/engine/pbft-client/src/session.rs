@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use synod_base::{Bytes, Time, decode_all};
 use synod_byzantine::{Answer, Failure, Response};
 use synod_crypto::ed25519::SigningKey;
 use synod_pbft::{Operation, Request};
 use synod_store::Error;
+use synod_sys::clock::unix_time;
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
@@ -220,6 +221,5 @@ impl Session {
 }
 
 fn wall_clock() -> Time {
-    let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    Time::from_nanos(u64::try_from(since_1970.as_nanos()).unwrap_or_default())
+    Time::from_nanos(u64::try_from(unix_time().as_nanos()).unwrap_or_default())
 }

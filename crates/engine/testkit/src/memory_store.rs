@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use synod_base::{LogIndex, Time};
 use synod_keyspace::{
@@ -14,6 +14,7 @@ use synod_store::{
     LeaseStatus, Pick, Position, RangeRequest, RangeResponse, RecordsRequest, RecordsResponse,
     Revision, Stats, Store, Txn, TxnResponse, Watch, WatchBatch, WatchRequest,
 };
+use synod_sys::clock::unix_time;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -402,6 +403,5 @@ async fn expire_in_time(store: Weak<Shared>, expiry: Expiry) {
 }
 
 fn wall_clock() -> Time {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Time::ZERO + since
+    Time::ZERO + unix_time()
 }

@@ -6,13 +6,13 @@ use http::{StatusCode, Uri};
 use synod_events::Decision as OfLetter;
 use synod_sagas::Decision as OfSaga;
 use synod_store::Position;
+use synod_sys::clock::now_us;
 use synod_telemetry::Event;
 
 use crate::access::Session;
 use crate::console::Console;
 use crate::link::Link;
 use crate::trouble::Trouble;
-use crate::window::now_us;
 
 /// The kind of the timeline's events.
 pub(crate) const KIND: &str = "action";

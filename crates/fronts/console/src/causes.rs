@@ -4,12 +4,13 @@
 use synod_correlate::{as_lines, severity};
 use synod_diagnosis::{Cause, Reason};
 use synod_logs::{Level, LogFilter, LogQuery};
+use synod_sys::clock::now_us;
 use synod_telemetry::{LogQuery as RecordQuery, TraceId};
 
 use crate::console::Console;
 use crate::figure::brief;
 use crate::search_cache::{Found, Search};
-use crate::window::{MINUTE_US, now_us};
+use crate::window::MINUTE_US;
 
 /// Those of all apps, for the page of one. They are looked for anew when `standing` is not what it was.
 pub(crate) async fn of_all(console: &Console, app: &str, standing: String) -> Found {

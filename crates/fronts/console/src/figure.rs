@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
+use synod_sys::clock::now_us;
 
-use crate::window::{SECOND_US, now_us};
+use crate::window::SECOND_US;
 
 /// What a number counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,6 +8,7 @@ use askama::Template;
 use axum::response::{Html, IntoResponse, Response};
 use http::request::Parts;
 use synod_jobs::AppOverview;
+use synod_sys::clock::now_us;
 
 use crate::access::{Session, theme};
 use crate::console::Console;
@@ -16,7 +17,7 @@ use crate::grants::{Holder, Role};
 use crate::link::Link;
 use crate::section::{SECTIONS, Section};
 use crate::trouble::Trouble;
-use crate::window::{RANGES, Window, now_us};
+use crate::window::{RANGES, Window};
 
 /// A store that takes longer is said to be away. Logs, traces and the store's own page do without it.
 pub(crate) const STORE_WITHIN: Duration = Duration::from_secs(1);

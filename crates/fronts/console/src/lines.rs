@@ -16,6 +16,7 @@ use axum::response::{IntoResponse, Response};
 use http::header;
 use synod_correlate::{as_lines, details, drop_printed, plain, severity};
 use synod_logs::{Level, LogFilter, LogLine, LogLines, LogQuery, trace_id};
+use synod_sys::clock::now_us;
 use synod_task::TaskKind;
 use synod_telemetry::{Log, LogQuery as RecordQuery};
 use tokio::sync::mpsc;
@@ -26,7 +27,7 @@ use crate::console::Console;
 use crate::figure::{At, brief};
 use crate::frame::Frame;
 use crate::trouble::Trouble;
-use crate::window::{SECOND_US, now_us};
+use crate::window::SECOND_US;
 
 /// So many lines are shown.
 const LINES_MAX: usize = 100_000;

@@ -17,13 +17,14 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use synod_jobs::keys::STATUS;
 use synod_store::{KeyRange, SYNOD, Store, Watch, WatchRequest};
+use synod_sys::clock::now_us;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::access::Session;
 use crate::frame::STORE_WITHIN;
 use crate::link::Link;
 use crate::trouble::Trouble;
-use crate::window::{Window, now_us};
+use crate::window::Window;
 
 /// A page waits so many times as long as it took to render, which keeps it below a hundredth of a core.
 const PAUSES_PER_RENDERING: u32 = 150;

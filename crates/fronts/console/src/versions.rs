@@ -14,11 +14,11 @@ use synod_controller::Follow;
 use synod_jobs::{AppRecord, AppState, keys};
 use synod_placement::Job;
 use synod_store::{Consistency, EventKind, KeyRange, RangeRequest, SYNOD, Store};
+use synod_sys::clock::now_us;
 use synod_sys::file::{Durability, replace};
 
 use crate::figure::At;
 use crate::settings::{Difference, Settings};
-use crate::window::now_us;
 
 /// So many are kept of each app.
 const VERSIONS_MAX: usize = 100;

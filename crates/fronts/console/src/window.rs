@@ -1,8 +1,7 @@
 //! The time that a page is about. Times are in microseconds since the Unix epoch.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use synod_proxy::SLICE_US;
+use synod_sys::clock::now_us;
 
 use crate::link::Link;
 use crate::trouble::Trouble;
@@ -77,11 +76,6 @@ impl Window {
         at_us.saturating_sub(self.since_us).min(self.length_us()) as f64 * 100.0
             / self.length_us().max(1) as f64
     }
-}
-
-pub(crate) fn now_us() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

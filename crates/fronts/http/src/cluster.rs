@@ -7,7 +7,7 @@ pub(crate) mod revision;
 mod watchers;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{FromRequestParts, Path, State};
@@ -28,6 +28,7 @@ use synod_serve::Guard;
 use synod_store::{
     BoxFuture, Cluster, Consistency, KeyspaceId, Measured, MemberId, NewMember, Store,
 };
+use synod_sys::clock::unix_time;
 
 use revision::Shown;
 
@@ -117,7 +118,7 @@ routes! {
 async fn status(State(api): State<ClusterApi>) -> Result<Json<MemberStatus>, Problem> {
     let status = api.cluster.status().await?;
     let measured = api.cluster.measured();
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since = unix_time();
     Ok(Json(MemberStatus {
         version: api.version.to_string(),
         consensus: api.cluster.party().map(|_| "pbft".into()),

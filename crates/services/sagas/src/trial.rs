@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -57,8 +57,7 @@ pub async fn try_out(
     post: Post,
     differ: Differ,
 ) -> Tried {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
+    let now_ms = synod_sys::clock::now_ms();
     let id = id::new(&saga.name, now_ms);
     let definition = Arc::new(Definition::new(saga, &BTreeMap::new()));
     let now = SagaClock::new(Arc::new(move || now_ms)).now();

@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use synod_store::{BoxFuture, Revision};
+use synod_sys::clock::now_us;
 use synod_task::Tasks;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -44,11 +45,6 @@ struct Counted {
     /// When more was told last.
     until: SystemTime,
     lately: Lately,
-}
-
-fn now_us() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// What is done with the spans of requests.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use askama::Template;
 use synod_agent::service_urls;
 use synod_spec::Kind;
+use synod_sys::clock::now_us;
 
 use super::services::{self, Row};
 use crate::calls::{self, Call, Party};
@@ -13,7 +14,7 @@ use crate::frame::{Frame, Page, render};
 use crate::layout::{Size, layout};
 use crate::link::Link;
 use crate::traffic::{Figures, Traffic};
-use crate::window::{MINUTE_US, now_us};
+use crate::window::MINUTE_US;
 
 /// So many edges are drawn, the failing and the busiest first, and none from a service to itself. The table has all.
 const DRAWN_MAX: usize = 80;

@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 use synod_correlate::{between, details, names, plain};
 use synod_logs::LogQuery;
 use synod_sagas::{SagaError, Which};
+use synod_sys::clock::now_us;
 
 use crate::console::Console;
 use crate::figure::{At, Figure, Stand, Unit, brief};
@@ -13,7 +14,7 @@ use crate::frame::{Frame, Page, render};
 use crate::link::Link;
 use crate::mask;
 use crate::trouble::Trouble;
-use crate::window::{MINUTE_US, SECOND_US, now_us};
+use crate::window::{MINUTE_US, SECOND_US};
 
 const LISTED: usize = 50;
 const STATES: [&str; 5] = ["stuck", "running", "done", "undone", "given-up"];

@@ -10,6 +10,7 @@ use synod_correlate::{
 };
 use synod_diagnosis::SLOW_MS;
 use synod_logs::{Level, LogLine, LogQuery};
+use synod_sys::clock::now_us;
 use synod_telemetry::{LogQuery as RecordQuery, Span, Trace, TraceId};
 
 use super::overview::Problem;
@@ -20,7 +21,7 @@ use crate::frame::{Frame, Page, render};
 use crate::link::Link;
 use crate::trouble::Trouble;
 use crate::versions::{Head, last_change};
-use crate::window::{SECOND_US, now_us};
+use crate::window::SECOND_US;
 
 /// Spans may still come for so long after a trace has ended.
 const LATE_US: u64 = 20 * SECOND_US;
