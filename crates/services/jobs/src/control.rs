@@ -8,7 +8,6 @@
 //!
 //! Nothing is remembered: whoever holds the epoch next reads the store and goes on.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! A data plane without a daemon, and a daemon without a data plane.
 
-use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ use crate::world::{any_port, read_to_end, soon, split};
 /// Nothing runs that needs a data plane.
 struct Idle {
     absence: Absence,
-    revived: Cell<u32>,
+    revived: AtomicU32,
 }
 
 impl Idle {
     fn new(absence: Absence) -> Self {
-        Self { absence, revived: Cell::new(0) }
+        Self { absence, revived: AtomicU32::new(0) }
     }
 }
 
@@ -32,7 +32,7 @@ impl Reviver for Idle {
     }
 
     fn revive(&self) {
-        self.revived.set(self.revived.get() + 1);
+        self.revived.fetch_add(1, Ordering::Relaxed);
     }
 
     fn is_needed(&self) -> bool {
@@ -47,7 +47,7 @@ async fn only_a_daemon_that_died_is_started_again() {
         let mut plane = Plane::new(&dir.path().join("control.sock"), Tasks::new()).expect("a name");
         let idle = Idle::new(absence);
         plane.run(&idle).await.expect("it ends");
-        assert_eq!(idle.revived.get(), revived, "{absence:?}");
+        assert_eq!(idle.revived.into_inner(), revived, "{absence:?}");
     }
 }
 
