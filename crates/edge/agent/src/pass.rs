@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use ring::hmac;
+use synod_base::hex;
 use synod_sys::file::{Durability, replace};
 use synod_sys::process::{self, Process};
 use tokio::sync::watch;
@@ -151,10 +152,6 @@ impl Pass {
 /// What the token of a whole app is made of. No instance's begins so.
 fn named(app: &str) -> Vec<u8> {
     [&[0], app.as_bytes()].concat()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl Drop for Pass {

@@ -47,9 +47,7 @@ fn json_of(value: Option<&AnyValue>) -> Value {
             array.values.iter().map(|value| json_of(Some(value))).collect()
         }
         Some(Any::KvlistValue(list)) => Value::Object(map_of(&list.values)),
-        Some(Any::BytesValue(bytes)) => {
-            bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into()
-        }
+        Some(Any::BytesValue(bytes)) => synod_base::hex(bytes).into(),
         _ => Value::Null,
     }
 }

@@ -24,5 +24,5 @@ pub type Signature = [u8; 64];
 /// A public key as operators see it: 64 hexadecimal digits in lower case.
 #[must_use]
 pub fn to_hex(key: &PublicKey) -> String {
-    key.iter().map(|byte| format!("{byte:02x}")).collect()
+    synod_base::hex(key)
 }

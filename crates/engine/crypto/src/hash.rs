@@ -69,11 +69,9 @@ pub fn random<const N: usize>() -> Result<[u8; N], Error> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use synod_base::hex;
 
-    fn hex(bytes: &[u8]) -> String {
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-    }
+    use super::*;
 
     /// FIPS 180-2, appendix B.1; RFC 4231, test case 2.
     #[test]

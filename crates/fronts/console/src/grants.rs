@@ -142,7 +142,7 @@ impl Shelf {
 
 /// What tells a text from others and does not tell the text.
 pub(crate) fn digest(text: &str) -> String {
-    synod_crypto::sha256(text.as_bytes())[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+    synod_base::hex(&synod_crypto::sha256(text.as_bytes())[..16])
 }
 
 /// The name in this file, or a new one.

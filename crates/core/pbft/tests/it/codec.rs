@@ -20,7 +20,7 @@ const VOTE: Vote = Vote {
 };
 
 fn hex(value: &impl Encode) -> String {
-    encode_to_vec(value).iter().map(|byte| format!("{byte:02x}")).collect()
+    synod_base::hex(&encode_to_vec(value))
 }
 
 /// Each value reads back, and no part of its bytes does. Answers the first bytes, which are the tags.

@@ -8,6 +8,7 @@ use http::Request;
 use http_body_util::Empty;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use synod_base::hex;
 use synod_proxy::{Options, RequestSpan, Served, UNANSWERED};
 use synod_routing::Protocol;
 use synod_testkit::reserved_address;
@@ -52,7 +53,6 @@ async fn a_request_without_a_trace_begins_one() {
     let world = World::new(&[echo().await]);
     let (_, echoed) = world.get("shop.localhost", "/orders/7?secret=1").await;
     let [span] = spans(&world);
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let header = format!("traceparent: 00-{}-{}-01\n", hex(&span.trace), hex(&span.span));
     assert!(echoed.contains(&header), "{echoed}");
     assert_eq!((&*span.service, &*span.route, &*span.path), ("shop/stock", "all", "/orders/7"));

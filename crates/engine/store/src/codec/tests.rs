@@ -11,7 +11,7 @@ use crate::KeyRange;
 /// them decodes.
 fn assert_golden<T: Encode + Decode + Debug>(value: &T, hex: &str) {
     let bytes = encode_to_vec(value);
-    let found: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let found: String = synod_base::hex(&bytes);
     let wanted: String = hex.split_whitespace().collect();
     assert_eq!(found, wanted, "the bytes of {value:?}");
     let read = decode_all::<T>(&bytes).expect("canonical bytes decode");

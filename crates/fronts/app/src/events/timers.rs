@@ -55,7 +55,7 @@ pub(crate) async fn delete(
 }
 
 fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    synod_base::hex(&bytes)
 }
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {
