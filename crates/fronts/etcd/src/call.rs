@@ -10,10 +10,10 @@ use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use http::{Request, Response};
 use prost::Message;
+use synod_access::{Access, AccessControl, AccessError, Permit};
 use synod_serve::Guard;
 use synod_store::{
-    Cluster, Consistency, KeyspaceId, Op, OpResponse, RangeRequest, RangeResponse, Store, Txn,
-    TxnResponse,
+    Cluster, Consistency, KeyspaceId, RangeRequest, RangeResponse, Store, Txn, TxnResponse,
 };
 use synod_task::Tasks;
 use tonic::body::Body;
@@ -23,9 +23,8 @@ use tonic::server::Grpc;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::access::{Access, Caller};
 use crate::alarm::Alarm;
-use crate::auth::{Auth, Permit};
+use crate::caller::Caller;
 use crate::metrics::Metrics;
 use crate::standing::Standing;
 use crate::watch::Hub;
@@ -43,7 +42,7 @@ pub(crate) struct Common {
     pub(crate) guard: Guard,
     pub(crate) standing: Arc<Standing>,
     pub(crate) hub: Arc<Hub>,
-    pub(crate) auth: Auth,
+    pub(crate) auth: AccessControl,
     pub(crate) alarm: Alarm,
     pub(crate) metrics: Metrics,
     /// What goes on after a call has ended.
@@ -118,38 +117,25 @@ impl Shared {
     }
 
     /// What `caller` works with, if it may do what `access` names.
-    async fn permitted(&self, caller: &Caller, access: impl Fn() -> Access) -> Result<Self, Error> {
+    async fn permitted(
+        &self,
+        caller: &Caller,
+        access: &(dyn Fn() -> Access + Sync),
+    ) -> Result<Self, Error> {
         let permit = self.auth.permit(caller, access).await?;
         Ok(Self { common: Arc::clone(&self.common), permit })
     }
 
-    /// Applies a transaction. If somebody has lost rights since the call was permitted it might be the
-    /// caller, so the call is judged anew: what decides is the state at which the transaction applies.
+    /// Applies a transaction, unless the caller has lost the right to it in the meantime.
     pub(crate) async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
-        loop {
-            if let Some(done) = self.txn_as_permitted(txn.clone()).await? {
-                return Ok(done);
-            }
-            self.auth.renew(&self.permit).await?;
-        }
+        self.auth.txn(&self.permit, txn).await.map_err(|error| self.txn_error(error))
     }
 
-    /// Applies it, or does nothing if somebody has lost rights.
-    async fn txn_as_permitted(&self, mut txn: Txn) -> Result<Option<TxnResponse>, Error> {
-        let guard = self.auth.guard(&self.permit);
-        let convert = |error| Error::of_txn(error, self.standing.has_leader());
-        if txn.compares.is_empty() && txn.otherwise.is_empty() {
-            txn.compares.push(guard);
-            let done = self.store.txn(txn).await.map_err(convert)?;
-            return Ok(Some(done).filter(|done| done.succeeded));
-        }
-        let mut done =
-            self.store.txn(Txn::new(vec![Op::Txn(txn)]).when(guard)).await.map_err(convert)?;
-        match done.responses.pop() {
-            Some(OpResponse::Txn(inner)) if done.succeeded => {
-                Ok(Some(TxnResponse { changed: done.changed, ..inner }))
-            }
-            _ => Ok(None),
+    /// Converts the error of a transaction. The result depends on whether the member has a leader.
+    pub(crate) fn txn_error(&self, error: AccessError) -> Error {
+        match error {
+            AccessError::Txn(error) => Error::of_txn(error, self.standing.has_leader()),
+            error => error.into(),
         }
     }
 
@@ -168,7 +154,7 @@ impl Shared {
     pub(crate) async fn call<C: Call>(&self, caller: &Caller, call: C) -> Result<C::Answer, Error> {
         self.check_leader(caller)?;
         // First: who may not call learns nothing, not even what is wrong with the request.
-        let permitted = self.permitted(caller, || call.access()).await?;
+        let permitted = self.permitted(caller, &|| call.access()).await?;
         call.check(&self.options)?;
         let answer = call.serve(&permitted).await;
         if matches!(answer, Err(Error::NoSpace)) {
@@ -184,7 +170,7 @@ impl Shared {
         call: C,
     ) -> Result<impl Stream<Item = Result<C::Answer, Status>> + Send + use<C>, Error> {
         self.check_leader(caller)?;
-        let permitted = self.permitted(caller, || call.access()).await?;
+        let permitted = self.permitted(caller, &|| call.access()).await?;
         call.check(&self.options)?;
         Ok(call.open(Arc::new(permitted)))
     }

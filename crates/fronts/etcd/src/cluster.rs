@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use http::Uri;
+use synod_access::Access;
 use synod_etcd_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
@@ -11,7 +12,7 @@ use synod_etcd_proto::etcdserverpb::{
 use synod_store::{Consistency, MemberId, MemberInfo, NewMember};
 
 use crate::call::{Call, Shared};
-use crate::{Access, Error, Options, unverified};
+use crate::{Error, Options, unverified};
 
 /// The time that a change waits for an up-to-date member list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,6 +1,7 @@
 //! Between the store's words and the wire's. Values are shared, not copied, on their way out.
 
 use bytes::Bytes;
+use synod_access::KeyAccess;
 use synod_etcd_proto::mvccpb;
 use synod_store::{KeyRange, KeyValue, LeaseId, Revision};
 
@@ -59,6 +60,12 @@ pub(crate) fn lease_number(lease: LeaseId) -> i64 {
 /// The lease meant; zero means none.
 pub(crate) fn lease(number: i64) -> Option<LeaseId> {
     (number != 0).then(|| LeaseId::new(number.cast_unsigned()))
+}
+
+/// What it takes to attach a key to the lease that a request names. All keys of a lease go when
+/// it ends, so whoever adds one must be allowed to delete the others.
+pub(crate) fn attach_access(number: i64) -> Option<KeyAccess> {
+    lease(number).map(KeyAccess::WriteAttached)
 }
 
 #[cfg(test)]

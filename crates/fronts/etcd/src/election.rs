@@ -4,22 +4,21 @@ use std::sync::Arc;
 
 use futures_util::Stream;
 use futures_util::stream::unfold;
+use synod_access::{Access, KeyAccess};
+use synod_coordination::{LeaderObserver, QueueEntry, leader, proclaim, queue_range, release};
 use synod_etcd_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
-use synod_store::{
-    Bytes, Consistency, KeyRange, LeaseId, Op, Order, Put, RangeResponse, Revision, Txn,
-};
+use synod_store::{KeyRange, RangeResponse, Revision};
 use tonic::Status;
 
 use crate::call::{Call, Shared, StreamCall};
 use crate::convert::{
-    key_value, lease, lease_number, revision, revision_number, shared as shared_bytes, stored,
+    attach_access, key_value, lease, lease_number, revision, revision_number,
+    shared as shared_bytes, stored,
 };
-use crate::queue::{self, Place};
-use crate::watch::Waiting;
-use crate::{Access, Error, KeyAccess, Options};
+use crate::{Error, Options, queue};
 
 impl Call for CampaignRequest {
     type Answer = CampaignResponse;
@@ -30,13 +29,13 @@ impl Call for CampaignRequest {
 
     async fn serve(self, shared: &Shared) -> Result<CampaignResponse, Error> {
         let value = stored(&self.value);
-        let mut place = Place::take(shared, &self.name, lease(self.lease), value).await?;
-        let header = place.wait().await?;
+        let mut entry = QueueEntry::join(shared, &self.name, lease(self.lease), value).await?;
+        let header = shared.standing.header_at(entry.wait().await?);
         let leader = LeaderKey {
             name: self.name,
-            key: shared_bytes(&place.key),
-            rev: revision_number(place.created),
-            lease: lease_number(place.lease),
+            key: shared_bytes(&entry.key),
+            rev: revision_number(entry.created),
+            lease: lease_number(entry.lease),
         };
         Ok(CampaignResponse { header: Some(header), leader: Some(leader) })
     }
@@ -52,7 +51,7 @@ impl Call for ProclaimRequest {
     fn access(&self) -> Access {
         let mut access = access(self.leader.as_ref());
         // The new value comes with the lease that the client names.
-        access.extend(self.leader.as_ref().and_then(|leader| KeyAccess::attach(leader.lease)));
+        access.extend(self.leader.as_ref().and_then(|leader| attach_access(leader.lease)));
         Access::Keys(access)
     }
 
@@ -60,7 +59,8 @@ impl Call for ProclaimRequest {
         let leader = self.leader.unwrap_or_default();
         let lease = lease(leader.lease).ok_or(Error::LeaseNotFound)?;
         let (key, created) = (stored(&leader.key), created(&leader));
-        let at = proclaim(shared, &key, created, lease, stored(&self.value)).await?;
+        let at = proclaim(shared, key, created, lease, stored(&self.value)).await?;
+        let at = at.ok_or(Error::ElectionNotLeader)?;
         Ok(ProclaimResponse { header: Some(shared.standing.header_at(at)) })
     }
 }
@@ -80,8 +80,7 @@ impl Call for ResignRequest {
     async fn serve(self, shared: &Shared) -> Result<ResignResponse, Error> {
         let leader = self.leader.unwrap_or_default();
         let (key, created) = (stored(&leader.key), created(&leader));
-        let left = shared.txn(queue::leave(shared.keyspace, key, created)).await?;
-        let left = left.changed.first().map(|(_, revision)| *revision);
+        let left = release(shared, key, created).await?;
         let header =
             left.map_or_else(|| shared.standing.header(), |at| shared.standing.header_at(at));
         Ok(ResignResponse { header: Some(header) })
@@ -92,7 +91,7 @@ impl Call for LeaderRequest {
     type Answer = LeaderResponse;
 
     fn access(&self) -> Access {
-        Access::Keys(vec![KeyAccess::Read(queue::keys(&self.name))])
+        Access::Keys(vec![KeyAccess::Read(queue_range(&self.name))])
     }
 
     async fn serve(self, shared: &Shared) -> Result<LeaderResponse, Error> {
@@ -112,68 +111,21 @@ impl StreamCall for LeaderRequest {
         self,
         shared: Arc<Shared>,
     ) -> impl Stream<Item = Result<LeaderResponse, Status>> + Send + 'static {
-        let observer = Observer { shared, name: self.name, seen: None };
-        unfold(Some(observer), |observer| async {
-            let mut observer = observer?;
-            match observer.next().await {
-                Ok(leader) => Some((Ok(leader), Some(observer))),
+        let observer = LeaderObserver::new(stored(&self.name));
+        unfold(Some((observer, shared)), |state| async {
+            let (mut observer, shared) = state?;
+            let found = observer.next(&*shared).await;
+            match found.and_then(|found| answer(&shared, &found).ok_or(Error::Internal)) {
+                Ok(leader) => Some((Ok(leader), Some((observer, shared)))),
                 Err(error) => Some((Err(error.into()), None)),
             }
         })
     }
 }
 
-/// Follows an election.
-struct Observer {
-    shared: Arc<Shared>,
-    name: bytes::Bytes,
-    /// The revision of the proclamation that was told last.
-    seen: Option<Revision>,
-}
-
-impl Observer {
-    /// The next proclamation. One that is followed by another at once may be left out.
-    async fn next(&mut self) -> Result<LeaderResponse, Error> {
-        loop {
-            let found = leader(&self.shared, &self.name).await?;
-            let proclaimed = found.kvs.first().map(|kv| kv.mod_revision);
-            if proclaimed.is_some() && proclaimed != self.seen {
-                self.seen = proclaimed;
-                return answer(&self.shared, &found).ok_or(Error::Internal);
-            }
-            // Who stands behind the leader does not matter before the leader goes.
-            let awaited = match found.kvs.first() {
-                Some(leader) => KeyRange::Key(leader.key.clone()),
-                None => queue::keys(&self.name),
-            };
-            Waiting::new(&self.shared.hub).or_for(awaited, found.revision).end().await?;
-        }
-    }
-}
-
-async fn leader(shared: &Shared, name: &[u8]) -> Result<RangeResponse, Error> {
-    let first = queue::by_creation(shared.keyspace, queue::keys(name), Order::Ascending);
-    shared.range(first, Consistency::Linearizable).await
-}
-
 fn answer(shared: &Shared, found: &RangeResponse) -> Option<LeaderResponse> {
     let kv = Some(key_value(found.kvs.first()?));
     Some(LeaderResponse { header: Some(shared.standing.header_at(found.revision)), kv })
-}
-
-/// Gives the leader's key another value, and returns the revision.
-async fn proclaim(
-    shared: &Shared,
-    key: &Bytes,
-    created: Revision,
-    lease: LeaseId,
-    value: Bytes,
-) -> Result<Revision, Error> {
-    let put = Put::new(shared.keyspace, key.clone(), value).with_lease(lease);
-    let txn = Txn::new(vec![Op::Put(put)]);
-    let txn = txn.when(queue::is_same(shared.keyspace, key.clone(), created));
-    let done = shared.txn(txn).await?;
-    done.changed.first().map(|(_, revision)| *revision).ok_or(Error::ElectionNotLeader)
 }
 
 fn check(leader: Option<&LeaderKey>) -> Result<(), Error> {

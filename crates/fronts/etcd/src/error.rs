@@ -3,6 +3,8 @@
 //! Clients compare whole texts, some before they look at the code, so both are part of the wire
 //! format. This is the only place that knows them.
 
+use synod_access::{AccessError, AdminError, LoginError};
+use synod_coordination::QueueError;
 use synod_keyspace::Error as Refusal;
 use synod_store::{ChangeError, Error as StoreError};
 use tonic::{Code, Status};
@@ -264,6 +266,58 @@ impl From<ChangeError> for Error {
             ChangeError::Store(error) => error.into(),
             ChangeError::TooManyLearners(_) => Self::TooManyLearners,
             ChangeError::TransferTimedOut(_) => Self::Timeout,
+        }
+    }
+}
+
+impl From<AccessError> for Error {
+    fn from(error: AccessError) -> Self {
+        match error {
+            AccessError::Crypto => Self::Internal,
+            AccessError::InvalidToken => Self::InvalidAuthToken,
+            AccessError::PermissionDenied => Self::PermissionDenied,
+            AccessError::Read(error) | AccessError::Txn(error) => error.into(),
+            AccessError::Timeout => Self::Timeout,
+            AccessError::Unauthenticated => Self::UserEmpty,
+        }
+    }
+}
+
+impl From<LoginError> for Error {
+    fn from(error: LoginError) -> Self {
+        match error {
+            LoginError::Access(error) => error.into(),
+            LoginError::Disabled => Self::AuthNotEnabled,
+            LoginError::WrongCredentials => Self::AuthFailed,
+        }
+    }
+}
+
+impl From<AdminError> for Error {
+    fn from(error: AdminError) -> Self {
+        match error {
+            AdminError::Access(error) => error.into(),
+            AdminError::EmptyRange | AdminError::RootRequired => Self::InvalidAuthManagement,
+            AdminError::EmptyRoleName => Self::RoleEmpty,
+            AdminError::EmptyUserName => Self::UserEmpty,
+            AdminError::PermissionNotGranted => Self::PermissionNotGranted,
+            AdminError::RoleExists => Self::RoleExists,
+            AdminError::RoleNotFound => Self::RoleNotFound,
+            AdminError::RoleNotGranted => Self::RoleNotGranted,
+            AdminError::RootRoleNotGranted => Self::RootRoleNotGranted,
+            AdminError::RootUserNotFound => Self::RootUserNotFound,
+            AdminError::UserExists => Self::UserExists,
+            AdminError::UserNotFound => Self::UserNotFound,
+        }
+    }
+}
+
+impl From<QueueError<Self>> for Error {
+    fn from(error: QueueError<Self>) -> Self {
+        match error {
+            QueueError::Backend(error) => error,
+            QueueError::EntryLost => Self::LeaseNotFound,
+            QueueError::UnexpectedResponse => Self::Internal,
         }
     }
 }

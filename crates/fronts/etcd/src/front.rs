@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::{Request, Response, Version};
 use hyper::body::Incoming;
+use synod_access::{AccessControl, AccessOptions};
 use synod_serve::{
     Connection, Guard, Http2Options, HttpOptions, HttpService, HttpStream, RequestExecutor,
     ResponseBody, serve_http,
@@ -17,11 +18,10 @@ use tokio::sync::oneshot;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::access::CertifiedName;
 use crate::alarm::Alarm;
-use crate::auth::Auth;
 use crate::authority::LenientAuthority;
 use crate::call::{Common, Shared};
+use crate::caller::CertifiedName;
 use crate::connection::{Begun, Calls};
 use crate::metrics::Metrics;
 use crate::standing::Standing;
@@ -74,7 +74,12 @@ impl Front {
         let standing = Arc::new(Standing::new(&*cluster).await?);
         let hub = Hub::start(&store, keyspace, Arc::clone(&standing), &tasks).await?;
         tasks.spawn(STANDING, Arc::clone(&standing).follow(Arc::clone(&cluster)));
-        let auth = Auth::start(&store, keyspace, &options, &tasks).await?;
+        let access = AccessOptions {
+            data: keyspace,
+            records_keyspace: format!("{}-auth", options.keyspace),
+            token_ttl: options.token_ttl,
+        };
+        let auth = AccessControl::start(&store, &access, &tasks).await?;
         let shared = Common {
             guard: Guard::new(&options.names),
             store,

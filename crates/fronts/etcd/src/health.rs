@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use futures_util::stream::once;
 use futures_util::{Stream, StreamExt};
+use synod_access::Access;
 use synod_etcd_proto::health::health_check_response::ServingStatus;
 use synod_etcd_proto::health::{HealthCheckRequest, HealthCheckResponse};
 use tonic::Status;
 
+use crate::Error;
 use crate::call::{Call, Shared, StreamCall};
-use crate::{Access, Error};
 
 /// Who answers, serves: a member without a leader still answers what it can.
 fn status(service: &str) -> HealthCheckResponse {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::stream::unfold;
 use futures_util::{Stream, StreamExt};
+use synod_access::{Access, KeyAccess, Permit};
 use synod_etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
@@ -14,11 +15,10 @@ use synod_keyspace::{Command, Error as Refusal, Origin, Outcome};
 use synod_store::{Error as StoreError, KeyRange, LeaseId};
 use tonic::Status;
 
-use crate::access::Caller;
-use crate::auth::Permit;
+use crate::Error;
 use crate::call::{Call, Requests, Shared};
+use crate::caller::Caller;
 use crate::convert::{lease, lease_number, shared as shared_bytes, signed};
-use crate::{Access, Error, KeyAccess};
 
 /// The longest time to live that is accepted, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
@@ -179,7 +179,7 @@ impl Renewals {
             Some(permit) => auth.confirm(permit)?,
             None => {
                 let access = || Access::Keys(Vec::new());
-                self.permit = Some(auth.permit(&self.caller, access).await?);
+                self.permit = Some(auth.permit(&self.caller, &access).await?);
             }
         }
         renew(&self.shared, lease).await

@@ -5,13 +5,14 @@
 //!
 //! Every call takes one way, which `call` describes: it is checked, authorized, translated into the
 //! store's words, and answered. Each call has its file, named after the service; `routes` says which
-//! path leads to which; `error` alone knows the texts that clients compare.
+//! path leads to which; `error` alone knows the texts that clients compare. Users and permissions
+//! are implemented in [`synod_access`], and locks and elections in [`synod_coordination`].
 
-mod access;
 mod alarm;
 mod auth;
 mod authority;
 mod call;
+mod caller;
 mod cluster;
 mod connection;
 mod convert;
@@ -42,5 +43,3 @@ mod wire;
 pub use error::Error;
 pub use front::Front;
 pub use options::Options;
-
-use access::{Access, KeyAccess};

@@ -1,12 +1,13 @@
 //! Locks that the server takes for a client, who waits for the answer.
 
+use synod_access::Access;
+use synod_coordination::{QueueEntry, QueueError};
 use synod_etcd_proto::etcdserverpb::DeleteRangeRequest;
 use synod_etcd_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 use crate::call::{Call, Shared};
 use crate::convert::{lease, shared as shared_bytes};
-use crate::queue::{self, Place};
-use crate::{Access, Error, Options};
+use crate::{Error, Options, queue};
 
 impl Call for LockRequest {
     type Answer = LockResponse;
@@ -17,12 +18,13 @@ impl Call for LockRequest {
 
     async fn serve(self, shared: &Shared) -> Result<LockResponse, Error> {
         let nothing = synod_store::Bytes::default();
-        let mut place = Place::take(shared, &self.name, lease(self.lease), nothing).await?;
-        let header = place.wait().await.map_err(|error| match error {
-            Error::LeaseNotFound => Error::LockExpired,
-            error => error,
+        let mut entry = QueueEntry::join(shared, &self.name, lease(self.lease), nothing).await?;
+        let revision = entry.wait().await.map_err(|error| match error {
+            QueueError::EntryLost => Error::LockExpired,
+            error => error.into(),
         })?;
-        Ok(LockResponse { header: Some(header), key: shared_bytes(&place.key) })
+        let header = shared.standing.header_at(revision);
+        Ok(LockResponse { header: Some(header), key: shared_bytes(&entry.key) })
     }
 }
 

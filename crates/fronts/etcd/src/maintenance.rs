@@ -3,6 +3,7 @@
 mod hash;
 mod snapshot;
 
+use synod_access::Access;
 use synod_etcd_proto::etcdserverpb::alarm_request::AlarmAction;
 use synod_etcd_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use synod_etcd_proto::etcdserverpb::{
@@ -14,7 +15,7 @@ use synod_store::{ChangeError, MemberId};
 
 use crate::call::{Call, Shared};
 use crate::convert::signed;
-use crate::{Access, Error, unverified};
+use crate::{Error, unverified};
 
 impl Call for StatusRequest {
     type Answer = StatusResponse;

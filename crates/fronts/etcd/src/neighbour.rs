@@ -7,12 +7,13 @@ use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::Full;
 use serde_json::json;
+use synod_access::Access;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 
-use crate::access::Caller;
+use crate::Error;
 use crate::call::Shared;
-use crate::{Access, Error};
+use crate::caller::Caller;
 
 /// Who asks, as the headers and the connection say.
 pub(crate) fn caller<B>(request: &Request<B>) -> Caller {
@@ -22,8 +23,8 @@ pub(crate) fn caller<B>(request: &Request<B>) -> Caller {
 
 /// Permits a request, or answers it.
 pub(crate) async fn permit(shared: &Shared, caller: &Caller) -> Result<(), Response<Body>> {
-    let permit = shared.auth.permit(caller, || Access::Administer).await;
-    permit.map(drop).map_err(refusal)
+    let permit = shared.auth.permit(caller, &|| Access::Administer).await;
+    permit.map(drop).map_err(|error| refusal(error.into()))
 }
 
 /// A problem (RFC 9457), as the neighbour tells its own.

@@ -1,16 +1,14 @@
 //! Turning authentication on and off, and who proves to be whom.
 
-use synod_crypto::{Hash, random};
+use synod_access::Access;
 use synod_etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
     AuthStatusRequest, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse,
 };
 
-use super::change::Change;
-use super::state::{ROOT, State, key};
-use super::token;
+use super::change_header;
+use crate::Error;
 use crate::call::{Call, Shared};
-use crate::{Access, Error};
 
 impl Call for AuthEnableRequest {
     type Answer = AuthEnableResponse;
@@ -20,21 +18,8 @@ impl Call for AuthEnableRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthEnableResponse, Error> {
-        let tokens: Hash = random().map_err(|_| Error::Internal)?;
-        shared
-            .change_auth(|state| {
-                if state.is_enabled {
-                    return Ok(None);
-                }
-                let root = state.users.get(ROOT).ok_or(Error::RootUserNotFound)?;
-                if !root.user.roles.iter().any(|role| role == ROOT) {
-                    return Err(Error::RootRoleNotGranted);
-                }
-                let change = Change::default().put_bytes(key::ENABLED, "");
-                Ok(Some(change.put_bytes(key::TOKENS, tokens.to_vec()).withdrawing()))
-            })
-            .await?;
-        Ok(AuthEnableResponse { header: Some(shared.standing.header()) })
+        let result = shared.auth.enable(&shared.permit).await;
+        Ok(AuthEnableResponse { header: Some(change_header(shared, result)?) })
     }
 }
 
@@ -46,9 +31,8 @@ impl Call for AuthDisableRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthDisableResponse, Error> {
-        let disable = || Change::default().delete(key::ENABLED);
-        shared.change_auth(|state| Ok(state.is_enabled.then(disable))).await?;
-        Ok(AuthDisableResponse { header: Some(shared.standing.header()) })
+        let result = shared.auth.disable(&shared.permit).await;
+        Ok(AuthDisableResponse { header: Some(change_header(shared, result)?) })
     }
 }
 
@@ -60,11 +44,11 @@ impl Call for AuthStatusRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthStatusResponse, Error> {
-        let state = shared.auth.keeper.newest().await?;
+        let status = shared.auth.status().await?;
         Ok(AuthStatusResponse {
             header: Some(shared.standing.header()),
-            enabled: state.is_enabled,
-            auth_revision: state.changes + 1,
+            enabled: status.is_enabled,
+            auth_revision: status.change_count + 1,
         })
     }
 }
@@ -77,33 +61,7 @@ impl Call for AuthenticateRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthenticateResponse, Error> {
-        let keeper = &shared.auth.keeper;
-        let known = keeper.state();
-        let token = match prove(shared, &known, &self).await {
-            // What is wrong here may be right since a moment ago.
-            Err(error) => match keeper.newest().await? {
-                newest if newest.changed == known.changed => return Err(error),
-                newest => prove(shared, &newest, &self).await?,
-            },
-            Ok(token) => token,
-        };
+        let token = shared.auth.log_in(&self.name, &self.password).await?;
         Ok(AuthenticateResponse { header: Some(shared.standing.header()), token })
-    }
-}
-
-/// A token for whoever knows the user's password.
-async fn prove(
-    shared: &Shared,
-    state: &State,
-    request: &AuthenticateRequest,
-) -> Result<String, Error> {
-    if !state.is_enabled {
-        return Err(Error::AuthNotEnabled);
-    }
-    let AuthenticateRequest { name, password } = request;
-    let grants = state.users.get(name).ok_or(Error::AuthFailed)?;
-    match shared.auth.passwords.is_right(name, &grants.user.password, password).await? {
-        true => Ok(token::make(name, &grants.token_key, shared.options.token_ttl)),
-        false => Err(Error::AuthFailed),
     }
 }

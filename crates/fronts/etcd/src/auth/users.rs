@@ -1,6 +1,6 @@
 //! Users.
 
-use synod_etcd_proto::authpb::{User, UserAddOptions};
+use synod_access::Access;
 use synod_etcd_proto::etcdserverpb::{
     AuthUserAddRequest, AuthUserAddResponse, AuthUserChangePasswordRequest,
     AuthUserChangePasswordResponse, AuthUserDeleteRequest, AuthUserDeleteResponse,
@@ -9,41 +9,21 @@ use synod_etcd_proto::etcdserverpb::{
     AuthUserRevokeRoleResponse,
 };
 
-use super::change::Change;
-use super::state::{ROOT, State, user_key};
+use super::change_header;
+use crate::Error;
 use crate::call::{Call, Shared};
-use crate::{Access, Error, Options};
 
 impl Call for AuthUserAddRequest {
     type Answer = AuthUserAddResponse;
-
-    fn check(&self, _: &Options) -> Result<(), Error> {
-        if self.name.is_empty() { Err(Error::UserEmpty) } else { Ok(()) }
-    }
 
     fn access(&self) -> Access {
         Access::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserAddResponse, Error> {
-        let has_password = !self.options.unwrap_or_default().no_password;
-        let password = match has_password {
-            true => shared.auth.passwords.hash(self.password).await?,
-            false => bytes::Bytes::new(),
-        };
-        let user = User {
-            name: self.name.clone().into(),
-            password,
-            roles: Vec::new(),
-            options: Some(UserAddOptions { no_password: !has_password }),
-        };
-        shared
-            .change_auth(|state| match state.users.contains_key(&self.name) {
-                true => Err(Error::UserExists),
-                false => Ok(Some(Change::default().put(user_key(&self.name), &user))),
-            })
-            .await?;
-        Ok(AuthUserAddResponse { header: Some(shared.standing.header()) })
+        let password = (!self.options.unwrap_or_default().no_password).then_some(self.password);
+        let result = shared.auth.add_user(&shared.permit, &self.name, password).await;
+        Ok(AuthUserAddResponse { header: Some(change_header(shared, result)?) })
     }
 }
 
@@ -55,8 +35,7 @@ impl Call for AuthUserGetRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserGetResponse, Error> {
-        let state = shared.auth.keeper.newest().await?;
-        let roles = find(&state, &self.name)?.roles.clone();
+        let roles = shared.auth.user_roles(&self.name).await?;
         Ok(AuthUserGetResponse { header: Some(shared.standing.header()), roles })
     }
 }
@@ -69,7 +48,7 @@ impl Call for AuthUserListRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserListResponse, Error> {
-        let users = shared.auth.keeper.newest().await?.users.keys().cloned().collect();
+        let users = shared.auth.user_names().await?;
         Ok(AuthUserListResponse { header: Some(shared.standing.header()), users })
     }
 }
@@ -82,16 +61,8 @@ impl Call for AuthUserDeleteRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserDeleteResponse, Error> {
-        shared
-            .change_auth(|state| {
-                if state.is_enabled && self.name == ROOT {
-                    return Err(Error::InvalidAuthManagement);
-                }
-                find(state, &self.name)?;
-                Ok(Some(Change::default().delete(user_key(&self.name)).withdrawing()))
-            })
-            .await?;
-        Ok(AuthUserDeleteResponse { header: Some(shared.standing.header()) })
+        let result = shared.auth.delete_user(&shared.permit, &self.name).await;
+        Ok(AuthUserDeleteResponse { header: Some(change_header(shared, result)?) })
     }
 }
 
@@ -103,14 +74,8 @@ impl Call for AuthUserChangePasswordRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserChangePasswordResponse, Error> {
-        let password = shared.auth.passwords.hash(self.password).await?;
-        shared
-            .change_auth(|state| {
-                let user = User { password: password.clone(), ..find(state, &self.name)?.clone() };
-                Ok(Some(Change::default().put(user_key(&self.name), &user).withdrawing()))
-            })
-            .await?;
-        Ok(AuthUserChangePasswordResponse { header: Some(shared.standing.header()) })
+        let result = shared.auth.change_password(&shared.permit, &self.name, self.password).await;
+        Ok(AuthUserChangePasswordResponse { header: Some(change_header(shared, result)?) })
     }
 }
 
@@ -122,19 +87,8 @@ impl Call for AuthUserGrantRoleRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserGrantRoleResponse, Error> {
-        shared
-            .change_auth(|state| {
-                let mut user = find(state, &self.user)?.clone();
-                // The role root needs no record: it may do everything.
-                if self.role != ROOT && !state.roles.contains_key(&self.role) {
-                    return Err(Error::RoleNotFound);
-                }
-                let Err(place) = user.roles.binary_search(&self.role) else { return Ok(None) };
-                user.roles.insert(place, self.role.clone());
-                Ok(Some(Change::default().put(user_key(&self.user), &user)))
-            })
-            .await?;
-        Ok(AuthUserGrantRoleResponse { header: Some(shared.standing.header()) })
+        let result = shared.auth.grant_role(&shared.permit, &self.user, &self.role).await;
+        Ok(AuthUserGrantRoleResponse { header: Some(change_header(shared, result)?) })
     }
 }
 
@@ -146,21 +100,7 @@ impl Call for AuthUserRevokeRoleRequest {
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserRevokeRoleResponse, Error> {
-        shared
-            .change_auth(|state| {
-                if state.is_enabled && self.name == ROOT && self.role == ROOT {
-                    return Err(Error::InvalidAuthManagement);
-                }
-                let mut user = find(state, &self.name)?.clone();
-                let place = user.roles.binary_search(&self.role);
-                user.roles.remove(place.map_err(|_| Error::RoleNotGranted)?);
-                Ok(Some(Change::default().put(user_key(&self.name), &user).withdrawing()))
-            })
-            .await?;
-        Ok(AuthUserRevokeRoleResponse { header: Some(shared.standing.header()) })
+        let result = shared.auth.revoke_role(&shared.permit, &self.name, &self.role).await;
+        Ok(AuthUserRevokeRoleResponse { header: Some(change_header(shared, result)?) })
     }
-}
-
-fn find<'a>(state: &'a State, name: &str) -> Result<&'a User, Error> {
-    state.users.get(name).map(|grants| &grants.user).ok_or(Error::UserNotFound)
 }

@@ -1,10 +1,11 @@
 //! Dropping history.
 
+use synod_access::Access;
 use synod_etcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 use synod_store::Revision;
 
+use crate::Error;
 use crate::call::{Call, Shared};
-use crate::{Access, Error};
 
 impl Call for CompactionRequest {
     type Answer = CompactionResponse;

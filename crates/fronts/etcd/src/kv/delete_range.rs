@@ -1,13 +1,13 @@
 //! Deleting keys.
 
+use synod_access::{Access, KeyAccess};
 use synod_etcd_proto::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse};
 use synod_store::{DeleteRange, KeyspaceId, Op, OpResponse, Txn};
 
 use super::txn::{revision_of, revision_probe};
-use crate::access::KeyAccess;
 use crate::call::{Call, Shared};
 use crate::convert::{key_range, key_value, signed};
-use crate::{Access, Error, Options};
+use crate::{Error, Options};
 
 impl Call for DeleteRangeRequest {
     type Answer = DeleteRangeResponse;

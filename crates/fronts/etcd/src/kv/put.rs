@@ -1,14 +1,14 @@
 //! Writing a key.
 
+use synod_access::{Access, KeyAccess};
 use synod_etcd_proto::etcdserverpb::{PutRequest, PutResponse};
 use synod_store::{
     Attach, KeyRange, KeyspaceId, LeaseChange, OnExpiry, Op, OpResponse, Put, Txn, ValueChange,
 };
 
-use crate::access::KeyAccess;
 use crate::call::{Call, Shared};
-use crate::convert::{key_value, lease, stored as stored_bytes};
-use crate::{Access, Error, Options};
+use crate::convert::{attach_access, key_value, lease, stored as stored_bytes};
+use crate::{Error, Options};
 
 impl Call for PutRequest {
     type Answer = PutResponse;
@@ -54,7 +54,7 @@ pub(super) fn access(request: &PutRequest) -> Vec<KeyAccess> {
     let key = KeyRange::key(stored_bytes(&request.key));
     let mut access = vec![KeyAccess::Write(key.clone())];
     access.extend(request.prev_kv.then_some(KeyAccess::Read(key)));
-    access.extend(KeyAccess::attach(request.lease));
+    access.extend(attach_access(request.lease));
     access
 }
 

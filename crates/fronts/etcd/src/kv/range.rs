@@ -1,13 +1,13 @@
 //! Reading keys.
 
+use synod_access::{Access, KeyAccess};
 use synod_etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use synod_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use synod_store::{Consistency, KeyspaceId, Order, RevisionFilter, Sort};
 
-use crate::access::KeyAccess;
 use crate::call::{Call, Shared};
 use crate::convert::{key_range, key_value, revision, signed};
-use crate::{Access, Error, Options};
+use crate::{Error, Options};
 
 impl Call for RangeRequest {
     type Answer = RangeResponse;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::Stream;
 use futures_util::stream::unfold;
 use prost::Message;
+use synod_access::Access;
 use synod_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
 use synod_store::{KeyRange, Revision};
 use tonic::Status;
@@ -12,7 +13,7 @@ use tonic::Status;
 use super::range::{access, check, consistency, stored};
 use crate::call::{Shared, StreamCall};
 use crate::convert::{key_value, signed};
-use crate::{Access, Error, Options};
+use crate::{Error, Options};
 
 /// Keys of the first part. The next ones follow the size of the values.
 const FIRST_KEYS: usize = 10;

@@ -1,5 +1,6 @@
 //! Transactions: compares, then the operations of one branch, at one revision.
 
+use synod_access::{Access, KeyAccess};
 use synod_etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use synod_etcd_proto::etcdserverpb::request_op::Request;
 use synod_etcd_proto::etcdserverpb::response_op::Response;
@@ -12,10 +13,9 @@ use synod_store::{
 };
 
 use super::{delete_range, put, range};
-use crate::access::KeyAccess;
 use crate::call::{Call, Shared};
 use crate::convert::{key_range, key_value, revision_number, signed, stored as stored_bytes};
-use crate::{Access, Error, Options};
+use crate::{Error, Options};
 
 impl Call for TxnRequest {
     type Answer = TxnResponse;

@@ -1,12 +1,13 @@
 //! Hashes of the data, by which members are compared with each other.
 
+use synod_access::Access;
 use synod_etcd_proto::etcdserverpb::{HashKvRequest, HashKvResponse, HashRequest, HashResponse};
 use synod_store::{Consistency, KeyRange, KeyValue, RangeRequest, Revision};
 use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::Error;
 use crate::call::{Call, Shared};
 use crate::convert::{lease_number, revision, revision_number};
-use crate::{Access, Error};
 
 /// Keys read at a time, so that nobody else waits long.
 const PART_KEYS: usize = 1000;

@@ -9,14 +9,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::stream::unfold;
+use synod_access::Access;
 use synod_crypto::Sha256;
 use synod_etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use synod_store::SnapshotStream;
 use tonic::Status;
 
+use crate::Error;
 use crate::call::{Shared, StreamCall};
 use crate::convert::shared as shared_bytes;
-use crate::{Access, Error};
 
 const SECTOR: u64 = 512;
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{pending, unfold};
 use futures_util::{Stream, StreamExt};
+use synod_access::{Access, AccessChanges, KeyAccess, Permit};
 use synod_etcd_proto::etcdserverpb::watch_create_request::FilterType;
 use synod_etcd_proto::etcdserverpb::watch_request::RequestUnion;
 use synod_etcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -17,11 +18,10 @@ use tonic::Status;
 use super::change::Change;
 use super::hub::{Following, Watcher};
 use super::outbox::{Outbox, Parcel};
-use crate::access::{Caller, KeyAccess};
-use crate::auth::{Changes as AuthChanges, Permit};
+use crate::Error;
 use crate::call::{Requests, Shared};
+use crate::caller::Caller;
 use crate::convert::{key_range, revision_number};
-use crate::{Access, Error};
 
 /// What a refused watcher is called.
 const NOBODY: i64 = -1;
@@ -74,7 +74,7 @@ struct Client {
     shared: Arc<Shared>,
     caller: Caller,
     /// Tells when somebody may have lost rights.
-    changes: AuthChanges,
+    changes: AccessChanges,
     requests: Requests<WatchRequest>,
     outbox: Arc<Outbox>,
     /// By the hub's numbers: a client may use one of its own again while words about the former
@@ -211,8 +211,8 @@ impl Client {
         let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key.clone() };
         let range = key_range(&key, &create.range_end);
         let access = || Access::Keys(vec![KeyAccess::Read(range.clone())]);
-        let permit =
-            self.shared.auth.permit(&self.caller, access).await.map_err(Error::with_code)?;
+        let permit = self.shared.auth.permit(&self.caller, &access).await;
+        let permit = permit.map_err(|error| Error::from(error).with_code())?;
         if matches!(&range, KeyRange::Span(start, end) if start >= end) {
             return Err("mvcc: watcher range is empty".into());
         }

@@ -9,21 +9,21 @@ use std::time::Duration;
 
 use shuttle::future::{block_on, spawn, yield_now};
 use shuttle::rand::{RngCore, thread_rng};
+use synod_coordination::{QueueEntry, release};
 use synod_store::{Bytes, Consistency, KeyRange, LeaseId, RangeRequest, SYNOD};
 use tokio::sync::oneshot;
 
 use crate::call::Shared;
 use crate::explore;
-use crate::queue::{Place, leave};
 
-async fn take(shared: &Shared, lease: LeaseId) -> Place<'_> {
-    let mut place = Place::take(shared, b"name", Some(lease), Bytes::default()).await.unwrap();
+async fn take(shared: &Shared, lease: LeaseId) -> QueueEntry<'_, Shared> {
+    let mut place = QueueEntry::join(shared, b"name", Some(lease), Bytes::default()).await.unwrap();
     place.wait().await.unwrap();
     place
 }
 
-async fn free(shared: &Shared, place: Place<'_>) {
-    shared.txn(leave(SYNOD, place.key.clone(), place.created)).await.unwrap();
+async fn free(shared: &Shared, place: QueueEntry<'_, Shared>) {
+    release(shared, place.key.clone(), place.created).await.unwrap();
 }
 
 async fn grant(shared: &Shared, id: u64) -> LeaseId {
@@ -97,7 +97,7 @@ fn a_lease_that_asks_again_has_the_lock_whenever_the_first_call_ends() {
             let (begun, has_begun) = oneshot::channel();
             let left = shared.clone();
             let left = spawn(async move {
-                let place = Place::take(&left, b"name", Some(other), Bytes::default()).await;
+                let place = QueueEntry::join(&left, b"name", Some(other), Bytes::default()).await;
                 begun.send(()).unwrap();
                 abandon(place.unwrap().wait()).await;
             });

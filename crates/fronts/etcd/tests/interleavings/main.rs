@@ -15,8 +15,6 @@ mod sync;
 mod watch;
 mod watches;
 
-#[path = "../../src/access.rs"]
-mod access;
 #[path = "../../src/connection.rs"]
 mod connection;
 #[path = "../../src/convert.rs"]
@@ -28,7 +26,6 @@ mod queue;
 #[path = "../../src/wire.rs"]
 mod wire;
 
-use access::{Access, KeyAccess};
 use error::Error;
 
 /// Runs a test in so many orders. Each run of the suite tries others.

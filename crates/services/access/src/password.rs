@@ -8,11 +8,11 @@ use bytes::Bytes;
 use synod_crypto::{Hash, PasswordHash, hmac_sha256, is_equal, random};
 use tokio::sync::Semaphore;
 
-use crate::Error;
+use crate::error::AccessError;
 
 /// Hashing takes a tenth of a second of processor time by design. So only some of the processors
 /// ever do it, and what was right is remembered as a fast hash under a key that never leaves memory.
-pub(super) struct Passwords {
+pub(crate) struct Passwords {
     slots: Arc<Semaphore>,
     key: Hash,
     /// By user.
@@ -20,25 +20,25 @@ pub(super) struct Passwords {
 }
 
 impl Passwords {
-    pub(super) fn new() -> Result<Self, synod_crypto::Error> {
+    pub(crate) fn new() -> Result<Self, synod_crypto::Error> {
         let processors = available_parallelism().map_or(1, usize::from);
         let slots = Arc::new(Semaphore::new(processors.div_ceil(2)));
         Ok(Self { slots, key: random()?, right: Mutex::default() })
     }
 
     /// Hashes a password to be stored.
-    pub(super) async fn hash(&self, password: String) -> Result<Bytes, Error> {
+    pub(crate) async fn hash(&self, password: String) -> Result<Bytes, AccessError> {
         let hash = self.slowly(move || PasswordHash::create(&password)).await?;
-        Ok(hash.map_err(|_| Error::Internal)?.to_string().into())
+        Ok(hash.map_err(|_| AccessError::Crypto)?.to_string().into())
     }
 
     /// Whether `password` is the one whose hash is `stored` for this user.
-    pub(super) async fn is_right(
+    pub(crate) async fn is_right(
         &self,
         user: &str,
         stored: &Bytes,
         password: &str,
-    ) -> Result<bool, Error> {
+    ) -> Result<bool, AccessError> {
         // The stored hash is part of it, so that another password is another entry.
         let fast = hmac_sha256(&self.key, &[&stored[..], b"\0", password.as_bytes()].concat());
         let known = self.right().get(user).copied();
@@ -59,11 +59,12 @@ impl Passwords {
     async fn slowly<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Error> {
-        let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(|_| Error::Internal)?;
+    ) -> Result<T, AccessError> {
+        let slot =
+            Arc::clone(&self.slots).acquire_owned().await.map_err(|_| AccessError::Crypto)?;
         // The slot goes with the work: it can't be cancelled once it has begun.
         let work = tokio::task::spawn_blocking(move || (work(), slot));
-        Ok(work.await.map_err(|_| Error::Internal)?.0)
+        Ok(work.await.map_err(|_| AccessError::Crypto)?.0)
     }
 
     fn right(&self) -> std::sync::MutexGuard<'_, HashMap<String, Hash>> {

@@ -6,20 +6,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use synod_crypto::{Hash, hmac_sha256};
-use synod_etcd_proto::authpb::permission::Type;
-use synod_etcd_proto::authpb::{Role, User};
 use synod_store::{Event, EventKind, KeyValue, Revision};
 
-use super::ranges::Ranges;
-use crate::Error;
 use crate::access::{Access, KeyAccess};
-use crate::convert::key_range;
+use crate::error::AccessError;
+use crate::ranges::Ranges;
+use crate::record::{PermissionKind, Role, User};
 
 /// Who has this role, and who has this name, may do everything.
-pub(super) const ROOT: &str = "root";
+pub(crate) const ROOT: &str = "root";
 
 /// Keys of the hidden keyspace. Users and roles are behind theirs.
-pub(super) mod key {
+pub(crate) mod key {
     /// Written with every change.
     pub(crate) const CHANGES: &str = "changes";
     /// There while authentication is on.
@@ -39,24 +37,24 @@ type Records = BTreeMap<synod_store::Bytes, Arc<KeyValue>>;
 pub(crate) struct State {
     records: Records,
     /// It is complete up to here.
-    pub(super) revision: Revision,
-    pub(super) is_enabled: bool,
+    pub(crate) revision: Revision,
+    pub(crate) is_enabled: bool,
     /// The revision at which rights were last taken from someone.
-    pub(super) rights: Revision,
+    pub(crate) rights: Revision,
     /// The revision of the last change.
-    pub(super) changed: Revision,
+    pub(crate) changed: Revision,
     /// How many changes there were.
-    pub(super) changes: u64,
-    pub(super) users: BTreeMap<String, Grants>,
-    pub(super) roles: BTreeMap<String, Role>,
+    pub(crate) changes: u64,
+    pub(crate) users: BTreeMap<String, Grants>,
+    pub(crate) roles: BTreeMap<String, Role>,
 }
 
 /// A user, and what all their roles add up to.
 #[derive(Clone, Debug)]
-pub(super) struct Grants {
-    pub(super) user: User,
+pub(crate) struct Grants {
+    pub(crate) user: User,
     /// Signs the user's tokens. It is another one when the password is.
-    pub(super) token_key: Hash,
+    pub(crate) token_key: Hash,
     is_root: bool,
     reads: Ranges,
     writes: Ranges,
@@ -64,29 +62,31 @@ pub(super) struct Grants {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
-    pub(super) name: String,
+    pub(crate) name: String,
     /// What signed the token that said so; `None` for a certificate.
-    pub(super) token_key: Option<Hash>,
+    pub(crate) token_key: Option<Hash>,
 }
 
 impl Identity {
     /// Whom a certificate names.
-    pub(super) fn certified(name: &str) -> Self {
+    pub(crate) fn certified(name: &str) -> Self {
         Self { name: name.into(), token_key: None }
     }
 }
 
 impl State {
     /// The state that `records` add up to.
-    pub(super) fn new(
+    pub(crate) fn new(
         records: impl IntoIterator<Item = Arc<KeyValue>>,
         revision: Revision,
     ) -> Self {
-        Self::derive(records.into_iter().map(|kv| (kv.key.clone(), kv)).collect(), revision)
+        let mut by_key = Records::new();
+        by_key.extend(records.into_iter().map(|kv| (kv.key.clone(), kv)));
+        Self::derive(by_key, revision)
     }
 
     /// The state after more events.
-    pub(super) fn after(&self, events: &[Arc<Event>], revision: Revision) -> Self {
+    pub(crate) fn after(&self, events: &[Arc<Event>], revision: Revision) -> Self {
         let mut records = self.records.clone();
         for event in events {
             match event.kind() {
@@ -101,30 +101,36 @@ impl State {
         let find = |key: &str| records.get(key.as_bytes());
         let written = |key| find(key).map_or(Revision::ZERO, |kv| kv.mod_revision);
         let signing = find(key::TOKENS).map(|kv| kv.value.clone()).unwrap_or_default();
-        let roles: BTreeMap<_, _> = named(&records, key::ROLE).collect();
-        let users = named(&records, key::USER);
-        let users = users.map(|(name, user)| (name, Grants::new(user, &roles, &signing)));
+        let (mut roles, mut users) = (BTreeMap::new(), BTreeMap::new());
+        roles.extend(named::<Role>(&records, key::ROLE));
+        for (name, user) in named(&records, key::USER) {
+            users.insert(name, Grants::new(user, &roles, &signing));
+        }
         Self {
             revision,
             is_enabled: find(key::ENABLED).is_some(),
             rights: written(key::RIGHTS),
             changed: written(key::CHANGES),
             changes: find(key::CHANGES).map_or(0, |kv| kv.version),
-            users: users.collect(),
+            users,
             roles,
             records,
         }
     }
 
     /// Whether somebody may do something. What no line of this permits is denied.
-    pub(super) fn check(&self, caller: Option<&Identity>, access: &Access) -> Result<(), Error> {
+    pub(crate) fn check(
+        &self,
+        caller: Option<&Identity>,
+        access: &Access,
+    ) -> Result<(), AccessError> {
         if !self.is_enabled || *access == Access::Anyone {
             return Ok(());
         }
-        let caller = caller.ok_or(Error::UserEmpty)?;
-        let grants = self.users.get(&caller.name).ok_or(Error::PermissionDenied)?;
+        let caller = caller.ok_or(AccessError::Unauthenticated)?;
+        let grants = self.users.get(&caller.name).ok_or(AccessError::PermissionDenied)?;
         if caller.token_key.is_some_and(|key| key != grants.token_key) {
-            return Err(Error::InvalidAuthToken);
+            return Err(AccessError::InvalidToken);
         }
         let is_permitted = grants.is_root
             || match access {
@@ -134,11 +140,11 @@ impl State {
                 Access::Role(role) => grants.user.roles.contains(role),
                 Access::User(user) => *user == caller.name,
             };
-        if is_permitted { Ok(()) } else { Err(Error::PermissionDenied) }
+        if is_permitted { Ok(()) } else { Err(AccessError::PermissionDenied) }
     }
 
     /// Whether somebody needs no permission for any key.
-    pub(super) fn is_root(&self, caller: Option<&Identity>) -> bool {
+    pub(crate) fn is_root(&self, caller: Option<&Identity>) -> bool {
         let grants = caller.and_then(|caller| self.users.get(&caller.name));
         grants.is_some_and(|grants| grants.is_root)
     }
@@ -159,13 +165,13 @@ impl Grants {
     fn new(user: User, roles: &BTreeMap<String, Role>, signing: &[u8]) -> Self {
         let (mut reads, mut writes) = (Ranges::default(), Ranges::default());
         let granted = user.roles.iter().filter_map(|role| roles.get(role));
-        for permission in granted.flat_map(|role| &role.key_permission) {
-            let range = key_range(&permission.key, &permission.range_end);
-            let Ok(kind) = Type::try_from(permission.perm_type) else { continue };
-            if matches!(kind, Type::Read | Type::Readwrite) {
+        for permission in granted.flat_map(|role| &role.permissions) {
+            let range = permission.range();
+            let Ok(kind) = PermissionKind::try_from(permission.kind) else { continue };
+            if matches!(kind, PermissionKind::Read | PermissionKind::ReadWrite) {
                 reads.add(&range);
             }
-            if matches!(kind, Type::Write | Type::Readwrite) {
+            if matches!(kind, PermissionKind::Write | PermissionKind::ReadWrite) {
                 writes.add(&range);
             }
         }
@@ -182,16 +188,16 @@ impl Grants {
         match access {
             KeyAccess::Read(range) => self.reads.covers(range),
             KeyAccess::Write(range) => self.writes.covers(range),
-            // These are resolved to keys before. What is left are keys of others than etcd's clients.
+            // These are resolved to keys before. What is left are keys of other keyspaces.
             KeyAccess::ReadAttached(_) | KeyAccess::WriteAttached(_) => false,
         }
     }
 }
 
-pub(super) fn user_key(name: &str) -> Bytes {
+pub(crate) fn user_key(name: &str) -> Bytes {
     format!("{}{name}", key::USER).into()
 }
 
-pub(super) fn role_key(name: &str) -> Bytes {
+pub(crate) fn role_key(name: &str) -> Bytes {
     format!("{}{name}", key::ROLE).into()
 }

@@ -15,13 +15,13 @@ enum End {
 
 /// A union of ranges, as pieces that do not touch.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ranges {
+pub(crate) struct Ranges {
     /// Ends by starts.
     pieces: BTreeMap<Bytes, End>,
 }
 
 impl Ranges {
-    pub(super) fn add(&mut self, range: &KeyRange) {
+    pub(crate) fn add(&mut self, range: &KeyRange) {
         let (mut start, mut end) = bounds(range);
         if end <= End::Before(start.clone()) {
             return;
@@ -38,7 +38,7 @@ impl Ranges {
     }
 
     /// Whether every key of `range` is in it, also those that do not exist.
-    pub(super) fn covers(&self, range: &KeyRange) -> bool {
+    pub(crate) fn covers(&self, range: &KeyRange) -> bool {
         let (start, end) = bounds(range);
         let piece = self.pieces.range::<Bytes, _>((Bound::Unbounded, Bound::Included(&start)));
         piece.last().is_some_and(|(_, to)| End::Before(start) < *to && end <= *to)

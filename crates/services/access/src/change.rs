@@ -4,14 +4,16 @@ use bytes::Bytes;
 use prost::Message;
 use synod_store::{Check, Compare, DeleteRange, KeyRange, Op, Ordering, Put, Revision, Txn};
 
-use super::state::{State, key};
-use crate::Error;
-use crate::call::Shared;
-use crate::convert::stored;
+use crate::control::{AccessControl, Permit};
+use crate::error::AdminError;
+use crate::state::{State, key};
+
+/// Derives a change from the newest state. It runs again if a concurrent change wins.
+type Decision<'a> = dyn Fn(&State) -> Result<Option<Change>, AdminError> + Sync + 'a;
 
 /// What is to be written, and whether it takes rights from someone.
 #[derive(Debug, Default)]
-pub(super) struct Change {
+pub(crate) struct Change {
     writes: Vec<Write>,
     withdraws: bool,
 }
@@ -23,48 +25,50 @@ enum Write {
 }
 
 impl Change {
-    pub(super) fn put(self, key: impl Into<Bytes>, record: &impl Message) -> Self {
+    pub(crate) fn put(self, key: impl Into<Bytes>, record: &impl Message) -> Self {
         self.put_bytes(key, record.encode_to_vec())
     }
 
-    pub(super) fn put_bytes(mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
+    pub(crate) fn put_bytes(mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         self.writes.push(Write::Put(key.into(), value.into()));
         self
     }
 
-    pub(super) fn delete(mut self, key: impl Into<Bytes>) -> Self {
+    pub(crate) fn delete(mut self, key: impl Into<Bytes>) -> Self {
         self.writes.push(Write::Delete(key.into()));
         self
     }
 
     /// Somebody may no more what they might before: calls under way must be asked again.
-    pub(super) fn withdrawing(self) -> Self {
+    pub(crate) fn withdrawing(self) -> Self {
         Self { withdraws: true, ..self }
     }
 }
 
-impl Shared {
+impl AccessControl {
     /// Makes a change that is decided on the newest state; `None` when there is nothing to do.
-    pub(super) async fn change_auth(
+    pub(crate) async fn change(
         &self,
-        decide: impl Fn(&State) -> Result<Option<Change>, Error>,
-    ) -> Result<(), Error> {
-        let keeper = &self.auth.keeper;
+        permit: &Permit,
+        decide: &Decision<'_>,
+    ) -> Result<(), AdminError> {
+        let cache = &self.cache;
         loop {
-            let state = keeper.newest().await?;
+            let state = cache.newest().await?;
             let Some(change) = decide(&state)? else { return Ok(()) };
-            let done = self.txn(self.auth_txn(&change, state.changed)).await?;
+            let done = self.txn(permit, self.change_txn(&change, state.changed)).await?;
             if let Some((_, revision)) = done.changed.first() {
                 // Whoever made the change may build on it with the next call.
-                keeper.reach(*revision).await?;
+                cache.reach(*revision).await?;
                 return Ok(());
             }
             // Somebody else's change came first.
         }
     }
 
-    fn auth_txn(&self, change: &Change, changed: Revision) -> Txn {
-        let keyspace = self.auth.keeper.keyspace;
+    fn change_txn(&self, change: &Change, changed: Revision) -> Txn {
+        let keyspace = self.cache.keyspace;
+        let stored = |bytes: &Bytes| synod_store::Bytes::from(&**bytes);
         let put =
             |key: &Bytes, value: &Bytes| Op::Put(Put::new(keyspace, stored(key), stored(value)));
         let mark = |key: &'static str| put(&Bytes::from_static(key.as_bytes()), &Bytes::new());

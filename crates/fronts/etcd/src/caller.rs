@@ -1,0 +1,41 @@
+//! The client of a call, as its metadata and its certificate describe it.
+
+use std::sync::Arc;
+
+use synod_access::Credentials;
+use tonic::Extensions;
+use tonic::metadata::MetadataMap;
+
+/// Who calls, by what came with the call. Nothing of it is checked yet.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Caller {
+    metadata: MetadataMap,
+    certified: Option<CertifiedName>,
+}
+
+/// The common name of the certificate that a client has connected with.
+#[derive(Clone, Debug)]
+pub(crate) struct CertifiedName(pub(crate) Arc<str>);
+
+impl Caller {
+    pub(crate) fn new(metadata: MetadataMap, extensions: &Extensions) -> Self {
+        Self { metadata, certified: extensions.get().cloned() }
+    }
+
+    /// Whether the caller wants an error rather than an answer without a leader.
+    pub(crate) fn requires_leader(&self) -> bool {
+        self.metadata.get("hasleader").is_some_and(|value| value == "true")
+    }
+}
+
+impl Credentials for Caller {
+    fn token(&self) -> Option<&str> {
+        let token = self.metadata.get("token").or_else(|| self.metadata.get("authorization"))?;
+        let token = token.to_str().ok()?;
+        Some(token.strip_prefix("Bearer ").unwrap_or(token))
+    }
+
+    fn certified_name(&self) -> Option<&str> {
+        self.certified.as_ref().map(|name| &*name.0)
+    }
+}

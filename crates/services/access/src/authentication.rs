@@ -1,0 +1,75 @@
+//! Enabling and disabling authentication, and logging in.
+
+use synod_crypto::{Hash, random};
+
+use crate::change::Change;
+use crate::control::{AccessControl, Permit};
+use crate::error::{AccessError, AdminError, LoginError};
+use crate::state::{ROOT, State, key};
+use crate::token;
+
+#[derive(Clone, Copy, Debug)]
+pub struct AuthStatus {
+    pub is_enabled: bool,
+    /// How often users, roles or `is_enabled` have changed.
+    pub change_count: u64,
+}
+
+impl AccessControl {
+    /// Enables authentication. The root user must exist and have the root role.
+    pub async fn enable(&self, permit: &Permit) -> Result<(), AdminError> {
+        let tokens: Hash = random().map_err(|_| AccessError::Crypto)?;
+        self.change(permit, &|state| {
+            if state.is_enabled {
+                return Ok(None);
+            }
+            let root = state.users.get(ROOT).ok_or(AdminError::RootUserNotFound)?;
+            if !root.user.roles.iter().any(|role| role == ROOT) {
+                return Err(AdminError::RootRoleNotGranted);
+            }
+            let change = Change::default().put_bytes(key::ENABLED, "");
+            Ok(Some(change.put_bytes(key::TOKENS, tokens.to_vec()).withdrawing()))
+        })
+        .await
+    }
+
+    /// Disables authentication, after which every request is permitted.
+    pub async fn disable(&self, permit: &Permit) -> Result<(), AdminError> {
+        let disable = || Change::default().delete(key::ENABLED);
+        self.change(permit, &|state| Ok(state.is_enabled.then(disable))).await
+    }
+
+    pub async fn status(&self) -> Result<AuthStatus, AccessError> {
+        let state = self.cache.newest().await?;
+        Ok(AuthStatus { is_enabled: state.is_enabled, change_count: state.changes })
+    }
+
+    /// Checks a user's password and returns a token that every member accepts.
+    pub async fn log_in(&self, name: &str, password: &str) -> Result<String, LoginError> {
+        let cached = self.cache.state();
+        match self.issue_token(&cached, name, password).await {
+            // The cache may not have the latest change yet.
+            Err(error) => match self.cache.newest().await? {
+                newest if newest.changed == cached.changed => Err(error),
+                newest => self.issue_token(&newest, name, password).await,
+            },
+            token => token,
+        }
+    }
+
+    async fn issue_token(
+        &self,
+        state: &State,
+        name: &str,
+        password: &str,
+    ) -> Result<String, LoginError> {
+        if !state.is_enabled {
+            return Err(LoginError::Disabled);
+        }
+        let grants = state.users.get(name).ok_or(LoginError::WrongCredentials)?;
+        match self.passwords.is_right(name, &grants.user.password, password).await? {
+            true => Ok(token::make(name, &grants.token_key, self.sessions.ttl)),
+            false => Err(LoginError::WrongCredentials),
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Permission checks, and transactions that depend on them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use synod_keyspace::Error as KeyspaceError;
+use synod_store::{
+    Bytes, Check, Compare, Error as StoreError, KeyRange, KeyspaceId, Op, OpResponse, Revision,
+    Store, Txn, TxnResponse,
+};
+use synod_task::Tasks;
+use tokio::sync::watch;
+
+use crate::access::{Access, Credentials, KeyAccess};
+use crate::cache::StateCache;
+use crate::error::AccessError;
+use crate::password::Passwords;
+use crate::state::{Identity, State, key};
+use crate::token::Sessions;
+
+/// Authenticates clients, authorizes their requests to one keyspace, and manages users and roles.
+///
+/// Only [`Self::permit`] decides what a client may do. Before a front calls a method that reads or
+/// changes users and roles, it must obtain a permit for the matching [`Access`].
+pub struct AccessControl {
+    pub(crate) cache: Arc<StateCache>,
+    pub(crate) passwords: Passwords,
+    pub(crate) sessions: Sessions,
+    /// The keyspace that permissions apply to.
+    data: KeyspaceId,
+}
+
+#[derive(Clone, Debug)]
+pub struct AccessOptions {
+    /// The keyspace that permissions apply to.
+    pub data: KeyspaceId,
+    /// The name of the keyspace that stores users and roles. It is created if it does not exist.
+    pub records_keyspace: String,
+    /// How long a token is valid after it was issued or last used.
+    pub token_ttl: Duration,
+}
+
+/// A subscription to changes of users and roles.
+pub struct AccessChanges(watch::Receiver<Arc<State>>);
+
+impl AccessChanges {
+    /// Waits for the next change. Fails once access control has stopped. Cancel safe.
+    pub async fn changed(&mut self) -> Result<(), watch::error::RecvError> {
+        self.0.changed().await
+    }
+}
+
+/// The result of a successful permission check.
+#[derive(Debug)]
+pub struct Permit {
+    identity: Option<Arc<Identity>>,
+    /// What was asked for; for those who may not use every key, with the keys in the place of leases.
+    access: Access,
+    is_limited: bool,
+    /// When rights were last taken from someone, as of the decision.
+    rights: AtomicU64,
+}
+
+impl Clone for Permit {
+    fn clone(&self) -> Self {
+        let Self { identity, access, is_limited, rights } = self;
+        let rights = AtomicU64::new(rights.load(Ordering::Relaxed));
+        Self { identity: identity.clone(), access: access.clone(), is_limited: *is_limited, rights }
+    }
+}
+
+impl AccessControl {
+    pub async fn start(
+        store: &Arc<dyn Store>,
+        options: &AccessOptions,
+        tasks: &Tasks,
+    ) -> Result<Self, StoreError> {
+        let keyspace = store.create_keyspace(&options.records_keyspace, 0).await?;
+        let cache = StateCache::start(Arc::clone(store), keyspace, tasks).await?;
+        let passwords =
+            Passwords::new().map_err(|error| StoreError::Stopped { reason: error.to_string() })?;
+        Ok(Self {
+            cache,
+            passwords,
+            sessions: Sessions::new(options.token_ttl),
+            data: options.data,
+        })
+    }
+
+    /// Permits a call, or tells why not. What it touches is only asked for when that matters.
+    pub async fn permit(
+        &self,
+        caller: &dyn Credentials,
+        access: &(dyn Fn() -> Access + Sync),
+    ) -> Result<Permit, AccessError> {
+        let state = self.cache.state();
+        if !state.is_enabled {
+            return Ok(Permit::new(None, Access::Keys(Vec::new()), state.rights));
+        }
+        match self.decide(&state, caller, access()).await {
+            Err(error) => match self.cache.newest().await? {
+                newest if newest.changed == state.changed => Err(error),
+                newest => self.decide(&newest, caller, access()).await,
+            },
+            permit => permit,
+        }
+    }
+
+    async fn decide(
+        &self,
+        state: &State,
+        caller: &dyn Credentials,
+        access: Access,
+    ) -> Result<Permit, AccessError> {
+        if access == Access::Anyone {
+            return Ok(Permit::new(None, access, state.rights));
+        }
+        let identity = self.identify(state, caller)?;
+        self.judge(state, identity, access).await
+    }
+
+    /// Permits `access` to somebody who is known.
+    async fn judge(
+        &self,
+        state: &State,
+        identity: Option<Arc<Identity>>,
+        access: Access,
+    ) -> Result<Permit, AccessError> {
+        let is_limited = state.is_enabled && !state.is_root(identity.as_deref());
+        let access = if is_limited { self.resolve(access).await? } else { access };
+        state.check(identity.as_deref(), &access)?;
+        Ok(Permit { is_limited, ..Permit::new(identity, access, state.rights) })
+    }
+
+    /// Permits the same person something else, or the same again, on the newest state.
+    pub async fn permit_again(
+        &self,
+        permit: &Permit,
+        access: Access,
+    ) -> Result<Permit, AccessError> {
+        let state = self.cache.newest().await?;
+        self.judge(&state, permit.identity.clone(), access).await
+    }
+
+    /// A token says it, or else the certificate that the client connected with.
+    fn identify(
+        &self,
+        state: &State,
+        caller: &dyn Credentials,
+    ) -> Result<Option<Arc<Identity>>, AccessError> {
+        match caller.token() {
+            Some(token) => {
+                self.sessions.find(token, state).map(Some).ok_or(AccessError::InvalidToken)
+            }
+            None => Ok(caller.certified_name().map(|name| Arc::new(Identity::certified(name)))),
+        }
+    }
+
+    /// Puts the keys that a lease holds in its place. A lease may hold keys of other
+    /// keyspaces, too: such a lease stays, and is nobody's to use but root's.
+    async fn resolve(&self, access: Access) -> Result<Access, AccessError> {
+        let Access::Keys(keys) = access else { return Ok(access) };
+        let mut resolved = Vec::with_capacity(keys.len());
+        for key in keys {
+            let (lease, of): (_, fn(KeyRange) -> KeyAccess) = match &key {
+                KeyAccess::ReadAttached(lease) => (*lease, KeyAccess::Read),
+                KeyAccess::WriteAttached(lease) => (*lease, KeyAccess::Write),
+                KeyAccess::Read(_) | KeyAccess::Write(_) => {
+                    resolved.push(key);
+                    continue;
+                }
+            };
+            let attached = match self.cache.store.lease_keys(lease).await {
+                Err(StoreError::Refused(KeyspaceError::LeaseNotFound(_))) => continue,
+                attached => attached.map_err(AccessError::Read)?,
+            };
+            resolved.extend(attached.into_iter().map(|attached| {
+                match attached.keyspace == self.data {
+                    true => of(KeyRange::Key(attached.key)),
+                    false => key.clone(),
+                }
+            }));
+        }
+        Ok(Access::Keys(resolved))
+    }
+
+    /// Permits again what was permitted before, after rights were taken from someone.
+    pub fn confirm(&self, permit: &Permit) -> Result<(), AccessError> {
+        if self.cache.rights() != permit.rights() {
+            let state = self.cache.state();
+            state.check(permit.identity.as_deref(), &permit.access)?;
+            permit.rights.store(state.rights.get(), Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Applies a transaction. If any rights were revoked since `permit` was issued, the permit is
+    /// checked again, so the state at which the transaction applies decides.
+    pub async fn txn(&self, permit: &Permit, txn: Txn) -> Result<TxnResponse, AccessError> {
+        loop {
+            if let Some(done) =
+                self.guarded_txn(permit, txn.clone()).await.map_err(AccessError::Txn)?
+            {
+                return Ok(done);
+            }
+            self.cache.newest().await?;
+            self.confirm(permit)?;
+        }
+    }
+
+    /// Returns `None`, and changes nothing, if any rights were revoked.
+    async fn guarded_txn(
+        &self,
+        permit: &Permit,
+        mut txn: Txn,
+    ) -> Result<Option<TxnResponse>, StoreError> {
+        let guard = self.guard(permit);
+        if txn.compares.is_empty() && txn.otherwise.is_empty() {
+            txn.compares.push(guard);
+            let done = self.cache.store.txn(txn).await?;
+            return Ok(Some(done).filter(|done| done.succeeded));
+        }
+        let mut done = self.cache.store.txn(Txn::new(vec![Op::Txn(txn)]).when(guard)).await?;
+        match done.responses.pop() {
+            Some(OpResponse::Txn(inner)) if done.succeeded => {
+                Ok(Some(TxnResponse { changed: done.changed, ..inner }))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether somebody who was permitted one thing may do another.
+    pub fn check(&self, permit: &Permit, access: &Access) -> Result<(), AccessError> {
+        self.cache.state().check(permit.identity.as_deref(), access)
+    }
+
+    /// Is told when permits should be confirmed.
+    pub fn subscribe(&self) -> AccessChanges {
+        AccessChanges(self.cache.subscribe())
+    }
+
+    /// Holds as long as nobody has lost rights since `permit`.
+    pub fn guard(&self, permit: &Permit) -> Compare {
+        Compare {
+            keyspace: self.cache.keyspace,
+            range: KeyRange::key(key::RIGHTS),
+            check: Check::ModRevision(synod_store::Ordering::Equal, permit.rights()),
+        }
+    }
+}
+
+impl Permit {
+    fn new(identity: Option<Arc<Identity>>, access: Access, rights: Revision) -> Self {
+        Self { identity, access, is_limited: false, rights: AtomicU64::new(rights.get()) }
+    }
+
+    /// The keys that may be written, one by one; `None` for those who may write every key.
+    pub fn written_keys(&self) -> Option<Vec<Bytes>> {
+        let Access::Keys(keys) = &self.access else { return None };
+        let keys = keys.iter().filter_map(|key| match key {
+            KeyAccess::Write(KeyRange::Key(key)) => Some(key.clone()),
+            _ => None,
+        });
+        self.is_limited.then(|| keys.collect())
+    }
+
+    /// What someone has who asked for nothing yet.
+    pub fn none() -> Self {
+        Self::new(None, Access::Anyone, Revision::ZERO)
+    }
+
+    fn rights(&self) -> Revision {
+        Revision::new(self.rights.load(Ordering::Relaxed))
+    }
+}

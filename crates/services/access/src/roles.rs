@@ -1,0 +1,125 @@
+//! Managing roles and their permissions.
+
+use synod_store::KeyRange;
+
+use crate::change::Change;
+use crate::control::{AccessControl, Permit};
+use crate::error::{AccessError, AdminError};
+use crate::record::{Permission, Role};
+use crate::state::{ROOT, State, role_key, user_key};
+
+/// Users that lose a deleted role in one transaction.
+const USERS_AT_ONCE: usize = 100;
+
+impl AccessControl {
+    pub async fn add_role(&self, permit: &Permit, name: &str) -> Result<(), AdminError> {
+        if name.is_empty() {
+            return Err(AdminError::EmptyRoleName);
+        }
+        let role = Role { name: name.to_owned().into(), permissions: Vec::new() };
+        self.change(permit, &|state| match state.roles.contains_key(name) {
+            true => Err(AdminError::RoleExists),
+            false => Ok(Some(Change::default().put(role_key(name), &role))),
+        })
+        .await
+    }
+
+    pub async fn role_names(&self) -> Result<Vec<String>, AccessError> {
+        Ok(self.cache.newest().await?.roles.keys().cloned().collect())
+    }
+
+    pub async fn role_permissions(&self, name: &str) -> Result<Vec<Permission>, AdminError> {
+        let state = self.cache.newest().await?;
+        Ok(find(&state, name)?.permissions.clone())
+    }
+
+    /// Revokes a role from its users and deletes it, so that they do not inherit a new role of that name.
+    pub async fn delete_role(&self, permit: &Permit, name: &str) -> Result<(), AdminError> {
+        loop {
+            self.change(permit, &|state| {
+                if state.is_enabled && name == ROOT {
+                    return Err(AdminError::RootRequired);
+                }
+                find(state, name)?;
+                Ok(Some(deletion(state, name)))
+            })
+            .await?;
+            if !self.cache.state().roles.contains_key(name) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Adds a permission to a role, or replaces the one for the same range.
+    pub async fn grant_permission(
+        &self,
+        permit: &Permit,
+        name: &str,
+        new: Permission,
+    ) -> Result<(), AdminError> {
+        if matches!(new.range(), KeyRange::Span(start, end) if start >= end) {
+            return Err(AdminError::EmptyRange);
+        }
+        self.change(permit, &|state| {
+            let mut role = find(state, name)?.clone();
+            let change = Change::default();
+            let change = match place(&role, &new.key, &new.range_end) {
+                Ok(place) if role.permissions[place] == new => return Ok(None),
+                // It may be less than before.
+                Ok(place) => {
+                    role.permissions[place] = new.clone();
+                    change.withdrawing()
+                }
+                Err(place) => {
+                    role.permissions.insert(place, new.clone());
+                    change
+                }
+            };
+            Ok(Some(change.put(role_key(name), &role)))
+        })
+        .await
+    }
+
+    /// Removes the role's [`Permission`] with exactly this key and range end.
+    pub async fn revoke_permission(
+        &self,
+        permit: &Permit,
+        name: &str,
+        key: &[u8],
+        range_end: &[u8],
+    ) -> Result<(), AdminError> {
+        self.change(permit, &|state| {
+            let mut role = find(state, name)?.clone();
+            let place = place(&role, key, range_end);
+            role.permissions.remove(place.map_err(|_| AdminError::PermissionNotGranted)?);
+            Ok(Some(Change::default().put(role_key(name), &role).withdrawing()))
+        })
+        .await
+    }
+}
+
+/// Takes a role from some of its users, and deletes it once there are no others.
+fn deletion(state: &State, role: &str) -> Change {
+    let mut users =
+        state.users.iter().filter(|(_, grants)| grants.user.roles.iter().any(|r| r == role));
+    let mut change = Change::default().withdrawing();
+    for (name, grants) in users.by_ref().take(USERS_AT_ONCE) {
+        let mut user = grants.user.clone();
+        user.roles.retain(|other| other != role);
+        change = change.put(user_key(name), &user);
+    }
+    match users.next() {
+        None => change.delete(role_key(role)),
+        Some(_) => change,
+    }
+}
+
+fn find<'a>(state: &'a State, name: &str) -> Result<&'a Role, AdminError> {
+    state.roles.get(name).ok_or(AdminError::RoleNotFound)
+}
+
+/// Where the permission for this range is among the role's, or would be.
+fn place(role: &Role, key: &[u8], end: &[u8]) -> Result<usize, usize> {
+    role.permissions
+        .binary_search_by_key(&(key, end), |other| (&other.key[..], &other.range_end[..]))
+}

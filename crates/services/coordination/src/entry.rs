@@ -1,0 +1,227 @@
+//! Joining a queue and waiting for its head.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use synod_store::{
+    BoxFuture, Bytes, Check, Compare, DeleteRange, KeyRange, LeaseId, Op, OpResponse, Order,
+    Ordering, Put, RangeRequest, RangeResponse, Revision, RevisionFilter, Txn, TxnResponse,
+};
+
+use crate::backend::{QueueBackend, WakeCondition};
+use crate::keys::{by_creation, entry_key, is_same, queue_range};
+
+/// The TTL of the lease that is granted to a client without one. It is never renewed.
+const LEASE_TTL: Duration = Duration::from_secs(60);
+
+/// A client did not reach the head of a queue.
+#[derive(Debug, thiserror::Error)]
+pub enum QueueError<E> {
+    #[error(transparent)]
+    Backend(#[from] E),
+    #[error("the queue entry was deleted, or its lease expired")]
+    EntryLost,
+    #[error("the store's response does not match the transaction")]
+    UnexpectedResponse,
+}
+
+/// A client's key in a queue.
+///
+/// A client that lost its connection retries with the same lease, perhaps at another member, and keeps
+/// its position. The entry then belongs to the newest request, which rewrites the key. A cancelled
+/// request removes the key only if no other request has written it since.
+pub struct QueueEntry<'a, B: QueueBackend> {
+    backend: &'a B,
+    /// All keys of the queue.
+    queue: KeyRange,
+    pub key: Bytes,
+    /// The revision that made the key. Who was earlier has a lower one.
+    pub created: Revision,
+    /// The revision at which this call took the place.
+    taken: Revision,
+    pub lease: LeaseId,
+    /// The revision at which it was seen to be the first.
+    first_at: Option<Revision>,
+    /// Whether the key goes when this does.
+    is_waiting: bool,
+}
+
+impl<'a, B: QueueBackend> QueueEntry<'a, B> {
+    /// Joins the queue `name`, or takes over the place that the lease has in it.
+    pub async fn join(
+        backend: &'a B,
+        name: &[u8],
+        lease: Option<LeaseId>,
+        value: Bytes,
+    ) -> Result<Self, QueueError<B::Error>> {
+        let lease = match lease {
+            Some(lease) => lease,
+            None => backend.store().lease_grant(None, LEASE_TTL).await.map_err(B::Error::from)?.id,
+        };
+        loop {
+            if let Some(place) = Self::try_join(backend, name, lease, value.clone()).await? {
+                return Ok(place);
+            }
+        }
+    }
+
+    /// `None` when the place that the lease had was given up meanwhile.
+    async fn try_join(
+        backend: &'a B,
+        name: &[u8],
+        lease: LeaseId,
+        value: Bytes,
+    ) -> Result<Option<Self>, QueueError<B::Error>> {
+        let keyspace = backend.keyspace();
+        let (key, queue) = (entry_key(name, lease), queue_range(name));
+        let own = KeyRange::Key(key.clone());
+        let first = Op::Range(by_creation(keyspace, queue.clone(), Order::Ascending));
+        let put = Op::Put(Put::new(keyspace, key.clone(), value).with_lease(lease));
+        let txn = Txn {
+            compares: vec![Compare { keyspace, range: own.clone(), check: Check::Absent }],
+            then: vec![put.clone(), first.clone()],
+            otherwise: vec![Op::Range(RangeRequest::new(keyspace, own)), first],
+        };
+        let done = PendingJoin::new(backend, key.clone(), txn).await?;
+        let Some(OpResponse::Range(first)) = done.responses.last() else {
+            return Err(QueueError::UnexpectedResponse);
+        };
+        let is_first = first.kvs.first().is_some_and(|first| first.key == key);
+        let (created, taken) = match (done.changed.first(), done.responses.first()) {
+            (Some((_, revision)), _) => (*revision, *revision),
+            (None, Some(OpResponse::Range(found))) if !found.kvs.is_empty() => {
+                let created = found.kvs[0].create_revision;
+                match take_over(backend, key.clone(), created, put, is_first).await? {
+                    Some(taken) => (created, taken),
+                    None => return Ok(None),
+                }
+            }
+            _ => return Err(QueueError::UnexpectedResponse),
+        };
+        let first_at = is_first.then_some(first.revision.max(taken));
+        let is_waiting = !is_first || created == taken;
+        Ok(Some(Self { backend, queue, key, created, taken, lease, first_at, is_waiting }))
+    }
+
+    /// Waits until this entry is the first, and returns a revision at which it was. Fails as soon as
+    /// its key is deleted.
+    ///
+    /// Cancel safety: the place is given up, unless it was the first when this call came to it.
+    pub async fn wait(&mut self) -> Result<Revision, QueueError<B::Error>> {
+        let revision = match self.first_at {
+            Some(revision) => revision,
+            None => self.wait_for_others().await?,
+        };
+        self.is_waiting = false;
+        Ok(revision)
+    }
+
+    async fn wait_for_others(&self) -> Result<Revision, QueueError<B::Error>> {
+        loop {
+            let before = self.before().await?;
+            // Read after the others: whoever is still there when they are gone, is the first.
+            let own = KeyRange::Key(self.key.clone());
+            let request = RangeRequest::new(self.backend.keyspace(), own.clone());
+            let found = self.backend.read(request).await?;
+            if found.kvs.first().is_none_or(|kv| kv.create_revision != self.created) {
+                return Err(QueueError::EntryLost);
+            }
+            let Some(last) = before.kvs.first() else { return Ok(found.revision) };
+            let deletions = [
+                WakeCondition::Deletion(KeyRange::Key(last.key.clone()), before.revision),
+                WakeCondition::Deletion(own, found.revision),
+            ];
+            self.backend.wait_for_any(&deletions).await?;
+        }
+    }
+
+    /// The last one that was earlier.
+    async fn before(&self) -> Result<RangeResponse, B::Error> {
+        let (keyspace, earlier) = (self.backend.keyspace(), Revision::new(self.created.get() - 1));
+        let mut request = by_creation(keyspace, self.queue.clone(), Order::Descending);
+        request.filter = RevisionFilter { max_create: Some(earlier), ..RevisionFilter::default() };
+        self.backend.read(request).await
+    }
+}
+
+impl<B: QueueBackend> Drop for QueueEntry<'_, B> {
+    /// A client that has gone leaves its place to the next one, and not only when its lease ends.
+    fn drop(&mut self) {
+        if self.is_waiting {
+            let (backend, key, taken) = (self.backend.clone(), self.key.clone(), self.taken);
+            self.backend
+                .spawn_cleanup(Box::pin(async move { give_up(&backend, key, taken).await }));
+        }
+    }
+}
+
+/// Writes the key of a place that the caller's lease has already, and returns the revision, unless the place
+/// is gone.
+async fn take_over<B: QueueBackend>(
+    backend: &B,
+    key: Bytes,
+    created: Revision,
+    put: Op,
+    is_first: bool,
+) -> Result<Option<Revision>, B::Error> {
+    let txn = Txn::new(vec![put]).when(is_same(backend.keyspace(), key.clone(), created));
+    let done = match is_first {
+        // The client may have what it asks for, and must not lose it by not waiting for the answer.
+        true => backend.write(txn).await?,
+        false => PendingJoin::new(backend, key, txn).await?,
+    };
+    Ok(done.changed.first().map(|(_, taken)| *taken))
+}
+
+/// A transaction that takes a place. It may be done although nobody waits for its answer any more: then
+/// it is followed to its end, and the place that it took is given up.
+struct PendingJoin<'a, B: QueueBackend> {
+    backend: &'a B,
+    key: Bytes,
+    txn: Option<BoxFuture<'static, Result<TxnResponse, B::Error>>>,
+}
+
+impl<'a, B: QueueBackend> PendingJoin<'a, B> {
+    fn new(backend: &'a B, key: Bytes, txn: Txn) -> Self {
+        let owned = backend.clone();
+        Self { backend, key, txn: Some(Box::pin(async move { owned.write(txn).await })) }
+    }
+}
+
+impl<B: QueueBackend> Future for PendingJoin<'_, B> {
+    type Output = Result<TxnResponse, B::Error>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let txn = self.txn.as_mut().expect("it has not answered yet");
+        let done = ready!(txn.as_mut().poll(context));
+        self.txn = None;
+        Poll::Ready(done)
+    }
+}
+
+impl<B: QueueBackend> Drop for PendingJoin<'_, B> {
+    fn drop(&mut self) {
+        let Some(txn) = self.txn.take() else { return };
+        let (backend, key) = (self.backend.clone(), self.key.clone());
+        self.backend.spawn_cleanup(Box::pin(async move {
+            if let Ok(done) = txn.await
+                && let Some((_, taken)) = done.changed.first()
+            {
+                give_up(&backend, key, *taken).await;
+            }
+        }));
+    }
+}
+
+/// Frees a place for whom nobody waits any more, unless another call has taken it over since. It takes no
+/// right: the place was the caller's.
+async fn give_up(backend: &impl QueueBackend, key: Bytes, taken: Revision) {
+    let (keyspace, range) = (backend.keyspace(), KeyRange::Key(key));
+    let delete = Op::Delete(DeleteRange::new(keyspace, range.clone()));
+    let check = Check::ModRevision(Ordering::Equal, taken);
+    let txn = Txn::new(vec![delete]).when(Compare { keyspace, range, check });
+    if let Err(error) = backend.store().txn(txn).await {
+        tracing::debug!(%error, "a place in a queue is kept until its lease ends");
+    }
+}

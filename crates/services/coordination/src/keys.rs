@@ -1,0 +1,27 @@
+//! The keys of a queue, and the queries on them.
+
+use synod_store::{
+    Bytes, Check, Compare, KeyRange, KeyspaceId, LeaseId, Order, Ordering, RangeRequest, Revision,
+    Sort, SortTarget,
+};
+
+/// Returns the range that holds all entries of the queue `name`.
+pub fn queue_range(name: &[u8]) -> KeyRange {
+    KeyRange::prefix([name, b"/"].concat())
+}
+
+pub(crate) fn entry_key(name: &[u8], lease: LeaseId) -> Bytes {
+    [name, format!("/{:x}", lease.get()).as_bytes()].concat().into()
+}
+
+/// Whether a key is still the one that was created then.
+pub(crate) fn is_same(keyspace: KeyspaceId, key: Bytes, created: Revision) -> Compare {
+    let check = Check::CreateRevision(Ordering::Equal, created);
+    Compare { keyspace, range: KeyRange::Key(key), check }
+}
+
+/// The first key of a range in the order of creation.
+pub(crate) fn by_creation(keyspace: KeyspaceId, range: KeyRange, order: Order) -> RangeRequest {
+    let sort = Some(Sort { target: SortTarget::CreateRevision, order });
+    RangeRequest { sort, limit: Some(1), ..RangeRequest::new(keyspace, range) }
+}
