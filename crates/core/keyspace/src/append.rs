@@ -5,7 +5,9 @@ use alloc::vec::Vec;
 use synod_base::{Bytes, KeyspaceId, Position, Revision, Time};
 
 use crate::NameHash;
-use crate::streams::Kept;
+
+/// Bytes of a stored record beside its names and its body.
+pub(crate) const RECORD_OVERHEAD: usize = 4 * 8 + 4 * 4 + 1;
 
 /// Appends records to a stream. Like any operation it is refused with its whole transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +76,16 @@ pub struct Record {
     pub body: Bytes,
 }
 
+impl Record {
+    /// Returns the record's stored size in `stream`, in bytes.
+    pub(crate) fn weight(&self, stream: &[u8]) -> u64 {
+        let tags: usize = self.tags.iter().map(|tag| 4 + tag.len()).sum();
+        let once = self.once.as_ref().map_or(0, |once| 4 + once.len());
+        let names = stream.len() + self.kind.len() + tags + once;
+        (RECORD_OVERHEAD + names + self.body.len()) as u64
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pick {
     /// All of the keyspace after a position, in their order.
@@ -108,7 +120,7 @@ impl Appended {
     /// Bytes that it has in its file.
     #[must_use]
     pub fn weight(&self) -> u64 {
-        Kept::weight(&self.stream, &self.record)
+        self.record.weight(&self.stream)
     }
 
     /// Where it belongs.

@@ -11,28 +11,7 @@ mod kv;
 mod range;
 mod txn;
 
-use alloc::vec::Vec;
-
-use synod_base::{DecodeError, Reader};
-
 pub(crate) use answer::{decode_answer, encode_answer};
-pub(crate) use command::{decode_duration, encode_duration};
-
-/// Reads a list with `item`. Reserves no more than the input can hold, when an item takes at
-/// least `item_len_min` bytes.
-pub(crate) fn list<T>(
-    input: &mut Reader<'_>,
-    item_len_min: usize,
-    mut item: impl FnMut(&mut Reader<'_>) -> Result<T, DecodeError>,
-) -> Result<Vec<T>, DecodeError> {
-    use synod_base::Decode;
-    let at = input.clone();
-    let len = u32::decode(input)? as usize;
-    if len > input.remaining() / item_len_min {
-        return Err(at.error("a list no longer than the input"));
-    }
-    (0..len).map(|_| item(input)).collect()
-}
 
 /// An enum of unit variants, each with its tag.
 macro_rules! unit_enum {

@@ -2,10 +2,11 @@
 
 use alloc::vec::Vec;
 
-use synod_base::{Bytes, Encode, KeyspaceId, LogIndex, Time};
+use synod_base::{Bytes, KeyspaceId, LogIndex, Time};
 
 use crate::check::check_txn;
 use crate::event::weight;
+use crate::keyspaces::counter_item;
 use crate::plan::Plan;
 use crate::{
     Applied, DeleteRange, Error, Keyspaces, LeaseChange, Op, OpResponse, Outcome, Put, Txn,
@@ -116,11 +117,4 @@ impl Keyspaces {
             None => self.keyspace_mut(*keyspace).live_bytes += weight(prefix.len(), 0),
         }
     }
-}
-
-pub(crate) fn counter_item(counter: &(KeyspaceId, Bytes), next: u64) -> Vec<u8> {
-    let mut item = alloc::vec![crate::digest::COUNTER];
-    counter.encode(&mut item);
-    next.encode(&mut item);
-    item
 }

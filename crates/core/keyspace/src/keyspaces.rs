@@ -11,14 +11,14 @@ use synod_base::{
 
 use crate::check::check_past;
 use crate::codec::decode_answer;
-use crate::execute::counter_item;
 use crate::history::{FIRST_EVENT, History};
 use crate::keyspace::Keyspace;
 use crate::lease::Leases;
 use crate::ledger::Ledger;
+use crate::name_hash::NameHash;
+use crate::pin::Pin;
 use crate::session::{Sessions, Standing};
-use crate::snapshot::Pin;
-use crate::streams::{Head, NameHash, STREAMS_MAX};
+use crate::streams::{Head, STREAMS_MAX};
 use crate::{
     Applied, AttachedKey, Command, Compare, Config, Error, Event, Expiry, Lease, OPS_MAX, OnExpiry,
     Outcome, RangeRequest, RangeResponse, Request, Retention, Session, Stats,
@@ -698,4 +698,11 @@ impl Keyspaces {
 fn due(turn: usize, changed: &[(KeyspaceId, Revision)]) -> impl Iterator<Item = usize> {
     let changed = changed.iter().map(|(id, _)| id.get() as usize - 1);
     core::iter::once(turn).chain(changed.filter(move |at| *at != turn))
+}
+
+pub(crate) fn counter_item(counter: &(KeyspaceId, Bytes), next: u64) -> Vec<u8> {
+    let mut item = alloc::vec![crate::digest::COUNTER];
+    counter.encode(&mut item);
+    next.encode(&mut item);
+    item
 }

@@ -24,6 +24,7 @@ mod append;
 mod applied;
 mod check;
 mod codec;
+mod codec_util;
 mod command;
 mod compare;
 mod config;
@@ -38,6 +39,8 @@ mod keyspaces;
 mod lease;
 mod ledger;
 mod level;
+mod name_hash;
+mod pin;
 mod plan;
 mod range;
 mod retention_hold;
@@ -60,13 +63,14 @@ pub use event::{Event, EventKind, KeyValue};
 pub use keyspace::Stats;
 pub use keyspaces::Keyspaces;
 pub use lease::{AttachedKey, Lease};
+pub use name_hash::NameHash;
 pub use range::{KeyRange, RevisionFilter};
 pub use range::{Order, RangeRequest, RangeResponse, Sort, SortTarget};
 pub use retention_hold::RETENTION_HOLDS;
 pub use scan::Scan;
 pub use session::{SESSION_WINDOW, Session};
 pub use snapshot::{Restore, RestoreError, SnapshotCursor, SnapshotLost};
-pub use streams::{NameHash, Retention};
+pub use streams::Retention;
 pub use txn::{
     Attach, Check, Compare, DeleteRange, LeaseChange, OnExpiry, Op, OpResponse, Ordering, Put,
     Suffix, Txn, TxnResponse, ValueChange,

@@ -22,9 +22,11 @@ use thiserror::Error as ThisError;
 use crate::history::FIRST_EVENT;
 use crate::keyspace::Keyspace;
 use crate::lease::AttachmentKey;
+use crate::name_hash::NameHash;
+use crate::pin::Pin;
 use crate::session::Memory;
 use crate::snapshot::record::Record;
-use crate::streams::{Gap, Kept, NameHash};
+use crate::streams::{Gap, Kept};
 use crate::{Config, HistoryBudget, KeyValue, Keyspaces};
 
 pub use restore::{Restore, RestoreError};
@@ -39,21 +41,6 @@ const VISITS_MAX: usize = 4096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
 #[error("the snapshot was given up; begin another one")]
 pub struct SnapshotLost;
-
-/// What the state keeps for a running snapshot.
-#[derive(Clone, Debug)]
-pub(crate) struct Pin {
-    number: u64,
-    holds: Vec<Revision>,
-}
-
-impl Pin {
-    /// The revision of `keyspace` below which events may be freed; `None` when it is younger than
-    /// the pin.
-    pub(crate) fn hold(&self, keyspace: KeyspaceId) -> Option<Revision> {
-        self.holds.get(keyspace.get() as usize - 1).copied()
-    }
-}
 
 /// A running snapshot: what was pinned, and how far it was cut.
 #[derive(Clone, Debug)]

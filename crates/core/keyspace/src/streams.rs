@@ -11,34 +11,17 @@ use synod_base::{
     Decode, DecodeError, Digest, Encode, KeyspaceId, Position, Reader, Revision, Time, mark,
 };
 
+use crate::ledger::Ledger;
+use crate::name_hash::NameHash;
+use crate::{Append, Appended, Error, Expect, OpResponse, Record, digest};
+
 use by_hash::ByHash;
 pub use kept::Retention;
 pub(crate) use kept::{Gap, Kept, STREAMS_MAX};
 pub(crate) use recent::{Outline, RECENT_MAX, Recent};
 
-use crate::ledger::Ledger;
-use crate::{Append, Appended, Error, Expect, OpResponse, Record, digest};
-
 /// Bytes that most items of the digest stay below.
 const ITEM_LEN: usize = 96;
-
-/// The hash of a name. Callers choose names, so it has to be one whose collisions nobody can make: two streams
-/// with one hash would count as one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-// Aligned to 16, it would pad millions of entries.
-#[repr(Rust, packed(8))]
-pub struct NameHash(pub(crate) u128);
-
-impl NameHash {
-    /// That of a name.
-    #[must_use]
-    pub fn of(name: &[u8]) -> Self {
-        use sha2::Digest as _;
-        let hash = sha2::Sha256::digest(name);
-        let (half, _) = hash.split_first_chunk().expect("SHA-256 has 32 bytes");
-        Self(u128::from_le_bytes(*half))
-    }
-}
 
 /// Where a stream ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,7 +49,7 @@ impl Streams {
         self.check_expected(append)?;
         if self.kept.quota_bytes > 0 {
             let is_new = |record: &&Record| self.place(record).is_none();
-            let weight = |record| Kept::weight(&append.stream, record);
+            let weight = |record: &Record| record.weight(&append.stream);
             *planned += append.records.iter().filter(is_new).map(weight).sum::<u64>();
         }
         self.kept.check_room(append.keyspace, *planned)
@@ -128,7 +111,7 @@ impl Streams {
                 positions.push(position);
                 continue;
             }
-            self.kept.bytes += Kept::weight(&append.stream, record);
+            self.kept.bytes += record.weight(&append.stream);
             let position = self.push(append.keyspace, Outline::of(record, once));
             appended.push(Appended {
                 keyspace: append.keyspace,
@@ -251,19 +234,6 @@ fn outline_item(keyspace: KeyspaceId, position: Position, outline: &Outline) -> 
     position.encode(&mut item);
     outline.encode(&mut item);
     item
-}
-
-impl Encode for NameHash {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend(self.0.to_le_bytes());
-    }
-}
-
-impl Decode for NameHash {
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (low, high) = (u64::decode(input)?, u64::decode(input)?);
-        Ok(Self(u128::from(high) << 64 | u128::from(low)))
-    }
 }
 
 impl Encode for Head {

@@ -10,7 +10,7 @@ use synod_base::{
 
 use crate::check::NESTING_MAX;
 use crate::codec::config::size;
-use crate::codec::list;
+use crate::codec_util::list;
 use crate::{
     Applied, Error, KeyValue, Lease, OpResponse, Outcome, RangeResponse, Stats, TxnResponse,
 };

@@ -6,7 +6,7 @@ use synod_base::{
     Bytes, Decode, DecodeError, Encode, KeyspaceId, Position, Reader, Revision, Time,
 };
 
-use crate::codec::list;
+use crate::codec_util::list;
 use crate::{Append, Appended, AppendedHead, Criterion, Expect, NameHash, Query, Record};
 
 // The least bytes that an item of a list takes.

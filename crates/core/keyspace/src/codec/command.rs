@@ -2,15 +2,14 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use synod_base::{
     Bytes, ClientId, Decode, DecodeError, Encode, KeyspaceId, LeaseId, Position, Reader, Revision,
     Time,
 };
 
-use crate::codec::list;
 use crate::codec::txn::COMPARE_LEN_MIN;
+use crate::codec_util::{decode_duration, encode_duration, list};
 use crate::{Command, Compare, Expiry, Origin, Request, Txn};
 
 /// Version of the request format, its first byte.
@@ -197,25 +196,10 @@ impl Decode for Expiry {
     }
 }
 
-/// Whole seconds, then nanoseconds below one second.
-pub(crate) fn encode_duration(duration: Duration, out: &mut Vec<u8>) {
-    duration.as_secs().encode(out);
-    duration.subsec_nanos().encode(out);
-}
-
-pub(crate) fn decode_duration(input: &mut Reader<'_>) -> Result<Duration, DecodeError> {
-    let secs = u64::decode(input)?;
-    let at = input.clone();
-    let nanos = u32::decode(input)?;
-    if nanos >= 1_000_000_000 {
-        return Err(at.error("nanoseconds below one second"));
-    }
-    Ok(Duration::new(secs, nanos))
-}
-
 #[cfg(test)]
 mod tests {
     use alloc::vec;
+    use core::time::Duration;
 
     use super::*;
     use crate::codec::assert_golden;

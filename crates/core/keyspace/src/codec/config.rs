@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use synod_base::{Decode, DecodeError, Encode, Reader};
 
-use crate::codec::{decode_duration, encode_duration};
+use crate::codec_util::{decode_duration, encode_duration};
 use crate::{Config, Held, HistoryBudget, Limits, SessionBudget};
 
 impl Config {

@@ -7,7 +7,7 @@ use synod_base::{
     Bytes, Decode, DecodeError, Encode, KeyspaceId, LeaseId, LogIndex, Reader, Revision, Time,
 };
 
-use crate::codec::command::{decode_duration, encode_duration};
+use crate::codec_util::{decode_duration, encode_duration};
 use crate::{AttachedKey, Event, KeyValue, Lease, OnExpiry};
 
 impl Encode for KeyValue {

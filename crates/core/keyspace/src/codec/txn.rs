@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use synod_base::{Bytes, Decode, DecodeError, Encode, KeyspaceId, LeaseId, Reader, Revision};
 
 use crate::check::NESTING_MAX;
-use crate::codec::{list, unit_enum};
+use crate::codec::unit_enum;
+use crate::codec_util::list;
 use crate::{
     Append, Attach, Check, Compare, DeleteRange, KeyRange, LeaseChange, OnExpiry, Op, Ordering,
     Put, RangeRequest, Suffix, Txn, ValueChange,

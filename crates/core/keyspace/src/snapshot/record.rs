@@ -9,9 +9,10 @@ use synod_base::{
 };
 
 use crate::lease::AttachmentKey;
+use crate::name_hash::NameHash;
 use crate::session::Reply;
 use crate::snapshot::{Header, Meta};
-use crate::streams::{Gap, Head, Kept, NameHash, Outline};
+use crate::streams::{Gap, Head, Kept, Outline};
 use crate::{Config, Held, HistoryBudget, KeyValue, Lease, OnExpiry};
 
 #[derive(Clone, Copy, Debug)]

@@ -9,17 +9,15 @@ use core::time::Duration;
 use synod_base::{Decode, DecodeError, Encode, KeyspaceId, Position, Reader, Revision};
 
 use super::{NameHash, Streams, head_item};
-use crate::codec::{decode_duration, encode_duration};
-use crate::{Error, Record};
+use crate::Error;
+use crate::append::RECORD_OVERHEAD;
+use crate::codec_util::{decode_duration, encode_duration};
 
 /// How many streams a keyspace remembers, though the records of some are gone: about 50 bytes each.
 pub(crate) const STREAMS_MAX: usize = 1 << 22;
 
 /// Streams that each entry looks at whether their records are gone, when there are too many.
 const SWEPT_STEP: usize = 4;
-
-/// Bytes of a stored record beside its names and its body.
-const RECORD_OVERHEAD: usize = 4 * 8 + 4 * 4 + 1;
 
 /// How many records a keyspace keeps. Of several bounds the one counts that is reached first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,14 +82,6 @@ impl Gap {
 }
 
 impl Kept {
-    /// Bytes that a record takes.
-    pub(crate) fn weight(stream: &[u8], record: &Record) -> u64 {
-        let tags: usize = record.tags.iter().map(|tag| 4 + tag.len()).sum();
-        let once = record.once.as_ref().map_or(0, |once| 4 + once.len());
-        let names = stream.len() + record.kind.len() + tags + once;
-        (RECORD_OVERHEAD + names + record.body.len()) as u64
-    }
-
     /// Up to where the last gap in the positions goes; zero when there is none.
     pub(crate) fn left_out(&self) -> u64 {
         self.gap.end().get()
@@ -234,7 +224,7 @@ mod tests {
     use synod_base::Time;
 
     use super::*;
-    use crate::{Append, Expect};
+    use crate::{Append, Expect, Record};
 
     const SPACE: KeyspaceId = KeyspaceId::new(1);
 

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use synod_base::{Decode, DecodeError, Encode, Position, Reader, checksum};
 
 use super::{ByHash, NameHash};
-use crate::codec::list;
+use crate::codec_util::list;
 use crate::ledger::Ordered;
 use crate::{Criterion, Error, Query, Record};
 

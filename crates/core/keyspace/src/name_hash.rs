@@ -1,0 +1,36 @@
+//! The hash that identifies a stream or an idempotency key.
+
+use alloc::vec::Vec;
+
+use synod_base::{Decode, DecodeError, Encode, Reader};
+
+/// The hash of a name. Callers choose names, so it has to be one whose collisions nobody can make: two streams
+/// with one hash would count as one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+// Aligned to 16, it would pad millions of entries.
+#[repr(Rust, packed(8))]
+pub struct NameHash(pub(crate) u128);
+
+impl NameHash {
+    /// That of a name.
+    #[must_use]
+    pub fn of(name: &[u8]) -> Self {
+        use sha2::Digest as _;
+        let hash = sha2::Sha256::digest(name);
+        let (half, _) = hash.split_first_chunk().expect("SHA-256 has 32 bytes");
+        Self(u128::from_le_bytes(*half))
+    }
+}
+
+impl Encode for NameHash {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(self.0.to_le_bytes());
+    }
+}
+
+impl Decode for NameHash {
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let (low, high) = (u64::decode(input)?, u64::decode(input)?);
+        Ok(Self(u128::from(high) << 64 | u128::from(low)))
+    }
+}
