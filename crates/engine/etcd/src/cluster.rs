@@ -11,7 +11,6 @@ use synod_store::{
 };
 
 use crate::EtcdStore;
-use crate::connection::answer;
 use crate::failure::{Asked, plain};
 
 impl EtcdStore {
@@ -25,10 +24,10 @@ impl EtcdStore {
     ) -> Result<(ClusterId, Vec<MemberInfo>), Error> {
         let linearizable = consistency != Consistency::Serializable;
         let request = pb::MemberListRequest { linearizable };
-        let listed = answer(self.connection.cluster().member_list(request)).await;
+        let listed = self.connection.unary(request).await;
         let listed = listed.map_err(|status| plain(Asked::Read, &status))?;
         let mut members: Vec<_> = listed.members.into_iter().map(member).collect();
-        members.sort_by_key(|member| member.id);
+        members.sort_unstable_by_key(|member| member.id);
         Ok((ClusterId::new(listed.header.unwrap_or_default().cluster_id), members))
     }
 }
@@ -36,7 +35,7 @@ impl EtcdStore {
 impl Cluster for EtcdStore {
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, Error>> {
         Box::pin(async move {
-            let asked = answer(self.connection.maintenance().status(pb::StatusRequest {})).await;
+            let asked = self.connection.unary(pb::StatusRequest {}).await;
             let status = asked.map_err(|status| plain(Asked::Read, &status))?;
             let header = status.header.unwrap_or_default();
             Ok(MemberStatus {

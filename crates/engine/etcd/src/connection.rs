@@ -4,24 +4,16 @@ use std::future::Future;
 use std::time::Duration;
 
 use synod_etcd_proto::etcdserverpb::StatusRequest;
-use synod_etcd_proto::etcdserverpb::cluster_client::ClusterClient;
-use synod_etcd_proto::etcdserverpb::kv_client::KvClient;
 use synod_etcd_proto::etcdserverpb::lease_client::LeaseClient;
-use synod_etcd_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use synod_etcd_proto::etcdserverpb::watch_client::WatchClient;
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
 use crate::members::Members;
+use crate::rpc::UnaryRequest;
 use crate::user::{Caller, Login};
-
-/// How often the member is asked for a sign of life while somebody waits for it, and how long that may
-/// take. Etcd hangs up on those who ask more than once in five seconds.
-const PING_INTERVAL: Duration = Duration::from_secs(6);
-const PING_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// How often the member is asked whether it knows a leader, and how long it may know none before another
 /// one is tried: elections are shorter.
@@ -45,20 +37,15 @@ impl Connection {
         Self { caller, watching: None }
     }
 
-    pub(crate) fn cluster(&self) -> ClusterClient<Caller> {
-        ClusterClient::new(self.caller())
-    }
-
-    pub(crate) fn kv(&self) -> KvClient<Caller> {
-        KvClient::new(self.caller()).max_decoding_message_size(usize::MAX)
+    pub(crate) fn unary<R: UnaryRequest>(
+        &self,
+        request: R,
+    ) -> impl Future<Output = Result<R::Response, Status>> + use<R> {
+        self.caller().unary(request)
     }
 
     pub(crate) fn lease(&self) -> LeaseClient<Caller> {
         LeaseClient::new(self.caller()).max_decoding_message_size(usize::MAX)
-    }
-
-    pub(crate) fn maintenance(&self) -> MaintenanceClient<Caller> {
-        MaintenanceClient::new(self.caller())
     }
 
     /// For a watch, which is to be opened anew when [`Self::moved`] says so.
@@ -77,7 +64,7 @@ impl Connection {
         logins.inspect(|(login, refused)| login.renew(&refused.token())).is_some()
     }
 
-    fn caller(&self) -> Caller {
+    pub(crate) fn caller(&self) -> Caller {
         self.caller.borrow().clone()
     }
 
@@ -88,14 +75,6 @@ impl Connection {
             std::future::pending::<()>().await;
         }
     }
-}
-
-pub(crate) fn channel(members: &Members) -> Channel {
-    // Who it is, the members decide: this name only stands in the requests.
-    Endpoint::from_static("http://etcd")
-        .http2_keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIME_MAX)
-        .connect_with_connector_lazy(members.clone())
 }
 
 /// Leaves a member that has lost the others: it accepts connections and holds watches that never see
@@ -109,13 +88,13 @@ async fn leave_the_leaderless(members: Members, current: watch::Sender<Caller>) 
             () = tokio::time::sleep(LOOK_INTERVAL) => {}
         }
         let caller = current.borrow().clone();
-        let status = answer(MaintenanceClient::new(caller).status(StatusRequest {})).await;
+        let status = caller.unary(StatusRequest {}).await;
         // Without an answer the connection breaks, and the next one is made to another member.
         if !members.are_several() || status.map_or(true, |status| status.leader != 0) {
             since = None;
         } else if since.get_or_insert_with(Instant::now).elapsed() >= LEADERLESS_MAX {
             tracing::debug!("this member of etcd knows no leader; the next one is tried");
-            current.send_modify(|caller| caller.channel = channel(&members));
+            current.send_modify(|caller| caller.channel = members.channel());
             since = None;
         }
     }

@@ -121,7 +121,7 @@ fn is_refusal(code: Code) -> bool {
 #[cfg(test)]
 mod tests {
     use synod_dial::Endpoints;
-    use synod_etcd_proto::etcdserverpb::PutRequest;
+    use synod_etcd_proto::etcdserverpb::TxnRequest;
     use synod_task::Tasks;
 
     use super::*;
@@ -163,7 +163,7 @@ mod tests {
         // Nobody listens on port 1.
         let members = Members::new(Endpoints::named(["127.0.0.1:1"]), None, None);
         let connection = Connection::new(members, &Tasks::new());
-        let refused = connection.kv().put(PutRequest::default()).await.unwrap_err();
+        let refused = connection.unary(TxnRequest::default()).await.unwrap_err();
         let write = Failure::new(Asked::Write, &refused);
         assert!(matches!(write, Failure::Other(Error::Unreachable { .. })), "{write:?}");
     }

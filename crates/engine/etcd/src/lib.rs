@@ -12,6 +12,7 @@ mod convert;
 mod failure;
 mod members;
 mod patience;
+mod rpc;
 mod store;
 mod txn;
 mod user;

@@ -13,7 +13,6 @@ use hyper_util::rt::TokioIo;
 use synod_base::ClusterId;
 use synod_dial::{Address, Endpoints};
 use synod_etcd_proto::etcdserverpb::MemberListRequest;
-use synod_etcd_proto::etcdserverpb::cluster_client::ClusterClient;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -21,13 +20,18 @@ use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::codegen::http::Uri;
 use tonic::codegen::{BoxFuture, Service};
+use tonic::transport::{Channel, Endpoint};
 
-use crate::connection::{answer, channel};
 use crate::user::{Caller, Login, User};
 
 /// How long one member may take for TLS: three ways there and back, and more than half a second each where a
 /// satellite is between.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(4);
+
+/// How often the member is asked for a sign of life while somebody waits for it, and how long that may
+/// take. Etcd hangs up on those who ask more than once in five seconds.
+const PING_INTERVAL: Duration = Duration::from_secs(6);
+const PING_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The members' addresses as `host:port`, and whose turn it is. Clones take turns together.
 #[derive(Clone)]
@@ -59,7 +63,15 @@ impl Members {
 
     /// A new connection, which is made when it is needed.
     pub(crate) fn caller(&self) -> Caller {
-        Caller { channel: channel(self), login: self.user.clone().map(Login::new) }
+        Caller { channel: self.channel(), login: self.user.clone().map(Login::new) }
+    }
+
+    pub(crate) fn channel(&self) -> Channel {
+        // Who it is, the members decide: this name only stands in the requests.
+        Endpoint::from_static("http://etcd")
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIME_MAX)
+            .connect_with_connector_lazy(self.clone())
     }
 
     /// Connects to the first one that accepts, beginning behind the one that did so last.
@@ -103,8 +115,7 @@ impl Members {
     async fn check_cluster(&self, address: &str, expected: ClusterId) -> io::Result<()> {
         let alone =
             Self { endpoints: Endpoints::named([address]), next: Arc::default(), ..self.clone() };
-        let mut client = ClusterClient::new(alone.caller());
-        let listed = answer(client.member_list(MemberListRequest { linearizable: false })).await;
+        let listed = alone.caller().unary(MemberListRequest { linearizable: false }).await;
         let listed = listed.map_err(|status| io::Error::other(status.message().to_owned()))?;
         match ClusterId::new(listed.header.unwrap_or_default().cluster_id) {
             found if found == expected => Ok(()),

@@ -23,6 +23,7 @@ use crate::convert::{Prefix, check_keyspace, check_range, lease, lease_number, s
 use crate::failure::{Asked, Failure, plain, too_large};
 use crate::members::Members;
 use crate::patience::SILENCE_MAX;
+use crate::rpc::UnaryRequest;
 use crate::txn;
 use crate::user::User;
 use crate::watch::Follower;
@@ -136,7 +137,7 @@ impl EtcdStore {
     /// # Errors
     /// When no member answers.
     pub async fn room(&self) -> Result<Room, Error> {
-        let status = answer(self.connection.maintenance().status(pb::StatusRequest {})).await;
+        let status = self.connection.unary(pb::StatusRequest {}).await;
         let status = status.map_err(|status| plain(Asked::Read, &status))?;
         let quota = Some(unsigned(status.db_size_quota)).filter(|quota| *quota > 0);
         Ok(Room { used: unsigned(status.db_size_in_use), quota })
@@ -147,16 +148,22 @@ impl EtcdStore {
     /// # Errors
     /// When no member answers, or the user may not read the probe.
     pub async fn newest(&self) -> Result<Revision, Error> {
-        match answer(self.probe()).await {
+        match self.connection.unary(self.probe_request()).await {
             Ok(found) => Ok(self.prefix.found(&found, Revision::ZERO).revision),
             Err(status) => Err(plain(Asked::Read, &status)),
         }
     }
 
-    async fn probe(&self) -> Result<Response<pb::RangeResponse>, Status> {
+    /// Reads the probe key, and returns only the response's metadata.
+    async fn probe(&self) -> Result<Response<()>, Status> {
+        let request = self.probe_request().encode_to_vec();
+        Ok(self.connection.caller().unary_raw(pb::RangeRequest::PATH, request).await?.map(drop))
+    }
+
+    fn probe_request(&self) -> pb::RangeRequest {
         let probe = RangeRequest::new(SYNOD, self.probe.clone());
         let request = RangeRequest { count_only: true, ..probe };
-        self.connection.kv().range(self.prefix.asked(&request)).await
+        self.prefix.asked(&request)
     }
 
     async fn range(
@@ -164,7 +171,7 @@ impl EtcdStore {
         request: RangeRequest,
         asked: pb::RangeRequest,
     ) -> Result<RangeResponse, Error> {
-        let found = answer(self.connection.kv().range(asked)).await;
+        let found = self.connection.unary(asked).await;
         match found {
             Ok(found) => Ok(self.prefix.found(&found, Revision::ZERO)),
             Err(status) => Err(self.of_revision(Asked::Read, &status, request.revision).await),
@@ -221,7 +228,7 @@ impl EtcdStore {
         Command::Txn(txn.clone()).check(&limits)?;
         let asked = txn::asked(&self.prefix, txn)?;
         let len = asked.encoded_len();
-        match answer(self.connection.kv().txn(asked)).await {
+        match self.connection.unary(asked).await {
             Ok(done) => Ok(txn::answered(&self.prefix, txn, &done)),
             Err(status) => Err(match Failure::new(Asked::Write, &status) {
                 Failure::LeaseNotFound => self.missing(txn).await,
@@ -257,7 +264,7 @@ impl EtcdStore {
         keys: bool,
     ) -> Result<pb::LeaseTimeToLiveResponse, Error> {
         let request = pb::LeaseTimeToLiveRequest { id: lease_number(id), keys };
-        let answered = answer(self.connection.lease().lease_time_to_live(request)).await;
+        let answered = self.connection.unary(request).await;
         let lease = answered.map_err(|status| of_lease(Asked::Read, &status, id))?;
         // One whose time is over lives on until etcd has ended it, and then its keys go, too. Only what is
         // gone was never granted any time.
@@ -359,7 +366,7 @@ impl Store for EtcdStore {
         Box::pin(async move {
             check_keyspace(keyspace)?;
             let request = pb::CompactionRequest { revision: signed(revision), physical: false };
-            match answer(self.connection.kv().compact(request)).await {
+            match self.connection.unary(request).await {
                 Ok(_) => Ok(()),
                 Err(status) => Err(self.of_revision(Asked::Write, &status, Some(revision)).await),
             }
@@ -381,7 +388,7 @@ impl Store for EtcdStore {
             let wanted = id.unwrap_or_default();
             let request =
                 pb::LeaseGrantRequest { ttl: whole.cast_signed(), id: lease_number(wanted) };
-            let granted = answer(self.connection.lease().lease_grant(request)).await;
+            let granted = self.connection.unary(request).await;
             let granted = granted.map_err(|status| of_lease(Asked::Write, &status, wanted))?;
             let ttl = seconds(granted.ttl);
             Ok(LeaseStatus { id: lease(granted.id).unwrap_or(wanted), ttl, remaining: ttl })
@@ -415,7 +422,7 @@ impl Store for EtcdStore {
                     on_expiry: OnExpiry::Delete,
                 })
                 .collect();
-            keys.sort_by(|one, other| one.key.cmp(&other.key));
+            keys.sort_unstable_by(|one, other| one.key.cmp(&other.key));
             Ok(keys)
         })
     }
@@ -423,7 +430,7 @@ impl Store for EtcdStore {
     fn lease_revoke(&self, id: LeaseId) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let request = pb::LeaseRevokeRequest { id: lease_number(id) };
-            let revoked = answer(self.connection.lease().lease_revoke(request)).await;
+            let revoked = self.connection.unary(request).await;
             revoked.map(drop).map_err(|status| of_lease(Asked::Write, &status, id))
         })
     }
@@ -438,12 +445,11 @@ impl Store for EtcdStore {
 
     fn leases(&self) -> BoxFuture<'_, Result<Vec<LeaseId>, Error>> {
         Box::pin(async move {
-            let mut client = self.connection.lease();
-            let listed = answer(client.lease_leases(pb::LeaseLeasesRequest {})).await;
+            let listed = self.connection.unary(pb::LeaseLeasesRequest {}).await;
             let listed = listed.map_err(|status| plain(Asked::Read, &status))?;
             let mut leases: Vec<_> =
                 listed.leases.iter().filter_map(|listed| lease(listed.id)).collect();
-            leases.sort();
+            leases.sort_unstable();
             Ok(leases)
         })
     }

@@ -8,17 +8,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use http_body_util::{BodyExt, Full};
+use prost::Message;
+use prost::bytes::Bytes;
 use synod_etcd_proto::etcdserverpb::AuthenticateRequest;
-use synod_etcd_proto::etcdserverpb::auth_client::AuthClient;
 use tokio::sync::OnceCell;
 use tonic::Status;
 use tonic::body::Body;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::transport::Channel;
 
-use crate::connection::answer;
 use crate::patience;
+use crate::rpc::{RawCodec, UnaryRequest};
 
 /// What etcd says of a call whose token is worth nothing any more. Nothing was done, so it is made again.
 const TOKEN_REFUSALS: [&str; 3] = [
@@ -92,7 +95,7 @@ impl Login {
         let User { name, password } = (*self.user).clone();
         let request = AuthenticateRequest { name, password };
         let nobody = Caller { channel, login: None };
-        match answer(AuthClient::new(nobody).authenticate(request)).await {
+        match nobody.unary(request).await {
             Ok(answered) => header(answered.token).map(Some),
             Err(status) if status.message() == "etcdserver: authentication is not enabled" => {
                 Ok(None)
@@ -116,6 +119,30 @@ fn header(token: String) -> Result<HeaderValue, Status> {
 pub(crate) struct Caller {
     pub(crate) channel: Channel,
     pub(crate) login: Option<Login>,
+}
+
+impl Caller {
+    /// Calls a unary method and decodes its response.
+    pub(crate) async fn unary<R: UnaryRequest>(self, request: R) -> Result<R::Response, Status> {
+        let response = self.unary_raw(R::PATH, request.encode_to_vec()).await?;
+        Message::decode(response.into_inner()).map_err(|error| Status::internal(error.to_string()))
+    }
+
+    /// Sends an encoded request, and returns the encoded response with its metadata.
+    pub(crate) fn unary_raw(
+        self,
+        path: &'static str,
+        request: Vec<u8>,
+    ) -> BoxFuture<tonic::Response<Bytes>, Status> {
+        Box::pin(async move {
+            let mut grpc = Grpc::new(self).max_decoding_message_size(usize::MAX);
+            let not_ready =
+                |error: StdError| Status::unknown(format!("Service was not ready: {error}"));
+            grpc.ready().await.map_err(not_ready)?;
+            grpc.unary(tonic::Request::new(request), PathAndQuery::from_static(path), RawCodec)
+                .await
+        })
+    }
 }
 
 impl Service<Request<Body>> for Caller {
