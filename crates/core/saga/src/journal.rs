@@ -1,6 +1,7 @@
 //! What is stored of a saga: enough to go on anywhere.
 
-use crate::STUCK_AFTER;
+/// What has failed so often in a row is shown to people, and tried on.
+pub const STUCK_AFTER: u32 = 10;
 
 /// What is stored of a saga. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]

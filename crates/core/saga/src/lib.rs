@@ -14,6 +14,6 @@ mod order;
 mod plan;
 mod saga;
 
-pub use journal::{Entry, Journal, Stage, Turn};
+pub use journal::{Entry, Journal, STUCK_AFTER, Stage, Turn};
 pub use plan::{Kind, Plan, Step};
-pub use saga::{Ask, Decision, Input, Outcome, Outputs, STUCK_AFTER, Saga, State, Way};
+pub use saga::{Ask, Decision, Input, Outcome, Outputs, Saga, State, Way};

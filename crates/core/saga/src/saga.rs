@@ -6,12 +6,10 @@ mod restore;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::journal::STUCK_AFTER;
 use crate::order::free;
 use crate::plan::millis;
 use crate::{Entry, Journal, Kind, Plan, Stage, Step, Turn};
-
-/// What has failed so often in a row is shown to people, and tried on.
-pub const STUCK_AFTER: u32 = 10;
 
 /// The first pause when nobody is there to be asked, and the longest.
 const AWAY_MIN_MS: u64 = 50;
