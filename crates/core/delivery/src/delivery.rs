@@ -1,82 +1,13 @@
 //! The state of one subscription.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use synod_base::{Bytes, Position};
+use synod_base::Position;
 
+use crate::input::{Answer, Arrival, Input, Sent};
 use crate::lanes::{Lane, Lanes};
 use crate::policy::millis;
 use crate::{Checkpoint, OnDead, Open, Policy};
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Input {
-    /// An operator skipped a failing record. Unlike after `Skipped`, an attempt in flight is not waited for.
-    Abandoned(Position),
-    /// The subscriber answered, or could not be asked.
-    Answered {
-        /// What was sent.
-        sent: Sent,
-        answer: Answer,
-    },
-    /// The subscriber has a record after all whose last attempt counted as failed.
-    Finished(Position),
-    /// Records that were [`wanted`](Delivery::wanted), in their order.
-    Read {
-        /// Those that the subscription is about.
-        arrivals: Vec<Arrival>,
-        /// The last position that was looked at.
-        to: Position,
-    },
-    /// Records that some keys [lacked](Delivery::lacked), in their order.
-    ReadAgain {
-        /// Where was looked for them.
-        after: Position,
-        /// Those that the subscription is about.
-        arrivals: Vec<Arrival>,
-        /// The last position that was looked at.
-        to: Position,
-    },
-    /// Others serve the subscriber now, as a new version does: what has failed need not wait any more.
-    Renewed,
-    /// Somebody wants a record to be tried again that was refused or given up.
-    Retried(Position),
-    /// Somebody has seen to a record, and the next one of its key follows.
-    Skipped(Position),
-    /// The [time](Delivery::next_timeout) has come.
-    Timeout,
-}
-
-/// A record that the subscription is about.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Arrival {
-    pub position: Position,
-    /// Its key. Those without one are delivered one at a time.
-    pub key: Option<Bytes>,
-}
-
-/// An attempt to deliver a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sent {
-    pub position: Position,
-    /// Counts the attempts since the driver began, from 1.
-    pub attempt: u32,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// It failed, and may succeed later.
-    Failed {
-        /// How long the subscriber wants to be left alone.
-        retry_after: Option<Duration>,
-    },
-    /// None came in time. The subscriber may still be at it, so from now on it gets fewer at once.
-    Late,
-    /// The subscriber will never take it.
-    Refused,
-    /// The subscriber has it.
-    Taken,
-}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outputs {

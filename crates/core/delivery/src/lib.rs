@@ -10,11 +10,13 @@
 
 mod checkpoint;
 mod delivery;
+mod input;
 mod lanes;
 mod policy;
 mod timetable;
 
 pub use checkpoint::{Behind, Checkpoint, Lent, Open, Removed};
-pub use delivery::{Answer, Arrival, Dead, Delivery, Input, Outputs, Sent, Wanted};
+pub use delivery::{Dead, Delivery, Outputs, Wanted};
+pub use input::{Answer, Arrival, Input, Sent};
 pub use policy::{OnDead, Policy};
 pub use timetable::{BadTimetable, Timetable};

@@ -1,5 +1,8 @@
+use std::time::Duration;
+
 use proptest::prelude::*;
 use proptest::sample::Index;
+use synod_base::Bytes;
 
 use super::*;
 
