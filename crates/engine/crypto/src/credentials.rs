@@ -1,5 +1,7 @@
 //! A member's key and certificate.
 
+pub(crate) mod member_tls;
+
 use std::path::Path;
 
 use rcgen::{CertificateParams, KeyPair};
@@ -66,7 +68,7 @@ impl Credentials {
         let identity = MemberIdentity::of(certificate)?;
         let credentials = Self { identity, key, certificates };
         // The one check of key against certificate is that of whoever signs with them.
-        crate::member_server(&credentials)?;
+        member_tls::member_server(&credentials)?;
         Ok(credentials)
     }
 

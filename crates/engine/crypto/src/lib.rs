@@ -38,6 +38,7 @@ mod trust;
 mod validity;
 
 pub use authority::ClusterCa;
+pub use credentials::member_tls::{member_client, member_server};
 pub use credentials::{Credentials, MemberKey};
 pub use error::Error;
 pub use hash::{Hash, Sha256, hmac_sha256, is_equal, random, sha256};
@@ -48,8 +49,6 @@ pub use key_tls::{key_client, key_server, proven_key};
 pub use password::PasswordHash;
 pub use provider::install_provider;
 pub use signer::Ed25519;
-pub use tls::{
-    Clients, OwnCertificate, client_config, member_client, member_server, server_config,
-};
+pub use tls::{Clients, OwnCertificate, client_config, server_config};
 pub use trust::Trust;
 pub use validity::{authorities_end, chain_end};

@@ -1,68 +1,18 @@
-//! TLS configurations: between members, and towards everyone else.
+//! TLS configurations from certificate files.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
-use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
+use crate::Error;
 use crate::certificate_files::CertificateFiles;
 use crate::pem::certificates_in;
 use crate::provider::provider;
-use crate::trust::MemberVerifier;
-use crate::{Credentials, Error, Trust};
 
-const WHAT: &str = "the TLS configuration";
-
-/// For the member's port. Members show their certificates, which are checked; one that joins has
-/// none, so whoever accepts must look whether there is one.
-///
-/// # Errors
-/// When the key does not fit the certificate.
-pub fn member_server(credentials: &Credentials) -> Result<Arc<ServerConfig>, Error> {
-    let provider = provider();
-    let roots = Arc::new(roots([credentials.authority_certificate().clone()])?);
-    let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
-        .allow_unauthenticated()
-        .build()
-        .map_err(Error::invalid(WHAT))?;
-    let config = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&TLS13])
-        .map_err(Error::invalid(WHAT))?
-        .with_client_cert_verifier(clients)
-        .with_single_cert(credentials.certificates(), credentials.key())
-        .map_err(Error::invalid(WHAT))?;
-    Ok(Arc::new(config))
-}
-
-/// For connections to members. Without credentials only a joining member's questions are answered.
-///
-/// # Errors
-/// When the key does not fit the certificate.
-pub fn member_client(
-    trust: Trust,
-    credentials: Option<&Credentials>,
-) -> Result<Arc<ClientConfig>, Error> {
-    let provider = provider();
-    let verifier = Arc::new(MemberVerifier { trust, provider: provider.clone() });
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&TLS13])
-        .map_err(Error::invalid(WHAT))?
-        .dangerous()
-        .with_custom_certificate_verifier(verifier);
-    let mut config = match credentials {
-        None => builder.with_no_client_auth(),
-        Some(credentials) => builder
-            .with_client_auth_cert(credentials.certificates(), credentials.key())
-            .map_err(Error::invalid(WHAT))?,
-    };
-    // All members pass for one server name, and a session must not be resumed with another member.
-    config.resumption = Resumption::disabled();
-    Ok(Arc::new(config))
-}
+pub(crate) const WHAT: &str = "the TLS configuration";
 
 /// Which clients a server accepts.
 #[derive(Clone, Copy, Debug)]
@@ -139,7 +89,7 @@ pub fn client_config(
     Ok(Arc::new(config))
 }
 
-fn roots(
+pub(crate) fn roots(
     certificates: impl IntoIterator<Item = CertificateDer<'static>>,
 ) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();

@@ -1,0 +1,60 @@
+//! TLS configurations for connections between members.
+
+use std::sync::Arc;
+
+use rustls::client::Resumption;
+use rustls::server::WebPkiClientVerifier;
+use rustls::version::TLS13;
+use rustls::{ClientConfig, ServerConfig};
+
+use crate::provider::provider;
+use crate::tls::{WHAT, roots};
+use crate::trust::MemberVerifier;
+use crate::{Credentials, Error, Trust};
+
+/// For the member's port. Members show their certificates, which are checked; one that joins has
+/// none, so whoever accepts must look whether there is one.
+///
+/// # Errors
+/// When the key does not fit the certificate.
+pub fn member_server(credentials: &Credentials) -> Result<Arc<ServerConfig>, Error> {
+    let provider = provider();
+    let roots = Arc::new(roots([credentials.authority_certificate().clone()])?);
+    let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
+        .allow_unauthenticated()
+        .build()
+        .map_err(Error::invalid(WHAT))?;
+    let config = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&TLS13])
+        .map_err(Error::invalid(WHAT))?
+        .with_client_cert_verifier(clients)
+        .with_single_cert(credentials.certificates(), credentials.key())
+        .map_err(Error::invalid(WHAT))?;
+    Ok(Arc::new(config))
+}
+
+/// For connections to members. Without credentials only a joining member's questions are answered.
+///
+/// # Errors
+/// When the key does not fit the certificate.
+pub fn member_client(
+    trust: Trust,
+    credentials: Option<&Credentials>,
+) -> Result<Arc<ClientConfig>, Error> {
+    let provider = provider();
+    let verifier = Arc::new(MemberVerifier { trust, provider: provider.clone() });
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&TLS13])
+        .map_err(Error::invalid(WHAT))?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
+    let mut config = match credentials {
+        None => builder.with_no_client_auth(),
+        Some(credentials) => builder
+            .with_client_auth_cert(credentials.certificates(), credentials.key())
+            .map_err(Error::invalid(WHAT))?,
+    };
+    // All members pass for one server name, and a session must not be resumed with another member.
+    config.resumption = Resumption::disabled();
+    Ok(Arc::new(config))
+}
