@@ -5,10 +5,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use synod_store::Stats;
+use synod_store::{KeyspaceId, Stats, Store};
 
 use crate::Error;
-use crate::call::Shared;
 
 /// The alarm of this front.
 #[derive(Debug, Default)]
@@ -24,17 +23,19 @@ impl Alarm {
     pub(crate) fn disarm(&self) {
         self.is_raised.store(false, Ordering::Relaxed);
     }
-}
 
-impl Shared {
     /// Whether writes are refused for want of space.
-    pub(crate) async fn is_full(&self) -> Result<bool, Error> {
-        if !self.alarm.is_raised.load(Ordering::Relaxed) {
+    pub(crate) async fn is_active(
+        &self,
+        store: &dyn Store,
+        keyspace: KeyspaceId,
+    ) -> Result<bool, Error> {
+        if !self.is_raised.load(Ordering::Relaxed) {
             return Ok(false);
         }
-        let stats = self.store.stats(self.keyspace).await?;
+        let stats = store.stats(keyspace).await?;
         if has_room(&stats) {
-            self.alarm.disarm();
+            self.disarm();
         }
         Ok(!has_room(&stats))
     }

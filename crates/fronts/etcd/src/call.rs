@@ -27,7 +27,7 @@ use crate::alarm::Alarm;
 use crate::caller::Caller;
 use crate::metrics::Metrics;
 use crate::standing::Standing;
-use crate::watch::Hub;
+use crate::watchers::Hub;
 use crate::{Error, Options, message};
 
 /// What gRPC adds to the longest request before it refuses to read it.
@@ -173,6 +173,11 @@ impl Shared {
         let permitted = self.permitted(caller, &|| call.access()).await?;
         call.check(&self.options)?;
         Ok(call.open(Arc::new(permitted)))
+    }
+
+    /// Whether the keyspace has exceeded its quota.
+    pub(crate) async fn is_full(&self) -> Result<bool, Error> {
+        self.alarm.is_active(&*self.store, self.keyspace).await
     }
 
     /// The longest request in JSON, whose bytes are a third longer, with room for names.

@@ -25,7 +25,7 @@ use crate::caller::CertifiedName;
 use crate::connection::{Begun, Calls};
 use crate::metrics::Metrics;
 use crate::standing::Standing;
-use crate::watch::Hub;
+use crate::watchers::Hub;
 use crate::wire::Wire;
 use crate::{Options, gzip, http_api, json_api, neighbour, routes, unverified};
 

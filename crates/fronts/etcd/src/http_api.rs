@@ -8,7 +8,7 @@ use tonic::body::Body;
 
 use crate::Error;
 use crate::call::Shared;
-use crate::metrics;
+use crate::metrics_page;
 
 const JSON: &str = "application/json";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -32,7 +32,7 @@ pub(crate) async fn answer<B>(shared: &Shared, request: &Request<B>) -> Response
     }
     match path {
         "/health" => health(shared, &query).await,
-        "/metrics" => match metrics::page(shared).await {
+        "/metrics" => match metrics_page::render(shared).await {
             Ok(page) => respond(StatusCode::OK, METRICS, page),
             Err(error) => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, error.text()),
         },

@@ -30,6 +30,7 @@ mod lock;
 mod maintenance;
 mod message;
 mod metrics;
+mod metrics_page;
 mod neighbour;
 mod options;
 mod queue;
@@ -38,6 +39,7 @@ mod standing;
 mod sync;
 mod unverified;
 mod watch;
+mod watchers;
 mod wire;
 
 pub use error::Error;

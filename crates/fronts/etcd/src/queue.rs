@@ -10,7 +10,7 @@ use synod_task::TaskKind;
 use crate::Error;
 use crate::call::Shared;
 use crate::convert::attach_access;
-use crate::watch::Waiting;
+use crate::watchers::Waiting;
 
 const LEAVE: TaskKind = TaskKind::errand("etcd-leave-queue");
 

@@ -13,10 +13,8 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::call::{Shared, duplex, streamed, unary};
+use crate::metrics::Name;
 use crate::{deadline, lease, watch};
-
-/// A call: its kind, service and method, as metrics name them.
-pub(crate) type Name = (&'static str, &'static str, &'static str);
 
 macro_rules! routes {
     ($($service:literal { $($method:literal = $kind:ident $serve:expr;)+ })+) => {

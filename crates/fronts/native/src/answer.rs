@@ -6,8 +6,8 @@ use synod_store::{ChangeError, Error};
 
 use crate::attest::attest;
 use crate::flow::Flow;
-use crate::front::Shared;
 use crate::party;
+use crate::shared::Shared;
 
 /// What comes of a call.
 pub(crate) struct Answer {

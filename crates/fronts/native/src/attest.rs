@@ -3,7 +3,7 @@
 use synod_remote::wire::{SignedStatement, Statement};
 use synod_store::{Bytes, Consistency, Error, KeyRange, KeyspaceId, RangeRequest, Revision};
 
-use crate::front::Shared;
+use crate::shared::Shared;
 
 /// Signs what `key` holds at `revision`, or at the newest.
 pub(crate) async fn attest(

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::answer::{Answer, answer};
 use crate::flow::{Flow, Part, Valve, messages};
-use crate::front::Shared;
+use crate::shared::Shared;
 
 /// Calls of one connection that may be under way: twice as many as our client makes. More are not
 /// read, nor are others while so many bytes of requests wait for their answers.

@@ -9,12 +9,13 @@ use synod_remote::wire::{
     HELLO_BYTES_MAX, Hello, Inbox, PREFACE, REQUEST_BYTES_MAX, SIGNED_ONLY, VERSION, Welcome,
     push_frame,
 };
-use synod_store::{Capabilities, Cluster, ClusterId, Error, MemberId, Store};
+use synod_store::{Cluster, Error, Store};
 use synod_task::{BoxFuture, Tasks};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::connection::Connection;
 use crate::party;
+use crate::shared::Shared;
 
 /// How long a client may take to say what it wants.
 const HELLO_TIME_MAX: Duration = Duration::from_secs(5);
@@ -27,16 +28,6 @@ const FAREWELL_TIME_MAX: Duration = Duration::from_secs(1);
 pub struct Front {
     shared: Arc<Shared>,
     tasks: Tasks,
-}
-
-#[derive(Clone)]
-pub(crate) struct Shared {
-    pub(crate) store: Arc<dyn Store>,
-    pub(crate) cluster: Arc<dyn Cluster>,
-    pub(crate) signer: Option<Arc<dyn Signer>>,
-    pub(crate) id: ClusterId,
-    member: MemberId,
-    capabilities: Capabilities,
 }
 
 impl Front {

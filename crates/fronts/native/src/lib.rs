@@ -14,5 +14,6 @@ mod connection;
 mod flow;
 mod front;
 mod party;
+mod shared;
 
 pub use front::Front;

@@ -38,7 +38,7 @@ async fn read(mut body: Body, room: &Semaphore) -> Result<(Bytes, SemaphorePermi
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame.map_err(|_| Refusal::Unfinished)?.into_data() else { continue };
         if received.len() + data.len() > BYTES_MAX {
-            return Err(Refusal::TooLong);
+            return Err(Refusal::TooLong { max: BYTES_MAX });
         }
         let len = u32::try_from(data.len()).expect("it is no longer than a request may be");
         held.merge(room.try_acquire_many(len).map_err(|_| Refusal::Busy)?);
@@ -53,5 +53,9 @@ pub(crate) fn unpack(packed: &[u8]) -> Result<Bytes, Refusal> {
     // One byte more tells that there are too many.
     let read = GzDecoder::new(packed).take(BYTES_MAX as u64 + 1).read_to_end(&mut plain);
     read.map_err(|error| Refusal::Malformed(format!("gzip can't unpack it: {error}")))?;
-    if plain.len() > BYTES_MAX { Err(Refusal::TooLong) } else { Ok(plain.into()) }
+    if plain.len() > BYTES_MAX {
+        Err(Refusal::TooLong { max: BYTES_MAX })
+    } else {
+        Ok(plain.into())
+    }
 }

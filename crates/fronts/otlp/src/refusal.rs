@@ -4,8 +4,6 @@ use http::StatusCode;
 use prost::Message;
 use tonic::{Code, Status};
 
-use crate::message::BYTES_MAX;
-
 /// Why a request was not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
@@ -18,7 +16,9 @@ pub(crate) enum Refusal {
     /// It is neither protobuf nor JSON.
     Format(String),
     Malformed(String),
-    TooLong,
+    TooLong {
+        max: usize,
+    },
     /// It broke off.
     Unfinished,
 }
@@ -69,8 +69,8 @@ impl Refusal {
                 format!("send application/x-protobuf or application/json, and not {format:?}")
             }
             Self::Malformed(reason) => format!("this is no such message of OTLP: {reason}"),
-            Self::TooLong => format!(
-                "a request may have {BYTES_MAX} bytes, also unpacked; have the exporter send fewer at a time, \
+            Self::TooLong { max } => format!(
+                "a request may have {max} bytes, also unpacked; have the exporter send fewer at a time, \
                  as with OTEL_BSP_MAX_EXPORT_BATCH_SIZE or OTEL_BLRP_MAX_EXPORT_BATCH_SIZE"
             ),
             Self::Unfinished => "the request broke off".into(),
@@ -83,7 +83,7 @@ impl Refusal {
             Self::Busy => Code::ResourceExhausted,
             Self::Encoding(_) => Code::Unimplemented,
             Self::Failed => Code::Internal,
-            Self::Format(_) | Self::Malformed(_) | Self::TooLong | Self::Unfinished => {
+            Self::Format(_) | Self::Malformed(_) | Self::TooLong { .. } | Self::Unfinished => {
                 Code::InvalidArgument
             }
         }
@@ -95,7 +95,7 @@ impl Refusal {
             Self::Encoding(_) | Self::Format(_) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::Failed => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Malformed(_) | Self::Unfinished => StatusCode::BAD_REQUEST,
-            Self::TooLong => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::TooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
         }
     }
 

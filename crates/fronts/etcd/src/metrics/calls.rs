@@ -14,11 +14,11 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 /// gRPC's codes are the numbers below this.
-pub(super) const CODES: usize = 17;
+pub(crate) const CODES: usize = 17;
 
 #[derive(Debug)]
 pub(crate) struct Calls {
-    pub(super) kind: &'static str,
+    pub(crate) kind: &'static str,
     started: AtomicU64,
     /// Those that are over, by code.
     handled: [AtomicU64; CODES],
@@ -44,16 +44,16 @@ impl Calls {
         Running { calls: Arc::clone(self), begun: Instant::now(), code: Code::Cancelled }
     }
 
-    pub(super) fn started(&self) -> u64 {
+    pub(crate) fn started(&self) -> u64 {
         self.started.load(Ordering::Relaxed)
     }
 
-    pub(super) fn handled(&self, code: Code) -> u64 {
+    pub(crate) fn handled(&self, code: Code) -> u64 {
         self.handled[code as usize].load(Ordering::Relaxed)
     }
 
     /// How long they took; `None` for streams, which last as long as their clients like.
-    pub(super) fn durations(&self) -> Option<Durations> {
+    pub(crate) fn durations(&self) -> Option<Durations> {
         let counts = self.durations.each_ref().map(|count| count.load(Ordering::Relaxed));
         let sum = Duration::from_nanos(self.nanos.load(Ordering::Relaxed));
         self.is_unary().then_some(Durations { counts, sum })

@@ -15,25 +15,18 @@ pub(crate) struct Traffic(Arc<AtomicU64>);
 impl Traffic {
     /// A body that is counted while it passes.
     pub(crate) fn count<B>(self, body: B) -> Counted<B> {
-        Counted { body, traffic: Some(self) }
+        Counted { body, traffic: self }
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// A body that may be counted.
+/// A body whose bytes are counted.
 pub(crate) struct Counted<B> {
     body: B,
-    traffic: Option<Traffic>,
-}
-
-impl<B> Counted<B> {
-    /// The body of something else than a call.
-    pub(crate) fn not(body: B) -> Self {
-        Self { body, traffic: None }
-    }
+    traffic: Traffic,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Body for Counted<B> {
@@ -45,10 +38,10 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Counted<B> {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        if let (Some(Traffic(bytes)), Some(Ok(frame))) = (&self.traffic, &frame)
+        if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
         {
-            bytes.fetch_add(u64::try_from(data.len()).unwrap_or(0), Ordering::Relaxed);
+            self.traffic.0.fetch_add(u64::try_from(data.len()).unwrap_or(0), Ordering::Relaxed);
         }
         Poll::Ready(frame)
     }

@@ -11,7 +11,7 @@ use crate::Error;
 use crate::standing::Standing;
 use crate::store::Model;
 use crate::sync::Tasks;
-use crate::watch::Hub;
+use crate::watchers::Hub;
 
 #[derive(Clone)]
 pub(crate) struct Shared {

@@ -12,7 +12,7 @@ mod locks;
 mod standing;
 mod store;
 mod sync;
-mod watch;
+mod watchers;
 mod watches;
 
 #[path = "../../src/connection.rs"]

@@ -4,7 +4,7 @@ use shuttle::future::{block_on, spawn};
 use synod_store::{Bytes, Consistency, DeleteRange, KeyRange, Op, Put, RangeRequest, SYNOD, Txn};
 
 use crate::call::Shared;
-use crate::watch::Waiting;
+use crate::watchers::Waiting;
 use crate::{Error, explore};
 
 async fn put(shared: &Shared, key: &'static str) {

@@ -33,7 +33,7 @@ pub(crate) struct Hub {
     standing: Arc<Standing>,
     state: Mutex<State>,
     /// Wakes the past reader: someone lags whose outbox has room.
-    pub(super) past_wanted: Notify,
+    pub(crate) past_wanted: Notify,
     /// Wakes the head reader where it rests.
     pub(super) head_wanted: Notify,
     /// Whether the head reader reads. It rests while no client has a use for it, because every
@@ -63,7 +63,7 @@ struct State {
 }
 
 /// A client's use for the head reader, until it is dropped.
-pub(super) struct Following(Arc<Hub>);
+pub(crate) struct Following(Arc<Hub>);
 
 impl Drop for Following {
     fn drop(&mut self) {
@@ -72,25 +72,25 @@ impl Drop for Following {
 }
 
 /// What a client watches.
-pub(super) struct Watcher {
+pub(crate) struct Watcher {
     /// The client's number for it.
-    pub(super) watch_id: i64,
-    pub(super) range: KeyRange,
+    pub(crate) watch_id: i64,
+    pub(crate) range: KeyRange,
     /// The first revision that was asked for; zero for what is new.
-    pub(super) from: i64,
-    pub(super) wants_deletes: bool,
-    pub(super) wants_puts: bool,
-    pub(super) outbox: Arc<Outbox>,
+    pub(crate) from: i64,
+    pub(crate) wants_deletes: bool,
+    pub(crate) wants_puts: bool,
+    pub(crate) outbox: Arc<Outbox>,
     /// Nothing before this is sent any more.
-    pub(super) next: Revision,
+    pub(crate) next: Revision,
     /// It got events since progress was last reported. They tell how far it is.
-    pub(super) had_events: bool,
+    pub(crate) had_events: bool,
 }
 
 /// Watchers that are led through the past together.
 pub(super) struct Pass {
     /// The oldest revision that one of them has yet to see.
-    pub(super) from: Revision,
+    pub(crate) from: Revision,
     watchers: WatchIndex,
     ids: Vec<u64>,
 }
@@ -108,7 +108,7 @@ impl Hub {
     }
 
     /// Completes once the head reader reads, which it does then as long as the answer is kept.
-    pub(super) async fn follow(self: &Arc<Self>) -> Following {
+    pub(crate) async fn follow(self: &Arc<Self>) -> Following {
         self.state().clients += 1;
         let following = Following(Arc::clone(self));
         self.head_wanted.notify_one();
@@ -118,7 +118,7 @@ impl Hub {
     }
 
     /// Whether the head reader may rest. It must [resume](Self::resume) when it is wanted.
-    pub(super) fn rest(&self) -> bool {
+    pub(crate) fn rest(&self) -> bool {
         let state = self.state();
         let is_idle = state.clients == 0 && state.ended.is_none();
         if is_idle {
@@ -144,7 +144,7 @@ impl Hub {
     }
 
     /// Starts a watcher, tells its client so, and returns the hub's number for it.
-    pub(super) fn add(&self, mut watcher: Watcher) -> u64 {
+    pub(crate) fn add(&self, mut watcher: Watcher) -> u64 {
         let mut state = self.state();
         if let Some(error) = state.ended {
             watcher.outbox.end(error);
@@ -173,7 +173,7 @@ impl Hub {
         Count { watchers: count(state.watchers.len()), lagging: count(state.lagging.len()) }
     }
 
-    pub(super) fn remove(&self, id: u64) {
+    pub(crate) fn remove(&self, id: u64) {
         let mut state = self.state();
         state.watchers.remove(&id);
         state.in_step.remove(id);
@@ -182,7 +182,7 @@ impl Hub {
 
     /// Answers a client that asks for progress: once for all its watchers, and not while one of them has
     /// yet to see something.
-    pub(super) fn report_to_all(&self, ids: impl Iterator<Item = u64>, outbox: &Outbox) {
+    pub(crate) fn report_to_all(&self, ids: impl Iterator<Item = u64>, outbox: &Outbox) {
         let state = self.state();
         let mut ids = ids.peekable();
         if ids.peek().is_some() && ids.all(|id| state.is_up_to_date(id)) {
@@ -193,7 +193,7 @@ impl Hub {
 
     /// Reports progress to each of these watchers, except to those that have yet to see something, and to
     /// those that had events since the last time.
-    pub(super) fn report_to_each(&self, ids: impl Iterator<Item = u64>) {
+    pub(crate) fn report_to_each(&self, ids: impl Iterator<Item = u64>) {
         let mut state = self.state();
         let head = state.head;
         for id in ids {
@@ -279,7 +279,7 @@ impl Hub {
     }
 
     /// History was compacted: ends those who wanted what is gone.
-    pub(super) fn compacted(&self, compacted: Revision) {
+    pub(crate) fn compacted(&self, compacted: Revision) {
         let mut state = self.state();
         let State { watchers, lagging, .. } = &mut *state;
         lagging.retain(|id| {
@@ -294,7 +294,7 @@ impl Hub {
     }
 
     /// The store is gone, and with it everybody's stream.
-    pub(super) fn end(&self, error: Error) {
+    pub(crate) fn end(&self, error: Error) {
         let mut state = self.state();
         state.ended = Some(error);
         // Whoever comes now is told at once.

@@ -24,7 +24,7 @@ const TOGETHER_MAX: usize = 64 << 10;
 
 /// The client's responses in order.
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
+pub(crate) struct Outbox {
     queue: Mutex<Queue>,
     filled: Notify,
 }
@@ -38,7 +38,7 @@ struct Queue {
 }
 
 #[derive(Debug)]
-pub(super) enum Parcel {
+pub(crate) enum Parcel {
     /// What happened to a watcher's keys.
     Changes {
         /// The watcher, by the hub's number: the client may have used its own for another since.
@@ -73,12 +73,12 @@ impl Parcel {
 impl Outbox {
     /// Adds a word, for which there is always room: there is one for each request, and one for each
     /// end of a watcher.
-    pub(super) fn say(&self, word: WatchResponse, revision: Revision) {
+    pub(crate) fn say(&self, word: WatchResponse, revision: Revision) {
         self.push(Parcel::Word(word, revision));
     }
 
     /// Ends the stream.
-    pub(super) fn end(&self, error: Error) {
+    pub(crate) fn end(&self, error: Error) {
         self.push(Parcel::End(error));
     }
 
@@ -108,7 +108,7 @@ impl Outbox {
     }
 
     /// The next parcel, and whether someone awaits the room that there is now. Cancel safe.
-    pub(super) async fn next(&self) -> (Parcel, bool) {
+    pub(crate) async fn next(&self) -> (Parcel, bool) {
         loop {
             if let Some(next) = self.pop() {
                 return next;

@@ -11,8 +11,8 @@ use crate::convert::key_value;
 
 /// An event, shared by all who watch its key.
 #[derive(Debug)]
-pub(super) struct Change {
-    pub(super) event: Arc<Event>,
+pub(crate) struct Change {
+    pub(crate) event: Arc<Event>,
     plain: OnceLock<Bytes>,
     with_prev: OnceLock<Bytes>,
 }
@@ -23,7 +23,7 @@ impl Change {
     }
 
     /// Its bytes, with the version before if that is wanted.
-    pub(super) fn encoded(&self, with_prev: bool) -> Bytes {
+    pub(crate) fn encoded(&self, with_prev: bool) -> Bytes {
         let with_prev = with_prev && self.event.prev.is_some();
         let slot = if with_prev { &self.with_prev } else { &self.plain };
         slot.get_or_init(|| encode(&self.event, with_prev)).clone()

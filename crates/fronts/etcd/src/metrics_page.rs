@@ -1,0 +1,152 @@
+//! The page that Prometheus reads, with the names of etcd's metrics.
+
+use synod_serve::{Labels, MetricsPage};
+use synod_store::{Durations, Measured, PeerTraffic};
+use tonic::Code;
+
+use crate::Error;
+use crate::call::Shared;
+use crate::error::code_name;
+use crate::metrics::{CODES, Metrics};
+
+/// The page of metrics.
+pub(crate) async fn render(shared: &Shared) -> Result<String, Error> {
+    let status = shared.cluster.status().await?;
+    let stats = shared.store.stats(shared.keyspace).await?;
+    let (watching, standing) = (shared.hub.count(), &shared.standing);
+    let size = stats.live_bytes + stats.history_bytes;
+    let mut page = MetricsPage::default();
+    let has_leader = u64::from(status.leader.is_some());
+
+    page.gauge("etcd_server_has_leader", "Whether a leader is known.", has_leader);
+    let leads = u64::from(status.leader == Some(status.id));
+    page.gauge("etcd_server_is_leader", "Whether this member leads.", leads);
+    let learns = u64::from(status.is_learner);
+    page.gauge("etcd_server_is_learner", "Whether this member has no vote.", learns);
+    let changes = standing.leader_changes();
+    page.counter("etcd_server_leader_changes_seen_total", "New leaders seen.", changes);
+    let (committed, applied) = (status.committed.get(), status.applied.get());
+    page.gauge("etcd_server_proposals_committed_total", "The last committed entry.", committed);
+    page.gauge("etcd_server_proposals_applied_total", "The last applied entry.", applied);
+    let pending = committed.saturating_sub(applied);
+    page.gauge("etcd_server_proposals_pending", "Entries committed, not applied yet.", pending);
+    let failed = shared.metrics.failed_proposals();
+    page.counter("etcd_server_proposals_failed_total", "Writes that found no quorum.", failed);
+    let quota = stats.quota_bytes;
+    page.gauge("etcd_server_quota_backend_bytes", "Bytes that the data may take.", quota);
+    page.family("etcd_server_id", "gauge", "This member.");
+    page.value("etcd_server_id", &[("server_id", &format!("{:x}", status.id.get()))], 1);
+    page.family("etcd_server_version", "gauge", "The version told to clients.");
+    page.value("etcd_server_version", &[("server_version", &shared.options.version)], 1);
+    page.family("etcd_cluster_version", "gauge", "The version that all members have.");
+    // Without its last part, as etcd's own alerts look for it.
+    let cluster = shared.options.cluster_version();
+    let cluster = cluster.strip_suffix(".0").unwrap_or(&cluster);
+    page.value("etcd_cluster_version", &[("cluster_version", cluster)], 1);
+
+    page.gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes that the data takes.", size);
+    page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of it in use: all.", size);
+    for (method, name, help) in [
+        ("DeleteRange", "etcd_mvcc_delete_total", "Deletions served."),
+        ("Put", "etcd_mvcc_put_total", "Puts served."),
+        ("Range", "etcd_mvcc_range_total", "Ranges served."),
+        ("Txn", "etcd_mvcc_txn_total", "Transactions served."),
+    ] {
+        page.counter(name, help, shared.metrics.served("etcdserverpb.KV", method));
+    }
+    page.gauge("etcd_debugging_mvcc_keys_total", "Keys.", stats.keys);
+    let (revision, compaction) = (stats.revision.get(), stats.compaction.get());
+    page.gauge("etcd_debugging_mvcc_current_revision", "The newest revision.", revision);
+    page.gauge("etcd_debugging_mvcc_compact_revision", "The last compaction.", compaction);
+    page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers.", watching.watchers);
+    page.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that lag.", watching.lagging);
+
+    if let Some(found) = shared.cluster.measured() {
+        measured(&mut page, &found);
+    }
+    page.process();
+    let Metrics { received, sent, .. } = &shared.metrics;
+    let name = "etcd_network_client_grpc_received_bytes_total";
+    page.counter(name, "Bytes of calls that came.", received.bytes());
+    let name = "etcd_network_client_grpc_sent_bytes_total";
+    page.counter(name, "Bytes of answers that left.", sent.bytes());
+    calls(&mut page, &shared.metrics);
+    page.connections(&shared.options.connections.read());
+    Ok(page.into_text())
+}
+
+fn calls(page: &mut MetricsPage, metrics: &Metrics) {
+    let mut calls: Vec<_> = metrics.calls.iter().collect();
+    calls.sort_unstable_by_key(|(name, _)| **name);
+    let calls = calls.into_iter().map(|((service, method), calls)| {
+        let labels =
+            [("grpc_method", *method), ("grpc_service", *service), ("grpc_type", calls.kind)];
+        (labels, calls)
+    });
+    page.family("grpc_server_started_total", "counter", "Calls begun.");
+    for (labels, calls) in calls.clone() {
+        page.value("grpc_server_started_total", &labels, calls.started());
+    }
+    page.family("grpc_server_handled_total", "counter", "Calls that are over, by code.");
+    for ([method, service, kind], calls) in calls.clone() {
+        for code in (0..).map(Code::from).take(CODES) {
+            let count = calls.handled(code);
+            if count > 0 || code == Code::Ok {
+                let labels = [("grpc_code", code_name(code)), method, service, kind];
+                page.value("grpc_server_handled_total", &labels, count);
+            }
+        }
+    }
+    let name = "grpc_server_handling_seconds";
+    page.family(name, "histogram", "How long calls with one answer took.");
+    for (labels, calls) in calls {
+        if let Some(took) = calls.durations().filter(|_| calls.started() > 0) {
+            durations(page, name, &labels, &took);
+        }
+    }
+}
+
+fn measured(page: &mut MetricsPage, measured: &Measured) {
+    let syncs = "etcd_disk_wal_fsync_duration_seconds";
+    page.family(syncs, "histogram", "How long syncs of the log took.");
+    durations(page, syncs, &[], &measured.log_syncs);
+    let peers = |of: fn(&PeerTraffic) -> u64| {
+        let each = measured.peers.iter();
+        each.map(move |peer| (format!("{:x}", peer.member.get()), of(peer)))
+    };
+    for (name, help, values) in [
+        ("etcd_network_peer_sent_bytes_total", "Bytes sent to it.", peers(|peer| peer.sent_bytes)),
+        ("etcd_network_peer_sent_failures_total", "Messages dropped.", peers(|peer| peer.dropped)),
+    ] {
+        page.family(name, "counter", help);
+        values.for_each(|(to, value)| page.value(name, &[("To", &to)], value));
+    }
+}
+
+fn durations(page: &mut MetricsPage, name: &str, labels: Labels<'_>, durations: &Durations) {
+    let bounds = Durations::BOUNDS.map(|bound| bound.as_secs_f64());
+    page.histogram(name, labels, bounds, &durations.counts, durations.sum.as_secs_f64());
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Status;
+
+    use super::*;
+    use crate::routes::CALLS;
+
+    #[test]
+    fn writes_without_a_quorum_are_failed_proposals() {
+        let metrics = Metrics::new(CALLS);
+        for (method, status) in [
+            ("Put", Status::unavailable("")),
+            ("Put", Status::invalid_argument("")),
+            ("Range", Status::unavailable("")),
+        ] {
+            let _ = metrics.start("etcdserverpb.KV", method).answer(status.into_http());
+        }
+        assert_eq!(metrics.failed_proposals(), 1);
+        drop(metrics.start("etcdserverpb.KV", "Txn"));
+        assert_eq!(metrics.failed_proposals(), 2, "its client did not wait for the end");
+    }
+}

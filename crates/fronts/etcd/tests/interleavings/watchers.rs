@@ -1,0 +1,15 @@
+//! The hub and all that belongs to it, but for the streams of clients.
+
+#[path = "../../src/watchers/change.rs"]
+mod change;
+#[path = "../../src/watchers/hub.rs"]
+mod hub;
+#[path = "../../src/watchers/outbox.rs"]
+mod outbox;
+#[path = "../../src/watchers/reader.rs"]
+mod reader;
+#[path = "../../src/watchers/waiting.rs"]
+mod waiting;
+
+pub(crate) use hub::Hub;
+pub(crate) use waiting::Waiting;

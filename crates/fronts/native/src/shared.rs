@@ -1,0 +1,16 @@
+//! State that all connections of a front share.
+
+use std::sync::Arc;
+
+use synod_pbft::Signer;
+use synod_store::{Capabilities, Cluster, ClusterId, MemberId, Store};
+
+#[derive(Clone)]
+pub(crate) struct Shared {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) signer: Option<Arc<dyn Signer>>,
+    pub(crate) id: ClusterId,
+    pub(crate) member: MemberId,
+    pub(crate) capabilities: Capabilities,
+}
