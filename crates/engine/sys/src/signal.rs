@@ -94,7 +94,8 @@ impl SignalPipe {
     /// # Errors
     /// `AlreadyExists` the second time; or when the system is out of descriptors.
     pub fn install(signals: &[Signal]) -> io::Result<Self> {
-        let (read, write) = crate::spawn::pipe()?;
+        let (read, write) = io::pipe()?;
+        let (read, write) = (OwnedFd::from(read), OwnedFd::from(write));
         crate::poll::set_nonblocking(&read)?;
         crate::poll::set_nonblocking(&write)?;
         let free =
