@@ -13,8 +13,8 @@ use synod_store::{
 };
 
 use crate::beginning::random_id;
+use crate::core_thread::mailbox::Message;
 use crate::leader::{Leader, change_error};
-use crate::mailbox::Message;
 use crate::roster::{self, Record, Roster};
 use crate::store::MemberStore;
 use crate::url::{check_url, is_same_place};

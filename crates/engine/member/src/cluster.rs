@@ -12,11 +12,9 @@ use synod_store::{
 };
 
 use crate::addresses::{Peer, Peers};
-use crate::authority;
 use crate::backup::Backups;
-use crate::desk::Desk;
+use crate::desk::{Desk, admission, authority};
 use crate::gauges::Gauges;
-use crate::join;
 use crate::leader::Leader;
 use crate::question::{Question, Reply};
 use crate::roster::{Record, Roster};
@@ -149,7 +147,7 @@ impl Cluster for MemberCluster {
     }
 
     fn invite(&self, valid_for: Duration) -> BoxFuture<'_, Result<String, ChangeError>> {
-        Box::pin(join::invite(&self.desk, valid_for))
+        Box::pin(admission::invite(&self.desk, valid_for))
     }
 
     fn share_authority(&self, to: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {

@@ -1,5 +1,11 @@
 //! The core: owns the replica and carries out what it decides, on whichever thread that is.
 
+pub(crate) mod mailbox;
+pub(crate) mod pbft_driver;
+pub(crate) mod pbft_request;
+pub(crate) mod protocol;
+mod waiters;
+
 use std::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
@@ -13,14 +19,14 @@ use synod_store::{RecordsRequest, WatchBatch};
 
 use crate::clock::{Clock, wall_clock};
 use crate::combiner::Core;
+use crate::core_thread::mailbox::{Mailbox, Message};
+use crate::core_thread::protocol::Protocol;
+use crate::core_thread::waiters::{Waiter, Waiters};
+use crate::disk_job::Job;
 use crate::flight::Flight;
-use crate::mailbox::{Mailbox, Message};
 use crate::outbox::Outbox;
-use crate::protocol::Protocol;
 use crate::slow_writes::{SlowWrites, Told};
 use crate::view::Heard;
-use crate::waiters::{Waiter, Waiters};
-use crate::writer::Job;
 
 /// Messages taken in a turn. What follows from all of them is carried out at once, so that writes
 /// that arrive together share a batch; the limit keeps timers on time.

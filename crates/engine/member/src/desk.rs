@@ -1,50 +1,23 @@
 //! Questions of other members, and of those who want to become one.
 
-use std::sync::Arc;
-use std::time::Duration;
+pub(crate) mod admission;
+pub(crate) mod authority;
+pub(crate) mod checkup;
+pub(crate) mod doubt;
 
-use synod_base::{ClusterId, decode_all, encode_to_vec};
+use std::sync::Arc;
+
+use synod_base::{ClusterId, encode_to_vec};
 use synod_crypto::ClusterCa;
-use synod_net::{JoinSecurity, Question};
+use synod_net::Question;
 use synod_store::{Error, MemberStatus};
 use tokio::sync::{Mutex, watch};
 
-use crate::authority::{self, Custody};
-use crate::checkup::Surroundings;
-use crate::doubt::Start;
-use crate::join;
+use crate::desk::authority::Custody;
+use crate::desk::checkup::Surroundings;
+use crate::desk::doubt::Start;
 use crate::leader::Leader;
-
-/// What a question is about.
-pub(crate) mod topic {
-    /// Something that only the leader can do.
-    pub(crate) const LEADER: u16 = 1;
-    /// How the member that is asked stands.
-    pub(crate) const CHECKUP: u16 = 16;
-    /// Which cluster the member that is asked belongs to.
-    pub(crate) const CLUSTER: u16 = 17;
-    /// Becoming a member.
-    pub(crate) const JOIN: u16 = 2;
-    /// Taking the cluster's authority.
-    pub(crate) const AUTHORITY: u16 = 5;
-    /// The sender has diverged and is stopping.
-    pub(crate) const DIVERGED: u16 = 18;
-}
-
-/// The payload of a checkup request for only the status. Release 0.2.0 ignores it and returns the full response,
-/// which starts with the status.
-pub(crate) const STATUS_ONLY: &[u8] = &[1];
-
-/// The cluster of the member at `address` (`host:port`), if it says so within `patience`. Release 0.1.0 does not. Needs
-/// a tokio runtime.
-pub async fn cluster_at(
-    address: &str,
-    security: JoinSecurity,
-    patience: Duration,
-) -> Option<ClusterId> {
-    let answer = synod_net::ask_to_join(address, security, topic::CLUSTER, &[], patience).await;
-    decode_all(&answer.ok()?).ok()
-}
+use crate::topic::{self, STATUS_ONLY};
 
 /// Answers questions. Clones are the same.
 #[derive(Clone)]
@@ -105,7 +78,7 @@ impl Desk {
                 question.answer(&answer);
             }
             (topic::JOIN, _) => {
-                let answer = join::answer(self, &question.bytes).await;
+                let answer = admission::answer(self, &question.bytes).await;
                 question.answer(&answer);
             }
             (topic::AUTHORITY, Some(from)) => {

@@ -7,26 +7,26 @@
 pub(crate) mod marker;
 mod probe;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use synod_base::MemberId;
 use synod_net::Handle;
 use synod_replica::{Comparison, Comparisons, Decision};
 use synod_store::{Consistency, Error};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use self::probe::Outcome;
-use crate::desk::topic;
-use crate::doubt::voters;
+use crate::core_thread::mailbox::Message;
+use crate::divergence_state::DivergenceState;
 use crate::leader::Leader;
-use crate::mailbox::Message;
 use crate::roster::Roster;
 use crate::store::MemberStore;
+use crate::topic;
+use crate::view::voters;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,40 +37,6 @@ const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 /// only once in `BACKOFF_ROUNDS` rounds.
 const DECLINES_MAX: u32 = 3;
 const BACKOFF_ROUNDS: u64 = 60;
-
-/// The monitor's results, shared with the rest of the member.
-#[derive(Debug, Default)]
-pub(crate) struct DivergenceState {
-    is_suspended: AtomicBool,
-    /// Set once the first comparison since the start allows the member to serve.
-    is_verified: watch::Sender<bool>,
-    /// Peers that reported that they stopped because they had diverged.
-    stopped_peers: watch::Sender<BTreeSet<MemberId>>,
-}
-
-impl DivergenceState {
-    pub(crate) fn is_suspended(&self) -> bool {
-        self.is_suspended.load(Ordering::Relaxed)
-    }
-
-    pub(crate) async fn verified(&self) {
-        // `self` owns the sender, so the channel stays open.
-        let _ = self.is_verified.subscribe().wait_for(|is_verified| *is_verified).await;
-    }
-
-    pub(crate) fn stopped_peers(&self) -> Vec<MemberId> {
-        self.stopped_peers.borrow().iter().copied().collect()
-    }
-
-    pub(crate) fn on_peer_stopped(&self, peer: MemberId) {
-        tracing::error!(
-            %peer,
-            "a peer has diverged from the cluster and stopped; its data directory may hold \
-             acknowledged writes that the cluster lacks [SYN-0020]"
-        );
-        self.stopped_peers.send_if_modified(|peers| peers.insert(peer));
-    }
-}
 
 /// The task that runs the comparisons.
 pub(crate) struct Monitor {

@@ -6,8 +6,8 @@ use synod_base::{GroupId, MemberId, decode_all};
 use synod_net::{Handler, Messages, Question};
 use synod_task::TaskKind;
 
+use crate::core_thread::mailbox::{Mailbox, Message};
 use crate::desk::Desk;
-use crate::mailbox::{Mailbox, Message};
 
 /// Answers a question. It ends with the member, and the asker hears that there is no answer.
 const ANSWER: TaskKind = TaskKind::errand("answer");

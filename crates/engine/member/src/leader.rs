@@ -10,11 +10,11 @@ use synod_task::Tasks;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::desk::topic;
-use crate::divergence::DivergenceState;
-use crate::mailbox::{Mailbox, Message};
+use crate::core_thread::mailbox::{Answer, Mailbox, Message, Place};
+use crate::divergence_state::DivergenceState;
+use crate::error::store_error;
 use crate::question::{Question, Reply, decode_answer, encode_answer};
-use crate::store::store_error;
+use crate::topic;
 use crate::view::View;
 use crate::watchers::Watchers;
 
@@ -146,11 +146,7 @@ impl Leader {
     async fn lease(
         &self,
         lease: LeaseId,
-        message: impl FnOnce(
-            LeaseId,
-            crate::mailbox::Answer<synod_replica::LeaseStatus>,
-            crate::mailbox::Place,
-        ) -> Message,
+        message: impl FnOnce(LeaseId, Answer<synod_replica::LeaseStatus>, Place) -> Message,
     ) -> Result<Reply, ChangeError> {
         let asked = self.mailbox.ask(|answer, place| message(lease, answer, place)).await;
         let status = asked.map_err(change_error)?;

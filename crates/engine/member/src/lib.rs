@@ -21,19 +21,19 @@
 //! names the file.
 
 mod addresses;
-mod authority;
 mod backup;
 mod beginning;
 mod changes;
-mod checkup;
 mod clock;
 mod cluster;
 mod combiner;
 mod core_thread;
 mod desk;
 mod directory;
+mod disk_job;
 mod divergence;
-mod doubt;
+mod divergence_state;
+mod error;
 mod flight;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -41,13 +41,12 @@ mod gauges;
 mod inbound;
 mod inspect;
 mod join;
+mod key_reuse;
 mod leader;
-mod mailbox;
 mod member;
 mod outbox;
 pub mod party;
 mod presence;
-mod protocol;
 mod pump;
 mod question;
 mod raft;
@@ -59,17 +58,16 @@ mod slow_writes;
 mod store;
 mod sync;
 mod threads;
+mod topic;
 mod url;
 mod view;
-mod waiters;
 mod watchers;
 mod writer;
 
 pub use beginning::{Addresses, Beginning, InitialCluster, InitialClusterError};
 pub use cluster::MemberCluster;
-pub use desk::cluster_at;
 pub use inspect::{Inspection, identity, inspect};
-pub use join::{JoinFailure, JoinRequest, join};
+pub use join::{JoinFailure, JoinRequest, cluster_at, join};
 pub use member::{Member, Network, OpenError, Options};
 pub use presence::Announcement;
 pub use readdress::{ReaddressError, Whereabouts, readdress};

@@ -1,10 +1,9 @@
 //! Opening and shutting down a member.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
 
 use synod_base::MemberId;
 use synod_crypto::{ClusterCa, MemberIdentity};
@@ -19,27 +18,29 @@ use thiserror::Error as ThisError;
 use tokio::sync::watch;
 
 use crate::addresses::{self, AddressFile, Peers};
-use crate::authority::{Custody, signer};
 use crate::beginning::Beginning;
-use crate::checkup::Surroundings;
 use crate::clock::Clock;
 use crate::cluster::MemberCluster;
 use crate::core_thread::CoreThread;
+use crate::core_thread::mailbox::{Mailbox, Message};
+use crate::core_thread::protocol::Protocol;
 use crate::desk::Desk;
+use crate::desk::authority::{Custody, signer};
+use crate::desk::checkup::Surroundings;
+use crate::desk::doubt::Start;
 use crate::directory::{Directory, make_directory};
 use crate::divergence::{Monitor, marker};
-use crate::doubt::{Start, voters};
+use crate::error::store_error;
 use crate::flight::{self, Flight};
 use crate::gauges::Gauges;
 use crate::inbound::Inbound;
 use crate::leader::Leader;
-use crate::mailbox::{Mailbox, Message};
 use crate::outbox::Outbox;
 use crate::presence::{Announcement, Presence, reach};
-use crate::protocol::Protocol;
-use crate::store::{MemberStore, store_error};
+use crate::store::MemberStore;
 use crate::threads::Threads;
 use crate::url::{host_and_port, is_same_place};
+use crate::view::voters;
 
 /// Where and how a member runs.
 #[derive(Clone)]
@@ -219,7 +220,8 @@ impl Member {
         let desk = Arc::new(OnceLock::new());
         let inbound = Inbound::new(mailbox.clone(), group, Arc::clone(&desk));
         let (authority, is_guarded) = guard(network.as_ref());
-        let custody = Custody::new(network.as_ref(), authority_file);
+        let custody =
+            Custody::new(network.as_ref().map(|network| &network.security), authority_file);
         let told: Vec<MemberId> = known.iter().map(|(member, _)| *member).collect();
         let notebook =
             network.as_ref().map(|_| open_notebook(&data_dir, &mut replica, &told, is_moved));

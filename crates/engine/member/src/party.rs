@@ -4,13 +4,8 @@
 //! use the [`Party`](synod_store::Party) behind its [`PartyCluster`].
 
 mod cluster;
-mod driver;
 mod inbound;
-mod key_reuse;
 mod member;
-mod question;
 
 pub use cluster::PartyCluster;
-pub(crate) use driver::Driver;
 pub use member::{PartyMember, PartyOptions};
-pub(crate) use question::ToParty;

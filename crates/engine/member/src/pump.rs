@@ -3,7 +3,7 @@
 use synod_store::{Error, WatchBatch};
 use tokio::sync::mpsc;
 
-use crate::mailbox::{Message, OpenedWatch};
+use crate::core_thread::mailbox::{Message, OpenedWatch};
 use crate::watchers::Listed;
 
 /// Moves batches until either end is gone. Dropping the future closes the watch.

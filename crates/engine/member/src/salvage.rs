@@ -55,7 +55,7 @@ pub async fn voters_up(
         }
     }
     let mut up: Vec<_> = asked.join_all().await.into_iter().flatten().collect();
-    up.sort();
+    up.sort_unstable();
     up.dedup_by_key(|(member, _)| *member);
     Ok(up)
 }

@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use synod_base::{KeyspaceId, LeaseId, LogIndex, Revision};
-use synod_keyspace::TxnResponse;
-use synod_keyspace::{Applied, Command, Limits, Origin, Outcome, RangeRequest, RangeResponse, Txn};
+use synod_keyspace::{
+    Applied, Command, Limits, Origin, Outcome, RangeRequest, RangeResponse, Txn, TxnResponse,
+};
 use synod_replica::Consistency as Wanted;
 use synod_store::{
     AttachedKey, BoxFuture, Capabilities, Consistency, Error, LeaseStatus, Pick, RecordsRequest,
@@ -13,8 +14,9 @@ use synod_store::{
 use synod_task::TaskKind;
 use tokio::sync::mpsc;
 
+use crate::core_thread::mailbox::{Answer, Message, Place};
+use crate::error::store_error;
 use crate::leader::Leader;
-use crate::mailbox::{Answer, Message, Place};
 use crate::pump;
 use crate::question::Question;
 
@@ -252,19 +254,5 @@ fn wanted(consistency: Consistency) -> Wanted {
         // The newest state is as fresh as any bound asks.
         Consistency::Bounded(_) | Consistency::Linearizable => Wanted::Linearizable,
         Consistency::Serializable => Wanted::Serializable,
-    }
-}
-
-/// The port's word for why a member did not serve a request.
-pub(crate) fn store_error(error: synod_replica::Error) -> Error {
-    match error {
-        // Nothing was done, and trying again is the remedy for both.
-        synod_replica::Error::Busy | synod_replica::Error::NotLeader { .. } => Error::Busy,
-        synod_replica::Error::Denied { reason } => Error::Denied { reason },
-        synod_replica::Error::Refused(refusal) => Error::Refused(refusal),
-        synod_replica::Error::Stopped { reason } => Error::Stopped { reason },
-        synod_replica::Error::TooLarge { len, max } => Error::TooLarge { len, max },
-        synod_replica::Error::Unknown { reason } => Error::Unknown { reason },
-        other => Error::Unknown { reason: other.to_string() },
     }
 }

@@ -8,10 +8,11 @@ use std::thread::JoinHandle;
 use synod_net::Handle;
 use synod_replica::Outputs;
 
+use crate::core_thread::mailbox::{Mailbox, Message};
 use crate::core_thread::{CoreThread, Disk};
+use crate::disk_job::Job;
 use crate::gauges::Gauges;
-use crate::mailbox::{Mailbox, Message};
-use crate::writer::{self, Files, Job};
+use crate::writer::{self, Files};
 
 /// Dropping it shuts the member down, and waits for what is on its way to disk.
 pub(crate) struct Threads {

@@ -50,3 +50,15 @@ impl View {
         self.status.leader.filter(|leader| *leader != self.status.id)
     }
 }
+
+/// The voters of the newest membership, of both halves while it is joint.
+pub(crate) fn voters(own: MemberId, membership: &Membership, told: &[MemberId]) -> Vec<MemberId> {
+    let both = membership.voters().iter().chain(membership.outgoing());
+    let mut voters: Vec<MemberId> = match membership.members().next() {
+        Some(_) => both.copied().collect(),
+        None => told.iter().copied().filter(|told| *told != own).collect(),
+    };
+    voters.sort_unstable();
+    voters.dedup();
+    voters
+}

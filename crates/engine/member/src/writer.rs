@@ -3,53 +3,20 @@
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
-use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use synod_base::{Bytes, Ticket};
+use synod_base::Bytes;
 use synod_replica::{DiskJob, Failure, Input, Lane};
 use synod_wal::{DiskOp, FileName};
 
+use crate::core_thread::mailbox::{Mailbox, Message};
+use crate::disk_job::Job;
 use crate::gauges::Stopwatch;
-use crate::mailbox::{Mailbox, Message};
-
-/// Something for a writer thread to do.
-#[derive(Debug)]
-pub(crate) enum Job {
-    Execute(DiskJob),
-    /// A part of a file to be read.
-    Read {
-        ticket: Ticket,
-        file: FileName,
-        offset: u64,
-        len: usize,
-    },
-}
-
-impl Job {
-    /// Whose turn it is.
-    pub(crate) fn lane(&self) -> Lane {
-        match self {
-            Self::Execute(job) => job.lane,
-            Self::Read { .. } => Lane::Snapshot,
-        }
-    }
-
-    /// Whether it only reads records, or only writes them, as one does after each batch of the log that has any.
-    fn is_of_records(&self) -> bool {
-        let is_record =
-            |op: &DiskOp| matches!(op, DiskOp::Write { file: FileName::Records { .. }, .. });
-        match self {
-            Self::Execute(job) => job.ops.iter().all(is_record),
-            Self::Read { file, .. } => matches!(file, FileName::Records { .. }),
-        }
-    }
-}
 
 /// Executes jobs until no more can come, or one of the log fails.
 pub(crate) fn run(mut files: Files, jobs: &Receiver<Job>, mailbox: &Mailbox) {

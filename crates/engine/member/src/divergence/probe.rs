@@ -9,8 +9,8 @@ use synod_store::MemberStatus;
 use tokio::time::sleep;
 
 use super::ROUND_TIMEOUT;
-use crate::desk::{STATUS_ONLY, topic};
-use crate::mailbox::{Mailbox, Message};
+use crate::core_thread::mailbox::{Mailbox, Message};
+use crate::topic::{self, STATUS_ONLY};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 

@@ -10,11 +10,11 @@ use synod_store::{
     NewMember, Party, SnapshotStream, Watched,
 };
 
-use super::question::ToParty;
+use crate::core_thread::mailbox::{Answer, Message, Place};
+use crate::core_thread::pbft_request::ToParty;
+use crate::error::store_error;
 use crate::gauges::Gauges;
 use crate::leader::Leader;
-use crate::mailbox::{Answer, Message, Place};
-use crate::store::store_error;
 
 /// The cluster as one party sees it. Clones are the same.
 #[derive(Clone)]

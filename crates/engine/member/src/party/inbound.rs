@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use synod_base::{MemberId, decode_all};
 use synod_net::{Handler, Messages, Question};
 
-use super::question::{Share, ToParty};
-use crate::mailbox::{Mailbox, Message};
+use crate::core_thread::mailbox::{Mailbox, Message};
+use crate::core_thread::pbft_request::{Share, ToParty};
 
 /// Takes what the transport brings. It runs on the transport's only thread and never waits.
 pub(super) struct Inbound {

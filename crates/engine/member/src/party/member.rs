@@ -15,16 +15,16 @@ use synod_sys::lock::LockFile;
 use synod_task::Tasks;
 
 use super::cluster::PartyCluster;
-use super::driver::Driver;
 use super::inbound::Inbound;
-use super::key_reuse::TrackingSigner;
 use crate::clock::{Clock, wall_clock};
 use crate::core_thread::CoreThread;
+use crate::core_thread::mailbox::Mailbox;
+use crate::core_thread::pbft_driver::Driver;
+use crate::core_thread::protocol::Protocol;
+use crate::key_reuse::TrackingSigner;
 use crate::leader::Leader;
-use crate::mailbox::Mailbox;
 use crate::member::{OpenError, claim_directory, random_seed, warn_of};
 use crate::outbox::Outbox;
-use crate::protocol::Protocol;
 use crate::store::MemberStore;
 use crate::threads::Threads;
 

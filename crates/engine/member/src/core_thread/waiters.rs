@@ -12,9 +12,9 @@ use synod_replica::{Answer as Replied, Error, LeaseStatus, Token, WatchId};
 use synod_store::{RecordsResponse, WatchBatch};
 use tokio::sync::{mpsc, watch};
 
-use crate::mailbox::{Answer, Mailbox, OpenedWatch, Place};
+use crate::core_thread::mailbox::{Answer, Mailbox, OpenedWatch, Place};
+use crate::error::store_error;
 use crate::slow_writes::{Began, SlowWrites};
-use crate::store::store_error;
 
 /// Room in a watch's channel: one batch for the one credit given, and one error.
 const WATCH_ROOM: usize = 2;

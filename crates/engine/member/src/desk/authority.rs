@@ -13,10 +13,10 @@ use synod_net::{AskError, Security};
 use synod_store::{ChangeError, Consistency, Error};
 use tokio::sync::watch;
 
-use crate::desk::{Desk, topic};
-use crate::member::Network;
+use crate::desk::Desk;
 use crate::roster::Roster;
 use crate::store::MemberStore;
+use crate::topic;
 
 /// The receiver writes one small file.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -30,8 +30,8 @@ pub(crate) struct Custody {
 }
 
 impl Custody {
-    pub(crate) fn new(network: Option<&Network>, file: Option<PathBuf>) -> Self {
-        let trusted = network.and_then(|network| signer(&network.security));
+    pub(crate) fn new(security: Option<&Security>, file: Option<PathBuf>) -> Self {
+        let trusted = security.and_then(signer);
         Self { trusted: watch::Sender::new(trusted), file }
     }
 

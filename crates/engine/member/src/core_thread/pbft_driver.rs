@@ -14,10 +14,10 @@ use synod_pbft::{Event, Message, Refusal, Reply, Roster};
 use synod_replica::{Input, Output, Outputs};
 use synod_store::MemberStatus;
 
-use super::key_reuse::TrackingSigner;
-use super::question::ToParty;
 use crate::clock::wall_clock;
-use crate::mailbox::{Answer, Place};
+use crate::core_thread::mailbox::{Answer, Place};
+use crate::core_thread::pbft_request::ToParty;
+use crate::key_reuse::TrackingSigner;
 
 pub(crate) struct Driver {
     replica: Replica,
@@ -32,7 +32,7 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn new(
+    pub(crate) fn new(
         replica: Replica,
         signer: TrackingSigner,
         peers: Handle,

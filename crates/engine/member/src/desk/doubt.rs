@@ -5,10 +5,10 @@
 
 use synod_base::MemberId;
 use synod_peer_identity::Standing;
-use synod_replica::Membership;
 
+use crate::core_thread::mailbox::Message;
 use crate::desk::Desk;
-use crate::mailbox::Message;
+use crate::view::voters;
 
 /// What only the start of a member tells of its place in the cluster.
 #[derive(Clone, Debug, Default)]
@@ -33,16 +33,4 @@ impl Desk {
         };
         self.leader.mailbox.send_to_core_thread(Message::Expelled(reason));
     }
-}
-
-/// The voters of the newest membership, of both halves while it is joint.
-pub(crate) fn voters(own: MemberId, membership: &Membership, told: &[MemberId]) -> Vec<MemberId> {
-    let both = membership.voters().iter().chain(membership.outgoing());
-    let mut voters: Vec<MemberId> = match membership.members().next() {
-        Some(_) => both.copied().collect(),
-        None => told.iter().copied().filter(|told| *told != own).collect(),
-    };
-    voters.sort_unstable();
-    voters.dedup();
-    voters
 }

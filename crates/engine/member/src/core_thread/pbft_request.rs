@@ -7,7 +7,7 @@ use synod_base::MemberId;
 use synod_pbft::{Epochs, Message, Overview, Refusal, Reply, Request};
 use synod_store::MemberStatus;
 
-use crate::mailbox::{Answer, Place};
+use crate::core_thread::mailbox::{Answer, Place};
 
 #[derive(Debug)]
 pub(crate) enum ToParty {

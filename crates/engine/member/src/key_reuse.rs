@@ -15,23 +15,23 @@ const SIGNATURES_MAX: usize = 4096;
 
 /// A signer that remembers its first signatures. Clones share them.
 #[derive(Clone, Debug)]
-pub(super) struct TrackingSigner {
+pub(crate) struct TrackingSigner {
     key: SigningKey,
     /// `None` once detection has ended.
     signed: Arc<Mutex<Option<BTreeSet<Hash>>>>,
 }
 
 impl TrackingSigner {
-    pub(super) fn new(key: SigningKey) -> Self {
+    pub(crate) fn new(key: SigningKey) -> Self {
         Self { key, signed: Arc::new(Mutex::new(Some(BTreeSet::new()))) }
     }
 
-    pub(super) fn stop_tracking(&self) {
+    pub(crate) fn stop_tracking(&self) {
         *self.signed() = None;
     }
 
     /// Returns whether `message` proves that another process has voted with this key.
-    pub(super) fn proves_reuse(&self, cluster: Hash, own: MemberId, message: &Message) -> bool {
+    pub(crate) fn proves_reuse(&self, cluster: Hash, own: MemberId, message: &Message) -> bool {
         let untracked = |certificate: &Certificate| {
             let signed = self.signed();
             let signed = signed.as_ref()?;

@@ -14,7 +14,8 @@ use synod_store::{CertificateEnd, Checked, DiskSpace, Error, Vitals};
 use synod_wal::FileName;
 use tokio::task::JoinSet;
 
-use crate::desk::{Desk, topic};
+use crate::desk::Desk;
+use crate::topic;
 
 /// How long a peer may take. That includes the longest pause before it is dialled again.
 const PATIENCE: Duration = Duration::from_secs(3);

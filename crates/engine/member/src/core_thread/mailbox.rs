@@ -22,7 +22,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::combiner::Combiner;
 use crate::core_thread::CoreThread;
-use crate::party::ToParty;
+use crate::core_thread::pbft_request::ToParty;
 use crate::view::View;
 
 /// Requests that may wait for their answer at a time. A request takes a few hundred bytes here; at

@@ -4,7 +4,7 @@ use synod_base::{LogIndex, Time};
 use synod_keyspace::Keyspaces;
 use synod_replica::{Checksum, Consistency, Error, Input, Outputs, Replica};
 
-use crate::party::Driver;
+use crate::core_thread::pbft_driver::Driver;
 use crate::raft;
 use crate::slow_writes::Standing;
 use crate::view::{Heard, View};

@@ -1,0 +1,17 @@
+//! Converts the replica's errors to the store's.
+
+use synod_store::Error;
+
+/// The port's word for why a member did not serve a request.
+pub(crate) fn store_error(error: synod_replica::Error) -> Error {
+    match error {
+        // Nothing was done, and trying again is the remedy for both.
+        synod_replica::Error::Busy | synod_replica::Error::NotLeader { .. } => Error::Busy,
+        synod_replica::Error::Denied { reason } => Error::Denied { reason },
+        synod_replica::Error::Refused(refusal) => Error::Refused(refusal),
+        synod_replica::Error::Stopped { reason } => Error::Stopped { reason },
+        synod_replica::Error::TooLarge { len, max } => Error::TooLarge { len, max },
+        synod_replica::Error::Unknown { reason } => Error::Unknown { reason },
+        other => Error::Unknown { reason: other.to_string() },
+    }
+}
