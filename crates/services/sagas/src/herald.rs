@@ -3,6 +3,7 @@
 //! Each commit starts a batch of sagas and advances the checkpoint. A saga's id comes from its event, so an event that is
 //! read again starts nothing twice. While the app's keyspace is full, events wait on disk.
 
+mod backfill;
 pub(crate) mod backlog;
 pub(crate) mod checkpoint;
 mod starts;
@@ -26,8 +27,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::clock::SagaClock;
-use crate::nested_ends;
-use crate::sagas::SagaError;
+use crate::error::SagaError;
 use checkpoint::Checkpoint;
 use starts::Start;
 
@@ -78,7 +78,7 @@ impl Herald {
         let has_retention =
             apps.wait_for(|app| app.retention != Retention::default()).await.is_ok();
         while has_retention
-            && let Err(error) = nested_ends::backfill(&*self.store, self.keyspace).await
+            && let Err(error) = backfill::copy_nested_ends(&*self.store, self.keyspace).await
         {
             tracing::warn!(app = self.name, %error, "cannot copy the ends of nested sagas; retrying");
             backoff.rest().await;

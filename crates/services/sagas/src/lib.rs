@@ -23,20 +23,23 @@ mod definition;
 mod ear;
 mod ended;
 mod ends;
+mod error;
 mod herald;
 mod id;
 mod nested_ends;
 mod record;
 mod restore;
+mod running_pages;
 mod sagas;
+mod start;
 mod trial;
+mod undo;
 mod view;
 mod words;
 
 pub use ask::{Post, by_http};
-pub use sagas::{
-    Begin, Decision, Rejected, RestoredDecision, RestoredReport, SagaError, Sagas, What, Which,
-};
+pub use error::SagaError;
+pub use sagas::{Begin, Decision, Rejected, RestoredDecision, RestoredReport, Sagas, What, Which};
 pub use sagas::{RunningSaga, SagaCounts, TriggerBacklog};
 pub use trial::{Differ, Names, Tried, try_out};
 pub use view::{StepView, View};

@@ -3,15 +3,14 @@
 //! A nested saga is undone from its end event, which retention may remove. The copy exists while the outermost saga runs.
 
 use serde_json::value::RawValue;
-use synod_events::{Data, Event, Keyspaces};
+use synod_events::{Data, Event};
 use synod_spec::Action;
 use synod_store::{Check, Compare, DeleteRange, Error, KeyRange, KeyspaceId, Op, Put, Store, Txn};
 
+use crate::id;
 use crate::record::{self, Record};
-use crate::sagas::{RunningPages, SagaError};
-use crate::{ended, id};
 
-fn key(id: &str) -> String {
+pub(crate) fn key(id: &str) -> String {
     format!("nested-ends/{id}")
 }
 
@@ -28,7 +27,7 @@ pub(crate) fn on_end(keyspace: KeyspaceId, id: &str, record: &Record, end: &Even
 }
 
 /// Stores a copy, unless the outermost saga has ended: nothing would delete it then.
-fn put(keyspace: KeyspaceId, id: &str, view: &RawValue) -> Op {
+pub(crate) fn put(keyspace: KeyspaceId, id: &str, view: &RawValue) -> Op {
     let root = std::iter::successors(Some(id), |id| id::parent(id)).last().unwrap_or(id);
     let range = KeyRange::key(record::key(root));
     let mut txn = Txn::new(Vec::new()).when(Compare { keyspace, range, check: Check::Absent });
@@ -47,29 +46,4 @@ pub(crate) async fn read(
     }
     let found = synod_controller::list(store, keyspace, &[KeyRange::key(key(id))]).await?;
     Ok(found.kvs.first().and_then(|kv| serde_json::from_slice(&kv.value).ok()))
-}
-
-/// Stores the copies that running sagas lack because their nested sagas ended under 0.2.0.
-pub(crate) async fn backfill(store: &dyn Store, keyspace: KeyspaceId) -> Result<(), SagaError> {
-    let mut pages = RunningPages::read(store, keyspace).await?;
-    while let Some(page) = pages.next().await {
-        let mut left: Vec<_> = page.iter().flat_map(|(id, record)| children(id, record)).collect();
-        while let Some(id) = left.pop() {
-            let Some(end) = ended::read(store, keyspace, &id).await? else { continue };
-            left.extend(children(&id, &end.record(&id)?));
-            if read(store, keyspace, &id).await?.is_none() {
-                let range = KeyRange::key(key(&id));
-                let is_missing = Compare { keyspace, range, check: Check::Absent };
-                let txn = Txn::new(vec![put(keyspace, &id, &end.view)]).when(is_missing);
-                Keyspaces::commit_reserved(store, txn).await?;
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Returns the ids of the nested sagas that a saga has started.
-fn children(id: &str, record: &Record) -> Vec<String> {
-    let started = (0..record.told.len()).filter(|step| record.told[*step].begun_ms.is_some());
-    started.filter_map(|step| record.child(id, step)).collect()
 }

@@ -18,6 +18,8 @@ use crate::words::{StageForm, TurnForm};
 pub(crate) const SAGAS: &str = "sagas/";
 /// The beginning of the keys that name those that are stuck.
 pub(crate) const STUCK: &str = "stuck/";
+/// How often a change starts again when others change the same meanwhile.
+pub(crate) const ATTEMPTS: usize = 32;
 /// The key that says which events have begun the sagas that they begin.
 pub(crate) const HEARD: &str = "sagas-heard";
 

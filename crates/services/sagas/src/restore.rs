@@ -7,9 +7,9 @@ use synod_controller::{Corrupt, StoreBackoff};
 use synod_events::RESTORE_MARKER;
 use synod_store::{KeyRange, KeyValue, KeyspaceId, Position, Revision, Store};
 
+use crate::error::SagaError;
 use crate::id;
 use crate::record::Record;
-use crate::sagas::SagaError;
 
 /// The latest restore of a keyspace. The default stands for none, and affects no saga.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -13,42 +13,33 @@ use std::time::Duration;
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use synod_controller::{Corrupt, Follow};
-use synod_events::{Clock, Companion, Event, Keyspaces, last_position, same_json};
-use synod_jobs::{Jobs, ReadError};
-use synod_keyspace::Error as Refused;
+use synod_controller::Follow;
+use synod_events::{Clock, Companion, Event, same_json};
+use synod_jobs::Jobs;
 use synod_manifest::saga_of;
-use synod_saga::{Input, Way};
 use synod_spec::Saga;
-use synod_store::{
-    Check, Compare, Consistency, Error as StoreError, EventKind, KeyRange, KeyValue, KeyspaceId,
-    Op, Position, Put, RangeRequest, Store, Txn,
-};
+use synod_store::{Consistency, EventKind, KeyRange, KeyValue, KeyspaceId, RangeRequest, Store};
 use synod_text::did_you_mean;
-use thiserror::Error;
 use tokio::time::timeout;
 
 use crate::ask::Post;
-use crate::clock::{SagaClock, Timestamp};
+use crate::clock::SagaClock;
 use crate::conductor::Conductor;
 use crate::definition::{Definition, Definitions};
-use crate::ended::{self, Ended};
+use crate::ended;
 use crate::ends::Ends;
+use crate::error::{SagaError, check_len};
 use crate::herald::Herald;
 use crate::id;
 use crate::record::{Record, key};
+use crate::start::{Found, Given, INPUT_BYTES, begin};
 use crate::view::View;
 
 pub use changes::Decision;
-pub(crate) use changes::take_back_step;
 pub use lists::Which;
-pub(crate) use lists::pending::RunningPages;
 pub use lists::pending::{RunningSaga, SagaCounts, TriggerBacklog};
 use manifests::Manifests;
 pub use restored::{Rejected, RestoredDecision, RestoredReport};
-
-/// So that what a saga was given and what its steps answer fit into one value.
-pub(crate) const INPUT_BYTES: usize = 512 << 10;
 
 #[derive(Debug)]
 pub struct Begin {
@@ -69,74 +60,6 @@ pub enum What {
     },
     /// What the app's manifest says under this name.
     Named(String),
-}
-
-/// Why something could not be done with a saga.
-#[derive(Debug, Error)]
-pub enum SagaError {
-    /// The manifest can't be read.
-    #[error(transparent)]
-    App(#[from] ReadError),
-    /// Others changed it again and again.
-    #[error("saga {id} was changed by others at the same time; try again")]
-    Conflict { id: String },
-    /// It can't be read.
-    #[error(transparent)]
-    Corrupt(#[from] Corrupt),
-    /// It is not kept any more.
-    #[error("saga {id} has ended, and `[events]` of the manifest let its result go")]
-    Gone { id: String },
-    /// What the request says is no saga.
-    #[error("{reason}")]
-    Invalid {
-        /// All that is wrong.
-        reason: String,
-    },
-    /// The decision does not fit.
-    #[error("{reason}")]
-    Misfit { reason: String },
-    #[error("there is no saga {id:?}{near}")]
-    NotFound {
-        id: String,
-        /// A similar name, if that is known.
-        near: String,
-    },
-    /// The key was used with another input, or other steps.
-    #[error("saga {id} was begun with this key and another input, or other steps")]
-    Reused { id: String },
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// The input, or an answer, is too long.
-    #[error("the {what} has {len} bytes, and may have {max}: keep it elsewhere, and name it")]
-    TooLong {
-        /// What is.
-        what: &'static str,
-        len: usize,
-        /// How long it may be.
-        max: usize,
-    },
-}
-
-impl SagaError {
-    fn no_saga(id: &str) -> Self {
-        let near = match id.contains('.') {
-            true => String::new(),
-            false => format!("; an id begins with the saga's name, as in checkout.{id}"),
-        };
-        Self::NotFound { id: id.to_owned(), near }
-    }
-}
-
-/// What is there of a saga that was to begin, or to be undone.
-pub(crate) enum Found {
-    Ended(Ended),
-    /// It can't be undone any more.
-    Past,
-    /// It goes on.
-    Runs {
-        /// Whether it did not before.
-        is_new: bool,
-    },
 }
 
 /// The sagas of all apps. Clones are the same.
@@ -321,69 +244,4 @@ impl Sagas {
 /// Whether events can have a key as their subject.
 fn is_subject(key: &str) -> bool {
     Event::new("1", "/sagas", "key").and_then(|event| event.with("subject", key)).is_ok()
-}
-
-pub(crate) fn check_len(what: &'static str, json: &RawValue, max: usize) -> Result<(), SagaError> {
-    let len = json.get().len();
-    if len > max { Err(SagaError::TooLong { what, len, max }) } else { Ok(()) }
-}
-
-/// What a saga is given.
-pub(crate) struct Given {
-    pub(crate) input: Box<RawValue>,
-    /// What the steps of the saga have answered that begins it, if one does.
-    pub(crate) above: Option<Box<RawValue>>,
-    pub(crate) subject: Option<String>,
-    /// Set if the parent was restored from a backup, so that this saga may have run before: the direction to run in.
-    pub(crate) rerun: Option<Way>,
-}
-
-/// Begins a saga, unless it runs or has ended.
-pub(crate) async fn begin(
-    store: &dyn Store,
-    keyspace: KeyspaceId,
-    id: &str,
-    definition: Arc<Definition>,
-    Given { input, above, subject, rerun }: Given,
-    now: Timestamp,
-) -> Result<Found, SagaError> {
-    let from = match definition.awaits().next() {
-        Some(_) => last_position(store, keyspace).await?,
-        None => Position::ZERO,
-    };
-    let mut record = Record { above, ..Record::new(definition, input, from, now) };
-    if let Some(way) = rerun {
-        record.saga.mark_restored();
-        match way {
-            Way::Do => record.saga.resume_restored(now.ms),
-            Way::Undo => record.saga.note(now.ms, Input::Decided(synod_saga::Decision::Undo)),
-        }
-    }
-    begin_from(store, keyspace, id, record.about(id, subject.as_deref())).await
-}
-
-/// The same for one that hears events from its own position on.
-pub(crate) async fn begin_from(
-    store: &dyn Store,
-    keyspace: KeyspaceId,
-    id: &str,
-    record: Record,
-) -> Result<Found, SagaError> {
-    let key = key(id);
-    let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: Check::Absent };
-    let ops = vec![ended::never(keyspace, id), Op::Put(Put::new(keyspace, key, record.write()))];
-    let txn = Txn::new(ops).when(is_new);
-    // A nested saga is part of work that was already admitted.
-    let result = match id::parent(id) {
-        Some(_) => Keyspaces::commit_reserved(store, txn).await,
-        None => store.txn(txn).await,
-    };
-    match result {
-        Ok(done) => Ok(Found::Runs { is_new: done.succeeded }),
-        Err(StoreError::Refused(Refused::StreamRevision { .. })) => {
-            let ended = ended::read(store, keyspace, id).await?;
-            ended.map(Found::Ended).ok_or_else(|| SagaError::Gone { id: id.to_owned() })
-        }
-        Err(error) => Err(error.into()),
-    }
 }

@@ -9,7 +9,7 @@ use synod_store::{Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest
 
 use super::{PAGE_BYTES, checkpoint};
 use crate::definition::Definition;
-use crate::sagas::SagaError;
+use crate::error::SagaError;
 
 const PAGES_MAX: usize = 64;
 

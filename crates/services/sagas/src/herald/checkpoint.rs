@@ -13,8 +13,8 @@ use synod_store::{
 };
 
 use super::triggers::{Trigger, Triggers};
+use crate::error::SagaError;
 use crate::record::HEARD;
-use crate::sagas::SagaError;
 
 /// The key of the triggers' definitions. They are large and rarely change, so progress is written without them.
 const DEFINITIONS: &str = "sagas-triggers";

@@ -12,7 +12,7 @@ use super::triggers::Trigger;
 use crate::clock::Timestamp;
 use crate::definition::Definition;
 use crate::record::{Record, key};
-use crate::sagas::INPUT_BYTES;
+use crate::start::INPUT_BYTES;
 use crate::{ear, ended, id};
 
 /// Bounds on one commit. The last saga may exceed the bytes.

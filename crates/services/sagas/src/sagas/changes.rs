@@ -1,30 +1,21 @@
 //! What people decide about a saga.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
-
 use serde_json::value::RawValue;
 use synod_events::{Keyspaces, same_json};
-use synod_keyspace::Error as Refused;
-use synod_saga::{self as core, Input, Outcome, Stage, State, Turn, Way};
-use synod_spec::{Action, Saga, SagaStep};
-use synod_store::{
-    Check, Compare, Error as StoreError, KeyRange, KeyspaceId, Op, Ordering, Position, Put,
-    Revision, Store, Txn,
-};
+use synod_saga::{self as core, Input, Outcome, Stage, State, Way};
+use synod_spec::{Action, SagaStep};
+use synod_store::{Check, Compare, KeyRange, KeyspaceId, Op, Ordering, Put, Revision, Txn};
 
-use super::{Found, INPUT_BYTES, SagaError, Sagas, begin_from, check_len};
+use super::Sagas;
 use crate::ask::ANSWER_BYTES;
 use crate::clock::Timestamp;
-use crate::definition::{Definition, Definitions};
 use crate::ended::Ended;
+use crate::error::{SagaError, check_len};
 use crate::record::{Record, SAGAS, key};
-use crate::restore::Restore;
+use crate::start::{Found, INPUT_BYTES};
+use crate::undo::{is_turned_back, take_back};
 use crate::{ended, id};
 
-/// How often a change starts again when others change the same meanwhile.
-pub(super) const ATTEMPTS: usize = 32;
 /// What is said of a step that a retry fits.
 const RETRIED: &str = "can be tried again";
 
@@ -243,81 +234,6 @@ fn past(id: &str) -> SagaError {
     SagaError::Misfit { reason }
 }
 
-/// Has a saga undone that runs, or was done.
-async fn take_back(
-    store: &dyn Store,
-    keyspace: KeyspaceId,
-    id: &str,
-    now: Timestamp,
-) -> Result<Found, SagaError> {
-    let key = key(id);
-    for _ in 0..ATTEMPTS {
-        let found = synod_controller::list(store, keyspace, &[KeyRange::key(&*key)]).await?;
-        let mut ops = Vec::new();
-        let (check, mut record) = match found.kvs.first() {
-            Some(kv) => {
-                let mut record = Record::read(kv, &mut Definitions::default())?;
-                Restore::read(store, keyspace).await?.apply(id, kv, &mut record);
-                (Check::ModRevision(Ordering::Equal, kv.mod_revision), record)
-            }
-            None => {
-                let Some(ended) = ended::read(store, keyspace, id).await? else {
-                    return Err(SagaError::no_saga(id));
-                };
-                if !matches!(&*ended.outline().state, "done" | "given-up") {
-                    return Ok(Found::Ended(ended));
-                }
-                ops.push(ended::at(keyspace, id, ended.times));
-                (Check::Absent, ended.record(id)?)
-            }
-        };
-        record.rebase(now.timebase);
-        match is_turned_back(&record) {
-            true if record.saga.journal().is_restored => record.saga.resume_restored(now.ms),
-            true => return Ok(Found::Runs { is_new: false }),
-            false if !record.saga.can_be_undone() => return Ok(Found::Past),
-            false => record.saga.note(now.ms, Input::Decided(core::Decision::Undo)),
-        }
-        ops.push(Op::Put(Put::new(keyspace, &*key, record.write())));
-        let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
-        match Keyspaces::commit_reserved(store, Txn::new(ops).when(is_same)).await {
-            Ok(done) if done.succeeded => return Ok(Found::Runs { is_new: false }),
-            Ok(_) | Err(StoreError::Refused(Refused::StreamRevision { .. })) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Err(SagaError::Conflict { id: id.to_owned() })
-}
-
-/// Has the saga of a step undone. One that has not begun is begun as undone, so that it does not begin when that comes late.
-pub(crate) async fn take_back_step(
-    store: &dyn Store,
-    keyspace: KeyspaceId,
-    id: &str,
-    name: &str,
-    now: Timestamp,
-) -> Result<Found, SagaError> {
-    let saga = Saga { name: name.to_owned(), on: None, deadline: Duration::ZERO, steps: vec![] };
-    let nothing = Arc::new(Definition::new(saga, &BTreeMap::new()));
-    for _ in 0..ATTEMPTS {
-        match take_back(store, keyspace, id, now).await {
-            Err(SagaError::NotFound { .. }) => {}
-            found => return found,
-        }
-        let (nothing, input) = (Arc::clone(&nothing), RawValue::NULL.to_owned());
-        let mut record = Record::new(nothing, input, Position::ZERO, now);
-        record.saga.note(now.ms, Input::Decided(core::Decision::Undo));
-        match begin_from(store, keyspace, id, record).await {
-            Ok(Found::Runs { is_new: true }) => return Ok(Found::Runs { is_new: true }),
-            // It was done or undone, and nobody knows.
-            Err(SagaError::Gone { .. }) => return Ok(Found::Past),
-            Ok(_) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Err(SagaError::Conflict { id: id.to_owned() })
-}
-
 fn apply(id: &str, record: &mut Record, now_ms: u64, decision: &Decision) -> Result<(), SagaError> {
     let core = match decision {
         Decision::Approve { step: name, answer } => {
@@ -410,10 +326,6 @@ fn reject_repetition(
         return Err(SagaError::Misfit { reason });
     }
     Ok(())
-}
-
-fn is_turned_back(record: &Record) -> bool {
-    !matches!(record.saga.journal().turned, None | Some(Turn::GivenUp))
 }
 
 fn answered(record: &mut Record, now_ms: u64, step: usize, outcome: Outcome) {

@@ -14,9 +14,10 @@ use synod_store::{
     RangeRequest, RecordsRequest,
 };
 
-use super::{SagaError, Sagas};
+use super::Sagas;
 use crate::definition::Definitions;
 use crate::ended::{self, KINDS};
+use crate::error::SagaError;
 use crate::record::{Record, SAGAS, STUCK, key};
 use crate::view::View;
 

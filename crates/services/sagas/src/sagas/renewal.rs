@@ -6,11 +6,11 @@ use std::sync::Arc;
 use synod_spec::{Action, Saga};
 use synod_store::{KeyRange, KeyspaceId};
 
-use super::changes::ATTEMPTS;
-use super::{SagaError, Sagas};
+use super::Sagas;
 use crate::definition::Definition;
+use crate::error::SagaError;
 use crate::id;
-use crate::record::{SAGAS, key};
+use crate::record::{ATTEMPTS, SAGAS, key};
 
 impl Sagas {
     /// Has a saga, and those that it begins, take `call` and `undo` from the steps of the same names in the present

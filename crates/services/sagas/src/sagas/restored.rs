@@ -7,8 +7,9 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use synod_store::{KeyRange, KeyValue, KeyspaceId};
 
-use super::{Decision, SagaError, Sagas};
+use super::{Decision, Sagas};
 use crate::definition::Definitions;
+use crate::error::SagaError;
 use crate::id;
 use crate::record::{Record, SAGAS, key};
 use crate::restore::Restore;

@@ -1,19 +1,16 @@
 //! Summaries of an app's unfinished sagas, and of the events that have yet to start one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use synod_saga::{Stage, State};
 use synod_spec::{Action, SagaStep};
-use synod_store::{Consistency, Error, KeyRange, KeyValue, KeyspaceId, RangeRequest, Store};
+use synod_store::{Consistency, KeyRange, KeyspaceId, RangeRequest};
 
-use crate::definition::Definitions;
+use crate::error::SagaError;
 use crate::herald::{backlog, checkpoint};
 use crate::record::{Record, SAGAS, STUCK};
-use crate::sagas::{SagaError, Sagas};
-
-/// Sagas that are parsed before other tasks get a turn.
-const PAGE_LEN: usize = 64;
+use crate::running_pages::RunningPages;
+use crate::sagas::Sagas;
 
 /// The numbers of an app's unfinished sagas, including nested ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -138,29 +135,4 @@ fn services(step: &SagaStep, may_call: bool, may_undo: bool) -> impl Iterator<It
         _ => None,
     };
     call.into_iter().chain(step.undo.as_ref().filter(|_| may_undo)).map(|to| to.service.clone())
-}
-
-/// Parses the unfinished sagas a page at a time. Skips corrupt records, which the conductor reports.
-pub(crate) struct RunningPages {
-    left: std::vec::IntoIter<Arc<KeyValue>>,
-    definitions: Definitions,
-}
-
-impl RunningPages {
-    pub(crate) async fn read(store: &dyn Store, keyspace: KeyspaceId) -> Result<Self, Error> {
-        let found = synod_controller::list(store, keyspace, &[KeyRange::prefix(SAGAS)]).await?;
-        Ok(Self { left: found.kvs.into_iter(), definitions: Definitions::default() })
-    }
-
-    pub(crate) async fn next(&mut self) -> Option<Vec<(String, Record)>> {
-        if self.left.as_slice().is_empty() {
-            return None;
-        }
-        tokio::task::yield_now().await;
-        let records = self.left.by_ref().take(PAGE_LEN).filter_map(|kv| {
-            let id = kv.key.to_text_lossy().strip_prefix(SAGAS)?.to_owned();
-            Some((id, Record::read(&kv, &mut self.definitions).ok()?))
-        });
-        Some(records.collect())
-    }
 }

@@ -1,0 +1,38 @@
+//! Upgrades sagas that were started by 0.2.0.
+
+use synod_events::Keyspaces;
+use synod_store::{Check, Compare, KeyRange, KeyspaceId, Store, Txn};
+
+use crate::ended;
+use crate::error::SagaError;
+use crate::nested_ends::{key, put, read};
+use crate::record::Record;
+use crate::running_pages::RunningPages;
+
+/// Stores the copies that running sagas lack because their nested sagas ended under 0.2.0.
+pub(super) async fn copy_nested_ends(
+    store: &dyn Store,
+    keyspace: KeyspaceId,
+) -> Result<(), SagaError> {
+    let mut pages = RunningPages::read(store, keyspace).await?;
+    while let Some(page) = pages.next().await {
+        let mut left: Vec<_> = page.iter().flat_map(|(id, record)| children(id, record)).collect();
+        while let Some(id) = left.pop() {
+            let Some(end) = ended::read(store, keyspace, &id).await? else { continue };
+            left.extend(children(&id, &end.record(&id)?));
+            if read(store, keyspace, &id).await?.is_none() {
+                let range = KeyRange::key(key(&id));
+                let is_missing = Compare { keyspace, range, check: Check::Absent };
+                let txn = Txn::new(vec![put(keyspace, &id, &end.view)]).when(is_missing);
+                Keyspaces::commit_reserved(store, txn).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the ids of the nested sagas that a saga has started.
+fn children(id: &str, record: &Record) -> Vec<String> {
+    let started = (0..record.told.len()).filter(|step| record.told[*step].begun_ms.is_some());
+    started.filter_map(|step| record.child(id, step)).collect()
+}
