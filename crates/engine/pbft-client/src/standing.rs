@@ -145,7 +145,7 @@ impl Survey {
     /// The greatest number that f + 1 of these reach.
     fn witnessed<T: Copy + Ord>(&self, numbers: impl Iterator<Item = T>) -> Option<T> {
         let mut numbers: Vec<T> = numbers.collect();
-        numbers.sort_by_key(|number| Reverse(*number));
+        numbers.sort_unstable_by_key(|number| Reverse(*number));
         numbers.get(self.epochs.current().roster.faulty()).copied()
     }
 

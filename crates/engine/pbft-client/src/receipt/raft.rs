@@ -62,7 +62,7 @@ impl Question<'_> {
                 return Ok(Proof { statement: Packed(statement), signatures });
             }
         }
-        troubles.sort();
+        troubles.sort_unstable();
         let (needed, troubles) = (majority(self.roster), troubles.join("; "));
         let reason = format!("fewer than {needed} have signed one statement ({troubles})");
         Err(Error::Unreachable { reason })
