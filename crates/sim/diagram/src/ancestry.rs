@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use synod_record::{EventId, NodeId, Trace, TraceEvent, What};
 
+use crate::label::{first_word, kind_of_state, label};
 use crate::span::{Ends, ends_of};
 
 /// Lost messages shown at most; the latest ones.
@@ -291,35 +292,6 @@ impl<'a> Ancestry<'a> {
         let faults: Vec<usize> = faults.take(FAULTS_MAX).collect();
         picked.extend(faults);
     }
-}
-
-/// The text of an event.
-pub(crate) fn label(what: &What) -> &str {
-    match what {
-        What::Delivered { label, .. }
-        | What::Disk { label }
-        | What::Dropped { label, .. }
-        | What::Fault { label }
-        | What::Invoked { label }
-        | What::Returned { label }
-        | What::Sent { label, .. }
-        | What::State { label }
-        | What::Timer { label }
-        | What::Violation { label } => label,
-    }
-}
-
-/// Roles replace each other; all else changes by itself.
-pub(crate) fn kind_of_state(word: &str) -> &str {
-    match word {
-        "candidate" | "follower" | "leader" | "learner" | "pre-candidate" => "role",
-        other => other,
-    }
-}
-
-pub(crate) fn first_word(label: &str) -> &str {
-    let word = label.split_whitespace().next().unwrap_or_default();
-    word.trim_end_matches([',', ':', ';'])
 }
 
 fn words(text: &str) -> Vec<&str> {

@@ -12,6 +12,7 @@ mod ancestry;
 mod caption;
 mod diagram;
 mod html;
+mod label;
 mod lane;
 mod moment;
 mod selection;

@@ -106,6 +106,6 @@ impl Moment<'_> {
 
     /// The first word of its label.
     pub(crate) fn word(&self) -> &str {
-        crate::ancestry::first_word(self.label)
+        crate::label::first_word(self.label)
     }
 }

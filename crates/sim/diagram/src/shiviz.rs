@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use synod_record::{NodeId, Trace, What};
 
-use crate::ancestry::label;
+use crate::label::label;
 use crate::timing::seconds;
 
 type Clock = BTreeMap<NodeId, u64>;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use synod_record::{NodeId, Trace, What};
 
-use crate::ancestry::first_word;
+use crate::label::first_word;
 
 const ENDS: &str = " ends";
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use synod_base::Time;
 use synod_record::{NodeId, Trace, TraceEvent, What};
 
-use crate::ancestry::{first_word, kind_of_state, label};
+use crate::label::{first_word, kind_of_state, label};
 use crate::lane::Lane;
 use crate::moment::{Journey, JourneyEnd, Kind, Moment};
 use crate::span::{Ends, ends_of, is_end, is_standstill, is_start};
