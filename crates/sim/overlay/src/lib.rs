@@ -6,12 +6,14 @@
 //! selects one.
 
 mod error;
+mod folders;
 mod lay;
 mod number;
 mod overlay;
 pub mod switch;
 
 pub use error::{OverlayError, Problem};
+pub use folders::{FOLDER, LIAR_FOLDER};
 pub use lay::{lay, switch_on};
 pub use number::Number;
-pub use overlay::{Addition, FOLDER, LIAR_FOLDER, Overlay, Place, read_all};
+pub use overlay::{Addition, Overlay, Place, read_all};

@@ -7,12 +7,6 @@ use toml_edit::{Document, Item, Table};
 
 use crate::{Number, OverlayError, Problem};
 
-/// Where the overlays lie, from the top of the tree.
-pub const FOLDER: &str = "crates/sim/lab/overlays";
-
-/// Where the overlay lies that makes a PBFT member lie.
-pub const LIAR_FOLDER: &str = "crates/sim/lab/liar";
-
 /// A known bug that stands in no source file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overlay {
