@@ -3,22 +3,11 @@
 use serde::{Deserialize, Serialize};
 use synod_base::{Position, Revision};
 
+use crate::layout::{ClientId, Key, Serial};
 use crate::{Recorded, Span};
-
-/// A simulated client.
-pub type ClientId = u32;
-
-/// One of a handful of keys that clients share. Locks are keys from [`LOCK_KEYS`] on.
-pub type Key = u32;
-
-/// Lock `n` is key `LOCK_KEYS + n` in what reads see; other keys stay below.
-pub const LOCK_KEYS: Key = 1 << 16;
 
 /// Why a call fails that names a lease which the store does not have.
 pub const NO_LEASE: &str = "the lease is not there";
-
-/// A number that is written at most once in a run: it tells which write a value comes from.
-pub type Serial = u64;
 
 /// A lease as its client names it; the store's id is in the outcome.
 pub type LeaseName = u32;

@@ -1,6 +1,16 @@
 //! How keys and values of calls lie in the store, the same for those who write and those who read.
 
-use crate::{ClientId, Key, LOCK_KEYS, Serial};
+/// A simulated client.
+pub type ClientId = u32;
+
+/// One of a handful of keys that clients share. Locks are keys from [`LOCK_KEYS`] on.
+pub type Key = u32;
+
+/// Lock `n` is key `LOCK_KEYS + n` in what reads see; other keys stay below.
+pub const LOCK_KEYS: Key = 1 << 16;
+
+/// A number that is written at most once in a run: it tells which write a value comes from.
+pub type Serial = u64;
 
 /// The name of a key in the store: `k3`, or `lock3` for the key `LOCK_KEYS + 3`.
 #[must_use]

@@ -17,11 +17,9 @@ mod span;
 mod streams;
 mod trace;
 
-pub use call::{
-    Call, ClientId, Expecting, Key, LOCK_KEYS, LeaseName, NO_LEASE, OpId, Outcome, Read, Serial,
-};
-pub use knowledge::{Knowledge, revision_at};
-pub use layout::{key_name, key_named, serial_in, value_of};
+pub use call::{Call, Expecting, LeaseName, NO_LEASE, OpId, Outcome, Read};
+pub use knowledge::{Knowledge, StreamKnown, StreamsKnown, revision_at};
+pub use layout::{ClientId, Key, LOCK_KEYS, Serial, key_name, key_named, serial_in, value_of};
 pub use lie::{Lie, Trick};
 pub use observe::{
     EndFile, EndMember, EndState, NodeId, Observation, Observer, Successor, Violation,
@@ -31,5 +29,5 @@ pub use script::{
     NetworkDials, Operator, Protocol, Script, Timed, Tuning,
 };
 pub use span::Span;
-pub use streams::{Recorded, StreamKnown, StreamsKnown, query_of, record_of};
+pub use streams::{Recorded, query_of, record_of};
 pub use trace::{EventId, Trace, TraceEvent, What};

@@ -1,11 +1,9 @@
-//! Streams: what clients append to them, what readers see of a record, and what a client knows.
-
-use std::collections::BTreeMap;
+//! Streams: what clients append to them, and what readers see of a record.
 
 use synod_base::{Bytes, Position, Revision};
 use synod_keyspace::{Appended, Criterion, Query, Record};
 
-use crate::{Call, ClientId, Key, Outcome, Serial, key_name, key_named, serial_in, value_of};
+use crate::{ClientId, Key, Serial, key_name, key_named, serial_in, value_of};
 
 /// Bodies are longer by this much, so often: records are to end anywhere in their files.
 const PADDING: usize = 40;
@@ -87,71 +85,6 @@ fn written_in(stream: Key, record: &Record) -> Option<(Serial, u32)> {
     let (client, nth) = (ClientId::from_le_bytes(*client), u32::from_le_bytes(*nth));
     let written = record_of(stream, (serial, nth), client, record.once.is_some());
     (written == *record).then_some((serial, nth))
-}
-
-/// What a client has learned of the streams from its own calls.
-#[derive(Clone, Debug, Default)]
-pub struct StreamsKnown {
-    read: Position,
-    streams: BTreeMap<Key, StreamKnown>,
-}
-
-/// What a client knows of one stream.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StreamKnown {
-    /// Up to where it has read the keyspace.
-    pub read: Position,
-    /// The newest revision of the stream that it has heard of.
-    pub revision: Revision,
-    /// Where it goes on when it reads the stream back; zero to begin at the end.
-    pub back: Position,
-    /// The last record that it has read onwards.
-    pub on: Revision,
-}
-
-impl StreamsKnown {
-    /// What is known where a call needs it.
-    #[must_use]
-    pub fn about(&self, call: &Call) -> StreamKnown {
-        let stream = match call {
-            Call::Append { stream, .. }
-            | Call::ReadBack { stream, .. }
-            | Call::ReadStream { stream, .. } => Some(stream),
-            _ => None,
-        };
-        let known = stream.and_then(|stream| self.streams.get(stream).copied());
-        StreamKnown { read: self.read, ..known.unwrap_or_default() }
-    }
-
-    pub(crate) fn learn(&mut self, call: &Call, outcome: &Outcome) {
-        match (call, outcome) {
-            (Call::Append { stream, .. }, Outcome::Appended { revision, .. }) => {
-                self.hear(*stream, *revision);
-            }
-            (call, Outcome::Records { records, next }) => {
-                for record in records {
-                    self.hear(record.stream, record.revision);
-                }
-                match call {
-                    Call::ReadBack { stream, .. } => {
-                        self.streams.entry(*stream).or_default().back = *next;
-                    }
-                    Call::ReadStream { stream, .. } => {
-                        let on = &mut self.streams.entry(*stream).or_default().on;
-                        *on = records.last().map_or(*on, |last| last.revision);
-                    }
-                    // A member that is behind knows of no newer ones.
-                    _ => self.read = self.read.max(*next),
-                }
-            }
-            _ => (),
-        }
-    }
-
-    fn hear(&mut self, stream: Key, revision: Revision) {
-        let known = &mut self.streams.entry(stream).or_default().revision;
-        *known = revision.max(*known);
-    }
 }
 
 #[cfg(test)]
