@@ -7,7 +7,7 @@ use http::header::HeaderValue;
 use synod_caller::{Answer, Call, Caller};
 
 use crate::post::{Parcel, Post, Reply};
-use crate::rebuilds::beside;
+use crate::rebuild_subscription;
 
 /// What is read of an answer.
 const ANSWER_BYTES: usize = 64 << 10;
@@ -24,9 +24,10 @@ pub fn by_http(caller: Caller) -> Post {
 async fn bring(caller: &Caller, parcel: &Parcel) -> Reply {
     let to = parcel.subscription.to.as_ref().expect("what has none is pulled");
     // One that fills the directory of a rebuild is reached past the gateway.
-    let address = beside::address(to).unwrap_or_else(|| caller.address(&parcel.app, to));
+    let address =
+        rebuild_subscription::address(to).unwrap_or_else(|| caller.address(&parcel.app, to));
     let mut headers = parcel.event.headers();
-    let name = beside::own_name(&parcel.subscription.name);
+    let name = rebuild_subscription::own_name(&parcel.subscription.name);
     headers.insert("synod-subscription", HeaderValue::from_str(name).expect("names are ASCII"));
     headers.insert("synod-attempt", HeaderValue::from(parcel.attempt));
     let call = Call {

@@ -29,7 +29,7 @@ pub(crate) use line::{LineStatus, Stored};
 pub use pulls::{Ack, Pulled};
 pub(crate) use pulls::{Acks, Pull};
 
-use crate::rebuilds::Scene;
+use crate::scene::Scene;
 use crate::stored::{SUBSCRIPTIONS, read_checkpoint};
 use line::Line;
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use synod_controller::StoreBackoff;
 use synod_jobs::{AppRecord, Residents};
@@ -11,56 +10,16 @@ use synod_spec::App;
 use synod_store::{BoxFuture, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use crate::courier::{Clock, Courier, Desk, Request};
+use crate::courier::{Clock, Courier, Desk};
+use crate::couriers::Couriers;
 use crate::post::Post;
 use crate::rebuilds::Rebuilds;
 use crate::{Keyspaces, retention, schedules, timers};
 
 /// What waits for the task of an app. It takes each at once.
 const REQUESTS: usize = 64;
-
-/// How long somebody waits for an app that was applied a moment ago.
-const APPEARANCE: Duration = Duration::from_secs(2);
-
-/// Who delivers the events of each app, for those who ask about it. None before somebody delivers here.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Couriers(Arc<watch::Sender<Option<Requests>>>);
-
-type Requests = BTreeMap<String, mpsc::Sender<Request>>;
-
-impl Couriers {
-    pub(crate) async fn of(&self, app: &str) -> Option<mpsc::Sender<Request>> {
-        let mut known = self.0.subscribe();
-        let is_there = |known: &Option<Requests>| {
-            known.as_ref().is_none_or(|requests| requests.contains_key(app))
-        };
-        let found = timeout(APPEARANCE, known.wait_for(is_there)).await.ok()?.ok()?;
-        found.as_ref()?.get(app).cloned()
-    }
-
-    /// The same, without waiting for one to appear.
-    pub(crate) fn present(&self, app: &str) -> Option<mpsc::Sender<Request>> {
-        self.0.borrow().as_ref()?.get(app).cloned()
-    }
-
-    pub(crate) fn open(&self) {
-        self.0.send_modify(|known| {
-            known.get_or_insert_default();
-        });
-    }
-
-    fn set(&self, app: &str, requests: Option<mpsc::Sender<Request>>) {
-        self.0.send_modify(|known| {
-            let known = known.get_or_insert_default();
-            match requests {
-                Some(requests) => drop(known.insert(app.to_owned(), requests)),
-                None => drop(known.remove(app)),
-            }
-        });
-    }
-}
 
 /// What delivering events needs.
 pub struct Deliveries {

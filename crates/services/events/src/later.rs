@@ -7,16 +7,12 @@ use synod_store::{
     OpResponse, Put, RangeRequest, Store, Txn,
 };
 
-use crate::timers::{TIMERS, event_json};
+use crate::timers::{NAMES, TIMERS, event_json, noted};
 
 /// Events may have 4 MiB, so only a few are read at once.
 const PAGE: usize = 16;
 /// An answer ends when it has so many bytes.
 const BYTES: usize = 4 << 20;
-/// The beginning of the keys that say by source and id when an event comes.
-const NAMES: &str = "later/";
-/// Digits of the time in a key, and the stroke behind them.
-const DUE_LEN: usize = 15;
 
 /// Some of the events that wait.
 #[derive(Debug, Default)]
@@ -66,11 +62,6 @@ pub fn note(timer: &Put) -> Put {
 pub fn none_waits(keyspace: KeyspaceId, name: &[u8]) -> Compare {
     let range = KeyRange::Key([NAMES.as_bytes(), name].concat().into());
     Compare { keyspace, range, check: Check::Absent }
-}
-
-/// Where the event of a timer is noted.
-pub(crate) fn noted(timer: &[u8]) -> Vec<u8> {
-    [NAMES.as_bytes(), timer.get(TIMERS.len() + DUE_LEN..).unwrap_or_default()].concat()
 }
 
 /// The event with this source and id that is to come, with its key.

@@ -10,7 +10,7 @@ use synod_store::Position;
 use thiserror::Error;
 
 use crate::beginning::oldest_left;
-use crate::rebuilds::beside::{beside, name, own_name};
+use crate::rebuild_subscription::{beside, name, own_name};
 use crate::{SkippedEvent, SubscriptionError, SubscriptionStatus, Subscriptions};
 
 /// What people do with read models. Cheap to clone.

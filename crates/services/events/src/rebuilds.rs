@@ -10,7 +10,6 @@
 //! 4. The gateway moves the requests. Until the old instance has none any more, no event is sent.
 
 mod arrange;
-pub(crate) mod beside;
 mod hand_over;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,11 +30,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::beginning::last_position;
 use crate::courier::{LineStatus, Request};
-use crate::deliveries::Couriers;
+use crate::couriers::Couriers;
+use crate::rebuild_subscription::{is_beside, name};
+use crate::scene::Scene;
 use crate::stored::{SUBSCRIPTIONS, dead_letters, subscription};
-pub(crate) use arrange::Scene;
 use arrange::scene;
-use beside::{is_beside, name};
 use hand_over::{DEAD_MAX, hand_over};
 
 /// From one look at a rebuild to the next.

@@ -11,7 +11,7 @@ use synod_store::{Error as StoreError, KeyspaceId, Op, Position, Put};
 use tokio::time::sleep;
 
 use crate::letters::fetch;
-use crate::rebuilds::beside::{is_beside, own_name};
+use crate::rebuild_subscription::{is_beside, own_name};
 use crate::stored::{DeadLetter, dead_letter, write};
 use crate::{Failure, SubscriptionError, Subscriptions};
 

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::beginning::{begin, last_position, oldest_left};
 use crate::courier::{Ack, Acks, AtWork, Failure, LineStatus, Pull, Pulled, Request};
-use crate::deliveries::Couriers;
+use crate::couriers::Couriers;
 use crate::gaps::count_positions;
 use crate::stored::{
     DeadLetter, commit_checkpoint, copy, dead_letter, dead_letters, dead_letters_from, read,

@@ -24,11 +24,14 @@ pub(crate) use order::event_json;
 pub use order::indexed;
 
 use crate::courier::Clock;
-use crate::later::noted;
 use crate::{Event, restored};
 
 /// The beginning of their keys.
 pub(crate) const TIMERS: &str = "timers/";
+/// The beginning of the keys that say by source and id when an event comes.
+pub(crate) const NAMES: &str = "later/";
+/// Digits of the time in a key, and the stroke behind them.
+const DUE_LEN: usize = 15;
 /// What 14 digits hold, the year 5138. Later ones count as this.
 const DUE_MAX_MS: u64 = 99_999_999_999_999;
 /// The most timers in one transaction, and their total size unless there is only one.
@@ -43,6 +46,11 @@ pub fn timer(keyspace: KeyspaceId, due_ms: u64, event: &Event) -> Put {
     let due_ms = due_ms.min(DUE_MAX_MS);
     let key = format!("{TIMERS}{due_ms:014}/{}\0{}", event.source(), event.id());
     Put::new(keyspace, key, event.to_json())
+}
+
+/// Where the event of a timer is noted.
+pub(crate) fn noted(timer: &[u8]) -> Vec<u8> {
+    [NAMES.as_bytes(), timer.get(TIMERS.len() + DUE_LEN..).unwrap_or_default()].concat()
 }
 
 /// When an event may be published first, in milliseconds since the Unix epoch: what its attribute `notbefore` says.

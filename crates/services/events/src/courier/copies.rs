@@ -8,7 +8,7 @@ use synod_store::{Error, KeyspaceId, Op, Position, Put, Store};
 
 use super::desk::Desk;
 use crate::letters::{Letter, fetch};
-use crate::rebuilds::beside::is_beside;
+use crate::rebuild_subscription::is_beside;
 use crate::stored::{DeadLetter, copy};
 
 /// The most events that one write has, and about how many bytes.

@@ -19,7 +19,7 @@ use super::pulls::{Ack, Acked, Acks, Pull, Pulls};
 use super::saving::{Draft, Saved, Saving};
 use crate::key::{attribute, key_of};
 use crate::post::Reply;
-use crate::rebuilds::Scene;
+use crate::scene::Scene;
 use crate::staff::Staff;
 use crate::stored::DeadLetter;
 use crate::types::Types;

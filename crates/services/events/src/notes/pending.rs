@@ -5,7 +5,7 @@ use synod_spec::App;
 use synod_store::{Consistency, Error, KeyRange, KeyspaceId, RangeRequest};
 
 use super::counted;
-use crate::rebuilds::beside::is_beside;
+use crate::rebuild_subscription::is_beside;
 use crate::stored::SUBSCRIPTIONS;
 use crate::timers::TIMERS;
 use crate::types::Types;

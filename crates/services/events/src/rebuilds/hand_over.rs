@@ -6,7 +6,7 @@ use synod_store::{
     Revision, Store,
 };
 
-use super::beside::name;
+use crate::rebuild_subscription::name;
 use crate::stored::{copy, dead_letters, read_checkpoint, subscription, write_checkpoint};
 
 /// The most dead letters that are taken over. A program that refuses more events than that is no successor.
