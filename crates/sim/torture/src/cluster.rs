@@ -15,9 +15,9 @@ use synod_remote::{Options, Remote};
 use synod_store::{Cluster as _, MemberStatus};
 
 use crate::client::etcd::connect;
+use crate::consensus::Consensus;
 use crate::disk::Disk;
 use crate::network::Network;
-use crate::options::Consensus;
 use crate::parties::{Founder, Parties};
 use crate::wall_clock::WallClocks;
 

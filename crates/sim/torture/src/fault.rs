@@ -18,9 +18,9 @@ use clap::ValueEnum;
 use synod_base::Xoshiro256;
 
 use crate::cluster::Cluster;
+use crate::consensus::Consensus;
 use crate::disk::Disk;
 use crate::history::Clock;
-use crate::options::Consensus;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Fault {

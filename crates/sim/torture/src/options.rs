@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum};
 
+use crate::consensus::Consensus;
 use crate::fault::Fault;
 
 /// Members as real processes, under real faults and load; the histories of the clients are
@@ -51,13 +52,6 @@ pub(crate) struct Options {
     /// Where data, logs and histories go; removed when nothing was found
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: PathBuf,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Consensus {
-    Pbft,
-    #[default]
-    Raft,
 }
 
 impl Options {

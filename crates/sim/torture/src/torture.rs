@@ -9,16 +9,16 @@ use anyhow::Context;
 use serde::Serialize;
 use synod_base::Xoshiro256;
 
-use crate::check;
 use crate::client::load::{Load, Round};
 use crate::client::native::Signers;
 use crate::cluster::{Cluster, Ground};
+use crate::consensus::Consensus;
 use crate::history::{Clock, History, Micros, Version};
-use crate::members;
 use crate::nemesis::Nemesis;
-use crate::options::{Consensus, Options};
+use crate::options::Options;
 use crate::report::Report;
 use crate::truth::Truth;
+use crate::{check, members};
 
 /// Faults of a round go on for about so long: histories stay short enough to keep and to search.
 const ROUND: Micros = 60_000_000;

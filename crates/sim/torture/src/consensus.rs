@@ -1,0 +1,10 @@
+//! The consensus protocol under test.
+
+use clap::ValueEnum;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Consensus {
+    Pbft,
+    #[default]
+    Raft,
+}
