@@ -8,8 +8,8 @@ use synod_replica::{DiskJob, Lane};
 use synod_wal::DiskOp;
 
 use crate::drive::{Advance, At};
+use crate::guest::hub::Happening;
 use crate::guest::{Guest, Packet, Take};
-use crate::hub::Happening;
 use crate::world::World;
 
 impl<G: Guest> World<'_, G> {

@@ -1,5 +1,7 @@
 //! What runs in the world: a protocol's members, and the clients that know how to speak to them.
 
+pub(crate) mod hub;
+
 use synod_base::{
     Bytes, LogIndex, LogPosition, MemberId, Revision, Term, Ticket, Time, Xoshiro256,
 };
@@ -9,7 +11,7 @@ use synod_replica::{DiskJob, Failure, Lane};
 use synod_wal::{FileName, ModelDisk};
 
 use crate::drive::Drive;
-use crate::hub::{Hub, Scene};
+use crate::guest::hub::{Hub, Scene};
 use crate::keyed::Keyed;
 
 /// A protocol. The value is one running member.

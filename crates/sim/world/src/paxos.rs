@@ -13,8 +13,8 @@ use synod_replica::{DiskJob, Lane};
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
 use crate::drive::Drive;
+use crate::guest::hub::{Happening, Hub, Scene};
 use crate::guest::{Clients, Effect, Guest, OpenRefused, Packet, Setup, Standing, Take};
-use crate::hub::{Happening, Hub, Scene};
 use crate::keyed::About;
 use crate::network::CLIENTS;
 

@@ -20,8 +20,8 @@ use synod_wal::{FileName, ModelDisk, RecoverError};
 
 use crate::atlas::{CLUSTER, below};
 use crate::drive::Drive;
+use crate::guest::hub::Scene;
 use crate::guest::{Action, Effect, Guest, OpenRefused, Packet, Setup, Standing, Take};
-use crate::hub::Scene;
 use crate::keyed::About;
 
 mod calls;

@@ -1,5 +1,11 @@
 //! The world: what happens, one thing after the other.
 
+mod copies;
+pub(crate) mod faults;
+mod judge;
+mod meetings;
+mod operator;
+
 use std::time::Duration;
 
 use synod_base::{MemberId, Time};
@@ -10,18 +16,18 @@ use synod_record::{
 use synod_replica::Lane;
 
 use crate::clock::Clock;
-use crate::copies::Notebooks;
 use crate::drive::{Failure, READ_US};
+use crate::guest::hub::{Happening, Hub};
 use crate::guest::{Clients, Effect, Guest, Packet, Setup, Take};
-use crate::hub::{Happening, Hub};
-use crate::judge::Judge;
 use crate::keyed::About;
-use crate::meetings::Meetings;
 use crate::member::{Held, Member};
 use crate::network::CLIENTS;
-use crate::operator::Operators;
 use crate::panics;
 use crate::run::{Recording, Run};
+use crate::world::copies::Notebooks;
+use crate::world::judge::Judge;
+use crate::world::meetings::Meetings;
+use crate::world::operator::Operators;
 
 /// How long a member's steps take, one of these in a run: what comes in meanwhile is taken together.
 const PACES_US: [u64; 4] = [2, 10, 50, 150];
@@ -75,7 +81,7 @@ impl<'r, G: Guest> World<'r, G> {
     }
 
     fn new(script: &'r Script, observer: &'r mut dyn Observer, tells: bool) -> Self {
-        let members_max = crate::faults::members_max(script);
+        let members_max = crate::world::faults::members_max(script);
         let mut hub = Hub::new(script, members_max, tells, observer);
         if let Some(story) = hub.tape.story() {
             let members = (1..).take(members_max).map(|number| (number, format!("n{number}")));

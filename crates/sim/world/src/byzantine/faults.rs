@@ -7,8 +7,8 @@ use synod_record::{Fault, Keep, Lie, NodeId, What};
 use super::cluster::Cluster;
 use super::stage::{Happening, Job};
 use super::twins::Side;
-use crate::faults::{lasting, told};
 use crate::keyed::About;
+use crate::world::faults::{lasting, told};
 
 impl Cluster<'_> {
     pub(super) fn on_fault(&mut self, fault: usize) {

@@ -12,8 +12,8 @@ use super::Store;
 use super::calls::{Knows, Plan, outcome, plan, refusal};
 use super::client::{Client, Phase, UnderWay};
 use super::wire::{Ask, Asking, Tell, Telling};
+use crate::guest::hub::{Happening, Hub};
 use crate::guest::{Clients, Packet};
-use crate::hub::{Happening, Hub};
 use crate::keyed::About;
 use crate::network::CLIENTS;
 

@@ -13,7 +13,7 @@ use super::Store;
 use super::clients::{StoreClients, WATCH_TIMER, any_member, patience};
 use super::wire::{Ask, Asking, Telling};
 use crate::guest::Packet;
-use crate::hub::{Happening, Hub};
+use crate::guest::hub::{Happening, Hub};
 use crate::network::CLIENTS;
 
 /// A watch as its client sees it.

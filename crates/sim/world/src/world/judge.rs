@@ -9,8 +9,8 @@ use std::time::Duration;
 use synod_base::{MemberId, Time};
 use synod_record::{Mode, What};
 
+use crate::guest::hub::Happening;
 use crate::guest::{Clients, Guest};
-use crate::hub::Happening;
 use crate::keyed::About;
 use crate::network::CLIENTS;
 use crate::world::World;

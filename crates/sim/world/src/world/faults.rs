@@ -8,9 +8,9 @@ use synod_record::{Fault, Keep, Lie, LinkState, Observation, Operator, Script, W
 use synod_wal::{FileName, Unwritten};
 
 use crate::guest::Guest;
-use crate::hub::Happening;
+use crate::guest::hub::Happening;
 use crate::member::Member;
-use crate::operator::Task;
+use crate::world::operator::Task;
 use crate::world::{World, us};
 
 /// A fault that can't be borne just now is tried again after this, and so often.

@@ -13,12 +13,12 @@ use synod_base::{LogIndex, MemberId, Time};
 use synod_peer_identity::{Acquaintances, Incarnation, Judgement, Opinions, Standing, Verdict};
 use synod_record::{Fault, Keep, Observation, Script, What};
 
-use crate::copies::needs_notes;
 use crate::drive::Drive;
 use crate::guest::Guest;
-use crate::hub::Happening;
+use crate::guest::hub::Happening;
 use crate::keyed::About;
 use crate::world::World;
+use crate::world::copies::needs_notes;
 
 /// A restart by whoever changed the directory.
 const RESTART_US: u64 = 5_000;

@@ -8,8 +8,8 @@ use synod_base::{MemberId, Time};
 use synod_raft::{Change, Membership};
 use synod_record::Operator;
 
+use crate::guest::hub::Happening;
 use crate::guest::{Action, Guest, Take};
-use crate::hub::Happening;
 use crate::world::World;
 
 /// How often the operator looks.
