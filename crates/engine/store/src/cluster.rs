@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use synod_base::{ClusterId, Digest, LogIndex, LogPosition, MemberId, Term};
+use synod_base::{LogPosition, MemberId};
 use thiserror::Error as ThisError;
 use tokio::sync::mpsc;
 
-use crate::{BoxFuture, Bytes, Checked, Consistency, Error, Measured, Party, Watched};
+use crate::{
+    BoxFuture, Bytes, Checked, Consistency, Error, Measured, MemberStatus, Party, Watched,
+};
 
 /// The members behind a store, spoken to through one of them. Changes may be asked of any: the
 /// leader makes them.
@@ -93,26 +95,6 @@ pub trait Cluster: Send + Sync + 'static {
     fn snapshot_with_log(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
         self.snapshot()
     }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberStatus {
-    pub cluster: ClusterId,
-    pub id: MemberId,
-    /// Whom it takes for the leader.
-    pub leader: Option<MemberId>,
-    pub term: Term,
-    /// The last entry that it knows to be committed.
-    pub committed: LogIndex,
-    /// The last entry applied.
-    pub applied: LogIndex,
-    /// The digest of its state there: equal on all members that have applied the same.
-    pub digest: Digest,
-    /// Whether it has no vote.
-    pub is_learner: bool,
-    /// The cluster's feature level, as far as this member has applied: what it may be asked for. It
-    /// rises by itself once every voter runs a release that understands more.
-    pub feature_level: u32,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,15 +9,17 @@ mod cluster;
 mod codec;
 mod error;
 mod measured;
+mod member_status;
 mod party;
 mod port;
 mod sync;
 mod together;
 
 pub use checkup::{CertificateEnd, Checked, DiskSpace, Vitals};
-pub use cluster::{ChangeError, Cluster, MemberInfo, MemberStatus, NewMember, SnapshotStream};
+pub use cluster::{ChangeError, Cluster, MemberInfo, NewMember, SnapshotStream};
 pub use error::Error;
 pub use measured::{Durations, Measured, PeerTraffic, SlowWrite, Watched};
+pub use member_status::MemberStatus;
 pub use party::Party;
 pub use port::{
     BoxFuture, Capabilities, Consistency, LeaseStatus, RecordsRequest, RecordsResponse, Store,

@@ -3,7 +3,7 @@
 //! Keys are paths of names. Names hold no slash, which is checked on the way in, so splitting a key
 //! gives back exactly what made it.
 
-use crate::Error;
+use crate::{Error, RegistrationKey};
 
 /// Above all registrations.
 pub(crate) const REGISTRY: &str = "registry/";
@@ -19,4 +19,12 @@ pub(crate) fn check_name(what: &'static str, name: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::BadName { what, name: name.into() })
+}
+
+/// Returns the store key of a registration.
+pub(crate) fn registration_path(key: &RegistrationKey) -> Result<String, Error> {
+    check_name("app", &key.app)?;
+    check_name("service", &key.service)?;
+    check_name("instance", &key.instance)?;
+    Ok(format!("{REGISTRY}{key}"))
 }

@@ -17,12 +17,14 @@ mod error;
 mod keys;
 mod node_lease;
 mod registration;
+mod registration_key;
 mod registry;
 
 pub use address::{Address, AddressKey, Addresses};
 pub use error::Error;
 pub use node_lease::{NODE_LEASE_TTL, NodeLease};
-pub use registration::{Filter, Health, RegisteredPort, Registration, RegistrationKey};
+pub use registration::{Filter, Health, RegisteredPort, Registration};
+pub use registration_key::RegistrationKey;
 pub use registry::{Listing, Registry};
 pub use synod_controller::{Change, Changes, Corrupt, Entries, Record, Records};
 pub use synod_spec::Protocol;

@@ -1,7 +1,6 @@
 //! One running instance, as others find it.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
@@ -9,8 +8,8 @@ use synod_controller::Record;
 use synod_spec::Protocol;
 use synod_store::KeyRange;
 
-use crate::Error;
-use crate::keys::{REGISTRY, check_name};
+use crate::RegistrationKey;
+use crate::keys::REGISTRY;
 
 /// One running instance: where it listens and whether to send it requests.
 ///
@@ -89,40 +88,6 @@ pub enum Health {
     Failing,
     /// It takes requests.
     Passing,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RegistrationKey {
-    /// The app.
-    pub app: String,
-    /// The service.
-    pub service: String,
-    /// The instance's id.
-    pub instance: String,
-}
-
-impl RegistrationKey {
-    pub fn new(
-        app: impl Into<String>,
-        service: impl Into<String>,
-        instance: impl Into<String>,
-    ) -> Self {
-        Self { app: app.into(), service: service.into(), instance: instance.into() }
-    }
-
-    /// The key in the store.
-    pub(crate) fn path(&self) -> Result<String, Error> {
-        check_name("app", &self.app)?;
-        check_name("service", &self.service)?;
-        check_name("instance", &self.instance)?;
-        Ok(format!("{REGISTRY}{self}"))
-    }
-}
-
-impl fmt::Display for RegistrationKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}", self.app, self.service, self.instance)
-    }
 }
 
 impl Record for Registration {

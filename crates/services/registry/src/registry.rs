@@ -9,6 +9,7 @@ use synod_store::{
     Revision, SYNOD, Store, Txn, TxnResponse,
 };
 
+use crate::keys::registration_path;
 use crate::{Error, Filter, Health, Registration, RegistrationKey};
 
 /// The registrations in the store. Cheap to clone.
@@ -44,7 +45,7 @@ impl Registry {
         lease: LeaseId,
         registration: &Registration,
     ) -> Result<Revision, Error> {
-        let path = registration.key().path()?;
+        let path = registration_path(&registration.key())?;
         let put = Put::new(SYNOD, path, registration.encode()).with_lease(lease);
         let done = self.store.txn(Txn::new(vec![Op::Put(put)])).await?;
         Ok(changed(&done).expect("a put changes its keyspace"))
@@ -66,7 +67,7 @@ impl Registry {
         health: Health,
     ) -> Result<Revision, Error> {
         let key = RegistrationKey::new(app, service, instance);
-        let range = KeyRange::key(key.path()?);
+        let range = KeyRange::key(registration_path(key)?);
         loop {
             let found = list(&*self.store, SYNOD, std::slice::from_ref(&range)).await?;
             let Some(kv) = found.kvs.first() else { return Err(Error::NotRegistered(key)) };
