@@ -1,5 +1,7 @@
 //! Who stands between services and those who call them.
 
+mod exchange;
+
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
@@ -12,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::effect::Said;
-use crate::exchange::Exchange;
+use crate::intermediary::exchange::Exchange;
 use crate::{Answer, Call, Caller, Fault, Request, Storm};
 
 const LISTENER: TaskKind = TaskKind::errand("rehearsal-listener");

@@ -12,7 +12,6 @@
 mod call;
 mod case;
 mod effect;
-mod exchange;
 mod fault;
 mod intermediary;
 mod outside;
