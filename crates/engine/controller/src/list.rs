@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_store::{
-    Consistency, Error, KeyRange, KeyValue, KeyspaceId, RangeRequest, Revision, Store,
+    BoxFuture, Consistency, Error, KeyRange, KeyValue, KeyspaceId, RangeRequest, Revision, Store,
 };
 
 /// Everything in some ranges of keys.
@@ -19,17 +19,19 @@ pub struct Listing {
 ///
 /// # Errors
 /// When the store fails.
-pub async fn list(
-    store: &dyn Store,
+pub fn list<'a>(
+    store: &'a dyn Store,
     keyspace: KeyspaceId,
-    ranges: &[KeyRange],
-) -> Result<Listing, Error> {
-    loop {
-        match list_once(store, keyspace, ranges).await {
-            Err(error) if is_compacted(&error) => {}
-            listing => return listing,
+    ranges: &'a [KeyRange],
+) -> BoxFuture<'a, Result<Listing, Error>> {
+    Box::pin(async move {
+        loop {
+            match list_once(store, keyspace, ranges).await {
+                Err(error) if is_compacted(&error) => {}
+                listing => return listing,
+            }
         }
-    }
+    })
 }
 
 async fn list_once(

@@ -13,8 +13,8 @@ use synod_delivery::{Checkpoint, Removed};
 use synod_keyspace::Error as Refused;
 use synod_spec::{App, Subscription};
 use synod_store::{
-    Check, Compare, Consistency, DeleteRange, Error as StoreError, KeyRange, KeyspaceId, Op,
-    Ordering, Pick, Position, Put, RangeRequest, RecordsRequest, Revision, Store, Txn,
+    BoxFuture, Check, Compare, Consistency, DeleteRange, Error as StoreError, KeyRange, KeyspaceId,
+    Op, Ordering, Pick, Position, Put, RangeRequest, RecordsRequest, Revision, Store, Txn,
 };
 use thiserror::Error;
 use tokio::sync::oneshot;
@@ -232,35 +232,40 @@ impl Subscriptions {
     ///
     /// # Errors
     /// When the store fails, or a value in it can't be read.
-    pub async fn list(&self, app: &App) -> Result<Vec<SubscriptionStatus>, SubscriptionError> {
-        if app.subscriptions.is_empty() {
-            return Ok(Vec::new());
-        }
-        let keyspace = self.keyspaces.of(&app.name).await?;
-        let last = last_position(&*self.store, keyspace).await?;
-        let oldest = oldest_left(&*self.store, keyspace).await?;
-        let live = self.live(&app.name).await;
-        let mut all = Vec::new();
-        for spec in app.subscriptions.values() {
-            let line = live.iter().find(|line| line.name == spec.name);
-            let (mut checkpoint, read) = match line {
-                Some(line) => (line.checkpoint.clone(), Some(line.read)),
-                None => {
-                    let (version, stored) = self.stored(keyspace, &spec.name).await?;
-                    let read = (version != Revision::ZERO).then_some(stored.done);
-                    (stored, read)
-                }
-            };
-            // A blocked subscription reads nothing, so it has not noticed the gap itself.
-            if let Some((read, oldest)) = read.zip(oldest) {
-                checkpoint.note_removed((self.now_ms)(), read, oldest);
+    pub fn list<'a>(
+        &'a self,
+        app: &'a App,
+    ) -> BoxFuture<'a, Result<Vec<SubscriptionStatus>, SubscriptionError>> {
+        Box::pin(async move {
+            if app.subscriptions.is_empty() {
+                return Ok(Vec::new());
             }
-            let dead = self.count_dead(keyspace, &spec.name).await?;
-            let after = read.unwrap_or(checkpoint.done).get();
-            let unread = count_positions(&*self.store, keyspace, after, last.get()).await?;
-            all.push(status(spec, &checkpoint, line, unread, dead));
-        }
-        Ok(all)
+            let keyspace = self.keyspaces.of(&app.name).await?;
+            let last = last_position(&*self.store, keyspace).await?;
+            let oldest = oldest_left(&*self.store, keyspace).await?;
+            let live = self.live(&app.name).await;
+            let mut all = Vec::new();
+            for spec in app.subscriptions.values() {
+                let line = live.iter().find(|line| line.name == spec.name);
+                let (mut checkpoint, read) = match line {
+                    Some(line) => (line.checkpoint.clone(), Some(line.read)),
+                    None => {
+                        let (version, stored) = self.stored(keyspace, &spec.name).await?;
+                        let read = (version != Revision::ZERO).then_some(stored.done);
+                        (stored, read)
+                    }
+                };
+                // A blocked subscription reads nothing, so it has not noticed the gap itself.
+                if let Some((read, oldest)) = read.zip(oldest) {
+                    checkpoint.note_removed((self.now_ms)(), read, oldest);
+                }
+                let dead = self.count_dead(keyspace, &spec.name).await?;
+                let after = read.unwrap_or(checkpoint.done).get();
+                let unread = count_positions(&*self.store, keyspace, after, last.get()).await?;
+                all.push(status(spec, &checkpoint, line, unread, dead));
+            }
+            Ok(all)
+        })
     }
 
     pub(crate) async fn count_dead(
@@ -341,19 +346,21 @@ impl Subscriptions {
     ///
     /// # Errors
     /// When its events are not pulled, or not here.
-    pub async fn pull(
-        &self,
-        app: &str,
-        spec: &Subscription,
+    pub fn pull<'a>(
+        &'a self,
+        app: &'a str,
+        spec: &'a Subscription,
         count_max: usize,
         wait: Duration,
-        by: Option<&str>,
-    ) -> Result<Vec<Pulled>, SubscriptionError> {
-        is_pulled(spec)?;
-        let (subscription, by) = (spec.name.clone(), by.map(str::to_owned));
-        let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-        let ask = |answer| Request::Pull(Pull { subscription, count_max, wait_ms, by, answer });
-        self.ask(app, ask).await
+        by: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<Pulled>, SubscriptionError>> {
+        Box::pin(async move {
+            is_pulled(spec)?;
+            let (subscription, by) = (spec.name.clone(), by.map(str::to_owned));
+            let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+            let ask = |answer| Request::Pull(Pull { subscription, count_max, wait_ms, by, answer });
+            self.ask(app, ask).await
+        })
     }
 
     /// Says what became of events that were pulled, by the instance `by` if it was one. Returns those that were offered to
@@ -361,18 +368,20 @@ impl Subscriptions {
     ///
     /// # Errors
     /// When its events are not pulled, or not here.
-    pub async fn ack(
-        &self,
-        app: &str,
-        spec: &Subscription,
+    pub fn ack<'a>(
+        &'a self,
+        app: &'a str,
+        spec: &'a Subscription,
         acks: Vec<(Position, Ack)>,
-        by: Option<&str>,
-    ) -> Result<Vec<Position>, SubscriptionError> {
-        let (subscription, by) = (spec.name.clone(), by.map(str::to_owned));
-        let ask = |answer| Request::Ack(Acks { subscription, acks, by, answer });
-        let answered = self.ask(app, ask).await;
-        // What was pulled before the subscription had `to` is still acknowledged.
-        answered.or_else(|error| is_pulled(spec).and(Err(error)))
+        by: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<Position>, SubscriptionError>> {
+        Box::pin(async move {
+            let (subscription, by) = (spec.name.clone(), by.map(str::to_owned));
+            let ask = |answer| Request::Ack(Acks { subscription, acks, by, answer });
+            let answered = self.ask(app, ask).await;
+            // What was pulled before the subscription had `to` is still acknowledged.
+            answered.or_else(|error| is_pulled(spec).and(Err(error)))
+        })
     }
 
     async fn ask<T>(

@@ -8,8 +8,8 @@ use synod_keyspace::Error as Refusal;
 use synod_placement::{Directories, Job, JobState};
 use synod_spec::App;
 use synod_store::{
-    Check, Compare, Consistency, Error as StoreError, KeyRange, Op, Ordering, Put, RangeRequest,
-    Revision, SYNOD, Store, Txn,
+    BoxFuture, Check, Compare, Consistency, Error as StoreError, KeyRange, Op, Ordering, Put,
+    RangeRequest, Revision, SYNOD, Store, Txn,
 };
 
 use crate::format;
@@ -81,33 +81,36 @@ impl Jobs {
     ///
     /// # Errors
     /// When the app's name belongs to another manifest, its data is on another node, or the store fails.
-    pub async fn apply(&self, apply: &Apply) -> Result<Plan, ApplyError> {
-        for _ in 0..ATTEMPTS {
-            let found = self.read_for(apply).await?;
-            let desire = Desire::new(apply, &found, self.caller.as_deref(), self.node.as_deref())?;
-            self.keep_surroundings(&desire).await?;
-            let mut change = Change::of(&apply.app.name, &found);
-            if let Some(record) = &desire.record {
-                change.put(keys::app(&apply.app.name), record)?;
-            }
-            for job in &desire.jobs {
-                change.put(keys::job(&job.app, &job.spec.name), job)?;
-            }
-            for (instance, revision) in &desire.instances {
-                let key = keys::instance(&instance.app, &instance.id);
-                change.compares.push(unchanged(key.clone(), *revision));
-                change.put(key, instance)?;
-            }
-            match self.commit(change).await {
-                Ok(true) => return Ok(desire.plan),
-                Ok(false) => {}
-                Err(StoreError::Refused(Refusal::TooManyOps { max })) => {
-                    return Err(ApplyError::TooLarge { app: apply.app.name.clone(), max });
+    pub fn apply<'a>(&'a self, apply: &'a Apply) -> BoxFuture<'a, Result<Plan, ApplyError>> {
+        Box::pin(async move {
+            for _ in 0..ATTEMPTS {
+                let found = self.read_for(apply).await?;
+                let desire =
+                    Desire::new(apply, &found, self.caller.as_deref(), self.node.as_deref())?;
+                self.keep_surroundings(&desire).await?;
+                let mut change = Change::of(&apply.app.name, &found);
+                if let Some(record) = &desire.record {
+                    change.put(keys::app(&apply.app.name), record)?;
                 }
-                Err(error) => return Err(error.into()),
+                for job in &desire.jobs {
+                    change.put(keys::job(&job.app, &job.spec.name), job)?;
+                }
+                for (instance, revision) in &desire.instances {
+                    let key = keys::instance(&instance.app, &instance.id);
+                    change.compares.push(unchanged(key.clone(), *revision));
+                    change.put(key, instance)?;
+                }
+                match self.commit(change).await {
+                    Ok(true) => return Ok(desire.plan),
+                    Ok(false) => {}
+                    Err(StoreError::Refused(Refusal::TooManyOps { max })) => {
+                        return Err(ApplyError::TooLarge { app: apply.app.name.clone(), max });
+                    }
+                    Err(error) => return Err(error.into()),
+                }
             }
-        }
-        Err(ApplyError::Conflict { app: apply.app.name.clone() })
+            Err(ApplyError::Conflict { app: apply.app.name.clone() })
+        })
     }
 
     /// Takes the app down: its services stop, those that others need last, and then all that is
@@ -190,44 +193,50 @@ impl Jobs {
     ///
     /// # Errors
     /// When the store fails, or a value in it cannot be read.
-    pub async fn apps(&self) -> Result<Vec<AppOverview>, ReadError> {
-        let mirror = Mirror::load(&*self.store, Scope::All).await?;
-        let mut apps = Vec::new();
-        for (name, state) in &mirror.apps {
-            match mirror.app(name) {
-                Ok(_) => {}
-                // Leftovers without a record are no app.
-                Err(ReadError::NotFound(_)) => continue,
-                Err(error) => return Err(error),
+    pub fn apps(&self) -> BoxFuture<'_, Result<Vec<AppOverview>, ReadError>> {
+        Box::pin(async move {
+            let mirror = Mirror::load(&*self.store, Scope::All).await?;
+            let mut apps = Vec::new();
+            for (name, state) in &mirror.apps {
+                match mirror.app(name) {
+                    Ok(_) => {}
+                    // Leftovers without a record are no app.
+                    Err(ReadError::NotFound(_)) => continue,
+                    Err(error) => return Err(error),
+                }
+                apps.extend(state.record.iter().map(|record| state.overview(&record.value)));
             }
-            apps.extend(state.record.iter().map(|record| state.overview(&record.value)));
-        }
-        Ok(apps)
+            Ok(apps)
+        })
     }
 
     /// How an app stands.
     ///
     /// # Errors
     /// When there is no such app, the store fails, or a value in it cannot be read.
-    pub async fn status(&self, app: &str) -> Result<AppStatus, ReadError> {
-        let state = self.read(app).await?;
-        match &state.found.record {
-            Some(record) => Ok(state.found.status(&record.value, state.revision)),
-            None => Err(self.not_found(app).await?.into()),
-        }
+    pub fn status<'a>(&'a self, app: &'a str) -> BoxFuture<'a, Result<AppStatus, ReadError>> {
+        Box::pin(async move {
+            let state = self.read(app).await?;
+            match &state.found.record {
+                Some(record) => Ok(state.found.status(&record.value, state.revision)),
+                None => Err(self.not_found(app).await?.into()),
+            }
+        })
     }
 
     /// What an app's manifest said when it was last applied.
     ///
     /// # Errors
     /// When there is no such app, the store fails, or a value in it cannot be read.
-    pub async fn app(&self, app: &str) -> Result<App, ReadError> {
-        let range = KeyRange::key(keys::app(app));
-        let listed = list(&*self.store, SYNOD, &[range]).await?;
-        match listed.kvs.first() {
-            Some(kv) => Ok(keys::decode::<AppRecord>(kv)?.app),
-            None => Err(self.not_found(app).await?.into()),
-        }
+    pub fn app<'a>(&'a self, app: &'a str) -> BoxFuture<'a, Result<App, ReadError>> {
+        Box::pin(async move {
+            let range = KeyRange::key(keys::app(app));
+            let listed = list(&*self.store, SYNOD, &[range]).await?;
+            match listed.kvs.first() {
+                Some(kv) => Ok(keys::decode::<AppRecord>(kv)?.app),
+                None => Err(self.not_found(app).await?.into()),
+            }
+        })
     }
 
     /// The version of what an app's manifest said when it was last applied.
@@ -248,8 +257,11 @@ impl Jobs {
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn watch_status(&self, app: &str) -> Result<StatusWatch, ReadError> {
-        StatusWatch::open(self.store.clone(), app).await
+    pub fn watch_status<'a>(
+        &'a self,
+        app: &'a str,
+    ) -> BoxFuture<'a, Result<StatusWatch, ReadError>> {
+        Box::pin(async move { StatusWatch::open(self.store.clone(), app).await })
     }
 
     async fn read(&self, app: &str) -> Result<Snapshot, ReadError> {

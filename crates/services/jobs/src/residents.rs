@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use synod_controller::Follow;
-use synod_store::{KeyRange, SYNOD, Store};
+use synod_store::{BoxFuture, KeyRange, SYNOD, Store};
 
 use crate::mirror::{Mirror, MirroredApp};
 use crate::{AppRecord, AppState, keys};
@@ -31,17 +31,19 @@ impl Residents {
     /// All of them, at first and then after each change. An app that can't be read stays as it was.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
-    pub async fn next(&mut self) -> &BTreeMap<String, Arc<AppRecord>> {
-        loop {
-            let news = self.follow.next().await;
-            let is_first = news.is_all();
-            self.mirror.apply(&news);
-            let now = self.read();
-            if is_first || now != self.known {
-                self.known = now;
-                return &self.known;
+    pub fn next(&mut self) -> BoxFuture<'_, &BTreeMap<String, Arc<AppRecord>>> {
+        Box::pin(async move {
+            loop {
+                let news = self.follow.next().await;
+                let is_first = news.is_all();
+                self.mirror.apply(&news);
+                let now = self.read();
+                if is_first || now != self.known {
+                    self.known = now;
+                    return &self.known;
+                }
             }
-        }
+        })
     }
 
     fn read(&self) -> BTreeMap<String, Arc<AppRecord>> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_controller::Follow;
-use synod_store::Store;
+use synod_store::{BoxFuture, Store};
 
 use crate::mirror::{Mirror, Scope};
 use crate::{AppStatus, ReadError};
@@ -31,18 +31,20 @@ impl StatusWatch {
     ///
     /// # Errors
     /// When the store stopped, or when what it holds of the app cannot be read.
-    pub async fn next(&mut self) -> Result<Option<AppStatus>, ReadError> {
-        while !std::mem::take(&mut self.is_news) {
-            self.is_news = self.mirror.apply(&self.follow.try_next().await?);
-        }
-        let mirror = &self.mirror;
-        match mirror.app(&self.app) {
-            Ok(state) => {
-                let record = state.record.as_ref().map(|record| &record.value);
-                Ok(record.map(|record| state.status(record, mirror.revision)))
+    pub fn next(&mut self) -> BoxFuture<'_, Result<Option<AppStatus>, ReadError>> {
+        Box::pin(async move {
+            while !std::mem::take(&mut self.is_news) {
+                self.is_news = self.mirror.apply(&self.follow.try_next().await?);
             }
-            Err(ReadError::NotFound(_)) => Ok(None),
-            Err(error) => Err(error),
-        }
+            let mirror = &self.mirror;
+            match mirror.app(&self.app) {
+                Ok(state) => {
+                    let record = state.record.as_ref().map(|record| &record.value);
+                    Ok(record.map(|record| state.status(record, mirror.revision)))
+                }
+                Err(ReadError::NotFound(_)) => Ok(None),
+                Err(error) => Err(error),
+            }
+        })
     }
 }

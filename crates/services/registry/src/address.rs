@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use synod_controller::{Record, Records, list};
-use synod_store::{DeleteRange, KeyRange, Op, Put, Revision, SYNOD, Store, Txn};
+use synod_store::{BoxFuture, DeleteRange, KeyRange, Op, Put, Revision, SYNOD, Store, Txn};
 
 use crate::Error;
 use crate::keys::{ADDRESSES, NODE_ADDRESSES, check_name};
@@ -230,9 +230,15 @@ impl Addresses {
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn watch(&self, app: Option<&str>) -> Result<Records<Address>, Error> {
-        let app_only = app.map(str::to_owned);
-        let wanted = move |key: &AddressKey| app_only.as_ref().is_none_or(|app| app == key.app());
-        Ok(Records::start(Arc::clone(&self.store), self.range_of(app), wanted).await?)
+    pub fn watch<'a>(
+        &'a self,
+        app: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Records<Address>, Error>> {
+        Box::pin(async move {
+            let app_only = app.map(str::to_owned);
+            let wanted =
+                move |key: &AddressKey| app_only.as_ref().is_none_or(|app| app == key.app());
+            Ok(Records::start(Arc::clone(&self.store), self.range_of(app), wanted).await?)
+        })
     }
 }

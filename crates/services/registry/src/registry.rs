@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use synod_controller::{Corrupt, Follow, Record, Records, list};
 use synod_store::{
-    Check, Compare, DeleteRange, KeyRange, KeyValue, LeaseChange, LeaseId, Op, Ordering, Put,
-    Revision, SYNOD, Store, Txn, TxnResponse,
+    BoxFuture, Check, Compare, DeleteRange, KeyRange, KeyValue, LeaseChange, LeaseId, Op, Ordering,
+    Put, Revision, SYNOD, Store, Txn, TxnResponse,
 };
 
 use crate::keys::registration_path;
@@ -104,15 +104,17 @@ impl Registry {
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn list(&self, filter: &Filter) -> Result<Listing, Error> {
-        let found = list(&*self.store, SYNOD, &[filter.range()]).await?;
-        let mut corrupt = Vec::new();
-        let kvs = found.kvs.iter().filter(|kv| concerns(filter, kv));
-        let read = read_all::<Registration>(kvs, &mut corrupt);
-        let mut registrations: Vec<_> = read.map(|(_, registration)| registration).collect();
-        // The store's order is bytewise over whole paths, where `a-b/…` comes before `a/…`.
-        registrations.sort_by_cached_key(Registration::key);
-        Ok(Listing { revision: found.revision, registrations, corrupt })
+    pub fn list<'a>(&'a self, filter: &'a Filter) -> BoxFuture<'a, Result<Listing, Error>> {
+        Box::pin(async move {
+            let found = list(&*self.store, SYNOD, &[filter.range()]).await?;
+            let mut corrupt = Vec::new();
+            let kvs = found.kvs.iter().filter(|kv| concerns(filter, kv));
+            let read = read_all::<Registration>(kvs, &mut corrupt);
+            let mut registrations: Vec<_> = read.map(|(_, registration)| registration).collect();
+            // The store's order is bytewise over whole paths, where `a-b/…` comes before `a/…`.
+            registrations.sort_by_cached_key(Registration::key);
+            Ok(Listing { revision: found.revision, registrations, corrupt })
+        })
     }
 
     /// The registrations that match, once anything about them changed after `revision`, or else
@@ -126,34 +128,41 @@ impl Registry {
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn changed_since(
-        &self,
-        filter: &Filter,
+    pub fn changed_since<'a>(
+        &'a self,
+        filter: &'a Filter,
         revision: Revision,
         wait: Duration,
-    ) -> Result<Listing, Error> {
-        let listing = self.list(filter).await?;
-        if revision == Revision::ZERO || revision > listing.revision {
-            return Ok(listing);
-        }
-        match tokio::time::timeout(wait, self.change_after(filter, revision)).await {
-            // What was listed before the wait still stands.
-            Err(_over) => Ok(listing),
-            Ok(changed) => {
-                changed?;
-                self.list(filter).await
+    ) -> BoxFuture<'a, Result<Listing, Error>> {
+        Box::pin(async move {
+            let listing = self.list(filter).await?;
+            if revision == Revision::ZERO || revision > listing.revision {
+                return Ok(listing);
             }
-        }
+            match tokio::time::timeout(wait, self.change_after(filter, revision)).await {
+                // What was listed before the wait still stands.
+                Err(_over) => Ok(listing),
+                Ok(changed) => {
+                    changed?;
+                    self.list(filter).await
+                }
+            }
+        })
     }
 
     /// A copy of the matching registrations that stays current.
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn watch(&self, filter: &Filter) -> Result<Records<Registration>, Error> {
-        let (range, filter) = (filter.range(), filter.clone());
-        let wanted = move |key: &RegistrationKey| filter.matches(key);
-        Ok(Records::start(Arc::clone(&self.store), range, wanted).await?)
+    pub fn watch<'a>(
+        &'a self,
+        filter: &'a Filter,
+    ) -> BoxFuture<'a, Result<Records<Registration>, Error>> {
+        Box::pin(async move {
+            let (range, filter) = (filter.range(), filter.clone());
+            let wanted = move |key: &RegistrationKey| filter.matches(key);
+            Ok(Records::start(Arc::clone(&self.store), range, wanted).await?)
+        })
     }
 
     /// Returns once the history after `revision` holds an event of the filter, or is gone.

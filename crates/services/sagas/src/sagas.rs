@@ -18,7 +18,9 @@ use synod_events::{Clock, Companion, Event, same_json};
 use synod_jobs::Jobs;
 use synod_manifest::saga_of;
 use synod_spec::Saga;
-use synod_store::{Consistency, EventKind, KeyRange, KeyValue, KeyspaceId, RangeRequest, Store};
+use synod_store::{
+    BoxFuture, Consistency, EventKind, KeyRange, KeyValue, KeyspaceId, RangeRequest, Store,
+};
 use synod_text::did_you_mean;
 use tokio::time::timeout;
 
@@ -110,43 +112,45 @@ impl Sagas {
     ///
     /// # Errors
     /// When there is no such saga, its input does not fit, or the store fails.
-    pub async fn begin(
-        &self,
-        app: &str,
+    pub fn begin<'a>(
+        &'a self,
+        app: &'a str,
         keyspace: KeyspaceId,
         Begin { what, key, input }: Begin,
-    ) -> Result<String, SagaError> {
-        check_len("input", &input, INPUT_BYTES)?;
-        // The steps of the manifest may change between a request and its repetition.
-        let has_steps = matches!(what, What::Given { .. });
-        let definition = self.definition(app, what).await?;
-        let (name, now) = (&definition.spec.name, self.clock.now());
-        let id = match &key {
-            Some(key) => id::of_key(name, key),
-            None => id::new(name, now.ms),
-        };
-        let text = input.get().to_owned();
-        let subject = key.filter(|key| is_subject(key));
-        let given = Given { input, above: None, subject, rerun: None };
-        let found = begin(&*self.store, keyspace, &id, Arc::clone(&definition), given, now);
-        let known = match found.await? {
-            Found::Runs { is_new: true } | Found::Past => return Ok(id),
-            Found::Runs { is_new: false } => match self.read(keyspace, &id).await? {
-                Some((_, record)) => record,
-                // It has ended meanwhile.
-                None => match ended::read(&*self.store, keyspace, &id).await? {
-                    Some(ended) => ended.record(&id)?,
-                    None => return Ok(id),
+    ) -> BoxFuture<'a, Result<String, SagaError>> {
+        Box::pin(async move {
+            check_len("input", &input, INPUT_BYTES)?;
+            // The steps of the manifest may change between a request and its repetition.
+            let has_steps = matches!(what, What::Given { .. });
+            let definition = self.definition(app, what).await?;
+            let (name, now) = (&definition.spec.name, self.clock.now());
+            let id = match &key {
+                Some(key) => id::of_key(name, key),
+                None => id::new(name, now.ms),
+            };
+            let text = input.get().to_owned();
+            let subject = key.filter(|key| is_subject(key));
+            let given = Given { input, above: None, subject, rerun: None };
+            let found = begin(&*self.store, keyspace, &id, Arc::clone(&definition), given, now);
+            let known = match found.await? {
+                Found::Runs { is_new: true } | Found::Past => return Ok(id),
+                Found::Runs { is_new: false } => match self.read(keyspace, &id).await? {
+                    Some((_, record)) => record,
+                    // It has ended meanwhile.
+                    None => match ended::read(&*self.store, keyspace, &id).await? {
+                        Some(ended) => ended.record(&id)?,
+                        None => return Ok(id),
+                    },
                 },
-            },
-            Found::Ended(ended) => ended.record(&id)?,
-        };
-        let input = known.given.as_ref().unwrap_or(&known.input).get();
-        let is_same = same_json(input.as_bytes(), text.as_bytes());
-        if is_same && (!has_steps || known.definition.is_like(&definition)) {
-            return Ok(id);
-        }
-        Err(SagaError::Reused { id })
+                Found::Ended(ended) => ended.record(&id)?,
+            };
+            let input = known.given.as_ref().unwrap_or(&known.input).get();
+            let is_same = same_json(input.as_bytes(), text.as_bytes());
+            if is_same && (!has_steps || known.definition.is_like(&definition)) {
+                return Ok(id);
+            }
+            Err(SagaError::Reused { id })
+        })
     }
 
     async fn definition(&self, app: &str, what: What) -> Result<Arc<Definition>, SagaError> {
@@ -177,34 +181,42 @@ impl Sagas {
     ///
     /// # Errors
     /// When there is none, or the store fails.
-    pub async fn show(&self, keyspace: KeyspaceId, id: &str) -> Result<Box<RawValue>, SagaError> {
-        // One that ends between two looks is found by the third.
-        for _ in 0..2 {
-            if let Some((_, record)) = self.read(keyspace, id).await? {
-                return Ok(View::new(id, &record, None).to_json());
+    pub fn show<'a>(
+        &'a self,
+        keyspace: KeyspaceId,
+        id: &'a str,
+    ) -> BoxFuture<'a, Result<Box<RawValue>, SagaError>> {
+        Box::pin(async move {
+            // One that ends between two looks is found by the third.
+            for _ in 0..2 {
+                if let Some((_, record)) = self.read(keyspace, id).await? {
+                    return Ok(View::new(id, &record, None).to_json());
+                }
+                if let Some(ended) = ended::read(&*self.store, keyspace, id).await? {
+                    return Ok(ended.view);
+                }
             }
-            if let Some(ended) = ended::read(&*self.store, keyspace, id).await? {
-                return Ok(ended.view);
-            }
-        }
-        Err(SagaError::no_saga(id))
+            Err(SagaError::no_saga(id))
+        })
     }
 
     /// The same as soon as it has ended, or when that takes longer than `wait`.
     ///
     /// # Errors
     /// As [`show`](Self::show).
-    pub async fn wait(
-        &self,
+    pub fn wait<'a>(
+        &'a self,
         keyspace: KeyspaceId,
-        id: &str,
+        id: &'a str,
         wait: Duration,
-    ) -> Result<Box<RawValue>, SagaError> {
-        let has_ended = !wait.is_zero() && timeout(wait, self.end(keyspace, id)).await.is_ok();
-        if has_ended && let Some(ended) = ended::read(&*self.store, keyspace, id).await? {
-            return Ok(ended.view);
-        }
-        self.show(keyspace, id).await
+    ) -> BoxFuture<'a, Result<Box<RawValue>, SagaError>> {
+        Box::pin(async move {
+            let has_ended = !wait.is_zero() && timeout(wait, self.end(keyspace, id)).await.is_ok();
+            if has_ended && let Some(ended) = ended::read(&*self.store, keyspace, id).await? {
+                return Ok(ended.view);
+            }
+            self.show(keyspace, id).await
+        })
     }
 
     /// Waits until a saga has ended, also while the store fails.

@@ -10,8 +10,8 @@ use serde_json::value::RawValue;
 use synod_events::{Data, Event, last_position, position_at_or_before};
 use synod_keyspace::Error as Refused;
 use synod_store::{
-    Appended, Consistency, Error as StoreError, KeyRange, KeyValue, KeyspaceId, Pick, Position,
-    RangeRequest, RecordsRequest,
+    Appended, BoxFuture, Consistency, Error as StoreError, KeyRange, KeyValue, KeyspaceId, Pick,
+    Position, RangeRequest, RecordsRequest,
 };
 
 use super::Sagas;
@@ -61,26 +61,28 @@ impl Sagas {
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn list(
-        &self,
+    pub fn list<'a>(
+        &'a self,
         keyspace: KeyspaceId,
-        which: &Which,
-    ) -> Result<Vec<Box<RawValue>>, SagaError> {
-        let mut found = Vec::new();
-        if which.state.as_deref().is_none_or(|state| state == "stuck") {
-            self.add_stuck(keyspace, which, &mut found).await?;
-        }
-        if which.state.as_deref().is_none_or(|state| state == "running") {
-            self.add_running(keyspace, which, &mut found).await?;
-        }
-        if which
-            .state
-            .as_deref()
-            .is_none_or(|state| matches!(state, "done" | "given-up" | "undone"))
-        {
-            self.add_ended(keyspace, which, &mut found).await?;
-        }
-        Ok(found)
+        which: &'a Which,
+    ) -> BoxFuture<'a, Result<Vec<Box<RawValue>>, SagaError>> {
+        Box::pin(async move {
+            let mut found = Vec::new();
+            if which.state.as_deref().is_none_or(|state| state == "stuck") {
+                self.add_stuck(keyspace, which, &mut found).await?;
+            }
+            if which.state.as_deref().is_none_or(|state| state == "running") {
+                self.add_running(keyspace, which, &mut found).await?;
+            }
+            if which
+                .state
+                .as_deref()
+                .is_none_or(|state| matches!(state, "done" | "given-up" | "undone"))
+            {
+                self.add_ended(keyspace, which, &mut found).await?;
+            }
+            Ok(found)
+        })
     }
 
     async fn range(

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use synod_saga::{Stage, State};
 use synod_spec::{Action, SagaStep};
-use synod_store::{Consistency, KeyRange, KeyspaceId, RangeRequest};
+use synod_store::{BoxFuture, Consistency, KeyRange, KeyspaceId, RangeRequest};
 
 use crate::error::SagaError;
 use crate::herald::{backlog, checkpoint};
@@ -65,35 +65,45 @@ impl Sagas {
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn running(&self, keyspace: KeyspaceId) -> Result<Vec<RunningSaga>, SagaError> {
-        let (mut pages, mut found) =
-            (RunningPages::read(&*self.store, keyspace).await?, Vec::new());
-        while let Some(page) = pages.next().await {
-            found.extend(page.into_iter().map(|(id, record)| RunningSaga {
-                id,
-                saga: record.definition.spec.name.clone(),
-                is_stuck: record.saga.state() == State::Stuck,
-                services: needed_services(&record),
-            }));
-        }
-        Ok(found)
+    pub fn running(
+        &self,
+        keyspace: KeyspaceId,
+    ) -> BoxFuture<'_, Result<Vec<RunningSaga>, SagaError>> {
+        Box::pin(async move {
+            let (mut pages, mut found) =
+                (RunningPages::read(&*self.store, keyspace).await?, Vec::new());
+            while let Some(page) = pages.next().await {
+                found.extend(page.into_iter().map(|(id, record)| RunningSaga {
+                    id,
+                    saga: record.definition.spec.name.clone(),
+                    is_stuck: record.saga.state() == State::Stuck,
+                    services: needed_services(&record),
+                }));
+            }
+            Ok(found)
+        })
     }
 
     /// Counts the events that have yet to start their sagas. Reads a bounded number of bytes.
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn backlog(&self, keyspace: KeyspaceId) -> Result<TriggerBacklog, SagaError> {
-        let (sagas, is_partial) = backlog::count(&*self.store, keyspace).await?;
-        let mut found = TriggerBacklog { is_partial, ..TriggerBacklog::default() };
-        for (definition, count) in sagas {
-            let (spec, nested) = (&definition.spec, &definition.nested);
-            *found.events.entry(spec.name.clone()).or_default() += count;
-            let steps = nested.values().chain([spec]).flat_map(|saga| &saga.steps);
-            let services = steps.flat_map(|step| services(step, true, true));
-            found.services.entry(spec.name.clone()).or_default().extend(services);
-        }
-        Ok(found)
+    pub fn backlog(
+        &self,
+        keyspace: KeyspaceId,
+    ) -> BoxFuture<'_, Result<TriggerBacklog, SagaError>> {
+        Box::pin(async move {
+            let (sagas, is_partial) = backlog::count(&*self.store, keyspace).await?;
+            let mut found = TriggerBacklog { is_partial, ..TriggerBacklog::default() };
+            for (definition, count) in sagas {
+                let (spec, nested) = (&definition.spec, &definition.nested);
+                *found.events.entry(spec.name.clone()).or_default() += count;
+                let steps = nested.values().chain([spec]).flat_map(|saga| &saga.steps);
+                let services = steps.flat_map(|step| services(step, true, true));
+                found.services.entry(spec.name.clone()).or_default().extend(services);
+            }
+            Ok(found)
+        })
     }
 
     /// Puts the `on` keys of the app's stored manifest in force for all events published from now on.
