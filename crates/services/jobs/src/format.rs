@@ -49,6 +49,14 @@ pub trait Stored: Record {
     fn format(&self) -> u32 {
         FIRST
     }
+
+    /// Decodes a value in any format up to [`NEWEST`].
+    ///
+    /// A default body would be generic, so each calling crate would compile its own JSON decoder.
+    ///
+    /// # Errors
+    /// If the bytes are malformed or have a newer format.
+    fn decode(bytes: &[u8]) -> Result<Self, Unreadable>;
 }
 
 pub(crate) fn encode<T: Stored>(value: &T) -> serde_json::Result<Vec<u8>> {
@@ -123,11 +131,16 @@ impl<T: Record> Record for BTreeMap<String, T> {
     type Form = BTreeMap<String, T::Form>;
 
     fn to_form(&self) -> Self::Form {
-        self.iter().map(|(name, value)| (name.clone(), value.to_form())).collect()
+        // `collect` would instantiate a sort for each value type, here and below.
+        let mut form = BTreeMap::new();
+        form.extend(self.iter().map(|(name, value)| (name.clone(), value.to_form())));
+        form
     }
 
     fn from_form(form: Self::Form) -> Self {
-        form.into_iter().map(|(name, form)| (name, T::from_form(form))).collect()
+        let mut map = Self::new();
+        map.extend(form.into_iter().map(|(name, form)| (name, T::from_form(form))));
+        map
     }
 }
 

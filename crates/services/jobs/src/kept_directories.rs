@@ -2,6 +2,7 @@
 //! name goes on with the one that was current.
 
 use serde::{Deserialize, Serialize};
+use synod_controller::Unreadable;
 use synod_placement::{Directories, Job};
 use synod_spec::{Service, Template};
 
@@ -15,7 +16,11 @@ pub(crate) struct KeptDirectories {
     pub(crate) directories: Directories,
 }
 
-impl Stored for KeptDirectories {}
+impl Stored for KeptDirectories {
+    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+        crate::format::decode(bytes)
+    }
+}
 
 /// The same as it is written.
 #[derive(Serialize, Deserialize)]

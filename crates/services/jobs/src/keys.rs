@@ -145,7 +145,7 @@ pub fn encode<T: Stored>(key: &str, value: &T) -> Result<Bytes, Corrupt> {
 /// # Errors
 /// When the bytes are not a `T`, or one of a later release; the error names the key.
 pub fn decode<T: Stored>(kv: &KeyValue) -> Result<T, Corrupt> {
-    format::decode(&kv.value).map_err(|error| Corrupt::new(kv.key.to_text_lossy(), &error))
+    T::decode(&kv.value).map_err(|error| Corrupt::new(kv.key.to_text_lossy(), &error))
 }
 
 #[cfg(test)]

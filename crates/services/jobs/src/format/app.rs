@@ -5,12 +5,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Serialize, Serializer};
+use synod_controller::Unreadable;
 use synod_spec::{App, Retention, Route, RouteTarget, Saga, Schedule, Service, Subscription};
 
 use super::{FIRST, Record, Stored, fields, service, words};
 use crate::{AppRecord, AppState, Apply, Sources};
 
 impl Stored for AppRecord {
+    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+        super::decode(bytes)
+    }
+
     fn format(&self) -> u32 {
         format(&self.app)
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use synod_controller::Unreadable;
 use synod_placement::{
     Desired, Directories, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, Node, Phase,
     Surroundings,
@@ -13,14 +14,32 @@ use synod_spec::Service;
 use super::{Record, Stored, fields, service, words};
 
 impl Stored for Job {
+    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+        super::decode(bytes)
+    }
+
     fn format(&self) -> u32 {
         service::format(&self.spec)
     }
 }
 
-impl Stored for Instance {}
-impl Stored for InstanceStatus {}
-impl Stored for Node {}
+impl Stored for Instance {
+    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+        super::decode(bytes)
+    }
+}
+
+impl Stored for InstanceStatus {
+    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+        super::decode(bytes)
+    }
+}
+
+impl Stored for Node {
+    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+        super::decode(bytes)
+    }
+}
 
 fields!(Job {
     app: String,
