@@ -40,7 +40,7 @@ struct Process {
 
 impl Process {
     async fn open(&self, name: &'static str, places: usize, tls: Option<Tls>) -> SocketAddr {
-        let listener = Listener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let listener = Listener::tcp(synod_testkit::reserved_address()).await.unwrap();
         let address = listener.address().expect("it is none of a file");
         let listener = tls.into_iter().fold(listener, Listener::with_tls);
         let entry = Entry::new(name, [listener], &Room::new(places), Host(self.tasks.clone()));

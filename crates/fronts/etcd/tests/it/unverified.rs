@@ -1,6 +1,5 @@
 //! The front of a member of a PBFT store.
 
-use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use synod_crypto::ed25519::SigningKey;

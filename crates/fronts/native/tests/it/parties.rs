@@ -1,6 +1,5 @@
 //! The verifying client, against real members that run PBFT.
 
-use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
