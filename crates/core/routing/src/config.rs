@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use thiserror::Error;
 
-use crate::{Cause, Table};
+use crate::{Cause, ClusterIndex, Table};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config {
@@ -91,10 +91,6 @@ pub enum Listener {
     Tcp(ClusterIndex),
 }
 
-/// A cluster's place in its configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClusterIndex(pub usize);
-
 /// A port of a service and who serves it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
@@ -142,130 +138,9 @@ pub struct Endpoint {
     pub address: SocketAddr,
 }
 
-/// A way from a listener to clusters.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Route {
-    /// What its app calls it; empty for the address of a service itself.
-    pub name: String,
-    /// The hosts it answers to.
-    pub host: HostPattern,
-    /// The path prefix it answers to, by whole segments.
-    pub path: String,
-    pub targets: Vec<Target>,
-    /// `None` for as long as both sides like.
-    pub timeout: Option<crate::Timeout>,
-}
-
-impl Route {
-    /// The target for a request that drew `random`: each gets its weight's share of all numbers.
-    /// `None` when all weights are zero.
-    #[must_use]
-    pub fn pick(&self, random: u64) -> Option<ClusterIndex> {
-        if let [only] = &*self.targets
-            && only.weight > 0
-        {
-            return Some(only.cluster);
-        }
-        let total: u64 = self.targets.iter().map(|target| u64::from(target.weight)).sum();
-        // Scales by the high half of the product: even, and without a division.
-        let mut point = ((u128::from(random) * u128::from(total)) >> 64) as u64;
-        for target in &self.targets {
-            match point.checked_sub(u64::from(target.weight)) {
-                Some(rest) => point = rest,
-                None => return Some(target.cluster),
-            }
-        }
-        None
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Target {
-    pub cluster: ClusterIndex,
-    /// Its share among the route's targets.
-    pub weight: u32,
-}
-
-/// The hosts a route answers to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HostPattern {
-    Any,
-    /// This one, in lower case.
-    Exact(String),
-    /// Every host below this one: `*.` and the suffix, which is in lower case and has no dot
-    /// before it.
-    Below(String),
-}
-
-impl std::fmt::Display for HostPattern {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Any => f.write_str("*"),
-            Self::Below(suffix) => write!(f, "*.{suffix}"),
-            Self::Exact(host) => f.write_str(host),
-        }
-    }
-}
-
-impl HostPattern {
-    /// Reads `*`, `*.suffix` or a host.
-    #[must_use]
-    pub fn parse(text: &str) -> Self {
-        let text = text.to_ascii_lowercase();
-        match text.strip_prefix("*.") {
-            Some(suffix) => Self::Below(suffix.to_owned()),
-            None if text == "*" => Self::Any,
-            None => Self::Exact(text),
-        }
-    }
-
-    /// Whether it covers `host`, in lower case and without a port.
-    #[must_use]
-    pub fn covers(&self, host: &str) -> bool {
-        match self {
-            Self::Any => true,
-            Self::Below(suffix) => host
-                .strip_suffix(suffix.as_str())
-                .is_some_and(|rest| rest.len() > 1 && rest.ends_with('.')),
-            Self::Exact(exact) => exact == host,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
-
-    fn route(weights: &[u32]) -> Route {
-        let targets = weights.iter().enumerate();
-        let targets = targets.map(|(n, &weight)| Target { cluster: ClusterIndex(n), weight });
-        Route {
-            name: "r".into(),
-            host: HostPattern::Any,
-            path: "/".into(),
-            targets: targets.collect(),
-            timeout: None,
-        }
-    }
-
-    #[test]
-    fn weights_share_evenly_spaced_numbers_exactly() {
-        let split = route(&[90, 0, 10]);
-        let mut counts = [0; 3];
-        for n in 0..1000_u64 {
-            counts[split.pick(n * (u64::MAX / 1000 + 1)).unwrap().0] += 1;
-        }
-        assert_eq!(counts, [900, 0, 100]);
-    }
-
-    #[test]
-    fn all_zero_weights_lead_nowhere() {
-        assert_eq!(route(&[0, 0]).pick(7), None);
-        assert_eq!(route(&[0]).pick(7), None);
-        assert_eq!(route(&[]).pick(7), None);
-    }
 
     #[test]
     fn endpoints_take_turns() {
@@ -294,18 +169,5 @@ mod tests {
         let listeners = BTreeMap::from([("tcp".to_owned(), Listener::Tcp(ClusterIndex(0)))]);
         let error = Config::new(1, listeners, vec![]).unwrap_err();
         assert_eq!(error, Error::UnknownCluster { listener: "tcp".into() });
-    }
-
-    proptest! {
-        #[test]
-        fn a_target_of_weight_zero_is_never_drawn(
-            weights in prop::collection::vec(0_u32..5, 1..5),
-            random: u64,
-        ) {
-            match route(&weights).pick(random) {
-                Some(cluster) => prop_assert!(weights[cluster.0] > 0),
-                None => prop_assert!(weights.iter().all(|&weight| weight == 0)),
-            }
-        }
     }
 }

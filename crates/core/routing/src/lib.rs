@@ -28,6 +28,7 @@ mod inspector;
 mod path;
 mod refusal;
 mod replacement;
+mod route;
 mod stream;
 mod table;
 mod timeout;
@@ -37,9 +38,7 @@ mod window_check;
 pub use answer_framing::{AnswerFraming, FramingFault};
 pub use caller::is_neighbour;
 pub use cause::Cause;
-pub use config::{
-    Cluster, ClusterIndex, Config, Endpoint, Error, HostPattern, Listener, Protocol, Route, Target,
-};
+pub use config::{Cluster, Config, Endpoint, Error, Listener, Protocol};
 pub use front::{TrustedProxies, TrustedProxiesError};
 pub use grpc::{grpc_message, grpc_status, has_grpc_trailers, is_grpc};
 pub use head::{BodyLength, Head, Limits, inspect_head};
@@ -51,6 +50,7 @@ pub use inspector::{Inspector, Next};
 pub use path::{as_forwarded, as_matched, is_below, normalize, with_decoded_slashes};
 pub use refusal::Refusal;
 pub use replacement::Absentee;
+pub use route::{ClusterIndex, HostPattern, Route, Target};
 pub use stream::{is_endless, is_stream};
 pub use table::Table;
 pub use timeout::Timeout;
