@@ -44,7 +44,5 @@ impl Reason {
 /// The beginning of a text, in one line.
 pub(crate) fn shortened(text: &str) -> String {
     let line = text.trim().lines().map(str::trim).collect::<Vec<_>>().join(" ");
-    let end = line.char_indices().nth(QUOTE_CHARS_MAX).map_or(line.len(), |(end, _)| end);
-    let more = if end < line.len() { "…" } else { "" };
-    format!("{}{more}", &line[..end])
+    synod_text::truncate(&line, QUOTE_CHARS_MAX)
 }

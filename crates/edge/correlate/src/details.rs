@@ -140,10 +140,7 @@ pub fn first(attributes: &Attributes, names: &[&str]) -> Option<String> {
 /// In one line of at most so many characters.
 fn brief(text: &str, max: usize) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    match line.char_indices().nth(max) {
-        Some((end, _)) => format!("{}…", &line[..end]),
-        None => line,
-    }
+    synod_text::truncate(&line, max)
 }
 
 #[cfg(test)]

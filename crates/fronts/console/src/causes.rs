@@ -6,9 +6,9 @@ use synod_diagnosis::{Cause, Reason};
 use synod_logs::{Level, LogFilter, LogQuery};
 use synod_sys::clock::now_us;
 use synod_telemetry::{LogQuery as RecordQuery, TraceId};
+use synod_text::truncate;
 
 use crate::console::Console;
-use crate::figure::brief;
 use crate::search_cache::{Found, Search};
 use crate::window::MINUTE_US;
 
@@ -67,7 +67,7 @@ async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
     let mut said = cause.why.iter().map(|reason| &reason.text).chain([&cause.wrong]);
     let last = last.filter(|last| !said.any(|text| text.contains(last.text.trim())))?;
     Some(Reason {
-        text: format!("its last error: {}", brief(&last.text, 300)),
+        text: format!("its last error: {}", truncate(&last.text, 300)),
         at_ms: Some(last.at_us / 1000),
         command,
     })

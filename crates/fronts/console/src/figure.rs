@@ -180,14 +180,6 @@ impl Stand {
     }
 }
 
-/// The first characters of a text, and an ellipsis if it has more.
-pub(crate) fn brief(text: &str, max: usize) -> String {
-    match text.char_indices().nth(max) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

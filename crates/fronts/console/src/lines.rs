@@ -19,12 +19,13 @@ use synod_logs::{Level, LogFilter, LogLine, LogLines, LogQuery, trace_id};
 use synod_sys::clock::now_us;
 use synod_task::TaskKind;
 use synod_telemetry::{Log, LogQuery as RecordQuery};
+use synod_text::truncate;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use crate::access::Session;
 use crate::console::Console;
-use crate::figure::{At, brief};
+use crate::figure::At;
 use crate::frame::Frame;
 use crate::trouble::Trouble;
 use crate::window::SECOND_US;
@@ -344,5 +345,5 @@ fn field(text: &str) -> std::borrow::Cow<'_, str> {
     if text.len() <= TEXT_MAX && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
         return text.into();
     }
-    plain(&brief(text, TEXT_MAX)).replace('\t', "    ").into()
+    plain(&truncate(text, TEXT_MAX)).replace('\t', "    ").into()
 }

@@ -5,8 +5,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use synod_spec::{Segment, Template};
-
-use crate::figure::brief;
+use synod_text::truncate;
 
 pub(crate) const MASK: &str = "••••••";
 
@@ -39,10 +38,10 @@ fn written(bytes: &[u8], has_lines: bool) -> String {
     match (serde_json::from_slice(bytes), str::from_utf8(bytes)) {
         (Ok(value), _) => writer.value(value, 0, false),
         // What is no JSON can't be masked, so it is not shown when it seems to have an environment.
-        (_, Ok(text)) if !text.contains("\"env") => writer.text = brief(text, SHOWN_MAX),
+        (_, Ok(text)) if !text.contains("\"env") => writer.text = truncate(text, SHOWN_MAX),
         _ => return format!("{} bytes that are not shown", bytes.len()),
     }
-    brief(&writer.text, SHOWN_MAX)
+    truncate(&writer.text, SHOWN_MAX)
 }
 
 /// Writes JSON again. Fields keep their order, and numbers their digits.

@@ -7,7 +7,6 @@ use askama::Template;
 use axum::response::{Html, IntoResponse, Response};
 use http::StatusCode;
 
-use crate::frame::Frame;
 use crate::prose::Prose;
 
 /// What went wrong, for the person who asked.

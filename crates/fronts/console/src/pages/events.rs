@@ -13,9 +13,10 @@ use synod_keyspace::Error as Refused;
 use synod_store::{
     Appended, Consistency, KeyspaceId, Pick, Position, RecordsRequest, RecordsResponse,
 };
+use synod_text::truncate;
 
 use crate::console::Console;
-use crate::figure::{At, Count, Stand, brief};
+use crate::figure::{At, Count, Stand};
 use crate::frame::{Frame, Page, render};
 use crate::link::Link;
 use crate::mask;
@@ -295,7 +296,7 @@ impl Shown {
             kind: event.kind().to_owned(),
             stream: record.stream.to_text_lossy(),
             revision: record.revision.get(),
-            data: brief(&mask::in_a_line(event.body()), 120),
+            data: truncate(&mask::in_a_line(event.body()), 120),
             whole,
         })
     }

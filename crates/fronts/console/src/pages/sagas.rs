@@ -7,9 +7,10 @@ use synod_correlate::{between, details, names, plain};
 use synod_logs::LogQuery;
 use synod_sagas::{SagaError, Which};
 use synod_sys::clock::now_us;
+use synod_text::truncate;
 
 use crate::console::Console;
-use crate::figure::{At, Figure, Stand, Unit, brief};
+use crate::figure::{At, Figure, Stand, Unit};
 use crate::frame::{Frame, Page, render};
 use crate::link::Link;
 use crate::mask;
@@ -118,7 +119,7 @@ async fn printed(
     let last = lines[lines.len().saturating_sub(LINES_MAX)..].iter();
     let text =
         |line: &synod_logs::LogLine| format!("{}{}", line.text, details::fields(&line.fields));
-    Ok(last.map(|line| (At(line.at_us), plain(&brief(&text(line), 400)))).collect())
+    Ok(last.map(|line| (At(line.at_us), plain(&truncate(&text(line), 400)))).collect())
 }
 
 impl Sagas {
@@ -219,6 +220,6 @@ impl Step {
     }
 
     fn shown_answer(&self) -> Option<String> {
-        self.answer.as_ref().map(|answer| brief(&mask::in_a_line(answer.get().as_bytes()), 2000))
+        self.answer.as_ref().map(|answer| truncate(&mask::in_a_line(answer.get().as_bytes()), 2000))
     }
 }

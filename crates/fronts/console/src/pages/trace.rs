@@ -12,11 +12,12 @@ use synod_diagnosis::SLOW_MS;
 use synod_logs::{Level, LogLine, LogQuery};
 use synod_sys::clock::now_us;
 use synod_telemetry::{LogQuery as RecordQuery, Span, Trace, TraceId};
+use synod_text::truncate;
 
 use super::overview::Problem;
 use crate::causes;
 use crate::console::Console;
-use crate::figure::{At, Count, Figure, brief};
+use crate::figure::{At, Count, Figure};
 use crate::frame::{Frame, Page, render};
 use crate::link::Link;
 use crate::trouble::Trouble;
@@ -182,12 +183,12 @@ fn rows<'a>(
         hidden_below =
             if fold.as_ref().is_some_and(|(_, is_folded)| *is_folded) { depth } else { usize::MAX };
         let mut said = said.remove(&number).unwrap_or_default();
-        said.iter_mut().for_each(|said| said.text = plain(&brief(&said.text, 400)));
+        said.iter_mut().for_each(|said| said.text = plain(&truncate(&said.text, 400)));
         rows.push(Row {
             span,
             depth: depth.min(16),
             is_orphan: depth == 0 && span.parent_id.is_some() && !rows.is_empty(),
-            title: brief(&details::title(span), 240),
+            title: truncate(&details::title(span), 240),
             took: Figure::took(span.duration_us),
             bar: bar(&(span.start_us..span.end_us())),
             // What is narrower than a pixel is not seen.
@@ -232,7 +233,7 @@ async fn nearby(
     lines.sort_by_key(|line| line.at_us);
     let shown = |line: &LogLine| {
         let tone = if line.told_level() == Some(Level::Error) { "bad" } else { "" };
-        (tone, plain(&brief(&format!("{}{}", line.text, details::fields(&line.fields)), 400)))
+        (tone, plain(&truncate(&format!("{}{}", line.text, details::fields(&line.fields)), 400)))
     };
     // The end of a stack says what was thrown.
     Ok(lines[lines.len().saturating_sub(NEARBY_MAX)..].iter().map(shown).collect())

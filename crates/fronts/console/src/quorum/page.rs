@@ -5,8 +5,9 @@ use synod_crypto::Ed25519;
 use synod_pbft::{Certificate, Committee, Epochs, Evidence, Member, Overview, View, Vote};
 use synod_pbft_client::evidence::phase_name;
 use synod_pbft_client::{Endorsement, Survey};
+use synod_text::truncate;
 
-use crate::figure::{Count, Stand, brief};
+use crate::figure::{Count, Stand};
 
 /// Characters of a reason, which may be a member's own text.
 const REASON_MAX: usize = 200;
@@ -91,7 +92,7 @@ impl<'a> Row<'a> {
         Self {
             member,
             stand: Stand::of(survey.condition(member)),
-            reason: said.as_ref().err().map(|text| brief(text, REASON_MAX)).unwrap_or_default(),
+            reason: said.as_ref().err().map(|text| truncate(text, REASON_MAX)).unwrap_or_default(),
             is_convicted: survey.is_convicted(member),
             figures: said.as_ref().ok().map(figures),
         }
