@@ -1,12 +1,13 @@
-//! What is wrong with a service that is ready: requests that fail or are slow, and an instance that has ended and was replaced.
+//! What is wrong with a service that is ready: requests that fail, and an instance that has ended and was replaced.
 
 use synod_placement::ServiceState;
 
 use crate::blame::Blame;
+use crate::finding::Finding;
 use crate::printed::{fatal, last_error};
-use crate::trace::{Finding, Tree};
+use crate::trace::Tree;
 use crate::walk::blamed;
-use crate::{Cause, Facts, Failing, Reason, Service, of_trace};
+use crate::{Facts, Failing, Reason, Service};
 
 /// Who is to blame for what has happened to it lately, by the last request that failed and by its last exit.
 pub(crate) fn troubles<'a>(facts: &'a Facts, service: &'a Service) -> Vec<Blame<'a>> {
@@ -15,13 +16,6 @@ pub(crate) fn troubles<'a>(facts: &'a Facts, service: &'a Service) -> Vec<Blame<
     }
     let found = failing(facts, service).into_iter().chain(crashed(service));
     found.map(|blame| Blame { is_felt: true, ..blame }).collect()
-}
-
-/// Where the time went of the last request that it answered slowly.
-pub(crate) fn slow(facts: &Facts, service: &Service) -> Option<Cause> {
-    let cause = of_trace(service.slow.as_ref()?, facts)?;
-    let (app, name) = service.name();
-    Some(Cause { wrong: format!("{app}/{name} has answered slowly: {}", cause.wrong), ..cause })
 }
 
 fn failing<'a>(facts: &'a Facts, service: &'a Service) -> Option<Blame<'a>> {
@@ -40,13 +34,14 @@ fn failing<'a>(facts: &'a Facts, service: &'a Service) -> Option<Blame<'a>> {
     };
     let at_ms = Some(trace.spans[failed].start_us / 1000);
     let counted = Reason { at_ms, ..Reason::new(text, format!("synod why {}", trace.id)) };
-    let mut blame = finding.missed.and_then(|missed| blamed(facts, missed)).unwrap_or_else(|| {
-        let Finding { app, service: name, rule, what, remedy, .. } = &finding;
-        match facts.service((app, name)) {
-            Some(other) => Blame::new(other, rule, what, remedy),
-            None => Blame::new(service, rule, format!("in {app}/{name}: {what}"), remedy),
-        }
-    });
+    let mut blame =
+        finding.missed.and_then(|missed| blamed(facts, missed, true)).unwrap_or_else(|| {
+            let Finding { app, service: name, rule, what, remedy, .. } = &finding;
+            match facts.service((app, name)) {
+                Some(other) => Blame::new(other, rule, what, remedy),
+                None => Blame::new(service, rule, format!("in {app}/{name}: {what}"), remedy),
+            }
+        });
     blame.why.splice(..0, finding.why);
     if blame.service.name() == service.name() {
         blame.why.insert(0, counted);

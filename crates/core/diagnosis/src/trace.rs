@@ -1,14 +1,11 @@
-//! What is wrong with a request, from its trace: what made it fail, or else where its time went.
+//! The spans and log lines of one request.
 
-mod failure;
-mod time;
 mod tree;
 
-pub(crate) use failure::Finding;
 pub(crate) use tree::Tree;
 
+use crate::Reason;
 use crate::cause::shortened;
-use crate::{Cause, Facts, Reason, causes};
 
 /// From how many milliseconds on an answer is slow. The gateway keeps spans of those.
 pub const SLOW_MS: u64 = 1000;
@@ -92,23 +89,6 @@ pub struct Line {
     pub is_named: bool,
 }
 
-/// Who is to blame for how a request went: what made it fail, else what took the most time. Nothing without spans.
-#[must_use]
-pub fn of_trace(trace: &Trace, facts: &Facts) -> Option<Cause> {
-    let tree = Tree::new(trace);
-    let Some(failed) = tree.failed() else { return time::slowest(&tree, facts) };
-    let Finding { app, service, rule, what, remedy, mut why, missed } =
-        Finding::new(&tree, failed, facts);
-    let failed = format!("{} failed in {app}/{service}", trace.id);
-    let behind = missed.and_then(|missed| causes(facts, Some(missed.name())).into_iter().next());
-    if let Some(behind) = behind {
-        why.extend(behind.why);
-        return Some(Cause { wrong: format!("{failed}, because {}", behind.wrong), why, ..behind });
-    }
-    let [app, service] = [app, service].map(|name| Some(name.to_owned()));
-    Some(Cause { app, service, rule, wrong: format!("{failed}: {what}"), why, remedy })
-}
-
 impl Trace {
     /// Whether a request to this service has failed in it. A call of its own that failed is not enough.
     #[must_use]
@@ -127,20 +107,20 @@ impl Trace {
 }
 
 impl Span {
-    fn owner(&self) -> (&str, &str) {
+    pub(crate) fn owner(&self) -> (&str, &str) {
         (&self.app, &self.service)
     }
 
-    fn end_us(&self) -> u64 {
+    pub(crate) fn end_us(&self) -> u64 {
         self.start_us.saturating_add(self.duration_us)
     }
 
-    fn is_request(&self) -> bool {
+    pub(crate) fn is_request(&self) -> bool {
         matches!(self.role, Role::Answers | Role::StandsIn)
     }
 
     /// Its name, with what it asked for: SDKs name a call by its method or its verb alone.
-    fn title(&self) -> String {
+    pub(crate) fn title(&self) -> String {
         let Some(subject) = &self.subject else { return shortened(&self.name) };
         let is_url = subject.starts_with("http://") || subject.starts_with("https://");
         match self.name.split(' ').next().filter(|_| is_url) {
@@ -150,13 +130,13 @@ impl Span {
     }
 
     /// What it says itself of its error, beyond a status.
-    fn words(&self) -> Option<String> {
+    pub(crate) fn words(&self) -> Option<String> {
         let said = || Some(self.message.clone()).filter(|message| !message.is_empty());
         self.thrown.as_ref().map(Thrown::text).or_else(said)
     }
 
     /// How it ended, in a line.
-    fn outcome(&self) -> String {
+    pub(crate) fn outcome(&self) -> String {
         let title = self.title();
         match (self.words(), self.status) {
             (Some(words), _) => format!("{title} failed: {}", shortened(&words)),
@@ -167,20 +147,20 @@ impl Span {
     }
 
     /// Something about it, as a reason.
-    fn reason(&self, text: &str) -> Reason {
+    pub(crate) fn reason(&self, text: &str) -> Reason {
         let text = format!("{}: {text}", self.service);
         Reason { text, at_ms: Some(self.start_us / 1000), command: None }
     }
 }
 
 impl Thrown {
-    fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let parts = [self.kind.as_str(), self.message.trim()];
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
     }
 
     /// The innermost frame that is not a library's.
-    fn place(&self) -> Option<&str> {
+    pub(crate) fn place(&self) -> Option<&str> {
         const LIBRARIES: [&str; 7] = [
             "-packages/",
             "/lib/python",
@@ -199,7 +179,7 @@ impl Thrown {
     }
 }
 
-fn millis(us: u64) -> String {
+pub(crate) fn millis(us: u64) -> String {
     format!("{} ms", us.div_ceil(1000))
 }
 

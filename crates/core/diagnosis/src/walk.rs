@@ -1,67 +1,19 @@
 //! The walk from a service that is not well to what is to blame.
 
-use std::cmp::Reverse;
-
 use synod_placement::{Accepted, Exit, ExitCause, unmet};
 
 use crate::blame::Blame;
 use crate::printed::{Meaning, fatal, last_error, meaning, telling};
-use crate::rules::{DISK_FULL, NOBODY_LISTENS, OUT_OF_MEMORY};
-use crate::serving::{slow, troubles};
-use crate::{Cause, Disk, Facts, Reason, Service};
+use crate::rules::{NOBODY_LISTENS, OUT_OF_MEMORY};
+use crate::{Facts, Reason, Service};
 
-/// What is wrong with the services, or with the one that was asked about by app and name; the most likely first.
-#[must_use]
-pub fn causes(facts: &Facts, asked: Option<(&str, &str)>) -> Vec<Cause> {
-    let is_meant = |service: &&Service| asked.is_none_or(|asked| asked == service.name());
-    let mut found: Vec<Blame<'_>> = Vec::new();
-    for service in facts.services.iter().filter(is_meant) {
-        let mut walk = Walk { facts, seen: Vec::new() };
-        for blame in troubles(facts, service).into_iter().chain(walk.go(service, asked.is_some())) {
-            match found.iter_mut().find(|other| other.is_same(&blame)) {
-                Some(other) => other.join(blame),
-                None => found.push(blame),
-            }
-        }
-    }
-    found.sort_by_key(|blame| {
-        let is_well = blame.service.is_well();
-        (
-            is_well,
-            is_well && !blame.is_felt,
-            Reverse(blame.led.len() + blame.same.len()),
-            blame.place(),
-        )
-    });
-    let is_told = found.iter().any(|blame| blame.rule == DISK_FULL);
-    let is_asked = |disk: &Disk| {
-        asked.is_none_or(|(app, name)| disk.services.contains(&format!("{app}/{name}")))
-    };
-    let full = facts.disks.iter().filter(|disk| !is_told && disk.is_full() && is_asked(disk));
-    let mut causes: Vec<_> = full.map(Disk::cause).collect();
-    causes.extend(found.iter().map(|blame| blame.cause(facts, asked)));
-    causes
-        .extend(facts.services.iter().filter(is_meant).filter_map(|service| slow(facts, service)));
-    if asked.is_none() {
-        causes.extend(facts.rejected.iter().map(rejected));
-    }
-    causes
-}
-
-/// Who is to blame that a service which somebody misses is not well.
-pub(crate) fn blamed<'a>(facts: &'a Facts, missed: &'a Service) -> Option<Blame<'a>> {
-    Walk { facts, seen: Vec::new() }.go(missed, true)
-}
-
-fn rejected((object, reason): &(String, String)) -> Cause {
-    Cause {
-        app: None,
-        service: None,
-        rule: "rejected",
-        wrong: format!("the gateway does not apply {object}"),
-        why: vec![Reason::new(reason.clone(), "synod ps")],
-        remedy: "correct it in the manifest, and call `synod up`".into(),
-    }
+/// Finds the cause of an unhealthy service. A stopped service counts only if `is_missed`.
+pub(crate) fn blamed<'a>(
+    facts: &'a Facts,
+    service: &'a Service,
+    is_missed: bool,
+) -> Option<Blame<'a>> {
+    Walk { facts, seen: Vec::new() }.go(service, is_missed)
 }
 
 /// The way from one service to the others that it depends on.

@@ -4,7 +4,7 @@ use synod_placement::ServiceState;
 
 use super::*;
 use crate::walk::tests::{needing, of, service};
-use crate::{Answer, Crash, Failing, Service, of_answer};
+use crate::{Answer, Cause, Crash, Facts, Failing, Service, causes, of_answer, of_trace};
 
 const STOCK: &str = "127.0.0.1:24957";
 const DB: &str = "127.0.0.1:24959";

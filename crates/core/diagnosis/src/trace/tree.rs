@@ -8,7 +8,7 @@ use crate::Reason;
 
 /// The spans of a trace by their index. No span is a part of itself, however far around.
 pub(crate) struct Tree<'a> {
-    pub(super) trace: &'a Trace,
+    pub(crate) trace: &'a Trace,
     parents: Vec<Option<usize>>,
     parts: Vec<Vec<usize>>,
 }
@@ -31,25 +31,25 @@ impl<'a> Tree<'a> {
         tree
     }
 
-    pub(super) fn span(&self, at: usize) -> &'a Span {
+    pub(crate) fn span(&self, at: usize) -> &'a Span {
         &self.trace.spans[at]
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = usize> + use<> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = usize> + use<> {
         0..self.parents.len()
     }
 
-    pub(super) fn parts(&self, at: usize) -> &[usize] {
+    pub(crate) fn parts(&self, at: usize) -> &[usize] {
         &self.parts[at]
     }
 
     /// The span, and those that it is a part of.
-    pub(super) fn up(&self, at: usize) -> impl Iterator<Item = usize> {
+    pub(crate) fn up(&self, at: usize) -> impl Iterator<Item = usize> {
         successors(Some(at), |at| self.parents[*at])
     }
 
     /// The parts of a span, and the parts of those that are `is_open`, and so on.
-    pub(super) fn below(&self, at: usize, is_open: impl Fn(&Span) -> bool) -> Vec<usize> {
+    pub(crate) fn below(&self, at: usize, is_open: impl Fn(&Span) -> bool) -> Vec<usize> {
         let mut found = self.parts[at].clone();
         let mut next = 0;
         while let Some(&part) = found.get(next) {
@@ -62,13 +62,13 @@ impl<'a> Tree<'a> {
     }
 
     /// The span with which it all began.
-    pub(super) fn root(&self) -> Option<usize> {
+    pub(crate) fn root(&self) -> Option<usize> {
         let roots = self.all().filter(|at| self.parents[*at].is_none());
         roots.min_by_key(|at| self.span(*at).start_us)
     }
 
     /// The outermost span of the request, if that failed. The gateway and an SDK may each have one.
-    pub(super) fn failed(&self) -> Option<usize> {
+    pub(crate) fn failed(&self) -> Option<usize> {
         let is_outermost = |at: &usize| {
             let span = self.span(*at);
             let is_same = |one: &Span| one.is_request() && one.owner() == span.owner();
@@ -88,7 +88,7 @@ impl<'a> Tree<'a> {
     }
 
     /// Has the first of these reasons name the command that shows the whole trace.
-    pub(super) fn shown(&self, mut why: Vec<Reason>) -> Vec<Reason> {
+    pub(crate) fn shown(&self, mut why: Vec<Reason>) -> Vec<Reason> {
         if let Some(first) = why.iter_mut().find(|reason| reason.command.is_none()) {
             first.command = Some(format!("synod trace show {}", self.trace.id));
         }

@@ -2,7 +2,7 @@ use synod_placement::{Desired, Instance, InstanceStatus, JobSummary, Phase, Serv
 use synod_spec::{Kind, Need, NeedCondition};
 
 use super::*;
-use crate::{Answer, Change, of_answer};
+use crate::{Answer, Change, Disk, causes, of_answer};
 
 pub(crate) fn service(name: &str, state: ServiceState) -> Service {
     let summary = JobSummary {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::failure::aside;
-use super::{Role, Span, Tree, millis};
+use crate::finding::aside;
 use crate::rules::{SLOW_QUERY, remedy};
+use crate::trace::{Role, Span, Tree, millis};
 use crate::{Cause, Facts};
 
 /// From how many of a kind on they count as one.
@@ -22,7 +22,7 @@ struct Share {
 }
 
 /// What took the largest part of the time of a request that did not fail.
-pub(super) fn slowest(tree: &Tree<'_>, facts: &Facts) -> Option<Cause> {
+pub(crate) fn slowest(tree: &Tree<'_>, facts: &Facts) -> Option<Cause> {
     let root = tree.root()?;
     let shares = tree.all().flat_map(|at| repeated(tree, at).into_iter().chain([own(tree, at)]));
     let Share { at, count, what, took_us } = shares.max_by_key(|share| share.took_us)?;

@@ -4,11 +4,11 @@
 //! its end stands the span that failed by itself. That often tells a status alone, so the words are taken from wherever
 //! they are: an exception, an exit at that moment, a line with the trace's id, or one printed meanwhile.
 
-use super::{Line, Role, Span, Thrown, Tree, millis};
 use crate::cause::shortened;
 use crate::printed::{explained, is_error};
 use crate::rules::{CRASHED, FAILED, NOBODY_LISTENS};
 use crate::standing::LAG_MS;
+use crate::trace::{Line, Role, Span, Thrown, Tree, millis};
 use crate::{Crash, Facts, Reason, Service};
 
 /// How long after the end of a span a line may be about it: first as soon as it takes to read it, then later.
@@ -238,7 +238,7 @@ fn steps(tree: &Tree<'_>, way: &[usize], facts: &Facts) -> Vec<Reason> {
 }
 
 /// The errors within a span that are not on the way, each by the span where it began.
-pub(super) fn aside(
+pub(crate) fn aside(
     tree: &Tree<'_>,
     top: usize,
     way: &[usize],
