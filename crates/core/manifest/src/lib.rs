@@ -46,6 +46,4 @@ pub use expand::expand;
 pub use options::Options;
 pub use parse::{parse, profiles};
 pub use saga_json::saga_of;
-pub use synod_spec::*;
-pub use synod_text::did_you_mean;
 pub use text::{TextError, text_of};

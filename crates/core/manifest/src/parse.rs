@@ -13,7 +13,7 @@ use crate::data::check_apart;
 use crate::name::read_app_name;
 use crate::need::check_cycles;
 use crate::outline::{Outline, check_fixed_ports};
-use crate::reader::{PROBLEMS_MAX, Reader, list};
+use crate::reader::{PROBLEMS_MAX, Reader, list, sort_and_dedup};
 use crate::reference::Scope;
 use crate::retention::read_retention;
 use crate::route::{check_conflicts, read_route};
@@ -86,8 +86,7 @@ pub fn parse(text: &str, path: &Path, options: &Options) -> Result<App, Vec<Prob
             problems.extend(found.into_iter().filter(|problem| is_within(&problem.span, &own)));
         }
     }
-    problems.sort_by_key(|problem| (problem.span.start, problem.span.end));
-    problems.dedup();
+    sort_and_dedup(&mut problems);
     problems.truncate(PROBLEMS_MAX);
     match chosen {
         Some(app) if problems.is_empty() => Ok(app),
@@ -221,24 +220,24 @@ fn read_parts(reader: &Reader<'_>, path: &Path, root: &Node) -> Option<App> {
         .filter_map(|entry| Some((entry, read_route(reader, &outline, entry, name.as_deref())?)))
         .collect();
     check_conflicts(reader, &routes);
-    let routes = routes.into_iter().map(|(_, route)| (route.name.clone(), route)).collect();
+    let routes = by_name(routes.into_iter().map(|(_, route)| route), |route| &route.name);
     let subscriptions = entries("subscription")
         .iter()
-        .filter_map(|entry| read_subscription(reader, &outline, entry))
-        .map(|subscription| (subscription.name.clone(), subscription))
-        .collect();
-    let sagas = saga_entries
-        .iter()
-        .filter_map(|entry| read_saga(reader, &outline, entry))
-        .map(|saga| (saga.name.clone(), saga))
-        .collect();
+        .filter_map(|entry| read_subscription(reader, &outline, entry));
+    let subscriptions = by_name(subscriptions, |subscription| &subscription.name);
+    let sagas = saga_entries.iter().filter_map(|entry| read_saga(reader, &outline, entry));
+    let sagas = by_name(sagas, |saga| &saga.name);
     check_nested(reader, saga_entries, &sagas);
-    let schedules = entries("schedule")
-        .iter()
-        .filter_map(|entry| read_schedule(reader, entry))
-        .map(|schedule| (schedule.name.clone(), schedule))
-        .collect();
+    let schedules = entries("schedule").iter().filter_map(|entry| read_schedule(reader, entry));
+    let schedules = by_name(schedules, |schedule| &schedule.name);
     let retention = read_retention(reader, section.get("events"));
     let (name, path, retention) = (name?, path.to_owned(), retention?);
     Some(App { name, path, services, routes, subscriptions, sagas, schedules, retention })
+}
+
+fn by_name<T>(items: impl Iterator<Item = T>, name: fn(&T) -> &str) -> BTreeMap<String, T> {
+    // `collect` would compile a sort for each item type.
+    let mut map = BTreeMap::new();
+    map.extend(items.map(|item| (name(&item).to_owned(), item)));
+    map
 }

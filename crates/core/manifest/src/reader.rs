@@ -48,8 +48,7 @@ impl<'a> Reader<'a> {
     /// The problems so far, in the order of the text.
     pub(crate) fn into_problems(self) -> Vec<Problem> {
         let mut problems = self.problems.into_inner();
-        problems.sort_by_key(|problem| (problem.span.start, problem.span.end));
-        problems.dedup();
+        sort_and_dedup(&mut problems);
         problems
     }
 
@@ -238,4 +237,10 @@ pub(crate) fn list<T: AsRef<str>>(label: &str, words: impl IntoIterator<Item = T
         out.push_str("none");
     }
     out
+}
+
+/// Sorts problems by position and removes duplicates.
+pub(crate) fn sort_and_dedup(problems: &mut Vec<Problem>) {
+    problems.sort_by_key(|problem| (problem.span.start, problem.span.end));
+    problems.dedup();
 }
