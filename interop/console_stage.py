@@ -33,8 +33,9 @@ class Stage:
         return output_of([self.program, *words], self.environment, 120, self.folder)
 
     def up(self) -> str:
-        """Applies the shop, whose programs lie beside Synod's."""
-        variables = ["--var", "build=true", "--var", f"bin={self.program.parent}"]
+        """Applies the shop, whose programs are in SHOP_BIN or beside Synod's."""
+        programs = os.environ.get("SHOP_BIN", self.program.parent)
+        variables = ["--var", "build=true", "--var", f"bin={programs}"]
         return self.synod("up", "--detach", *variables, self.manifest)
 
     def link(self, *options: str) -> str:

@@ -1,7 +1,7 @@
 """Runs unmodified clients of etcd against clusters of three Synod members, a new one for each suite; and
 databases and web frameworks as services; and a browser on the console.
 
-    python3 interop/run.py target/release/synod target/clients [SUITE..]
+    python3 interop/run.py target/debug/synod target/clients [SUITE..]
 
 `interop/install.sh target/clients` fetches the clients. A suite whose client is not there is skipped; with
 CI=true in the environment that is a failure.
@@ -87,7 +87,8 @@ def suites(synod, clients):
     for kind, program in programs.items():
         yield f"restart-{kind}", [program], partial(restarts.run, synod, kind)
     needs = [Path(shutil.which("chromium") or "chromium"), clients / "python-playwright", clients / "axe-core"]
-    yield "console", [*needs, synod.parent / "shop-order"], partial(in_a_browser, synod, clients)
+    shop = Path(os.environ.get("SHOP_BIN", synod.parent))
+    yield "console", [*needs, shop / "shop-order"], partial(in_a_browser, synod, clients)
 
 
 def in_a_browser(synod, clients):

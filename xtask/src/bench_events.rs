@@ -35,7 +35,7 @@ pub(crate) struct Options {
     /// Where the servers keep their data: a folder on a disk [default: the folder `target`].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// The `synod` to measure [default: a fresh build].
+    /// The `synod` to measure [default: `$SYNOD_BINARY`, or a fresh build].
     #[arg(long, value_name = "FILE")]
     synod: Option<PathBuf>,
     /// Leaves the others out.
@@ -58,7 +58,7 @@ pub(super) struct Contender {
 pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     let synod = match &options.synod {
         Some(file) => file.clone(),
-        None => build::program(root, "synod", "release")?,
+        None => build::synod(root, "release")?,
     };
     let load = build::bench(root, "synod-http", "events", "release")?;
     let parent = options.dir.clone().unwrap_or_else(|| root.join("target"));

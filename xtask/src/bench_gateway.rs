@@ -6,6 +6,7 @@
 //! on what else the machine does. A proxy that is not installed is left out, and that is said.
 //!
 //! Endpoint, load and our proxy are roles of the program `request_cost`, a bench of `synod-proxy`.
+//! If `SYNOD_BINARY` is set, the gateway of that binary is measured too, with metrics and traces on.
 
 mod contender;
 mod figures;
@@ -45,6 +46,9 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
         Contender::role("relay", &request_cost, endpoint.line())?,
         Contender::role("proxy", &request_cost, endpoint.line())?,
     ];
+    if let Some(synod) = build::installed_synod()? {
+        contenders.push(contender::installed(&place, &synod, &request_cost)?);
+    }
     if let Some(other) = &options.beside {
         contenders.push(Contender::beside(other, endpoint.line())?);
     }
@@ -71,7 +75,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
 }
 
 fn load(request_cost: &Path, contender: &Contender, requests: u32) -> anyhow::Result<Figures> {
-    let (requests, pid) = (requests.to_string(), contender.pid().to_string());
+    let (requests, pid) = (requests.to_string(), contender.pid.to_string());
     let mut load =
         Child::start_and_read(request_cost, &["load", &contender.address, &requests, &pid])
             .with_context(|| format!("{} does not bear the load", contender.name))?;

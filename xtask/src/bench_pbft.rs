@@ -22,7 +22,7 @@ pub(crate) struct Options {
     /// Where the members keep their data: a folder on a disk [default: the folder `target`].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// The `synod` to measure [default: a fresh build].
+    /// The `synod` to measure [default: `$SYNOD_BINARY`, or a fresh build].
     #[arg(long, value_name = "FILE")]
     synod: Option<PathBuf>,
     /// The profile of what is built.
@@ -34,7 +34,7 @@ pub(crate) struct Options {
 pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     let synod = match &options.synod {
         Some(synod) => synod.clone(),
-        None => build::program(root, "synod", &options.profile)?,
+        None => build::synod(root, &options.profile)?,
     };
     let mut bench =
         Command::new(build::bench(root, "synod-pbft-client", "beside_raft", &options.profile)?);

@@ -5,7 +5,24 @@ use std::process::Stdio;
 
 use anyhow::{Context, ensure};
 
-use crate::verify::cargo;
+use crate::cargo;
+
+/// Returns the binary that `SYNOD_BINARY` names, if the variable is set.
+pub(crate) fn installed_synod() -> anyhow::Result<Option<PathBuf>> {
+    let Some(file) = std::env::var_os("SYNOD_BINARY") else { return Ok(None) };
+    ensure!(Path::new(&file).is_file(), "SYNOD_BINARY={} is not a file", file.display());
+    eprintln!("using SYNOD_BINARY={}", file.display());
+    Ok(Some(std::path::absolute(file)?))
+}
+
+/// Returns the binary that `SYNOD_BINARY` names, or builds one. The `dev` build is the tests' binary.
+pub(crate) fn synod(root: &Path, profile: &str) -> anyhow::Result<PathBuf> {
+    match installed_synod()? {
+        Some(file) => Ok(file),
+        None if profile == "dev" => executable(root, &["build"], "synod", profile),
+        None => program(root, "synod", profile),
+    }
+}
 
 /// Builds a bench of a package and says where it is.
 pub(crate) fn bench(
@@ -15,24 +32,23 @@ pub(crate) fn bench(
     profile: &str,
 ) -> anyhow::Result<PathBuf> {
     let what = ["bench", "--no-run", "--package", package, "--bench", name];
-    build(root, &what, name, profile)
+    executable(root, &what, name, profile)
 }
 
-/// Builds a test that is run on its own, and says where it is.
-pub(crate) fn test(root: &Path, package: &str, name: &str) -> anyhow::Result<PathBuf> {
-    let what = ["test", "--no-run", "--package", package, "--test", name];
-    build(root, &what, name, "test")
+/// Builds a test that runs on its own, reusing the build of `cargo test --workspace`.
+pub(crate) fn test(root: &Path, name: &str) -> anyhow::Result<PathBuf> {
+    executable(root, &["test", "--no-run", "--workspace", "--test", name], name, "test")
 }
 
 /// Builds a program that takes no harness, as the tests of the whole workspace are built: each crate has
 /// all the features that any test asks for, so that what `cargo test --workspace` built is there.
 pub(crate) fn program_as_test(root: &Path, name: &str) -> anyhow::Result<PathBuf> {
-    build(root, &["test", "--no-run", "--workspace", "--bin", name], name, "test")
+    executable(root, &["test", "--no-run", "--workspace", "--bin", name], name, "test")
 }
 
 /// Builds a package's program and says where it is.
 pub(crate) fn program(root: &Path, name: &str, profile: &str) -> anyhow::Result<PathBuf> {
-    build(root, &program_arguments(name), name, profile)
+    executable(root, &program_arguments(name), name, profile)
 }
 
 /// The same with another clone's sources, built in `target`.
@@ -45,23 +61,30 @@ pub(crate) fn program_in(
     let mut what = program_arguments(name).to_vec();
     let target = target.to_str().context("the target folder's path is not text")?;
     what.extend(["--target-dir", target]);
-    build(source, &what, name, profile)
+    executable(source, &what, name, profile)
 }
 
-/// Builds the lab's program that puts bugs back, from a tree with the bugs in it.
-pub(crate) fn mutants_in(source: &Path, target: &Path) -> anyhow::Result<PathBuf> {
+/// Builds one of the lab's programs from the workspace at `source`. Both use the same features, so
+/// that they share their libraries.
+pub(crate) fn lab_in(source: &Path, target: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let target = target.to_str().context("the target folder's path is not text")?;
-    let package = ["build", "--package", "synod-lab", "--features", "mutants", "--bin", "mutants"];
-    let what = [&package[..], &["--target-dir", target]].concat();
-    build(source, &what, "mutants", "release")
+    let package = ["build", "--package", "synod-lab", "--features", "marks,mutants"];
+    let what = [&package[..], &["--bin", name, "--target-dir", target]].concat();
+    executable(source, &what, name, "release")
 }
 
 fn program_arguments(name: &str) -> [&str; 5] {
     ["build", "--package", name, "--bin", name]
 }
 
-fn build(root: &Path, what: &[&str], name: &str, profile: &str) -> anyhow::Result<PathBuf> {
-    let built = cargo()
+/// Runs the cargo command `what`, and returns the path of the executable `name` that it built.
+pub(crate) fn executable(
+    root: &Path,
+    what: &[&str],
+    name: &str,
+    profile: &str,
+) -> anyhow::Result<PathBuf> {
+    let built = cargo::command()
         .current_dir(root)
         .args(what)
         .args(["--locked", "--message-format", "json-render-diagnostics", "--profile", profile])

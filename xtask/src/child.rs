@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// What one load may take.
 const LOAD_DEADLINE: Duration = Duration::from_secs(150);
@@ -25,6 +26,12 @@ pub(crate) struct Child {
 }
 
 impl Child {
+    pub(crate) fn start(command: &mut Command) -> anyhow::Result<Self> {
+        let process = command.stdin(Stdio::null()).spawn();
+        let process = process.with_context(|| format!("failed to start {command:?}"))?;
+        Ok(Self { process, line: String::new() })
+    }
+
     /// Starts `program` and waits for its first line of output.
     pub(crate) fn start_and_read(program: &Path, args: &[&str]) -> anyhow::Result<Self> {
         let mut command = Command::new(program);
@@ -81,11 +88,22 @@ impl Child {
 
     /// Waits until it has ended well.
     pub(crate) fn wait(&mut self) -> anyhow::Result<()> {
+        let status = self.exit_status()?;
+        ensure!(status.success(), "it ended with {status}");
+        Ok(())
+    }
+
+    /// Sends SIGINT, and waits until the process has exited.
+    pub(crate) fn interrupt(&mut self) -> anyhow::Result<ExitStatus> {
+        kill_process(Pid::from_child(&self.process), Signal::INT)?;
+        self.exit_status()
+    }
+
+    fn exit_status(&mut self) -> anyhow::Result<ExitStatus> {
         let begun = Instant::now();
         loop {
             if let Some(status) = self.process.try_wait()? {
-                ensure!(ExitStatus::success(&status), "it ended with {status}");
-                return Ok(());
+                return Ok(status);
             }
             ensure!(begun.elapsed() < LOAD_DEADLINE, "it does not end");
             thread::sleep(LOOK_EVERY);

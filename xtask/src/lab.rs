@@ -6,60 +6,49 @@ use std::process::{Command, ExitCode, Stdio};
 
 use anyhow::Context;
 
-use crate::overlaid;
-use crate::verify::cargo;
+use crate::{build, cargo, overlaid};
 
-/// The seeds that must find nothing, by profile: 28,000 of the store, and Paxos beside them.
-const SEEDS: [&str; 11] = [
-    "safety=1..8000",
-    "liveness=1..5000",
-    "disk=1..4000",
-    "membership=1..3000",
-    "storage=1..1000",
-    "strangers=1..1000",
-    "copies=1..1000",
-    "streams=1..3000",
-    "keyspace=1..1000",
-    "snapshots=1..1000",
-    "paxos=1..2000",
+/// The number of seeds of each profile that must find nothing.
+const SEEDS: [(&str, u32); 12] = [
+    ("safety", 8000),
+    ("liveness", 5000),
+    ("disk", 4000),
+    ("membership", 3000),
+    ("storage", 1000),
+    ("strangers", 1000),
+    ("copies", 1000),
+    ("streams", 3000),
+    ("keyspace", 1000),
+    ("snapshots", 1000),
+    ("paxos", 2000),
+    ("byzantine", 20_000),
 ];
 
-const SEEDS_RUN: [&str; 10] = [
-    "run",
-    "--release",
-    "--locked",
-    "--package",
-    "synod-lab",
-    "--features",
-    "marks",
-    "--bin",
-    "seeds",
-    "--",
-];
+/// Runs all seeds on the unmodified cores.
+pub(crate) fn all_seeds(root: &Path) -> anyhow::Result<bool> {
+    seeds(root, &build::lab_in(root, &cargo::target_dir(root), "seeds")?, 100)
+}
 
-/// The seeds with lying members: as many as take half a minute, and all of them.
-const BYZANTINE_BRIEFLY: &str = "byzantine=1..6000";
-const BYZANTINE_ALL: &str = "byzantine=1..20000";
+/// Runs the first quarter of the seeds. It reuses the build of [`kills`], with every bug switched off.
+pub(crate) fn first_seeds(root: &Path) -> anyhow::Result<bool> {
+    seeds(root, &overlaid::program(root, "seeds")?, 25)
+}
 
-/// Runs the seeds, the first of each profile twice, and says what none has reached.
-pub(crate) fn seeds(root: &Path, all: bool) -> anyhow::Result<bool> {
-    let sweeps = SEEDS.into_iter().chain([if all { BYZANTINE_ALL } else { BYZANTINE_BRIEFLY }]);
-    let arguments: Vec<OsString> =
-        sweeps.flat_map(|sweep| ["--sweep".into(), sweep.into()]).collect();
-    let mut command = cargo();
-    run(command.args(SEEDS_RUN), root, &arguments)
+fn seeds(root: &Path, program: &Path, percent: u32) -> anyhow::Result<bool> {
+    let sweep = |(profile, count)| format!("--sweep={profile}=1..{}", count * percent / 100).into();
+    run(&mut Command::new(program), root, &SEEDS.map(sweep))
 }
 
 /// Replays the kill matrix: each pinned kill must fail with its bug and pass without.
 pub(crate) fn kills(root: &Path) -> anyhow::Result<bool> {
-    run(&mut Command::new(overlaid::program(root)?), root, &["replay".into()])
+    run(&mut Command::new(overlaid::program(root, "mutants")?), root, &["replay".into()])
 }
 
 /// Runs the command that hunts known bugs, with the arguments given.
 pub(crate) fn mutants(root: &Path, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
     let hunt = [OsString::from("hunt")];
     let arguments = if arguments.is_empty() { &hunt } else { arguments };
-    let mut command = Command::new(overlaid::program(root)?);
+    let mut command = Command::new(overlaid::program(root, "mutants")?);
     Ok(ExitCode::from(u8::from(!run(&mut command, root, arguments)?)))
 }
 

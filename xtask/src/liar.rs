@@ -7,12 +7,11 @@ use std::process::Stdio;
 
 use anyhow::Context;
 
-use crate::overlaid;
-use crate::verify::cargo;
+use crate::{cargo, overlaid};
 
 pub(crate) fn run(root: &Path) -> anyhow::Result<bool> {
     let liar = overlaid::liar(root)?;
-    let mut command = cargo();
+    let mut command = cargo::command();
     command
         .current_dir(root)
         .args(["test", "--locked", "--workspace", "--test", "it"])

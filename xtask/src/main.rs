@@ -1,28 +1,34 @@
-//! Automation for the people who work on Synod: `cargo xtask verify` and its parts `layers`,
-//! `lint`, `fuzz`, `interop` and `seeds`, and the longer `disks`, `torture`, `mutants`, `bench-etcd` and
-//! `bench-gateway`.
+//! Automation for people who work on Synod: checks, benchmarks and packaging.
 //!
-//! The parts of `verify` only read.
+//! `cargo xtask --help` lists the commands.
 
 mod bench_etcd;
 mod bench_events;
 mod bench_gateway;
 mod bench_pbft;
 mod build;
+mod build_time;
+mod cargo;
 mod child;
+mod daemon;
 mod disk;
 mod disks;
+mod features;
 mod figures;
 mod fuzz;
+mod git;
 mod interop;
 mod lab;
 mod layers;
 mod liar;
 mod lint;
 mod median;
+mod outcome;
 mod overlaid;
 mod package;
+mod readme;
 mod released;
+mod shop;
 mod takeover;
 mod torture;
 mod torture_events;
@@ -36,6 +42,8 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};
+
+use outcome::Outcome;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Automation for people who work on Synod")]
@@ -61,6 +69,8 @@ enum Command {
     BenchGateway(bench_gateway::Options),
     /// Measures four members that run PBFT beside three that run Raft.
     BenchPbft(bench_pbft::Options),
+    /// Builds Synod from scratch, and prints the CPU-seconds spent on each crate.
+    BuildTime(build_time::Options),
     /// Runs members on ext4 and XFS whose disks fail and whose power is cut. Takes root, loop devices
     /// and xfsprogs.
     Disks,
@@ -105,17 +115,17 @@ enum Command {
     TortureEvents(torture_events::Options),
     /// Lists the Chinese pages whose original has changed since they were translated.
     Translations,
-    /// Runs everything that must hold before a change lands: formatting, lints, layers, licences,
-    /// tests, fuzzed decoders, clients of etcd, seeds, and the pinned kills of known bugs.
-    Verify {
-        /// Also tortures a cluster for a moment, runs members on failing disks, and builds the documentation with warnings as errors.
-        #[arg(long)]
-        all: bool,
-    },
+    /// Runs the checks that must pass before a change lands: formatting, linters, layers, the
+    /// README's commands, and the slow suites that recent changes affect.
+    Verify(verify::Options),
 }
 
 fn main() -> ExitCode {
-    match run(&Cli::parse().command) {
+    let result = match env::var_os(build_time::LOG_VARIABLE) {
+        Some(log) => build_time::wrap_rustc(log.as_ref()),
+        None => run(&Cli::parse().command),
+    };
+    match result {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -146,20 +156,22 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
             bench_pbft::run(&root, options)?;
             Ok(ExitCode::SUCCESS)
         }
-        Command::Disks => Ok(ExitCode::from(u8::from(disks::run(&root)? == verify::Ended::Failed))),
+        Command::BuildTime(options) => build_time::run(&root, options).map(|()| ExitCode::SUCCESS),
+        Command::Disks => Ok(ExitCode::from(u8::from(disks::run(&root)? == Outcome::Failed))),
         Command::Fuzz(options) => Ok(ExitCode::from(u8::from(!fuzz::run(&root, options)?))),
         Command::Interop { suites } => {
-            let has_failed = interop::run(&root, suites)? == verify::Ended::Failed;
+            let synod = build::synod(&root, "dev")?;
+            let has_failed = interop::run(&root, &synod, suites)? == Outcome::Failed;
             Ok(ExitCode::from(u8::from(has_failed)))
         }
         Command::Layers => {
             println!("{}", layers::check_workspace(&root)?);
             Ok(ExitCode::SUCCESS)
         }
-        Command::Lint => Ok(ExitCode::from(u8::from(lint::run(&root)? == verify::Ended::Failed))),
+        Command::Lint => Ok(ExitCode::from(u8::from(lint::run(&root)? == Outcome::Failed))),
         Command::Mutants { arguments } => lab::mutants(&root, arguments),
         Command::Package(options) => {
-            Ok(ExitCode::from(u8::from(package::run(&root, options)? == verify::Ended::Failed)))
+            Ok(ExitCode::from(u8::from(package::run(&root, "dist", options)? == Outcome::Failed)))
         }
         Command::Released => {
             for commit in released::RELEASES {
@@ -170,9 +182,9 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
             }
             Ok(ExitCode::SUCCESS)
         }
-        Command::Seeds => Ok(ExitCode::from(u8::from(!lab::seeds(&root, true)?))),
+        Command::Seeds => Ok(ExitCode::from(u8::from(!lab::all_seeds(&root)?))),
         Command::Takeover => {
-            let has_passed = takeover::run(&root)? == verify::Ended::Passed;
+            let has_passed = takeover::run(&root)? == Outcome::Passed;
             Ok(ExitCode::from(u8::from(!has_passed)))
         }
         Command::Torture { arguments } => torture::run(&root, arguments),
@@ -181,7 +193,7 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
         }
         Command::Liar => Ok(ExitCode::from(u8::from(!liar::run(&root)?))),
         Command::Translations => Ok(ExitCode::from(u8::from(!translations::run(&root)?))),
-        Command::Verify { all } => Ok(verify::run(&root, *all)),
+        Command::Verify(options) => Ok(verify::run(&root, options)),
     }
 }
 

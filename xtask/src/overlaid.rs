@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::{env, fs, io};
+use std::{fs, io};
 
 use anyhow::{Context, anyhow};
 use synod_overlay::{FOLDER, LIAR_FOLDER, lay, read_all, switch_on};
 
-use crate::build;
+use crate::{build, cargo};
 
 /// What cargo reads to build one package: its crates, the pages that they include, and the manifests of all.
 const COPIED: [&str; 7] =
@@ -21,26 +21,21 @@ const COPIED: [&str; 7] =
 /// share a target folder with the tree's for the sake of other people's crates, so they are elsewhere.
 const RENAMED: (&str, &str) = ("crates", "overlaid");
 
-/// Builds the program that puts bugs back, and says where it is.
-pub(crate) fn program(root: &Path) -> anyhow::Result<PathBuf> {
-    let (target, laid) = (target(root)?, laid(root, FOLDER)?);
+/// Builds one of the lab's programs with every known bug compiled in, each behind its switch.
+pub(crate) fn program(root: &Path, name: &str) -> anyhow::Result<PathBuf> {
+    let (target, laid) = (cargo::target_dir(root), laid(root, FOLDER)?);
     let copy = target.join("overlaid");
     write_copy(root, &copy, laid)?;
-    build::mutants_in(&copy, &target)
+    build::lab_in(&copy, &target, name)
 }
 
 /// Builds a `synod` that lies, and says where it is. It has a target folder of its own, so that it never takes
 /// the honest one's place.
 pub(crate) fn liar(root: &Path) -> anyhow::Result<PathBuf> {
-    let (folder, mut laid) = (target(root)?.join("liar"), laid(root, LIAR_FOLDER)?);
+    let (folder, mut laid) = (cargo::target_dir(root).join("liar"), laid(root, LIAR_FOLDER)?);
     switch_on(&mut laid, "L1");
     write_copy(root, &folder.join("source"), laid)?;
     build::program_in(&folder.join("source"), &folder.join("target"), "synod", "dev")
-}
-
-fn target(root: &Path) -> io::Result<PathBuf> {
-    let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
-    std::path::absolute(target)
 }
 
 /// The files that the overlays of a folder change.

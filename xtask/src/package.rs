@@ -1,4 +1,4 @@
-//! `cargo xtask package`: a tarball and a Debian package of the release build, in `target/package`.
+//! `cargo xtask package`: a tarball and a Debian package of the `dist` build, in `target/package`.
 //!
 //! Both hold the same tree: the program, its manual pages and completions, systemd's units, licences.
 
@@ -13,8 +13,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, ensure};
 use clap::Args;
 
-use crate::build;
-use crate::verify::Ended;
+use crate::outcome::Outcome;
+use crate::{build, cargo};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Files of the repository, and their places below the prefix.
@@ -44,14 +44,20 @@ pub(crate) struct Options {
 }
 
 /// Builds the packages, and prints their paths. Skipped means that a tool was missing for a part.
-pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<Ended> {
-    let program = build::program(root, "synod", "release")?;
-    let target = program.ancestors().nth(2).context("the program lies in target/release")?;
-    let out = target.join("package");
+pub(crate) fn run(root: &Path, profile: &str, options: &Options) -> anyhow::Result<Outcome> {
+    let program = build::synod(root, profile)?;
+    let target = cargo::target_dir(root);
+    // Packages of other profiles only test the packaging, and must not replace the real ones.
+    let out = target.join(if profile == "dist" { "package" } else { "tmp/package" });
     fs::create_dir_all(&out)?;
     let stage = tempfile::tempdir_in(target)?;
     let name = format!("synod-{VERSION}-{}-{}", std::env::consts::ARCH, std::env::consts::OS);
     fill(root, &program, &stage.path().join(&name))?;
+
+    if profile == "dev" {
+        // Compressing the debug information would take most of the time.
+        output(Command::new("strip").arg(stage.path().join(&name).join("bin/synod")))?;
+    }
 
     let tarball = out.join(format!("{name}.tar.gz"));
     let owner = ["--owner=0", "--group=0", "--numeric-owner", "--mode=u=rwX,go=rX"];
@@ -67,14 +73,14 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<Ended> {
         eprintln!(
             "== NO DEBIAN PACKAGE: it takes dpkg-deb and dpkg-shlibdeps (apt-get install dpkg-dev)"
         );
-        return Ok(Ended::Skipped);
+        return Ok(Outcome::Skipped);
     }
     let deb = deb(root, stage.path(), &name, &out)?;
     println!("{}", deb.display());
     if options.try_out {
         trial::deb(&deb)?;
     }
-    if options.try_systemd { trial::systemd(root, &deb) } else { Ok(Ended::Passed) }
+    if options.try_systemd { trial::systemd(root, &deb) } else { Ok(Outcome::Passed) }
 }
 
 /// Makes the tree that is installed below `/usr` or `/usr/local`.

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-use crate::build;
+use crate::{build, cargo};
 
 /// The commit of release 0.1.0.
 pub(crate) const FIRST: &str = "50ea9545fcf195ae63b82a468e0111839e773465";
@@ -20,7 +20,7 @@ pub(crate) fn program(root: &Path, commit: &str) -> anyhow::Result<Option<PathBu
         ensure!(Path::new(&named).is_file(), "SYNOD_RELEASED={} is not a file", named.display());
         return Ok(Some(std::path::absolute(named)?));
     }
-    let kept = folder(root, commit)?;
+    let kept = cargo::target_dir(root).join("released").join(&commit[..7]);
     let program = kept.join("synod");
     if program.is_file() {
         return Ok(Some(program));
@@ -46,11 +46,6 @@ pub(crate) fn program(root: &Path, commit: &str) -> anyhow::Result<Option<PathBu
     fs::remove_dir_all(&source)?;
     fs::remove_dir_all(kept.join("target"))?;
     Ok(Some(program))
-}
-
-fn folder(root: &Path, commit: &str) -> anyhow::Result<PathBuf> {
-    let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
-    Ok(std::path::absolute(target)?.join("released").join(&commit[..7]))
 }
 
 fn has_commit(root: &Path, commit: &str) -> bool {

@@ -5,14 +5,15 @@ use std::process::Stdio;
 
 use anyhow::Context;
 
+use crate::cargo;
+use crate::outcome::Outcome;
 use crate::released::{self, FIRST, RELEASES};
-use crate::verify::{Ended, cargo};
 
 /// Has this build take over the running apps and clusters of each release.
-pub(crate) fn run(root: &Path) -> anyhow::Result<Ended> {
+pub(crate) fn run(root: &Path) -> anyhow::Result<Outcome> {
     for commit in RELEASES {
-        let Some(program) = released::program(root, commit)? else { return Ok(Ended::Skipped) };
-        let mut command = cargo();
+        let Some(program) = released::program(root, commit)? else { return Ok(Outcome::Skipped) };
+        let mut command = cargo::command();
         command.args(["test", "--locked", "--workspace", "--examples", "--test", "it"]);
         command.args(["--", "takeover::"]);
         if commit != FIRST {
@@ -21,8 +22,8 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<Ended> {
         }
         command.current_dir(root).env("SYNOD_RELEASED", program).stdin(Stdio::null());
         if !command.status().context("failed to start cargo")?.success() {
-            return Ok(Ended::Failed);
+            return Ok(Outcome::Failed);
         }
     }
-    Ok(Ended::Passed)
+    Ok(Outcome::Passed)
 }

@@ -6,7 +6,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 
-use crate::verify::Ended;
+use crate::outcome::Outcome;
 use crate::{build, released};
 
 /// A short run, which has all faults that the machine allows.
@@ -22,29 +22,40 @@ pub(crate) fn run(root: &Path, arguments: &[OsString]) -> anyhow::Result<ExitCod
 }
 
 /// Upgrades a cluster of the first release under load, and tortures it for a moment.
-pub(crate) fn run_short(root: &Path) -> anyhow::Result<Ended> {
+pub(crate) fn run_short(root: &Path, synod: &Path) -> anyhow::Result<Outcome> {
     let mut arguments = SHORT.map(OsString::from).to_vec();
+    arguments.extend(["--synod".into(), synod.into()]);
     if let Some(released) = released::program(root, released::FIRST)? {
         arguments.push("--from".into());
         arguments.push(released.into());
     }
     let status = command(root, &arguments)?.status()?;
-    Ok(if status.success() { Ended::Passed } else { Ended::Failed })
+    Ok(if status.success() { Outcome::Passed } else { Outcome::Failed })
 }
 
 /// Takes the steps of each known case. This build must pass them, and the first release must fail them as their
 /// comments say, which shows that the rules still see these faults.
-pub(crate) fn run_app_cases(root: &Path) -> anyhow::Result<bool> {
+pub(crate) fn run_app_cases(root: &Path, synod: &Path) -> anyhow::Result<bool> {
     let released = released::program(root, released::FIRST)?;
     let mut has_passed = true;
     for case in std::fs::read_dir(root.join("crates/sim/torture/cases"))? {
         let case = case?.path();
         eprintln!("{}", case.display());
-        let mut arguments = vec!["--apps".into(), "--steps".into(), OsString::from(&case)];
-        has_passed &= command(root, &arguments)?.status()?.success();
+        let on = |synod: &Path| {
+            command(
+                root,
+                &[
+                    "--apps".into(),
+                    "--steps".into(),
+                    (&case).into(),
+                    "--synod".into(),
+                    synod.into(),
+                ],
+            )
+        };
+        has_passed &= on(synod)?.status()?.success();
         if let Some(released) = &released {
-            arguments.extend(["--synod".into(), released.into()]);
-            let said = command(root, &arguments)?.output()?.stdout;
+            let said = on(released)?.output()?.stdout;
             let (said, steps) = (String::from_utf8_lossy(&said), std::fs::read_to_string(&case)?);
             let expected = steps.lines().filter_map(|line| line.strip_prefix("# FOUND: "));
             for missed in expected.filter(|finding| !said.contains(finding)) {
@@ -60,7 +71,7 @@ fn command(root: &Path, arguments: &[OsString]) -> anyhow::Result<Command> {
     let is_given = |flag: &str| arguments.iter().any(|argument| argument == flag);
     let mut command = Command::new(build::program(root, "synod-torture", "release")?);
     if !is_given("--synod") && !is_given("--help") {
-        command.arg("--synod").arg(build::program(root, "synod", "release")?);
+        command.arg("--synod").arg(build::synod(root, "release")?);
     }
     if !is_given("--dir") {
         command.arg("--dir").arg(root.join("target/torture"));

@@ -9,8 +9,7 @@ use std::process::{Command, Stdio};
 use anyhow::Context;
 use clap::Args;
 
-use crate::build;
-use crate::verify::cargo;
+use crate::{build, cargo};
 
 /// The duration in `verify --all`, in seconds.
 const BRIEFLY: u64 = 120;
@@ -37,15 +36,16 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     Ok((balance_only || deliveries(root, options)?) && balance(root, options)?)
 }
 
-pub(crate) fn run_briefly(root: &Path) -> anyhow::Result<bool> {
-    run(root, &Options { seconds: BRIEFLY, ..Options::default() })
+pub(crate) fn run_briefly(root: &Path, synod: &Path) -> anyhow::Result<bool> {
+    let options = Options { seconds: BRIEFLY, synod: Some(synod.into()), ..Options::default() };
+    Ok(deliveries(root, &options)? && balance(root, &options)?)
 }
 
 fn deliveries(root: &Path, options: &Options) -> anyhow::Result<bool> {
-    let mut command = cargo();
+    let mut command = cargo::command();
     command
         .current_dir(root)
-        .args(["test", "--locked", "--package", "synod", "--test", "it"])
+        .args(["test", "--locked", "--workspace", "--test", "it"])
         .args(["--", "--nocapture", "listeners::every_order_survives_kills_at_random"])
         .env("SYNOD_TORTURE_EVENTS", options.seconds.to_string())
         .stdin(Stdio::null());
@@ -58,7 +58,7 @@ fn deliveries(root: &Path, options: &Options) -> anyhow::Result<bool> {
 fn balance(root: &Path, options: &Options) -> anyhow::Result<bool> {
     let synod = match &options.synod {
         Some(file) => file.clone(),
-        None => build::program(root, "synod", "release")?,
+        None => build::synod(root, "release")?,
     };
     let mut command = Command::new("unshare");
     command

@@ -1,284 +1,178 @@
-//! Everything that must hold before a change lands, one step after the other.
+//! `cargo xtask verify`: the checks that must pass before a change lands.
 //!
-//! A failed step does not stop the ones after it: one run shows all there is to repair.
+//! The basic checks always run. The slow suites run if recent changes affect them and time remains.
+//! A failed step does not stop later steps, so that one run shows every failure.
 
-use std::env;
-use std::ffi::OsStr;
+mod changes;
+mod selection;
+mod step;
+
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
+use std::{env, thread};
 
-use crate::{
-    disks, fuzz, interop, lab, layers, liar, lint, package, takeover, torture, torture_events,
-};
+use crate::outcome::Outcome;
+use step::Step;
 
-/// One step's command: arguments for cargo, and the environment it needs.
-struct Step {
-    name: &'static str,
-    args: &'static [&'static str],
-    env: &'static [(&'static str, &'static str)],
-    /// The cargo subcommand that must be installed, and how to get it.
-    tool: Option<(&'static str, &'static str)>,
+/// No suite starts after this time, unless the user asked for it.
+const TIME_LIMIT: Duration = Duration::from_secs(40 * 60);
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Runs only these steps, in this order.
+    steps: Vec<Step>,
+    /// Runs every step without a time limit, with all seeds and a `dist` build of Synod.
+    #[arg(long)]
+    all: bool,
+    /// Runs `interop/install.sh` in parallel with the first steps.
+    #[arg(long, conflicts_with = "steps")]
+    install_clients: bool,
+    /// Counts this much time as already spent towards the 40-minute limit.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    elapsed: u64,
 }
 
-const fn step(name: &'static str, args: &'static [&'static str]) -> Step {
-    Step { name, args, env: &[], tool: None }
-}
-
-const FMT: Step = Step {
-    tool: Some(("fmt", "rustup component add rustfmt")),
-    ..step("fmt", &["fmt", "--all", "--", "--check"])
-};
-const CLIPPY: Step = Step {
-    tool: Some(("clippy", "rustup component add clippy")),
-    ..step(
-        "clippy",
-        &["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"],
-    )
-};
-const DENY: Step = Step {
-    tool: Some(("deny", "cargo install --locked cargo-deny")),
-    ..step(
-        "deny",
-        &["deny", "--locked", "check", "--hide-inclusion-graph", "licenses", "bans", "sources"],
-    )
-};
-const TEST: Step = step("test", &["test", "--workspace", "--locked"]);
-const DOC: Step = Step {
-    env: &[("RUSTDOCFLAGS", "-D warnings")],
-    ..step("doc", &["doc", "--workspace", "--no-deps", "--locked"])
-};
-
-/// The example app as its users run it: built for release, brought up, ordered from, taken down.
-const SHOP: Step = step(
-    "shop",
-    &[
-        "run",
-        "--release",
-        "--locked",
-        "--",
-        "test",
-        "examples/shop/app.toml",
-        "--",
-        "sh",
-        "-c",
-        "python3 examples/shop/smoke.py && python3 examples/shop/count.py --kill",
-    ],
-);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
-    Failed,
-    Passed,
-    Skipped,
-}
-
-/// Runs every step, prints a summary, and fails if any step did.
-pub(crate) fn run(root: &Path, all: bool) -> ExitCode {
+/// Runs the steps, prints a summary, and fails if any step failed.
+pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
     let is_ci = env::var_os("CI").is_some_and(|value| value == "true");
-    let run_cargo = |step: Step| (step.name, timed(|| cargo_step(root, &step, is_ci)));
-    let mut steps = vec![
-        run_cargo(FMT),
-        ("layers", timed(|| layers_step(root))),
-        ("lint", timed(|| lint_step(root, is_ci))),
-        run_cargo(DENY),
-        run_cargo(CLIPPY),
-    ];
-    steps.extend([
-        (TEST.name, timed(|| test_step(root, is_ci))),
-        ("fuzz", timed(|| suite_step("fuzz", || fuzz::run_briefly(root)))),
-        (SHOP.name, timed(|| shop_step(root, is_ci))),
-        ("package", timed(|| package_step(root, all, is_ci))),
-        ("interop", timed(|| interop_step(root))),
-        ("seeds", timed(|| suite_step("seeds", || lab::seeds(root, all)))),
-        ("kills", timed(|| suite_step("kills", || lab::kills(root)))),
-    ]);
-    if all {
-        steps.push(("takeover", timed(|| takeover_step(root))));
-        // What real processes meet depends on the machine, and no change is to wait for luck.
-        let torture = || suite_step("events", || torture_events::run_briefly(root));
-        steps.push(("events", timed(torture)));
-        steps.push(("torture", timed(|| torture_step(root))));
-        steps.push(("apps", timed(|| suite_step("apps", || torture::run_app_cases(root)))));
-        steps.push(("liar", timed(|| suite_step("liar", || liar::run(root)))));
-        steps.push(("disks", timed(|| disks_step(root))));
-        steps.push(run_cargo(DOC));
-    }
+    let runner = Runner { root, options, started: Instant::now() };
+    let reports = match options.steps.as_slice() {
+        [] => runner.run_default_steps(),
+        named => runner.run_in_series(named),
+    };
     eprintln!("\nverify:");
-    for (name, (ended, took)) in &steps {
-        eprintln!("  {name:<9}{:<9}{}", word(*ended), minutes(*took));
+    for report in &reports {
+        eprintln!("  {:<10}{}", report.step.name(), report.status.summary(is_ci));
     }
-    let total = steps.iter().map(|(_, (_, took))| *took).sum();
-    eprintln!("  {:<18}{}", "in all", minutes(total));
-    match steps.iter().any(|(_, (ended, _))| *ended == Ended::Failed) {
-        true => ExitCode::FAILURE,
-        false => ExitCode::SUCCESS,
-    }
+    eprintln!("  {:<19}{}", "elapsed", minutes(runner.elapsed()));
+    ExitCode::from(u8::from(reports.iter().any(|report| report.status.is_failure(is_ci))))
 }
 
-/// The cargo that runs us, as if from a shell. It tells its children which package they are of, and
-/// build scripts that look at that would run again with every change between shell and xtask.
-pub(crate) fn cargo() -> Command {
-    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    for (name, _) in env::vars_os() {
-        let text = name.to_string_lossy();
-        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
-            command.env_remove(&name);
+struct Runner<'a> {
+    root: &'a Path,
+    options: &'a Options,
+    started: Instant,
+}
+
+impl Runner<'_> {
+    fn run_default_steps(&self) -> Vec<StepReport> {
+        let suites = self.select_suites();
+        let clients = self.options.install_clients.then_some(Step::Clients);
+        let mut reports = in_parallel(
+            || self.run_in_series(&Step::WITHOUT_CLIENTS),
+            || self.run_in_series(clients.as_slice()),
+        );
+        // The tests have timeouts and use every core, so nothing runs beside them.
+        reports.extend(self.run_in_series(&Step::WITH_CLIENTS));
+        reports.extend(self.run_suites(&suites));
+        let unaffected = selection::all_suites().into_iter().filter(|step| !suites.contains(step));
+        reports.extend(unaffected.map(|step| StepReport { step, status: StepStatus::Unaffected }));
+        if self.options.all {
+            reports.extend(self.run_in_series(&Step::ONLY_WITH_ALL));
         }
+        reports
     }
-    command
-}
 
-fn timed(step: impl FnOnce() -> Ended) -> (Ended, Duration) {
-    let start = Instant::now();
-    let ended = step();
-    (ended, start.elapsed())
-}
-
-fn layers_step(root: &Path) -> Ended {
-    eprintln!("\n== layers");
-    match layers::check_workspace(root) {
-        Ok(summary) => {
-            eprintln!("{summary}");
-            Ended::Passed
+    fn select_suites(&self) -> Vec<Step> {
+        if self.options.all {
+            return selection::all_suites();
         }
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            Ended::Failed
+        let selected = changes::recent_files(self.root)
+            .and_then(|files| Ok(selection::select(&files, &changes::crate_graph(self.root)?)));
+        selected.unwrap_or_else(|error| {
+            eprintln!("selecting every suite: {error:#}");
+            selection::all_suites()
+        })
+    }
+
+    /// The simulator has no timeouts, so it runs on the CPU time that the other suites leave unused.
+    fn run_suites(&self, suites: &[Step]) -> Vec<StepReport> {
+        let (simulated, real): (Vec<_>, Vec<_>) =
+            suites.iter().copied().partition(|step| matches!(step, Step::Kills | Step::Seeds));
+        in_parallel(
+            || self.run_in_series(&real),
+            || {
+                // On Linux, this affects only the calling thread and the processes that it starts.
+                if let Err(error) = rustix::process::nice(19) {
+                    eprintln!("warning: failed to lower the simulator's priority: {error}");
+                }
+                self.run_in_series(&simulated)
+            },
+        )
+    }
+
+    fn run_in_series(&self, steps: &[Step]) -> Vec<StepReport> {
+        steps.iter().map(|&step| StepReport { step, status: self.run_step(step) }).collect()
+    }
+
+    fn run_step(&self, step: Step) -> StepStatus {
+        if is_too_late(step, self.options, self.elapsed()) {
+            return StepStatus::OutOfTime;
         }
+        eprintln!("\n== {}", step.name());
+        let started = Instant::now();
+        let outcome = step.run(self.root, self.options.all).unwrap_or_else(|error| {
+            eprintln!("error: {}: {error:#}", step.name());
+            Outcome::Failed
+        });
+        StepStatus::Finished(outcome, started.elapsed())
+    }
+
+    fn elapsed(&self) -> Duration {
+        Duration::from_secs(self.options.elapsed).saturating_add(self.started.elapsed())
     }
 }
 
-/// Looks at what is not Rust.
-fn lint_step(root: &Path, is_ci: bool) -> Ended {
-    eprintln!("\n== lint");
-    match lint::run(root) {
-        Ok(Ended::Skipped) => without_tool(is_ci),
-        ended => or_failed(ended),
-    }
+fn is_too_late(step: Step, options: &Options, elapsed: Duration) -> bool {
+    let is_requested = options.all || options.steps.contains(&step);
+    elapsed >= TIME_LIMIT && !is_requested && selection::all_suites().contains(&step)
 }
 
-/// Packs the release build that the shop ran on, and runs the example from each package.
-fn package_step(root: &Path, all: bool, is_ci: bool) -> Ended {
-    eprintln!("\n== package");
-    match package::run(root, &package::Options { try_out: true, try_systemd: all }) {
-        Ok(Ended::Skipped) if !all => without_tool(is_ci),
-        ended => or_failed(ended),
-    }
-}
-
-fn or_failed(ended: anyhow::Result<Ended>) -> Ended {
-    ended.unwrap_or_else(|error| {
-        eprintln!("error: {error:#}");
-        Ended::Failed
+/// Runs `background` on a new thread.
+fn in_parallel(
+    foreground: impl FnOnce() -> Vec<StepReport>,
+    background: impl FnOnce() -> Vec<StepReport> + Send,
+) -> Vec<StepReport> {
+    thread::scope(|scope| {
+        let background = scope.spawn(background);
+        let mut reports = foreground();
+        reports.extend(background.join().expect("steps return errors instead of panicking"));
+        reports
     })
 }
 
-fn suite_step(name: &str, suite: impl FnOnce() -> anyhow::Result<bool>) -> Ended {
-    eprintln!("\n== {name}");
-    match suite() {
-        Ok(true) => Ended::Passed,
-        Ok(false) => Ended::Failed,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            Ended::Failed
+struct StepReport {
+    step: Step,
+    status: StepStatus,
+}
+
+#[derive(Clone, Copy)]
+enum StepStatus {
+    Finished(Outcome, Duration),
+    OutOfTime,
+    Unaffected,
+}
+
+impl StepStatus {
+    fn is_failure(self, is_ci: bool) -> bool {
+        match self {
+            Self::Finished(Outcome::Failed, _) => true,
+            Self::Finished(Outcome::Skipped, _) => is_ci,
+            Self::Finished(Outcome::Passed, _) | Self::OutOfTime | Self::Unaffected => false,
         }
     }
-}
 
-/// Runs all tests, also those that need an etcd, if one is installed.
-fn test_step(root: &Path, is_ci: bool) -> Ended {
-    let etcd = interop::etcd(root).filter(|_| env::var_os("SYNOD_ETCD").is_none());
-    let own: Vec<_> = etcd.iter().map(|etcd| ("SYNOD_ETCD", etcd.as_os_str())).collect();
-    cargo_step_in(root, &TEST, is_ci, &own)
-}
-
-/// Lets other people's clients of etcd talk to us.
-fn interop_step(root: &Path) -> Ended {
-    eprintln!("\n== interop");
-    or_failed(interop::run(root, &[]))
-}
-
-/// Builds the releases, and takes over from each.
-fn takeover_step(root: &Path) -> Ended {
-    eprintln!("\n== takeover");
-    or_failed(takeover::run(root))
-}
-
-/// Kills, cuts and replaces members of a cluster while clients work.
-fn torture_step(root: &Path) -> Ended {
-    eprintln!("\n== torture");
-    or_failed(torture::run_short(root))
-}
-
-/// Runs members on disks that fail.
-fn disks_step(root: &Path) -> Ended {
-    eprintln!("\n== disks");
-    or_failed(disks::run(root))
-}
-
-/// Runs the shop on a daemon of its own.
-fn shop_step(root: &Path, is_ci: bool) -> Ended {
-    let python = Command::new("python3").arg("--version").stdout(Stdio::null()).status();
-    if !python.is_ok_and(|status| status.success()) {
-        eprintln!("\n== shop: python3 IS NOT INSTALLED, and the shop's shipping needs it");
-        return without_tool(is_ci);
-    }
-    let state = env::temp_dir().join(format!("synod-verify-{}", std::process::id()));
-    let own = [("SYNOD_DATA_DIR", state.as_os_str()), ("SYNOD_GATEWAY_PORT", "0".as_ref())];
-    let ended = cargo_step_in(root, &SHOP, is_ci, &own);
-    if let Err(error) = std::fs::remove_dir_all(&state) {
-        eprintln!("error: {} was not removed: {error}", state.display());
-    }
-    ended
-}
-
-fn cargo_step(root: &Path, step: &Step, is_ci: bool) -> Ended {
-    cargo_step_in(root, step, is_ci, &[])
-}
-
-fn cargo_step_in(root: &Path, step: &Step, is_ci: bool, env: &[(&str, &OsStr)]) -> Ended {
-    eprintln!("\n== {}: cargo {}", step.name, step.args.join(" "));
-    if let Some((tool, remedy)) = step.tool
-        && !has_tool(root, tool)
-    {
-        eprintln!("== {}: cargo {tool} IS NOT INSTALLED; get it with: {remedy}", step.name);
-        return without_tool(is_ci);
-    }
-    let status = cargo()
-        .args(step.args)
-        .envs(step.env.iter().copied())
-        .envs(env.iter().copied())
-        .current_dir(root)
-        .stdin(Stdio::null())
-        .status();
-    match status {
-        Ok(status) if status.success() => Ended::Passed,
-        Ok(_) => Ended::Failed,
-        Err(error) => {
-            eprintln!("error: cannot run cargo: {error}");
-            Ended::Failed
+    fn summary(self, is_ci: bool) -> String {
+        match self {
+            Self::Finished(_, took) if self.is_failure(is_ci) => {
+                format!("FAILED   {}", minutes(took))
+            }
+            Self::Finished(Outcome::Skipped, took) => format!("SKIPPED  {}", minutes(took)),
+            Self::Finished(_, took) => format!("passed   {}", minutes(took)),
+            Self::OutOfTime => "left to `verify --all`: the time limit was reached".into(),
+            Self::Unaffected => "left to `verify --all`: no recent change affects it".into(),
         }
-    }
-}
-
-/// At a desk a missing tool is a nuisance, in CI a hole.
-fn without_tool(is_ci: bool) -> Ended {
-    if is_ci { Ended::Failed } else { Ended::Skipped }
-}
-
-fn has_tool(root: &Path, tool: &str) -> bool {
-    let mut command = cargo();
-    command.args([tool, "--version"]).current_dir(root);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    command.status().is_ok_and(|status| status.success())
-}
-
-fn word(ended: Ended) -> &'static str {
-    match ended {
-        Ended::Failed => "FAILED",
-        Ended::Passed => "passed",
-        Ended::Skipped => "SKIPPED",
     }
 }
 
@@ -290,12 +184,44 @@ fn minutes(took: Duration) -> String {
 mod tests {
     use super::*;
 
+    fn options(steps: &[Step], all: bool) -> Options {
+        Options { steps: steps.to_vec(), all, install_clients: false, elapsed: 0 }
+    }
+
     #[test]
     fn a_missing_tool_fails_in_ci_only() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let missing = Step { tool: Some(("no-such-tool", "nothing")), ..FMT };
-        assert_eq!(cargo_step(root, &missing, true), Ended::Failed);
-        assert_eq!(cargo_step(root, &missing, false), Ended::Skipped);
+        let outcome = step::cargo_plugin(Path::new("."), "no-such-tool", "", "nothing").unwrap();
+        let status = StepStatus::Finished(outcome, Duration::ZERO);
+        assert!(status.is_failure(true));
+        assert!(!status.is_failure(false));
+    }
+
+    #[test]
+    fn the_time_limit_applies_only_to_suites_that_were_not_requested() {
+        let default = options(&[], false);
+        assert!(is_too_late(Step::Shop, &default, TIME_LIMIT));
+        assert!(!is_too_late(Step::Shop, &default, TIME_LIMIT - Duration::from_secs(1)));
+        assert!(!is_too_late(Step::Test, &default, TIME_LIMIT));
+        assert!(!is_too_late(Step::Shop, &options(&[], true), TIME_LIMIT));
+        assert!(!is_too_late(Step::Shop, &options(&[Step::Shop], false), TIME_LIMIT));
+    }
+
+    #[test]
+    fn time_spent_before_verify_counts_towards_the_limit() {
+        let options = Options { elapsed: TIME_LIMIT.as_secs(), ..options(&[], false) };
+        let root = tempfile::tempdir().unwrap();
+        let runner = Runner { root: root.path(), options: &options, started: Instant::now() };
+        let reports = runner.run_suites(&[Step::Seeds, Step::Shop]);
+        assert_eq!(reports.len(), 2);
+        assert!(reports.iter().all(|report| matches!(report.status, StepStatus::OutOfTime)));
+    }
+
+    #[test]
+    fn every_step_belongs_to_one_phase() {
+        let suites = selection::all_suites();
+        let basic = [&[Step::Clients][..], &Step::WITHOUT_CLIENTS, &Step::WITH_CLIENTS].concat();
+        let all = [&basic[..], &suites, &Step::ONLY_WITH_ALL].concat();
+        assert_eq!(all, <Step as clap::ValueEnum>::value_variants());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Three members on this machine.
+//! A cluster on this machine.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -10,8 +10,6 @@ use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::child::Child;
-
-const MEMBERS: usize = 3;
 
 /// Whose members they are.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,16 +37,17 @@ impl Cluster {
     pub(super) fn start(
         name: &'static str,
         kind: Kind,
+        size: usize,
         program: &Path,
         dir: &Path,
         load: &Path,
     ) -> anyhow::Result<Self> {
-        let ports = free_ports(2 * MEMBERS)?;
-        let (clients, peers) = ports.split_at(MEMBERS);
+        let ports = free_ports(2 * size)?;
+        let (clients, peers) = ports.split_at(size);
         let list: Vec<_> =
-            (0..MEMBERS).map(|n| format!("n{n}=http://127.0.0.1:{}", peers[n])).collect();
+            (0..size).map(|n| format!("n{n}=http://127.0.0.1:{}", peers[n])).collect();
         let mut cluster = Self { name, members: Vec::new() };
-        for number in 0..MEMBERS {
+        for number in 0..size {
             let data = dir.join(format!("{name}-{number}"));
             let arguments = arguments(kind, number, clients[number], peers[number], &list, &data);
             let errors = dir.join(format!("{name}-{number}.errors"));
@@ -80,7 +79,7 @@ impl Cluster {
             let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<f64>().ok());
             sum += kib.context("the kernel does not tell RssAnon")? / 1024.0;
         }
-        Ok(sum / MEMBERS as f64)
+        Ok(sum / self.members.len() as f64)
     }
 
     /// Writes so many keys.
@@ -90,7 +89,7 @@ impl Cluster {
 
     /// Stops the last member and starts it again; returns the seconds until it serves the last key.
     pub(super) fn restart_one(&mut self, load: &Path, keys: u32) -> anyhow::Result<f64> {
-        let member = self.members.last_mut().expect("there are three");
+        let member = self.members.last_mut().expect("a cluster has a member");
         let pid = Pid::from_child(&member.process);
         kill_process(pid, Signal::TERM)?;
         member.process.wait()?;

@@ -11,12 +11,15 @@ use std::{fs, io};
 use anyhow::Context;
 
 use crate::child::Child;
+use crate::daemon::PrivateDaemon;
 
 /// A proxy at work.
 pub(super) struct Contender {
     pub(super) name: String,
     pub(super) address: String,
-    child: Child,
+    pub(super) pid: u32,
+    /// Stops the proxy when dropped.
+    _guard: Box<dyn std::any::Any>,
 }
 
 /// A folder for configurations, removed when this is dropped.
@@ -48,7 +51,12 @@ impl Contender {
     pub(super) fn role(role: &str, request_cost: &Path, endpoint: &str) -> anyhow::Result<Self> {
         let child = Child::start_and_read(request_cost, &[role, endpoint])?;
         let name = if role == "proxy" { "synod" } else { role };
-        Ok(Self { name: name.to_owned(), address: child.line().to_owned(), child })
+        Ok(Self {
+            name: name.to_owned(),
+            address: child.line().to_owned(),
+            pid: child.id(),
+            _guard: Box::new(child),
+        })
     }
 
     /// Another build of our proxy.
@@ -56,10 +64,35 @@ impl Contender {
         let other = Self::role("proxy", request_cost, endpoint)?;
         Ok(Self { name: "beside".to_owned(), ..other })
     }
+}
 
-    pub(super) fn pid(&self) -> u32 {
-        self.child.id()
-    }
+/// The gateway of a `synod` binary, with its own copy of the endpoint as a service.
+pub(super) fn installed(
+    place: &Workplace,
+    synod: &Path,
+    request_cost: &Path,
+) -> anyhow::Result<Contender> {
+    let daemon = PrivateDaemon::new(synod, &place.0)?;
+    let manifest = format!(
+        "app = 'shop'\n[service.order]\nrun = ['{}', 'upstream']\nports.http = 'auto'\n\
+         [route.web]\nto = 'order'\n",
+        request_cost.display()
+    );
+    daemon.up("shop", &manifest, &[])?;
+    let ps: serde_json::Value = serde_json::from_str(&daemon.run(&["ps", "--output", "json"])?)?;
+    let address = format!("127.0.0.1:{}", ps["gateway_port"]);
+    let pid = gateway_pid(daemon.dir()).context("failed to find the gateway's process")?;
+    Ok(Contender { name: "binary".to_owned(), address, pid, _guard: Box::new(daemon) })
+}
+
+/// Finds the process whose control socket is below `dir`.
+fn gateway_pid(dir: &Path) -> Option<u32> {
+    let flag = format!("\0--control\0{}/", dir.display());
+    let mut processes = fs::read_dir("/proc").ok()?.flatten();
+    let gateway = processes.find(|process| {
+        fs::read_to_string(process.path().join("cmdline")).is_ok_and(|line| line.contains(&flag))
+    })?;
+    gateway.file_name().to_str()?.parse().ok()
 }
 
 /// One process, which is master and worker.
@@ -181,7 +214,7 @@ pub(super) fn envoy(
 
 fn start(name: &str, command: &mut Command, address: String) -> anyhow::Result<Contender> {
     let child = Child::start_and_connect(command, &address)?;
-    Ok(Contender { name: name.to_owned(), address, child })
+    Ok(Contender { name: name.to_owned(), address, pid: child.id(), _guard: Box::new(child) })
 }
 
 /// An address that was free a moment ago: neither proxy tells which port it was given. Should

@@ -8,7 +8,7 @@ use anyhow::Context;
 use serde_json::Value;
 
 use super::output;
-use crate::verify::cargo;
+use crate::cargo;
 
 const OWN: &str = "Synod is licensed under the Apache License, Version 2.0; on Debian its text is in\n\
     /usr/share/common-licenses/Apache-2.0. The program contains the following Rust crates.\n";
@@ -16,12 +16,13 @@ const OWN: &str = "Synod is licensed under the Apache License, Version 2.0; on D
 /// Each text once, after the crates that have it.
 pub(super) fn all(root: &Path) -> anyhow::Result<String> {
     let tree = ["tree", "--locked", "-p", "synod", "-e", "normal", "--prefix", "none"];
-    let tree = output(cargo().args(tree).current_dir(root))?;
+    let tree = output(cargo::command().args(tree).current_dir(root))?;
     let used: BTreeSet<&str> =
         tree.lines().map(|line| line.split(" (").next().unwrap_or(line)).collect();
     let metadata =
         ["metadata", "--locked", "--format-version", "1", "--filter-platform", "host-tuple"];
-    let metadata: Value = serde_json::from_str(&output(cargo().args(metadata).current_dir(root))?)?;
+    let metadata: Value =
+        serde_json::from_str(&output(cargo::command().args(metadata).current_dir(root))?)?;
     let packages = metadata["packages"].as_array().context("cargo lists no packages")?;
     let mut users = BTreeMap::<String, Vec<String>>::new();
     for package in packages.iter().filter(|package| !package["source"].is_null()) {

@@ -11,7 +11,7 @@ use anyhow::{Context, ensure};
 
 use super::output;
 use crate::build;
-use crate::verify::Ended;
+use crate::outcome::Outcome;
 
 const GREET: &str = "import sys, urllib.request as r; \
     print(r.urlopen(r.Request(sys.argv[1], headers={'Host': 'hello.localhost'})).read().decode())";
@@ -33,20 +33,20 @@ pub(super) fn deb(deb: &Path) -> anyhow::Result<()> {
     example(&root.path().join("usr")).context("the Debian package does not work")
 }
 
-pub(super) fn systemd(root: &Path, deb: &Path) -> anyhow::Result<Ended> {
+pub(super) fn systemd(root: &Path, deb: &Path) -> anyhow::Result<Outcome> {
     let lacks_tool =
         ["debootstrap", "systemd-nspawn"].iter().any(|tool| build::find_program(tool).is_none());
     if lacks_tool || !rustix::process::geteuid().is_root() {
         eprintln!(
             "== THE UNITS WERE NOT TRIED: that takes root, debootstrap and systemd-container"
         );
-        return Ok(Ended::Skipped);
+        return Ok(Outcome::Skipped);
     }
     let status = Command::new(root.join("packaging/try-systemd.sh"))
         .arg(deb)
         .stdin(Stdio::null())
         .status()?;
-    Ok(if status.success() { Ended::Passed } else { Ended::Failed })
+    Ok(if status.success() { Outcome::Passed } else { Outcome::Failed })
 }
 
 fn example(prefix: &Path) -> anyhow::Result<()> {

@@ -1,0 +1,34 @@
+//! Builds and tests the shop example.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context;
+
+use crate::build;
+use crate::outcome::Outcome;
+
+const CHECKS: &str = "python3 examples/shop/smoke.py && python3 examples/shop/count.py --kill";
+
+/// Builds the shop's programs and returns their directory.
+pub(crate) fn build(root: &Path, profile: &str) -> anyhow::Result<PathBuf> {
+    let args = ["build", "--workspace", "--bin", "shop-*"];
+    let program = build::executable(root, &args, "shop-order", profile)?;
+    Ok(program.parent().context("the shop's program has no directory")?.to_owned())
+}
+
+/// Has `synod` build and start the shop, and places orders.
+pub(crate) fn run(root: &Path, synod: &Path) -> anyhow::Result<Outcome> {
+    if build::find_program("python3").is_none() {
+        eprintln!("== python3 IS NOT INSTALLED, and the shop needs it");
+        return Ok(Outcome::Skipped);
+    }
+    let dir = tempfile::tempdir()?;
+    Outcome::of(
+        Command::new(synod)
+            .args(["test", "examples/shop/app.toml", "--profile", "dev", "--", "sh", "-c", CHECKS])
+            .env("SYNOD_DATA_DIR", dir.path().join("data"))
+            .env("SYNOD_GATEWAY_PORT", "0")
+            .current_dir(root),
+    )
+}
