@@ -11,9 +11,10 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
+use synod_api::{ConsoleRole, ConsoleUser};
 use synod_crypto::is_equal;
 
-use crate::grants::{Grants, Holder, Role, SESSION_LASTS};
+use crate::grants::{Grants, SESSION_LASTS};
 use crate::link::Link;
 use crate::trouble::Trouble;
 
@@ -34,7 +35,7 @@ const HEADERS: [(HeaderName, &str); 4] = [
 /// Who asks.
 #[derive(Clone)]
 pub(crate) struct Session {
-    pub(crate) holder: Holder,
+    pub(crate) holder: ConsoleUser,
     secret: String,
     grants: Arc<Grants>,
 }
@@ -94,7 +95,7 @@ async fn admit(
         if text(headers, header::ORIGIN) != Some(&format!("http://{host}")) {
             return refused("The request did not come from a page of the console.");
         }
-        if session.holder.role != Role::Operator {
+        if session.holder.role != ConsoleRole::Operator {
             return refused("This link only reads. `synod console` prints one for an operator.");
         }
     }

@@ -7,13 +7,13 @@ use std::time::Duration;
 use askama::Template;
 use axum::response::{Html, IntoResponse, Response};
 use http::request::Parts;
+use synod_api::{ConsoleRole, ConsoleUser};
 use synod_jobs::AppOverview;
 use synod_sys::clock::now_us;
 
 use crate::access::{Session, theme};
 use crate::console::Console;
 use crate::figure::{At, Figure, Stand};
-use crate::grants::{Holder, Role};
 use crate::link::Link;
 use crate::section::{SECTIONS, Section};
 use crate::trouble::Trouble;
@@ -36,7 +36,7 @@ pub(crate) struct Frame {
     /// Why it is not known what runs.
     pub(crate) store_away: Option<String>,
     pub(crate) window: Window,
-    pub(crate) holder: Holder,
+    pub(crate) holder: ConsoleUser,
     pub(crate) theme: &'static str,
     /// Whether the page is rendered again while it is open.
     pub(crate) is_live: bool,
@@ -133,7 +133,7 @@ impl Frame {
     }
 
     pub(crate) fn may_act(&self) -> bool {
-        self.holder.role == Role::Operator
+        self.holder.role == ConsoleRole::Operator
     }
 
     /// How the app that is looked at stands, unless it is down.

@@ -11,11 +11,12 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{StatusCode, header};
 use serde_json::json;
+use synod_api::ConsoleUser;
 use synod_serve::{Connection, HttpOptions, HttpService, HttpStream, serve_http};
 use synod_task::{BoxFuture, Tasks};
 
 use crate::console::Console;
-use crate::grants::{Grants, Holder};
+use crate::grants::Grants;
 use crate::{access, actions, assets, lines, live, pages};
 
 /// Characters of a holder's name.
@@ -80,7 +81,7 @@ impl synod_serve::Front for Front {
 }
 
 async fn invite(State(console): State<Console>, port: u16, body: String) -> Response {
-    let holder = match serde_json::from_str::<Holder>(&body) {
+    let holder = match serde_json::from_str::<ConsoleUser>(&body) {
         Ok(holder) if (1..=NAME_MAX).contains(&holder.name.chars().count()) => holder,
         Ok(_) => return refused(&format!("a name has 1 to {NAME_MAX} characters")),
         Err(error) => return refused(&error.to_string()),

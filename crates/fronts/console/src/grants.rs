@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use synod_api::{ConsoleLink, ConsoleRole, ConsoleUser};
 use synod_sys::file::{Durability, replace};
 use synod_sys::random;
 
@@ -16,37 +16,6 @@ use synod_sys::random;
 const LINK_LASTS: Duration = Duration::from_secs(10 * 60);
 /// How long a browser stays signed in.
 pub(crate) const SESSION_LASTS: Duration = Duration::from_secs(30 * 24 * 3600);
-
-/// What the holder of a link may do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Role {
-    /// Reads, restarts, stops and decides.
-    Operator,
-    /// Reads.
-    Viewer,
-}
-
-/// Whom a link is for.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Holder {
-    /// What the timeline calls them.
-    pub name: String,
-    /// What they may do.
-    pub role: Role,
-}
-
-/// A way into the console.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Invitation {
-    /// The link, which works once.
-    pub url: String,
-    /// The port of 127.0.0.1 that it leads to.
-    pub port: u16,
-    /// For how long it works.
-    pub seconds: u64,
-}
 
 pub(crate) struct Grants {
     host: String,
@@ -76,9 +45,9 @@ impl Grants {
         &self.host
     }
 
-    pub(crate) fn invite(&self, holder: &Holder, port: u16) -> io::Result<Invitation> {
+    pub(crate) fn invite(&self, holder: &ConsoleUser, port: u16) -> io::Result<ConsoleLink> {
         let url = format!("http://{}:{port}/?token={}", self.host, self.links.put(holder)?);
-        Ok(Invitation { url, port, seconds: LINK_LASTS.as_secs() })
+        Ok(ConsoleLink { url, port, seconds: LINK_LASTS.as_secs() })
     }
 
     /// Uses a link up, and answers the secret of the session that it becomes. `None` when it is no link, or no more.
@@ -92,7 +61,7 @@ impl Grants {
         }
     }
 
-    pub(crate) fn session(&self, secret: &str) -> Option<Holder> {
+    pub(crate) fn session(&self, secret: &str) -> Option<ConsoleUser> {
         self.sessions.get(secret)
     }
 
@@ -105,14 +74,14 @@ impl Grants {
 
 impl Shelf {
     /// Answers the new secret.
-    fn put(&self, holder: &Holder) -> io::Result<String> {
+    fn put(&self, holder: &ConsoleUser) -> io::Result<String> {
         self.remove(|path| self.is_over(path))?;
         let secret = random::hex(16)?;
         replace(&self.path(&secret), &serde_json::to_vec(holder)?, Durability::Volatile)?;
         Ok(secret)
     }
 
-    fn get(&self, secret: &str) -> Option<Holder> {
+    fn get(&self, secret: &str) -> Option<ConsoleUser> {
         let path = Some(self.path(secret)).filter(|path| !self.is_over(path))?;
         serde_json::from_slice(&fs::read(path).ok()?).ok()
     }
@@ -165,7 +134,7 @@ mod tests {
     use super::*;
 
     fn token(grants: &Grants) -> String {
-        let holder = Holder { name: "a guest".into(), role: Role::Viewer };
+        let holder = ConsoleUser { name: "a guest".into(), role: ConsoleRole::Viewer };
         grants.invite(&holder, 1).unwrap().url.split_once("token=").unwrap().1.to_owned()
     }
 
@@ -179,7 +148,7 @@ mod tests {
         assert_eq!(grants.redeem(&token).unwrap(), None);
         let next = Grants::open(directory.path()).unwrap();
         assert_eq!(next.host(), grants.host());
-        assert_eq!(next.session(&secret).map(|holder| holder.role), Some(Role::Viewer));
+        assert_eq!(next.session(&secret).map(|holder| holder.role), Some(ConsoleRole::Viewer));
         next.revoke().unwrap();
         assert_eq!(next.session(&secret), None);
     }

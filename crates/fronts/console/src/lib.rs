@@ -39,5 +39,4 @@ mod window;
 
 pub use console::{Console, MemberReport, Members, Parts, Watched, Why};
 pub use front::Front;
-pub use grants::{Holder, Invitation, Role};
 pub use quorum::QuorumConsole;

@@ -15,12 +15,13 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use http::{HeaderMap, HeaderValue, header};
 use parking_lot::Mutex;
+use synod_api::{ConsoleLink, ConsoleRole, ConsoleUser};
 use synod_pbft::Epochs;
 use synod_pbft_client::survey;
 use synod_task::Tasks;
 
 use crate::frame::render;
-use crate::grants::{Grants, Holder, Invitation, Role};
+use crate::grants::Grants;
 use crate::trouble::Trouble;
 use crate::{Front, access, live};
 use page::QuorumPage;
@@ -49,8 +50,8 @@ impl QuorumConsole {
     ///
     /// # Errors
     /// When the directory can't be written.
-    pub fn invite(&self, name: String, port: u16) -> io::Result<Invitation> {
-        self.grants.invite(&Holder { name, role: Role::Viewer }, port)
+    pub fn invite(&self, name: String, port: u16) -> io::Result<ConsoleLink> {
+        self.grants.invite(&ConsoleUser { name, role: ConsoleRole::Viewer }, port)
     }
 
     /// What serves browsers until `tasks` are cancelled.
