@@ -70,6 +70,12 @@ impl ClusterApi {
         }
     }
 
+    /// Returns whether a member serves a GET of this path while it still waits for a leader.
+    #[must_use]
+    pub fn is_diagnostic_path(path: &str) -> bool {
+        matches!(path, "/v1/checkup" | "/v1/members" | "/v1/status")
+    }
+
     pub(crate) fn router(&self, policy: AccessPolicy) -> Router {
         guarded(self.routes(), policy)
     }
