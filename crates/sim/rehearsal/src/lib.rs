@@ -9,6 +9,7 @@
 //! ended by themselves or did not come back, and what the user's own load and checks say. Whoever runs the app
 //! (`synod rehearse`) starts it, kills what the intermediary asks it to, and gathers the findings in a [`Case`].
 
+pub mod app;
 mod call;
 mod case;
 mod effect;

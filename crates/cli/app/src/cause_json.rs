@@ -1,0 +1,32 @@
+//! The JSON form of a cause, for `why` and `ps`.
+
+use serde::Serialize;
+use synod_diagnosis::{Cause, Reason};
+
+/// A cause as programs read it.
+#[derive(Serialize)]
+pub(crate) struct CauseJson<'a> {
+    app: &'a Option<String>,
+    service: &'a Option<String>,
+    rule: &'a str,
+    wrong: &'a str,
+    why: Vec<ReasonJson<'a>>,
+    remedy: &'a str,
+}
+
+#[derive(Serialize)]
+struct ReasonJson<'a> {
+    text: &'a str,
+    at_ms: Option<u64>,
+    command: Option<&'a str>,
+}
+
+pub(crate) fn told(cause: &Cause) -> CauseJson<'_> {
+    let Cause { app, service, rule, wrong, why, remedy } = cause;
+    let why = why.iter().map(|Reason { text, at_ms, command }| ReasonJson {
+        text,
+        at_ms: *at_ms,
+        command: command.as_deref(),
+    });
+    CauseJson { app, service, rule, wrong, why: why.collect(), remedy }
+}

@@ -1,0 +1,66 @@
+//! `synod check FILE`.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::Result;
+use clap::Args;
+use synod_cli_session::Session;
+use synod_cli_session::manifest_file::{self, ManifestArgs};
+use synod_manifest::App;
+use synod_term::Exit;
+
+/// Check a manifest without running anything.
+///
+/// Reports every mistake with its line and column, and exits with 2 if there is one.
+#[derive(Debug, Args)]
+pub struct CheckArgs {
+    #[command(flatten)]
+    manifest: ManifestArgs,
+
+    /// Print the manifest with every default filled in
+    #[arg(long)]
+    expanded: bool,
+}
+
+pub fn run(session: &Session, args: &CheckArgs) -> Result<Exit> {
+    let file = args.manifest.file()?;
+    let mut app = manifest_file::read(&args.manifest, session)?;
+    if args.expanded {
+        // Its directories are named without links, too.
+        app.path = fs::canonicalize(&app.path)?;
+        session.terminal.data(&synod_manifest::expand(&app))?;
+        return Ok(Exit::Done);
+    }
+    let count = |count: usize, what| match count {
+        1 => format!(", 1 {what}"),
+        count => format!(", {count} {what}s"),
+    };
+    let mut parts = count(app.services.len(), "service") + &count(app.routes.len(), "route");
+    for (number, what) in [
+        (app.subscriptions.len(), "subscription"),
+        (app.schedules.len(), "schedule"),
+        (app.sagas.len(), "saga"),
+    ] {
+        if number > 0 {
+            parts += &count(number, what);
+        }
+    }
+    session.terminal.say(&format!("{} is good: app {}{parts}", file.display(), app.name));
+    hint(session, &app);
+    Ok(Exit::Done)
+}
+
+/// Says what is no mistake and may still be better otherwise.
+pub(crate) fn hint(session: &Session, app: &App) {
+    let is_root = synod_sys::user::id() == 0;
+    for hint in synod_manifest::hints(app, is_root, &configuration) {
+        session.terminal.say(&format!("hint: {hint}"));
+    }
+}
+
+/// The text of a program's configuration file, which is never long.
+fn configuration(path: &Path) -> Option<String> {
+    let is_file = fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() <= 1 << 20);
+    is_file.then(|| fs::read_to_string(path).ok())?
+}

@@ -1,0 +1,152 @@
+//! `synod console`.
+
+mod quorum;
+
+use std::env;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use http::Method;
+use synod_cli_session::{Session, block_on};
+use synod_client::Client;
+use synod_console::{Holder, Invitation, Role};
+use synod_correlate::printable;
+use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_operation::{Failure, FailureKind, kind_of};
+use synod_term::{Exit, Output, Terminal};
+
+const PATH: &str = "/v1/console";
+
+/// Print a sign-in link to the web console.
+///
+/// A link works once and expires after ten minutes. The browser that opens it stays signed in for
+/// 30 days. With --roster, this command serves the page of a PBFT store itself, until Ctrl-C.
+#[derive(Debug, Args)]
+pub struct ConsoleArgs {
+    /// Make a link with read-only access
+    #[arg(long)]
+    viewer: bool,
+
+    /// The name of the link's user; the timeline records their actions under it [default: your user
+    /// name]
+    #[arg(long)]
+    name: Option<String>,
+
+    /// Revoke all links and sign out all browsers, instead of printing a link
+    #[arg(long, conflicts_with_all = ["viewer", "name", "output"])]
+    revoke: bool,
+
+    /// Show the views, certificates and evidence of the PBFT store with this roster; needs no daemon
+    #[arg(long, env = "SYNOD_ROSTER", value_name = "FILE")]
+    roster: Option<PathBuf>,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+pub fn run(session: &Session, args: &ConsoleArgs) -> Result<Exit> {
+    block_on(execute(session, args))
+}
+
+async fn execute(session: &Session, args: &ConsoleArgs) -> Result<Exit> {
+    if let Some(roster) = args.roster.as_deref().filter(|_| !args.revoke) {
+        return quorum::run(session, args, roster).await;
+    }
+    let Session { data_dir, terminal } = session;
+    let client = Client::new(&data_dir.socket());
+    if !launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await? {
+        let message = "no daemon runs, and the console is a part of it; `synod up` or `synod daemon start` starts one";
+        return Err(Failure::new(FailureKind::Unreachable, message).into());
+    }
+    if args.revoke {
+        client.call::<()>(Method::DELETE, PATH, None::<&()>).await.map_err(explained)?;
+        terminal.say("no link works any more, and all browsers are signed out");
+        return Ok(Exit::Done);
+    }
+    let role = if args.viewer { Role::Viewer } else { Role::Operator };
+    let holder = Holder { name: args.name.clone().unwrap_or_else(user), role };
+    let invitation: Invitation =
+        client.call(Method::POST, PATH, Some(&holder)).await.map_err(explained)?;
+    print(terminal, args, &invitation)?;
+    Ok(Exit::Done)
+}
+
+fn print(terminal: &Terminal, args: &ConsoleArgs, invitation: &Invitation) -> Result<()> {
+    match args.output {
+        Output::Json => terminal.data(&serde_json::to_string_pretty(invitation)?)?,
+        Output::Table => {
+            terminal.data(&invitation.url)?;
+            let reads = if args.viewer { " and only reads" } else { "" };
+            terminal
+                .say(&format!("it works once, within {} minutes{reads}", invitation.seconds / 60));
+            tell_tunnel(terminal, invitation.port);
+        }
+    }
+    Ok(())
+}
+
+/// Says a link to an app, if the daemon has a console.
+pub(crate) async fn mention(client: &Client, app: &str, terminal: &Terminal) {
+    if terminal.is_quiet() {
+        return;
+    }
+    let holder = Holder { name: user(), role: Role::Operator };
+    if let Ok(Invitation { url, port, .. }) = client.call(Method::POST, PATH, Some(&holder)).await {
+        terminal.say(&format!("console: {url}&app={app}"));
+        tell_tunnel(terminal, port);
+    }
+}
+
+fn explained(error: anyhow::Error) -> anyhow::Error {
+    if kind_of(&error) != FailureKind::NotFound {
+        return error;
+    }
+    let message = "this daemon has no console: it is of an earlier release, or its log says why; \
+                   `synod daemon restart` starts another one, and apps go on";
+    Failure::new(FailureKind::Failed, message).into()
+}
+
+fn user() -> String {
+    let named = ["USER", "LOGNAME"]
+        .iter()
+        .find_map(|name| env::var(name).ok().filter(|name| !name.is_empty()));
+    named.unwrap_or_else(|| format!("user {}", synod_sys::user::id()))
+}
+
+fn tell_tunnel(terminal: &Terminal, port: u16) {
+    let user = env::var("USER").ok();
+    if let Some(line) =
+        env::var("SSH_CONNECTION").ok().and_then(|ssh| tunnel(&ssh, user.as_deref(), port))
+    {
+        terminal.say(&format!("where the browser is, run first: {}", printable(&line, false)));
+    }
+}
+
+/// The command that brings the port to the other end of a connection, which `$SSH_CONNECTION` describes.
+fn tunnel(connection: &str, user: Option<&str>, port: u16) -> Option<String> {
+    let [_, _, host, ssh_port] = connection.split(' ').collect::<Vec<_>>()[..] else { return None };
+    let other_port = if ssh_port == "22" { String::new() } else { format!(" -p {ssh_port}") };
+    let user = user.map(|user| format!("{user}@")).unwrap_or_default();
+    Some(format!("ssh -N -L {port}:127.0.0.1:{port}{other_port} {user}{host}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tunnel_leads_to_where_this_connection_came_in() {
+        let line = |connection| tunnel(connection, Some("me"), 18001);
+        assert_eq!(
+            line("192.0.2.1 5000 192.0.2.2 22").unwrap(),
+            "ssh -N -L 18001:127.0.0.1:18001 me@192.0.2.2"
+        );
+        assert_eq!(
+            line("::1 5000 ::1 2222").unwrap(),
+            "ssh -N -L 18001:127.0.0.1:18001 -p 2222 me@::1"
+        );
+        assert_eq!(line(""), None);
+    }
+}

@@ -1,0 +1,37 @@
+//! `synod console --roster`: the page of a PBFT store, which no daemon can serve.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use synod_cli_session::Session;
+use synod_client::roster::read_roster;
+use synod_console::QuorumConsole;
+use synod_daemon::console::listen_anywhere;
+use synod_operation::Interrupts;
+use synod_serve::Metrics;
+use synod_task::Tasks;
+use synod_term::Exit;
+
+use super::{ConsoleArgs, print, user};
+
+/// Serves the page until Ctrl-C. Its link and session end with the command.
+pub(super) async fn run(session: &Session, args: &ConsoleArgs, roster: &Path) -> Result<Exit> {
+    let (epochs, mut interrupts, tasks) = (read_roster(roster)?, Interrupts::new()?, Tasks::new());
+    let directory = tempfile::Builder::new()
+        .prefix("synod-console-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir()
+        .context("the console needs a temporary directory; name another with TMPDIR")?;
+    let unwritten = || format!("cannot write to {}", directory.path().display());
+    let console = QuorumConsole::open(epochs, directory.path()).with_context(unwritten)?;
+    let (entry, port) = listen_anywhere(console.front(&tasks))?;
+    entry.open(&Metrics::default(), &tasks);
+    let invitation = console.invite(args.name.clone().unwrap_or_else(user), port);
+    print(&session.terminal, args, &invitation.with_context(unwritten)?)?;
+    session.terminal.say("this command serves the page; Ctrl-C ends it");
+    interrupts.next().await;
+    tasks.cancel();
+    Ok(Exit::Done)
+}

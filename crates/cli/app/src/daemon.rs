@@ -1,0 +1,172 @@
+//! `synod daemon …`: the process that outlives the command line.
+
+mod run_args;
+
+use anyhow::{Context, Result};
+use clap::{Args, Subcommand};
+use http::Method;
+use serde_json::{Value, json};
+use synod_agent::offline;
+use synod_cli_session::{Session, block_on};
+use synod_client::Client;
+use synod_daemon::launch::{self, GLANCE_MAX, HELD_MAX, succession};
+use synod_daemon::settings;
+use synod_datadir::DataDir;
+use synod_diagnose::stalled::{disk, summary};
+use synod_operation::{Failure, FailureKind, is_gone};
+use synod_process::systemd;
+use synod_sys::lock::{Holder, LockFile};
+use synod_term::{Exit, Output};
+
+use run_args::RunArgs;
+
+/// Start, stop or inspect the daemon.
+///
+/// Each data directory has one daemon, which supervises the instances. `synod up` starts the daemon
+/// when needed, and `synod down` stops it with the last app. Instances keep running without a
+/// daemon, and the next daemon adopts them.
+#[derive(Debug, Args)]
+pub struct DaemonArgs {
+    #[command(subcommand)]
+    verb: DaemonVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum DaemonVerb {
+    /// Run the daemon in the foreground, for example under systemd
+    Run(RunArgs),
+    /// Start the daemon in the background, unless it is already running
+    Start,
+    /// Show the daemon's directory, version, process id and gateway port; exit with 3 if no daemon
+    /// is running
+    Status {
+        /// The output format
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
+    },
+    /// Stop the daemon; instances keep running, and the next daemon adopts them
+    Stop,
+    /// Replace the daemon with one of this version; instances keep running
+    ///
+    /// The new daemon reads its settings from the environment; `synod daemon run --help` lists the
+    /// variables. If a setting is invalid, the old daemon keeps running.
+    Restart,
+}
+
+pub fn run(session: &Session, args: &DaemonArgs) -> Result<Exit> {
+    match &args.verb {
+        DaemonVerb::Run(args) => {
+            synod_daemon::run(&session.data_dir, &args.clone().into()).map(|()| Exit::Done)
+        }
+        DaemonVerb::Start => block_on(start(session)),
+        DaemonVerb::Status { output } => block_on(status(session, *output)),
+        DaemonVerb::Stop => block_on(stop(session)),
+        DaemonVerb::Restart => block_on(restart(session)),
+    }
+}
+
+async fn start(session: &Session) -> Result<Exit> {
+    launch::ensure(&session.data_dir, &session.terminal).await?;
+    Ok(say_running(session))
+}
+
+fn say_running(session: &Session) -> Exit {
+    session.terminal.say(&format!("the daemon runs on {}", session.data_dir.path().display()));
+    Exit::Done
+}
+
+pub(crate) async fn restart(session: &Session) -> Result<Exit> {
+    let client = Client::new(&session.data_dir.socket());
+    // One that was killed is followed by another.
+    let Session { data_dir, terminal } = session;
+    let health = match launch::is_there(&client, data_dir, terminal, HELD_MAX).await? {
+        true => unless_gone(client.get("/v1/health").await)?,
+        false => None,
+    };
+    refuse_unit(data_dir)?;
+    settings::check(&session.data_dir, health.as_ref()).context("the daemon stays as it is")?;
+    data_dir.create()?;
+    let _restarting = LockFile::wait(&data_dir.restart_lock())?;
+    stop(session).await?;
+    launch::ensure_now(data_dir, terminal).await?;
+    Ok(say_running(session))
+}
+
+/// The next daemon would run outside of the unit.
+fn refuse_unit(data_dir: &DataDir) -> Result<()> {
+    let Some(Holder::Process(pid)) = LockFile::holder(&data_dir.lock())? else { return Ok(()) };
+    let Some(restart) = systemd::restart_command(pid) else { return Ok(()) };
+    let message = format!(
+        "systemd runs this daemon, so nothing was done; restart it with `{restart}`, and change its \
+         settings with `systemctl edit`"
+    );
+    Err(Failure::new(FailureKind::Conflict, message).into())
+}
+
+async fn status(session: &Session, output: Output) -> Result<Exit> {
+    let client = Client::new(&session.data_dir.socket());
+    let dir = session.data_dir.path().display();
+    let Session { data_dir, terminal } = session;
+    if let Some(cause) = disk::full(data_dir) {
+        terminal.say(&format!("warning: {}", summary(&cause)));
+    }
+    let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
+    if is_there.is_err() && output == Output::Json {
+        let status = json!({ "running": true, "answers": false, "data_dir": dir.to_string() });
+        terminal.data(&status.to_string())?;
+    }
+    if !is_there? {
+        let left = if offline::is_any_running(data_dir.path())? {
+            "; instances run on, and `synod daemon start` takes them up"
+        } else {
+            ""
+        };
+        let message = format!("no daemon runs on {dir}{left}");
+        if output == Output::Json {
+            let status = json!({ "running": false, "data_dir": dir.to_string() });
+            session.terminal.data(&status.to_string())?;
+            return Ok(Exit::NotFound);
+        }
+        return Err(Failure::new(FailureKind::NotFound, message).into());
+    }
+    let health: Value = client.get("/v1/health").await?;
+    if output == Output::Json {
+        let status = json!({ "running": true, "data_dir": dir.to_string(), "health": health });
+        session.terminal.data(&status.to_string())?;
+        return Ok(Exit::Done);
+    }
+    session.terminal.data(&format!("directory  {dir}"))?;
+    for name in ["version", "pid", "node", "gateway_port"] {
+        let value = &health[name];
+        let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let name = name.trim_end_matches("_port");
+        session.terminal.data(&format!("{name:10} {value}"))?;
+    }
+    Ok(Exit::Done)
+}
+
+async fn stop(session: &Session) -> Result<Exit> {
+    let client = Client::new(&session.data_dir.socket());
+    let Session { data_dir, terminal } = session;
+    if !launch::is_there(&client, data_dir, terminal, HELD_MAX).await? {
+        // One that was killed may be about to be followed by another.
+        succession::call_off(data_dir)?;
+        if !launch::is_there(&client, data_dir, terminal, HELD_MAX).await? {
+            terminal.say("no daemon runs");
+            return Ok(Exit::Done);
+        }
+    }
+    let daemon = LockFile::holder(&session.data_dir.lock())?;
+    unless_gone::<Value>(client.call(Method::POST, "/v1/shutdown", None::<&()>).await)?;
+    launch::wait_until_gone(&session.data_dir, daemon).await?;
+    session.terminal.say("the daemon has ended; instances keep running");
+    Ok(Exit::Done)
+}
+
+/// The daemon may end by itself at this moment, with its last app.
+fn unless_gone<T>(answer: Result<T>) -> Result<Option<T>> {
+    match answer {
+        Err(error) if is_gone(&error) => Ok(None),
+        answer => answer.map(Some),
+    }
+}

@@ -1,0 +1,60 @@
+//! The flags of `synod daemon run`.
+
+use clap::Args;
+use synod_daemon::DaemonOptions;
+
+/// The daemon's settings.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RunArgs {
+    /// The gateway's port; 0 picks a free port [default: the previous daemon's port, else 8080,
+    /// else a free port]
+    #[arg(long, value_name = "PORT", env = "SYNOD_GATEWAY_PORT")]
+    gateway_port: Option<u16>,
+
+    /// Keep the X-Forwarded-* and Forwarded headers from these proxies, such as 127.0.0.1; empty
+    /// for none [default: the previous daemon's list]
+    #[arg(long, value_name = "ADDRESS[/BITS],...", env = "SYNOD_TRUSTED_PROXIES")]
+    trusted_proxies: Option<String>,
+
+    /// Also serve the admin API on this loopback port; 0 picks a free port. Clients authenticate
+    /// with the token in the data directory's api.token
+    #[arg(long, value_name = "PORT", env = "SYNOD_API_PORT")]
+    api_port: Option<u16>,
+
+    /// Record the store's latest inputs, up to this size (64KiB to 1GiB); if the store fails,
+    /// `synod lab replay` replays them [default: off]
+    #[arg(long, value_name = "SIZE", env = "SYNOD_FLIGHT_RECORDER")]
+    flight_recorder: Option<String>,
+
+    /// Forward traces, logs and metrics to this OTLP backend, such as http://host:4318; empty for
+    /// none [default: the previous daemon's backend]
+    #[arg(long, value_name = "URL", env = "SYNOD_OTLP_ENDPOINT")]
+    otlp_endpoint: Option<String>,
+
+    /// Headers to send to the OTLP backend, in the format of OTEL_EXPORTER_OTLP_HEADERS
+    #[arg(long, value_name = "NAME=VALUE,...", env = "SYNOD_OTLP_HEADERS", hide_env_values = true)]
+    otlp_headers: Option<String>,
+
+    /// Run in the background: report the start on stdout, and exit with the last app
+    #[arg(long, hide = true)]
+    detached: bool,
+
+    /// Take over from a daemon that died, unless that was called off
+    #[arg(long, hide = true)]
+    successor: bool,
+}
+
+impl From<RunArgs> for DaemonOptions {
+    fn from(args: RunArgs) -> Self {
+        Self {
+            gateway_port: args.gateway_port,
+            trusted_proxies: args.trusted_proxies,
+            api_port: args.api_port,
+            flight_recorder: args.flight_recorder,
+            otlp_endpoint: args.otlp_endpoint,
+            otlp_headers: args.otlp_headers,
+            detached: args.detached,
+            successor: args.successor,
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! `synod exec` and `synod env`: what an instance finds around it, for a command of one's own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use anyhow::Result;
+use clap::Args;
+use synod_agent::offline::{self, Running};
+use synod_cli_session::manifest_file::Own;
+use synod_cli_session::named::{self, Named};
+use synod_cli_session::{Session, block_on};
+use synod_client::Client;
+use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_jobs::{AppOverview, AppStatus};
+use synod_operation::{Failure, FailureKind};
+use synod_term::{Exit, Output};
+
+/// Run a command with a service's environment, directory and user.
+///
+/// Use it for a database client or a one-off script, as in
+/// `synod exec db -- sh -c 'redis-cli -p $PORT'`. The exit code is the command's, or 127 if the
+/// program is not found and 126 if it cannot be run.
+#[derive(Debug, Args)]
+pub struct ExecArgs {
+    /// The service, as SERVICE or APP/SERVICE
+    #[arg(value_name = "SERVICE")]
+    service: String,
+
+    /// The command and its arguments; no shell runs it, so write sh -c '...' to expand the
+    /// service's variables
+    #[arg(trailing_var_arg = true, required = true, value_name = "CMD")]
+    command: Vec<String>,
+}
+
+/// Print a service's environment as shell exports.
+///
+/// To load the variables into your shell, run `eval "$(synod env SERVICE)"`.
+#[derive(Debug, Args)]
+pub struct EnvArgs {
+    /// The service, as SERVICE or APP/SERVICE
+    #[arg(value_name = "SERVICE")]
+    service: String,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+pub fn run(session: &Session, args: &ExecArgs) -> Result<Exit> {
+    let program = &args.command[0];
+    let mut command = beside(session, &args.service, program)?;
+    command.args(&args.command[1..]);
+    // The instance has no terminal, or that of somebody who is gone.
+    for name in ["COLORTERM", "TERM"] {
+        if let Some(value) = std::env::var_os(name) {
+            command.env(name, value);
+        }
+    }
+    // The terminal, the signals and the exit code are those of the command from here on.
+    let error = command.exec();
+    let (exit, why) = match error.kind() {
+        ErrorKind::NotFound => (127, "there is no such program in the service's PATH".to_owned()),
+        // The search goes on behind a directory of PATH that is closed to the user, and tells only of that.
+        ErrorKind::PermissionDenied if !program.contains('/') => {
+            (127, "its user finds no such program in the service's PATH".to_owned())
+        }
+        _ => (126, error.to_string()),
+    };
+    session.terminal.fatal(&format!("cannot run {program}: {why}"));
+    Ok(Exit::Command(exit))
+}
+
+pub fn run_env(session: &Session, args: &EnvArgs) -> Result<Exit> {
+    let command = beside(session, &args.service, "env")?;
+    let text = |text: &std::ffi::OsStr| text.to_string_lossy().into_owned();
+    let variables = command.get_envs().filter_map(|(name, value)| Some((text(name), text(value?))));
+    let variables: BTreeMap<String, String> = variables.collect();
+    if args.output == Output::Json {
+        session.terminal.data(&serde_json::to_string_pretty(&variables)?)?;
+        return Ok(Exit::Done);
+    }
+    let lines = variables.iter().filter(|(name, _)| is_shell_name(name));
+    let lines = lines.map(|(name, value)| format!("export {name}={}", quoted(value)));
+    session.terminal.data(&lines.collect::<Vec<_>>().join("\n"))?;
+    Ok(Exit::Done)
+}
+
+/// A command that runs as an instance of the service does, or did.
+fn beside(session: &Session, word: &str, program: &str) -> Result<Command> {
+    let mut found = None;
+    block_on(async {
+        found = Some(find(session, word).await?);
+        Ok(Exit::Done)
+    })?;
+    let (Named { app, service }, instance) = found.expect("it was found");
+    let dir = session.data_dir.path();
+    if let Some(instance) = instance
+        && let Ok(command) = synod_agent::beside(dir, &app, &instance, program)
+    {
+        return Ok(command);
+    }
+    synod_agent::beside_last(dir, &app, &service, program).map_err(|error| {
+        let why = match error.kind() {
+            ErrorKind::NotFound => {
+                "it was not started yet; `synod ps` shows what it waits for".to_owned()
+            }
+            _ => error.to_string(),
+        };
+        Failure::new(FailureKind::NotFound, format!("{app}/{service} has no environment: {why}"))
+            .into()
+    })
+}
+
+/// The service, and the instance of it that is most likely at work.
+async fn find(session: &Session, word: &str) -> Result<(Named, Option<String>)> {
+    let client = Client::new(&session.data_dir.socket());
+    let Session { data_dir, terminal } = session;
+    // What instances run with is on disk. A daemon would start what else is to run, which nobody asked for.
+    if !matches!(launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await, Ok(true)) {
+        return without_daemon(&offline::running(data_dir.path())?, word, Own::find());
+    }
+    let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+    let named = named::known_service(&apps, word)?;
+    let app: AppStatus = client.get(&format!("/v1/apps/{}", named.app)).await?;
+    let listed = app.services.iter().filter(|service| service.name == named.service);
+    let reports = listed.flat_map(|service| &service.instances);
+    let started = reports.filter_map(|report| {
+        let status = report.status.as_ref().filter(|status| status.started_ms.is_some())?;
+        Some((status.ready, status.started_ms, &report.instance.id))
+    });
+    let instance = started.max().map(|(_, _, id)| id.clone());
+    Ok((named, instance))
+}
+
+/// The same among the instances that run on without a daemon, or with one that does not answer. A service that is named in full may have run before.
+fn without_daemon(
+    running: &[Running],
+    word: &str,
+    own: Option<Own>,
+) -> Result<(Named, Option<String>)> {
+    let (app, service) = match word.split_once('/') {
+        Some((app, service)) => (Some(app.to_owned()), service),
+        None => (own.and_then(|own| own.app), word),
+    };
+    let is_meant =
+        |one: &&Running| one.service == service && app.as_ref().is_none_or(|app| *app == one.app);
+    let meant: Vec<&Running> = running.iter().filter(is_meant).collect();
+    let apps: BTreeSet<&str> = meant.iter().map(|one| one.app.as_str()).collect();
+    if apps.len() > 1 {
+        let names: Vec<String> = apps.iter().map(|app| format!("{app}/{service}")).collect();
+        let message = format!("several apps have {service}; name one of: {}", names.join(", "));
+        return Err(Failure::new(FailureKind::Usage, message).into());
+    }
+    let newest = meant.iter().max_by_key(|one| one.started_ms);
+    let Some(app) = newest.map(|one| one.app.clone()).or(app) else {
+        let message = format!(
+            "no daemon runs, nor does an instance of {service}; write APP/{service}, or start what is to run \
+             with `synod daemon start`"
+        );
+        return Err(Failure::new(FailureKind::NotFound, message).into());
+    };
+    Ok((Named { app, service: service.to_owned() }, newest.map(|one| one.id.clone())))
+}
+
+/// Whether a shell takes this as the name of a variable.
+fn is_shell_name(name: &str) -> bool {
+    let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_';
+    name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || c.is_ascii_digit())
+}
+
+fn quoted(value: &str) -> String {
+    format!("'{}'", value.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shells_read_each_value_as_it_is() {
+        for value in ["", "a b", "it's $HOME `x` \"y\" \\", "two\nlines"] {
+            let script = format!("export X={}; printf %s \"$X\"", quoted(value));
+            let ran = Command::new("sh").args(["-c", &script]).output().expect("sh runs");
+            assert_eq!(String::from_utf8_lossy(&ran.stdout), value);
+        }
+        assert!(is_shell_name("_A1") && !is_shell_name("1A") && !is_shell_name("BASH_FUNC_x%%"));
+    }
+}

@@ -1,0 +1,172 @@
+//! `synod init`: a first manifest.
+
+mod directory;
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use clap::Args;
+use synod_cli_session::Session;
+use synod_client::manifest::NAME;
+use synod_import::{Error, Import};
+use synod_manifest::Options;
+use synod_operation::{Failure, FailureKind};
+use synod_term::{Exit, Terminal, Tone};
+
+use directory::Directory;
+
+const EXAMPLE: [(&str, &str); 3] = [
+    ("api/main.py", include_str!("../../../../examples/hello/api/main.py")),
+    ("web/main.py", include_str!("../../../../examples/hello/web/main.py")),
+    (NAME, include_str!("../../../../examples/hello/app.toml")),
+];
+
+/// Write a manifest for a new or existing project.
+///
+/// Reads a compose file, else a Procfile, else package files (package.json, pyproject.toml,
+/// requirements.txt, Cargo.toml, go.mod, pom.xml, Gemfile), and writes app.toml beside them. Comments
+/// say what was chosen. What could not be carried over is listed with its remedy, and marked TODO in
+/// the file. Nothing is run, and no other file is changed.
+#[derive(Debug, Args)]
+pub struct InitArgs {
+    /// The project's directory
+    #[arg(value_name = "DIR", default_value = ".")]
+    dir: PathBuf,
+
+    /// Write a small app of two Python services instead, which needs no packages
+    #[arg(long, conflicts_with_all = ["from", "print"])]
+    example: bool,
+
+    /// Read this compose file, Procfile or package file
+    #[arg(long, value_name = "FILE")]
+    from: Option<PathBuf>,
+
+    /// Print the manifest, and write nothing
+    #[arg(long)]
+    print: bool,
+
+    /// Overwrite what is there
+    #[arg(long, conflicts_with = "print")]
+    force: bool,
+}
+
+pub fn run(session: &Session, args: &InitArgs) -> Result<Exit> {
+    let terminal = &session.terminal;
+    if args.example {
+        write(args, &EXAMPLE)?;
+        terminal.say("wrote app.toml, api/main.py and web/main.py");
+        terminal.say(&format!("next: {}", up(&args.dir)));
+        return Ok(Exit::Done);
+    }
+    let import = import(args)?;
+    if args.print {
+        terminal.data(import.manifest.trim_end())?;
+    } else {
+        write(args, &[(NAME, &import.manifest)])?;
+        terminal.say(&format!("wrote {NAME} from {}", import.source));
+    }
+    report(terminal, &import);
+    if import.services.is_empty() {
+        let message = "no service can run yet; the manifest has them as comments, to be completed";
+        return Err(Failure::new(FailureKind::Failed, message).into());
+    }
+    check(terminal, &args.dir, &import.manifest)?;
+    if !args.print {
+        suggest_ignoring(terminal, &args.dir, &import);
+        terminal.say(&format!("next: read {NAME}, then {}", up(&args.dir)));
+    }
+    Ok(Exit::Done)
+}
+
+fn import(args: &InitArgs) -> Result<Import> {
+    let directory = Directory::open(&args.dir)?;
+    let from = args.from.as_deref().map(|file| directory.relative(file)).transpose()?;
+    let imported = synod_import::import(&directory, &directory.name(), from.as_deref());
+    imported.map_err(|error| {
+        let (kind, remedy) = match error {
+            Error::Malformed { .. } => (FailureKind::Usage, "nothing was written"),
+            Error::Unreadable(_) => {
+                (FailureKind::Usage, "it must be a file in UTF-8 of at most 1 MiB")
+            }
+            Error::NothingFound => (
+                FailureKind::NotFound,
+                "name a file with --from, or get an app to start from with `synod init --example`",
+            ),
+        };
+        Failure::new(kind, format!("{error}; {remedy}")).into()
+    })
+}
+
+/// Writes all files or, where one is in the way, none.
+fn write(args: &InitArgs, files: &[(&str, &str)]) -> Result<()> {
+    let exists = |path: &Path| {
+        let message = format!("{} exists, and was kept; --force overwrites it", path.display());
+        anyhow::Error::from(Failure::new(FailureKind::Conflict, message))
+    };
+    let path_of =
+        |name| if args.dir == Path::new(".") { PathBuf::from(name) } else { args.dir.join(name) };
+    let mut paths = files.iter().rev().map(|(name, _)| path_of(*name));
+    if let Some(path) = paths.find(|path| !args.force && path.symlink_metadata().is_ok()) {
+        return Err(exists(&path));
+    }
+    for (name, text) in files {
+        let path = path_of(*name);
+        let create = || if args.force { File::create(&path) } else { File::create_new(&path) };
+        let made = path.parent().map_or(Ok(()), fs::create_dir_all);
+        match made.and_then(|()| create()?.write_all(text.as_bytes())) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(exists(&path)),
+            written => written.with_context(|| format!("cannot write {}", path.display()))?,
+        }
+    }
+    Ok(())
+}
+
+fn report(terminal: &Terminal, import: &Import) {
+    for (what, names) in [("services", &import.services), ("commented out", &import.left_out)] {
+        if !names.is_empty() {
+            terminal.say(&format!("{what}: {}", names.join(", ")));
+        }
+    }
+    if import.obstacles.is_empty() {
+        return;
+    }
+    terminal.say(&format!("\nto do ({}):", import.obstacles.len()));
+    for obstacle in &import.obstacles {
+        let subject = terminal.paint(Tone::Strong, &format!("{}:", obstacle.subject));
+        terminal.say(&format!("  {subject} {}", obstacle.what));
+        terminal.say(&format!("      {}", terminal.paint(Tone::Faint, &obstacle.remedy)));
+    }
+    terminal.say("");
+}
+
+fn suggest_ignoring(terminal: &Terminal, dir: &Path, import: &Import) {
+    let ignored = fs::read_to_string(dir.join(".gitignore")).unwrap_or_default();
+    let secrets = dir.join(".env").is_file().then_some(".env");
+    let wanted = import.generated.iter().map(String::as_str).chain(secrets);
+    let missing: Vec<&str> = wanted.filter(|name| !ignored.contains(name)).collect();
+    if !missing.is_empty() {
+        terminal.say(&format!("add to .gitignore: {}", missing.join(" ")));
+    }
+}
+
+/// A source may say what no manifest can, such as a signal that Synod does not send.
+fn check(terminal: &Terminal, dir: &Path, manifest: &str) -> Result<()> {
+    let path = std::path::absolute(dir.join(NAME))?;
+    let Err(problems) = synod_manifest::parse(manifest, &path, &Options::default()) else {
+        return Ok(());
+    };
+    for problem in &problems {
+        terminal.error(&synod_manifest::render(problem, manifest, NAME));
+    }
+    Err(Failure::new(FailureKind::Usage, "the manifest needs these corrections before it runs")
+        .into())
+}
+
+fn up(dir: &Path) -> String {
+    match dir == Path::new(".") {
+        true => "synod up".to_owned(),
+        false => format!("synod up {}", dir.display()),
+    }
+}

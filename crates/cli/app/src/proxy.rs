@@ -1,0 +1,22 @@
+//! `synod proxy`: the process that moves bytes, so that a daemon may die or be replaced meanwhile.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use synod_cli_session::Session;
+use synod_daemon::gateway_process;
+use synod_term::Exit;
+
+/// Run the gateway process of a daemon.
+#[derive(Debug, Args)]
+pub struct ProxyArgs {
+    /// The socket on which the daemon connects
+    #[arg(long, value_name = "SOCKET")]
+    control: PathBuf,
+}
+
+pub fn run(session: &Session, args: &ProxyArgs) -> Result<Exit> {
+    gateway_process::run(&session.data_dir, &args.control)?;
+    Ok(Exit::Done)
+}

@@ -1,0 +1,217 @@
+//! `synod ps`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::Result;
+use clap::Args;
+use serde::Serialize;
+use synod_agent::offline::{self, Running};
+use synod_agent::variable_name;
+use synod_cli_session::manifest_file::{self, Own};
+use synod_cli_session::{Session, named, of_apps};
+use synod_client::{Client, Health};
+use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_diagnose::stalled::{causes, disk, stalled, summary};
+use synod_jobs::AppOverview;
+use synod_manifest::Kind;
+use synod_operation::{Failure, FailureKind, kind_of};
+use synod_placement::{JobSummary, ServiceState};
+use synod_term::{Exit, Output};
+
+use crate::cause_json::{CauseJson, told};
+use crate::view::{PsView, instance_table, links};
+
+/// List instances and their states.
+///
+/// Each row shows an instance's state, age, restarts, process id and ports, then its address or the
+/// reason why it is not ready. RESTARTS counts only restarts after an instance exited by itself.
+#[derive(Debug, Args)]
+pub struct PsArgs {
+    /// Show only these apps or services [default: all]
+    #[arg(value_name = "APP|SERVICE")]
+    only: Vec<String>,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+/// The output of `--output json`.
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    view: &'a PsView,
+    findings: Vec<CauseJson<'a>>,
+}
+
+pub fn run(session: &Session, args: &PsArgs) -> Result<Exit> {
+    of_apps(session, execute(session, args))
+}
+
+async fn execute(session: &Session, args: &PsArgs) -> Result<Exit> {
+    let client = Client::new(&session.data_dir.socket());
+    let Session { data_dir, terminal } = session;
+    let full_disk = disk::full(data_dir);
+    if let Some(cause) = &full_disk {
+        terminal.say(&format!("warning: {}", summary(cause)));
+    }
+    let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
+    let view = if matches!(is_there, Ok(true)) {
+        let mut view = of_daemon(&client, &args.only).await?;
+        add_addresses(&client, &mut view).await;
+        view
+    } else {
+        of_directory(session, &args.only)?
+    };
+    if args.output == Output::Json {
+        let mut found: Vec<_> = full_disk.into_iter().collect();
+        for app in &view.apps {
+            found.extend(causes(&client, &app.app, None).await);
+        }
+        let report = Report { view: &view, findings: found.iter().map(told).collect() };
+        terminal.data(&serde_json::to_string_pretty(&report)?)?;
+        return is_there.map(|_| Exit::Done);
+    }
+    if view.services.is_empty() && view.instances.is_empty() {
+        is_there?;
+        terminal.say("nothing runs; `synod up FILE` starts an app");
+        return Ok(Exit::Done);
+    }
+    let painted = terminal.for_data();
+    let mut lines = Vec::new();
+    if !view.instances.is_empty() {
+        lines = instance_table(&view.instances, &painted, painted.data_width());
+    }
+    for service in view.services.iter().filter(|service| service.state == ServiceState::Stopped) {
+        lines.push(format!("{}/{} is stopped; `synod up` starts it", service.app, service.service));
+    }
+    let fails = |one: &&JobSummary| one.kind == Kind::Service && one.state == ServiceState::Failed;
+    for JobSummary { app, service, .. } in view.services.iter().filter(fails) {
+        lines.push(format!(
+            "{app}/{service} fails, and nothing of it runs: `synod why {app}/{service}` says why; once that is \
+             mended, or the last change taken back, `synod up` starts it at once"
+        ));
+    }
+    for app in view.apps.iter().filter(|app| !app.urls.is_empty()) {
+        lines.extend([String::new(), app.app.clone()]);
+        lines.extend(links(app, &painted));
+    }
+    terminal.data(&lines.join("\n"))?;
+    for rejected in &view.rejected {
+        terminal.say(&rejected.warning());
+    }
+    for app in &view.apps {
+        stalled(&client, &app.app).await.iter().for_each(|line| terminal.say(line));
+    }
+    // One that does not answer is an error: what waits or has ended is known to the daemon alone.
+    if !is_there? {
+        let mut apps: Vec<&str> = view.instances.iter().map(|row| row.app.as_str()).collect();
+        apps.dedup();
+        terminal.say(&format!(
+            "no daemon runs, but there are instances of {}: `synod daemon start` takes them up, `synod down` ends them",
+            apps.join(", ")
+        ));
+    }
+    Ok(Exit::Done)
+}
+
+/// Adds the addresses that stay: all that there is of services that have no name at the gateway, as databases have
+/// none.
+async fn add_addresses(client: &Client, view: &mut PsView) {
+    for app in &view.apps {
+        let rows = view.instances.iter_mut().filter(|row| row.app == app.app);
+        let mut rows = rows.filter(|row| !row.ports.is_empty()).peekable();
+        if rows.peek().is_none() {
+            continue;
+        }
+        let addresses = client.addresses(&app.app).await;
+        // An app that has just gone has none.
+        let told = client.environment(&app.app).await.unwrap_or_default();
+        for row in rows {
+            if row.url.is_none() {
+                row.url = told.get(&format!("{}_URL", variable_name(&row.service))).cloned();
+            }
+            row.addresses = addresses.get(&row.service).cloned().unwrap_or_default();
+        }
+    }
+}
+
+/// An app, or one of its services.
+pub(crate) type Meant = (String, Option<String>);
+
+async fn of_daemon(client: &Client, only: &[String]) -> Result<PsView> {
+    let health: Health = client.get("/v1/health").await?;
+    if only.is_empty() {
+        return Ok(PsView::new(health, &client.apps(None).await?));
+    }
+    let mut meant: Vec<Meant> = Vec::new();
+    for word in only {
+        meant.push(find(client, word).await?);
+    }
+    let names: BTreeSet<&str> = meant.iter().map(|(app, _)| app.as_str()).collect();
+    let mut apps = Vec::new();
+    for name in names {
+        apps.extend(client.apps(Some(name)).await?);
+    }
+    let mut view = PsView::new(health, &apps);
+    view.only(|app, service| {
+        meant.iter().any(|(its, one)| its == app && one.as_ref().is_none_or(|one| one == service))
+    });
+    Ok(view)
+}
+
+/// What the word means.
+pub(crate) async fn find(client: &Client, word: &str) -> Result<Meant> {
+    match named::app(client, Some(word)).await {
+        Ok(app) => Ok((app, None)),
+        // A manifest that is named is no service, though its app may not run.
+        Err(error)
+            if kind_of(&error) == FailureKind::NotFound && Own::at(Path::new(word)).is_none() =>
+        {
+            let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+            let (_, name) = word.split_once('/').unwrap_or(("", word));
+            let is_known =
+                apps.iter().any(|app| app.services.iter().any(|service| service.service == name));
+            if !is_known {
+                return Err(unknown(word, apps.iter().map(|app| app.app.as_str())));
+            }
+            let found = named::service(client, word).await?;
+            named::expect_service(client, &found).await?;
+            Ok((found.app, Some(found.service)))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// What the instances' own files say, since they run on without a daemon.
+fn of_directory(session: &Session, only: &[String]) -> Result<PsView> {
+    let mut running = offline::running(session.data_dir.path())?;
+    if only.is_empty() {
+        return Ok(PsView::without_daemon(&running));
+    }
+    let apps: BTreeSet<String> = running.iter().map(|one| one.app.clone()).collect();
+    let is_meant = |word: &str, one: &Running| {
+        let app = manifest_file::app_name(word).unwrap_or_else(|| word.to_owned());
+        if apps.contains(&app) {
+            return one.app == app;
+        }
+        one.service == word || format!("{}/{}", one.app, one.service) == word
+    };
+    for word in only {
+        if !running.iter().any(|one| is_meant(word, one)) {
+            return Err(unknown(word, apps.iter().map(String::as_str)));
+        }
+    }
+    running.retain(|one| only.iter().any(|word| is_meant(word, one)));
+    Ok(PsView::without_daemon(&running))
+}
+
+fn unknown<'a>(word: &str, apps: impl Iterator<Item = &'a str>) -> anyhow::Error {
+    let apps: Vec<&str> = apps.collect();
+    let hint = match apps.as_slice() {
+        [] => "no app runs".to_owned(),
+        apps => format!("there are the apps {}", apps.join(", ")),
+    };
+    Failure::new(FailureKind::NotFound, format!("there is no app or service {word}; {hint}")).into()
+}

@@ -1,0 +1,87 @@
+//! Copies data that the running app may be using.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use synod_cli_session::Session;
+use synod_daemon::launch;
+use synod_isolation::DataCopy;
+use synod_jobs::AppOverview;
+use synod_operation::{Failure, FailureKind};
+use synod_placement::ServiceState;
+use synod_term::Exit;
+
+use super::RehearseArgs;
+use crate::follow::Goal;
+use crate::heir::Heir;
+use crate::patience::Patience;
+use crate::restart::reach;
+
+/// Saves the data; with `--stop`, stops its services meanwhile. Returns the directories that they use.
+pub(super) async fn save(
+    session: &Session,
+    args: &RehearseArgs,
+    app: &str,
+    copy: &mut DataCopy,
+) -> Result<Vec<PathBuf>> {
+    let live = copy.save(&args.allow)?;
+    if live.is_empty() {
+        return Ok(live);
+    }
+    let owners = copy.services(&live);
+    if !args.stop {
+        let message = format!(
+            "{}: cannot copy data that is in use; nothing was started. Pass --stop to stop the \
+             running services during the copy",
+            Vec::from_iter(owners).join(", ")
+        );
+        return Err(Failure::new(FailureKind::Conflict, message).into());
+    }
+    let services = running(session, app, &owners).await?;
+    let busy = if services.is_empty() {
+        live.clone()
+    } else {
+        save_stopped(session, args, &services, copy).await?
+    };
+    let Some(directory) = busy.first() else { return Ok(live) };
+    let message = format!(
+        "cannot copy {}: a process outside this daemon's app uses it; nothing was started. Stop \
+         that process, or name its daemon with --data-dir",
+        directory.display()
+    );
+    Err(Failure::new(FailureKind::Conflict, message).into())
+}
+
+/// Returns the `owners` that run, as `APP/SERVICE`. Finished tasks and stopped services stay as they are.
+async fn running(session: &Session, app: &str, owners: &BTreeSet<String>) -> Result<Vec<String>> {
+    use ServiceState::{Done, Stopped, Stopping};
+    let client = launch::find(&session.data_dir, &session.terminal).await?;
+    let apps: Vec<AppOverview> = session.steadily(async || client.get("/v1/apps").await).await?;
+    let jobs = apps.iter().filter(|one| one.app == app).flat_map(|one| &one.services);
+    Ok(jobs
+        .filter(|job| owners.contains(&job.service))
+        .filter(|job| !matches!(job.state, Done | Stopped | Stopping))
+        .map(|job| format!("{app}/{}", job.service))
+        .collect())
+}
+
+/// Stops the services, saves the data and restarts them, also if this process is killed.
+async fn save_stopped(
+    session: &Session,
+    args: &RehearseArgs,
+    services: &[String],
+    copy: &mut DataCopy,
+) -> Result<Vec<PathBuf>> {
+    let timeout = || Some(Patience::new(args.wait));
+    let watchdog = Heir::spawn(session, "restart", services)?;
+    let saved = match reach(session, services, Goal::Stopped, timeout()).await {
+        Ok(Exit::Interrupted) => {
+            Err(Failure::new(FailureKind::Interrupted, "interrupted; nothing was rehearsed").into())
+        }
+        stopped => stopped.and_then(|_| copy.save(&args.allow)),
+    };
+    let restarted = reach(session, services, Goal::Replaced, timeout()).await;
+    watchdog.dismiss();
+    restarted.and(saved)
+}

@@ -1,0 +1,168 @@
+//! Who uses the app in a rehearsal: a command of the user, or a task of the manifest.
+
+use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt;
+use std::process::{ExitStatus, Stdio};
+
+use anyhow::{Context, Result};
+use synod_agent::log::{LogQuery, LogReader};
+use synod_daemon::programs;
+use synod_jobs::AppStatus;
+use synod_manifest::{App, Kind};
+use synod_operation::{Failure, FailureKind, Interrupts};
+use synod_placement::ServiceState;
+use synod_rehearsal::Finding;
+use synod_rehearsal::app::{LOAD, relay};
+use tokio::process::Command;
+
+use super::performance::Scene;
+use crate::guest;
+
+/// So many last lines are shown.
+const OUTPUT_LINES: usize = 20;
+
+#[derive(Clone, Debug)]
+pub(super) enum Load {
+    Command(Vec<String>),
+    Task,
+}
+
+impl Load {
+    /// The command if there is one. Then the task has nothing to do and leaves the app.
+    pub(super) fn choose(app: &mut App, command: &[String]) -> Result<Self> {
+        let kind = app.services.get(LOAD).map(|service| service.kind);
+        let message = match (kind, command) {
+            _ if app.services.contains_key(relay::SERVICE) => {
+                "service.rehearsal: in a rehearsal that is the name of who passes events on; give the service another one"
+            }
+            (Some(Kind::Service), _) => {
+                "service.load: in a rehearsal that is the name of who uses the app; give the service another one"
+            }
+            (None, []) => {
+                "nobody uses the app: write a command behind --, or a task [profile.rehearse.service.load] that does it"
+            }
+            (Some(Kind::Task), []) => return Ok(Self::Task),
+            (_, command) => {
+                app.services.remove(LOAD);
+                return Ok(Self::Command(command.to_vec()));
+            }
+        };
+        Err(Failure::new(FailureKind::Usage, message).into())
+    }
+}
+
+pub(super) enum Ended {
+    Interrupted,
+    Well,
+    Wrong(Finding),
+}
+
+impl Scene<'_> {
+    /// Has the load use the app until it has enough.
+    pub(super) async fn use_app(&self, interrupts: &mut Interrupts) -> Result<Ended> {
+        match self.performance.load {
+            Load::Command(words) => self.run_command(words, interrupts).await,
+            Load::Task => {
+                self.apply(true).await?;
+                let ended = tokio::select! {
+                    biased;
+                    () = interrupts.next() => return Ok(Ended::Interrupted),
+                    ended = self.task_ended() => ended,
+                };
+                let output = self.printed().await?;
+                self.apply(false).await?;
+                let wrong = ended.map(|reason| Ended::Wrong(Finding::Load { reason, output }));
+                Ok(wrong.unwrap_or(Ended::Well))
+            }
+        }
+    }
+
+    async fn run_command(&self, words: &[String], interrupts: &mut Interrupts) -> Result<Ended> {
+        let (stage, app) = (self.performance.stage, self.performance.app);
+        let session = stage.session();
+        let mut environment = programs::told(&session.data_dir, &app.name)?;
+        environment.extend(self.client.environment(&app.name).await?);
+        environment.extend(self.detours.environment(app, LOAD));
+        let log = File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(stage.load_log());
+        let log = log.context("cannot create the load's log file")?;
+        let mut command = Command::new(&words[0]);
+        command
+            .args(&words[1..])
+            .envs(environment)
+            // So that it can ask about the app with `synod` itself.
+            .env("SYNOD_DATA_DIR", session.data_dir.path())
+            .env("SYNOD_GATEWAY_PORT", "0")
+            .env_remove("SYNOD_ENDPOINT")
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log);
+        let Some(status) = guest::run(command, &self.heir, interrupts, &session.terminal).await?
+        else {
+            return Ok(Ended::Interrupted);
+        };
+        if status.success() {
+            return Ok(Ended::Well);
+        }
+        let text = String::from_utf8_lossy(&fs::read(stage.load_log())?).into_owned();
+        let lines: Vec<&str> = text.lines().collect();
+        let last = &lines[lines.len().saturating_sub(OUTPUT_LINES)..];
+        let output = last.iter().map(|line| (*line).to_owned()).collect();
+        Ok(Ended::Wrong(Finding::Load { reason: reason(status), output }))
+    }
+
+    /// Waits for the task's end. How it failed, if it did.
+    async fn task_ended(&self) -> Option<String> {
+        loop {
+            let path = format!("/v1/apps/{}/watch", self.performance.app.name);
+            if let Ok(mut lines) = self.client.stream(&path).await {
+                while let Ok(Some(status)) = lines.next::<AppStatus>().await {
+                    let Some(load) = status.services.iter().find(|one| one.name == LOAD) else {
+                        continue;
+                    };
+                    match &load.summary.state {
+                        ServiceState::Done => return None,
+                        // Its instance may be gone: it has one try, and the next instance waits for ever.
+                        ServiceState::Failed => {
+                            let reason = load.summary.reason.as_deref().unwrap_or("failed");
+                            let (cause, _) = reason.split_once(", ").unwrap_or((reason, ""));
+                            return Some(cause.to_owned());
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            // The daemon may have been killed.
+            self.wait_for_daemon().await.ok();
+        }
+    }
+
+    /// The last lines of the task.
+    async fn printed(&self) -> Result<Vec<String>> {
+        let (dir, app) = (self.performance.stage.session().data_dir.path(), self.performance.app);
+        let query = LogQuery {
+            services: vec![LOAD.to_owned()],
+            tail: Some(OUTPUT_LINES),
+            ..LogQuery::new(&app.name)
+        };
+        let mut lines = LogReader::new(dir).query(query)?;
+        let mut printed = Vec::new();
+        while let Some(line) = lines.next().await? {
+            printed.push(line.text);
+        }
+        Ok(printed)
+    }
+}
+
+/// How a command ended that did not end well.
+fn reason(status: ExitStatus) -> String {
+    use std::os::unix::process::ExitStatusExt;
+    match (status.code(), status.signal()) {
+        (Some(code), _) => format!("exited with code {code}"),
+        (_, signal) => format!("died of signal {}", signal.unwrap_or_default()),
+    }
+}

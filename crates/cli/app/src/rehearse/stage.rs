@@ -1,0 +1,50 @@
+//! Where a rehearsal takes place: a directory of its own, with a daemon's state and copies of the app's data.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use synod_cli_session::Session;
+use synod_datadir::DataDir;
+use synod_isolation::temporary_directory;
+use tempfile::TempDir;
+
+/// A directory that goes when the rehearsal ends.
+pub(super) struct Stage {
+    dir: TempDir,
+    session: Session,
+}
+
+impl Stage {
+    pub(super) fn new(session: &Session) -> Result<Self> {
+        let dir = temporary_directory("synod-rehearsal-")?;
+        let data_dir = DataDir::resolve(Some(dir.path().join("state")))?;
+        let session = Session { data_dir, terminal: session.terminal.hushed() };
+        Ok(Self { dir, session })
+    }
+
+    /// What commands work with that are about the rehearsal's own daemon.
+    pub(super) fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// Where all that belongs to the rehearsal is.
+    pub(super) fn path(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// What the load prints.
+    pub(super) fn load_log(&self) -> PathBuf {
+        self.dir.path().join("load.log")
+    }
+
+    /// Removes the state of the previous seed's daemon.
+    pub(super) fn set(&self) -> Result<()> {
+        let state = self.session.data_dir.path();
+        match fs::remove_dir_all(state) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("cannot remove {}", state.display())),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! `synod services`.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result};
+use clap::Args;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use synod_agent::{offline, variable_name};
+use synod_cli_session::{Session, named, of_apps};
+use synod_client::Client;
+use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_operation::{Failure, FailureKind};
+use synod_registry::Registration;
+use synod_term::{Exit, Output, Table};
+
+use crate::view::urls;
+
+/// List services and their addresses.
+///
+/// REACHED AT is the address for clients. It stays the same when instances are replaced.
+#[derive(Debug, Args)]
+pub struct ServicesArgs {
+    /// Show only this app
+    #[arg(long, value_name = "APP")]
+    app: Option<String>,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+#[derive(Debug, Deserialize)]
+struct Listing {
+    services: Vec<Registration>,
+}
+
+pub fn run(session: &Session, args: &ServicesArgs) -> Result<Exit> {
+    of_apps(session, execute(session, args))
+}
+
+async fn execute(session: &Session, args: &ServicesArgs) -> Result<Exit> {
+    let client = Client::new(&session.data_dir.socket());
+    let Session { data_dir, terminal } = session;
+    // Without a daemon, who runs on is known to `synod ps` alone.
+    if !launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await?
+        && !offline::is_any_running(session.data_dir.path())?
+    {
+        let message = "no app runs; `synod up` starts one";
+        if args.app.is_some() {
+            return Err(Failure::new(FailureKind::NotFound, message).into());
+        }
+        match args.output {
+            Output::Json => session.terminal.data(r#"{ "services": [] }"#)?,
+            Output::Table => session.terminal.say(message),
+        }
+        return Ok(Exit::Done);
+    }
+    let filter = match &args.app {
+        Some(word) => format!("?app={}", named::app(&client, Some(word)).await?),
+        None => String::new(),
+    };
+    let mut value: Value = client.get(&format!("/v1/services{filter}")).await?;
+    let listing: Listing = Listing::deserialize(&value).context("the list is not understood")?;
+    let mut addresses = BTreeMap::new();
+    for row in &listing.services {
+        if !addresses.contains_key(&row.app) {
+            addresses.insert(row.app.clone(), client.addresses(&row.app).await);
+        }
+    }
+    let reached = |row: &Registration| addresses[&row.app].get(&row.service);
+    if args.output == Output::Json {
+        let rows = value["services"].as_array_mut().into_iter().flatten();
+        for (row, listed) in rows.zip(&listing.services) {
+            row["reached_at"] = json!(reached(listed).cloned().unwrap_or_default());
+        }
+        session.terminal.data(&serde_json::to_string_pretty(&value)?)?;
+        return Ok(Exit::Done);
+    }
+    let mut told = BTreeMap::new();
+    for row in &listing.services {
+        if !told.contains_key(&row.app) {
+            // An app that has just gone has none.
+            told.insert(&row.app, client.environment(&row.app).await.unwrap_or_default());
+        }
+    }
+    let mut table = Table::new(["SERVICE", "INSTANCE", "HEALTH", "ADDRESS", "NODE", "REACHED AT"]);
+    for row in &listing.services {
+        let first = told[&row.app].get(&format!("{}_URL", variable_name(&row.service)));
+        let url = reached(row).map(urls).or(first.cloned());
+        let addresses: Vec<String> =
+            row.ports.values().map(|port| format!("{}:{}", row.address, port.number)).collect();
+        table.row([
+            format!("{}/{}", row.app, row.service).into(),
+            row.instance.as_str().into(),
+            json!(row.health).as_str().unwrap_or_default().into(),
+            addresses.join(" ").into(),
+            row.node.as_str().into(),
+            url.unwrap_or_default().into(),
+        ]);
+    }
+    let lines = table.lines(&session.terminal.for_data(), usize::MAX);
+    session.terminal.data(&lines.join("\n"))?;
+    Ok(Exit::Done)
+}

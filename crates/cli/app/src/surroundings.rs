@@ -1,0 +1,172 @@
+//! What `up` takes along for the services of an app: its environment, and the files beside the manifest
+//! that add to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::{fs, io};
+
+use anyhow::Result;
+use serde::Serialize;
+use synod_agent::{CallerEnvironment, references};
+use synod_jobs::Apply;
+use synod_manifest::{App, Service, parse_env_file};
+use synod_operation::{Failure, FailureKind};
+use synod_term::Terminal;
+
+/// The body of a plan or an apply: the manifest, and the environment beside it.
+#[derive(Debug, Serialize)]
+pub(crate) struct Call {
+    #[serde(flatten)]
+    pub(crate) apply: Apply,
+    /// A daemon of the first release knows nothing of it, and is asked without.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) surroundings: Option<CallerEnvironment>,
+}
+
+/// What programs need to run at all. It tells none of them whom to talk to.
+const OF_THE_MACHINE: [&str; 10] =
+    ["HOME", "LANG", "LC_ALL", "LC_CTYPE", "LOGNAME", "PATH", "SHELL", "TMPDIR", "TZ", "USER"];
+
+/// The environment of this process, with what the files say that the manifest means. Every variable that is
+/// missing has been shown when this fails.
+pub(crate) fn gather(app: &App, terminal: &Terminal) -> Result<CallerEnvironment> {
+    let mut caller = of_process();
+    let names = named(app);
+    let has_files = app.services.values().any(|service| !service.env_files.is_empty());
+    if !names.is_empty() || has_files {
+        caller.dotenv = dotenv(app, &caller.environment)?;
+    }
+    add_files(app, &mut caller, terminal)?;
+    // What nothing refers to need not be kept anywhere.
+    caller.dotenv.retain(|name, _| names.contains(name));
+    refuse_unset(app, &caller, terminal, |name| {
+        format!(
+            "call `{name}=... synod up`, write {name}=... into .env beside the manifest, or give a default with \
+             ${{env.{name}:-...}}"
+        )
+    })?;
+    Ok(caller)
+}
+
+/// The same with what the manifest and the files of its `env_file` say, and nothing else of this process or of
+/// `.env`.
+pub(crate) fn of_manifest(app: &App, terminal: &Terminal) -> Result<CallerEnvironment> {
+    let mut caller = of_process();
+    caller.environment.retain(|name, _| OF_THE_MACHINE.contains(&name.as_str()));
+    add_files(app, &mut caller, terminal)?;
+    refuse_unset(app, &caller, terminal, |name| {
+        format!(
+            "a rehearsal takes nothing from the shell or .env: write another value for what uses {name} into \
+             [profile.rehearse], or give a default with ${{env.{name}:-...}}"
+        )
+    })?;
+    Ok(caller)
+}
+
+fn of_process() -> CallerEnvironment {
+    let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+        Some((name.into_string().ok()?, value.into_string().ok()?))
+    };
+    let environment = std::env::vars_os().filter_map(text).collect();
+    let open_files = Some(synod_sys::limit::given_open_files());
+    let umask = synod_sys::limit::umask();
+    CallerEnvironment { environment, open_files, umask, ..CallerEnvironment::default() }
+}
+
+/// Adds what the files of each service's `env_file` say.
+fn add_files(app: &App, caller: &mut CallerEnvironment, terminal: &Terminal) -> Result<()> {
+    for service in app.services.values().filter(|service| !service.env_files.is_empty()) {
+        let added = env_files(service, caller)?;
+        if service.ports.is_empty() && added.contains_key("PORT") {
+            let name = &service.name;
+            terminal.say(&format!(
+                "service.{name}.env_file: PORT is left out, since ports are Synod's to give; write \
+                 ports.http = \"auto\" to have one in $PORT, or env.PORT = \"...\" to set it yourself"
+            ));
+        }
+        caller.env_files.insert(service.name.clone(), added);
+    }
+    Ok(())
+}
+
+/// The variables that services of the app refer to. Who names one for one service has decided about the others.
+pub(crate) fn named(app: &App) -> BTreeSet<String> {
+    app.services.values().flat_map(references).map(|one| one.name.to_owned()).collect()
+}
+
+type Variables = BTreeMap<String, String>;
+
+/// What `.env` beside the manifest says, if it is there. Elsewhere the name is one for virtual environments.
+fn dotenv(app: &App, environment: &Variables) -> Result<Variables> {
+    let path = app.path.with_file_name(".env");
+    if !path.is_file() {
+        return Ok(Variables::new());
+    }
+    let text = fs::read(&path).map_err(|error| unreadable(".env", &path, &error))?;
+    parse(&path, text, &|own, name| environment.get(name).or_else(|| own.get(name)).cloned())
+}
+
+/// What the files of a service's `env_file` say, one after the other.
+fn env_files(service: &Service, caller: &CallerEnvironment) -> Result<Variables> {
+    let mut all = Variables::new();
+    for path in &service.env_files {
+        let key = format!("service.{}.env_file", service.name);
+        let text = fs::read(path).map_err(|error| unreadable(&key, path, &error))?;
+        let around = |name: &str| {
+            let earlier = all.get(name).or_else(|| caller.environment.get(name));
+            earlier.or_else(|| caller.dotenv.get(name)).cloned()
+        };
+        let added =
+            parse(path, text, &|own, name| own.get(name).cloned().or_else(|| around(name)))?;
+        all.extend(added);
+    }
+    Ok(all)
+}
+
+fn parse(
+    path: &Path,
+    text: Vec<u8>,
+    value_of: &dyn Fn(&Variables, &str) -> Option<String>,
+) -> Result<Variables> {
+    let wrong = |what: String| {
+        let message = format!("{}: {what}; nothing was changed [SYN-0001]", path.display());
+        Failure::new(FailureKind::Usage, message)
+    };
+    let text = String::from_utf8(text)
+        .map_err(|_| wrong("it is not UTF-8 text; save it as UTF-8".to_owned()))?;
+    Ok(parse_env_file(&text, value_of).map_err(|error| wrong(error.to_string()))?)
+}
+
+fn unreadable(key: &str, path: &Path, error: &io::Error) -> Failure {
+    let kind = match error.kind() {
+        io::ErrorKind::NotFound => FailureKind::NotFound,
+        io::ErrorKind::PermissionDenied => FailureKind::Denied,
+        _ => FailureKind::Failed,
+    };
+    let message = format!("{key}: cannot read {} ({error}); nothing was changed", path.display());
+    Failure::new(kind, message)
+}
+
+/// Refuses references to what is set nowhere; every one has been shown then.
+fn refuse_unset(
+    app: &App,
+    caller: &CallerEnvironment,
+    terminal: &Terminal,
+    remedy: impl Fn(&str) -> String,
+) -> Result<()> {
+    let mut unset = BTreeSet::new();
+    for service in app.services.values() {
+        let missing = references(service).filter(|one| caller.value(*one).is_none());
+        unset.extend(missing.map(|one| (service.name.as_str(), one.name)));
+    }
+    for (service, name) in &unset {
+        terminal.error(&format!("service.{service}: ${{env.{name}}} is not set"));
+    }
+    let Some((_, name)) = unset.first() else { return Ok(()) };
+    let message = format!(
+        "{} refers to variables that are not set, and nothing was changed; {} [SYN-0001]",
+        app.path.display(),
+        remedy(name)
+    );
+    Err(Failure::new(FailureKind::Usage, message).into())
+}

@@ -1,0 +1,273 @@
+//! `synod test`.
+
+mod data;
+mod kept_copy;
+mod mounts;
+mod sagas;
+
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::value::RawValue;
+use synod_build::builds::{Turn, When};
+use synod_cli_session::manifest_file::{self, ManifestArgs};
+use synod_cli_session::{Session, of_apps};
+use synod_client::Client;
+use synod_daemon::{launch, programs};
+use synod_datadir::test_sandbox;
+use synod_isolation::RealApp;
+use synod_jobs::{AppOverview, AppState};
+use synod_manifest::{App, Saga};
+use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
+use synod_term::Exit;
+use tokio::process::Command;
+
+use crate::down::{FirstInterrupt, stop_app};
+use crate::follow::{Follow, Reached};
+use crate::guest;
+use crate::heir::Heir;
+use crate::patience::Patience;
+use mounts::Mounts;
+use sagas::Sample;
+
+/// Instances end so long after a daemon that is gone, so that a test cut off leaves nothing.
+const ORPHAN_AFTER: Duration = Duration::from_secs(15);
+
+/// Start an app, run a command against it, and stop the app.
+///
+/// The command runs once every service is ready, as in `synod test app.toml -- pytest`. The app is
+/// stopped whatever the result, and the exit code is the command's. If the app is already running,
+/// the test is refused; give the test its own --data-dir. There it runs on a copy of the services'
+/// `data`, which later tests in that directory continue with.
+#[derive(Debug, Args)]
+pub struct TestArgs {
+    #[command(flatten)]
+    manifest: ManifestArgs,
+
+    /// How long to wait for the app to become ready
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = humantime::parse_duration)]
+    wait: Duration,
+
+    /// Run on the services' real `data`, also in a data directory that is used only for tests
+    #[arg(long)]
+    in_place: bool,
+
+    /// How to keep a test that has a copy away from the real `data`, where the kernel permits namespaces
+    #[arg(long, value_enum, default_value_t, value_name = "MODE")]
+    sandbox: mounts::Mode,
+
+    /// Allow what could reach the real app: a path in the variable NAME or in SERVICE.run, the link
+    /// NAME in `data`, another build than the running app's (SERVICE.build), or one of its fixed
+    /// ports (SERVICE.ports); may be repeated
+    #[arg(long, value_name = "NAME")]
+    allow: Vec<String>,
+
+    /// Instead of running a command, check that this saga's steps are safe to repeat; JSON is the
+    /// saga's input; may be repeated
+    #[arg(long = "saga", value_name = "NAME[=JSON]")]
+    sagas: Vec<Sample>,
+
+    /// The command to run. Its environment has NAME_URL for every service, and SYNOD_URL and
+    /// SYNOD_TOKEN for events
+    #[arg(
+        last = true,
+        required_unless_present = "sagas",
+        conflicts_with = "sagas",
+        value_name = "CMD"
+    )]
+    command: Vec<String>,
+}
+
+/// A test that has passed its checks and has its data.
+struct Prepared {
+    app: App,
+    sagas: Vec<(Saga, Box<RawValue>)>,
+    turn: Turn,
+    interrupts: Interrupts,
+}
+
+pub fn run(session: &Session, args: &TestArgs) -> Result<Exit> {
+    let mut prepared = None;
+    of_apps(session, async {
+        prepared = prepare(session, args).await?;
+        Ok(Exit::Done)
+    })?;
+    let Some((prepared, mounts)) = prepared else { return Ok(Exit::Interrupted) };
+    let is_sandboxed = mounts.is_some();
+    // Between the two runtimes the process has one thread, which a user namespace requires.
+    mounts.map_or(Ok(()), |mounts| mounts.enter(&session.data_dir))?;
+    of_apps(session, start_and_stop(session, args, prepared, is_sandboxed))
+}
+
+/// Returns `None` if it is interrupted.
+async fn prepare(session: &Session, args: &TestArgs) -> Result<Option<(Prepared, Option<Mounts>)>> {
+    let mut app = manifest_file::read(&args.manifest, session)?;
+    let name = app.name.clone();
+    let sagas = sagas::find(&app, &args.sagas)?;
+    let mut interrupts = Interrupts::new()?;
+    // From here on no `up` can start the app before the test does.
+    let turn = Turn::take(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
+    tokio::select! {
+        biased;
+        () = interrupts.next() => return Ok(None),
+        refused = refuse_running(session, &name, args.wait) => refused?,
+    }
+    // The daemon of a test that was killed may still be there.
+    if test_sandbox::is_foreign(&session.data_dir) {
+        end_idle_daemon(session).await?;
+    }
+    let real = RealApp::find(&app, &session.data_dir).await?;
+    real.refuse_builds(&app, &args.allow)?;
+    real.refuse_ports(&app, &args.allow)?;
+    let mounts = data::prepare(session, args, &real, &mut app)?;
+    synod_isolation::set_daemon(&mut app, &session.data_dir);
+    Ok(Some((Prepared { app, sagas, turn, interrupts }, mounts)))
+}
+
+async fn end_idle_daemon(session: &Session) -> Result<()> {
+    launch::shutdown_if_idle(&Client::new(&session.data_dir.socket()), &session.data_dir).await
+}
+
+async fn start_and_stop(
+    session: &Session,
+    args: &TestArgs,
+    prepared: Prepared,
+    is_sandboxed: bool,
+) -> Result<Exit> {
+    let Prepared { app, sagas, turn, mut interrupts } = prepared;
+    let name = app.name.clone();
+    let orphans = Some(ORPHAN_AFTER);
+    let heir = Heir::appoint(session, &name)?;
+    let client =
+        match crate::up::start(session, app, turn, When::Changed, orphans, &mut interrupts).await {
+            Ok(client) => client,
+            Err(error) => {
+                if is_sandboxed && kind_of(&error) != FailureKind::Interrupted {
+                    // The first error is the one to report.
+                    let _ = end_idle_daemon(session).await;
+                }
+                heir.dismiss();
+                return Err(error);
+            }
+        };
+    if is_sandboxed && !test_sandbox::is_shared(&session.data_dir) {
+        mounts::warn_unprotected("another command started the daemon first", &session.terminal);
+    }
+    if test_sandbox::is_foreign(&session.data_dir) {
+        session.terminal.say(
+            "warning: the daemon belongs to the sandbox of another test, so the services see that \
+             test's data; give each test its own --data-dir",
+        );
+    }
+    let outcome = ready_and_run(session, &client, args, sagas, &name, &heir, &mut interrupts).await;
+    // Whatever came of it, nothing stays running.
+    let first = FirstInterrupt::Kills;
+    let stopped = stop_app(session, &client, &name, &mut interrupts, first, None, None).await;
+    let ended = launch::shutdown_if_idle(&client, &session.data_dir).await;
+    heir.dismiss();
+    let exit = exit_as(&outcome?);
+    match stopped.and(ended) {
+        // Someone else has taken it down already.
+        Err(error)
+            if matches!(kind_of(&error), FailureKind::NotFound | FailureKind::Unreachable) =>
+        {
+            Ok(exit)
+        }
+        Err(error) => Err(error),
+        Ok(()) => Ok(exit),
+    }
+}
+
+/// A test ends its app; one that someone works with is not its own.
+async fn refuse_running(session: &Session, app: &str, patience: Duration) -> Result<()> {
+    // Also where no daemon runs: the one that was killed has left its apps, and the next takes them up.
+    let client = match launch::find(&session.data_dir, &session.terminal).await {
+        Err(error) if kind_of(&error) == FailureKind::NotFound => return Ok(()),
+        client => client?,
+    };
+    let apps: Vec<AppOverview> = session.steadily(async || client.get("/v1/apps").await).await?;
+    match apps.iter().find(|running| running.app == app) {
+        None => return Ok(()),
+        // Most likely of a test that was cut off just now.
+        Some(ending) if ending.state == AppState::Remove => {
+            let patience = Some(Patience::new(patience));
+            let gone = session.steadily(async || {
+                Follow::open(&client, app, session.terminal).await?.until_gone(patience).await
+            });
+            return match gone.await {
+                Err(error) if kind_of(&error) == FailureKind::NotFound => Ok(()),
+                gone => gone,
+            };
+        }
+        Some(_) => {}
+    }
+    let message = format!(
+        "{app} is running, and a test would end it; nothing was changed. Use another --data-dir \
+         for the test, or `synod down {app}` first"
+    );
+    Err(Failure::new(FailureKind::Conflict, message).into())
+}
+
+/// How the command of a test ended.
+enum Ended {
+    Exited(ExitStatus),
+    Gone,
+    Interrupted,
+    /// Sagas were tried, and whether all of their steps are safe to repeat.
+    Tried(bool),
+}
+
+async fn ready_and_run(
+    session: &Session,
+    client: &Client,
+    args: &TestArgs,
+    sagas: Vec<(Saga, Box<RawValue>)>,
+    app: &str,
+    heir: &Heir,
+    interrupts: &mut Interrupts,
+) -> Result<Ended> {
+    let Some(mut follow) = crate::up::open(session, client, app).await? else {
+        return Ok(Ended::Gone);
+    };
+    let left = "it is taken down again, and the command was not run";
+    match follow.until_settled(interrupts, args.wait, left).await? {
+        Reached::Settled => {}
+        Reached::Gone => return Ok(Ended::Gone),
+        Reached::Interrupted => return Ok(Ended::Interrupted),
+    }
+    if !sagas.is_empty() {
+        return tokio::select! {
+            biased;
+            () = interrupts.next() => Ok(Ended::Interrupted),
+            are_safe = sagas::are_safe(client, &session.terminal, app, sagas) => {
+                Ok(Ended::Tried(are_safe?))
+            }
+        };
+    }
+    let mut environment = programs::told(&session.data_dir, app)?;
+    // A service may be called `synod`.
+    environment.extend(session.steadily(async || client.environment(app).await).await?);
+    let mut command = Command::new(&args.command[0]);
+    command
+        .args(&args.command[1..])
+        .envs(environment)
+        .env("SYNOD_DATA_DIR", session.data_dir.path());
+    let status = guest::run(command, heir, interrupts, &session.terminal).await?;
+    Ok(status.map_or(Ended::Interrupted, Ended::Exited))
+}
+
+/// As a shell would: the command's code, or 128 and the signal that ended it.
+fn exit_as(ended: &Ended) -> Exit {
+    use std::os::unix::process::ExitStatusExt;
+    match ended {
+        Ended::Exited(status) => {
+            let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
+            Exit::Command(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
+        }
+        Ended::Tried(true) => Exit::Done,
+        Ended::Gone | Ended::Tried(false) => Exit::Failed,
+        Ended::Interrupted => Exit::Interrupted,
+    }
+}

@@ -1,0 +1,74 @@
+//! Chooses the `data` on which a test runs.
+
+use anyhow::{Context, Result};
+use synod_cli_session::Session;
+use synod_datadir::{DataDir, test_only, test_sandbox};
+use synod_isolation::{DataCopy, RealApp, refuse_references, resolve, sandbox};
+use synod_manifest::App;
+use synod_operation::{Failure, FailureKind};
+
+use super::mounts::{self, Mounts};
+use super::{TestArgs, kept_copy};
+use crate::surroundings;
+
+const CANNOT_ISOLATE: &str = "cannot test on a copy of the data (--in-place uses the real data)";
+
+/// Gives the app a copy of its `data` if the data directory is one for tests. Returns the mounts of
+/// the sandbox, if the test gets one.
+pub(super) fn prepare(
+    session: &Session,
+    args: &TestArgs,
+    real: &RealApp,
+    app: &mut App,
+) -> Result<Option<Mounts>> {
+    let Session { data_dir, terminal } = session;
+    let own = resolve(data_dir.path());
+    let is_default = DataDir::resolve(None).is_ok_and(|default| resolve(default.path()) == own);
+    let is_isolated = !is_default && test_only::mark(data_dir, &app.name)? && !args.in_place;
+    let kept = kept_copy::path(data_dir, &app.name);
+    let mut copy = DataCopy::new(&kept, app, data_dir.path());
+    let mut directories = copy.directories();
+    if !is_isolated {
+        if !directories.is_empty() {
+            test_sandbox::refuse_foreign(data_dir)?;
+        }
+        let (_, busy) = copy.lock()?;
+        if let Some(directory) = busy.first() {
+            let message = format!(
+                "another process uses {}, and this test would run on it; nothing was started. A \
+                 test with a new --data-dir, and without --in-place, gets its own data",
+                directory.display()
+            );
+            return Err(Failure::new(FailureKind::Conflict, message).into());
+        }
+        if !args.in_place && directories.iter().any(|dir| real.data.contains(dir) && dir.exists()) {
+            terminal.say(
+                "warning: this test uses the app's real data and events; a test with a new \
+                 --data-dir uses a copy of the data",
+            );
+        }
+        return Ok(None);
+    }
+    let needs_copy = !directories.is_empty();
+    directories.extend(real.data.iter().filter(|dir| !dir.starts_with(&own)).cloned());
+    if !needs_copy && !directories.iter().any(|dir| dir.exists()) {
+        return Ok(None);
+    }
+    let mut hidden = sandbox::hidden(real, app, &copy, &args.allow)?;
+    hidden.retain(|dir| !own.starts_with(dir) && !dir.starts_with(&own));
+    let obstacle = mounts::obstacle(args.sandbox, data_dir, app, &copy)?;
+    if obstacle.is_none() {
+        directories = &(&directories - &hidden) - &copy.directories();
+    }
+    let caller = surroundings::gather(app, &terminal.hushed())?;
+    refuse_references(app, &caller, &directories, &args.allow).context(CANNOT_ISOLATE)?;
+    if needs_copy {
+        kept_copy::open(&kept, &mut copy, &args.allow, terminal).context(CANNOT_ISOLATE)?;
+        copy.redirect(app);
+    }
+    if let Some(reason) = obstacle {
+        mounts::warn_unprotected(&reason, terminal);
+        return Ok(None);
+    }
+    Ok(Some(Mounts { copy, hidden }))
+}

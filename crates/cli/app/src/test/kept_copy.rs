@@ -1,0 +1,67 @@
+//! Keeps a test's copy of `data` for later tests in the same data directory, which keeps the events.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use synod_datadir::DataDir;
+use synod_isolation::{DataCopy, resolve, temporary_directory};
+use synod_operation::{Failure, FailureKind};
+use synod_term::Terminal;
+
+/// The directory of the app's copy, or a link to it.
+pub(super) fn path(data_dir: &DataDir, app: &str) -> PathBuf {
+    resolve(data_dir.path()).join("test-data").join(app)
+}
+
+/// Opens the copy at `path`. The first test creates it.
+pub(super) fn open(
+    path: &Path,
+    copy: &mut DataCopy,
+    allowed: &[String],
+    terminal: &Terminal,
+) -> Result<()> {
+    let base = locate(path, copy)?;
+    let origin = if copy.reopen(&base)? {
+        "the test continues with the data and events of earlier tests".to_owned()
+    } else if let Some(busy) = copy.save_once(allowed)?.first() {
+        format!("{} is in use, so the test starts with empty data", busy.display())
+    } else {
+        "the test runs on a copy of the data (--in-place uses the real data)".to_owned()
+    };
+    copy.complete()?;
+    terminal.say(&format!("{origin}; its data is kept in {}", base.display()));
+    Ok(())
+}
+
+/// Returns the directory of the copy, and creates it if there is none.
+fn locate(path: &Path, copy: &DataCopy) -> Result<PathBuf> {
+    let refuse = |reason: &str| {
+        let path = path.display();
+        let message = format!(
+            "the data of earlier tests, {path}, {reason}; nothing was started. Use a new --data-dir"
+        );
+        Err(Failure::new(FailureKind::Conflict, message).into())
+    };
+    if let Ok(target) = fs::read_link(path) {
+        // Once it has been deleted, any user can take its name.
+        let is_own = fs::symlink_metadata(&target)
+            .is_ok_and(|found| found.is_dir() && found.uid() == synod_sys::user::id());
+        return if is_own { Ok(target) } else { refuse("has been deleted, but not their events") };
+    }
+    if path.exists() && copy.has_other_users() {
+        return refuse("is not accessible to services that run as other users");
+    }
+    let cannot_create = || format!("cannot create {}", path.display());
+    let create = |dir| DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    // Only its owner can enter a data directory, and a directory cannot be copied into itself.
+    if copy.has_other_users() || copy.directories().iter().any(|dir| path.starts_with(dir)) {
+        let outside = temporary_directory("synod-test-")?;
+        path.parent().map_or(Ok(()), create).with_context(cannot_create)?;
+        symlink(outside.path(), path).with_context(cannot_create)?;
+        return Ok(outside.keep());
+    }
+    create(path).with_context(cannot_create)?;
+    Ok(path.to_owned())
+}

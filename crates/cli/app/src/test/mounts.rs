@@ -1,0 +1,75 @@
+//! The sandbox of a test: its copy is mounted over the real `data`, and the network is the machine's.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use clap::ValueEnum;
+use synod_datadir::{DataDir, test_sandbox};
+use synod_isolation::sandbox::{self, Sandbox};
+use synod_isolation::{DataCopy, resolve};
+use synod_manifest::App;
+use synod_sys::lock::LockFile;
+use synod_sys::namespace::Network;
+use synod_term::Terminal;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(super) enum Mode {
+    /// Mount the test's copy over the real data
+    #[default]
+    Files,
+    /// Use no namespaces
+    Off,
+}
+
+pub(super) struct Mounts {
+    pub(super) copy: DataCopy,
+    pub(super) hidden: BTreeSet<PathBuf>,
+}
+
+impl Mounts {
+    /// Moves this process, which must have one thread, into the sandbox.
+    pub(super) fn enter(mut self, data_dir: &DataDir) -> Result<()> {
+        for dir in self.copy.directories() {
+            // A mount needs a target. Where this user cannot create it, neither can the services.
+            let parent = dir.parent().map_or(Ok(()), fs::create_dir_all);
+            let _ = parent.and_then(|()| DirBuilder::new().mode(0o700).create(&dir));
+        }
+        let marker = test_sandbox::marker(data_dir);
+        fs::create_dir_all(&marker)
+            .with_context(|| format!("cannot create {}", marker.display()))?;
+        self.hidden.insert(marker);
+        Sandbox::enter(Network::Shared, &self.hidden)?.cover(&self.copy)
+    }
+}
+
+/// Returns why the test cannot have a sandbox, if it cannot.
+pub(super) fn obstacle(
+    mode: Mode,
+    data_dir: &DataDir,
+    app: &App,
+    copy: &DataCopy,
+) -> Result<Option<String>> {
+    if mode == Mode::Off {
+        return Ok(Some("--sandbox off".to_owned()));
+    }
+    if LockFile::holder(&data_dir.lock())?.is_some() {
+        return Ok(Some(format!("a daemon already runs on {}", data_dir.path().display())));
+    }
+    let directories = copy.directories();
+    let mut needed = sandbox::needed(app)?.into_iter().chain([resolve(data_dir.path())]);
+    if let Some(path) = needed.find(|path| directories.iter().any(|dir| path.starts_with(dir))) {
+        return Ok(Some(format!("the test needs {}, which is inside `data`", path.display())));
+    }
+    let refusal = sandbox::refusal(Network::Shared)?;
+    Ok(refusal.map(|reason| format!("cannot create namespaces: {reason}")))
+}
+
+pub(super) fn warn_unprotected(reason: &str, terminal: &Terminal) {
+    terminal.say(&format!(
+        "warning: this test has no sandbox ({reason}), so only $SYNOD_DATA is redirected; a program \
+         that opens its data by another path changes the real data"
+    ));
+}

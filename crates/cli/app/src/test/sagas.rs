@@ -1,0 +1,126 @@
+//! `synod test --saga`: whether the steps of a saga are safe to repeat.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::Result;
+use serde_json::value::RawValue;
+use synod_caller::Caller;
+use synod_client::{Addresses, Client};
+use synod_manifest::{Action, App, Listener, Saga, did_you_mean};
+use synod_operation::{Failure, FailureKind};
+use synod_rehearsal::difference;
+use synod_sagas::{Names, Tried, by_http, try_out};
+use synod_term::Terminal;
+
+/// A saga, and what its services are given.
+#[derive(Clone, Debug)]
+pub(super) struct Sample {
+    name: String,
+    input: Box<RawValue>,
+}
+
+impl std::str::FromStr for Sample {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, input) = text.split_once('=').unwrap_or((text, "null"));
+        let input = serde_json::from_str(input).map_err(|error| {
+            format!("what follows the first `=` is JSON, as in checkout='{{\"total\":9}}': {error}")
+        })?;
+        Ok(Self { name: name.to_owned(), input })
+    }
+}
+
+/// The sagas that are meant.
+pub(super) fn find(app: &App, samples: &[Sample]) -> Result<Vec<(Saga, Box<RawValue>)>> {
+    let find = |Sample { name, input }: &Sample| match app.sagas.get(name) {
+        Some(saga) => Ok((saga.clone(), input.clone())),
+        None => {
+            let near = did_you_mean(name, app.sagas.keys().map(String::as_str));
+            let message = format!("{} has no saga {name:?}{near}", app.name);
+            Err(Failure::new(FailureKind::NotFound, message).into())
+        }
+    };
+    samples.iter().map(find).collect()
+}
+
+/// Tries them out, and prints which steps do harm. Whether none does.
+pub(super) async fn are_safe(
+    client: &Client,
+    terminal: &Terminal,
+    app: &str,
+    sagas: Vec<(Saga, Box<RawValue>)>,
+) -> Result<bool> {
+    let known = addresses(&client.addresses(app).await);
+    let address =
+        move |_: &str, to: &Listener| known.get(&(to.service.clone(), to.port.clone())).copied();
+    let post = by_http(Caller::new(Arc::new(address)));
+    let mut are_safe = true;
+    terminal.say("the services do this for real, with the data that they have");
+    for (saga, input) in sagas {
+        let name = saga.name.clone();
+        let nested = saga.steps.iter().filter_map(|step| match &step.action {
+            Action::Saga(nested) => {
+                Some(format!("{name}: {} is tried by --saga {nested}", step.name))
+            }
+            _ => None,
+        });
+        nested.for_each(|line| terminal.say(&line));
+        if !saga.steps.iter().any(|step| matches!(step.action, Action::Call(_))) {
+            terminal.data(&format!("{name}: no step calls a service, so nothing was tried"))?;
+            continue;
+        }
+        let undos: Vec<String> = saga
+            .steps
+            .iter()
+            .filter(|step| matches!(step.action, Action::Call(_)) && step.undo.is_some())
+            .map(|step| step.name.clone())
+            .collect();
+        let Tried { harms, unseen, failed } =
+            try_out(app, saga, input, Arc::clone(&post), differ).await;
+        for (step, how) in &harms {
+            terminal.data(&format!("{name}: {step} {how}"))?;
+        }
+        if let Some((step, reason)) = &failed {
+            terminal.data(&format!("{name}: {step} can't be tried: {reason}"))?;
+            terminal.say(&format!("give it what all steps take: --saga {name}='{{…}}'"));
+        }
+        if harms.is_empty() && failed.is_none() {
+            let text = "asked twice, too late and after its undo, each service answered as if once";
+            terminal.data(&format!("{name}: {text}"))?;
+        }
+        if !unseen.is_empty() {
+            let steps = unseen.join(" and ");
+            terminal.data(&format!(
+                "{name}: the answers of {steps} name nothing, so only their status was compared, and \
+                 work that is done twice is not seen; answer with the id of what was made"
+            ))?;
+        }
+        if !undos.is_empty() && failed.is_none() {
+            let steps = undos.join(" and ");
+            terminal.data(&format!(
+                "{name}: the undo of {steps} was not judged: only its status was checked, so check in \
+                 the service's data that a repeated undo changes nothing"
+            ))?;
+        }
+        are_safe &= harms.is_empty() && failed.is_none();
+    }
+    Ok(are_safe)
+}
+
+fn addresses(urls: &Addresses) -> BTreeMap<(String, String), SocketAddr> {
+    let ports = urls.iter().flat_map(|(service, ports)| {
+        ports.iter().filter_map(move |(port, url)| {
+            let (_, address) = url.split_once("://")?;
+            Some(((service.clone(), port.clone()), address.parse().ok()?))
+        })
+    });
+    ports.collect()
+}
+
+fn differ(first: &[u8], second: &[u8]) -> Option<Names> {
+    let found = difference(first, second)?;
+    Some(Names { field: found.field, first: found.first, second: found.second })
+}

@@ -1,0 +1,98 @@
+//! Services that crashed while a file was edited, and run what it said then.
+//!
+//! What an instance runs from is what the last `up` recorded, until it crashes: the next instance reads the
+//! files as they are. Where such a file is then as it was before, as after a switch of branches and back, its
+//! bytes no longer tell. So a file that was written since the start of the new instance counts as changed, unless its
+//! agent saw at that start that it ran from what was applied.
+//! Tasks whose data is [lost](crate::lost_data) run again, too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
+use anyhow::Result;
+use http::Method;
+use serde_json::Value;
+use synod_client::Client;
+use synod_jobs::{AppStatus, Change, Plan, Sources, Target};
+use synod_manifest::{App, Service};
+
+use crate::lost_data::undone;
+
+/// Adds these services to a plan that leaves them as they are.
+pub(super) async fn add(
+    client: &Client,
+    app: &App,
+    sources: &BTreeMap<String, Sources>,
+    lost: &BTreeSet<String>,
+    plan: &mut Plan,
+) -> Result<Vec<String>> {
+    let stays = |change: &Change| *change == Change::Unchanged;
+    let rows = plan.rows.iter_mut();
+    let mut rows =
+        rows.filter(|row| row.target == Target::Service && stays(&row.change)).peekable();
+    let mut added = Vec::new();
+    let status: Option<AppStatus> = match rows.peek() {
+        Some(_) if !lost.is_empty() => Some(client.get(&format!("/v1/apps/{}", app.name)).await?),
+        _ => None,
+    };
+    for row in rows {
+        let service = app.services.get(&row.name).zip(sources.get(&row.name));
+        let started_ms = plan.started_anew.get(&row.name);
+        let file = service.zip(started_ms).and_then(|((service, sources), started_ms)| {
+            written_since(*started_ms, service, sources)
+        });
+        let owner = status.as_ref().and_then(|status| undone(status, &row.name, lost));
+        let why = match (file, owner) {
+            (Some(file), _) => format!("{file} was written after a crash had started it anew"),
+            (None, Some(owner)) => why_redone(owner),
+            (None, None) => continue,
+        };
+        row.change = Change::Restart { why };
+        added.push(row.name.clone());
+    }
+    Ok(added)
+}
+
+/// The same of those that crashed, and replaces them.
+pub(super) async fn replace(
+    client: &Client,
+    app: &App,
+    sources: &BTreeMap<String, Sources>,
+    plan: &mut Plan,
+) -> Result<()> {
+    for service in add(client, app, sources, &BTreeSet::new(), plan).await? {
+        let path = format!("/v1/apps/{}/services/{service}/restart", app.name);
+        let _: Value = client.call(Method::POST, &path, None::<&()>).await?;
+    }
+    Ok(())
+}
+
+/// Names tasks that run again because data is gone, and whose that was, in a plan that leaves them as they are.
+pub(super) fn name_redone(redone: &BTreeMap<String, String>, plan: &mut Plan) {
+    for row in &mut plan.rows {
+        if row.target == Target::Service
+            && row.change == Change::Unchanged
+            && let Some(owner) = redone.get(&row.name)
+        {
+            row.change = Change::Restart { why: why_redone(owner) };
+        }
+    }
+}
+
+fn why_redone(owner: &str) -> String {
+    format!("the data of {owner} is gone")
+}
+
+/// A file that the service runs from and that was written since. What its build makes is known by its bytes.
+fn written_since(since_ms: u64, service: &Service, sources: &Sources) -> Option<String> {
+    let named = sources.files.keys().chain(sources.trees.values().flat_map(BTreeMap::keys));
+    let is_later = |name: &&String| {
+        fs::metadata(service.dir.join(name)).is_ok_and(|meta| {
+            let is_built = service.build.is_some() && meta.permissions().mode() & 0o111 != 0;
+            let changed_ms = meta.ctime() * 1000 + meta.ctime_nsec() / 1_000_000;
+            !is_built && u64::try_from(changed_ms).is_ok_and(|changed_ms| changed_ms > since_ms)
+        })
+    };
+    named.into_iter().find(is_later).cloned()
+}

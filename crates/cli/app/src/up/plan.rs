@@ -1,0 +1,124 @@
+//! `synod up --plan`: what `up` would change, without starting anything.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::Result;
+use synod_agent::KeptSurroundings;
+use synod_build::{builds, sources};
+use synod_cli_session::Session;
+use synod_client::Client;
+use synod_daemon::kept::Kept;
+use synod_daemon::{DaemonOptions, launch};
+use synod_datadir::StoreChoice;
+use synod_events::{Keyspaces, Subscriptions};
+use synod_http::change_notes;
+use synod_jobs::{Apply, ApplyError, Change, Jobs, Plan, Row, Target};
+use synod_manifest::App;
+use synod_operation::{Failure, FailureKind};
+use synod_sagas::Sagas;
+use synod_sys::lock::LockFile;
+use synod_task::Tasks;
+use synod_term::Exit;
+
+use super::ask::{ask, has_moved};
+use super::crashed;
+use crate::lost_data;
+use crate::surroundings::{self, Call};
+
+pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit> {
+    let Session { data_dir, terminal } = session;
+    let stale = builds::stale(&app, data_dir);
+    let surroundings = Some(surroundings::gather(&app, terminal)?);
+    let named = surroundings::named(&app);
+    // Without a store there never was a daemon.
+    let mut plan = if StoreChoice::is_begun(data_dir)? {
+        // What is yet to be built may come out as it was.
+        let mut builds = builds::digests(&app)?;
+        builds.retain(|name, _| stale.iter().all(|(service, _)| service != name));
+        let sources = sources::find(&app, data_dir).sources;
+        let on_save = false;
+        let apply = Apply { app, builds, sources, orphan_after_ms: None, force, on_save };
+        plan(session, Call { apply, surroundings }).await?
+    } else {
+        all_new(&app)
+    };
+    plan.passed_over.retain(|name| !named.contains(name));
+    let mut text = plan.to_string();
+    for (service, command) in stale {
+        text.push_str(&format!(
+            "\n  build {service} first, and replace it if that changes it: {command}"
+        ));
+    }
+    terminal.data(&text)?;
+    Ok(Exit::Done)
+}
+
+/// Asks the daemon, or its store where none runs: a daemon would start every app that it keeps.
+async fn plan(session: &Session, mut call: Call) -> Result<Plan> {
+    let client = Client::new(&session.data_dir.socket());
+    if !client.is_up().await
+        && let Ok(_lock) = LockFile::acquire(&session.data_dir.lock())
+    {
+        return of_store(session, call).await;
+    }
+    // One that starts at this moment is waited for.
+    let client = launch::ensure(&session.data_dir, &session.terminal).await?;
+    let mut plan =
+        session.steadily(async || ask(session, &client, "/v1/plan", &mut call).await).await?;
+    let lost = lost_data::lost(&call.apply.app);
+    crashed::add(&client, &call.apply.app, &call.apply.sources, &lost, &mut plan).await?;
+    Ok(plan)
+}
+
+async fn of_store(session: &Session, call: Call) -> Result<Plan> {
+    let Call { apply, surroundings } = call;
+    let tasks = Tasks::new();
+    let kept = Kept::open(&session.data_dir, &DaemonOptions::default(), &tasks).await?;
+    let mut jobs = Jobs::new(kept.store.clone());
+    if let Some(environment) = surroundings {
+        let known = KeptSurroundings::new(session.data_dir.path());
+        jobs = jobs.called_by(Arc::new(known.call(&kept.node, environment)?));
+    }
+    // Nobody asks it for the time here.
+    let keyspaces = Keyspaces::new(kept.store.clone());
+    let subscriptions = Subscriptions::new(kept.store.clone(), keyspaces, Arc::new(|| 0));
+    let sagas = Sagas::new(kept.store.clone(), Arc::new(|| 0));
+    let notes = change_notes(&jobs, &subscriptions, &sagas, &apply.app).await;
+    let plan = match jobs.plan(&apply).await {
+        Err(ApplyError::PathConflict { existing, .. })
+            if has_moved(session, &existing, &apply.app)? =>
+        {
+            jobs.plan(&Apply { force: true, ..apply }).await
+        }
+        plan => plan,
+    };
+    tasks.cancel();
+    kept.close().await;
+    plan.map(|plan| Plan { notes, ..plan }).map_err(|error| {
+        let kind = match error {
+            ApplyError::PathConflict { .. } | ApplyError::DataOnOtherNode { .. } => {
+                FailureKind::Conflict
+            }
+            _ => FailureKind::Failed,
+        };
+        Failure::new(kind, error.to_string()).into()
+    })
+}
+
+/// What `up` does where there is no daemon yet.
+fn all_new(app: &App) -> Plan {
+    let row = |target, name: &String| Row { target, name: name.clone(), change: Change::Create };
+    let services = app.services.keys().map(|name| row(Target::Service, name));
+    let routes = app.routes.keys().map(|name| row(Target::Route, name));
+    let subscriptions = app.subscriptions.keys().map(|name| row(Target::Subscription, name));
+    let schedules = app.schedules.keys().map(|name| row(Target::Schedule, name));
+    Plan {
+        app: app.name.clone(),
+        rows: services.chain(routes).collect(),
+        events: subscriptions.chain(schedules).collect(),
+        passed_over: Vec::new(),
+        started_anew: BTreeMap::new(),
+        notes: Vec::new(),
+    }
+}

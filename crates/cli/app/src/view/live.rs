@@ -1,0 +1,174 @@
+//! The table that redraws itself while an app starts; a line per change where it can't.
+
+use std::collections::BTreeMap;
+
+use synod_correlate::printable;
+use synod_jobs::{AppState, AppStatus};
+use synod_term::{Canvas, Size, Terminal};
+
+use super::screen::screen;
+use super::{AppRow, InstanceRow, links, watched_table};
+
+/// So many instances that do the same at once have a line each.
+const LINES_MAX: usize = 20;
+
+/// What is on the screen.
+pub(crate) struct Live {
+    terminal: Terminal,
+    gateway_port: u16,
+    /// Whether the table is redrawn in place.
+    redraws: bool,
+    canvas: Canvas,
+    /// What the table shows.
+    last: Option<AppStatus>,
+    /// The state last said of each instance, where nothing can be redrawn.
+    said: BTreeMap<String, &'static str>,
+}
+
+impl Live {
+    pub(crate) fn new(terminal: Terminal, gateway_port: u16) -> Self {
+        let (redraws, canvas, said) = (terminal.is_live(), Canvas::default(), BTreeMap::new());
+        Self { terminal, gateway_port, redraws, canvas, last: None, said }
+    }
+
+    /// Another daemon may have another gateway.
+    pub(crate) fn set_gateway_port(&mut self, port: u16) {
+        self.gateway_port = port;
+    }
+
+    /// From now on says a line per change, so that other lines can follow.
+    pub(crate) fn scroll(&mut self) {
+        self.erase();
+        self.redraws = false;
+    }
+
+    /// Whether the table is on the screen all the time.
+    pub(crate) fn redraws(&self) -> bool {
+        self.redraws
+    }
+
+    /// Shows how the app stands now.
+    pub(crate) fn show(&mut self, status: &AppStatus) {
+        if self.redraws {
+            self.erase();
+            self.draw(status);
+            self.last = Some(status.clone());
+        } else {
+            let rows = self.rows(status);
+            self.changes(&rows).iter().for_each(|line| self.terminal.say(line));
+        }
+    }
+
+    /// Draws the table anew for a window that has another size.
+    pub(crate) fn resize(&mut self) {
+        if let Some(status) = self.last.take() {
+            self.show(&status);
+        }
+    }
+
+    /// Leaves the table, with the app's links, as the last thing said.
+    pub(crate) fn finish(&mut self, status: &AppStatus) {
+        self.clear();
+        let rows = self.rows(status);
+        let app = AppRow::new(status, self.gateway_port);
+        // Where it is no screen, the lines are as long as they need to be.
+        let width = if self.terminal.is_live() { self.terminal.width() } else { usize::MAX };
+        let mut lines = watched_table(&rows, &self.terminal, width);
+        if !app.urls.is_empty() {
+            lines.push(String::new());
+            lines.extend(links(&app, &self.terminal));
+        }
+        self.terminal.say(&lines.join("\n"));
+    }
+
+    /// Takes the table away.
+    pub(crate) fn clear(&mut self) {
+        self.erase();
+        self.last = None;
+    }
+
+    /// Says something above the table.
+    pub(crate) fn say(&mut self, text: &str) {
+        self.erase();
+        self.terminal.say(text);
+        if let Some(status) = self.last.take() {
+            self.show(&status);
+        }
+    }
+
+    fn draw(&mut self, status: &AppStatus) {
+        let rows = self.rows(status);
+        if rows.is_empty() {
+            return;
+        }
+        let app = AppRow::new(status, self.gateway_port);
+        let is_settled = status.is_settled() && status.state == AppState::Run;
+        let links = if is_settled { links(&app, &self.terminal) } else { Vec::new() };
+        let lines = screen(&rows, &links, &self.terminal, Size::of(&self.terminal));
+        self.canvas.draw(&self.terminal, &lines);
+    }
+
+    fn rows(&self, status: &AppStatus) -> Vec<InstanceRow> {
+        let mut rows = InstanceRow::of_app(status, self.gateway_port);
+        rows.retain(|row| !row.is_gone);
+        rows
+    }
+
+    fn erase(&mut self) {
+        self.canvas.erase(&self.terminal);
+    }
+
+    /// What rows have to tell that was not told before, a line each.
+    fn changes(&mut self, rows: &[InstanceRow]) -> Vec<String> {
+        // Only what an instance does is news, not each new reason for it.
+        let said = &mut self.said;
+        let mut news: Vec<&InstanceRow> = rows.iter().filter(|row| !is_unplaced(row)).collect();
+        news.retain(|row| said.insert(row.id.clone(), row.state) != Some(row.state));
+        said.retain(|id, _| rows.iter().any(|row| row.id == *id));
+        let is_plain = |row: &InstanceRow| row.failures == 0 && row.state != "failed";
+        let mut alike = BTreeMap::<&str, usize>::new();
+        for row in news.iter().filter(|row| is_plain(row)) {
+            *alike.entry(row.state).or_default() += 1;
+        }
+        alike.retain(|_, count| *count > LINES_MAX);
+        let app = rows.first().map_or("", |row| &row.app);
+        let counted =
+            alike.iter().map(|(state, count)| format!("{app}: {count} instances {state}"));
+        let single = news.iter().filter(|row| !is_plain(row) || !alike.contains_key(row.state));
+        counted.chain(single.map(|row| line(row))).collect()
+    }
+}
+
+fn line(row: &InstanceRow) -> String {
+    // A start is over soon. What holds up one that is not, whoever waits for it explains.
+    let reason = row.reason.as_ref().filter(|_| row.state != "starting");
+    let reason = reason.map(|why| format!(": {}", printable(why, false)));
+    format!("{}/{} {}{}", row.app, row.id, row.state, reason.unwrap_or_default())
+}
+
+/// Whether it waits for a node, as a first one does for a moment: nobody needs to know.
+fn is_unplaced(row: &InstanceRow) -> bool {
+    row.state == "waiting" && row.reason.as_deref() == Some("no node is there")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use synod_term::ColorChoice;
+
+    #[test]
+    fn instances_that_do_the_same_at_once_are_counted() {
+        let mut live = Live::new(Terminal::new(ColorChoice::Never, false), 0);
+        let row = |number| InstanceRow::example(&format!("web-{number}-1"), "waiting");
+        let rows: Vec<_> = (0..=LINES_MAX).map(row).collect();
+        assert_eq!(live.changes(&rows), ["shop: 21 instances waiting"]);
+        assert!(live.changes(&rows).is_empty());
+        let mut unplaced = InstanceRow::example("api-0-1", "waiting");
+        unplaced.reason = Some("no node is there".into());
+        assert!(live.changes(&[unplaced]).is_empty());
+        assert_eq!(
+            live.changes(&[InstanceRow::example("api-0-1", "ready")]),
+            ["shop/api-0-1 ready"]
+        );
+    }
+}

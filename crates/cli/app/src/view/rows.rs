@@ -1,0 +1,251 @@
+//! The rows of `ps`. Their JSON field names are an interface: programs read them.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use jiff::Timestamp;
+use serde::Serialize;
+use synod_agent::offline::Running;
+use synod_client::{Health, Rejected};
+use synod_jobs::{AppState, AppStatus, InstanceReport, ServiceStatus};
+use synod_manifest::Kind;
+use synod_placement::{Desired, JobSummary, ServiceState};
+
+/// Everything that runs.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct PsView {
+    /// The gateway's port on loopback; none without a daemon.
+    pub(crate) gateway_port: Option<u16>,
+    pub(crate) apps: Vec<AppRow>,
+    #[serde(with = "synod_jobs::format")]
+    pub(crate) services: Vec<JobSummary>,
+    pub(crate) instances: Vec<InstanceRow>,
+    /// What the gateway does not apply.
+    pub(crate) rejected: Vec<Rejected>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct AppRow {
+    pub(crate) app: String,
+    pub(crate) path: PathBuf,
+    #[serde(with = "synod_jobs::format")]
+    pub(crate) state: AppState,
+    /// Where people look at it: its routes, by name.
+    pub(crate) urls: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct InstanceRow {
+    pub(crate) app: String,
+    pub(crate) service: String,
+    pub(crate) id: String,
+    pub(crate) slot: u32,
+    /// One word: waiting, starting, unready, ready, running, done, draining, stopping, failed, exited.
+    pub(crate) state: &'static str,
+    /// Whether it takes requests; of a task, whether it is done.
+    pub(crate) ready: bool,
+    /// Why it is not further.
+    pub(crate) reason: Option<String>,
+    pub(crate) pid: Option<u32>,
+    pub(crate) node: Option<String>,
+    pub(crate) ports: BTreeMap<String, u16>,
+    pub(crate) created_ms: u64,
+    pub(crate) started_ms: Option<u64>,
+    /// How long ago that was. For people only: else what programs read would differ each time.
+    #[serde(skip)]
+    pub(crate) age_ms: Option<u64>,
+    /// Failures in a row before this instance.
+    pub(crate) failures: u32,
+    /// How often its slot was started again because an instance of this version ended by itself.
+    pub(crate) restarts: u32,
+    pub(crate) version: String,
+    /// Where the gateway offers the service, whichever instances there are.
+    pub(crate) url: Option<String>,
+    /// The same of each of its ports, at the address that stays.
+    pub(crate) addresses: BTreeMap<String, String>,
+    /// Whether it has ended as it was asked to: nothing of it is left but this row, for a moment.
+    #[serde(skip)]
+    pub(crate) is_gone: bool,
+}
+
+/// How far an app is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Tally {
+    /// Services that are not, with the reason. Those that merely wait for others come last.
+    pub(crate) open: Vec<(String, String)>,
+}
+
+impl PsView {
+    /// What runs on this machine where no daemon tells more.
+    pub(crate) fn without_daemon(running: &[Running]) -> Self {
+        let instances = running.iter().map(InstanceRow::without_daemon).collect();
+        Self { instances, ..Self::default() }
+    }
+
+    /// Leaves the services that are meant, by app and name.
+    pub(crate) fn only(&mut self, is_meant: impl Fn(&str, &str) -> bool) {
+        self.services.retain(|one| is_meant(&one.app, &one.service));
+        self.instances.retain(|row| is_meant(&row.app, &row.service));
+    }
+
+    pub(crate) fn new(health: Health, apps: &[AppStatus]) -> Self {
+        let gateway_port = health.gateway_port;
+        Self {
+            services: apps
+                .iter()
+                .flat_map(|app| app.services.iter().map(|service| service.summary.clone()))
+                .collect(),
+            rejected: health.rejected,
+            gateway_port: Some(gateway_port),
+            apps: apps.iter().map(|app| AppRow::new(app, gateway_port)).collect(),
+            instances: apps.iter().flat_map(|app| InstanceRow::of_app(app, gateway_port)).collect(),
+        }
+    }
+}
+
+impl AppRow {
+    pub(crate) fn new(status: &AppStatus, gateway_port: u16) -> Self {
+        let shown = status.routes.values().filter(|route| !route.host.starts_with("*."));
+        let urls = shown
+            .map(|route| {
+                (route.name.clone(), format!("http://{}:{gateway_port}{}", route.host, route.path))
+            })
+            .collect();
+        Self { app: status.app.clone(), path: status.path.clone(), state: status.state, urls }
+    }
+}
+
+impl InstanceRow {
+    /// The instances of an app, in the order of services and slots.
+    pub(crate) fn of_app(status: &AppStatus, gateway_port: u16) -> Vec<Self> {
+        let rows = status.services.iter().flat_map(|service| {
+            let app = &status.app;
+            service
+                .instances
+                .iter()
+                .map(move |report| Self::new(app, service, report, gateway_port))
+        });
+        rows.collect()
+    }
+
+    fn without_daemon(running: &Running) -> Self {
+        Self {
+            app: running.app.clone(),
+            service: running.service.clone(),
+            id: running.id.clone(),
+            slot: running.slot,
+            state: "running",
+            ready: false,
+            reason: Some("no daemon asks how it is".into()),
+            pid: Some(running.pid),
+            node: None,
+            ports: running.ports.clone(),
+            created_ms: running.created_ms,
+            started_ms: Some(running.started_ms),
+            age_ms: Some(age_ms(running.started_ms)),
+            failures: 0,
+            restarts: 0,
+            version: running.version.clone(),
+            url: None,
+            addresses: BTreeMap::new(),
+            is_gone: false,
+        }
+    }
+
+    fn new(app: &str, service: &ServiceStatus, report: &InstanceReport, gateway_port: u16) -> Self {
+        let InstanceReport { instance, status } = report;
+        let (state, reason) = report.stand(service.kind);
+        let offered =
+            service.ports.iter().any(|port| port.protocol != synod_manifest::Protocol::Tcp);
+        let name = &service.name;
+        let started_ms = status.as_ref().and_then(|status| status.started_ms);
+        Self {
+            app: app.to_owned(),
+            service: name.clone(),
+            id: instance.id.clone(),
+            slot: instance.slot,
+            state,
+            ready: matches!(state, "done" | "ready"),
+            reason,
+            pid: status.as_ref().and_then(|status| status.pid),
+            node: instance.node.clone(),
+            ports: status.as_ref().map(|status| status.ports.clone()).unwrap_or_default(),
+            created_ms: instance.created_ms,
+            started_ms,
+            age_ms: started_ms.map(age_ms),
+            failures: instance.failures,
+            restarts: instance.restarts,
+            version: instance.version.clone(),
+            url: offered.then(|| format!("http://{name}.{app}.localhost:{gateway_port}")),
+            addresses: BTreeMap::new(),
+            is_gone: state == "exited" && instance.desired == Desired::Stop,
+        }
+    }
+}
+
+/// The time since then; none where the clock was set back.
+fn age_ms(since_ms: u64) -> u64 {
+    let now_ms = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0);
+    now_ms.saturating_sub(since_ms)
+}
+
+impl Tally {
+    pub(crate) fn of(status: &AppStatus) -> Self {
+        let mut tally = Self::default();
+        let mut services: Vec<_> = status.services.iter().collect();
+        services.sort_by_key(|service| service.summary.state == ServiceState::Pending);
+        for service in services {
+            let state = service.summary.state;
+            if matches!(state, ServiceState::Done | ServiceState::Ready | ServiceState::Stopped) {
+                continue;
+            }
+            let mut reason = service.summary.reason.clone().unwrap_or_else(|| state.to_string());
+            reason.push_str(&meanwhile(service));
+            tally.open.push((service.name.clone(), reason));
+        }
+        tally
+    }
+}
+
+/// What there is of a service while its new instances fail.
+fn meanwhile(service: &ServiceStatus) -> String {
+    let fails = service.instances.iter().any(|report| report.instance.failures > 0);
+    if !fails || service.kind == Kind::Task {
+        return String::new();
+    }
+    let is_ready =
+        |report: &&InstanceReport| report.status.as_ref().is_some_and(|status| status.ready);
+    match service.serving().find(is_ready) {
+        Some(report) => format!("; meanwhile {} serves", report.instance.id),
+        None if service.summary.running == 0 => "; nothing of it runs meanwhile".to_owned(),
+        None => String::new(),
+    }
+}
+
+#[cfg(test)]
+impl InstanceRow {
+    /// One of the service `web`, for tests.
+    pub(super) fn example(id: &str, state: &'static str) -> Self {
+        Self {
+            app: "shop".into(),
+            service: "web".into(),
+            id: id.into(),
+            slot: 0,
+            state,
+            ready: state == "ready",
+            reason: None,
+            pid: Some(77),
+            node: None,
+            ports: [("http".into(), 4000)].into(),
+            created_ms: 1,
+            started_ms: Some(2),
+            age_ms: Some(180_000),
+            failures: 0,
+            restarts: 0,
+            version: "v1".into(),
+            url: Some("http://web.shop.localhost:8080".into()),
+            addresses: BTreeMap::new(),
+            is_gone: false,
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! `synod why`.
+
+use anyhow::Result;
+use clap::Args;
+use synod_agent::log::{LogReader, trace_id};
+use synod_agent::offline;
+use synod_cli_session::{Session, of_apps};
+use synod_client::Client;
+use synod_correlate::printable;
+use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_diagnose::{stalled, why};
+use synod_diagnosis::{Cause, Reason};
+use synod_term::{Exit, Output, Terminal, Tone, moment_ms};
+
+use crate::cause_json::told;
+use crate::ps;
+
+/// Diagnose a problem and suggest a fix.
+///
+/// Follows a symptom to its cause: from a URL to the service behind it, from a waiting service to
+/// its dependency, from an exit to what the program printed. The first line says what is wrong. The
+/// next lines give the evidence, each with a command that shows more, and the last line says what
+/// to do.
+#[derive(Debug, Args)]
+pub struct WhyArgs {
+    /// A service, an app, a trace id, or a gateway URL, which is requested once with GET
+    /// [default: everything that is unhealthy]
+    #[arg(value_name = "SERVICE|URL|ID")]
+    what: Option<String>,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+pub fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
+    of_apps(session, execute(session, args))
+}
+
+async fn execute(session: &Session, args: &WhyArgs) -> Result<Exit> {
+    let Session { data_dir, terminal } = session;
+    let client = Client::new(&data_dir.socket());
+    let reader = LogReader::new(data_dir.path());
+    let what = args.what.as_deref();
+    if let Some(trace) = what.and_then(trace_id) {
+        let found = why::of_trace(&client, &reader, &trace).await?;
+        return show(terminal, args.output, &found, &trace);
+    }
+    let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
+    if !matches!(is_there, Ok(true)) {
+        let mut found = why::without_daemon(data_dir, what).await?;
+        found.extend(stalled::disk::full(data_dir));
+        if is_there.is_ok() && offline::apps(data_dir.path())?.is_empty() {
+            terminal.say("nothing runs; `synod up FILE` starts an app");
+            return show(terminal, args.output, &found, "everything that runs");
+        }
+        found.insert(0, why::no_daemon(is_there.err()));
+        return show(terminal, args.output, &found, "the daemon");
+    }
+    let found = match what {
+        Some(url) if url.contains("://") => why::of_url(&client, &reader, url).await?,
+        Some(word) => {
+            let (app, service) = ps::find(&client, word).await?;
+            why::of_app(&client, &reader, &app, service.as_deref()).await?
+        }
+        None => {
+            let apps = client.apps(None).await?;
+            if apps.is_empty() {
+                terminal.say("nothing runs; `synod up FILE` starts an app");
+            }
+            why::of_all(&client, &reader, &apps).await?
+        }
+    };
+    let found: Vec<_> = stalled::disk::full(data_dir).into_iter().chain(found).collect();
+    show(terminal, args.output, &found, what.unwrap_or("everything that runs"))
+}
+
+fn show(terminal: &Terminal, output: Output, causes: &[Cause], what: &str) -> Result<Exit> {
+    if output == Output::Json {
+        terminal
+            .data(&serde_json::to_string_pretty(&causes.iter().map(told).collect::<Vec<_>>())?)?;
+        return Ok(Exit::Done);
+    }
+    if causes.is_empty() {
+        terminal.data(&format!("{} is well", printable(what, false)))?;
+    }
+    let terminal = terminal.for_data();
+    let shown: Vec<_> = causes.iter().map(|cause| lines(cause, &terminal).join("\n")).collect();
+    if !shown.is_empty() {
+        terminal.data(&shown.join("\n\n"))?;
+    }
+    Ok(Exit::Done)
+}
+
+/// What is wrong, then why, each with the command that shows more, then what to do.
+fn lines(cause: &Cause, terminal: &Terminal) -> Vec<String> {
+    let mut lines = vec![terminal.paint(Tone::Strong, &printable(&cause.wrong, false))];
+    for Reason { text, at_ms, command } in &cause.why {
+        let at = at_ms.map(|at_ms| format!("{} ", moment_ms(at_ms))).unwrap_or_default();
+        let command = command.as_ref().map(|command| format!("  $ {command}")).unwrap_or_default();
+        let command = terminal.paint(Tone::Faint, &printable(&command, false));
+        lines.push(format!("  {at}{}{command}", printable(text, false)));
+    }
+    lines.push(format!("  → {}", printable(&cause.remedy, false)));
+    lines
+}

@@ -1,0 +1,67 @@
+//! Keys and values as text. Any client may have written them, so they must not steer a terminal.
+
+use std::fmt::Write;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+use synod_correlate::printable;
+
+/// On one line, with escapes for what is no printable text. A backslash is doubled, so that no two
+/// values look the same.
+pub(crate) fn line(bytes: &[u8]) -> String {
+    bytes.split(|byte| *byte == b'\\').map(escaped).collect::<Vec<_>>().join(r"\\")
+}
+
+fn escaped(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        // `printable` would take colours out without a trace, and leave tabs in.
+        text += &printable(&chunk.valid().replace('\x1b', "\\u{1b}").replace('\t', "\\t"), false);
+        for byte in chunk.invalid() {
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    text
+}
+
+/// For people to read: line breaks and backslashes stay.
+pub(crate) fn lines(bytes: &[u8]) -> String {
+    bytes.split(|byte| *byte == b'\n').map(escaped).collect::<Vec<_>>().join("\n")
+}
+
+/// Sets the field `name` of a JSON object, or `name_base64` if the bytes are no UTF-8.
+pub(crate) fn set_field(object: &mut Value, name: &str, bytes: &[u8]) {
+    match str::from_utf8(bytes) {
+        Ok(text) => object[name] = text.into(),
+        Err(_) => object[format!("{name}_base64")] = STANDARD.encode(bytes).into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn no_byte_steers_a_terminal() {
+        let hostile = b"\x1b[8mhidden\x1b]0;title\x07\r\xc2\x9b\xff\ta\nb";
+        let shown = r"\u{1b}[8mhidden\u{1b}]0;title\u{7}\r\u{9b}\xff\ta";
+        assert_eq!(line(hostile), format!("{shown}\\nb"));
+        assert_eq!(lines(hostile), format!("{shown}\nb"));
+    }
+
+    #[test]
+    fn a_backslash_is_told_from_an_escape() {
+        assert_eq!(line(b"x\\ny\n"), r"x\\ny\n");
+    }
+
+    #[test]
+    fn json_has_base64_only_for_what_is_no_text() {
+        let mut object = json!({});
+        set_field(&mut object, "key", "é".as_bytes());
+        set_field(&mut object, "value", b"\xff");
+        assert_eq!(object, json!({ "key": "é", "value_base64": "/w==" }));
+    }
+}

@@ -1,0 +1,77 @@
+//! `synod doctor`: is the cluster, or a data directory, well?
+//!
+//! A running member asks the others how they stand. A data directory whose
+//! member is down is read as a start would read it, and left as it is.
+
+use std::env;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use synod_cli_session::{Session, block_on};
+use synod_diagnose::doctor::{Finding, State, cluster, disk, pbft};
+use synod_term::{Cell, Exit, Output, Table, Tone};
+
+use crate::endpoint::EndpointArgs;
+
+/// Check the health of a cluster or a data directory.
+///
+/// Without DIR, checks the cluster's quorum, versions, clocks, states, hosts, addresses, disks,
+/// certificates and authority. The member that you name asks the others. With DIR, checks
+/// that directory and its disk. With --roster, checks a PBFT store, and whether its members share a
+/// host, an operator or a key. Exits with 1 if a check is `bad`.
+#[derive(Debug, Args)]
+pub struct DoctorArgs {
+    /// Check this data directory instead of the cluster; its member may be down
+    #[arg(value_name = "DIR")]
+    directory: Option<PathBuf>,
+
+    /// Check the PBFT store with this roster; needs no key [default: $SYNOD_ROSTER, unless an endpoint
+    /// is named]
+    #[arg(long, value_name = "FILE", conflicts_with = "directory")]
+    roster: Option<PathBuf>,
+
+    #[command(flatten)]
+    asked: EndpointArgs,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+pub fn run(session: &Session, args: &DoctorArgs) -> Result<Exit> {
+    block_on(execute(session, args))
+}
+
+async fn execute(session: &Session, args: &DoctorArgs) -> Result<Exit> {
+    let usual =
+        env::var_os("SYNOD_ROSTER").filter(|path| !path.is_empty() && !args.asked.is_named());
+    let findings = match (&args.directory, args.roster.clone().or(usual.map(PathBuf::from))) {
+        (Some(directory), _) => disk::check(directory)?,
+        (None, Some(roster)) => pbft::check(&roster).await?,
+        (None, None) if !args.asked.is_named() && session.data_dir.pbft().is_dir() => {
+            return Err(cluster::runs_pbft().into());
+        }
+        (None, None) => {
+            let client_at = |url: &str| args.asked.client_at(url, session);
+            cluster::check(&args.asked.client(session)?, &client_at).await?
+        }
+    };
+    if args.output == Output::Json {
+        session.terminal.data(&serde_json::to_string_pretty(&findings)?)?;
+    } else {
+        let mut table = Table::new(["CHECK", "STATE", "DETAIL"]);
+        for Finding { check, state, detail } in &findings {
+            let state = match state {
+                State::Good => Cell::toned("good", Tone::Good),
+                State::Warning => Cell::toned("warning", Tone::Busy),
+                State::Bad => Cell::toned("bad", Tone::Bad),
+            };
+            table.row([(*check).into(), state, detail.as_str().into()]);
+        }
+        let lines = table.lines(&session.terminal.for_data(), usize::MAX);
+        session.terminal.data(&lines.join("\n"))?;
+    }
+    let is_bad = findings.iter().any(|finding| finding.state == State::Bad);
+    Ok(if is_bad { Exit::Failed } else { Exit::Done })
+}

@@ -1,0 +1,188 @@
+//! Which member a command asks, and how members are spoken to.
+
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::{env, fmt};
+
+use anyhow::Result;
+use clap::Args;
+use synod_cli_session::Session;
+use synod_client::{Candidate, Client};
+use synod_datadir::access::{self, Access, is_tls};
+use synod_datadir::credentials::{credentials_file, tls_of_member};
+use synod_datadir::{DataDir, LocalCluster, StoreChoice, StoreMembers};
+use synod_dial::{Address, AddressBook, Protection, is_loopback};
+use synod_etcd_store::User;
+use synod_member::host_and_port;
+use synod_operation::{Failure, FailureKind};
+use tokio_rustls::rustls::ClientConfig;
+
+/// The member that a command talks to. The TLS flags have the names that etcdctl uses.
+#[derive(Clone, Args)]
+pub(crate) struct EndpointArgs {
+    /// The client URL of a member, such as http://127.0.0.1:2379; of several, separated by commas, the
+    /// first that works is used [default: the member or daemon that runs on the data directory, or the
+    /// members that its daemon has learned]
+    #[arg(long, global = true, env = "SYNOD_ENDPOINT", value_name = "URL,...")]
+    endpoint: Option<String>,
+
+    /// Connect with TLS and verify members against this CA certificate (PEM) [default: the CA that
+    /// the data directory uses]
+    #[arg(long, global = true, value_name = "FILE")]
+    cacert: Option<PathBuf>,
+
+    /// The client certificate to present to members (PEM)
+    #[arg(long, global = true, value_name = "FILE", requires_all = ["key", "cacert"])]
+    cert: Option<PathBuf>,
+
+    /// The private key of --cert
+    #[arg(long, global = true, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+
+    /// Act as this user of the etcd API, who needs the role root; for clusters with authentication
+    #[arg(long, global = true, value_name = "NAME")]
+    user: Option<String>,
+
+    /// Read the password of --user from this file [default: the password in $SYNOD_PASSWORD]
+    #[arg(long, global = true, value_name = "FILE", requires = "user")]
+    password_file: Option<PathBuf>,
+
+    /// Kept once it is read, since the file may be a pipe.
+    #[arg(skip)]
+    password: OnceLock<String>,
+}
+
+impl fmt::Debug for EndpointArgs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EndpointArgs").field("endpoint", &self.endpoint).finish_non_exhaustive()
+    }
+}
+
+impl EndpointArgs {
+    pub(crate) fn is_named(&self) -> bool {
+        self.endpoint.is_some()
+    }
+
+    /// A way to ask one of the named members. Without any, that is whoever runs on the data directory, or else a
+    /// member that the directory has learned of.
+    pub(crate) fn client(&self, session: &Session) -> Result<Client> {
+        let mut named = self.named().map(|url| self.named_client(url, session));
+        let Some(first) = named.next() else {
+            return Ok(
+                Client::of_cluster(&session.data_dir.socket()).or_any(self.learned(session)?)
+            );
+        };
+        let others = named.map(|client| Ok(Candidate { client: client?, cluster: None }));
+        Ok(first?.or_any(others.collect::<Result<_>>()?))
+    }
+
+    fn named(&self) -> impl Iterator<Item = &str> {
+        self.endpoint.iter().flat_map(|list| list.split(',')).map(str::trim)
+    }
+
+    fn named_client(&self, url: &str, session: &Session) -> Result<Client> {
+        if self.cacert.is_some() && !is_tls(url) {
+            let message = format!("{url} asks for no TLS, and --cacert does; write https://");
+            return Err(Failure::new(FailureKind::Usage, message).into());
+        }
+        let is_distant = host_and_port(url).is_some_and(|address| !is_loopback(&address));
+        if let Some(user) = self.user(&session.data_dir)?.filter(|_| is_distant && !is_tls(url)) {
+            let message = format!(
+                "the password of {} would go to {url} in clear, and was not sent; write https://, and \
+                 name the authority of the cluster's certificates with --cacert",
+                user.name
+            );
+            return Err(Failure::new(FailureKind::Usage, message).into());
+        }
+        self.client_at(url, session)
+    }
+
+    /// The members of the cluster that keeps the data directory's apps.
+    fn learned(&self, session: &Session) -> Result<Vec<Candidate>> {
+        let data_dir = &session.data_dir;
+        let Ok(StoreChoice::Elsewhere(store)) = StoreChoice::of(data_dir) else {
+            return Ok(Vec::new());
+        };
+        let learned = StoreMembers::of(data_dir, &store).and_then(|known| known.for_commands());
+        let is_encrypted = self.cacert.is_some() || store.access().cacert.is_some();
+        let (protection, scheme) =
+            if is_encrypted { (Protection::Tls, "https") } else { (Protection::Plain, "http") };
+        let book = AddressBook { learned, protection, ..AddressBook::default() };
+        let candidate = |Address { address, cluster }| {
+            Ok(Candidate {
+                client: self.client_at(&format!("{scheme}://{address}"), session)?,
+                cluster,
+            })
+        };
+        book.addresses().into_iter().map(candidate).collect()
+    }
+
+    /// A way to ask the member whose clients connect to `url`. A member that was not named gets the password only
+    /// once its certificate is checked.
+    pub(crate) fn client_at(&self, url: &str, session: &Session) -> Result<Client> {
+        let client = self.nameless_client_at(url, session)?;
+        let address = host_and_port(url);
+        let is_named_here = address.as_deref().is_some_and(is_loopback)
+            && self.named().any(|named| host_and_port(named) == address);
+        Ok(match self.user(&session.data_dir)? {
+            Some(user) if is_tls(url) || is_named_here => client.as_user(user),
+            _ => client,
+        })
+    }
+
+    /// The user that was named. Else that of `--store`, as long as only that store's members are asked.
+    fn user(&self, data_dir: &DataDir) -> Result<Option<User>> {
+        let Some(name) = self.user.clone() else {
+            return match StoreChoice::of(data_dir) {
+                Ok(StoreChoice::Elsewhere(store)) if !self.is_named() && self.cacert.is_none() => {
+                    store.access().user(store.members())
+                }
+                _ => Ok(None),
+            };
+        };
+        let in_variable = env::var("SYNOD_PASSWORD").ok().filter(|password| !password.is_empty());
+        let password = self.password.get().cloned();
+        let password = match (password, &self.password_file, in_variable) {
+            (Some(password), ..) | (None, None, Some(password)) => password,
+            (None, Some(file), _) => access::password(file)?,
+            (None, None, None) => {
+                let message = "--user takes a name alone, and needs a password: name a file with \
+                               --password-file FILE, or set SYNOD_PASSWORD";
+                return Err(Failure::new(FailureKind::Usage, message).into());
+            }
+        };
+        Ok(Some(User { name, password: self.password.get_or_init(|| password).clone() }))
+    }
+
+    fn nameless_client_at(&self, url: &str, session: &Session) -> Result<Client> {
+        if !is_tls(url) {
+            return Client::over(url, None);
+        }
+        let Some(tls) = self.tls(&session.data_dir)? else {
+            let message = format!(
+                "{url}: name the authority of its certificate with --cacert, and yours with --cert and \
+                 --key if it asks for one"
+            );
+            return Err(Failure::new(FailureKind::Denied, message).into());
+        };
+        Client::over(url, Some(tls))
+    }
+
+    /// By the files that were named, or as whom the members know the data directory.
+    fn tls(&self, data_dir: &DataDir) -> Result<Option<Arc<ClientConfig>>> {
+        const PROTOCOLS: &[&str] = &["http/1.1"];
+        let cert = self.cert.clone().zip(self.key.clone());
+        let named = Access { cacert: self.cacert.clone(), cert, user: None };
+        if let Some(tls) = named.tls(PROTOCOLS)? {
+            return Ok(Some(tls));
+        }
+        match StoreChoice::of(data_dir)? {
+            StoreChoice::Elsewhere(url) => url.access().tls(PROTOCOLS),
+            StoreChoice::Members(size) => LocalCluster::new(data_dir, size)?.tls().map(Some),
+            StoreChoice::Own if credentials_file(data_dir).exists() => {
+                tls_of_member(data_dir).map(Some)
+            }
+            StoreChoice::Own => Ok(None),
+        }
+    }
+}

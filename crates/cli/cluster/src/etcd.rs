@@ -1,0 +1,47 @@
+//! The entry point of the binary when it is started under the name `etcd`.
+
+mod config;
+mod flags;
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use synod_term::Exit;
+
+/// Runs the program when it was started as `etcd`.
+pub fn run_as_etcd() -> ExitCode {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    if matches!(args.first().map(String::as_str), Some("--version" | "-version")) {
+        println!("{}", config::version());
+        return ExitCode::SUCCESS;
+    }
+    if args.iter().any(|arg| matches!(&**arg, "--help" | "-help" | "--h" | "-h")) {
+        // Whoever reads it may have read enough.
+        let _ = std::io::stdout().write_all(flags::help().as_bytes());
+        return ExitCode::SUCCESS;
+    }
+    let ended = as_etcd(args);
+    let exit = ended.unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        synod_operation::kind_of(&error).into()
+    });
+    ExitCode::from(exit.code())
+}
+
+fn as_etcd(args: Vec<String>) -> anyhow::Result<Exit> {
+    let text = |word: std::ffi::OsString| word.into_string().ok();
+    let environment =
+        std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?)));
+    let given = flags::Given::read(args, environment)?;
+    synod_process::log_to_stderr(given.get("log-level"));
+    for note in &given.notes {
+        tracing::info!("without effect: {note}");
+    }
+    crate::server::serve(&config::config(&given)?, None)
+}
+
+/// Whether the program was started under the name `etcd`.
+pub fn is_called_etcd() -> bool {
+    let name = std::env::args_os().next().map(std::path::PathBuf::from);
+    name.is_some_and(|name| name.file_name().is_some_and(|name| name == "etcd"))
+}

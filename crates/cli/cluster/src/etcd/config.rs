@@ -1,0 +1,301 @@
+//! The program called `etcd`: its flags become a member's configuration.
+
+use std::time::Duration;
+
+use synod_keyspace::HistoryBudget;
+use synod_member::{FEATURE_LEVEL, InitialCluster};
+use synod_operation::Failure;
+use synod_server::budgets::{by_age, by_revisions};
+use synod_server::config::{
+    Config, Join, Limits, Listen, Openness, PeerTls, Start, Timing, Tls, usage,
+};
+
+use super::flags::Given;
+
+/// The version that clients and tools are told.
+const VERSION: &str = "3.6.14";
+
+/// What `etcd --version` prints; tools read the first line.
+pub(crate) fn version() -> String {
+    format!("etcd Version: {VERSION}\nServed by: synod {}", env!("CARGO_PKG_VERSION"))
+}
+
+/// The configuration that the flags ask for.
+pub(crate) fn config(given: &Given) -> Result<Config, Failure> {
+    let name = given.get("name").unwrap_or("default").to_owned();
+    let data_dir = match given.get("data-dir") {
+        Some(dir) => dir.into(),
+        None => format!("{name}.etcd").into(),
+    };
+    let listen = |flag: &str, default: &str| Listen::parse_all(given.get(flag).unwrap_or(default));
+    let listen_client = listen("listen-client-urls", "http://localhost:2379")?;
+    let mut listen_peer = listen("listen-peer-urls", "http://localhost:2380")?;
+    let listen_metrics =
+        given.get("listen-metrics-urls").map(Listen::parse_all).transpose()?.unwrap_or_default();
+    let advertised = |flag: &str, listens: &[Listen]| match given.get(flag) {
+        Some(urls) => urls.split(',').map(|url| url.trim().to_owned()).collect(),
+        None => listens.iter().map(Listen::url).collect::<Vec<String>>(),
+    };
+    let advertise_peer = advertised("initial-advertise-peer-urls", &listen_peer);
+    let advertise_client = advertised("advertise-client-urls", &listen_client);
+    let start = start(given, &name, &advertise_peer)?;
+    let peer_tls = peer_tls(given, &start, &mut listen_peer)?;
+    let millis = |flag: &str, default: Duration| {
+        let given = given.number::<u64>(flag)?;
+        Ok::<Duration, Failure>(given.map_or(default, Duration::from_millis))
+    };
+    let usual = Timing::default();
+    Config {
+        start,
+        listen_client,
+        listen_peer,
+        listen_metrics,
+        listen_native: Vec::new(),
+        advertise_client,
+        advertise_peer,
+        client_tls: tls(given, "", given.is_set("client-cert-auth")?)?,
+        peer_tls,
+        makes_authority: false,
+        is_moved: given.is_set("moved")?,
+        forces_new_cluster: given.is_set("force-new-cluster")?,
+        openness: Openness::Warned,
+        timing: Timing {
+            heartbeat: millis("heartbeat-interval", usual.heartbeat)?,
+            election: millis("election-timeout", usual.election)?,
+        },
+        limits: limits(given)?,
+        feature_level: FEATURE_LEVEL,
+        signing_key: None,
+        name,
+        data_dir,
+    }
+    .check()
+}
+
+fn start(given: &Given, name: &str, advertise_peer: &[String]) -> Result<Start, Failure> {
+    let token = given.get("initial-cluster-token").unwrap_or("etcd-cluster");
+    let alone = || {
+        let pairs: Vec<String> = advertise_peer.iter().map(|url| format!("{name}={url}")).collect();
+        pairs.join(",")
+    };
+    let members = given.get("initial-cluster").map_or_else(alone, str::to_owned);
+    let cluster = InitialCluster::parse(token, &members).map_err(|e| usage(e.to_string()))?;
+    match given.get("initial-cluster-state") {
+        None | Some("new") => {
+            cluster.beginning(name).map_err(|error| usage(error.to_string()))?;
+            Ok(Start::New(cluster))
+        }
+        Some("existing") => {
+            let others = cluster.members().filter(|(other, _)| *other != name);
+            let peers = others.flat_map(|(_, urls)| urls).collect();
+            Ok(Start::Join(Join { peers, token: None, may_add: false }))
+        }
+        Some(other) => {
+            Err(usage(format!("--initial-cluster-state is new or existing, not {other:?}")))
+        }
+    }
+}
+
+/// What members show each other. It is the CA that tells them from strangers.
+fn peer_tls(
+    given: &Given,
+    start: &Start,
+    listen: &mut Vec<Listen>,
+) -> Result<Option<PeerTls>, Failure> {
+    let is_alone = matches!(start, Start::New(cluster) if cluster.members().count() == 1);
+    match tls(given, "peer-", given.is_set("peer-client-cert-auth")?)? {
+        Some(Tls { certificate, key, client_ca: Some(ca) }) => {
+            Ok(Some(PeerTls { certificate, key, ca }))
+        }
+        Some(_) if is_alone => {
+            // It has nobody to talk to, and must not be open to anybody else.
+            listen.clear();
+            Ok(None)
+        }
+        None if listen.iter().all(|listen| !listen.is_tls) => Ok(None),
+        _ => Err(usage(
+            "members that talk by TLS need --peer-cert-file, --peer-key-file and \
+             --peer-trusted-ca-file"
+                .into(),
+        )),
+    }
+}
+
+fn tls(given: &Given, prefix: &str, asks_who: bool) -> Result<Option<Tls>, Failure> {
+    let file = |name: &str| given.get(&format!("{prefix}{name}"));
+    let client_ca = file("trusted-ca-file").map(Into::into);
+    if asks_who && client_ca.is_none() {
+        return Err(usage(format!("--{prefix}client-cert-auth needs --{prefix}trusted-ca-file")));
+    }
+    match (file("cert-file"), file("key-file")) {
+        // A CA alone says that clients need a certificate, even if the switch is off, as with etcd.
+        (Some(certificate), Some(key)) => {
+            Ok(Some(Tls { certificate: certificate.into(), key: key.into(), client_ca }))
+        }
+        (None, None) => Ok(None),
+        _ => Err(usage(format!("--{prefix}cert-file and --{prefix}key-file belong together"))),
+    }
+}
+
+fn limits(given: &Given) -> Result<Limits, Failure> {
+    let quota = given.number::<i64>("quota-backend-bytes")?;
+    let time = |flag: &str| given.get(flag).map(|text| duration(flag, text)).transpose();
+    Ok(Limits {
+        // Zero stands for the default, and less for no limit.
+        quota_bytes: quota.map(|quota| match quota {
+            0 => synod_etcd::Options::default().quota_bytes,
+            quota => quota.max(0).unsigned_abs(),
+        }),
+        history: history(given)?,
+        request_bytes_max: given.number("max-request-bytes")?,
+        txn_ops_max: txn_ops_max(given)?,
+        progress_interval: time("watch-progress-notify-interval")?,
+        ping: (time("grpc-keepalive-interval")?, time("grpc-keepalive-timeout")?),
+        token_ttl: given
+            .number("auth-token-ttl")?
+            .filter(|seconds| *seconds != 0)
+            .map(Duration::from_secs),
+    })
+}
+
+fn txn_ops_max(given: &Given) -> Result<Option<usize>, Failure> {
+    // The front adds a few of its own.
+    let max = synod_keyspace::OPS_MAX - 16;
+    let flag = "max-txn-ops";
+    match given.number(flag)? {
+        Some(wanted) if wanted > max => Err(usage(format!("--{flag} is at most {max}"))),
+        wanted => Ok(wanted),
+    }
+}
+
+/// What automatic compaction is to leave.
+fn history(given: &Given) -> Result<Option<HistoryBudget>, Failure> {
+    let flag = "auto-compaction-retention";
+    let retention = match given.get(flag) {
+        None => return Ok(None),
+        // What was asked for before is not any more.
+        Some("0" | "0s" | "0m" | "0h") => return Ok(Some(HistoryBudget::default())),
+        Some(retention) => retention,
+    };
+    match given.get("auto-compaction-mode").unwrap_or("periodic") {
+        "periodic" => match retention.parse::<u64>() {
+            Ok(hours) => Ok(Some(by_age(Duration::from_secs(hours.saturating_mul(3600))))),
+            Err(_) => duration(flag, retention).map(|kept| Some(by_age(kept))),
+        },
+        "revision" => Ok(given.number(flag)?.map(by_revisions)),
+        other => {
+            Err(usage(format!("--auto-compaction-mode is periodic or revision, not {other:?}")))
+        }
+    }
+}
+
+/// A duration as Go writes it: `5s`, `1h30m`, `300ms`.
+fn duration(flag: &str, text: &str) -> Result<Duration, Failure> {
+    humantime::parse_duration(text)
+        .map_err(|_| usage(format!("--{flag}: {text:?} is no duration; write 5s or 1h30m")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(args: &str) -> Result<Config, Failure> {
+        let args = args.split_whitespace().map(str::to_owned);
+        config(&Given::read(args, [])?)
+    }
+
+    #[test]
+    fn without_flags_it_is_a_cluster_of_one_on_loopback() {
+        let config = read("").unwrap();
+        assert_eq!(
+            (config.name.as_str(), config.data_dir.to_str()),
+            ("default", Some("default.etcd"))
+        );
+        assert_eq!(config.advertise_client, ["http://127.0.0.1:2379"]);
+        let Start::New(cluster) = config.start else { panic!("{:?}", config.start) };
+        let members: Vec<_> = cluster.members().collect();
+        assert_eq!(members, [("default", vec!["http://127.0.0.1:2380".to_owned()])]);
+        assert_eq!(config.limits.history, None);
+    }
+
+    #[test]
+    fn a_member_of_an_existing_cluster_asks_the_others() {
+        let config = read(
+            "--name n2 --initial-cluster n1=http://127.0.0.1:1,n2=http://127.0.0.1:2 \
+             --initial-cluster-state existing",
+        );
+        let peers = vec!["http://127.0.0.1:1".to_owned()];
+        let join = Join { peers, token: None, may_add: false };
+        assert_eq!(config.unwrap().start, Start::Join(join));
+    }
+
+    #[test]
+    fn sizes_times_and_compaction_are_honoured() {
+        let config = read(
+            "--heartbeat-interval=50 --election-timeout=500 --quota-backend-bytes=-1 \
+             --auto-compaction-mode=revision --auto-compaction-retention=1000 --auth-token-ttl=3",
+        )
+        .unwrap();
+        assert_eq!(config.timing.election, Duration::from_millis(500));
+        assert_eq!(config.limits.quota_bytes, Some(0));
+        assert_eq!(config.limits.token_ttl, Some(Duration::from_secs(3)));
+        assert_eq!(config.limits.history.map(|history| history.revisions_min), Some(1000));
+        let periodic = |text: &str| {
+            let config = read(&format!("--auto-compaction-retention={text}"))?;
+            Ok::<_, Failure>(config.limits.history.expect("it is bounded").age)
+        };
+        assert_eq!(periodic("5m").unwrap(), Duration::from_secs(300));
+        assert_eq!(periodic("2").unwrap(), Duration::from_secs(7200));
+        assert!(periodic("soon").is_err());
+        assert_eq!(periodic("0").unwrap(), HistoryBudget::default().age);
+    }
+
+    #[test]
+    fn zero_switches_pings_off_and_gives_the_usual_quota() {
+        let limits = read("--grpc-keepalive-timeout=0s --quota-backend-bytes=0").unwrap().limits;
+        assert_eq!(limits.ping, (None, Some(Duration::ZERO)));
+        let options = synod_server::front_options(limits);
+        let usual = synod_etcd::Options::default();
+        assert_eq!((options.ping_interval, options.quota_bytes), (None, usual.quota_bytes));
+        let options = synod_server::front_options(Limits::default());
+        assert_eq!(options.ping_interval, usual.ping_interval);
+    }
+
+    #[test]
+    fn a_trusted_ca_keeps_out_whoever_has_no_certificate_of_it() {
+        let files = "--listen-client-urls=https://127.0.0.1:1 --cert-file=/c --key-file=/k";
+        let client_ca = |more: &str| {
+            let tls = read(&format!("{files} {more}")).unwrap().client_tls;
+            tls.expect("there are certificates").client_ca
+        };
+        for switch in ["", "--client-cert-auth=false", "--client-cert-auth=true"] {
+            let asked = client_ca(&format!("--trusted-ca-file=/ca {switch}"));
+            assert_eq!(asked, Some("/ca".into()), "{switch}");
+        }
+        assert_eq!(client_ca(""), None);
+    }
+
+    #[test]
+    fn mistakes_are_told_before_anything_starts() {
+        for (args, part) in [
+            ("--name=n3 --initial-cluster=n1=http://127.0.0.1:1", "n3"),
+            ("--heartbeat-interval=500 --election-timeout=600", "5 times"),
+            ("--listen-client-urls=https://127.0.0.1:1", "certificate"),
+            ("--cert-file=/c", "belong together"),
+            ("--client-cert-auth", "trusted-ca-file"),
+            ("--listen-client-urls=http://0.0.0.0:1", "advertise"),
+            ("--listen-peer-urls=http://name.example:1", "IP address"),
+            ("--initial-cluster-state=old", "new or existing"),
+            ("--listen-peer-urls=https://127.0.0.1:1", "--peer-cert-file"),
+            ("--peer-client-cert-auth", "--peer-trusted-ca-file"),
+            (
+                "--name=a --initial-cluster=a=https://127.0.0.1:1,b=https://127.0.0.1:2 \
+                 --peer-cert-file=/c --peer-key-file=/k",
+                "--peer-trusted-ca-file",
+            ),
+        ] {
+            let error = read(args).expect_err(args).to_string();
+            assert!(error.contains(part), "{args}: {error}");
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! `synod evidence …`: proofs that a member has signed two votes that contradict each other.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use synod_cli_session::{Session, block_on};
+use synod_crypto::Ed25519;
+use synod_operation::{Failure, FailureKind};
+use synod_pbft::{Epoch, Evidence, Member};
+use synod_pbft_client::Survey;
+use synod_pbft_client::evidence::{self, phase_name};
+use synod_term::{Exit, Output, Table};
+
+use crate::trust::{RosterFileArgs, read_proof, witnessed};
+
+/// Get the proof that a member of a PBFT store has lied, or check one offline.
+///
+/// Evidence is a pair of votes that one member has signed and that contradict each other. Members
+/// collect it and pass it on. None of these commands needs a key.
+#[derive(Debug, Args)]
+pub struct EvidenceArgs {
+    #[command(flatten)]
+    roster: RosterFileArgs,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t, global = true)]
+    output: Output,
+
+    #[command(subcommand)]
+    verb: EvidenceVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum EvidenceVerb {
+    /// List the evidence that the members hold
+    List,
+    /// Print the newest evidence against a member, as JSON
+    Get {
+        /// The member's name
+        member: String,
+    },
+    /// Check evidence against the roster, without contacting any member
+    Verify {
+        /// The output of `synod evidence get`, or - for stdin
+        file: PathBuf,
+    },
+}
+
+pub fn run(session: &Session, args: &EvidenceArgs) -> Result<Exit> {
+    block_on(execute(session, args))
+}
+
+async fn execute(session: &Session, args: &EvidenceArgs) -> Result<Exit> {
+    match &args.verb {
+        EvidenceVerb::List => list(session, &witnessed(args.roster.survey().await?)?, args.output)?,
+        EvidenceVerb::Get { member } => get(session, args.roster.survey().await?, member)?,
+        EvidenceVerb::Verify { file } => verify(session, args, file)?,
+    }
+    Ok(Exit::Done)
+}
+
+fn list(session: &Session, survey: &Survey, output: Output) -> Result<()> {
+    let terminal = session.terminal;
+    match output {
+        Output::Json => terminal.data(&serde_json::to_string_pretty(&listing(survey))?)?,
+        Output::Table if survey.evidence.is_empty() => {
+            terminal.say(&format!("the {} members that answer hold no evidence", survey.answers()));
+        }
+        Output::Table => {
+            terminal.data(&table(survey).lines(&terminal.for_data(), usize::MAX).join("\n"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Evidence proves itself, so one member that answers is enough to find it.
+fn get(session: &Session, survey: Survey, name: &str) -> Result<()> {
+    if let Some((_, newest)) =
+        convictions(&survey).into_iter().rfind(|(member, _)| member.name == name)
+    {
+        return Ok(session.terminal.data(&evidence::to_json(newest, &survey.epochs))?);
+    }
+    let epochs = witnessed(survey)?.epochs;
+    let committees = (0..).map_while(|epoch| epochs.get(Epoch::new(epoch)));
+    let mut members = committees.flat_map(|committee| committee.roster.members());
+    let message = match members.any(|member| member.name == name) {
+        true => format!("there is no evidence against {name}; `synod evidence list` shows all"),
+        false => format!("there is no member {name}; `synod roster show` lists them"),
+    };
+    Err(Failure::new(FailureKind::NotFound, message).into())
+}
+
+fn verify(session: &Session, args: &EvidenceArgs, file: &Path) -> Result<()> {
+    let (epochs, text) = (args.roster.read()?, read_proof(file)?);
+    let unproven = |error| {
+        Failure::new(FailureKind::Failed, format!("{} proves nothing: {error}", file.display()))
+    };
+    let evidence::Conviction { member, key, epoch, view, sequence, phase, digests } =
+        evidence::verify(&text, &epochs).map_err(unproven)?;
+    let phase = phase_name(phase);
+    let text = match args.output {
+        Output::Json => serde_json::to_string_pretty(&json!({
+            "member": member,
+            "key": key.to_string(),
+            "vote": phase,
+            "epoch": epoch.get(),
+            "view": view.get(),
+            "position": sequence.get(),
+            "digests": digests.map(|digest| digest.to_string()),
+        }))?,
+        Output::Table => format!(
+            "{member} has lied: its key {key} signed two {phase} votes for position {sequence} in epoch \
+             {epoch}, view {view}, with the digests\n  {}\n  {}",
+            digests[0], digests[1]
+        ),
+    };
+    Ok(session.terminal.data(&text)?)
+}
+
+pub(crate) fn table(survey: &Survey) -> Table<6> {
+    let mut table = Table::new(["EVIDENCE AGAINST", "KEY", "VOTE", "EPOCH", "VIEW", "POSITION"]);
+    for (member, Evidence { first, .. }) in convictions(survey) {
+        table.row([
+            member.name.as_str().into(),
+            format!("{:?}", member.key).into(),
+            phase_name(first.vote.phase).into(),
+            first.vote.epoch.to_string().into(),
+            first.vote.view.to_string().into(),
+            first.vote.sequence.to_string().into(),
+        ]);
+    }
+    table
+}
+
+pub(crate) fn listing(survey: &Survey) -> Value {
+    let one = |(member, Evidence { first, second }): (&Member, &Evidence)| {
+        json!({
+            "member": member.name,
+            "key": member.key.to_string(),
+            "vote": phase_name(first.vote.phase),
+            "epoch": first.vote.epoch.get(),
+            "view": first.vote.view.get(),
+            "position": first.vote.sequence.get(),
+            "digests": [first.vote.digest.to_string(), second.vote.digest.to_string()],
+        })
+    };
+    convictions(survey).into_iter().map(one).collect()
+}
+
+/// Oldest first.
+fn convictions(survey: &Survey) -> Vec<(&Member, &Evidence)> {
+    let all = survey.evidence.iter();
+    let mut all: Vec<_> =
+        all.filter_map(|it| Some((it.culprit(&Ed25519, &survey.epochs)?, it))).collect();
+    all.sort_by_key(|(_, it)| (it.first.vote.epoch, it.first.vote.sequence, it.first.by));
+    all
+}

@@ -1,0 +1,64 @@
+//! `synod keygen`.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::json;
+use synod_cli_session::Session;
+use synod_crypto::ed25519::{SigningKey, to_hex};
+use synod_term::{Exit, Output};
+
+use crate::trust::key_failure;
+
+/// Make a signing key for a member or a client.
+///
+/// Writes the secret key to FILE, which only you can read, and prints the public key. An existing
+/// file is never overwritten. Each party makes its own key and shares only the public key.
+#[derive(Debug, Args)]
+pub struct KeygenArgs {
+    /// The file of the secret key
+    file: PathBuf,
+
+    /// Print the public key of an existing file, instead of making a key
+    #[arg(long)]
+    show: bool,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+pub fn run(session: &Session, args: &KeygenArgs) -> Result<Exit> {
+    let key = if args.show {
+        SigningKey::read(&args.file).map_err(key_failure)?
+    } else {
+        let key = SigningKey::generate()?;
+        key.write_new(&args.file).map_err(key_failure)?;
+        key
+    };
+    let (public, terminal) = (to_hex(&key.public_key()), session.terminal);
+    match args.output {
+        Output::Json => terminal.data(&json!({ "public_key": public }).to_string())?,
+        Output::Table => terminal.data(&public)?,
+    }
+    if !args.show && args.output == Output::Table {
+        terminal.say(&advice(args, &public));
+    }
+    Ok(Exit::Done)
+}
+
+fn advice(args: &KeygenArgs, public: &str) -> String {
+    let is_bare =
+        |name: &&str| name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
+    let name =
+        args.file.file_stem().and_then(|stem| stem.to_str()).filter(is_bare).unwrap_or("NAME");
+    format!(
+        "wrote the secret key to {}; keep it to yourself. In a roster, list its owner as a member:\n\n\
+         [member.{name}]\nkey = \"{public}\"\npeer = \"HOST:2380\"\nclient = \"HOST:7979\"\n\
+         operator = \"WHO RUNS IT\"\n\n\
+         or as a client:\n\n\
+         [client.{name}]\nkey = \"{public}\"\naccess = \"write\"",
+        args.file.display()
+    )
+}

@@ -1,0 +1,17 @@
+//! The commands that run and operate store clusters.
+
+mod bytes;
+pub mod doctor;
+mod endpoint;
+pub mod etcd;
+pub mod evidence;
+pub mod keygen;
+pub mod kv;
+pub mod member;
+pub mod migrate;
+pub mod receipt;
+pub mod roster;
+pub mod server;
+pub mod snapshot;
+mod trust;
+mod vouchers;

@@ -1,0 +1,379 @@
+//! `synod member …`: who belongs to the cluster.
+
+mod readdress;
+
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use http::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use synod_cli_session::{Session, block_on};
+use synod_client::Client;
+use synod_diagnose::doctor::cluster::NO_QUORUM_REMEDY;
+use synod_http::{Member, Status};
+use synod_operation::{Failure, FailureKind, kind_of};
+use synod_term::{Exit, Output, Table};
+
+use crate::endpoint::EndpointArgs;
+
+/// List and change the members of a cluster.
+///
+/// Name any member with --endpoint, or run the command on a member's machine with its --data-dir. A
+/// removal that would leave too few running voters for a quorum is refused. To replace a lost
+/// member, remove it, then start a new member with `synod server --join`.
+#[derive(Debug, Args)]
+pub struct MemberArgs {
+    #[command(flatten)]
+    asked: EndpointArgs,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t, global = true)]
+    output: Output,
+
+    #[command(subcommand)]
+    verb: MemberVerb,
+}
+
+/// How long a quorum may take to say who belongs to it: one that was just lost finds itself anew.
+const QUORUM_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Subcommand)]
+enum MemberVerb {
+    /// List the members
+    List {
+        /// Show the view of the contacted member alone, which needs no quorum
+        #[arg(long)]
+        local: bool,
+    },
+    /// Add a member; start it afterwards with `synod server --join`
+    Add {
+        /// The URL at which other members will reach the new member, such as http://10.0.0.4:2380
+        #[arg(value_name = "PEER_URL", required = true)]
+        peer_urls: Vec<String>,
+        /// Add the member as a learner, which receives the log but does not vote
+        #[arg(long)]
+        learner: bool,
+    },
+    /// Print a join token for one new member, valid for an hour; for clusters started with --init
+    Invite,
+    /// Hand the certificate authority to another member, which can then invite and admit members
+    ///
+    /// Ask a member that has authority.pem. It sends the key over the members' encrypted connection,
+    /// and the receiver needs no restart.
+    ShareAuthority {
+        /// The receiving member's name or id
+        member: String,
+    },
+    /// Remove a member
+    Remove {
+        /// The member's name or id
+        member: String,
+    },
+    /// Promote a learner that has caught up to a voter
+    Promote {
+        /// The learner's name or id
+        member: String,
+    },
+    /// Change a member's peer URLs
+    Update {
+        /// The member's name or id
+        member: String,
+        /// The new URLs at which other members reach this member
+        #[arg(value_name = "PEER_URL", required = true)]
+        peer_urls: Vec<String>,
+    },
+    /// Give members new peer URLs when so many have moved that there is no quorum
+    ///
+    /// Stop all members. Run this command with the same arguments on the --data-dir of each, then
+    /// start each with its new --listen-peer. While there is a quorum, use `synod member update`.
+    Readdress {
+        /// A member's name, id or former URL, and its new URL, such as n1=http://10.0.1.1:2380
+        #[arg(value_name = "NAME=URL", required = true)]
+        moves: Vec<String>,
+    },
+    /// Transfer leadership to another voter
+    Transfer {
+        /// The name or id of the new leader [default: the most up-to-date voter]
+        member: Option<String>,
+    },
+}
+
+#[derive(Deserialize)]
+struct Listing {
+    members: Vec<Member>,
+}
+
+pub fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
+    block_on(execute(session, args))
+}
+
+async fn execute(session: &Session, args: &MemberArgs) -> Result<Exit> {
+    if let MemberVerb::Readdress { moves } = &args.verb {
+        return readdress::run(session, moves, args.output);
+    }
+    let client = args.asked.client(session)?;
+    let status: Status = client.get("/v1/status").await?;
+    if status.is_pbft() {
+        point_to_roster(session, &args.verb)?;
+    }
+    match run_verb(session, args, &client, &status).await {
+        Err(error) if kind_of(&error) == FailureKind::Unreachable => {
+            match tokio::time::timeout(QUORUM_MAX, diagnose_quorum(&client)).await {
+                Ok(Some(cause)) => {
+                    Err(Failure::new(FailureKind::Unreachable, format!("{error:#}\n{cause}"))
+                        .into())
+                }
+                Ok(None) | Err(_) => Err(error),
+            }
+        }
+        result => result,
+    }
+}
+
+/// Returns the missing voters and the next step, if the contacted member reaches too few voters for a quorum.
+async fn diagnose_quorum(client: &Client) -> Option<String> {
+    let status: Status = client.get("/v1/status").await.ok()?;
+    let Listing { members } = client.get("/v1/members?local=true").await.ok()?;
+    let missing = voters_blocking_quorum(&members, &status)?.join(", ");
+    Some(format!(
+        "The change needs a quorum, and there is no connection to {missing}. {NO_QUORUM_REMEDY}"
+    ))
+}
+
+/// Returns the names of the missing voters, unless the others are a quorum.
+fn voters_blocking_quorum<'a>(members: &'a [Member], status: &Status) -> Option<Vec<&'a str>> {
+    let voters = || members.iter().filter(|member| !member.is_learner);
+    let mut missing: Vec<&str> =
+        voters().filter(|voter| is_missing(voter, status)).map(Member::called).collect();
+    missing.sort_unstable();
+    (!missing.is_empty() && missing.len() * 2 >= voters().count()).then_some(missing)
+}
+
+async fn run_verb(
+    session: &Session,
+    args: &MemberArgs,
+    client: &Client,
+    status: &Status,
+) -> Result<Exit> {
+    let done = match &args.verb {
+        MemberVerb::List { local } => {
+            return list(session, client, status, args.output, *local).await;
+        }
+        MemberVerb::Add { peer_urls, learner } => {
+            let body = json!({ "peer_urls": peer_urls, "learner": learner });
+            let added: Value = client.call(Method::POST, "/v1/members", Some(&body)).await?;
+            let id = added["id"].as_str().unwrap_or_default().to_owned();
+            let next = "start it with `synod server --join`";
+            Done { value: added, text: format!("member {id} is added; {next}") }
+        }
+        MemberVerb::Invite => {
+            let made: Value = client.call(Method::POST, "/v1/invitations", None::<&()>).await?;
+            if args.output == Output::Table {
+                // The token is data: it is to be handed on.
+                session.terminal.data(made["token"].as_str().unwrap_or_default())?;
+            }
+            let text = format!("good for {} s and one member", made["seconds"]);
+            Done { value: made, text }
+        }
+        MemberVerb::Readdress { .. } => unreachable!("it asks no member"),
+        MemberVerb::ShareAuthority { member } => {
+            let id = find(client, member).await?;
+            let path = format!("/v1/members/{id}/authority");
+            let _: Value = client.call(Method::POST, &path, None::<&()>).await?;
+            let text =
+                format!("member {id} holds the authority now, and can invite and admit members");
+            Done { value: json!({ "id": id, "done": "shared" }), text }
+        }
+        MemberVerb::Remove { member } => {
+            let id = find(client, member).await?;
+            let _: Value =
+                client.call(Method::DELETE, &format!("/v1/members/{id}"), None::<&()>).await?;
+            Done::of(&id, "removed")
+        }
+        MemberVerb::Promote { member } => {
+            let id = find(client, member).await?;
+            let path = format!("/v1/members/{id}/promote");
+            let _: Value = client.call(Method::POST, &path, None::<&()>).await?;
+            Done::of(&id, "promoted")
+        }
+        MemberVerb::Update { member, peer_urls } => {
+            let id = find(client, member).await?;
+            let body = json!({ "peer_urls": peer_urls });
+            let _: Value =
+                client.call(Method::PUT, &format!("/v1/members/{id}"), Some(&body)).await?;
+            let mut done = Done::of(&id, "updated");
+            done.text +=
+                "; it counts as down until it runs there, so start it before you update another";
+            done
+        }
+        MemberVerb::Transfer { member } => {
+            let to = match member {
+                Some(member) => Some(find(client, member).await?),
+                None => None,
+            };
+            let body = json!({ "to": to });
+            let leader: Value = client.call(Method::POST, "/v1/leader", Some(&body)).await?;
+            let text = format!("member {} leads", leader["leader"].as_str().unwrap_or_default());
+            Done { value: leader, text }
+        }
+    };
+    match args.output {
+        Output::Json => session.terminal.data(&done.value.to_string())?,
+        Output::Table => session.terminal.say(&done.text),
+    }
+    Ok(Exit::Done)
+}
+
+/// One member of a PBFT store can only give its own list.
+fn point_to_roster(session: &Session, verb: &MemberVerb) -> Result<(), Failure> {
+    let instead = match verb {
+        MemberVerb::List { .. } => {
+            session
+                .terminal
+                .say("unverified: this member runs PBFT; `synod roster show` asks all members");
+            return Ok(());
+        }
+        MemberVerb::Add { .. }
+        | MemberVerb::Invite
+        | MemberVerb::Promote { .. }
+        | MemberVerb::ShareAuthority { .. } => {
+            "A quorum of operators adds a member with `synod roster add-member`"
+        }
+        MemberVerb::Remove { .. } => {
+            "A quorum of operators removes a member with `synod roster remove-member`"
+        }
+        MemberVerb::Readdress { .. } | MemberVerb::Update { .. } => {
+            "A quorum of operators moves a member with `synod roster set-address`"
+        }
+        MemberVerb::Transfer { .. } => {
+            "Its members take turns as the primary, which `synod roster show` names"
+        }
+    };
+    Err(Failure::new(
+        FailureKind::Failed,
+        format!("this store runs PBFT, and nothing was changed. {instead}"),
+    ))
+}
+
+/// What a change is answered with.
+struct Done {
+    value: Value,
+    text: String,
+}
+
+impl Done {
+    fn of(id: &str, what: &str) -> Self {
+        Self { value: json!({ "id": id, "done": what }), text: format!("member {id} is {what}") }
+    }
+}
+
+/// Without a quorum this shows what the member that is asked knows, and ends as the doctor would.
+async fn list(
+    session: &Session,
+    client: &Client,
+    status: &Status,
+    output: Output,
+    local: bool,
+) -> Result<Exit> {
+    let Listing { mut members } = client.get("/v1/members?local=true").await?;
+    let mut exit = Exit::Done;
+    if !local {
+        match agreed(client, &members, status).await? {
+            Some(agreed) => members = agreed,
+            None => exit = Exit::Failed,
+        }
+    }
+    if exit == Exit::Failed {
+        session.terminal.error(&no_quorum(&members, status));
+    }
+    match output {
+        Output::Json => {
+            let value = json!({ "members": members, "leader": status.leader });
+            session.terminal.data(&serde_json::to_string_pretty(&value)?)?;
+        }
+        Output::Table => print(session, &members, status)?,
+    }
+    Ok(exit)
+}
+
+/// The members that a quorum agrees on, if there is one. It is not waited for in vain.
+async fn agreed(
+    client: &Client,
+    members: &[Member],
+    status: &Status,
+) -> Result<Option<Vec<Member>>> {
+    if voters_blocking_quorum(members, status).is_some() {
+        return Ok(None);
+    }
+    match tokio::time::timeout(QUORUM_MAX, client.get::<Listing>("/v1/members")).await {
+        Ok(Ok(listing)) => Ok(Some(listing.members)),
+        Ok(Err(error)) if kind_of(&error) != FailureKind::Unreachable => Err(error),
+        Ok(Err(_)) | Err(_) => Ok(None),
+    }
+}
+
+fn is_missing(member: &Member, status: &Status) -> bool {
+    status.missing.iter().flatten().any(|id| *id == member.id)
+}
+
+fn no_quorum(members: &[Member], status: &Status) -> String {
+    let missing = members.iter().filter(|member| is_missing(member, status));
+    let missing: Vec<&str> = missing.map(Member::called).collect();
+    let mut text = "no quorum answers; this is what the member that was asked knows".to_owned();
+    if !missing.is_empty() {
+        text += &format!(". It has no connection to {}", missing.join(", "));
+    }
+    text
+}
+
+fn print(session: &Session, members: &[Member], status: &Status) -> Result<()> {
+    let mut table = Table::new(["MEMBER", "NAME", "ROLE", "PEERS", "CLIENTS"]);
+    for member in members {
+        let is_leader = status.leader.as_ref() == Some(&member.id);
+        let role = match (is_leader, member.is_learner) {
+            (true, _) => "leader",
+            (false, true) => "learner",
+            (false, false) => "voter",
+        };
+        table.row([
+            member.id.as_str().into(),
+            name(member, status).into(),
+            role.into(),
+            member.peer_urls.join(" ").into(),
+            member.client_urls.join(" ").into(),
+        ]);
+    }
+    let lines = table.lines(&session.terminal.for_data(), usize::MAX);
+    Ok(session.terminal.data(&lines.join("\n"))?)
+}
+
+fn name<'a>(member: &'a Member, status: &Status) -> &'a str {
+    match &*member.name {
+        // Names are written down by a quorum.
+        "" if status.leader.is_none() => "(not known yet)",
+        "" => "(not started)",
+        name => name,
+    }
+}
+
+/// The id of the member that is called so.
+async fn find(client: &Client, word: &str) -> Result<String> {
+    let listing: Listing = client.get("/v1/members").await?;
+    let id = word.trim_start_matches("0x");
+    let id = format!("{id:0>16}").to_ascii_lowercase();
+    let is_meant = |member: &&Member| member.name == word || member.id == id;
+    let found: Vec<&Member> = listing.members.iter().filter(is_meant).collect();
+    match found[..] {
+        [member] => Ok(member.id.clone()),
+        [] => {
+            let message = format!("there is no member {word}; `synod member list` shows them");
+            Err(Failure::new(FailureKind::NotFound, message).into())
+        }
+        _ => {
+            let message = format!("several members are called {word}; use an id");
+            Err(Failure::new(FailureKind::Conflict, message).into())
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! `synod member readdress`: new addresses for the members, written into a stopped member's directory.
+
+use anyhow::Result;
+use serde_json::{Value, json};
+use synod_cli_session::Session;
+use synod_member::{InitialCluster, ReaddressError, Whereabouts};
+use synod_operation::{Failure, FailureKind};
+use synod_term::{Exit, Output, Table};
+
+pub(super) fn run(session: &Session, moves: &[String], output: Output) -> Result<Exit> {
+    let moves = InitialCluster::parse("", &moves.join(","));
+    let moves = moves.map_err(|error| Failure::new(FailureKind::Usage, error.to_string()))?;
+    let store = session.data_dir.store();
+    if !matches!(synod_member::identity(&store), Ok(Some(_)) | Err(_)) {
+        let directory = session.data_dir.path().display();
+        let message = format!(
+            "{directory} holds no data of a Raft member; name its directory with --data-dir"
+        );
+        return Err(Failure::new(FailureKind::NotFound, message).into());
+    }
+    let members = synod_member::readdress(&store, &moves).map_err(explained)?;
+    if output == Output::Json {
+        let member = |Whereabouts { id, name, peer_urls }: &Whereabouts| json!({ "id": id.to_string(), "name": name, "peer_urls": peer_urls });
+        let members: Vec<Value> = members.iter().map(member).collect();
+        session.terminal.data(&serde_json::to_string_pretty(&json!({ "members": members }))?)?;
+        return Ok(Exit::Done);
+    }
+    let mut table = Table::new(["MEMBER", "NAME", "PEERS"]);
+    for Whereabouts { id, name, peer_urls } in &members {
+        table.row([id.to_string().into(), name.as_str().into(), peer_urls.join(" ").into()]);
+    }
+    session.terminal.data(&table.lines(&session.terminal.for_data(), usize::MAX).join("\n"))?;
+    session.terminal.say(
+        "run the same command on every other member, then start each with its new --listen-peer",
+    );
+    Ok(Exit::Done)
+}
+
+fn explained(error: ReaddressError) -> Failure {
+    let (kind, remedy) = match &error {
+        ReaddressError::Ambiguous(_) | ReaddressError::Taken(_) => (FailureKind::Conflict, ""),
+        ReaddressError::File(_) => (FailureKind::Failed, ""),
+        ReaddressError::Lock(synod_sys::lock::Error::Held { .. }) => (
+            FailureKind::Conflict,
+            ". Stop the member first; while the cluster has a quorum, `synod member update` changes \
+             an address",
+        ),
+        ReaddressError::Lock(_) => (FailureKind::Failed, ""),
+        ReaddressError::Unknown { .. } => (FailureKind::NotFound, ""),
+    };
+    Failure::new(kind, format!("{:#}; nothing was changed{remedy}", anyhow::Error::new(error)))
+}

@@ -1,0 +1,111 @@
+//! `synod roster …`: who belongs to a PBFT store.
+
+mod change;
+mod endorse;
+mod show;
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use clap::{Args, Subcommand};
+use serde_json::json;
+use synod_cli_session::{Session, block_on};
+use synod_operation::{Failure, FailureKind};
+use synod_pbft::Epochs;
+use synod_sys::file::{Durability, replace};
+use synod_term::{Exit, Output};
+
+use crate::trust::{RosterFileArgs, SigningArgs, witnessed};
+use change::Change;
+
+/// Show and change the members and clients of a PBFT store.
+///
+/// No single operator can change the roster. Each runs the same command with its own member's
+/// --signing-key, and the change takes effect once a quorum has: 3 of 4 members, or 5 of 7. A
+/// command whose change is in force already succeeds.
+#[derive(Debug, Args)]
+pub struct RosterArgs {
+    #[command(flatten)]
+    roster: RosterFileArgs,
+
+    #[command(flatten)]
+    signing: SigningArgs,
+
+    /// Endorse a change even if too few members would be left to form a quorum
+    #[arg(long, global = true)]
+    force: bool,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t, global = true)]
+    output: Output,
+
+    #[command(subcommand)]
+    verb: RosterVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum RosterVerb {
+    /// Show members, clients, changes under way and evidence; needs no key
+    Show,
+    /// Write the roster with the proof of every change, for a new member or client; needs no key
+    Export {
+        /// The file to write, which may be the one of --roster [default: stdout]
+        file: Option<PathBuf>,
+    },
+    #[command(flatten)]
+    Change(Change),
+}
+
+pub fn run(session: &Session, args: &RosterArgs) -> Result<Exit> {
+    block_on(execute(session, args))
+}
+
+async fn execute(session: &Session, args: &RosterArgs) -> Result<Exit> {
+    match &args.verb {
+        RosterVerb::Show => show::run(session, &args.roster.survey().await?, args.output),
+        RosterVerb::Export { file } => export(session, args, file.as_deref()).await,
+        RosterVerb::Change(change) => endorse::run(session, args, change).await,
+    }
+}
+
+async fn export(session: &Session, args: &RosterArgs, file: Option<&Path>) -> Result<Exit> {
+    let epochs = witnessed(args.roster.survey().await?)?.epochs;
+    let (text, epoch) = (synod_pbft_client::write_roster(&epochs), epochs.current().epoch);
+    if let Some(file) = file {
+        check_replaceable(file, &epochs)?;
+        replace(file, text.as_bytes(), Durability::Durable)
+            .with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    let terminal = session.terminal;
+    match (args.output, file) {
+        (Output::Json, _) => {
+            terminal.data(&json!({ "epoch": epoch.get(), "roster": text }).to_string())?;
+        }
+        (Output::Table, None) => terminal.data(&text)?,
+        (Output::Table, Some(file)) => {
+            terminal.say(&format!("wrote the roster of epoch {epoch} to {}", file.display()));
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// A slip of the hand must not cost a secret key, or the roster of another cluster.
+fn check_replaceable(file: &Path, epochs: &Epochs) -> Result<()> {
+    let found = match fs::metadata(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        found => found.with_context(|| format!("cannot write {}", file.display()))?,
+    };
+    let is_ours = |old: Epochs| old.first().cluster == epochs.first().cluster;
+    if found.is_file()
+        && (found.len() == 0 || synod_pbft_client::read_roster(file).is_ok_and(is_ours))
+    {
+        return Ok(());
+    }
+    let message = format!(
+        "{} exists and is no roster of this cluster; nothing was changed. Name another file",
+        file.display()
+    );
+    Err(Failure::new(FailureKind::Conflict, message).into())
+}

@@ -1,0 +1,407 @@
+//! The changes of a roster. Every operator computes the next roster alone, and all must get the same.
+
+use clap::{Args, Subcommand, ValueEnum};
+use synod_crypto::ed25519::is_weak;
+use synod_datadir::is_address;
+use synod_operation::{Failure, FailureKind};
+use synod_pbft::{Access, Client, Epoch, Epochs, Member, PublicKey, Roster};
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum Change {
+    /// Endorse a new member
+    AddMember(NewMember),
+    /// Endorse the removal of a member; at least four must stay
+    RemoveMember {
+        /// The member's name
+        name: String,
+    },
+    /// Endorse a new member in the place of another, in one step
+    ReplaceMember {
+        /// The name of the member that leaves
+        old: String,
+        #[command(flatten)]
+        new: NewMember,
+    },
+    /// Endorse a new key for a member
+    SetKey {
+        /// The member's name
+        name: String,
+        /// The new public key, from `synod keygen`
+        #[arg(long, value_parser = parse_key, value_name = "PUBLIC_KEY")]
+        key: PublicKey,
+    },
+    /// Endorse new addresses for a member
+    SetAddress {
+        /// The member's name
+        name: String,
+        /// Where other members reach it
+        #[arg(long, value_parser = parse_address, value_name = "HOST:PORT", required_unless_present = "client")]
+        peer: Option<String>,
+        /// Where clients reach its native port
+        #[arg(long, value_parser = parse_address, value_name = "HOST:PORT")]
+        client: Option<String>,
+    },
+    /// Endorse a new client
+    AddClient {
+        /// The client's name
+        #[arg(value_parser = parse_line)]
+        name: String,
+        /// Its public key, from `synod keygen`
+        #[arg(long, value_parser = parse_key, value_name = "PUBLIC_KEY")]
+        key: PublicKey,
+        /// What it may do
+        #[arg(long, value_enum)]
+        access: Allowed,
+    },
+    /// Endorse the removal of a client
+    RemoveClient {
+        /// The client's name
+        name: String,
+    },
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct NewMember {
+    /// The new member's name
+    #[arg(value_parser = parse_line)]
+    name: String,
+
+    /// Its public key, from `synod keygen`
+    #[arg(long, value_parser = parse_key, value_name = "PUBLIC_KEY")]
+    key: PublicKey,
+
+    /// Where other members reach it
+    #[arg(long, value_parser = parse_address, value_name = "HOST:PORT")]
+    peer: String,
+
+    /// Where clients reach its native port
+    #[arg(long, value_parser = parse_address, value_name = "HOST:PORT")]
+    client: String,
+
+    /// Who administers it
+    #[arg(long, value_parser = parse_line, value_name = "NAME")]
+    operator: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(super) enum Allowed {
+    /// Only read
+    Read,
+    /// Read and write
+    Write,
+}
+
+/// The lists of the next roster, while they are changed.
+struct Draft<'a> {
+    epochs: &'a Epochs,
+    members: Vec<Member>,
+    clients: Vec<Client>,
+}
+
+impl Change {
+    /// The current roster with this change. It is the current one if the change is in force.
+    pub(super) fn applied(&self, epochs: &Epochs) -> Result<Roster, Failure> {
+        let current = &epochs.current().roster;
+        let (members, clients) = (current.members().to_vec(), current.clients().to_vec());
+        let mut draft = Draft { epochs, members, clients };
+        match self {
+            Self::AddMember(new) => draft.add_member(new.member())?,
+            Self::RemoveMember { name } => draft.remove_member(name)?,
+            Self::ReplaceMember { old, new } => draft.replace_member(old, new.member())?,
+            Self::SetKey { name, key } => draft.set_key(name, *key)?,
+            Self::SetAddress { name, peer, client } => {
+                let member = draft.member(name)?;
+                member.peer_address = peer.as_ref().unwrap_or(&member.peer_address).clone();
+                member.client_address = client.as_ref().unwrap_or(&member.client_address).clone();
+            }
+            Self::AddClient { name, key, access } => {
+                draft.add_client(Client {
+                    name: name.clone(),
+                    key: *key,
+                    access: (*access).into(),
+                })?;
+            }
+            Self::RemoveClient { name } => draft.remove_client(name)?,
+        }
+        draft.check_new_keys()?;
+        let next = Roster::new(current.cluster().to_owned(), draft.members, draft.clients)
+            .map_err(|error| refused(FailureKind::Conflict, &error.to_string()))?;
+        match synod_pbft_client::shared_address(&next) {
+            Some(problem) => Err(refused(FailureKind::Conflict, &problem)),
+            None => Ok(next),
+        }
+    }
+
+    /// What is left to do once the change is in force.
+    pub(super) fn next_step(&self) -> Option<String> {
+        let start = |name: &str| {
+            format!(
+                "write the roster with `synod roster export FILE`, and start {name} with `synod server \
+                 --consensus pbft --roster FILE --signing-key KEY`"
+            )
+        };
+        Some(match self {
+            Self::AddMember(new) => start(&new.name),
+            Self::RemoveMember { name } => format!("stop {name}, and delete its data directory"),
+            Self::ReplaceMember { old, new } => format!("stop {old}, {}", start(&new.name)),
+            Self::SetKey { name, .. } => format!(
+                "write the roster with `synod roster export FILE`, and restart {name} with that file \
+                 and the new --signing-key; it has no vote until then"
+            ),
+            Self::SetAddress { name, .. } => format!(
+                "write the roster with `synod roster export FILE`, and restart {name} with that file \
+                 at its new address"
+            ),
+            Self::AddClient { name, .. } => {
+                format!("give {name} the roster that `synod roster export FILE` writes")
+            }
+            Self::RemoveClient { .. } => return None,
+        })
+    }
+}
+
+impl Draft<'_> {
+    fn add_member(&mut self, new: Member) -> Result<(), Failure> {
+        match self.members.iter().find(|member| member.name == new.name) {
+            Some(member) if *member == new => {}
+            Some(Member { name, .. }) => {
+                let reason = format!(
+                    "{name} is a member already, with another key, address or operator; `synod roster \
+                     set-key`, `set-address` or `replace-member` changes it"
+                );
+                return Err(refused(FailureKind::Conflict, &reason));
+            }
+            None => self.members.push(new),
+        }
+        Ok(())
+    }
+
+    /// A member's key loses the rights that it has as a client's, too.
+    fn remove_member(&mut self, name: &str) -> Result<(), Failure> {
+        if !self.ever(|roster| roster.members().iter().any(|member| member.name == name)) {
+            return Err(unknown("member", name));
+        }
+        let gone = self.members.iter().find(|member| member.name == name).map(|member| member.key);
+        self.members.retain(|member| Some(member.key) != gone);
+        self.clients.retain(|client| Some(client.key) != gone);
+        Ok(())
+    }
+
+    fn replace_member(&mut self, old: &str, new: Member) -> Result<(), Failure> {
+        // A member may be replaced under its own name.
+        if old != new.name || !self.members.contains(&new) {
+            self.remove_member(old)?;
+        }
+        self.add_member(new)
+    }
+
+    /// The rights that the old key has as a client's pass to the new one.
+    fn set_key(&mut self, name: &str, key: PublicKey) -> Result<(), Failure> {
+        let is_member = self.members.iter().any(|member| member.name == name);
+        if !is_member && self.clients.iter().any(|client| client.name == name) {
+            let reason = format!(
+                "{name} is a client, and no member; to change its key, run `synod roster \
+                 remove-client {name}`, and then `add-client` with the new key"
+            );
+            return Err(refused(FailureKind::NotFound, &reason));
+        }
+        let old = std::mem::replace(&mut self.member(name)?.key, key);
+        self.clients
+            .iter_mut()
+            .filter(|client| client.key == old)
+            .for_each(|client| client.key = key);
+        Ok(())
+    }
+
+    fn add_client(&mut self, new: Client) -> Result<(), Failure> {
+        match self.clients.iter().find(|client| client.name == new.name) {
+            Some(client) if *client == new => {}
+            Some(Client { name, .. }) => {
+                let reason = format!(
+                    "{name} is a client already, with another key or access; `synod roster \
+                     remove-client` makes room"
+                );
+                return Err(refused(FailureKind::Conflict, &reason));
+            }
+            None => self.clients.push(new),
+        }
+        Ok(())
+    }
+
+    fn remove_client(&mut self, name: &str) -> Result<(), Failure> {
+        if !self.ever(|roster| roster.clients().iter().any(|client| client.name == name)) {
+            return Err(unknown("client", name));
+        }
+        self.clients.retain(|client| client.name != name);
+        Ok(())
+    }
+
+    /// Somebody else may hold a client's key, or one that was retired.
+    fn check_new_keys(&self) -> Result<(), Failure> {
+        let current = &self.epochs.current().roster;
+        let keys = self.members.iter().map(|member| member.key);
+        for key in keys.filter(|key| current.member_with(*key).is_none()) {
+            let problem = match current.clients().iter().find(|client| client.key == key) {
+                Some(client) => format!("is that of the client {}", client.name),
+                None if self.ever(|roster| roster.access(key).is_some()) => {
+                    "was retired by an earlier change".to_owned()
+                }
+                None => continue,
+            };
+            let reason =
+                format!("the key {key:?} {problem}; make a new one with `synod keygen FILE`");
+            return Err(refused(FailureKind::Conflict, &reason));
+        }
+        Ok(())
+    }
+
+    fn member(&mut self, name: &str) -> Result<&mut Member, Failure> {
+        let found = self.members.iter_mut().find(|member| member.name == name);
+        found.ok_or_else(|| unknown("member", name))
+    }
+
+    /// Whether any roster so far is like that. It tells a removal in force from a mistyped name.
+    fn ever(&self, holds: impl Fn(&Roster) -> bool) -> bool {
+        let mut committees = (0..).map_while(|epoch| self.epochs.get(Epoch::new(epoch)));
+        committees.any(|committee| holds(&committee.roster))
+    }
+}
+
+impl NewMember {
+    fn member(&self) -> Member {
+        Member {
+            id: Member::id_of(&self.name),
+            name: self.name.clone(),
+            key: self.key,
+            peer_address: self.peer.clone(),
+            client_address: self.client.clone(),
+            operator: self.operator.clone().unwrap_or_default(),
+        }
+    }
+}
+
+impl From<Allowed> for Access {
+    fn from(allowed: Allowed) -> Self {
+        match allowed {
+            Allowed::Read => Self::Read,
+            Allowed::Write => Self::Write,
+        }
+    }
+}
+
+fn unknown(what: &str, name: &str) -> Failure {
+    refused(
+        FailureKind::NotFound,
+        &format!("there is no {what} {name}; `synod roster show` lists them"),
+    )
+}
+
+fn refused(kind: FailureKind, reason: &str) -> Failure {
+    Failure::new(kind, format!("nothing was endorsed: {reason}"))
+}
+
+fn parse_key(text: &str) -> Result<PublicKey, &'static str> {
+    match PublicKey::from_hex(text) {
+        Some(key) if is_weak(&key.0) => {
+            Err("this is no key that `synod keygen` makes, and anyone or no one can sign for it")
+        }
+        Some(key) => Ok(key),
+        None => Err("a public key has 64 hexadecimal digits; `synod keygen --show FILE` prints it"),
+    }
+}
+
+fn parse_line(text: &str) -> Result<String, &'static str> {
+    let is_valid = !text.is_empty() && !text.contains(char::is_control);
+    is_valid.then(|| text.to_owned()).ok_or("write one line of printable text")
+}
+
+fn parse_address(text: &str) -> Result<String, &'static str> {
+    let is_valid = is_address(text) && text.chars().all(|it| it.is_ascii_graphic());
+    is_valid.then(|| text.to_owned()).ok_or("write HOST:PORT, without a scheme")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn new(number: u8) -> NewMember {
+        let name = format!("n{number}");
+        let (peer, client) = (format!("{name}:1"), format!("{name}:2"));
+        NewMember { name, key: PublicKey([number; 32]), peer, client, operator: None }
+    }
+
+    /// So many members, of which n1 may write.
+    fn founders(count: u8) -> Epochs {
+        let members = (1..=count).map(|number| new(number).member()).collect();
+        let front = Client { name: "front".into(), key: new(1).key, access: Access::Write };
+        Epochs::new(Roster::new("test".into(), members, vec![front]).unwrap())
+    }
+
+    #[test]
+    fn a_retired_key_keeps_no_right_to_write() {
+        let (epochs, key) = (founders(5), PublicKey([9; 32]));
+        for (change, access) in [
+            (Change::SetKey { name: "n1".into(), key }, Some(Access::Write)),
+            (Change::RemoveMember { name: "n1".into() }, None),
+            (Change::ReplaceMember { old: "n1".into(), new: new(9) }, Some(Access::Read)),
+        ] {
+            let next = change.applied(&epochs).unwrap();
+            assert_eq!((next.access(new(1).key), next.access(key)), (None, access), "{change:?}");
+            assert_eq!(epochs.current().roster.check_successor(&next), Ok(()), "{change:?}");
+        }
+    }
+
+    #[test]
+    fn the_key_of_a_client_becomes_no_members() {
+        let members = (1..=4).map(|number| new(number).member()).collect();
+        let client = Client { name: "billing".into(), key: new(9).key, access: Access::Read };
+        let epochs = Epochs::new(Roster::new("test".into(), members, vec![client]).unwrap());
+        for change in [
+            Change::AddMember(new(9)),
+            Change::ReplaceMember { old: "n1".into(), new: new(9) },
+            Change::SetKey { name: "n1".into(), key: new(9).key },
+        ] {
+            let failure = change.applied(&epochs).unwrap_err();
+            assert!(failure.message.contains("the client billing"), "{failure:?}");
+        }
+    }
+
+    #[test]
+    fn a_change_in_force_changes_nothing() {
+        let epochs = founders(4);
+        for change in [
+            Change::AddMember(new(1)),
+            Change::ReplaceMember { old: "n1".into(), new: new(1) },
+            Change::SetKey { name: "n1".into(), key: new(1).key },
+            Change::SetAddress { name: "n1".into(), peer: Some("n1:1".into()), client: None },
+            Change::AddClient { name: "front".into(), key: new(1).key, access: Allowed::Write },
+        ] {
+            assert_eq!(change.applied(&epochs).unwrap(), epochs.current().roster, "{change:?}");
+        }
+    }
+
+    #[test]
+    fn impossible_changes_are_refused_with_the_reason() {
+        let key = new(2).key;
+        for (change, kind, part) in [
+            (Change::RemoveMember { name: "n1".into() }, FailureKind::Conflict, "needs 4 to"),
+            (Change::RemoveMember { name: "n7".into() }, FailureKind::NotFound, "no member n7"),
+            (Change::RemoveClient { name: "n1".into() }, FailureKind::NotFound, "no client n1"),
+            (Change::SetKey { name: "n1".into(), key }, FailureKind::Conflict, "the same key"),
+            (Change::AddMember(NewMember { key, ..new(1) }), FailureKind::Conflict, "set-key"),
+            (
+                Change::SetKey { name: "front".into(), key },
+                FailureKind::NotFound,
+                "remove-client front",
+            ),
+            (
+                Change::AddMember(NewMember { peer: "n2:1".into(), ..new(5) }),
+                FailureKind::Conflict,
+                "is both",
+            ),
+        ] {
+            let failure = change.applied(&founders(4)).unwrap_err();
+            assert!(failure.kind == kind && failure.message.contains(part), "{failure:?}");
+        }
+    }
+}

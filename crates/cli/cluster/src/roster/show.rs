@@ -1,0 +1,161 @@
+//! `synod roster show`.
+
+use anyhow::Result;
+use serde_json::{Value, json};
+use synod_cli_session::Session;
+use synod_pbft::{Access, Client, Member, Overview, View};
+use synod_pbft_client::{Condition, Endorsement, Survey};
+use synod_term::{Cell, Exit, Output, Table, Terminal, Tone};
+
+use crate::evidence;
+
+/// Ends as the doctor would when too few members answer.
+pub(super) fn run(session: &Session, survey: &Survey, output: Output) -> Result<Exit> {
+    let terminal = session.terminal;
+    match output {
+        Output::Json => terminal.data(&serde_json::to_string_pretty(&json(survey))?)?,
+        Output::Table => terminal.data(&text(survey, &terminal.for_data()))?,
+    }
+    let (answers, needed) = (survey.answers(), survey.epochs.current().roster.quorum());
+    if answers < needed {
+        terminal.error(&format!(
+            "no quorum answers: {answers} of the {needed} members that are needed"
+        ));
+        return Ok(Exit::Failed);
+    }
+    Ok(Exit::Done)
+}
+
+fn text(survey: &Survey, terminal: &Terminal) -> String {
+    let committee = survey.epochs.current();
+    let roster = &committee.roster;
+    let head = format!(
+        "cluster {} ({:?}), epoch {}: {} members, f = {}, quorum {}",
+        synod_term::printable(roster.cluster(), false),
+        committee.cluster,
+        committee.epoch,
+        roster.members().len(),
+        roster.faulty(),
+        roster.quorum()
+    );
+    let mut parts = vec![head, members(survey).lines(terminal, usize::MAX).join("\n")];
+    if !roster.clients().is_empty() {
+        parts.push(clients(roster.clients()).lines(terminal, usize::MAX).join("\n"));
+    }
+    if let under_way @ [_, ..] = &*survey.endorsements() {
+        parts.push(endorsements(under_way, roster.quorum()).lines(terminal, usize::MAX).join("\n"));
+    }
+    if !survey.evidence.is_empty() {
+        parts.push(evidence::table(survey).lines(terminal, usize::MAX).join("\n"));
+    }
+    parts.join("\n\n")
+}
+
+fn members(survey: &Survey) -> Table<9> {
+    let head =
+        ["MEMBER", "STATE", "VIEW", "EXECUTED", "STABLE", "KEY", "OPERATOR", "ADDRESS", "NOTE"];
+    let mut table = Table::new(head);
+    for (member, said) in &survey.members {
+        let status = said.as_ref().ok().map(|overview| overview.status);
+        let figures =
+            status.map(|status| [status.view.get(), status.executed.get(), status.stable.get()]);
+        let figure =
+            |at: usize| figures.map_or("-".into(), |figures| figures[at].to_string().into());
+        table.row([
+            member.name.as_str().into(),
+            state(survey.condition(member)),
+            figure(0),
+            figure(1),
+            figure(2),
+            format!("{:?}", member.key).into(),
+            if member.operator.is_empty() { "-" } else { &member.operator }.into(),
+            member.client_address.as_str().into(),
+            note(survey, member, said).into(),
+        ]);
+    }
+    table
+}
+
+fn state(condition: Condition) -> Cell {
+    let tone = match condition {
+        Condition::Backup | Condition::Primary => Tone::Good,
+        Condition::Behind | Condition::ChangingView | Condition::NoVoter => Tone::Busy,
+        Condition::Silent => Tone::Bad,
+    };
+    Cell::toned(condition.to_string(), tone)
+}
+
+fn note(survey: &Survey, member: &Member, said: &Result<Overview, String>) -> String {
+    let lied = survey.is_convicted(member).then(|| "has lied".to_owned());
+    let unheard = survey.unheard_for(member).filter(|time| time.as_secs() > 0);
+    let unheard =
+        unheard.map(|time| format!("its peers have not heard it for {} s", time.as_secs()));
+    [lied, unheard, said.as_ref().err().cloned()]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join("; ")
+}
+
+fn clients(clients: &[Client]) -> Table<3> {
+    let mut table = Table::new(["CLIENT", "ACCESS", "KEY"]);
+    for Client { name, key, access } in clients {
+        table.row([name.as_str().into(), word(*access).into(), format!("{key:?}").into()]);
+    }
+    table
+}
+
+fn endorsements(under_way: &[Endorsement], needed: usize) -> Table<3> {
+    let mut table = Table::new(["NEXT ROSTER", "ENDORSEMENTS", "BY"]);
+    for Endorsement { roster, members } in under_way {
+        let count = format!("{} of {needed}", members.len());
+        table.row([format!("{roster:?}").into(), count.into(), members.join(", ").into()]);
+    }
+    table
+}
+
+fn word(access: Access) -> &'static str {
+    match access {
+        Access::Read => "read",
+        Access::Write => "write",
+    }
+}
+
+fn json(survey: &Survey) -> Value {
+    let committee = survey.epochs.current();
+    let roster = &committee.roster;
+    let client = |Client { name, key, access }: &Client| json!({ "name": name, "key": key.to_string(), "access": word(*access) });
+    let endorsement =
+        |Endorsement { roster, members }| json!({ "roster": roster.to_string(), "by": members });
+    json!({
+        "cluster": roster.cluster(),
+        "id": committee.cluster.to_string(),
+        "epoch": committee.epoch.get(),
+        "f": roster.faulty(),
+        "quorum": roster.quorum(),
+        "view": survey.view().map(View::get),
+        "primary": survey.view().map(|view| &roster.primary(view).name),
+        "members": Value::from_iter(survey.members.iter().map(|(one, said)| member_json(survey, one, said))),
+        "clients": Value::from_iter(roster.clients().iter().map(client)),
+        "endorsements": Value::from_iter(survey.endorsements().into_iter().map(endorsement)),
+        "evidence": evidence::listing(survey),
+    })
+}
+
+fn member_json(survey: &Survey, member: &Member, said: &Result<Overview, String>) -> Value {
+    let status = said.as_ref().ok().map(|overview| overview.status);
+    json!({
+        "name": member.name,
+        "id": member.id.to_string(),
+        "key": member.key.to_string(),
+        "peer": member.peer_address,
+        "client": member.client_address,
+        "operator": Some(&member.operator).filter(|operator| !operator.is_empty()),
+        "state": survey.condition(member).to_string().replace(' ', "-"),
+        "view": status.map(|status| status.view.get()),
+        "executed": status.map(|status| status.executed.get()),
+        "stable": status.map(|status| status.stable.get()),
+        "unheard_ms": survey.unheard_for(member).and_then(|time| u64::try_from(time.as_millis()).ok()),
+        "error": said.as_ref().err(),
+    })
+}

@@ -1,0 +1,309 @@
+//! `synod server`: a member of the store, without apps, agent or gateway.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::{Args, ValueEnum};
+use synod_cli_session::Session;
+use synod_crypto::JoinToken;
+use synod_datadir::DataDir;
+use synod_keyspace::HistoryBudget;
+use synod_member::{FEATURE_LEVEL, InitialCluster};
+use synod_operation::Failure;
+use synod_server::config::{
+    Config, Join, Limits, Listen, Openness, PeerTls, Start, Timing, Tls, usage,
+};
+use synod_server::party::{Given, Party};
+use synod_server::{Shutdown, budgets, force, identity};
+use synod_term::Exit;
+
+/// Run one member of a store cluster.
+///
+/// The member runs in the foreground, keeps its data in --data-dir and serves the etcd v3 API. It
+/// runs no apps; `synod up --store` connects a daemon to the cluster.
+///
+/// To create a cluster, give every member the same --initial-cluster. For a cluster with
+/// certificates, start the first member with --init and each other member with --join and a token
+/// from `synod member invite`. Beyond loopback, a listener must require certificates unless you
+/// pass --insecure-listen.
+///
+/// On SIGHUP the member reads its certificates, keys and CAs again, and logs what it reloaded. If a
+/// file cannot be used, the old ones stay in force.
+///
+/// With --consensus pbft, the members need not trust each other. Give each the same --roster and its
+/// own --signing-key; the roster says where it listens.
+#[derive(Clone, Debug, Args)]
+pub struct ServerArgs {
+    /// This member's name [default: the name in the data directory, or `default`]
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+
+    /// The address on which to serve the etcd API and the admin API [default: 127.0.0.1:2379; under
+    /// PBFT, off]
+    #[arg(long, value_name = "ADDRESS")]
+    listen_client: Option<String>,
+
+    /// The address on which to serve Synod's own protocol, as used by
+    /// `synod up --store synod://127.0.0.1:7979` [default: off; under PBFT, the roster's]
+    ///
+    /// Under Raft, every client of this listener can read and change everything. The users and roles
+    /// of the etcd API do not apply to it.
+    #[arg(long, value_name = "ADDRESS")]
+    listen_native: Option<String>,
+
+    /// The address on which to listen for other members [default: 127.0.0.1:2380; under PBFT, the
+    /// roster's]
+    #[arg(long, value_name = "ADDRESS")]
+    listen_peer: Option<String>,
+
+    /// The address on which to serve only /metrics and the probes, such as 10.0.0.1:2381 [default: off]
+    ///
+    /// This listener serves no keys, so it needs no certificates. Write https://ADDRESS to use those of
+    /// --client-cert and --client-ca.
+    #[arg(long, value_name = "ADDRESS")]
+    listen_metrics: Option<String>,
+
+    /// The URLs at which clients reach this member [default: the --listen-client address]
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    advertise_client: Vec<String>,
+
+    /// The URLs at which other members reach this member [default: the --listen-peer address]
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    advertise_peer: Vec<String>,
+
+    /// All members of a new cluster, including this one, such as
+    /// n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380; give every member the same list
+    /// [default: this member alone]
+    #[arg(long, value_name = "NAME=URL,...", conflicts_with = "join")]
+    initial_cluster: Option<String>,
+
+    /// Distinguishes new clusters that have the same members
+    #[arg(long, default_value = "synod", value_name = "TOKEN")]
+    initial_cluster_token: String,
+
+    /// Create a cluster whose members encrypt and authenticate their traffic with generated
+    /// certificates; use it on the first member, and --join on the others
+    #[arg(long, conflicts_with_all = ["join", "initial_cluster"])]
+    init: bool,
+
+    /// Join a running cluster through the peer address of one of its members, such as 10.0.0.1:2380
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    join: Vec<String>,
+
+    /// Read the join token from this file; a cluster with certificates requires a token from
+    /// `synod member invite` [default: the token in $SYNOD_JOIN_TOKEN]
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+
+    /// The join token itself; other users of this machine can see it in the process list
+    #[arg(long, value_name = "TOKEN", env = "SYNOD_JOIN_TOKEN", hide_env = true)]
+    token: Option<String>,
+
+    /// Vouch that the data directory was copied here after the member last ran, so that the member
+    /// need not wait for all other voters; use it for one start, and never for an old copy
+    #[arg(long, conflicts_with = "roster")]
+    moved: bool,
+
+    /// Begin a new cluster from this data directory, when most members are lost for good
+    ///
+    /// The member applies its whole log and becomes the only voter of a cluster with a new id.
+    /// Writes that it never received are lost, so choose the survivor for which `synod doctor DIR`
+    /// prints the highest position. The old store is kept. The flag acts once, and is refused while
+    /// a quorum of the old members answers.
+    #[arg(long)]
+    force_new_cluster: bool,
+
+    /// Keep the cluster at or below this feature level, so that you can roll back to the release
+    /// that introduced the level
+    #[arg(long, value_name = "LEVEL", default_value_t = FEATURE_LEVEL,
+        value_parser = clap::value_parser!(u32).range(1..=i64::from(FEATURE_LEVEL)))]
+    feature_level: u32,
+
+    /// The TLS certificate to present to clients (PEM)
+    #[arg(long, value_name = "FILE", requires = "client_key")]
+    client_cert: Option<PathBuf>,
+
+    /// The private key of --client-cert
+    #[arg(long, value_name = "FILE", requires = "client_cert")]
+    client_key: Option<PathBuf>,
+
+    /// Accept only clients with a certificate signed by this CA
+    #[arg(long, value_name = "FILE", requires = "client_cert")]
+    client_ca: Option<PathBuf>,
+
+    /// Your own certificate to present to other members (PEM), instead of one from --init; it must
+    /// name the host of --advertise-peer, and be valid for servers and clients
+    #[arg(long, value_name = "FILE", requires_all = ["peer_key", "peer_ca"],
+        conflicts_with_all = ["init", "token_file", "roster"])]
+    peer_cert: Option<PathBuf>,
+
+    /// The private key of --peer-cert
+    #[arg(long, value_name = "FILE", requires = "peer_cert")]
+    peer_key: Option<PathBuf>,
+
+    /// Accept as a member anyone with a certificate signed by this CA; use another CA for clients
+    #[arg(long, value_name = "FILE", requires = "peer_cert")]
+    peer_ca: Option<PathBuf>,
+
+    /// The most that the keys of the etcd API may take, such as 8GiB, or `none`; the cluster keeps
+    /// the value that a member was last started with [default: unchanged; at first 2GiB]
+    #[arg(long, value_name = "SIZE", value_parser = budgets::quota, conflicts_with = "roster")]
+    quota: Option<u64>,
+
+    /// How much history the etcd API keeps: a duration such as 10m, a number of revisions, or
+    /// `default`; the cluster keeps the value that a member was last started with [default: unchanged]
+    #[arg(long, value_name = "DURATION|REVISIONS", value_parser = budgets::retention,
+        conflicts_with = "roster")]
+    retention: Option<HistoryBudget>,
+
+    /// Allow listening beyond loopback without requiring certificates; anyone who can reach a
+    /// listener then has full access
+    #[arg(long)]
+    insecure_listen: bool,
+
+    /// How the members agree
+    #[arg(long, value_enum, default_value_t, value_name = "PROTOCOL")]
+    consensus: Consensus,
+
+    /// The members and clients of a PBFT cluster, with their public keys
+    #[arg(long, value_name = "FILE", required_if_eq("consensus", "pbft"), conflicts_with_all = [
+        "name", "advertise_peer", "initial_cluster", "initial_cluster_token", "init", "join",
+        "token_file", "feature_level",
+    ])]
+    roster: Option<PathBuf>,
+
+    /// This member's key from `synod keygen`; under Raft, it signs receipts at --listen-native
+    #[arg(long, value_name = "FILE", required_if_eq("consensus", "pbft"))]
+    signing_key: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum Consensus {
+    /// Members may crash; a majority must be up
+    #[default]
+    Raft,
+    /// Of 3f + 1 members, f may also lie
+    Pbft,
+}
+
+impl ServerArgs {
+    /// Who the member is under PBFT; `None` under Raft.
+    fn party(&self) -> Result<Option<Party>, Failure> {
+        let given =
+            Given { peer: self.listen_peer.as_deref(), native: self.listen_native.as_deref() };
+        match (self.consensus, &self.roster, &self.signing_key) {
+            (Consensus::Pbft, ..) if self.force_new_cluster => Err(force::refusal_of_pbft()),
+            (Consensus::Pbft, Some(roster), Some(key)) => Party::read(roster, key, given).map(Some),
+            (Consensus::Raft, Some(_), _) => {
+                Err(usage("--roster is for PBFT; add --consensus pbft, or leave it out".into()))
+            }
+            (Consensus::Raft, None, Some(_)) if self.listen_native.is_none() => Err(usage(
+                "receipts are asked for at the native port; add --listen-native to --signing-key"
+                    .into(),
+            )),
+            _ => Ok(None),
+        }
+    }
+
+    /// The configuration that the arguments ask for. A party has its own native and peer ports.
+    fn config(&self, data_dir: PathBuf, party: Option<&Party>) -> Result<Config> {
+        let before = || identity::name_before(&DataDir::resolve(Some(data_dir.clone()))?);
+        let name = party.map(|party| &party.name).or(self.name.as_ref());
+        let name = name.cloned().map_or_else(before, |name| Ok(Some(name)))?;
+        let name = name.unwrap_or_else(|| "default".to_owned());
+        let client_tls = self.client_tls();
+        let is_raft = party.is_none();
+        let parse = |text: Option<&str>| text.map_or(Ok(Vec::new()), Listen::parse_all);
+        let mut listen_client =
+            parse(self.listen_client.as_deref().or(is_raft.then_some("127.0.0.1:2379")))?;
+        listen_client.iter_mut().for_each(|listen| listen.is_tls |= client_tls.is_some());
+        let mut listen_native = parse(self.listen_native.as_deref().filter(|_| is_raft))?;
+        listen_native.iter_mut().for_each(|listen| listen.is_tls |= client_tls.is_some());
+        let listen_peer = self.listen_peer.as_deref().filter(|_| is_raft);
+        let listen_peer = Listen::parse_all(listen_peer.unwrap_or("127.0.0.1:2380"))?;
+        let or_listened = |given: &[String], listens: &[Listen]| match given {
+            [] => listens.iter().map(Listen::url).collect(),
+            given => given.to_vec(),
+        };
+        let advertise_peer: Vec<String> = or_listened(&self.advertise_peer, &listen_peer);
+        let start = match (&self.join[..], &self.initial_cluster) {
+            ([], members) => {
+                let pair = |url: &String| format!("{name}={url}");
+                let alone = || advertise_peer.iter().map(pair).collect::<Vec<_>>().join(",");
+                let members = members.clone().unwrap_or_else(alone);
+                let cluster = InitialCluster::parse(&self.initial_cluster_token, &members);
+                let cluster = cluster.map_err(|error| usage(error.to_string()))?;
+                cluster.beginning(&name).map_err(|error| usage(error.to_string()))?;
+                Start::New(cluster)
+            }
+            (peers, _) => Start::Join(Join {
+                peers: peers.to_vec(),
+                token: self.join_token()?,
+                may_add: true,
+            }),
+        };
+        let config = Config {
+            name,
+            data_dir,
+            advertise_client: or_listened(&self.advertise_client, &listen_client),
+            advertise_peer,
+            listen_client,
+            listen_peer,
+            listen_metrics: parse(self.listen_metrics.as_deref())?,
+            listen_native,
+            start,
+            client_tls,
+            peer_tls: self.peer_tls(),
+            makes_authority: self.init,
+            is_moved: self.moved,
+            forces_new_cluster: self.force_new_cluster,
+            openness: if self.insecure_listen { Openness::Wanted } else { Openness::Refused },
+            timing: Timing::default(),
+            limits: Limits {
+                quota_bytes: self.quota,
+                history: self.retention,
+                ..Limits::default()
+            },
+            feature_level: self.feature_level,
+            signing_key: self.signing_key.clone().filter(|_| is_raft),
+        };
+        Ok(config.check()?)
+    }
+
+    /// A file that was named goes before a variable that may still be set.
+    fn join_token(&self) -> Result<Option<JoinToken>, Failure> {
+        let (text, origin) = match (&self.token_file, &self.token) {
+            (Some(file), _) => {
+                let text = std::fs::read_to_string(file);
+                let text = text.map_err(|error| usage(format!("{}: {error}", file.display())))?;
+                (text, file.display().to_string())
+            }
+            (None, Some(text)) => (text.clone(), "the join token".to_owned()),
+            (None, None) => return Ok(None),
+        };
+        let token = text.trim().parse();
+        token.map(Some).map_err(|error| usage(format!("{origin}: {error}")))
+    }
+
+    fn peer_tls(&self) -> Option<PeerTls> {
+        let (certificate, key) = (self.peer_cert.clone()?, self.peer_key.clone()?);
+        Some(PeerTls { certificate, key, ca: self.peer_ca.clone()? })
+    }
+
+    fn client_tls(&self) -> Option<Tls> {
+        let (certificate, key) = (self.client_cert.clone()?, self.client_key.clone()?);
+        Some(Tls { certificate, key, client_ca: self.client_ca.clone() })
+    }
+}
+
+pub fn run(session: &Session, args: &ServerArgs) -> Result<Exit> {
+    let party = args.party()?;
+    serve(&args.config(session.data_dir.path().to_owned(), party.as_ref())?, party)
+}
+
+pub(crate) fn serve(config: &Config, party: Option<Party>) -> Result<Exit> {
+    Ok(match synod_server::run(config, party)? {
+        Shutdown::AfterStart => Exit::Done,
+        Shutdown::DuringStart => Exit::Interrupted,
+    })
+}

@@ -1,0 +1,249 @@
+//! `synod snapshot …`: a backup of everything the store holds, and a new cluster from one.
+
+mod save;
+
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use anyhow::{Context, Result};
+use clap::{Args, Subcommand};
+use serde_json::json;
+use synod_cli_session::{Session, block_on};
+use synod_crypto::ClusterCa;
+use synod_datadir::DataDir;
+use synod_datadir::credentials::credentials_file;
+use synod_member::{Backup, InitialCluster, InitialClusterError, REVISIONS_SKIPPED, RestoreError};
+use synod_operation::{Failure, FailureKind};
+use synod_server::restored::{mark_sagas, revisions_to_skip};
+use synod_server::{authority_file, certify, keep_name};
+use synod_term::{Exit, Output, Table};
+
+use crate::endpoint::EndpointArgs;
+
+/// Back up the store, and restore a cluster from a backup.
+///
+/// `save` takes the backup from a running member, and `status` verifies the file. To restore, run
+/// `restore` for each member, with the same file and --initial-cluster and an empty --data-dir.
+/// Then start each member with `synod server`. etcdctl and etcdutl cannot read the file.
+#[derive(Debug, Args)]
+pub struct SnapshotArgs {
+    #[command(flatten)]
+    asked: EndpointArgs,
+
+    #[command(subcommand)]
+    verb: SnapshotVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum SnapshotVerb {
+    /// Save the whole store to a file
+    ///
+    /// A member without a quorum saves what it alone holds, including its whole log, and the command
+    /// warns.
+    Save {
+        /// The file to write, or - for standard output; an existing file is replaced only when the
+        /// new one is complete
+        file: PathBuf,
+    },
+    /// Verify a snapshot file and summarize its content
+    Status {
+        /// The snapshot file
+        file: PathBuf,
+        /// The output format
+        #[arg(long, value_enum, default_value_t)]
+        output: Output,
+    },
+    /// Create a member's data directory for a new cluster from a snapshot file
+    ///
+    /// Run this for each member, then start the members with `synod server`.
+    Restore(RestoreArgs),
+}
+
+#[derive(Debug, Args)]
+struct RestoreArgs {
+    /// The snapshot file; use the same file for all members
+    file: PathBuf,
+
+    /// This member's name
+    #[arg(long, default_value = "default", value_name = "NAME")]
+    name: String,
+
+    /// All members of the new cluster with their peer URLs, as for `synod server`
+    #[arg(long, value_name = "NAME=URL,...", default_value = "default=http://127.0.0.1:2380")]
+    initial_cluster: String,
+
+    /// Distinguishes new clusters that have the same members
+    #[arg(long, default_value = "synod", value_name = "TOKEN")]
+    initial_cluster_token: String,
+
+    /// Give this member a certificate from this authority.pem, and a copy of the file; use it for all
+    /// members of a cluster that was created with `synod server --init`
+    #[arg(long, value_name = "FILE")]
+    authority: Option<PathBuf>,
+
+    /// Advance revisions and event positions by this count, and mark earlier revisions as compacted
+    ///
+    /// The count must exceed the revisions that the old cluster made after the snapshot. Its
+    /// clients then have to read again, instead of missing changes under revisions that they have
+    /// already seen. Use the same count for all members. 0 keeps revisions and positions. The
+    /// default is 2^40; for a single member, a count that grows with the clock is added, so that
+    /// a second restore does not reuse the positions of the first.
+    #[arg(long, value_name = "COUNT")]
+    skip_revisions: Option<u64>,
+}
+
+pub fn run(session: &Session, args: &SnapshotArgs) -> Result<Exit> {
+    block_on(execute(session, args))
+}
+
+async fn execute(session: &Session, args: &SnapshotArgs) -> Result<Exit> {
+    match &args.verb {
+        SnapshotVerb::Save { file } => {
+            let client = args.asked.client(session)?;
+            save::run(session, &client, file).await
+        }
+        SnapshotVerb::Status { file, output } => status(session, file, *output),
+        SnapshotVerb::Restore(args) => restore(session, args),
+    }
+}
+
+fn read(file: &Path) -> Result<Backup> {
+    synod_member::read_backup(file).with_context(|| format!("{} is no backup", file.display()))
+}
+
+fn status(session: &Session, file: &Path, output: Output) -> Result<Exit> {
+    let backup = read(file)?;
+    if output == Output::Json {
+        let keyspaces = backup.keyspaces().map(|(name, stats)| {
+            json!({ "name": name, "revision": stats.revision.get(), "keys": stats.keys })
+        });
+        let value = json!({
+            "cluster_id": backup.cluster().to_string(),
+            "entry": backup.position().index.get(),
+            "bytes": backup.file_len(),
+            "digest": backup.digest().to_string(),
+            "keyspaces": keyspaces.collect::<Vec<_>>(),
+        });
+        session.terminal.data(&serde_json::to_string_pretty(&value)?)?;
+        return Ok(Exit::Done);
+    }
+    let mut table = Table::new(["KEYSPACE", "REVISION", "KEYS", "BYTES"]);
+    for (name, stats) in backup.keyspaces() {
+        table.row([
+            name.into(),
+            stats.revision.to_string().into(),
+            stats.keys.to_string().into(),
+            stats.live_bytes.to_string().into(),
+        ]);
+    }
+    session.terminal.say(&format!(
+        "whole; cluster {} at log entry {}",
+        backup.cluster(),
+        backup.position().index
+    ));
+    let lines = table.lines(&session.terminal.for_data(), usize::MAX);
+    session.terminal.data(&lines.join("\n"))?;
+    Ok(Exit::Done)
+}
+
+fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
+    let authority = args.authority.as_deref().map(read_authority).transpose()?;
+    let mut backup = read(&args.file)?;
+    let unfit = |error: InitialClusterError| {
+        Failure::new(
+            FailureKind::Usage,
+            format!("{error}; --initial-cluster NAME=URL,... names them"),
+        )
+    };
+    let listed = InitialCluster::parse(&args.initial_cluster_token, &args.initial_cluster);
+    let members = listed.map_err(unfit)?.members().count();
+    let warnings = prepare(&mut backup, args.skip_revisions, members)?;
+    // The new cluster must not be taken for the old one, though it may have the same members; all
+    // of them begin with the same, or do not find each other.
+    let token = format!("{} after {}", args.initial_cluster_token, backup.digest());
+    let cluster = InitialCluster::parse(&token, &args.initial_cluster).map_err(unfit)?;
+    let beginning = cluster.beginning(&args.name).map_err(unfit)?;
+    let identity = beginning.identity();
+    session.data_dir.create()?;
+    let store = session.data_dir.store();
+    refuse_leftovers(&session.data_dir, authority.is_some())?;
+    // The certificate comes first: a store without it would start, and not ask who its peers are.
+    if let Some(authority) = &authority {
+        let own = cluster.members().filter(|(name, _)| *name == args.name);
+        let urls: Vec<String> = own.flat_map(|(_, urls)| urls).collect();
+        certify(&session.data_dir, authority, identity, &urls)?;
+    }
+    synod_member::restore(&store, backup, beginning).map_err(|error| match error {
+        RestoreError::NotEmpty => {
+            let message = format!("{}: {error}", store.display());
+            anyhow::Error::from(Failure::new(FailureKind::Conflict, message))
+        }
+        error => anyhow::Error::new(error).context(format!("{} is of no use", store.display())),
+    })?;
+    keep_name(&session.data_dir, &args.name)?;
+    session.terminal.say(&format!(
+        "{} is member {} of the new cluster {}; start it with `synod server`, or with `synod up` \
+         if the backup is of a daemon",
+        session.data_dir.path().display(),
+        identity.member,
+        identity.cluster
+    ));
+    for warning in warnings {
+        session.terminal.error(&format!("warning: {warning}"));
+    }
+    Ok(Exit::Done)
+}
+
+/// Turns the backup into the first state of a cluster with `members` members. Returns warnings.
+fn prepare(backup: &mut Backup, skip: Option<u64>, members: usize) -> Result<Vec<String>> {
+    let mut warnings = mark_sagas(backup)?;
+    let by_clock = revisions_to_skip(SystemTime::now());
+    let skip = match skip {
+        Some(skip) => skip,
+        None if members == 1 => by_clock,
+        // Each member is restored at another time, and all must get the same state.
+        None => {
+            warnings.push(format!(
+                "if another cluster was restored or forced from the same store, this one may reuse \
+                 its revisions and event positions; in that case restore all members again with \
+                 one higher count, such as `--skip-revisions {by_clock}`"
+            ));
+            REVISIONS_SKIPPED
+        }
+    };
+    if skip > 0 {
+        backup.skip_revisions(skip);
+    }
+    Ok(warnings)
+}
+
+fn read_authority(file: &Path) -> Result<ClusterCa, Failure> {
+    ClusterCa::load(file).map_err(|error| {
+        let message = format!(
+            "--authority {}: {:#}; name a copy of the authority.pem that `synod server --init` made",
+            file.display(),
+            anyhow::Error::new(error)
+        );
+        Failure::new(FailureKind::Usage, message)
+    })
+}
+
+/// Refuses a directory whose member would lose its certificate, or whose certificates the new member can't use.
+fn refuse_leftovers(data_dir: &DataDir, has_authority: bool) -> Result<(), Failure> {
+    let store = data_dir.store();
+    let mut files = std::fs::read_dir(&store).into_iter().flatten().flatten();
+    if files.any(|file| file.file_name() != "lock") {
+        let message = format!("{}: {}", store.display(), RestoreError::NotEmpty);
+        return Err(Failure::new(FailureKind::Conflict, message));
+    }
+    let certificates = [authority_file(data_dir), credentials_file(data_dir)];
+    let Some(file) = certificates.iter().find(|file| !has_authority && file.exists()) else {
+        return Ok(());
+    };
+    let message = format!(
+        "{} is of a cluster with certificates; nothing was restored. Add --authority FILE for every \
+         member, or name an empty directory to restore without certificates",
+        file.display()
+    );
+    Err(Failure::new(FailureKind::Conflict, message))
+}

@@ -1,0 +1,198 @@
+//! `synod snapshot save`: from a member to a file, or to standard output.
+
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use http::Response;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use synod_cli_session::Session;
+use synod_client::Client;
+use synod_http::{Status, WITHOUT_QUORUM};
+use synod_operation::{Failure, FailureKind, kind_of};
+use synod_term::Exit;
+
+#[derive(Debug)]
+struct Saved {
+    bytes: u64,
+    /// Where the member's log ends, if no quorum has answered the member.
+    log_end: Option<String>,
+}
+
+pub(super) async fn run(session: &Session, client: &Client, path: &Path) -> Result<Exit> {
+    let (Saved { bytes, log_end }, place) = if path == Path::new("-") {
+        (to_stdout(session, client).await?, "on standard output".to_owned())
+    } else {
+        (to_file(client, path).await?, format!("in {}", path.display()))
+    };
+    session.terminal.say(&format!("{bytes} bytes are {place}"));
+    if let Some(log_end) = log_end {
+        session.terminal.error(&format!(
+            "WARNING: no quorum answered, so this backup is what one member holds: its whole log, up \
+             to ({log_end}).\nWrites that the cluster acknowledged without this member are missing, \
+             and the last entries may never have been acknowledged."
+        ));
+    }
+    Ok(Exit::Done)
+}
+
+async fn to_stdout(session: &Session, client: &Client) -> Result<Saved> {
+    if session.terminal.shows_data() {
+        let message = "a backup is not for a terminal; redirect standard output, or name a file";
+        return Err(Failure::new(FailureKind::Usage, message).into());
+    }
+    let answer = ask(client).await?;
+    let mut out = BufWriter::new(std::io::stdout());
+    // Other commands end in peace when their reader has gone. Here that leaves a part of a backup.
+    let cut = |error| {
+        let message = format!("the backup is not whole: cannot write to standard output: {error}");
+        anyhow::Error::from(Failure::new(FailureKind::Failed, message))
+    };
+    let saved = copy(answer, |bytes| out.write_all(bytes).map_err(cut)).await?;
+    out.flush().map_err(cut)?;
+    Ok(saved)
+}
+
+async fn to_file(client: &Client, path: &Path) -> Result<Saved> {
+    let directory = match path.parent() {
+        Some(parent) if parent != Path::new("") => parent,
+        _ => Path::new("."),
+    };
+    if !directory.is_dir() {
+        let message = format!("there is no directory {}; make it first", directory.display());
+        return Err(Failure::new(FailureKind::NotFound, message).into());
+    }
+    if std::fs::metadata(path).is_ok_and(|there| !there.is_file()) {
+        let message =
+            format!("{} is not a regular file; name one, or - for standard output", path.display());
+        return Err(Failure::new(FailureKind::Usage, message).into());
+    }
+    let name = path.file_name().with_context(|| format!("{} names no file", path.display()))?;
+    let answer = ask(client).await?;
+    // Beside it may lie other backups, whatever they are called.
+    let draft = format!(".{}.{}", name.to_string_lossy(), std::process::id());
+    let draft = path.with_file_name(draft);
+    // In a container every command has the same number, also one that was killed here.
+    let _ = std::fs::remove_file(&draft);
+    let named = write(answer, &draft).await.and_then(|saved| {
+        std::fs::rename(&draft, path)
+            .with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(saved)
+    });
+    let saved = named.inspect_err(|_| {
+        // It is of no use, and may not even be there.
+        let _ = std::fs::remove_file(&draft);
+    })?;
+    synod_sys::file::sync_directory(directory).context("the file's name may not be durable")?;
+    Ok(saved)
+}
+
+/// A member that has had no quorum since its start does not know its users, and answers only its owner.
+async fn ask(client: &Client) -> Result<Response<Incoming>> {
+    let error = match client.raw("/v1/snapshot").await {
+        Err(error) if kind_of(&error) == FailureKind::Unreachable => error,
+        answer => return answer,
+    };
+    if !client.get::<Status>("/v1/status").await.is_ok_and(|status| status.leader.is_none()) {
+        return Err(error);
+    }
+    let message = format!(
+        "the member has no quorum, and gave no backup here ({error}); on its machine, \
+         `synod --data-dir DIR snapshot save FILE` without --endpoint saves all that it holds"
+    );
+    Err(Failure::new(FailureKind::Unreachable, message).into())
+}
+
+/// What is in the store may be secret, so the file is for its owner alone.
+async fn write(answer: Response<Incoming>, path: &Path) -> Result<Saved> {
+    let cannot = || format!("cannot write {}", path.display());
+    let mut options = File::options();
+    options.write(true).create_new(true).mode(0o600);
+    let mut file = options.open(path).with_context(cannot)?;
+    let saved = copy(answer, |bytes| file.write_all(bytes).with_context(cannot)).await?;
+    file.sync_all().with_context(cannot)?;
+    Ok(saved)
+}
+
+/// HTTP reports an answer that ends before its length, or without its last chunk.
+async fn copy(
+    answer: Response<Incoming>,
+    mut write: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<Saved> {
+    let log_end = answer.headers().get(WITHOUT_QUORUM);
+    let log_end = log_end.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+    let (mut body, mut bytes) = (answer.into_body(), 0);
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| {
+            let message = format!(
+                "the member stopped after {bytes} bytes ({error}), so there is no new backup; its \
+                 log says why"
+            );
+            Failure::new(FailureKind::Unreachable, message)
+        })?;
+        if let Ok(data) = frame.into_data() {
+            write(&data)?;
+            bytes += data.len() as u64;
+        }
+    }
+    Ok(Saved { bytes, log_end })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+    use tokio::time::{advance, pause, resume};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_member_may_take_long_to_write_its_snapshot() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let member = tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            assert!(socket.read(&mut [0; 1024]).await.unwrap() > 0);
+            pause();
+            advance(Duration::from_secs(3600)).await;
+            resume();
+            socket.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ndata").await.unwrap();
+        });
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("backup");
+        let client = Client::over(&url, None).unwrap();
+        assert_eq!(to_file(&client, &file).await.unwrap().bytes, 4);
+        assert_eq!(std::fs::read(file).unwrap(), b"data");
+        member.await.unwrap();
+        let error = to_file(&client, &directory.path().join("missing/backup")).await.unwrap_err();
+        assert!(error.to_string().contains("missing; make it first"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_backup_that_breaks_off_leaves_the_older_file() {
+        for rest in
+            ["Content-Length: 5\r\n\r\ndata", "Transfer-Encoding: chunked\r\n\r\n4\r\ndata\r\n"]
+        {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let url = format!("http://{}", listener.local_addr().unwrap());
+            let member = tokio::spawn(async move {
+                let (mut socket, _) = listener.accept().await.unwrap();
+                assert!(socket.read(&mut [0; 1024]).await.unwrap() > 0);
+                socket.write_all(format!("HTTP/1.1 200 OK\r\n{rest}").as_bytes()).await.unwrap();
+            });
+            let directory = tempfile::tempdir().unwrap();
+            let file = directory.path().join("backup");
+            std::fs::write(&file, "older").unwrap();
+            let error = to_file(&Client::over(&url, None).unwrap(), &file).await.unwrap_err();
+            assert!(error.to_string().contains("stopped after"), "{error}");
+            assert_eq!(std::fs::read(file).unwrap(), b"older");
+            assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
+            member.await.unwrap();
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Whom a command believes and as whom it signs: a roster and a key.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::Args;
+use synod_client::roster::{read_roster, survey};
+use synod_crypto::ed25519::{KeyFileError, SigningKey};
+use synod_operation::{Failure, FailureKind};
+use synod_pbft::{Epochs, Refusal};
+use synod_pbft_client::{OTHER_FOUNDERS, Options, Quorum, Survey};
+use synod_store::Error as StoreError;
+
+/// A receipt holds an answer of at most 4 MiB, as text. The bound keeps a device from being read for ever.
+const PROOF_BYTES_MAX: u64 = 64 << 20;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RosterFileArgs {
+    /// The cluster's roster, which lists the members and their public keys
+    #[arg(long, global = true, env = "SYNOD_ROSTER", value_name = "FILE")]
+    roster: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct SigningArgs {
+    /// The key that signs requests, from `synod keygen`; the roster must list it
+    #[arg(long, global = true, env = "SYNOD_SIGNING_KEY", value_name = "FILE")]
+    signing_key: Option<PathBuf>,
+
+    /// How long to wait for the members to agree on a request
+    #[arg(long, global = true, default_value = "30s", value_parser = humantime::parse_duration, value_name = "TIME")]
+    pub(crate) wait: Duration,
+}
+
+impl RosterFileArgs {
+    pub(crate) fn path(&self) -> Result<&Path, Failure> {
+        let message = "name the cluster's roster with --roster FILE or SYNOD_ROSTER";
+        self.roster.as_deref().ok_or_else(|| Failure::new(FailureKind::Usage, message))
+    }
+
+    pub(crate) fn read(&self) -> Result<Epochs, Failure> {
+        read_roster(self.path()?)
+    }
+
+    pub(crate) async fn survey(&self) -> Result<Survey, Failure> {
+        Ok(survey(self.read()?).await)
+    }
+}
+
+impl SigningArgs {
+    pub(crate) fn key(&self) -> Result<SigningKey, Failure> {
+        let message = "name your key with --signing-key FILE or SYNOD_SIGNING_KEY; `synod keygen` \
+                       makes one, and `synod roster add-client` admits it";
+        let path =
+            self.signing_key.as_deref().ok_or_else(|| Failure::new(FailureKind::Usage, message))?;
+        SigningKey::read(path).map_err(key_failure)
+    }
+
+    pub(crate) async fn connect(&self, epochs: Epochs) -> Result<Quorum, Failure> {
+        let mut options = Options::new(epochs, self.key()?);
+        options.patience = self.wait;
+        Quorum::connect(options).await.map_err(|error| store_failure(&error))
+    }
+}
+
+/// The text of a receipt or of evidence; `-` is stdin.
+pub(crate) fn read_proof(path: &Path) -> Result<String, Failure> {
+    let read = |source: &mut dyn Read| io::read_to_string(source.take(PROOF_BYTES_MAX));
+    let text = match path.as_os_str() == "-" {
+        true => read(&mut io::stdin()),
+        false => File::open(path).and_then(|mut file| read(&mut file)),
+    };
+    text.map_err(|error| {
+        Failure::new(FailureKind::Usage, format!("cannot read {}: {error}", path.display()))
+    })
+}
+
+/// Refuses a survey in which every answer may be a liar's.
+pub(crate) fn witnessed(survey: Survey) -> Result<Survey, Failure> {
+    let (answers, needed) = (survey.answers(), survey.epochs.current().roster.witnesses());
+    if answers >= needed {
+        return Ok(survey);
+    }
+    let silent = survey.members.iter();
+    let silent =
+        silent.filter_map(|(one, said)| Some(format!("{}: {}", one.name, said.as_ref().err()?)));
+    let message = format!(
+        "{answers} of {} members answer, and it takes {needed} to be believed ({}); nothing was \
+         changed. Check that the members run, and that the roster has their addresses",
+        survey.members.len(),
+        silent.collect::<Vec<_>>().join("; ")
+    );
+    Err(Failure::new(FailureKind::Unreachable, message))
+}
+
+pub(crate) fn key_failure(error: KeyFileError) -> Failure {
+    let kind = match &error {
+        KeyFileError::Exists { .. } => FailureKind::Conflict,
+        KeyFileError::Invalid { .. } | KeyFileError::Read { .. } => FailureKind::Usage,
+        KeyFileError::Write { .. } => FailureKind::Failed,
+    };
+    Failure::from_error(kind, error)
+}
+
+pub(crate) fn store_failure(error: &StoreError) -> Failure {
+    const UNCHANGED: &str = "nothing was changed";
+    let (kind, advice) = match error {
+        StoreError::Busy => (FailureKind::Unreachable, "nothing was changed, so try again"),
+        StoreError::Denied { reason } if reason == OTHER_FOUNDERS => {
+            (FailureKind::Usage, UNCHANGED)
+        }
+        StoreError::Denied { reason } | StoreError::Unreachable { reason } if is_clock(reason) => (
+            FailureKind::Failed,
+            "nothing was changed. `synod doctor --roster FILE` compares the clocks",
+        ),
+        StoreError::Denied { .. } => (
+            FailureKind::Denied,
+            "nothing was changed. `synod roster show` lists the keys and what each may do",
+        ),
+        StoreError::Refused(_) | StoreError::Unsupported { .. } => (FailureKind::Failed, UNCHANGED),
+        StoreError::TooLarge { .. } => (FailureKind::Usage, UNCHANGED),
+        StoreError::Stopped { .. }
+        | StoreError::TooStale { .. }
+        | StoreError::Unreachable { .. } => (
+            FailureKind::Unreachable,
+            "nothing was changed. `synod doctor --roster FILE` looks for the reason",
+        ),
+        StoreError::Unknown { .. } => (
+            FailureKind::Unreachable,
+            "a write may still take effect. `synod doctor --roster FILE` looks for the reason",
+        ),
+    };
+    Failure::new(kind, format!("{}; {advice}", described(error)))
+}
+
+/// The store's own words fit a client that needs only one member, and has no roster.
+pub(crate) fn described(error: &StoreError) -> String {
+    match error {
+        StoreError::Denied { reason } if reason == OTHER_FOUNDERS => reason.clone(),
+        StoreError::Denied { reason } | StoreError::Unreachable { reason } if is_clock(reason) => {
+            reason.clone()
+        }
+        StoreError::Unreachable { reason } => {
+            format!("the store gave no verified answer: {reason}")
+        }
+        _ => error.to_string(),
+    }
+}
+
+fn is_clock(reason: &str) -> bool {
+    reason == Refusal::Clock.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_quorum_a_wrong_clock_and_a_wrong_roster_have_their_own_words() {
+        let unreachable = |reason: String| StoreError::Unreachable { reason };
+        for (error, kind, start) in [
+            (
+                unreachable("fewer than 3 answered".into()),
+                FailureKind::Unreachable,
+                "the store gave no",
+            ),
+            (unreachable(Refusal::Clock.to_string()), FailureKind::Failed, "the request's time"),
+            (
+                StoreError::Denied { reason: OTHER_FOUNDERS.into() },
+                FailureKind::Usage,
+                "the members were",
+            ),
+        ] {
+            let failure = store_failure(&error);
+            assert!(failure.kind == kind && failure.message.starts_with(start), "{failure:?}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Who has signed an answer, and who has signed another one.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use synod_pbft::Sequence;
+use synod_pbft_client::Vouched;
+use synod_term::{Terminal, Tone};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Vouchers {
+    position: Sequence,
+    names: BTreeSet<String>,
+    dissenters: BTreeSet<String>,
+}
+
+impl Vouchers {
+    /// Parts an answer from its signers.
+    pub(crate) fn split<T>(vouched: Vouched<T>) -> (T, Self) {
+        let Vouched { value, sequence, vouchers, dissenters } = vouched;
+        let (names, dissenters) =
+            (vouchers.into_iter().collect(), dissenters.into_iter().collect());
+        (value, Self { position: sequence, names, dissenters })
+    }
+
+    /// Adds the signers of a further page of the same answer.
+    pub(crate) fn extend(&mut self, page: Self) {
+        self.names.extend(page.names);
+        self.dissenters.extend(page.dissenters);
+    }
+
+    /// Adds liars that other answers have shown.
+    pub(crate) fn suspect(&mut self, liars: Vec<String>) {
+        self.dissenters.extend(liars);
+    }
+
+    /// Says who vouched, and who lied.
+    pub(crate) fn tell(&self, terminal: &Terminal) {
+        terminal.say(&format!(
+            "verified by {} at position {}",
+            Vec::from_iter(self.names.clone()).join(", "),
+            self.position
+        ));
+        tell_liars(terminal, &Vec::from_iter(self.dissenters.clone()));
+    }
+
+    /// The JSON object with `position`, `vouchers` and `dissenters`.
+    pub(crate) fn beside(&self, mut object: Value) -> Value {
+        object["position"] = self.position.get().into();
+        object["vouchers"] = json!(self.names);
+        object["dissenters"] = json!(self.dissenters);
+        object
+    }
+}
+
+/// Names the members that have signed another answer than f + 1 others, even under `--quiet`.
+pub(crate) fn tell_liars(terminal: &Terminal, liars: &[String]) {
+    if !liars.is_empty() {
+        let warning = format!(
+            "WARNING: {} signed a different answer, which no honest member does. The answer of the \
+             others holds. Tell the operators; `synod roster replace-member` retires a member",
+            liars.join(", ")
+        );
+        terminal.error(&terminal.paint(Tone::Bad, &warning));
+    }
+}

@@ -1,0 +1,247 @@
+//! `synod event …`: what happened in an app, and what is to happen again.
+
+mod published;
+mod reading;
+mod shown;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use http::Method;
+use serde_json::{Value, json};
+use synod_cli_session::{Session, of_apps, pending};
+use synod_client::escaped;
+use synod_operation::{Failure, FailureKind, Interrupts};
+use synod_term::{Exit, Output, is_sure};
+
+use crate::app_client::Asked;
+use crate::subscription::moved;
+use published::{PublishArgs, Published};
+use reading::Filter;
+pub(crate) use shown::Event;
+
+/// Publish, list and replay events.
+#[derive(Debug, Args)]
+pub struct EventArgs {
+    /// The app [default: the app of the nearest app.toml, or the only app]
+    #[arg(long, global = true, value_name = "APP")]
+    app: Option<String>,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t, global = true)]
+    output: Output,
+
+    #[command(subcommand)]
+    verb: EventVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum EventVerb {
+    /// Publish an event
+    Publish(PublishArgs),
+    /// List events, oldest first
+    Ls {
+        #[command(flatten)]
+        filter: Filter,
+        /// List the events after this position [default: the newest events]
+        #[arg(long, value_name = "POSITION")]
+        after: Option<u64>,
+        /// List the events that are scheduled for later, soonest first
+        #[arg(long, conflicts_with = "after")]
+        later: bool,
+        /// The maximum number of events to list
+        #[arg(long, short = 'n', value_name = "COUNT", default_value_t = 20)]
+        limit: usize,
+    },
+    /// Cancel an event that is scheduled for later
+    Cancel {
+        /// The event's id
+        id: String,
+        /// The event's source; needed if several sources use the same id
+        #[arg(long, value_name = "URI")]
+        source: Option<String>,
+    },
+    /// Print events as they are published
+    Follow {
+        #[command(flatten)]
+        filter: Filter,
+        /// Start after this position [default: new events only]
+        #[arg(long, value_name = "POSITION")]
+        after: Option<u64>,
+    },
+    /// Permanently delete all events and keys of an app; the app must be down
+    Clear {
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Move a subscription back to redeliver events, or forward to skip events
+    Replay {
+        /// The subscription's name
+        subscription: String,
+        /// The first event to deliver: start, now, a position, or a time such as
+        /// 2026-12-24T18:00:00Z
+        #[arg(long, value_name = "start|now|POSITION|TIME", value_parser = goal)]
+        from: Value,
+    },
+}
+
+pub fn run(session: &Session, args: &EventArgs) -> Result<Exit> {
+    of_apps(session, execute(session, args))
+}
+
+async fn execute(session: &Session, args: &EventArgs) -> Result<Exit> {
+    let app = args.app.as_deref();
+    let asked = match args.verb {
+        EventVerb::Replay { .. } => Asked::find(session, app).await?,
+        _ => Asked::find_kept(session, app).await?,
+    };
+    // Following alone has no end; that of the command is one.
+    let mut interrupts = Interrupts::new()?;
+    let done = tokio::select! {
+        biased;
+        () = interrupts.next() => Ok(Exit::Interrupted),
+        done = obey(session, &asked, args) => done,
+    };
+    asked.leave(session).await?;
+    done
+}
+
+async fn obey(session: &Session, asked: &Asked, args: &EventArgs) -> Result<Exit> {
+    let terminal = &session.terminal;
+    match &args.verb {
+        EventVerb::Publish(event) => {
+            let Published { answer, message } = event.publish(asked).await?;
+            match args.output {
+                Output::Json => terminal.data(&answer.to_string())?,
+                Output::Table => terminal.say(&message),
+            }
+        }
+        EventVerb::Cancel { id, source } => {
+            cancel(asked, id, source.as_deref()).await?;
+            terminal.say(&format!("event {id} does not come"));
+        }
+        EventVerb::Clear { yes } => {
+            let app = &asked.app;
+            // The daemon refuses to clear a running app.
+            if !asked.is_there
+                && let Some(warning) =
+                    pending::warning(app, "clearing deletes", asked.get("/pending").await)
+            {
+                terminal.error(&warning);
+            }
+            if !yes && !is_sure(&format!("Remove all events and keys of {app} for good?")).await? {
+                return Err(Failure::new(FailureKind::Failed, "nothing was removed").into());
+            }
+            let _: Value = asked.call(Method::DELETE, "/events", None::<&()>).await?;
+            terminal.say(&format!(
+                "{app} begins anew, at position 1: empty the databases of services that remember positions, too"
+            ));
+        }
+        EventVerb::Ls { filter, after, later, limit } => {
+            if !asked.is_there {
+                terminal.say(&format!("{} does not run; this is what it left", asked.app));
+            }
+            let events = match after {
+                _ if *later => filter.later(asked, *limit).await?,
+                Some(after) => filter.after(asked, *after, *limit).await?,
+                None => filter.newest(asked, *limit).await?,
+            };
+            match args.output {
+                Output::Json => terminal.data(&serde_json::to_string_pretty(&events)?)?,
+                Output::Table if events.is_empty() && *later => terminal.say("none is to come"),
+                Output::Table if events.is_empty() => terminal.say("there is no such event"),
+                Output::Table if *later => {
+                    terminal.data(&shown::table_of_later(&events, terminal))?;
+                }
+                Output::Table => terminal.data(&shown::table(&events, terminal))?,
+            }
+        }
+        EventVerb::Follow { filter, after } => {
+            let unread = terminal.data_is_unread();
+            let follow = filter.follow(asked, *after, |event| {
+                let line = match args.output {
+                    Output::Json => serde_json::to_string(event)?,
+                    Output::Table => event.line(&terminal.for_data()),
+                };
+                Ok(terminal.data(&line)?)
+            });
+            tokio::select! {
+                () = unread => {}
+                failed = follow => failed?,
+            }
+        }
+        EventVerb::Replay { subscription, from } => {
+            let path = format!("/subscriptions/{}/position", escaped(subscription));
+            let answer: Value = asked.call(Method::POST, &path, Some(from)).await?;
+            match args.output {
+                Output::Json => terminal.data(&answer.to_string())?,
+                Output::Table => terminal.say(&moved(subscription, &answer)),
+            }
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// Cancels the event of that id which is to come.
+async fn cancel(asked: &Asked, id: &str, source: Option<&str>) -> Result<()> {
+    let source = match source {
+        Some(source) => source.to_owned(),
+        None => {
+            let later = Filter::default().later(asked, usize::MAX).await?;
+            let mut sources: Vec<String> =
+                later.iter().filter(|event| event.id() == id).map(Event::source).collect();
+            sources.sort_unstable();
+            sources.dedup();
+            match &mut sources[..] {
+                [] => {
+                    let message = format!(
+                        "no event {id} is to come; `synod event ls --later` shows those that are"
+                    );
+                    return Err(Failure::new(FailureKind::NotFound, message).into());
+                }
+                [only] => std::mem::take(only),
+                _ => {
+                    let message = format!("name one with --source: {}", sources.join(", "));
+                    return Err(Failure::new(FailureKind::Usage, message).into());
+                }
+            }
+        }
+    };
+    let path = format!("/timers?source={}&id={}", escaped(&source), escaped(id));
+    let _: Value = asked.call(Method::DELETE, &path, None::<&()>).await?;
+    Ok(())
+}
+
+/// Where a subscription is to go on, as the API takes it.
+fn goal(text: &str) -> Result<Value, Failure> {
+    match text {
+        "start" => return Ok(json!({ "position": "start" })),
+        "end" | "now" => return Ok(json!({ "position": "end" })),
+        _ => {}
+    }
+    if let Ok(first) = text.parse::<u64>() {
+        return Ok(json!({ "position": first.saturating_sub(1) }));
+    }
+    if text.parse::<jiff::Timestamp>().is_ok() {
+        return Ok(json!({ "time": text }));
+    }
+    let message = "write start, now, a position or a time such as 2026-12-24T18:00:00Z";
+    Err(Failure::new(FailureKind::Usage, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replay_begins_with_the_event_that_is_named() {
+        let check = |text, expect| assert_eq!(goal(text).unwrap(), expect);
+        check("start", json!({ "position": "start" }));
+        check("40", json!({ "position": 39 }));
+        check("now", json!({ "position": "end" }));
+        check("2026-12-24T18:00:00+01:00", json!({ "time": "2026-12-24T18:00:00+01:00" }));
+        for wrong in ["", "yesterday", "-1", "2026-12-24"] {
+            assert!(goal(wrong).is_err(), "{wrong}");
+        }
+    }
+}

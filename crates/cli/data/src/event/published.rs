@@ -1,0 +1,161 @@
+//! `synod event publish`.
+
+use std::io::Read;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context, Result};
+use clap::Args;
+use http::Method;
+use jiff::Timestamp;
+use serde::Serialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+use synod_operation::{Failure, FailureKind};
+use synod_term::moment;
+
+use crate::app_client::Asked;
+
+/// An event, as given on the command line.
+#[derive(Debug, Args)]
+pub(super) struct PublishArgs {
+    /// The event's type, such as order.placed
+    #[arg(value_name = "TYPE")]
+    kind: String,
+
+    /// What the event is about, such as order-7; the event is appended to the stream of this name
+    #[arg(long, value_name = "SUBJECT")]
+    subject: Option<String>,
+
+    /// A correlation id, such as the id of the saga that waits for the event
+    #[arg(long, value_name = "ID")]
+    correlation: Option<String>,
+
+    /// The event's payload: JSON, @FILE to read a file, or - to read standard input
+    #[arg(long, value_name = "JSON|@FILE|-")]
+    data: Option<String>,
+
+    /// The event's id; publishing the same source and id again has no effect [default: a new id]
+    #[arg(long, value_name = "ID")]
+    id: Option<String>,
+
+    /// The event's source
+    #[arg(long, value_name = "URI", default_value = "/synod/event")]
+    source: String,
+
+    /// Schedule the event for this time, such as 2026-12-24T18:00:00Z
+    #[arg(long, value_name = "TIME", conflicts_with = "in_")]
+    at: Option<Timestamp>,
+
+    /// Schedule the event after this delay, such as 10m
+    #[arg(long = "in", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    in_: Option<Duration>,
+}
+
+/// The event as it is sent.
+#[derive(Serialize)]
+struct Sent<'a> {
+    specversion: &'static str,
+    id: &'a str,
+    source: &'a str,
+    #[serde(rename = "type")]
+    kind: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    notbefore: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<&'a str>,
+    #[serde(rename = "correlationid", skip_serializing_if = "Option::is_none")]
+    correlation: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    datacontenttype: Option<&'static str>,
+    /// As it was written: its numbers may have more digits than ours.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<Box<RawValue>>,
+}
+
+pub(super) struct Published {
+    pub(super) answer: Value,
+    /// For people.
+    pub(super) message: String,
+}
+
+impl PublishArgs {
+    /// Publishes it, or has the daemon do so later.
+    pub(super) async fn publish(&self, asked: &Asked) -> Result<Published> {
+        let id = self.id.clone().map_or_else(new_id, Ok)?;
+        let after =
+            |after: Duration| Timestamp::now().checked_add(after).context("that is too far ahead");
+        let at = self.in_.map(after).transpose()?.or(self.at);
+        let data = self.data.as_deref().map(read).transpose()?;
+        let event = Sent {
+            specversion: "1.0",
+            id: &id,
+            source: &self.source,
+            kind: &self.kind,
+            notbefore: at.map(|at| at.to_string()),
+            subject: self.subject.as_deref(),
+            correlation: self.correlation.as_deref(),
+            datacontenttype: data.is_some().then_some("application/json"),
+            data,
+        };
+        let answer: Value = asked.call(Method::POST, "/events", Some(&event)).await?;
+        let (app, position) = (&asked.app, &answer["position"]);
+        let message = match at {
+            Some(at) if position.is_null() => {
+                let at = moment(at);
+                let when = if asked.is_there { at } else { format!("{at}, or when {app} runs") };
+                format!("it comes at {when}; `synod event cancel {id}` prevents it")
+            }
+            _ if answer["duplicate"] == true => {
+                format!("it was there already: event {position} of {app}")
+            }
+            _ => format!("it is event {position} of {app}"),
+        };
+        Ok(Published { answer, message })
+    }
+}
+
+/// No two commands of one machine have both in common.
+fn new_id() -> Result<String> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
+    Ok(format!("{:x}-{:x}", now.as_nanos(), std::process::id()))
+}
+
+fn read(data: &str) -> Result<Box<RawValue>> {
+    let (place, text) = match data.strip_prefix('@') {
+        Some(file) => {
+            let text = std::fs::read_to_string(file).map_err(|error| {
+                Failure::new(FailureKind::NotFound, format!("{file} can't be read: {error}"))
+            })?;
+            (file, text)
+        }
+        None if data == "-" => {
+            let mut text = String::new();
+            std::io::stdin().read_to_string(&mut text).context("standard input can't be read")?;
+            ("standard input", text)
+        }
+        None => ("--data", data.to_owned()),
+    };
+    serde_json::from_str(&text).map_err(|error| {
+        let message =
+            format!("{place} is no JSON: {error}; text has quotes of its own: '\"text\"'");
+        Failure::new(FailureKind::Usage, message).into()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_is_json_wherever_it_comes_from() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("data.json");
+        std::fs::write(&file, "{\"a\": 1}\n").unwrap();
+        assert_eq!(read(&format!("@{}", file.display())).unwrap().get(), "{\"a\": 1}");
+        let long = "[123456789012345678901234, 31.245270191439438, 1e400]";
+        assert_eq!(read(long).unwrap().get(), long, "every digit is kept");
+        let error = read("hello").unwrap_err().to_string();
+        assert!(error.starts_with("--data is no JSON"), "{error}");
+        assert!(read("@missing").unwrap_err().to_string().starts_with("missing can't be read"));
+    }
+}

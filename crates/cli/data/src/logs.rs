@@ -1,0 +1,315 @@
+//! `synod logs`.
+
+mod tail;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context, Result};
+use clap::Args;
+use synod_agent::log::{Level, LogFilter, LogLine, LogQuery, LogReader, trace_id};
+use synod_agent::offline;
+use synod_cli_session::manifest_file::{self, Own};
+use synod_cli_session::{Session, log_lines, named, of_apps};
+use synod_client::Client;
+use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
+use synod_telemetry::Log;
+use synod_term::{Exit, Output, Terminal};
+
+use crate::trace::named_lines::NamedLines;
+use crate::trace::records::{self, Records};
+use tail::Tail;
+
+const UNREADABLE: &str = "the logs cannot be read";
+
+/// After so long without a line, the reader has reached the present.
+const CAUGHT_UP: Duration = Duration::from_millis(300);
+
+/// Show the logs of services.
+///
+/// Lines of all instances are merged by time, together with OpenTelemetry log records that were not
+/// also printed. Each line shows the local time, the service and slot, and the text. An unfinished
+/// line appears after one second, and its remainder follows with a leading "…". Logs are kept
+/// across restarts and while the app is down.
+#[derive(Debug, Args)]
+pub struct LogsArgs {
+    /// The services to show [default: all services of the app]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+
+    /// The app [default: the app of the nearest app.toml, or the only app]
+    #[arg(long, value_name = "APP")]
+    app: Option<String>,
+
+    /// Keep printing new lines as they arrive
+    #[arg(long, short)]
+    follow: bool,
+
+    /// Show only this many of the last lines
+    #[arg(long, short = 'n', value_name = "LINES")]
+    tail: Option<usize>,
+
+    /// Show only lines newer than this, such as 10m
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    since: Option<Duration>,
+
+    /// Show only lines of this level or above: trace, debug, info, warn or error. Lines without a
+    /// level are omitted
+    #[arg(long, value_name = "LEVEL", value_parser = level)]
+    level: Option<Level>,
+
+    /// Show only lines that contain this text; case is ignored, except in OpenTelemetry log records
+    #[arg(long, value_name = "TEXT")]
+    text: Option<String>,
+
+    /// Show only lines that mention this trace, and the stack traces below them; takes a trace id
+    /// or a traceparent
+    #[arg(long, value_name = "ID", value_parser = trace)]
+    trace: Option<String>,
+
+    /// The output format; json prints one object per line, with the time in microseconds since the
+    /// Unix epoch
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+/// An app and those of its services that are meant; without any, all.
+type Which = (String, Vec<String>);
+
+/// The apps that have printed something, and which of their services have.
+type Kept = BTreeMap<String, BTreeSet<String>>;
+
+pub fn run(session: &Session, args: &LogsArgs) -> Result<Exit> {
+    of_apps(session, execute(session, args))
+}
+
+async fn execute(session: &Session, args: &LogsArgs) -> Result<Exit> {
+    let dir = session.data_dir.path();
+    let reader = LogReader::new(dir);
+    let kept = reader.services()?;
+    let client = Client::new(&session.data_dir.socket());
+    let Session { data_dir, terminal } = session;
+    let looked = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
+    let is_there = matches!(looked, Ok(true));
+    let found = match looked {
+        Ok(_) => which(&client, args).await,
+        Err(error) => Err(error),
+    };
+    let (app, services) = match found {
+        // What was printed is there also without the app, and without a daemon.
+        Err(error)
+            if matches!(kind_of(&error), FailureKind::NotFound | FailureKind::Unreachable) =>
+        {
+            let Some((app, services)) = among(&kept, args)? else { return Err(error) };
+            if !offline::is_running(dir, &app)? {
+                let message = format!("{app} does not run; this is what it printed when it did");
+                session.terminal.say(&message);
+            }
+            (app, services)
+        }
+        found => found?,
+    };
+    let since_ms = args.since.map(ago_ms).transpose()?;
+    let (tail, follow) = (args.tail, args.follow);
+    let LogsArgs { level, text, trace, .. } = args;
+    let filter = LogFilter { level: *level, text: text.clone(), trace: trace.clone() };
+    let query = LogQuery { services, since_ms, filter, tail, follow, ..LogQuery::new(app) };
+    let mut interrupts = Interrupts::new()?;
+    tokio::select! {
+        biased;
+        () = interrupts.next() => Ok(Exit::Interrupted),
+        // Else `synod logs -f | grep -m1 ready` would end with the line after that only.
+        () = terminal.data_is_unread() => Ok(Exit::Done),
+        shown = show(reader, is_there.then_some(client), query, args.output, terminal) => {
+            shown.map(|()| Exit::Done)
+        }
+    }
+}
+
+/// Shows the printed lines, and between them what a daemon has of SDKs.
+async fn show(
+    reader: LogReader,
+    client: Option<Client>,
+    mut query: LogQuery,
+    output: Output,
+    terminal: &Terminal,
+) -> Result<()> {
+    let mut records = client.map(|client| Records::new(client, reader.clone(), query.clone()));
+    let LogFilter { text, trace, .. } = query.filter.clone();
+    let mut named = trace.as_ref().map(|trace| NamedLines::new(trace, text.as_deref()));
+    // Without records, the reader finds the tail by itself.
+    let has_records = match &mut records {
+        Some(records) => query.tail.is_none() || records.is_any().await,
+        None => false,
+    };
+    let tail = match query.tail.filter(|_| has_records || named.is_some()) {
+        Some(len) => Some(Tail::read(&reader, &query, len).await.context(UNREADABLE)?),
+        None => None,
+    };
+    let mut waiting = VecDeque::new();
+    if let Some(records) = records.as_mut().filter(|_| has_records) {
+        records.begin_at(tail.as_ref().map_or(0, Tail::since_us) / 1000);
+        waiting = records.so_far().await?.into();
+        if records.is_cut && query.tail.is_none() {
+            terminal
+                .say("of what SDKs logged only the newest is shown; conditions find older records");
+        }
+    }
+    let tail = tail.filter(|_| named.is_some() || !waiting.is_empty());
+    let mut start = tail.map(|tail| tail.cut(&mut waiting)).unwrap_or_default();
+    if named.is_some() {
+        // The reader would leave out what goes on below a line.
+        (query.filter.text, query.filter.trace, query.tail) = (None, None, None);
+        query.since_ms = query.since_ms.max(Some(start.at_us / 1000));
+    }
+    let mut is_any = !waiting.is_empty();
+    let follow = query.follow;
+    let mut lines = reader.query(query).context(UNREADABLE)?;
+    loop {
+        // While following, nothing tells where the lines end that were there before.
+        let line = match tokio::time::timeout(CAUGHT_UP, lines.next()).await {
+            Ok(line) => line.context(UNREADABLE)?,
+            Err(_) if follow => None,
+            Err(_) => continue,
+        };
+        let until_us = line.as_ref().map_or(u64::MAX, |line| line.at_us);
+        let due = waiting.partition_point(|log| log.at_us <= until_us);
+        waiting.drain(..due).try_for_each(|log| print_record(&log, output, terminal))?;
+        let Some(line) = line else { break };
+        if start.picks(&line, named.as_mut()) {
+            is_any = true;
+            print(&line, output, terminal)?;
+        }
+        if follow && waiting.is_empty() {
+            break;
+        }
+    }
+    if !follow {
+        if let Some(trace) = trace.filter(|_| !is_any) {
+            terminal
+                .say(&format!("no such line names it; `synod trace show {trace}` has its spans"));
+        }
+        return Ok(());
+    }
+    let printed = async {
+        while let Some(line) = lines.next().await.context(UNREADABLE)? {
+            if start.picks(&line, named.as_mut()) {
+                print(&line, output, terminal)?;
+            }
+        }
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        ended = follow_records(records, output, terminal) => ended,
+        ended = printed => ended,
+    }
+}
+
+async fn follow_records(
+    records: Option<Records>,
+    output: Output,
+    terminal: &Terminal,
+) -> Result<()> {
+    let Some(mut records) = records else { return std::future::pending().await };
+    loop {
+        records.next().await?.iter().try_for_each(|log| print_record(log, output, terminal))?;
+    }
+}
+
+/// What is meant among the apps that run.
+async fn which(client: &Client, args: &LogsArgs) -> Result<Which> {
+    let mut app = match &args.app {
+        Some(app) => Some(named::app(client, Some(app)).await?),
+        None => None,
+    };
+    let mut services = Vec::new();
+    for word in &args.services {
+        let found = match &app {
+            Some(app) if !word.contains('/') => {
+                named::Named { app: app.clone(), service: word.clone() }
+            }
+            _ => named::service(client, word).await?,
+        };
+        named::expect_service(client, &found).await?;
+        if app.as_ref().is_some_and(|app| *app != found.app) {
+            return Err(
+                Failure::new(FailureKind::Usage, "logs are shown of one app at a time").into()
+            );
+        }
+        app = Some(found.app);
+        services.push(found.service);
+    }
+    match app {
+        Some(app) => Ok((app, services)),
+        None => Ok((named::app(client, None).await?, services)),
+    }
+}
+
+/// What is meant among the apps that have printed something, if any is.
+fn among(kept: &Kept, args: &LogsArgs) -> Result<Option<Which>> {
+    let named = args.app.as_ref();
+    let named = named.map(|word| manifest_file::app_name(word).unwrap_or_else(|| word.clone()));
+    let is_full = args.services.iter().any(|word| word.contains('/'));
+    let app = match (named, Own::find()) {
+        (None, Some(own)) if !is_full => match own.app {
+            None => return Ok(None),
+            own => own,
+        },
+        (named, _) => named,
+    };
+    let words = args.services.iter().map(|word| match word.split_once('/') {
+        Some((app, service)) => (Some(app), service),
+        None => (None, word.as_str()),
+    });
+    let words: Vec<(Option<&str>, &str)> = words.collect();
+    let is_meant = |(name, services): &(&String, &BTreeSet<String>)| {
+        app.as_ref().is_none_or(|app| app == *name)
+            && words.iter().all(|(app, service)| {
+                app.is_none_or(|app| app == *name) && services.contains(*service)
+            })
+    };
+    let meant: Vec<&String> = kept.iter().filter(is_meant).map(|(name, _)| name).collect();
+    let app = match meant.as_slice() {
+        [] => return Ok(None),
+        [only] => (*only).clone(),
+        several => {
+            let names: Vec<&str> = several.iter().map(|name| name.as_str()).collect();
+            let message = format!("none of them runs; name one with --app: {}", names.join(", "));
+            return Err(Failure::new(FailureKind::Usage, message).into());
+        }
+    };
+    Ok(Some((app, words.into_iter().map(|(_, service)| service.to_owned()).collect())))
+}
+
+fn level(word: &str) -> Result<Level, &'static str> {
+    Level::parse(word).ok_or("write trace, debug, info, warn or error")
+}
+
+fn trace(word: &str) -> Result<String, &'static str> {
+    trace_id(word).ok_or("write the id of a trace, 32 hexadecimal digits")
+}
+
+fn ago_ms(ago: Duration) -> Result<u64> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
+    let then = now.saturating_sub(ago);
+    u64::try_from(then.as_millis()).context("the clock is far ahead")
+}
+
+fn print(line: &LogLine, output: Output, terminal: &Terminal) -> Result<()> {
+    let text = match output {
+        Output::Json => Some(serde_json::to_string(line)?),
+        Output::Table => log_lines::shown(line, &terminal.for_data()),
+    };
+    Ok(text.map_or(Ok(()), |text| terminal.data(&text))?)
+}
+
+fn print_record(log: &Log, output: Output, terminal: &Terminal) -> Result<()> {
+    match output {
+        Output::Json => Ok(terminal.data(&records::as_json(log)?)?),
+        Output::Table => {
+            synod_correlate::as_lines(log).iter().try_for_each(|line| print(line, output, terminal))
+        }
+    }
+}

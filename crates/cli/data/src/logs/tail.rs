@@ -1,0 +1,92 @@
+//! The last so many of printed lines and records together. They are counted, since many may share a time.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use anyhow::Result;
+use synod_agent::log::{LogLine, LogQuery, LogReader};
+use synod_telemetry::Log;
+
+use super::ago_ms;
+use crate::trace::named_lines::NamedLines;
+
+/// The printed lines that may be in a tail.
+pub(super) struct Tail {
+    len: usize,
+    /// When they were printed, in order.
+    times_us: Vec<u64>,
+    /// When reading them began.
+    now_us: u64,
+}
+
+/// Where the printed lines of a tail begin.
+#[derive(Default)]
+pub(super) struct Start {
+    pub(super) at_us: u64,
+    /// So many lines of that very time come before it.
+    before: usize,
+}
+
+impl Tail {
+    /// Reads the lines that the reader will find again when they are shown.
+    pub(super) async fn read(reader: &LogReader, query: &LogQuery, len: usize) -> Result<Self> {
+        let now_us = ago_ms(Duration::ZERO)? * 1000;
+        // Those of a trace are picked from all lines then, for the sake of their stacks.
+        let tail = query.filter.trace.is_none().then_some(len);
+        let mut lines = reader.query(LogQuery { tail, follow: false, ..query.clone() })?;
+        let mut times_us = Vec::new();
+        while let Some(line) = lines.next().await? {
+            times_us.push(line.at_us);
+        }
+        times_us.sort_unstable();
+        Ok(Self { len, times_us, now_us })
+    }
+
+    /// No record before this time is in the tail.
+    pub(super) fn since_us(&self) -> u64 {
+        self.times_us.len().checked_sub(self.len).map_or(0, |first| self.time_us(first))
+    }
+
+    /// Drops the records before the tail. A record comes before a line of the same time.
+    pub(super) fn cut(self, records: &mut VecDeque<Log>) -> Start {
+        let mut first = 0;
+        for _ in self.len..self.times_us.len() + records.len() {
+            let line_us = self.times_us.get(first).copied().unwrap_or(u64::MAX);
+            if records.front().is_some_and(|log| log.at_us <= line_us) {
+                records.pop_front();
+            } else {
+                first += 1;
+            }
+        }
+        let at_us = self.time_us(first);
+        let before = self.times_us[..first].iter().filter(|time_us| **time_us == at_us).count();
+        Start { at_us, before }
+    }
+
+    /// When a line was printed; behind the last one, the present.
+    fn time_us(&self, index: usize) -> u64 {
+        self.times_us.get(index).copied().unwrap_or(self.now_us)
+    }
+}
+
+impl Start {
+    /// Whether a line is shown. It is asked of each, in their order.
+    pub(super) fn picks(&mut self, line: &LogLine, named: Option<&mut NamedLines>) -> bool {
+        if line.at_us == self.at_us && self.before > 0 {
+            self.before -= usize::from(named.is_none_or(|named| named.is_named(line)));
+            return false;
+        }
+        line.at_us >= self.at_us && named.is_none_or(|named| named.picks(line))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_looked_for_from_the_first_line_of_a_full_tail() {
+        let since_us = |len| Tail { len, times_us: vec![10, 20, 30], now_us: 99 }.since_us();
+        assert_eq!([0, 1, 3, 4].map(since_us), [99, 30, 10, 0]);
+    }
+}

@@ -1,0 +1,36 @@
+//! `synod saga retry|undo|give-up --restored`: one decision for all sagas that wait after a restore.
+
+use anyhow::Result;
+use http::Method;
+use synod_cli_session::Session;
+use synod_sagas::{Rejected, RestoredReport};
+use synod_term::{Exit, Output};
+
+use crate::app_client::Asked;
+
+pub(super) async fn decide(
+    session: &Session,
+    asked: &Asked,
+    verb: &str,
+    output: Output,
+) -> Result<Exit> {
+    let path = format!("/restored-sagas/{verb}");
+    let report: RestoredReport = asked.call(Method::POST, &path, None::<&()>).await?;
+    let (terminal, app) = (&session.terminal, &asked.app);
+    match output {
+        Output::Json => terminal.data(&serde_json::to_string_pretty(&report)?)?,
+        Output::Table => report.decided.iter().try_for_each(|id| terminal.data(id))?,
+    }
+    for Rejected { id, reason } in &report.rejected {
+        terminal.say(&format!("saga {id} is unchanged: {reason}"));
+    }
+    let decided = report.decided.len();
+    terminal.say(&match decided + report.rejected.len() {
+        0 => format!("no saga of {app} waits for a decision after a restore"),
+        total => format!("applied `{verb}` to {decided} of {total} restored sagas of {app}"),
+    });
+    if !asked.is_there {
+        terminal.say(&format!("{app} is not running; its sagas continue after `synod up`"));
+    }
+    Ok(if report.rejected.is_empty() { Exit::Done } else { Exit::Conflict })
+}

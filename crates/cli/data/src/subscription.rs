@@ -1,0 +1,449 @@
+//! `synod subscription …`: who is told of events, how far each is, and what was not taken.
+
+use std::fmt;
+
+use anyhow::{Context, Result};
+use clap::{Args, Subcommand};
+use http::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use synod_cli_session::{Session, of_apps};
+use synod_client::escaped;
+use synod_events::{Blocked, SkippedEvent};
+use synod_operation::{Failure, FailureKind, kind_of};
+use synod_term::{Exit, Output, Table, moment_ms};
+
+use crate::app_client::Asked;
+
+/// Inspect subscriptions, skip a failing event, and manage dead letters.
+#[derive(Debug, Args)]
+pub struct SubscriptionArgs {
+    /// The app [default: the app of the nearest app.toml, or the only app]
+    #[arg(long, global = true, value_name = "APP")]
+    app: Option<String>,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t, global = true)]
+    output: Output,
+
+    #[command(subcommand)]
+    verb: SubscriptionVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum SubscriptionVerb {
+    /// List the app's subscriptions, their progress and what blocks them
+    Ls,
+    /// Show one subscription in detail
+    Show {
+        /// The subscription's name
+        name: String,
+    },
+    /// Skip one event that blocks a subscription, and keep it as a dead letter
+    Skip {
+        /// The subscription's name
+        name: String,
+        /// The event to skip [default: the oldest event that is failing or holds its key]
+        #[arg(long, value_name = "POSITION")]
+        position: Option<u64>,
+        /// Skip the event in the running rebuild of the subscription's service
+        #[arg(long)]
+        rebuild: bool,
+    },
+    /// List, retry or skip dead letters: events that the subscriber refused or that ran out of
+    /// retries
+    Dead {
+        /// The subscription's name
+        name: String,
+        /// Redeliver the dead letter at this position, or all dead letters
+        #[arg(long, value_name = "POSITION|all", value_parser = which)]
+        retry: Option<Which>,
+        /// Discard the dead letter at this position, or all dead letters
+        #[arg(long, value_name = "POSITION|all", value_parser = which, conflicts_with = "retry")]
+        skip: Option<Which>,
+    },
+}
+
+/// Dead letters that are decided about.
+#[derive(Clone, Copy, Debug)]
+enum Which {
+    All,
+    At(u64),
+}
+
+fn which(text: &str) -> Result<Which, Failure> {
+    let position = || text.parse().map(Which::At);
+    if text == "all" { Ok(Which::All) } else { position() }
+        .map_err(|_| Failure::new(FailureKind::Usage, "write the position of an event, or all"))
+}
+
+/// What the API says of a subscription.
+#[derive(Debug, Deserialize)]
+struct Subscription {
+    name: String,
+    on: Vec<String>,
+    to: Option<String>,
+    position: u64,
+    lag: u64,
+    held: Vec<u64>,
+    dead: u64,
+    waits: Option<String>,
+    failure: Option<Failed>,
+    #[serde(default)]
+    at_work: Vec<AtWork>,
+    removed: Option<Removed>,
+    blocked: Option<Blocked>,
+}
+
+/// Events that were removed before they were delivered.
+#[derive(Debug, Deserialize)]
+struct Removed {
+    first: u64,
+    last: u64,
+    at_ms: u64,
+}
+
+/// An event that somebody has.
+#[derive(Debug, Deserialize)]
+struct AtWork {
+    position: u64,
+    by: Vec<String>,
+    since_ms: u64,
+    until_ms: u64,
+}
+
+#[derive(Debug, Deserialize)]
+struct Failed {
+    position: u64,
+    reason: String,
+    attempt: u32,
+    at_ms: u64,
+}
+
+#[derive(Debug, Deserialize)]
+struct Letters {
+    dead: Vec<Dead>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct Dead {
+    position: u64,
+    reason: String,
+    attempts: u32,
+    since_ms: Option<u64>,
+    at_ms: u64,
+    event: Box<RawValue>,
+}
+
+/// What a table shows of an event.
+#[derive(Debug, Deserialize)]
+struct Event {
+    r#type: String,
+    source: String,
+    subject: Option<String>,
+}
+
+pub fn run(session: &Session, args: &SubscriptionArgs) -> Result<Exit> {
+    of_apps(session, execute(session, args))
+}
+
+async fn execute(session: &Session, args: &SubscriptionArgs) -> Result<Exit> {
+    let app = args.app.as_deref();
+    let asked = match args.verb {
+        SubscriptionVerb::Dead { .. } => Asked::find_kept(session, app).await?,
+        _ => Asked::find(session, app).await?,
+    };
+    let done = match &args.verb {
+        SubscriptionVerb::Ls => list(session, &asked, args.output).await,
+        SubscriptionVerb::Show { name } => show(session, &asked, name, args.output).await,
+        SubscriptionVerb::Skip { name, position, rebuild } => {
+            skip(session, &asked, name, *position, *rebuild, args.output).await
+        }
+        SubscriptionVerb::Dead { name, retry, skip } => match (retry, skip) {
+            (Some(which), _) => decide(session, &asked, name, *which, "retry").await,
+            (_, Some(which)) => decide(session, &asked, name, *which, "skip").await,
+            _ => dead(session, &asked, name, args.output).await,
+        },
+    };
+    asked.leave(session).await?;
+    done.map(|()| Exit::Done)
+}
+
+async fn list(session: &Session, asked: &Asked, output: Output) -> Result<()> {
+    let answer: Value = asked.get("/subscriptions").await?;
+    let terminal = &session.terminal;
+    if output == Output::Json {
+        return Ok(terminal.data(&serde_json::to_string_pretty(&answer)?)?);
+    }
+    let all: Vec<Subscription> = serde_json::from_value(answer["subscriptions"].clone())
+        .context("the list is not understood")?;
+    if all.is_empty() {
+        let message = format!("{} has no subscriptions; its manifest can name some", asked.app);
+        terminal.say(&message);
+        return Ok(());
+    }
+    let mut table = Table::new(["SUBSCRIPTION", "ON", "TO", "POSITION", "LAG", "DEAD", "WHY"]);
+    // Below the table, because the last column is cut to the width of the terminal.
+    let notes: Vec<String> = all.iter().flat_map(Subscription::notes).collect();
+    for one in all {
+        let why = one.why();
+        table.row([
+            one.name.into(),
+            one.on.join(" ").into(),
+            one.to.unwrap_or_else(|| "pulled".into()).into(),
+            one.position.to_string().into(),
+            one.lag.to_string().into(),
+            one.dead.to_string().into(),
+            why.into(),
+        ]);
+    }
+    let painted = terminal.for_data();
+    terminal.data(&table.lines(&painted, painted.data_width()).join("\n"))?;
+    notes.iter().for_each(|note| terminal.say(note));
+    Ok(())
+}
+
+async fn show(session: &Session, asked: &Asked, name: &str, output: Output) -> Result<()> {
+    let answer: Value = asked.get(&format!("/subscriptions/{}", escaped(name))).await?;
+    let terminal = &session.terminal;
+    if output == Output::Json {
+        return Ok(terminal.data(&serde_json::to_string_pretty(&answer)?)?);
+    }
+    let one: Subscription =
+        serde_json::from_value(answer).context("the subscription is not understood")?;
+    let mut table = Table::new(["SUBSCRIPTION", ""]);
+    let mut row = |name: &str, value: String| table.row([name.into(), value.into()]);
+    row("name", one.name.clone());
+    row("on", one.on.join(" "));
+    row("to", one.to.clone().unwrap_or_else(|| "whoever pulls".into()));
+    row("position", format!("{}, {} behind the newest", one.position, one.lag));
+    row("dead letters", one.dead.to_string());
+    if !one.held.is_empty() {
+        let held: Vec<String> = one.held.iter().map(u64::to_string).collect();
+        row("held by", held.join(" "));
+    }
+    if let Some(waits) = &one.waits {
+        row("waits", waits.clone());
+    }
+    if let Some(failed) = &one.failure {
+        let Failed { position, reason, attempt, at_ms } = failed;
+        let when = moment_ms(*at_ms);
+        row("last failure", format!("{when}, event {position}, attempt {attempt}: {reason}"));
+    }
+    for at_work in &one.at_work {
+        row("in work", at_work.to_string());
+    }
+    if let Some(removed) = &one.removed {
+        row("removed", removed.to_string());
+    }
+    if let Some(blocked) = &one.blocked {
+        row("blocked", blocked.to_string());
+    }
+    if let Some(remedy) = one.remedy() {
+        row("to unblock", remedy);
+    }
+    let lines = table.lines(&terminal.for_data(), usize::MAX);
+    Ok(terminal.data(&lines[1..].join("\n"))?)
+}
+
+async fn skip(
+    session: &Session,
+    asked: &Asked,
+    name: &str,
+    position: Option<u64>,
+    rebuild: bool,
+    output: Output,
+) -> Result<()> {
+    let path = format!("/subscriptions/{}/skip", escaped(name));
+    let body = json!({ "position": position, "rebuild": rebuild });
+    let skipped: SkippedEvent = asked.call(Method::POST, &path, Some(&body)).await?;
+    if output == Output::Json {
+        return Ok(session.terminal.data(&serde_json::to_string_pretty(&skipped)?)?);
+    }
+    let SkippedEvent { position } = skipped;
+    session.terminal.say(&if rebuild {
+        format!("the rebuild skipped event {position}, which becomes a dead letter of {name} when the rebuild finishes")
+    } else {
+        format!(
+            "{name} skipped event {position} and kept it as a dead letter; \
+             `synod subscription dead {name} --retry {position}` redelivers it"
+        )
+    });
+    Ok(())
+}
+
+impl Subscription {
+    fn remedy(&self) -> Option<String> {
+        self.blocked.as_ref()?.remedy(&self.name)
+    }
+
+    /// How to unblock the subscription, and a loss of events that [`why`](Self::why) does not show.
+    fn notes(&self) -> Vec<String> {
+        let name = &self.name;
+        let remedy = self.remedy().map(|remedy| format!("{name} is blocked: {remedy}"));
+        let lost = self.removed.as_ref().map(Removed::to_string).filter(|lost| *lost != self.why());
+        remedy.into_iter().chain(lost.map(|lost| format!("{name} missed events: {lost}"))).collect()
+    }
+
+    /// What a person should know of it, if anything.
+    fn why(&self) -> String {
+        if let Some(blocked) = &self.blocked {
+            return blocked.to_string();
+        }
+        // An older daemon does not report `blocked`.
+        if let Some(waits) = &self.waits {
+            return waits.clone();
+        }
+        if let [first, ..] = self.held.as_slice() {
+            return format!("event {first} holds its key until somebody decides");
+        }
+        match &self.failure {
+            Some(failed) if self.position < failed.position => {
+                format!("event {}, attempt {}: {}", failed.position, failed.attempt, failed.reason)
+            }
+            _ => match &self.at_work[..] {
+                [] => self.removed.as_ref().map(Removed::to_string).unwrap_or_default(),
+                [only] => only.to_string(),
+                [first, others @ ..] => format!("{first}; {} more are, too", others.len()),
+            },
+        }
+    }
+}
+
+impl fmt::Display for AtWork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { position, by, since_ms, until_ms } = self;
+        write!(f, "event {position} is in work since {}", moment_ms(*since_ms))?;
+        if let [by] = &by[..] {
+            write!(f, " at {by}")?;
+        }
+        write!(f, ", and is tried again at {} unless it is answered", moment_ms(*until_ms))
+    }
+}
+
+impl fmt::Display for Removed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { first, last, at_ms } = self;
+        write!(f, "{}: ", moment_ms(*at_ms))?;
+        match first == last {
+            true => write!(f, "event {first} was removed by [events] before it was delivered"),
+            false => write!(
+                f,
+                "events from {first} to {last} were removed by [events] before they were delivered"
+            ),
+        }
+    }
+}
+
+/// Where a subscription goes on, and what becomes of events that it had not delivered.
+pub(crate) fn moved(name: &str, answer: &Value) -> String {
+    let count = |what: &str| answer[what].as_u64().unwrap_or_default();
+    let events = |count| match count {
+        1 => "1 event".to_owned(),
+        // Not all of very many are counted.
+        1000.. => "1000 events or more".to_owned(),
+        _ => format!("{count} events"),
+    };
+    let mut message = format!("{name} goes on after position {}", count("position"));
+    if count("open") > 0 {
+        message += &format!(", and goes on trying {} before that", events(count("open")));
+    }
+    if count("dead") > 0 {
+        message += &format!(
+            "; {} before that had not been taken: `synod subscription dead {name}`",
+            events(count("dead"))
+        );
+    }
+    if count("passed") > 0 {
+        message += &format!("; it passes over {} that nobody has taken", events(count("passed")));
+    }
+    message
+}
+
+async fn letters(asked: &Asked, name: &str) -> Result<Vec<Dead>> {
+    let mut all: Vec<Dead> = Vec::new();
+    loop {
+        let after = all.last().map_or(0, |last| last.position);
+        let path = format!("/subscriptions/{}/dead?after={after}", escaped(name));
+        let Letters { dead } = asked.get(&path).await?;
+        if dead.is_empty() {
+            return Ok(all);
+        }
+        all.extend(dead);
+    }
+}
+
+/// A failing event is not a dead letter yet, so this also names the command that applies to it.
+async fn report_no_letters(session: &Session, asked: &Asked, name: &str) {
+    session.terminal.say(&format!("{name} has no dead letters"));
+    // The subscription has no status while its app is down.
+    let status: Result<Subscription> =
+        asked.get(&format!("/subscriptions/{}", escaped(name))).await;
+    if let Some(remedy) = status.ok().and_then(|status| status.remedy()) {
+        session.terminal.say(&format!("{name} is blocked: {remedy}"));
+    }
+}
+
+async fn dead(session: &Session, asked: &Asked, name: &str, output: Output) -> Result<()> {
+    let letters = letters(asked, name).await?;
+    let terminal = &session.terminal;
+    if output == Output::Json {
+        return Ok(terminal.data(&serde_json::to_string_pretty(&letters)?)?);
+    }
+    if letters.is_empty() {
+        report_no_letters(session, asked, name).await;
+        return Ok(());
+    }
+    let mut table = Table::new(["POSITION", "SINCE", "ATTEMPTS", "TYPE", "STREAM", "REASON"]);
+    for letter in letters {
+        let event: Option<Event> = serde_json::from_str(letter.event.get()).unwrap_or_default();
+        let (kind, stream) = event
+            .map(|event| (event.r#type, event.subject.unwrap_or(event.source)))
+            .unwrap_or_default();
+        table.row([
+            letter.position.to_string().into(),
+            moment_ms(letter.at_ms).into(),
+            letter.attempts.to_string().into(),
+            kind.into(),
+            stream.into(),
+            letter.reason.into(),
+        ]);
+    }
+    let painted = terminal.for_data();
+    Ok(terminal.data(&table.lines(&painted, painted.data_width()).join("\n"))?)
+}
+
+async fn decide(
+    session: &Session,
+    asked: &Asked,
+    name: &str,
+    which: Which,
+    action: &str,
+) -> Result<()> {
+    let positions = match which {
+        Which::At(position) => vec![position],
+        Which::All => letters(asked, name).await?.iter().map(|letter| letter.position).collect(),
+    };
+    if positions.is_empty() {
+        report_no_letters(session, asked, name).await;
+        return Ok(());
+    }
+    let (mut count, mut left) = (0, None);
+    for position in positions {
+        let path = format!("/subscriptions/{}/dead/{position}", escaped(name));
+        let body = json!({ "action": action });
+        match asked.call::<Value>(Method::POST, &path, Some(&body)).await {
+            Ok(_) => count += 1,
+            // One that can't be decided about keeps none of the others.
+            Err(error) => left = Some(error),
+        }
+    }
+    if count > 0 {
+        let done = if action == "retry" { "delivered again" } else { "discarded" };
+        let noun = if count == 1 { "event is" } else { "events are" };
+        session.terminal.say(&format!("{count} {noun} {done}"));
+    }
+    // Somebody else may have decided about some of many.
+    left.filter(|error| count == 0 || kind_of(error) != FailureKind::NotFound).map_or(Ok(()), Err)
+}

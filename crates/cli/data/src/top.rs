@@ -1,0 +1,273 @@
+//! `synod top`: what services do, as it happens.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::Args;
+use serde::Serialize;
+use serde_json::json;
+use synod_cli_session::{Session, named, of_apps};
+use synod_client::Client;
+use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_http::{InstanceUse, ServiceUsage, Usage};
+use synod_operation::{Failure, FailureKind, Interrupts};
+use synod_term::{Canvas, Cell, Exit, Output, Table, Terminal, Tone};
+use tokio::time::sleep;
+
+/// From one look to the next. Requests are told once a second, so there are some of those between.
+const EVERY: Duration = Duration::from_secs(2);
+/// How long a request that was answered may be missing in the counts.
+const TOLD_MS: u64 = 1000;
+
+/// Show live request rates, errors, latency, CPU and memory of services.
+///
+/// An error is a response with status 500 or above, or a request whose client gave up waiting.
+/// Latency is the median and the 99th percentile of the time until a response begins. CPU, memory
+/// and open files cover all instances on this machine. On a terminal the table refreshes until
+/// Ctrl-C; otherwise it is printed once, after two seconds.
+#[derive(Debug, Args)]
+pub struct TopArgs {
+    /// Show only this app
+    #[arg(long, value_name = "APP")]
+    app: Option<String>,
+
+    /// The output format
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+/// What a service did between two looks. The names of the fields are an interface.
+#[derive(Debug, PartialEq, Serialize)]
+struct Row {
+    app: String,
+    service: String,
+    instances: usize,
+    ready: usize,
+    requests_per_s: f64,
+    errors_per_s: f64,
+    /// None without requests.
+    p50_ms: Option<f64>,
+    p99_ms: Option<f64>,
+    /// Of one processor.
+    cpu_percent: f64,
+    memory_bytes: u64,
+    open_files: u64,
+    restarts: u32,
+}
+
+pub fn run(session: &Session, args: &TopArgs) -> Result<Exit> {
+    of_apps(session, execute(session, args))
+}
+
+async fn execute(session: &Session, args: &TopArgs) -> Result<Exit> {
+    let client = Client::new(&session.data_dir.socket());
+    let Session { data_dir, terminal } = session;
+    if !launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await? {
+        let message = "no daemon runs, and without it nothing is counted; `synod up` starts one";
+        return Err(Failure::new(FailureKind::NotFound, message).into());
+    }
+    let path = match &args.app {
+        Some(word) => format!("/v1/usage?app={}", named::app(&client, Some(word)).await?),
+        None => "/v1/usage".to_owned(),
+    };
+    let is_live = args.output == Output::Table && terminal.is_live() && terminal.shows_data();
+    let (mut interrupts, mut canvas) = (Interrupts::new()?, Canvas::default());
+    let mut before: Usage = client.get(&path).await?;
+    loop {
+        tokio::select! {
+            biased;
+            () = interrupts.next() => return Ok(Exit::Interrupted),
+            () = sleep(EVERY) => {}
+        }
+        let now: Usage = client.get(&path).await?;
+        let rows = rows(&before, &now);
+        if args.output == Output::Json {
+            terminal.data(&serde_json::to_string_pretty(&json!({ "services": rows }))?)?;
+            return Ok(Exit::Done);
+        }
+        if !is_live {
+            terminal.data(&table(&rows, &terminal.for_data(), terminal.data_width()).join("\n"))?;
+            return Ok(Exit::Done);
+        }
+        let mut lines = table(&rows, terminal, terminal.width());
+        // The cursor has a row of its own.
+        lines.truncate(terminal.height().saturating_sub(1));
+        canvas.draw(terminal, &lines);
+        before = now;
+    }
+}
+
+fn table(rows: &[Row], terminal: &Terminal, width: usize) -> Vec<String> {
+    let mut table = Table::new([
+        "SERVICE", "READY", "REQ/S", "ERR/S", "P50", "P99", "CPU", "MEMORY", "FILES", "RESTARTS",
+    ]);
+    for row in rows {
+        let errors = number(row.errors_per_s);
+        let is_unready = row.ready < row.instances;
+        let ready = format!("{}/{}", row.ready, row.instances);
+        table.row([
+            format!("{}/{}", row.app, row.service).into(),
+            if is_unready { Cell::toned(ready, Tone::Busy) } else { ready.into() },
+            number(row.requests_per_s).into(),
+            if row.errors_per_s > 0.0 { Cell::toned(errors, Tone::Bad) } else { errors.into() },
+            row.p50_ms.map_or_else(|| "-".to_owned(), latency).into(),
+            row.p99_ms.map_or_else(|| "-".to_owned(), latency).into(),
+            format!("{:.1}%", row.cpu_percent).into(),
+            format!("{:.1} MiB", row.memory_bytes as f64 / f64::from(1 << 20)).into(),
+            row.open_files.to_string().into(),
+            row.restarts.to_string().into(),
+        ]);
+    }
+    table.lines(terminal, width)
+}
+
+fn number(rate: f64) -> String {
+    if rate == 0.0 || rate >= 10.0 { format!("{rate:.0}") } else { format!("{rate:.1}") }
+}
+
+fn latency(ms: f64) -> String {
+    if ms < 10.0 { format!("{ms:.1} ms") } else { format!("{ms:.0} ms") }
+}
+
+fn rows(before: &Usage, now: &Usage) -> Vec<Row> {
+    let row = |service: &ServiceUsage| {
+        let is_same =
+            |one: &&ServiceUsage| one.app == service.app && one.service == service.service;
+        let earlier = before.services.iter().find(is_same);
+        Row::new(earlier, service, &Span::between(before, now), &now.latency_bounds_us)
+    };
+    now.services.iter().map(row).collect()
+}
+
+/// How long it was between two looks, in seconds.
+struct Span {
+    /// For what is counted of requests.
+    requests: f64,
+    /// For what is read of instances.
+    instances: f64,
+}
+
+impl Span {
+    fn between(before: &Usage, now: &Usage) -> Self {
+        let seconds = |from: u64, to: u64| to.saturating_sub(from).max(1) as f64 / 1e3;
+        // What had come long before the first look was in its counts.
+        let counted = before.counted_ms.max(before.at_ms.saturating_sub(TOLD_MS));
+        Self {
+            requests: seconds(counted, now.counted_ms),
+            instances: seconds(before.at_ms, now.at_ms),
+        }
+    }
+}
+
+impl Row {
+    fn new(
+        before: Option<&ServiceUsage>,
+        now: &ServiceUsage,
+        span: &Span,
+        bounds_us: &[u64],
+    ) -> Self {
+        // Counts that fell are those of another daemon, which began with none.
+        let before = before.filter(|before| before.requests <= now.requests);
+        let latencies: Vec<u64> = match before {
+            Some(before) => {
+                let pairs = now.latencies.iter().zip(&before.latencies);
+                pairs.map(|(now, before)| now.saturating_sub(*before)).collect()
+            }
+            None => now.latencies.clone(),
+        };
+        let requests = now.requests - before.map_or(0, |before| before.requests);
+        let errors = now.errors.saturating_sub(before.map_or(0, |before| before.errors));
+        let earlier = |one: &InstanceUse| {
+            let instances = before.map_or(&[][..], |before| &before.instances[..]);
+            instances.iter().find(|before| before.instance == one.instance)?.cpu_us
+        };
+        // One that was not there before has no share yet.
+        let cpu_us =
+            now.instances.iter().filter_map(|one| Some(one.cpu_us?.saturating_sub(earlier(one)?)));
+        Self {
+            app: now.app.clone(),
+            service: now.service.clone(),
+            instances: now.instances.len(),
+            ready: now.instances.iter().filter(|one| one.ready).count(),
+            requests_per_s: rounded(requests as f64 / span.requests),
+            errors_per_s: rounded(errors as f64 / span.requests),
+            p50_ms: quantile(0.5, &latencies, bounds_us).map(rounded),
+            p99_ms: quantile(0.99, &latencies, bounds_us).map(rounded),
+            cpu_percent: rounded(cpu_us.sum::<u64>() as f64 / 1e4 / span.instances),
+            memory_bytes: now.instances.iter().filter_map(|one| one.memory_bytes).sum(),
+            open_files: now.instances.iter().filter_map(|one| one.open_files).sum(),
+            restarts: now.instances.iter().map(|one| one.restarts).sum(),
+        }
+    }
+}
+
+/// More digits would tell nothing.
+fn rounded(value: f64) -> f64 {
+    (value * 100.0).round() / 100.0
+}
+
+/// The latency that this share of the answers kept, in milliseconds.
+fn quantile(share: f64, latencies: &[u64], bounds_us: &[u64]) -> Option<f64> {
+    let buckets: Vec<_> = latencies.iter().map(|count| *count as f64).collect();
+    let bounds_ms: Vec<_> = bounds_us.iter().map(|bound| *bound as f64 / 1e3).collect();
+    synod_telemetry::quantile(share, &buckets, &bounds_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use synod_term::ColorChoice;
+
+    fn usage(at_ms: u64, counted_ms: u64, services: Vec<ServiceUsage>) -> Usage {
+        Usage { at_ms, counted_ms, latency_bounds_us: vec![1000, 2000], services }
+    }
+
+    fn web(requests: u64, latencies: [u64; 3], cpu_us: u64) -> ServiceUsage {
+        let instance = InstanceUse {
+            instance: "web-0-1".into(),
+            ready: true,
+            restarts: 2,
+            cpu_us: Some(cpu_us),
+            memory_bytes: Some(3 << 20),
+            open_files: Some(7),
+        };
+        ServiceUsage {
+            app: "shop".into(),
+            service: "web".into(),
+            requests,
+            errors: requests / 10,
+            latencies: latencies.into(),
+            instances: vec![instance],
+        }
+    }
+
+    #[test]
+    fn a_row_is_what_happened_between_two_looks() {
+        let before = usage(10_000, 9_500, vec![web(100, [100, 0, 0], 1_000_000)]);
+        let now = usage(12_000, 11_500, vec![web(300, [200, 100, 0], 1_500_000)]);
+        let rows = rows(&before, &now);
+        let lines = table(&rows, &Terminal::new(ColorChoice::Never, false), usize::MAX);
+        let want = "shop/web  1/1    100    10     1.0 ms  2.0 ms  25.0%  3.0 MiB  7      2";
+        assert_eq!(lines[1], want);
+    }
+
+    #[test]
+    fn the_first_requests_after_a_long_rest_are_those_of_the_last_moment() {
+        let before = usage(100_000, 5_000, vec![web(0, [0; 3], 0)]);
+        let now = usage(102_000, 101_000, vec![web(200, [200, 0, 0], 0)]);
+        assert_eq!(rows(&before, &now)[0].requests_per_s, 100.0);
+        // Another daemon has counted anew.
+        let next = usage(104_000, 103_000, vec![web(20, [20, 0, 0], 0)]);
+        assert_eq!(rows(&now, &next)[0].requests_per_s, 10.0);
+        assert_eq!(rows(&next, &next)[0].p50_ms, None);
+    }
+
+    #[test]
+    fn quantiles_lie_between_the_bounds() {
+        let of = |share, latencies: [u64; 3]| quantile(share, &latencies, &[1000, 2000]);
+        assert_eq!(of(0.5, [0, 0, 0]), None);
+        assert_eq!(of(0.5, [10, 0, 0]), Some(0.5));
+        assert_eq!(of(0.75, [10, 10, 0]), Some(1.5));
+        assert_eq!(of(0.99, [1, 0, 99]), Some(2.0));
+    }
+}

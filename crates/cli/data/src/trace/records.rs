@@ -1,0 +1,128 @@
+//! What SDKs logged and nobody printed, for `synod logs`: an SDK's handler often takes the place of the
+//! one that prints.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use synod_agent::log::{LogQuery, LogReader};
+use synod_client::{Client, escaped};
+use synod_correlate::{APART_MAX_US, as_line, drop_printed, severity};
+use synod_telemetry::{Log, LogPage};
+
+use super::{LOOK_EVERY, ago_us};
+
+/// So many are asked for at once, of the app or of each service that is named.
+const PAGE: usize = 5000;
+
+/// What was printed is shown without them when the daemon takes longer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// New records are looked for among those that were logged so recently. SDKs send them within seconds.
+const FOLLOWED: Duration = Duration::from_secs(30);
+
+/// Finds the records that a query means, each once.
+pub(crate) struct Records {
+    client: Client,
+    reader: LogReader,
+    query: LogQuery,
+    /// What the last look found, by time, instance and text.
+    seen: HashSet<(u64, String, String)>,
+    /// Whether there are older ones than were found.
+    pub(crate) is_cut: bool,
+}
+
+impl Records {
+    pub(crate) fn new(client: Client, reader: LogReader, query: LogQuery) -> Self {
+        Self { client, reader, query, seen: HashSet::new(), is_cut: false }
+    }
+
+    /// Those that are there now, the oldest first.
+    pub(crate) async fn so_far(&mut self) -> Result<Vec<Log>> {
+        self.look(0).await
+    }
+
+    /// Whether there is one at all, printed or not.
+    pub(crate) async fn is_any(&mut self) -> bool {
+        let asked = tokio::time::timeout(ANSWER_MAX, self.ask(0, 1)).await;
+        matches!(asked, Ok(Ok(logs)) if !logs.is_empty())
+    }
+
+    /// Leaves out those before this millisecond, also when following.
+    pub(crate) fn begin_at(&mut self, since_ms: u64) {
+        self.query.since_ms = self.query.since_ms.max(Some(since_ms));
+    }
+
+    /// Waits for new ones.
+    pub(crate) async fn next(&mut self) -> Result<Vec<Log>> {
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let found = self.look(ago_us(FOLLOWED)).await?;
+            if !found.is_empty() {
+                return Ok(found);
+            }
+        }
+    }
+
+    async fn look(&mut self, since_us: u64) -> Result<Vec<Log>> {
+        // What was printed needs no daemon.
+        let Ok(Ok(mut logs)) = tokio::time::timeout(ANSWER_MAX, self.ask(since_us, PAGE)).await
+        else {
+            return Ok(Vec::new());
+        };
+        let key = |log: &Log| (log.at_us, log.instance.clone(), log.text.clone());
+        let seen = std::mem::replace(&mut self.seen, logs.iter().map(key).collect());
+        logs.retain(|log| !seen.contains(&key(log)));
+        logs.sort_by_key(|log| log.at_us);
+        self.unprinted(logs).await.context("the logs cannot be read")
+    }
+
+    async fn ask(&mut self, since_us: u64, limit: usize) -> Result<Vec<Log>> {
+        let since_us = since_us.max(self.query.since_ms.unwrap_or(0) * 1000);
+        let LogQuery { app, services, filter, .. } = &self.query;
+        let mut path = format!("/v1/logs?app={}&since_us={since_us}&limit={limit}", escaped(app));
+        let severity = filter.level.map(|level| severity(level).to_string());
+        for (name, value) in
+            [("severity", &severity), ("text", &filter.text), ("trace", &filter.trace)]
+        {
+            path.extend(value.iter().map(|value| format!("&{name}={}", escaped(value))));
+        }
+        let of_service = |service: &String| format!("{path}&service={}", escaped(service));
+        let paths: Vec<String> = if services.is_empty() {
+            vec![path.clone()]
+        } else {
+            services.iter().map(of_service).collect()
+        };
+        let mut logs = Vec::new();
+        for path in paths {
+            let page: LogPage = self.client.get(&path).await?;
+            self.is_cut |= page.next_until_us.is_some() || page.searched_since_us.is_some();
+            logs.extend(page.logs);
+        }
+        Ok(logs)
+    }
+
+    /// Leaves out those that the query finds among the printed lines, too.
+    async fn unprinted(&self, mut logs: Vec<Log>) -> std::io::Result<Vec<Log>> {
+        let Some(first) = logs.first() else { return Ok(logs) };
+        let since_ms = Some(first.at_us.saturating_sub(APART_MAX_US) / 1000);
+        let query = LogQuery { since_ms, tail: None, follow: false, ..self.query.clone() };
+        let mut lines = self.reader.query(query)?;
+        while let Some(until_us) = logs.last().map(|log| log.at_us.saturating_add(APART_MAX_US))
+            && let Some(line) = lines.next().await?
+            && line.at_us <= until_us
+        {
+            drop_printed(&mut logs, &line);
+        }
+        Ok(logs)
+    }
+}
+
+/// A record as a printed line, with all of its attributes.
+pub(crate) fn as_json(log: &Log) -> Result<String> {
+    let mut line = as_line(log, log.text.clone());
+    line.fields.extend(log.attributes.clone());
+    let mut line = serde_json::to_value(line)?;
+    line["stream"] = "otlp".into();
+    Ok(line.to_string())
+}

@@ -1,0 +1,254 @@
+//! A trace as people read it: a line for each span below the one that it is a part of, with a bar for its time, and
+//! between them what happened and what was logged.
+
+use anyhow::{Context, Result};
+use serde::Deserialize;
+use serde_json::Value;
+use synod_agent::log::{Level, LogLine};
+use synod_correlate::{Tree, details, printable, said_in};
+use synod_telemetry::{Log, Span, Trace};
+use synod_term::{Cell, Table, Terminal, Tone, moment_us};
+
+use super::took;
+
+/// Columns of the widest bar.
+const BAR: u64 = 20;
+
+/// Deeper spans are not moved further to the right.
+const DEPTH_MAX: usize = 24;
+
+/// What the API says of a trace.
+#[derive(Debug, Deserialize)]
+struct Told {
+    #[serde(flatten)]
+    trace: Trace,
+    logs: Vec<Log>,
+    printed: Vec<LogLine>,
+}
+
+/// A trace for a terminal.
+pub fn of(told: Value, terminal: &Terminal) -> Result<String> {
+    let told = Told::deserialize(told).context("the trace is not understood")?;
+    let painted = terminal.for_data();
+    Ok(told.lines(&painted, painted.data_width()).join("\n"))
+}
+
+impl Told {
+    fn lines(self, terminal: &Terminal, width: usize) -> Vec<String> {
+        let Self { trace: Trace { trace_id, spans, is_cut }, logs, printed } = self;
+        let start_us = spans.iter().map(|span| span.start_us).min().unwrap_or(0);
+        let end_us = spans.iter().map(Span::end_us).max().unwrap_or(0);
+        let length_us = end_us.saturating_sub(start_us);
+        let errors = spans.iter().filter(|span| span.is_error).count();
+        let noun = if spans.len() == 1 { "span" } else { "spans" };
+        let mut head = format!(
+            "trace {trace_id}: began {}, took {}, {} {noun}, {errors} with errors",
+            moment_us(start_us),
+            took(length_us),
+            spans.len()
+        );
+        if is_cut {
+            head += "; it has more spans than are shown";
+        }
+        let mut said_in = said_in(&spans, logs, printed);
+        let mut table = Table::new(["AT", "TOOK", "", "SERVICE", "SPAN"]);
+        for (depth, number) in Tree::new(&spans).in_order() {
+            let span = &spans[number];
+            let indent = "  ".repeat(depth.min(DEPTH_MAX));
+            let at = |at_us: u64| took(at_us.saturating_sub(start_us));
+            let tone = if span.is_error { Tone::Bad } else { Tone::Strong };
+            table.row([
+                at(span.start_us).into(),
+                took(span.duration_us).into(),
+                bar(span.start_us - start_us, span.duration_us, length_us).into(),
+                (&*span.service).into(),
+                Cell::toned(format!("{indent}{}", details::title(span)), tone),
+            ]);
+            let below = |text: String| {
+                ["".into(), "".into(), "".into(), "".into(), format!("{indent}  {text}").into()]
+            };
+            // Behind the reason of a failure there is seldom room.
+            if let Some(subject) = details::subject(span).filter(|_| span.is_error) {
+                table.row(below(subject));
+            }
+            for said in said_in.remove(&number).unwrap_or_default() {
+                let text = format!("{indent}  {}", said.text.trim_end());
+                let cell = match said.level {
+                    Some(Level::Error) => Cell::toned(&*text, Tone::Bad),
+                    Some(_) => Cell::toned(&*text, Tone::Busy),
+                    None => Cell::from(&*text),
+                };
+                let service =
+                    if said.service == span.service { String::new() } else { said.service };
+                table.row([at(said.at_us).into(), "".into(), "".into(), service.into(), cell]);
+                if let Some(frame) = said.frame {
+                    table.row(below(format!("  {frame}")));
+                }
+            }
+        }
+        let mut lines = vec![printable(&head, false), String::new()];
+        lines.extend(table.lines(terminal, width));
+        lines
+    }
+}
+
+/// When a span was, in the whole trace.
+fn bar(after_us: u64, took_us: u64, length_us: u64) -> String {
+    let column = |us: u64| {
+        (u128::from(us) * u128::from(BAR) / u128::from(length_us.max(1))).min(u128::from(BAR))
+    };
+    let start = column(after_us).min(u128::from(BAR) - 1) as usize;
+    let end = (column(after_us.saturating_add(took_us)) as usize).max(start + 1);
+    format!("{}{}", " ".repeat(start), "━".repeat(end - start))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use synod_term::ColorChoice;
+
+    fn span(id: &str, parent: Option<&str>, start_us: u64, duration_us: u64, name: &str) -> Value {
+        let mut span = json!({
+            "span_id": id, "app": "shop", "service": "web", "instance": "web-0-1", "name": name, "kind": "server",
+            "start_us": start_us, "duration_us": duration_us, "is_error": false, "attributes": {},
+        });
+        if let Some(parent) = parent {
+            span["parent_id"] = parent.into();
+        }
+        span
+    }
+
+    fn lines(spans: &[Value], logs: &Value, printed: &Value) -> Vec<String> {
+        let trace = json!({
+            "trace_id": "4bf92f3577b34da6a3ce929d0e0e4736", "is_cut": false,
+            "spans": spans, "logs": logs, "printed": printed,
+        });
+        let told = Told::deserialize(trace).unwrap();
+        told.lines(&Terminal::new(ColorChoice::Never, false), usize::MAX).split_off(3)
+    }
+
+    #[test]
+    fn a_waterfall_shows_who_called_whom_and_what_they_said() {
+        let (a, b, c) = ("000000000000000a", "000000000000000b", "000000000000000c");
+        let mut failed = span(c, Some(a), 60_000, 40_000, "GET /stock");
+        failed["is_error"] = true.into();
+        failed["service"] = "stock".into();
+        failed["attributes"]["http.response.status_code"] = 503.into();
+        let event = json!({ "exception.type": "Busy", "exception.message": "too\nmuch\u{1b}[2J" });
+        failed["events"] = json!([{ "at_us": 70_000, "name": "exception", "attributes": event }]);
+        let log = json!([{
+            "at_us": 20_000, "app": "shop", "service": "web", "instance": "web-0-1", "severity": 13, "level": "WARN",
+            "text": "slow", "span_id": b, "attributes": {},
+        }]);
+        let printed = json!([{
+            "at_us": 65_000, "service": "stock", "slot": 0, "instance": "stock-0-1", "stream": "stdout", "text": "full",
+        }]);
+        let spans = vec![
+            span(a, None, 0, 100_000, "GET /"),
+            span(b, Some(a), 10_000, 40_000, "render"),
+            failed,
+        ];
+        let expected = [
+            "0µs    100ms  ━━━━━━━━━━━━━━━━━━━━  web      GET /",
+            "10ms   40ms     ━━━━━━━━            web        render",
+            "20ms                                           WARN slow",
+            "60ms   40ms               ━━━━━━━━  stock      GET /stock failed: 503",
+            "65ms                                           full",
+            "70ms                                           Busy: too\\nmuch\\u{1b}[2J",
+        ];
+        let expected: Vec<_> =
+            expected.iter().map(|line| line.split_whitespace().collect::<Vec<_>>()).collect();
+        let lines = lines(&spans, &log, &printed);
+        let found: Vec<_> =
+            lines.iter().map(|line| line.split_whitespace().collect::<Vec<_>>()).collect();
+        assert_eq!(found, expected, "{lines:#?}");
+        assert!(
+            lines[1].contains("  ━━━━━━━━  ") && lines[1].ends_with("    render"),
+            "{lines:#?}"
+        );
+    }
+
+    /// The last column, where spans are of the service `web`.
+    fn texts(spans: &[Value], logs: &Value, printed: &Value) -> Vec<String> {
+        let last = |line: &String| line.rsplit("  ").next().unwrap_or_default().to_owned();
+        lines(spans, logs, printed).iter().map(last).collect()
+    }
+
+    #[test]
+    fn spans_tell_their_statement_url_status_and_frame() {
+        let a = "000000000000000a";
+        let client = |id, start_us, name, attributes| {
+            let mut span = span(id, Some(a), start_us, 1, name);
+            (span["kind"], span["attributes"]) = ("client".into(), attributes);
+            span
+        };
+        let mut root = span(a, None, 0, 9, "GET /order/<id>");
+        root["is_error"] = true.into();
+        root["attributes"] = json!({ "http.target": "/order/7", "http.status_code": 500 });
+        root["events"] = json!([{ "at_us": 8, "name": "exception", "attributes": {
+            "exception.type": "KeyError", "exception.message": "'id'",
+            "exception.stacktrace": "Traceback:\n  File \"/app/a.py\", line 7, in order\nKeyError",
+        } }]);
+        let asked = json!({ "url.full": "http://stock/7", "http.response.status_code": 404 });
+        let spans = [
+            root,
+            client(
+                "000000000000000b",
+                1,
+                "SELECT",
+                json!({ "db.statement": "select *\n  from t" }),
+            ),
+            client("000000000000000c", 2, "GET", asked),
+        ];
+        let expected = [
+            "GET /order/<id> failed: 500",
+            "/order/7",
+            "KeyError: 'id'",
+            "File \"/app/a.py\", line 7, in order",
+            "select * from t",
+            "GET http://stock/7 answered 404",
+        ];
+        assert_eq!(texts(&spans, &json!([]), &json!([])), expected);
+    }
+
+    #[test]
+    fn a_line_that_was_logged_and_printed_is_shown_once_with_its_fields() {
+        let log = |at_us: u64, text: &str| {
+            json!({
+                "at_us": at_us, "app": "shop", "service": "web", "instance": "web-0-1", "severity": 9,
+                "level": "info", "text": text, "attributes": { "id": 7, "code.line.number": 3 },
+            })
+        };
+        let line = |at_us: u64, text: &str, fields: Value| {
+            json!({
+                "at_us": at_us, "service": "web", "slot": 0, "instance": "web-0-1", "stream": "stdout",
+                "text": text, "fields": fields,
+            })
+        };
+        let logs = json!([log(1, "lookup"), log(3, "paid")]);
+        let printed = json!([
+            line(2, "lookup", json!({ "id": 7, "pid": 1 })),
+            line(4, "12:00 INFO [trace_id=4bf9] paid", json!({})),
+            line(5, "lookup", json!({ "id": 8, "pid": 1 })),
+        ]);
+        let spans = [span("000000000000000a", None, 0, 9, "GET /")];
+        let expected = ["GET /", "lookup id=7", "paid id=7", "lookup id=8"];
+        assert_eq!(texts(&spans, &logs, &printed), expected);
+    }
+
+    #[test]
+    fn parents_that_are_missing_or_in_a_circle_hide_no_span() {
+        let (a, b, c) = ("000000000000000a", "000000000000000b", "000000000000000c");
+        let spans = vec![
+            span(a, Some(b), 0, 1, "one"),
+            span(b, Some(a), 1, 1, "two"),
+            span(c, Some(c), 2, 1, "three"),
+        ];
+        let lines = lines(&spans, &json!([]), &json!([]));
+        let names: Vec<_> =
+            lines.iter().filter_map(|line| line.split_whitespace().last()).collect();
+        assert_eq!(names, ["three", "one", "two"]);
+    }
+}

@@ -1,0 +1,97 @@
+//! Whose traces are asked for.
+
+use anyhow::Result;
+use synod_cli_session::manifest_file::{self, Own};
+use synod_cli_session::named::{self, Named};
+use synod_client::{Client, escaped};
+use synod_jobs::AppOverview;
+use synod_manifest::did_you_mean;
+use synod_operation::{Failure, FailureKind};
+use synod_telemetry::TracePage;
+
+/// Synod's own parts, which belong to no app.
+const OWN_PARTS: [&str; 2] = ["gateway", "store"];
+
+/// An app and a service; any, where one is missing.
+pub(super) struct Whose {
+    app: Option<String>,
+    service: Option<String>,
+    /// Whether nobody named the app, which is then that of the manifest here.
+    is_implied: bool,
+}
+
+impl Whose {
+    /// What `--app` and `--service` say.
+    pub(super) fn new(app: Option<&str>, service: Option<&str>) -> Result<Self> {
+        let app = app.map(|word| manifest_file::app_name(word).unwrap_or_else(|| word.to_owned()));
+        let (app, service) = match (app, service.and_then(|word| word.split_once('/'))) {
+            (Some(app), Some((other, service))) if app != other => {
+                let message = format!("{other}/{service} is no service of the app {app}");
+                return Err(Failure::new(FailureKind::Usage, message).into());
+            }
+            (_, Some((app, service))) => (Some(app.to_owned()), Some(service)),
+            (app, None) => (app, service),
+        };
+        Ok(Self {
+            is_implied: app.is_none(),
+            app: app.or_else(|| Own::find()?.app),
+            service: service.map(str::to_owned),
+        })
+    }
+
+    /// Where the API lists their traces.
+    pub(super) fn path(&self, limit: usize) -> String {
+        let names = [("app", &self.app), ("service", &self.service)];
+        let given = names.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
+        given.fold(format!("/v1/traces?limit={limit}"), |path, (name, value)| {
+            format!("{path}&{name}={}", escaped(value))
+        })
+    }
+
+    /// Refuses a name that nothing runs by and that no trace has: traces outlive their apps.
+    pub(super) async fn expect_known(&self, client: &Client) -> Result<()> {
+        let Err(unknown) = self.expect_running(client).await else { return Ok(()) };
+        let page: TracePage = client.get(&self.path(1)).await?;
+        if page.traces.is_empty() && page.searched_since_us.is_none() {
+            return Err(unknown);
+        }
+        Ok(())
+    }
+
+    async fn expect_running(&self, client: &Client) -> Result<()> {
+        let is_own_part = self.service.as_deref().is_some_and(|name| OWN_PARTS.contains(&name));
+        match (self.app.as_deref(), &self.service) {
+            (Some(""), _) | (None, None) => Ok(()),
+            (Some(_), None) if self.is_implied => Ok(()),
+            (Some(app), None) => named::app(client, Some(app)).await.map(drop),
+            (Some(app), Some(service)) => {
+                let app = named::app(client, Some(app)).await?;
+                let found = Named { app, service: service.clone() };
+                match named::expect_service(client, &found).await {
+                    Err(error) if is_own_part => {
+                        Err(not_found(format!("{error}; for Synod's own write --app ''")))
+                    }
+                    checked => checked,
+                }
+            }
+            (None, Some(_)) if is_own_part => Ok(()),
+            (None, Some(service)) => {
+                expect_in_any(&client.get::<Vec<_>>("/v1/apps").await?, service)
+            }
+        }
+    }
+}
+
+fn expect_in_any(apps: &[AppOverview], service: &str) -> Result<()> {
+    let all = apps.iter().flat_map(|app| &app.services).map(|one| one.service.as_str());
+    if all.clone().any(|name| name == service) {
+        return Ok(());
+    }
+    let near = did_you_mean(service, all);
+    let hint = if near.is_empty() { "; `synod ps` lists them" } else { &near };
+    Err(not_found(format!("no app has a service {service}{hint}")))
+}
+
+fn not_found(message: String) -> anyhow::Error {
+    Failure::new(FailureKind::NotFound, message).into()
+}

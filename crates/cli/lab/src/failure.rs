@@ -1,0 +1,69 @@
+//! From a violation to what a person reads: smaller, drawn, and saved.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use synod_diagram::{Caption, Charset, Diagram, Selection, TextOptions};
+use synod_lab::{Failure, REPLAYS_MAX, Subject, run_script, shrink, try_script, write_script};
+use synod_record::{FateOf, Script, Trace, Violation};
+use synod_term::Terminal;
+use synod_world::Recording;
+
+struct Code;
+
+impl Subject for Code {
+    fn run(&mut self, script: &Script) -> Option<Violation> {
+        try_script(script).violation
+    }
+
+    fn fates(&mut self, script: &Script) -> Vec<FateOf> {
+        run_script(script, Recording::Trace).1.fates
+    }
+}
+
+/// Makes a failing script small.
+pub(crate) fn make_small(script: &Script, violation: &Violation) -> (Script, Violation) {
+    let shrunk = shrink(script, violation, REPLAYS_MAX, &mut Code);
+    (shrunk.script, shrunk.violation)
+}
+
+/// What stands above and below a failure's diagram.
+pub(crate) fn caption(failure: &Failure) -> Caption {
+    Caption {
+        title: failure.violation.to_string(),
+        notes: failure.notes(),
+        replay: failure.replay_command(),
+    }
+}
+
+/// How diagrams are printed: as wide as the screen, within reason.
+pub(crate) fn text_options(terminal: &Terminal, is_ascii: bool) -> TextOptions {
+    let width = if terminal.shows_data() { terminal.width().clamp(80, 120) } else { 100 };
+    let charset = if is_ascii { Charset::Ascii } else { Charset::Unicode };
+    TextOptions { width, charset }
+}
+
+/// Writes a failure's script, picture and page into a directory, and returns their paths.
+pub(crate) fn save(
+    dir: &Path,
+    name: &str,
+    failure: &mut Failure,
+    trace: &Trace,
+) -> Result<[PathBuf; 3]> {
+    fs::create_dir_all(dir)
+        .with_context(|| format!("cannot make the directory {}", dir.display()))?;
+    let [script, svg, html] =
+        ["json", "svg", "html"].map(|kind| dir.join(format!("{name}.{kind}")));
+    write_script(&script, &failure.script)?;
+    failure.path = Some(script.clone());
+    let caption = caption(failure);
+    let diagram = Diagram::new(trace, Selection::Ancestors);
+    write(&svg, &diagram.svg(&caption))?;
+    write(&html, &diagram.html(&caption))?;
+    Ok([script, svg, html])
+}
+
+pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
+    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+}

@@ -1,0 +1,42 @@
+//! `synod lab`: the simulator at the command line.
+//!
+//! The lab runs the very code that members run, in a world whose time, network, disks and faults
+//! follow from a seed. `run` looks for seeds that break a promise, `replay` shows one as a diagram,
+//! `scenario` measures what a described failure costs its users.
+
+mod failure;
+mod progress;
+mod replay;
+mod run;
+mod scenario;
+mod swarm_args;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use synod_cli_session::Session;
+use synod_term::Exit;
+
+/// Test consensus in a deterministic simulator, and replay failures.
+#[derive(Debug, Args)]
+pub struct LabArgs {
+    #[command(subcommand)]
+    verb: LabVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum LabVerb {
+    /// Simulate one cluster per seed, each with its own faults, and check its guarantees
+    Run(run::RunArgs),
+    /// Replay a seed, a script or a member's flight recording, and draw what happened
+    Replay(replay::ReplayArgs),
+    /// Measure what a described failure costs: unavailability, stale reads, failover, latency
+    Scenario(scenario::ScenarioArgs),
+}
+
+pub fn run(session: &Session, args: &LabArgs) -> Result<Exit> {
+    match &args.verb {
+        LabVerb::Run(args) => run::run(session, args),
+        LabVerb::Replay(args) => replay::run(session, args),
+        LabVerb::Scenario(args) => scenario::run(session, args),
+    }
+}

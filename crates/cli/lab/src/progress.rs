@@ -1,0 +1,97 @@
+//! A bar on stderr while seeds run: after a second, and only where it can be redrawn.
+
+use std::time::{Duration, Instant};
+
+use synod_term::{Terminal, Tone};
+
+const SILENT: Duration = Duration::from_secs(1);
+const REDRAW: Duration = Duration::from_millis(100);
+const BAR: usize = 24;
+const CLEAR_LINE: &str = "\r\x1b[K";
+
+/// A bar on stderr.
+pub(crate) struct Progress {
+    terminal: Terminal,
+    is_on: bool,
+    total: u64,
+    started: Instant,
+    drawn: Option<Instant>,
+}
+
+impl Progress {
+    pub(crate) fn new(terminal: Terminal, is_wanted: bool, total: u64) -> Self {
+        let is_on = is_wanted && terminal.is_live();
+        Self { terminal, is_on, total, started: Instant::now(), drawn: None }
+    }
+
+    pub(crate) fn show(&mut self, done: u64, broken: usize) {
+        let now = Instant::now();
+        let elapsed = now - self.started;
+        let is_due = self.drawn.is_none_or(|drawn| now - drawn >= REDRAW);
+        if !self.is_on || elapsed < SILENT || !is_due {
+            return;
+        }
+        self.drawn = Some(now);
+        let line = line(done, self.total, elapsed);
+        let broken = match broken {
+            0 => String::new(),
+            count => self.terminal.paint(Tone::Bad, &format!("  {count} broken")),
+        };
+        self.terminal.raw(&format!("{CLEAR_LINE}{line}{broken}"));
+    }
+
+    /// Makes room for a line of text.
+    pub(crate) fn clear(&mut self) {
+        if self.drawn.take().is_some() {
+            self.terminal.raw(CLEAR_LINE);
+        }
+    }
+
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}
+
+fn line(done: u64, total: u64, elapsed: Duration) -> String {
+    let percent = done.saturating_mul(100).checked_div(total).unwrap_or(100).min(100);
+    let full = usize::try_from(percent).unwrap_or(100) * BAR / 100;
+    let bar = "█".repeat(full) + &"░".repeat(BAR - full);
+    let rate = per_second(done, elapsed);
+    let left = total.saturating_sub(done);
+    let rest = match left.checked_div(rate) {
+        Some(seconds) => format!(", {} left", minutes(seconds)),
+        None => String::new(),
+    };
+    format!("{bar} {percent:>3} %  {done} of {total} seeds, {rate}/s{rest}")
+}
+
+/// How many per second, rounded down.
+pub(crate) fn per_second(count: u64, elapsed: Duration) -> u64 {
+    let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
+    count.saturating_mul(1_000) / millis
+}
+
+fn minutes(seconds: u64) -> String {
+    format!("{}:{:02}", seconds / 60, seconds % 60)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_tells_how_far_how_fast_and_how_long() {
+        let line = line(500, 2_000, Duration::from_secs(4));
+        assert_eq!(line, "██████░░░░░░░░░░░░░░░░░░  25 %  500 of 2000 seeds, 125/s, 0:12 left");
+        assert!(
+            super::line(0, 10, Duration::from_secs(4)).ends_with("0/s"),
+            "nothing is known yet"
+        );
+    }
+}

@@ -1,0 +1,246 @@
+//! `synod lab replay`.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use serde::Serialize;
+use synod_cli_session::Session;
+use synod_diagram::{Caption, Diagram, Selection};
+use synod_lab::{Failure, Figures, Swarm, run_script, told};
+use synod_operation::FailureKind;
+use synod_record::Script;
+use synod_scenario::flight;
+use synod_scenario::source::{Replayable, Source};
+use synod_term::{Exit, Output};
+use synod_world::Recording;
+
+use crate::failure;
+use crate::swarm_args::{SwarmArgs, options_of};
+
+/// Replay a seed, a script or a member's flight recording, and draw what happened.
+#[derive(Debug, Args)]
+pub(crate) struct ReplayArgs {
+    /// A seed, a script file, or a member's flight recording
+    #[arg(value_name = "SEED|FILE", value_parser = |text: &str| Ok::<_, String>(Source::parse(text)))]
+    source: Source,
+
+    #[command(flatten)]
+    swarm: SwarmArgs,
+
+    /// Shrink a failing script before replaying it
+    #[arg(long)]
+    shrink: bool,
+
+    /// Draw every event, not only those that led to the violation
+    #[arg(long, conflicts_with = "last")]
+    all: bool,
+
+    /// Draw the last N events
+    #[arg(long, value_name = "N")]
+    last: Option<usize>,
+
+    /// Write the diagram to this SVG file
+    #[arg(long, value_name = "FILE")]
+    svg: Option<PathBuf>,
+
+    /// Write the diagram to this HTML file, where pointing at an event shows its causes
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+
+    /// Write the whole run to this file as a log with vector clocks, for ShiViz
+    #[arg(long, value_name = "FILE")]
+    shiviz: Option<PathBuf>,
+
+    /// Save the script to this file, for editing
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
+
+    /// Draw with ASCII characters
+    #[arg(long)]
+    ascii: bool,
+
+    /// The output format of the verdict
+    #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
+    output: Output,
+}
+
+/// How a diagram is written into a file.
+#[derive(Clone, Copy, Debug)]
+enum Drawing {
+    Html,
+    Shiviz,
+    Svg,
+}
+
+impl Drawing {
+    fn of(self, diagram: &Diagram<'_>, caption: &Caption) -> String {
+        match self {
+            Self::Html => diagram.html(caption),
+            Self::Shiviz => diagram.shiviz(),
+            Self::Svg => diagram.svg(caption),
+        }
+    }
+}
+
+/// The verdict, for programs.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct ReplayView {
+    /// Folded over everything that happened, in hexadecimal.
+    hash: String,
+    figures: Figures,
+    violation: Option<ViolationView>,
+}
+
+#[derive(Debug, Serialize)]
+struct ViolationView {
+    oracle: &'static str,
+    what: String,
+}
+
+pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
+    let terminal = session.terminal;
+    if matches!(args.source, Source::File(_)) && args.swarm.is_given() {
+        let message = "a script says all that happens; --profile and the like are for seeds";
+        return Err(synod_operation::Failure::new(FailureKind::Usage, message).into());
+    }
+    let swarm = args.swarm.swarm()?;
+    let mut script = match args.source.read(&swarm)? {
+        Replayable::Flight(recording) => return fly(session, args, &recording),
+        Replayable::Script(script) => script,
+    };
+    let (mut trial, mut run) = run_script(&script, Recording::Trace);
+    if let (Some(violation), true) = (&trial.violation, args.shrink) {
+        terminal.say("making the script small");
+        (script, _) = failure::make_small(&script, violation);
+        (trial, run) = run_script(&script, Recording::Trace);
+    }
+    if let Some(path) = &args.save {
+        failure::write(path, &synod_lab::format_script(&script))?;
+    }
+    let trace = told(run.trace, trial.violation.as_ref());
+    let diagram = Diagram::new(&trace, selection(args));
+    let caption = match &trial.violation {
+        Some(violation) => failure::caption(&Failure {
+            seed: match args.source {
+                Source::Seed(seed) => Some((swarm.profile, seed)),
+                Source::File(_) => None,
+            },
+            commit: None,
+            mutant: None,
+            path: path_of(args),
+            script,
+            violation: violation.clone(),
+        }),
+        None => peace(args, &swarm, &script, &trial.figures),
+    };
+    let caption = Caption { replay: Some(replay_command(args, &swarm)), ..caption };
+    write_files(session, args, &diagram, &caption)?;
+    match args.output {
+        Output::Table => {
+            terminal.data(&diagram.text(&caption, failure::text_options(&terminal, args.ascii)))?;
+        }
+        Output::Json => {
+            let violation = trial.violation.as_ref();
+            let view = ReplayView {
+                hash: format!("{:016x}", trial.hash),
+                figures: trial.figures,
+                violation: violation.map(|violation| ViolationView {
+                    oracle: violation.oracle,
+                    what: violation.what.clone(),
+                }),
+            };
+            terminal.data(&serde_json::to_string_pretty(&view)?)?;
+        }
+    }
+    Ok(if trial.violation.is_none() { Exit::Done } else { Exit::Failed })
+}
+
+fn selection(args: &ReplayArgs) -> Selection {
+    match (args.all, args.last) {
+        (true, _) => Selection::All,
+        (false, Some(count)) => Selection::Last(count),
+        (false, None) => Selection::Ancestors,
+    }
+}
+
+fn write_files(
+    session: &Session,
+    args: &ReplayArgs,
+    diagram: &Diagram<'_>,
+    caption: &Caption,
+) -> Result<()> {
+    let files =
+        [(&args.svg, Drawing::Svg), (&args.html, Drawing::Html), (&args.shiviz, Drawing::Shiviz)];
+    for (path, drawing) in files {
+        if let Some(path) = path {
+            failure::write(path, &drawing.of(diagram, caption))?;
+            session.terminal.say(&format!("wrote {}", path.display()));
+        }
+    }
+    Ok(())
+}
+
+/// Replays what a real member was told.
+fn fly(session: &Session, args: &ReplayArgs, recording: &synod_replica::Recording) -> Result<Exit> {
+    if args.shrink || args.save.is_some() {
+        let message = "a flight recording is no script: it cannot be made small nor saved as one";
+        return Err(synod_operation::Failure::new(FailureKind::Usage, message).into());
+    }
+    let terminal = session.terminal;
+    let flown = flight::fly(recording);
+    let diagram = Diagram::new(&flown.trace, selection(args));
+    let caption = Caption {
+        title: flown.verdict.clone(),
+        notes: flown.notes.clone(),
+        replay: Some(replay_command(args, &args.swarm.swarm()?)),
+    };
+    write_files(session, args, &diagram, &caption)?;
+    match args.output {
+        Output::Table => {
+            terminal.data(&diagram.text(&caption, failure::text_options(&terminal, args.ascii)))?;
+        }
+        Output::Json => terminal.data(&serde_json::to_string_pretty(&flown)?)?,
+    }
+    Ok(if flown.is_good { Exit::Done } else { Exit::Failed })
+}
+
+/// Where the script that was run lies, if it does.
+fn path_of(args: &ReplayArgs) -> Option<PathBuf> {
+    match (&args.save, &args.source) {
+        (Some(saved), _) => Some(saved.clone()),
+        (None, Source::File(path)) if !args.shrink => Some(path.clone()),
+        (None, _) => None,
+    }
+}
+
+fn replay_command(args: &ReplayArgs, swarm: &Swarm) -> String {
+    let shrink = if args.shrink { " --shrink" } else { "" };
+    match (path_of(args), &args.source) {
+        (Some(path), _) => format!("synod lab replay {}", path.display()),
+        (None, Source::Seed(seed)) => {
+            format!("synod lab replay {seed} {}{shrink}", options_of(swarm))
+        }
+        (None, Source::File(path)) => format!("synod lab replay {}{shrink}", path.display()),
+    }
+}
+
+/// What is said of a run in which nothing was broken.
+fn peace(args: &ReplayArgs, swarm: &Swarm, script: &Script, figures: &Figures) -> Caption {
+    let title = match &args.source {
+        Source::Seed(seed) => format!("seed {seed}, profile {}: nothing is broken", swarm.profile),
+        Source::File(path) => format!("{}: nothing is broken", path.display()),
+    };
+    let size = format!(
+        "{} members, {} clients, {} calls, {} faults; {} messages, {} steps in {} ms",
+        script.members,
+        script.clients,
+        figures.calls,
+        script.faults.len(),
+        figures.messages,
+        figures.steps,
+        figures.simulated_us / 1_000
+    );
+    Caption { title, notes: vec![size], replay: None }
+}

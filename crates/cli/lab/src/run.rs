@@ -1,0 +1,250 @@
+//! `synod lab run`.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::ops::{ControlFlow, RangeInclusive};
+use std::path::PathBuf;
+use std::thread;
+
+use anyhow::Result;
+use clap::Args;
+use serde::Serialize;
+use synod_cli_session::Session;
+use synod_diagram::{Diagram, Selection};
+use synod_lab::{Failure, FaultClass, Report, Summary, Swarm, Sweep, run_script, told, try_script};
+use synod_record::{Script, Violation};
+use synod_term::{Cell, Exit, Output, Table, Tone};
+use synod_world::Recording;
+
+use crate::failure;
+use crate::progress::{Progress, per_second};
+use crate::swarm_args::{SwarmArgs, options_of, parse_seeds};
+
+/// Simulate one cluster per seed, each with its own faults, and check its guarantees.
+#[derive(Debug, Args)]
+pub(crate) struct RunArgs {
+    #[command(flatten)]
+    swarm: SwarmArgs,
+
+    /// One seed, or a range of seeds that includes both ends
+    #[arg(long, value_name = "A..B", default_value = "1..1000", value_parser = parse_seeds)]
+    seeds: RangeInclusive<u64>,
+
+    /// The number of threads; each runs one seed at a time [default: one per processor]
+    #[arg(long, short, value_name = "N")]
+    jobs: Option<NonZeroUsize>,
+
+    /// Continue after a violation
+    #[arg(long)]
+    keep_going: bool,
+
+    /// Run each seed twice and check that both runs are identical
+    #[arg(long)]
+    twice: bool,
+
+    /// Do not shrink the first failing script
+    #[arg(long)]
+    no_shrink: bool,
+
+    /// The directory in which to save the first failing script and its diagram
+    #[arg(long, value_name = "DIR", default_value = "lab-failures")]
+    dir: PathBuf,
+
+    /// Draw with ASCII characters
+    #[arg(long)]
+    ascii: bool,
+
+    /// The output format of the summary
+    #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
+    output: Output,
+}
+
+/// What came of it, for programs.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct RunView {
+    #[serde(flatten)]
+    summary: Summary,
+    /// Faults of the scripts by class, and in how many seeds each class occurred.
+    faults: BTreeMap<&'static str, Tally>,
+    elapsed_ms: u64,
+    seeds_per_second: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failure: Option<FailureView>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+struct Tally {
+    faults: u64,
+    seeds: u64,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct FailureView {
+    seed: u64,
+    oracle: String,
+    what: String,
+    script: PathBuf,
+    svg: PathBuf,
+    html: PathBuf,
+    replay: Option<String>,
+    replay_as_drawn: String,
+}
+
+pub(crate) fn run(session: &Session, args: &RunArgs) -> Result<Exit> {
+    let terminal = session.terminal;
+    let swarm = args.swarm.swarm()?;
+    let jobs = args.jobs.or_else(|| thread::available_parallelism().ok());
+    let sweep = Sweep {
+        swarm: swarm.clone(),
+        seeds: args.seeds.clone(),
+        jobs: jobs.map_or(1, NonZeroUsize::get),
+        stops_at_violation: !args.keep_going,
+        checks_determinism: args.twice,
+    };
+    let total = (args.seeds.end() - args.seeds.start()).saturating_add(1);
+    let mut progress = Progress::new(terminal, args.output == Output::Table, total);
+    let mut faults: BTreeMap<&'static str, Tally> = BTreeMap::new();
+    let mut first: Option<Report> = None;
+    let (mut done, mut broken) = (0, 0);
+    let summary = sweep.run(try_script, |report| {
+        done += 1;
+        count_faults(&swarm.script(report.seed), &mut faults);
+        if let Some(violation) = &report.trial.violation {
+            broken += 1;
+            progress.clear();
+            let seed = terminal.paint(Tone::Bad, &format!("seed {}", report.seed));
+            terminal.say(&format!("{seed}: {violation}"));
+            first.get_or_insert_with(|| report.clone());
+        }
+        progress.show(done, broken);
+        ControlFlow::Continue(())
+    });
+    progress.clear();
+    let elapsed = progress.elapsed();
+    let mut view = RunView {
+        faults,
+        elapsed_ms: u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
+        seeds_per_second: per_second(summary.seeds, elapsed),
+        failure: None,
+        summary,
+    };
+    if args.output == Output::Table {
+        print_summary(session, &view)?;
+    }
+    if let Some((report, violation)) =
+        first.and_then(|report| report.trial.violation.clone().map(|violation| (report, violation)))
+    {
+        view.failure = Some(tell(session, args, &swarm, report.seed, &violation)?);
+    }
+    if args.output == Output::Json {
+        terminal.data(&serde_json::to_string_pretty(&view)?)?;
+    }
+    Ok(if view.summary.violations.is_empty() { Exit::Done } else { Exit::Failed })
+}
+
+fn count_faults(script: &Script, faults: &mut BTreeMap<&'static str, Tally>) {
+    let mut here: BTreeMap<&'static str, u64> = BTreeMap::new();
+    for fault in &script.faults {
+        *here.entry(FaultClass::of(&fault.what).name()).or_default() += 1;
+    }
+    // Classes that are rates, not events: they occur, uncounted.
+    let used = synod_lab::FaultClasses::of(script);
+    for class in FaultClass::ALL.into_iter().filter(|class| used.contains(*class)) {
+        let tally = faults.entry(class.name()).or_default();
+        tally.seeds += 1;
+        tally.faults += here.get(class.name()).copied().unwrap_or_default();
+    }
+}
+
+fn print_summary(session: &Session, view: &RunView) -> Result<()> {
+    let terminal = session.terminal.for_data();
+    let width = if terminal.shows_data() { terminal.width() } else { 200 };
+    let RunView { summary, .. } = view;
+    let figures = &summary.figures;
+    let mut table = Table::new([
+        "PROFILE",
+        "SEEDS",
+        "BROKEN",
+        "CALLS",
+        "MESSAGES",
+        "STEPS",
+        "SIMULATED",
+        "UNDECIDED",
+        "SEEDS/S",
+    ]);
+    let broken = summary.violations.len();
+    let tone = if broken == 0 { Tone::Good } else { Tone::Bad };
+    table.row([
+        summary.profile.to_string().into(),
+        summary.seeds.to_string().into(),
+        Cell::toned(broken.to_string(), tone),
+        figures.calls.to_string().into(),
+        figures.messages.to_string().into(),
+        figures.steps.to_string().into(),
+        format!("{} s", figures.simulated_us / 1_000_000).into(),
+        format!("{} of {}", figures.unknown, figures.checked).into(),
+        view.seeds_per_second.to_string().into(),
+    ]);
+    let mut lines = table.lines(&terminal, width);
+    if !view.faults.is_empty() {
+        let mut table = Table::new(["FAULTS", "SEEDS", "EVENTS"]);
+        for (class, tally) in &view.faults {
+            let events = match tally.faults {
+                0 => "as rates".to_owned(),
+                count => count.to_string(),
+            };
+            table.row([(*class).into(), tally.seeds.to_string().into(), events.into()]);
+        }
+        lines.push(String::new());
+        lines.extend(table.lines(&terminal, width));
+    }
+    session.terminal.data(&lines.join("\n"))?;
+    Ok(())
+}
+
+/// Makes the first failure small, draws it and saves it.
+fn tell(
+    session: &Session,
+    args: &RunArgs,
+    swarm: &Swarm,
+    seed: u64,
+    violation: &Violation,
+) -> Result<FailureView> {
+    let terminal = session.terminal;
+    let mut script = swarm.script(seed);
+    let mut violation = violation.clone();
+    if !args.no_shrink {
+        terminal.say(&format!("making seed {seed} small"));
+        (script, violation) = failure::make_small(&script, &violation);
+    }
+    let (_, run) = run_script(&script, Recording::Trace);
+    let trace = told(run.trace, Some(&violation));
+    let mut found = Failure {
+        seed: Some((swarm.profile, seed)),
+        commit: None,
+        mutant: None,
+        script,
+        path: None,
+        violation: violation.clone(),
+    };
+    let name = format!("{}-{seed}", swarm.profile);
+    let [script, svg, html] = failure::save(&args.dir, &name, &mut found, &trace)?;
+    if args.output == Output::Table {
+        let diagram = Diagram::new(&trace, Selection::Ancestors);
+        let options = failure::text_options(&terminal, args.ascii);
+        terminal.data(&format!("\n{}", diagram.text(&failure::caption(&found), options)))?;
+    }
+    terminal.say(&format!("saved {}, {} and {}", script.display(), svg.display(), html.display()));
+    Ok(FailureView {
+        seed,
+        oracle: violation.oracle.to_owned(),
+        what: violation.what,
+        script,
+        svg,
+        html,
+        replay: found.replay_command(),
+        replay_as_drawn: format!("synod lab replay {seed} {}", options_of(swarm)),
+    })
+}

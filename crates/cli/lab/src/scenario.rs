@@ -1,0 +1,192 @@
+//! `synod lab scenario`.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use synod_cli_session::Session;
+use synod_operation::{Failure, FailureKind};
+use synod_record::Script;
+use synod_scenario::meter::Meter;
+use synod_scenario::plan::Scenario;
+use synod_scenario::report::{self, Percentiles, Report, Unavailability};
+use synod_scenario::script;
+use synod_term::{Cell, Exit, Output, Table, Terminal, Tone};
+use synod_world::Recording;
+
+/// Measure what a described failure costs: unavailability, stale reads, failover, latency.
+#[derive(Debug, Args)]
+pub(crate) struct ScenarioArgs {
+    /// The scenario file (TOML)
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+
+    /// Use this seed instead of the scenario's
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+
+    /// Save the script to this file, for `synod lab replay`
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
+
+    /// The output format of the measurements
+    #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
+    output: Output,
+}
+
+pub(crate) fn run(session: &Session, args: &ScenarioArgs) -> Result<Exit> {
+    let terminal = session.terminal;
+    let mut scenario = read(args, &terminal)?;
+    scenario.seed = args.seed.unwrap_or(scenario.seed);
+    let script = script::script(&scenario, |script, at_us| leader(&scenario, script, at_us));
+    if let Some(path) = &args.save {
+        crate::failure::write(path, &synod_lab::format_script(&script))?;
+    }
+    let mut meter = Meter::new(&script, scenario.warm_up_us());
+    let run = synod_world::run(&script, &mut meter, Recording::Off);
+    let verdict = meter.oracles.finish(&run.end);
+    let violation = run.violation.or(verdict.violation).map(|violation| violation.to_string());
+    let report = Report::new(&scenario, &script, &meter, violation);
+    if report.waited * 2 > report.calls.iter().map(|row| row.calls).sum() {
+        terminal.say(
+            "most calls had to wait for an earlier one of their client, so latencies are mostly \
+             queues; give zones more clients, or lower the rate",
+        );
+    }
+    match args.output {
+        Output::Json => terminal.data(&serde_json::to_string_pretty(&report)?)?,
+        Output::Table => print(&terminal, &scenario, &report)?,
+    }
+    Ok(if report.violation.is_none() { Exit::Done } else { Exit::Failed })
+}
+
+/// Who leads at a time of the scenario in a run of the script.
+fn leader(scenario: &Scenario, script: &Script, at_us: u64) -> Option<u32> {
+    let mut meter = Meter::new(script, scenario.warm_up_us());
+    synod_world::run(script, &mut meter, Recording::Off);
+    meter.leader_at(at_us).and_then(|member| u32::try_from(member).ok())
+}
+
+fn read(args: &ScenarioArgs, terminal: &Terminal) -> Result<Scenario> {
+    let shown = args.file.display().to_string();
+    let text = fs::read_to_string(&args.file).map_err(|error| {
+        let kind = match error.kind() {
+            std::io::ErrorKind::NotFound => FailureKind::NotFound,
+            std::io::ErrorKind::PermissionDenied => FailureKind::Denied,
+            std::io::ErrorKind::InvalidData => FailureKind::Usage,
+            _ => FailureKind::Failed,
+        };
+        Failure::new(kind, format!("cannot read the scenario {shown}: {error}"))
+    })?;
+    Scenario::parse(&shown, &text).map_err(|problems| {
+        for problem in &problems {
+            terminal.error(&synod_manifest::render(problem, &text, &shown));
+        }
+        let count = problems.len();
+        let noun = if count == 1 { "problem" } else { "problems" };
+        Failure::new(FailureKind::Usage, format!("{shown} has {count} {noun}")).into()
+    })
+}
+
+fn print(terminal: &Terminal, scenario: &Scenario, report: &Report) -> Result<()> {
+    let data = terminal.for_data();
+    let width = if terminal.shows_data() { terminal.width() } else { 200 };
+    let mut lines = vec![format!(
+        "{}: {} members in {} zones, {} clients, {} calls/s for {}, seed {}",
+        report.scenario,
+        report.members,
+        scenario.zones.len(),
+        report.clients,
+        scenario.workload.rate,
+        time(report.duration_us),
+        report.seed
+    )];
+    let mut table = Table::new(["ZONE", "CALL", "CALLS", "SUCCEEDED", "P50", "P90", "P99", "MAX"]);
+    for row in &report.calls {
+        let [p50, p90, p99, max] = cells(row.latency_us);
+        let share = row.succeeded * 1_000 / row.calls.max(1);
+        table.row([
+            row.zone.clone().into(),
+            row.call.into(),
+            row.calls.to_string().into(),
+            format!("{}.{} %", share / 10, share % 10).into(),
+            p50,
+            p90,
+            p99,
+            max,
+        ]);
+    }
+    section(&mut lines, table.lines(&data, width));
+    let mut table = Table::new(["UNAVAILABLE", "LONGEST", "TOTAL", "WHEN"]);
+    for (name, found) in
+        [("writes", &report.writes_unavailable), ("reads", &report.reads_unavailable)]
+    {
+        table.row([
+            name.into(),
+            time(found.longest_us).into(),
+            time(found.total_us).into(),
+            when(found).into(),
+        ]);
+    }
+    section(&mut lines, table.lines(&data, width));
+    let mut table = Table::new(["LEADER", "ZONE", "TERM", "SINCE", "AFTER FAULT"]);
+    for row in &report.leaders {
+        table.row([
+            row.member.clone().into(),
+            row.zone.clone().into(),
+            row.term.to_string().into(),
+            time(row.at_us).into(),
+            row.after_fault_us.map(time).unwrap_or_default().into(),
+        ]);
+    }
+    section(&mut lines, table.lines(&data, width));
+    let stale = &report.stale_reads;
+    let mut table =
+        Table::new(["SERIALIZABLE READS", "STALE", "REVISIONS BEHIND", "AGE P50", "P99", "MAX"]);
+    let [p50, _, p99, max] = cells(stale.age_us);
+    table.row([
+        stale.reads.to_string().into(),
+        stale.stale.to_string().into(),
+        format!("up to {}", stale.age_revisions_max).into(),
+        p50,
+        p99,
+        max,
+    ]);
+    section(&mut lines, table.lines(&data, width));
+    lines.push(String::new());
+    lines.push(match &report.violation {
+        None => data.paint(Tone::Good, "no promise was broken"),
+        Some(violation) => data.paint(Tone::Bad, violation),
+    });
+    terminal.data(&lines.join("\n"))?;
+    Ok(())
+}
+
+fn section(lines: &mut Vec<String>, table: Vec<String>) {
+    lines.push(String::new());
+    lines.extend(table);
+}
+
+fn cells(percentiles: Option<Percentiles>) -> [Cell; 4] {
+    match percentiles {
+        Some(Percentiles { p50, p90, p99, max }) => [p50, p90, p99, max].map(|us| time(us).into()),
+        None => ["", "", "", ""].map(Into::into),
+    }
+}
+
+fn when(found: &Unavailability) -> String {
+    let outage =
+        |outage: &report::Outage| format!("{} to {}", time(outage.from_us), time(outage.until_us));
+    found.outages.iter().map(outage).collect::<Vec<_>>().join(", ")
+}
+
+/// Microseconds for people.
+fn time(us: u64) -> String {
+    match us {
+        0 => "0".to_owned(),
+        1..1_000 => format!("{us} µs"),
+        1_000..1_000_000 => format!("{}.{} ms", us / 1_000, us % 1_000 / 100),
+        _ => format!("{}.{:02} s", us / 1_000_000, us % 1_000_000 / 10_000),
+    }
+}

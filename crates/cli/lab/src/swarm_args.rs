@@ -1,0 +1,165 @@
+//! What scripts are drawn from.
+
+use std::ops::RangeInclusive;
+
+use anyhow::Result;
+use clap::{Args, ValueEnum};
+use synod_lab::{FaultClasses, Profile, Swarm};
+use synod_operation::{Failure, FailureKind};
+
+/// More members than this are no cluster that anybody runs, and a mistake.
+const MEMBERS_MAX: i64 = 15;
+const CLIENTS_MAX: i64 = 200;
+const OPERATIONS_MAX: i64 = 1_000_000;
+
+/// What a script is generated from, besides the seed.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct SwarmArgs {
+    /// The protocol to simulate [default: the profile's protocol]
+    #[arg(long, value_enum, value_name = "NAME")]
+    protocol: Option<Protocol>,
+
+    /// What to test: byzantine, copies, disk, keyspace, liveness, membership, paxos, safety, snapshots,
+    /// storage, strangers or streams [default: safety]
+    #[arg(long, value_name = "NAME")]
+    profile: Option<Profile>,
+
+    /// The initial number of voters [default: chosen by the seed]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=MEMBERS_MAX))]
+    members: Option<u32>,
+
+    /// The number of clients [default: chosen by the seed]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=CLIENTS_MAX))]
+    clients: Option<u32>,
+
+    /// The number of client calls [default: chosen by the seed]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=OPERATIONS_MAX))]
+    operations: Option<u32>,
+
+    /// The faults that seeds may inject: all, none, or a list of clock, crash, disk, duplicate,
+    /// lies, links, loss, membership, operator, partition, pause and rot [default: all]
+    #[arg(long, value_name = "LIST")]
+    faults: Option<FaultClasses>,
+}
+
+/// The protocol to simulate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Protocol {
+    /// Single-decree Paxos
+    Paxos,
+    /// PBFT, with members that lie
+    Pbft,
+    /// The store on Raft
+    Raft,
+}
+
+impl SwarmArgs {
+    pub(crate) fn swarm(&self) -> Result<Swarm> {
+        let profile = match (self.protocol, self.profile) {
+            (Some(Protocol::Raft), Some(profile @ (Profile::Byzantine | Profile::Paxos))) => {
+                let message = format!("profile {profile} does not run Raft; leave --protocol out");
+                return Err(Failure::new(FailureKind::Usage, message).into());
+            }
+            (Some(Protocol::Paxos), Some(Profile::Byzantine)) => {
+                let message = "profile byzantine does not run Paxos; leave --protocol out";
+                return Err(Failure::new(FailureKind::Usage, message).into());
+            }
+            (Some(Protocol::Pbft), Some(profile)) if profile != Profile::Byzantine => {
+                let message = format!("profile {profile} does not run PBFT; leave --profile out");
+                return Err(Failure::new(FailureKind::Usage, message).into());
+            }
+            (Some(Protocol::Paxos), Some(profile)) if profile != Profile::Paxos => {
+                let message = format!(
+                    "profile {profile} is one of Raft's; Paxos has the profile paxos, which is \
+                     taken when --profile is left out"
+                );
+                return Err(Failure::new(FailureKind::Usage, message).into());
+            }
+            (_, Some(profile)) => profile,
+            (Some(Protocol::Paxos), None) => Profile::Paxos,
+            (Some(Protocol::Pbft), None) => Profile::Byzantine,
+            (_, None) => Profile::Safety,
+        };
+        Ok(Swarm {
+            profile,
+            members: self.members,
+            clients: self.clients,
+            operations: self.operations,
+            faults: self.faults.clone().unwrap_or_else(FaultClasses::all),
+            always: FaultClasses::none(),
+        })
+    }
+
+    /// Whether any of it was given.
+    pub(crate) fn is_given(&self) -> bool {
+        self.protocol.is_some()
+            || self.profile.is_some()
+            || self.members.is_some()
+            || self.clients.is_some()
+            || self.operations.is_some()
+            || self.faults.is_some()
+    }
+}
+
+/// The options that draw the same script from a seed again.
+pub(crate) fn options_of(swarm: &Swarm) -> String {
+    let mut options = format!("--profile {}", swarm.profile);
+    let numbers =
+        [("members", swarm.members), ("clients", swarm.clients), ("operations", swarm.operations)];
+    for (name, number) in numbers {
+        if let Some(number) = number {
+            options.push_str(&format!(" --{name} {number}"));
+        }
+    }
+    if swarm.faults != FaultClasses::all() {
+        options.push_str(&format!(" --faults {}", swarm.faults));
+    }
+    options
+}
+
+/// Reads `7` or `1..2000`, both ends included.
+pub(crate) fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
+    let number = |text: &str| {
+        let wrong = || format!("{text:?} is no seed; write 7 or 1..2000, both ends included");
+        text.parse::<u64>().map_err(|_| wrong())
+    };
+    let (first, last) = match text.split_once("..") {
+        Some((first, last)) => (number(first)?, number(last.trim_start_matches('='))?),
+        None => (number(text)?, number(text)?),
+    };
+    if first > last {
+        return Err(format!("{text} holds no seed; write {last}..{first}"));
+    }
+    // The runner counts one past the last.
+    if last == u64::MAX {
+        return Err(format!("{last} is past the last seed, {}", last - 1));
+    }
+    Ok(first..=last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seeds_are_one_or_a_range_with_both_ends() {
+        assert_eq!(parse_seeds("7"), Ok(7..=7));
+        assert_eq!(parse_seeds("1..2000"), Ok(1..=2000));
+        assert_eq!(parse_seeds("1..=2000"), Ok(1..=2000));
+        assert!(parse_seeds("9..1").is_err_and(|error| error.contains("1..9")));
+        assert!(parse_seeds("1..x").is_err_and(|error| error.contains("\"x\" is no seed")));
+        assert!(parse_seeds("-3").is_err());
+        assert!(
+            parse_seeds("18446744073709551615").is_err_and(|error| error.contains("last seed"))
+        );
+        assert_eq!(parse_seeds("18446744073709551614"), Ok(u64::MAX - 1..=u64::MAX - 1));
+    }
+
+    #[test]
+    fn options_draw_the_same_script_again() {
+        let faults = "crash,partition".parse().expect("two classes");
+        let swarm = Swarm { members: Some(5), faults, ..Swarm::new(Profile::Disk) };
+        assert_eq!(options_of(&swarm), "--profile disk --members 5 --faults crash,partition");
+        assert_eq!(options_of(&Swarm::new(Profile::Safety)), "--profile safety");
+    }
+}

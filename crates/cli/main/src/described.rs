@@ -1,0 +1,62 @@
+//! `synod completions` and `synod man`: the command line's own description, for shells and for `man`.
+
+use std::fs;
+use std::io::Write;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use clap::{Args, Command, CommandFactory};
+use clap_complete::Shell;
+use synod_cli_session::Session;
+use synod_term::Exit;
+
+use crate::Cli;
+
+/// Print a completion script for a shell.
+///
+/// The packages install these scripts. After `cargo install`, put `source <(synod completions bash)`
+/// into ~/.bashrc, or the like for your shell.
+#[derive(Debug, Args)]
+pub(crate) struct CompletionsArgs {
+    /// The shell
+    shell: Shell,
+}
+
+/// Write the manual pages to a directory.
+///
+/// The packages install these pages. After `cargo install`, `synod man ~/.cargo/share/man/man1` makes
+/// `man synod-up` work.
+#[derive(Debug, Args)]
+pub(crate) struct ManArgs {
+    /// The directory, which is created if it is missing
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+}
+
+pub(crate) fn completions(args: &CompletionsArgs) -> Result<Exit> {
+    // The generator panics where it can't write, as into a pipe that was closed.
+    let mut script = Vec::new();
+    clap_complete::generate(args.shell, &mut for_people(), "synod", &mut script);
+    std::io::stdout().write_all(&script)?;
+    Ok(Exit::Done)
+}
+
+pub(crate) fn man(session: &Session, args: &ManArgs) -> Result<Exit> {
+    let dir = args.dir.display();
+    fs::create_dir_all(&args.dir)
+        .and_then(|()| clap_mangen::generate_to(for_people(), &args.dir))
+        .with_context(|| format!("cannot write the manual pages to {dir}"))?;
+    session.terminal.say(&format!("wrote the manual pages to {dir}"));
+    Ok(Exit::Done)
+}
+
+/// The command line without the commands that only Synod itself runs, which shells would offer too.
+fn for_people() -> Command {
+    let all = Cli::command();
+    Command::new("synod")
+        .version(env!("CARGO_PKG_VERSION"))
+        .about(all.get_about().cloned().unwrap_or_default())
+        .after_help(crate::EXIT_CODES)
+        .args(all.get_arguments())
+        .subcommands(all.get_subcommands().filter(|command| !command.is_hide_set()))
+}

@@ -1,0 +1,26 @@
+//! The manual against the command line.
+
+use clap::CommandFactory;
+use synod_manual::Page;
+
+use crate::Cli;
+
+#[test]
+fn every_command_of_the_manual_is_understood() {
+    let commands = synod_manual::commands_of("synod");
+    // `main` tells the shim apart before it reads the command line.
+    let commands = commands.iter().filter(|command| command.words[1..] != ["shim"]);
+    let refused: Vec<String> = commands.filter_map(synod_manual::Command::refusal::<Cli>).collect();
+    assert!(refused.is_empty(), "{}", refused.join("\n"));
+}
+
+#[test]
+fn every_command_has_its_line_in_the_manual() {
+    let page = Page::read("docs/cli.md");
+    let mut cli = Cli::command();
+    cli.build();
+    let visible = cli.get_subcommands().filter(|command| !command.is_hide_set());
+    for name in visible.map(clap::Command::get_name).filter(|name| *name != "help") {
+        assert!(page.text.contains(&format!("`synod {name}")), "docs/cli.md lacks `synod {name}`");
+    }
+}

@@ -1,0 +1,72 @@
+//! Formats the log lines of services.
+
+use synod_agent::log::{Level, LogLine};
+use synod_correlate::printable;
+use synod_term::{Terminal, Tone, moment_us};
+
+/// A line as people read it: when, who, how important, what. `None` for one that only says that the line
+/// before it has ended.
+pub fn shown(line: &LogLine, terminal: &Terminal) -> Option<String> {
+    if line.continued && !line.continues && line.text.is_empty() {
+        return None;
+    }
+    let time = moment_us(line.at_us);
+    let who = format!("{}/{}", line.service, line.slot);
+    let mut text = format!("{} {} ", terminal.paint(Tone::Faint, &time), who);
+    let level = match line.level {
+        Some(Level::Error) => Some((Tone::Bad, "ERROR")),
+        Some(Level::Warn) => Some((Tone::Busy, "WARN")),
+        _ => None,
+    };
+    if let Some((tone, word)) = level {
+        text.push_str(&format!("{} ", terminal.paint(tone, word)));
+    }
+    if line.continued {
+        text.push_str(&terminal.paint(Tone::Faint, "… "));
+    }
+    text.push_str(&printable(last_state(&line.text), terminal.is_colored()));
+    for (name, value) in &line.fields {
+        text.push_str(&terminal.paint(Tone::Faint, &printable(&format!(" {name}={value}"), false)));
+    }
+    Some(text)
+}
+
+/// Of a line that rewrites itself by carriage returns, as progress does, what a terminal shows in the end.
+fn last_state(text: &str) -> &str {
+    text.rsplit('\r').find(|state| !state.is_empty()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use synod_agent::log::Stream;
+
+    use super::*;
+    use synod_term::ColorChoice;
+
+    #[test]
+    fn parts_of_a_line_read_as_such() {
+        let terminal = Terminal::new(ColorChoice::Never, false);
+        let line = |text: &str, continues, continued| LogLine {
+            at_us: 0,
+            service: "web".into(),
+            slot: 0,
+            instance: "web-0-1".into(),
+            stream: Stream::Stdout,
+            text: text.into(),
+            level: None,
+            fields: [].into(),
+            continues,
+            continued,
+            printed: None,
+        };
+        let check = |line: LogLine, expect: Option<&str>| {
+            let shown = shown(&line, &terminal);
+            assert_eq!(shown.as_deref().map(|text| text.split_once("web/0 ").unwrap().1), expect);
+        };
+        check(line("fetching ", true, false), Some("fetching "));
+        check(line("done", false, true), Some("… done"));
+        check(line("", false, true), None);
+        check(line("", false, false), Some(""));
+        check(line("10%\r20%\r", true, true), Some("… 20%"));
+    }
+}

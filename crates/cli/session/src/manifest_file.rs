@@ -1,0 +1,207 @@
+//! Finding and reading a manifest on disk, and showing what is wrong with it.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::Result;
+use clap::Args;
+use synod_client::manifest::{NAME, app_at};
+use synod_manifest::{App, Options};
+use synod_operation::{Failure, FailureKind};
+use synod_term::Terminal;
+
+use crate::session::Session;
+
+/// A manifest and how to read it.
+#[derive(Clone, Debug, Args)]
+pub struct ManifestArgs {
+    /// The manifest or its directory [default: the nearest app.toml, in this directory or above]
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+
+    /// Apply the overrides of the manifest's `[profile.NAME]`
+    #[arg(long, value_name = "NAME")]
+    pub profile: Option<String>,
+
+    /// Set a variable of the manifest's `[vars]`; may be repeated
+    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_var)]
+    pub(crate) vars: Vec<(String, String)>,
+}
+
+fn parse_var(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+        _ => Err("expected NAME=VALUE".to_owned()),
+    }
+}
+
+impl ManifestArgs {
+    /// The manifest that is meant, as its user would call it.
+    pub fn file(&self) -> Result<PathBuf> {
+        let found = match &self.file {
+            Some(file) if file.is_dir() => Some(file.join(NAME)),
+            Some(file) => Some(file.clone()),
+            None => nearest(),
+        };
+        found.ok_or_else(|| {
+            let message = format!(
+                "there is no {NAME} here, nor in a directory above; name the manifest, as in `synod up \
+                 shop/{NAME}`, or write one with `synod init`"
+            );
+            Failure::new(FailureKind::NotFound, message).into()
+        })
+    }
+}
+
+/// The names of the manifest's profiles. One that can't be read has none; who reads it says why.
+pub fn profiles(args: &ManifestArgs) -> Result<Vec<String>> {
+    let text = fs::read(args.file()?).ok().and_then(|bytes| synod_manifest::text_of(&bytes).ok());
+    Ok(text.map(|text| synod_manifest::profiles(&text)).unwrap_or_default())
+}
+
+/// Reads and checks the manifest. Every problem has been shown when this fails.
+pub fn read(args: &ManifestArgs, session: &Session) -> Result<App> {
+    let Session { data_dir, terminal } = session;
+    let file = args.file()?;
+    let shown = file.display().to_string();
+    let path = fs::canonicalize(&file).map_err(|error| unreadable(&shown, &error))?;
+    let bytes = fs::read(&path).map_err(|error| unreadable(&shown, &error))?;
+    let text = synod_manifest::text_of(&bytes)
+        .map_err(|error| Failure::new(FailureKind::Usage, format!("{shown}:{error} [SYN-0001]")))?;
+    let options = Options {
+        profile: args.profile.clone(),
+        vars: args.vars.iter().cloned().collect(),
+        daemon_dir: Some(data_dir.path().to_owned()),
+    };
+    let mut app = synod_manifest::parse(&text, &path, &options).map_err(|problems| {
+        for problem in &problems {
+            terminal.error(&synod_manifest::render(problem, &text, &shown));
+        }
+        let count = problems.len();
+        let noun = if count == 1 { "problem" } else { "problems" };
+        Failure::new(FailureKind::Usage, format!("{shown} has {count} {noun} [SYN-0001]"))
+    })?;
+    check_dirs(&app, terminal)?;
+    app.path = as_named(&file, path);
+    Ok(app)
+}
+
+/// The manifest's absolute path as its user names it: `current/app.toml` stays the same app when `current`
+/// leads to the next release. `real` is the path without links.
+fn as_named(file: &Path, real: PathBuf) -> PathBuf {
+    let is_here = |dir: &PathBuf| {
+        dir.is_absolute()
+            && fs::canonicalize(dir)
+                .is_ok_and(|dir| fs::canonicalize(".").is_ok_and(|here| dir == here))
+    };
+    // Only a shell knows by which links its user came here.
+    let here = std::env::var_os("PWD").map(PathBuf::from).filter(is_here);
+    let Some(here) = here.or_else(|| std::env::current_dir().ok()) else { return real };
+    let mut named = PathBuf::new();
+    for component in here.join(file).components() {
+        match component {
+            Component::ParentDir => drop(named.pop()),
+            other => named.push(other),
+        }
+    }
+    // Behind a link, `..` may lead elsewhere.
+    let is_same =
+        named.to_str().is_some() && fs::canonicalize(&named).is_ok_and(|named| named == real);
+    if is_same { named } else { real }
+}
+
+/// The manifest that a command is about, such as that of the directory where it runs.
+#[derive(Clone, Debug)]
+pub struct Own {
+    /// As its user would call it.
+    pub file: PathBuf,
+    /// The app's name, if the manifest is a good one.
+    pub app: Option<String>,
+}
+
+impl Own {
+    pub fn find() -> Option<Self> {
+        Self::at(&nearest()?)
+    }
+
+    /// The manifest that `path` names, or that is in the directory there.
+    pub fn at(path: &Path) -> Option<Self> {
+        let file = if path.is_dir() { path.join(NAME) } else { path.to_owned() };
+        file.is_file().then(|| Self { app: app_name(&file), file })
+    }
+
+    /// Whether an app that was applied from `path` is of this manifest.
+    pub(crate) fn is_at(&self, path: &Path) -> bool {
+        let (own, other) = (fs::canonicalize(&self.file), fs::canonicalize(path));
+        own.is_ok_and(|own| own == path || other.is_ok_and(|other| own == other))
+    }
+}
+
+/// The manifest here, or in the nearest directory above, as git and Compose look for theirs.
+fn nearest() -> Option<PathBuf> {
+    let owner = |path: &Path| fs::metadata(path).map(|metadata| metadata.uid()).ok();
+    let here = owner(Path::new("."));
+    let depth = std::env::current_dir().map_or(0, |dir| dir.components().count());
+    let above = |steps| std::iter::repeat_n("..", steps).collect::<PathBuf>().join(NAME);
+    (0..depth).map(above).find(|file| {
+        // Anybody may have put one into a directory that is shared, as /tmp is.
+        let is_trusted = file.as_path() == Path::new(NAME)
+            || owner(file).is_some_and(|owner| owner == 0 || Some(owner) == here);
+        is_trusted && file.is_file()
+    })
+}
+
+/// The name of the app in the manifest at `path`, if there is a good one.
+pub fn app_name(path: impl AsRef<Path>) -> Option<String> {
+    Some(app_at(path.as_ref())?.name)
+}
+
+/// Refuses services whose directory is not there; every one has been shown then.
+fn check_dirs(app: &App, terminal: &Terminal) -> Result<()> {
+    let missing: Vec<_> = app.services.values().filter(|service| !service.dir.is_dir()).collect();
+    for service in &missing {
+        let (name, dir) = (&service.name, service.dir.display());
+        terminal.error(&format!("service.{name}.dir: {dir} is not a directory"));
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "{} names directories that are not there; make them, or mend `dir` [SYN-0001]",
+        app.path.display()
+    );
+    Err(Failure::new(FailureKind::Usage, message).into())
+}
+
+fn unreadable(shown: &str, error: &std::io::Error) -> Failure {
+    let kind = match error.kind() {
+        ErrorKind::NotFound => {
+            let hint = of_own(shown).unwrap_or_else(|| "name the manifest to use".to_owned());
+            return Failure::new(
+                FailureKind::NotFound,
+                format!("there is no manifest {shown}; {hint}"),
+            );
+        }
+        ErrorKind::PermissionDenied => FailureKind::Denied,
+        _ => FailureKind::Failed,
+    };
+    Failure::new(kind, format!("cannot read the manifest {shown}: {error}"))
+}
+
+/// What to do for who names the app of the manifest here, or one of its services, and not a file.
+fn of_own(word: &str) -> Option<String> {
+    let file = nearest()?;
+    let app = app_at(&file)?;
+    let file = file.display();
+    if app.name == word {
+        return Some(format!("{word} is the app of {file}, which is meant without a name"));
+    }
+    let is_service = app.services.contains_key(word);
+    is_service.then(|| {
+        format!(
+            "{word} is a service of {file}: without a name, `synod up` starts what does not run"
+        )
+    })
+}

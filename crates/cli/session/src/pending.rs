@@ -1,0 +1,50 @@
+//! Names the unfinished work of an app that is about to be stopped or cleared.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use synod_client::{Client, escaped};
+use synod_correlate::printable;
+use synod_http::PendingWork;
+use synod_operation::{FailureKind, is_gone, kind_of};
+use synod_term::Terminal;
+use tokio::time::timeout;
+
+/// A slow store must not keep an app from stopping.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Prints the work that waits while `app` is down.
+pub async fn warn_before_stop(client: &Client, app: &str, terminal: &Terminal) {
+    let path = format!("/v1/apps/{}/pending", escaped(app));
+    let response =
+        timeout(TIMEOUT, client.get(&path)).await.unwrap_or_else(|late| Err(late.into()));
+    // The app or the daemon is gone already, or the daemon is of a release without the route.
+    if response
+        .as_ref()
+        .is_err_and(|error| kind_of(error) == FailureKind::NotFound || is_gone(error))
+    {
+        return;
+    }
+    if let Some(warning) = warning(app, "is kept for the next `synod up`", response) {
+        terminal.say(&warning);
+    }
+}
+
+/// Formats the daemon's response. `effect` says what happens to the work.
+pub fn warning(app: &str, effect: &str, response: Result<PendingWork>) -> Option<String> {
+    let notes = match response {
+        Ok(PendingWork { notes }) if notes.is_empty() => return None,
+        Ok(PendingWork { notes }) => notes,
+        Err(error) if kind_of(&error) == FailureKind::NotFound => {
+            return Some(format!(
+                "warning: the running daemon is too old to list the unfinished work of {app}; `synod daemon \
+                 restart` upgrades it"
+            ));
+        }
+        Err(error) => {
+            return Some(format!("warning: cannot list the unfinished work of {app}: {error:#}"));
+        }
+    };
+    let notes: Vec<_> = notes.iter().map(|note| printable(note, false)).collect();
+    Some(format!("warning: {app} has unfinished work, which {effect}:\n  {}", notes.join("\n  ")))
+}

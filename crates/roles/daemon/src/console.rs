@@ -1,0 +1,148 @@
+//! The console in the daemon: its port, and what only the whole program can tell it.
+
+use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use anyhow::{Context, Result, anyhow};
+use futures_util::future::join_all;
+use synod_agent::log::LogReader;
+use synod_client::Client;
+use synod_console::{Console, Front, MemberReport, Members, Watched, Why};
+use synod_datadir::DataDir;
+use synod_diagnose::stalled;
+use synod_diagnose::why::{of_all, of_trace};
+use synod_http::{Status, Watchers};
+use synod_serve::{Entry, Listener, Room};
+use synod_store::Cluster;
+use synod_task::Tasks;
+use tokio::time::timeout;
+
+use crate::kept::Kept;
+
+/// Below the ports of services and programs, and those that the system gives to outgoing connections.
+const PORTS: Range<u16> = 18_000..20_000;
+
+/// A browser has six, and few people look at one daemon.
+const CONNECTIONS_MAX: usize = 128;
+
+const WHY_WITHIN: Duration = Duration::from_secs(20);
+
+/// A member that takes longer is away.
+const MEMBER_WITHIN: Duration = Duration::from_secs(1);
+
+/// Listens where the last daemon did, if that port is free. Answers the port, too.
+pub fn listen(console: &Console, data_dir: &DataDir) -> Result<(Entry, u16)> {
+    let path = data_dir.path().join("console.port");
+    let before = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
+    let mut ports = before.into_iter().chain(data_dir.ports(PORTS));
+    let bound = ports.find_map(|port| Some((port, bind(port).ok()?)));
+    let (port, listeners) = bound.with_context(|| format!("no port of {PORTS:?} is free"))?;
+    if before != Some(port) {
+        fs::write(&path, port.to_string())
+            .with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok((entry(listeners, console.front()), port))
+}
+
+/// Listens for a console without a daemon.
+pub fn listen_anywhere(front: Front) -> Result<(Entry, u16)> {
+    let bound = PORTS.into_iter().find_map(|port| Some((port, bind(port).ok()?)));
+    let (port, listeners) = bound.with_context(|| format!("no port of {PORTS:?} is free"))?;
+    Ok((entry(listeners, front), port))
+}
+
+fn entry(listeners: Vec<Listener>, front: Front) -> Entry {
+    Entry::new("console", listeners, &Room::new(CONNECTIONS_MAX), front)
+}
+
+/// Browsers try `::1` first for a name below `localhost`. Another program there would get their cookies.
+fn bind(port: u16) -> io::Result<Vec<Listener>> {
+    let mut sockets = vec![TcpListener::bind((Ipv4Addr::LOCALHOST, port))?];
+    match TcpListener::bind((Ipv6Addr::LOCALHOST, port)) {
+        Ok(socket) => sockets.push(socket),
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
+        // This machine has no IPv6.
+        Err(_) => {}
+    }
+    sockets.into_iter().map(|socket| Listener::inherited(socket.into())).collect()
+}
+
+/// Answers as `synod why` does, by the same code, which asks this daemon.
+pub fn why(data_dir: &DataDir, tasks: Tasks) -> Why {
+    let (client, reader) = (Client::new(&data_dir.socket()), LogReader::new(data_dir.path()));
+    let data_dir = data_dir.clone();
+    Arc::new(move |trace| {
+        let data_dir = data_dir.clone();
+        let (client, reader, tasks) = (client.clone(), reader.clone(), tasks.clone());
+        let find = async move {
+            match trace {
+                Some(trace) => of_trace(&client, &reader, &trace.to_string()).await,
+                None => {
+                    let found = of_all(&client, &reader, &client.apps(None).await?).await?;
+                    Ok(stalled::disk::full(&data_dir).into_iter().chain(found).collect())
+                }
+            }
+        };
+        let find = async move {
+            tokio::select! {
+                found = timeout(WHY_WITHIN, find) => found.context("the search takes too long")?,
+                () = tasks.cancelled() => Err(anyhow!("the daemon ends")),
+            }
+        };
+        // It reads files, and so has a thread that may wait.
+        let runtime = tokio::runtime::Handle::current();
+        let found = tokio::task::spawn_blocking(move || runtime.block_on(find));
+        Box::pin(async {
+            found.await.map_err(anyhow::Error::from).flatten().map_err(|error| format!("{error:#}"))
+        })
+    })
+}
+
+/// Asks each member that is a process on this machine, or else the one that the daemon speaks to.
+pub fn members(kept: &Kept) -> Members {
+    let (cluster, sockets) = (Arc::clone(&kept.cluster), kept.sockets());
+    Arc::new(move || {
+        let (cluster, sockets) = (Arc::clone(&cluster), sockets.clone());
+        Box::pin(async move {
+            let reports = match sockets.is_empty() {
+                true => vec![timeout(MEMBER_WITHIN, of_cluster(&*cluster)).await],
+                false => {
+                    join_all(sockets.into_iter().map(|at| timeout(MEMBER_WITHIN, of_process(at))))
+                        .await
+                }
+            };
+            reports.into_iter().flatten().flatten().collect()
+        })
+    })
+}
+
+async fn of_cluster(cluster: &dyn Cluster) -> Option<MemberReport> {
+    let status = cluster.status().await.ok()?;
+    Some(MemberReport {
+        id: status.id.to_string(),
+        leader: status.leader.map(|leader| leader.to_string()),
+        term: status.term.get(),
+        committed: status.committed.get(),
+        applied: status.applied.get(),
+        watched: cluster
+            .watched()
+            .map(|all| all.into_iter().map(|one| watched(one.into())).collect()),
+    })
+}
+
+async fn of_process(socket: PathBuf) -> Option<MemberReport> {
+    let client = Client::of_cluster(&socket);
+    let Status { id, leader, term, committed, applied, .. } =
+        client.get("/v1/status").await.ok()?;
+    let watchers: Watchers = client.get("/v1/watchers").await.unwrap_or_default();
+    let watched = watchers.watched.map(|all| all.into_iter().map(watched).collect());
+    Some(MemberReport { id, leader, term, committed, applied, watched })
+}
+
+fn watched(synod_http::Watched { keyspace, keys, watchers, slow }: synod_http::Watched) -> Watched {
+    Watched { keyspace, keys, watchers, slow }
+}

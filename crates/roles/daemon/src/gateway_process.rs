@@ -1,0 +1,65 @@
+//! The gateway process, which keeps serving while the daemon restarts.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+use synod_agent::offline;
+use synod_datadir::DataDir;
+use synod_operation::Interrupts;
+use synod_process::{log_to_stderr, runtime};
+use synod_proxy::{Absence, Plane, Reviver};
+use synod_task::Tasks;
+
+use crate::launch::succession;
+
+/// More threads only pay where there are many cores.
+const THREADS_MAX: usize = 4;
+
+/// How long requests get to be answered. Whoever asks it to end waits a little longer.
+const END_MAX: Duration = Duration::from_secs(9);
+
+/// Runs the gateway until a signal or the daemon stops it. The daemon connects to the socket `control`.
+pub fn run(data_dir: &DataDir, control: &Path) -> Result<()> {
+    log_to_stderr(None);
+    synod_sys::signal::ignore_write_signals();
+    if let Err(error) = synod_sys::limit::raise_open_files() {
+        tracing::warn!(%error, "the limit of open files stays as it is");
+    }
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    runtime(cores.min(THREADS_MAX), "synod-data")?.block_on(async {
+        let mut interrupts = Interrupts::new()?;
+        let restarter = DaemonRestarter(data_dir.clone());
+        let tasks = Tasks::new();
+        let mut plane = Plane::new(control, tasks.clone())?;
+        let ended = tokio::select! {
+            biased;
+            () = interrupts.next() => Ok(()),
+            ended = plane.run(&restarter) => ended,
+        };
+        plane.shutdown(END_MAX).await;
+        tasks.cancel();
+        Ok(ended?)
+    })
+}
+
+/// Starts the daemon of a data directory again after a crash.
+struct DaemonRestarter(DataDir);
+
+impl Reviver for DaemonRestarter {
+    fn absence(&self) -> Absence {
+        succession::absence(&self.0)
+    }
+
+    fn revive(&self) {
+        tracing::warn!("the daemon is gone; it is started again");
+        if let Err(error) = succession::follow(&self.0) {
+            tracing::warn!("the daemon could not be started: {error:#}");
+        }
+    }
+
+    fn is_needed(&self) -> bool {
+        // What can't be known is left as it is.
+        offline::is_any_running(self.0.path()).unwrap_or(true)
+    }
+}

@@ -1,0 +1,281 @@
+//! Starting a daemon that outlives the command, and finding one that runs.
+
+mod silent;
+pub mod succession;
+
+use std::env;
+use std::ffi::OsString;
+use std::fs::File;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+use synod_agent::offline;
+use synod_client::{Answer, Client};
+use synod_datadir::{DataDir, StoreChoice};
+use synod_jobs::AppOverview;
+use synod_operation::{DirectoryHeld, Failure, FailureKind, Reporter, is_gone, kind_of};
+use synod_sys::lock::{Holder, LockFile};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Command;
+
+use crate::settings;
+use silent::Wait;
+
+/// How long a daemon that does not answer is waited for by who needs one.
+pub const HELD_MAX: Duration = Duration::from_secs(10);
+/// The same for who can do without.
+pub const GLANCE_MAX: Duration = Duration::from_secs(2);
+/// How long a daemon that was asked to end may take: each of its parts has its own deadline.
+const ENDING_MAX: Duration = Duration::from_secs(45);
+/// How many daemons a command may see end before it gives up.
+const DAEMONS_MAX: usize = 5;
+/// How often to look whether a daemon that ends is gone.
+const LOOK: Duration = Duration::from_millis(5);
+
+/// The line that a starting daemon prints on its stdout, once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Report {
+    /// It could not start.
+    Failed { kind: FailureKind, message: String },
+    /// Another process holds the data directory.
+    Held {
+        /// Which, and what to do.
+        message: String,
+    },
+    /// It answers on its socket.
+    Ready,
+}
+
+/// What `POST /v1/shutdown` answers.
+#[derive(Debug, Deserialize)]
+struct Stopping {
+    stopping: bool,
+}
+
+/// A client of the running daemon, which is started when there is none.
+///
+/// # Errors
+/// [`DaemonUnresponsive`] when there is one that does not answer.
+pub async fn ensure(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Client> {
+    // `synod daemon restart` chooses the next daemon's program and settings.
+    let give_up = Instant::now() + ENDING_MAX;
+    while LockFile::holder(&data_dir.restart_lock()).is_ok_and(|holder| holder.is_some())
+        && Instant::now() < give_up
+    {
+        tokio::time::sleep(LOOK).await;
+    }
+    ensure_now(data_dir, reporter).await
+}
+
+/// The same for the command that restarts the daemon.
+pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Client> {
+    let client = Client::new(&data_dir.socket());
+    let mut wait = Wait::new(HELD_MAX);
+    loop {
+        let answer = client.answer().await;
+        if let Answer::Daemon { version } = &answer {
+            warn_of_other_version(version, reporter);
+            return Ok(client);
+        }
+        match start(data_dir).await {
+            Ok(()) => return Ok(client),
+            // Another command starts a daemon at this moment, or one that was killed or is about
+            // to end still holds the directory.
+            Err(error) if error.is::<DirectoryHeld>() && answer == Answer::None => {
+                if let Some(silent) = silent::detect(&answer, data_dir)? {
+                    wait.more(silent, reporter).await?;
+                }
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// What the daemon answers, or else the next one. At any moment a daemon may crash, be restarted, or end with its
+/// last app. `ask` must do no harm when it is repeated.
+pub async fn steadily<T>(
+    data_dir: &DataDir,
+    reporter: &dyn Reporter,
+    mut ask: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
+    for _ in 1..DAEMONS_MAX {
+        match ask().await {
+            Err(error) if is_gone(&error) => {}
+            answer => return answer,
+        }
+        // Where instances run, the gateway or systemd starts the next daemon, with the settings of the last.
+        let (client, give_up) = (Client::new(&data_dir.socket()), Instant::now() + GLANCE_MAX);
+        while offline::is_any_running(data_dir.path())?
+            && !client.is_up().await
+            && Instant::now() < give_up
+        {
+            tokio::time::sleep(LOOK).await;
+        }
+        ensure(data_dir, reporter).await?;
+    }
+    ask().await
+}
+
+/// A client of the daemon that has apps, running or not. The one that has ended is started again: what it had
+/// started runs on, and cannot be changed without it.
+pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Client> {
+    let client = Client::new(&data_dir.socket());
+    if client.is_up().await {
+        return Ok(client);
+    }
+    if StoreChoice::is_begun(data_dir)? {
+        let client = ensure(data_dir, reporter).await?;
+        let apps: Vec<AppOverview> =
+            steadily(data_dir, reporter, async || client.get("/v1/apps").await).await?;
+        if !apps.is_empty() {
+            return Ok(client);
+        }
+        shutdown_if_idle(&client, data_dir).await?;
+    }
+    Err(Failure::new(FailureKind::NotFound, "no app runs; `synod up` starts one").into())
+}
+
+/// Whether there is a daemon. One that begins or ends is waited for, for as long as `patience` lasts.
+///
+/// # Errors
+/// [`DaemonUnresponsive`] when there is one that does not answer.
+pub async fn is_there(
+    client: &Client,
+    data_dir: &DataDir,
+    reporter: &dyn Reporter,
+    patience: Duration,
+) -> Result<bool> {
+    let mut wait = Wait::new(patience);
+    loop {
+        let answer = client.answer().await;
+        match silent::detect(&answer, data_dir)? {
+            None => return Ok(matches!(answer, Answer::Daemon { .. })),
+            Some(silent) => wait.more(silent, reporter).await?,
+        }
+    }
+}
+
+fn warn_of_other_version(version: &str, reporter: &dyn Reporter) {
+    let ours = env!("CARGO_PKG_VERSION");
+    if version != ours {
+        reporter.message(&format!(
+            "the daemon is synod {version}, this is {ours}; `synod daemon restart` finishes the \
+             upgrade and keeps every instance running [SYN-0012]"
+        ));
+    }
+}
+
+/// Starts a daemon and waits until it answers.
+pub async fn start(data_dir: &DataDir) -> Result<()> {
+    // What a daemon can't read it could only tell its log.
+    settings::check(data_dir, None)?;
+    begin(data_dir, &[], &[]).await
+}
+
+/// The same for a daemon beside that of this shell, whose ports and other settings are not for it.
+pub async fn start_apart(data_dir: &DataDir) -> Result<()> {
+    let is_setting = |name: &OsString| name.to_string_lossy().starts_with("SYNOD_");
+    let settings: Vec<OsString> = env::vars_os().map(|(name, _)| name).filter(is_setting).collect();
+    // The default port is the real app's address, even while that app is down.
+    begin(data_dir, &settings, &[("SYNOD_GATEWAY_PORT", "0")]).await
+}
+
+/// Starts a daemon `without` some variables and `with` others, and waits until it answers.
+async fn begin(data_dir: &DataDir, without: &[OsString], with: &[(&str, &str)]) -> Result<()> {
+    data_dir.create()?;
+    let log_path = data_dir.daemon_log();
+    let log = File::options()
+        .append(true)
+        .create(true)
+        .open(&log_path)
+        .with_context(|| format!("cannot open {}", log_path.display()))?;
+    let program = env::current_exe().context("the path of this program is not known")?;
+    let mut command = command(data_dir, &program, log);
+    for name in without {
+        command.env_remove(name);
+    }
+    command.envs(with.iter().copied());
+    let mut child = command.spawn().context("the daemon could not be started")?;
+    let stdout = child.stdout.take().expect("stdout is piped");
+    let mut line = String::new();
+    BufReader::new(stdout).read_line(&mut line).await.context("the daemon's report was lost")?;
+    match serde_json::from_str(&line) {
+        Ok(Report::Ready) => Ok(()),
+        Ok(Report::Held { message }) => Err(DirectoryHeld(message).into()),
+        Ok(Report::Failed { kind, message }) => Err(Failure::new(kind, message).into()),
+        Err(_) => {
+            let message = format!(
+                "the daemon ended before it was ready; its messages are in {} [SYN-0005]",
+                log_path.display()
+            );
+            Err(Failure::new(FailureKind::Unreachable, message).into())
+        }
+    }
+}
+
+/// A daemon that outlives this directory and this terminal.
+fn command(data_dir: &DataDir, program: &Path, log: File) -> Command {
+    let mut command = Command::new(program);
+    command
+        .args(["daemon", "run", "--detached", "--data-dir"])
+        .arg(data_dir.path())
+        .current_dir(data_dir.path())
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(log);
+    synod_sys::spawn::detach(command.as_std_mut());
+    command
+}
+
+/// Ends a daemon that has no app left, and waits until it is gone. One that was started in the
+/// foreground stays.
+pub async fn shutdown_if_idle(client: &Client, data_dir: &DataDir) -> Result<()> {
+    let daemon = LockFile::holder(&data_dir.lock())?;
+    let asked = client.call(http::Method::POST, "/v1/shutdown?if_idle=true", None::<&()>).await;
+    match asked {
+        Ok(Stopping { stopping: true }) => wait_until_gone(data_dir, daemon).await,
+        Ok(Stopping { stopping: false }) => Ok(()),
+        // Someone else has ended it already.
+        Err(error) if kind_of(&error) == FailureKind::Unreachable => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Waits until this daemon, which was asked to end, no longer holds the data directory. Another command may
+/// have started the next one already.
+pub async fn wait_until_gone(data_dir: &DataDir, daemon: Option<Holder>) -> Result<()> {
+    // The kernel lets go of the lock once the daemon is gone, and not a moment before. It is asked
+    // now and then: a thread that waits for it could not be given up.
+    let give_up = Instant::now() + ENDING_MAX;
+    while let Some(holder) = LockFile::holder(&data_dir.lock())? {
+        // One that begins or ends has no name for a moment.
+        if holder != Holder::Unknown && Some(holder) != daemon {
+            break;
+        }
+        if Instant::now() > give_up {
+            let message = format!("the daemon, {holder}, does not end [SYN-0005]");
+            return Err(Failure::new(FailureKind::Unreachable, message).into());
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_next_daemon_is_not_waited_for() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
+        let _next = LockFile::acquire(&data_dir.lock()).expect("it is free");
+        let gone = wait_until_gone(&data_dir, Some(Holder::Process(1)));
+        let gone = tokio::time::timeout(Duration::from_secs(10), gone).await;
+        gone.expect("the one that was asked to end has gone").expect("it can be told");
+    }
+}

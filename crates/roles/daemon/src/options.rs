@@ -1,0 +1,53 @@
+//! The daemon's settings.
+
+use std::env;
+use std::ffi::OsString;
+
+use synod_operation::{Failure, FailureKind};
+
+/// The settings of a daemon. `synod daemon run --help` documents their formats and defaults.
+#[derive(Clone, Debug, Default)]
+pub struct DaemonOptions {
+    pub gateway_port: Option<u16>,
+    pub trusted_proxies: Option<String>,
+    pub api_port: Option<u16>,
+    pub flight_recorder: Option<String>,
+    pub otlp_endpoint: Option<String>,
+    pub otlp_headers: Option<String>,
+    /// Report the start on stdout, and exit with the last app.
+    pub detached: bool,
+    /// Start only if a crashed daemon left its restart file.
+    pub successor: bool,
+}
+
+impl DaemonOptions {
+    /// Reads the settings that a daemon started by this process would inherit.
+    pub(crate) fn from_env() -> Result<Self, Failure> {
+        let port = |name| variable(name)?.map(|value| parse_port(name, &value)).transpose();
+        Ok(Self {
+            gateway_port: port("SYNOD_GATEWAY_PORT")?,
+            trusted_proxies: variable("SYNOD_TRUSTED_PROXIES")?,
+            api_port: port("SYNOD_API_PORT")?,
+            flight_recorder: variable("SYNOD_FLIGHT_RECORDER")?,
+            otlp_endpoint: variable("SYNOD_OTLP_ENDPOINT")?,
+            otlp_headers: variable("SYNOD_OTLP_HEADERS")?,
+            ..Self::default()
+        })
+    }
+}
+
+fn variable(name: &str) -> Result<Option<String>, Failure> {
+    let value = env::var_os(name).map(OsString::into_string).transpose();
+    value.map_err(|_| {
+        Failure::new(FailureKind::Usage, format!("{name} is not valid UTF-8; change or unset it"))
+    })
+}
+
+fn parse_port(name: &str, value: &str) -> Result<u16, Failure> {
+    let invalid = |reason: String| {
+        let remedy = "unset it, or name a port up to 65535, where 0 takes a free one";
+        Failure::new(FailureKind::Usage, format!("{name} can't be {value:?}: {reason}; {remedy}"))
+    };
+    let number = value.parse::<i64>().map_err(|error| invalid(error.to_string()))?;
+    u16::try_from(number).map_err(|_| invalid(format!("{number} is not in 0..=65535")))
+}

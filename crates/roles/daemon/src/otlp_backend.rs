@@ -1,0 +1,118 @@
+//! Where telemetry is passed on to: the backend that is named, else that of the daemon before, so that a restart from
+//! another terminal changes nothing.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{env, fs};
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+use synod_datadir::DataDir;
+use synod_operation::{Failure, FailureKind};
+use synod_otlp::{Backend, Endpoint, Forwarder};
+use synod_sys::file::{Durability, replace};
+use synod_task::Tasks;
+
+use crate::options::DaemonOptions;
+
+/// Where systems keep the authorities that they trust, as one file.
+const AUTHORITIES: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+
+/// A backend as it was named.
+#[derive(Default, Serialize, Deserialize)]
+struct Named {
+    endpoint: String,
+    headers: String,
+}
+
+/// Begins to pass on, if there is a backend.
+pub(crate) fn start(
+    data_dir: &DataDir,
+    args: &DaemonOptions,
+    tasks: &Tasks,
+) -> Result<Option<Forwarder>> {
+    let Some(endpoint) = choose(data_dir, args)? else { return Ok(None) };
+    let tls = if endpoint.needs_tls() { Some(tls()?) } else { None };
+    Ok(Some(Forwarder::start(&Backend::new(endpoint, tls, tasks), tasks)))
+}
+
+/// Reads what is named, and remembers it for the next daemon.
+fn choose(data_dir: &DataDir, args: &DaemonOptions) -> Result<Option<Endpoint>> {
+    let path = data_dir.path().join("otlp.backend");
+    let Some(named) = named(args) else {
+        let before = fs::read(path).ok();
+        let before = before.and_then(|before| serde_json::from_slice(&before).ok());
+        return Ok(parse(&before.unwrap_or_default())?);
+    };
+    let endpoint = parse(&named)?;
+    // Its headers hold secrets: nobody else can read the file.
+    replace(&path, &serde_json::to_vec(&named)?, Durability::Volatile)
+        .with_context(|| format!("cannot write {}", path.display()))?;
+    Ok(endpoint)
+}
+
+/// Fails where [`start`] would for what is named.
+pub(crate) fn check(args: &DaemonOptions) -> Result<()> {
+    let Some(named) = named(args) else { return Ok(()) };
+    match parse(&named)? {
+        Some(endpoint) if endpoint.needs_tls() => tls().map(drop),
+        _ => Ok(()),
+    }
+}
+
+fn named(args: &DaemonOptions) -> Option<Named> {
+    let endpoint = args.otlp_endpoint.clone()?;
+    Some(Named { endpoint, headers: args.otlp_headers.clone().unwrap_or_default() })
+}
+
+fn parse(named: &Named) -> Result<Option<Endpoint>, Failure> {
+    if named.endpoint.is_empty() {
+        return Ok(None);
+    }
+    let endpoint = Endpoint::parse(&named.endpoint, &named.headers);
+    endpoint.map(Some).map_err(|error| Failure::new(FailureKind::Usage, error))
+}
+
+fn tls() -> Result<Arc<tokio_rustls::rustls::ClientConfig>> {
+    let named = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let usual = || AUTHORITIES.iter().map(PathBuf::from).find(|path| path.exists());
+    let path = named.or_else(usual).context(
+        "there are no authorities to check the OTLP backend's certificate with; name a file of them in SSL_CERT_FILE",
+    )?;
+    let authorities = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    synod_crypto::client_config(&authorities, None, &["http/1.1"])
+        .with_context(|| format!("{} is of no use", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn what_was_named_holds_until_something_else_is() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
+        let choose = |endpoint: Option<&str>, headers: Option<&str>| {
+            let (otlp_endpoint, otlp_headers) = (endpoint.map(Into::into), headers.map(Into::into));
+            choose(
+                &data_dir,
+                &DaemonOptions { otlp_endpoint, otlp_headers, ..DaemonOptions::default() },
+            )
+        };
+        assert_eq!(choose(None, None).expect("nothing"), None);
+        let named = choose(Some("http://backend:4318"), Some("key=secret")).expect("an endpoint");
+        assert_eq!(named, Some(Endpoint::parse("http://backend:4318", "key=secret").expect("one")));
+        assert_eq!(choose(None, None).expect("the same"), named);
+        let mode =
+            fs::metadata(dir.path().join("otlp.backend")).expect("a file").permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        let error = choose(Some("backend:4318"), None).expect_err("it has no scheme").to_string();
+        assert!(error.contains("begins with http://"), "{error}");
+        assert_eq!(choose(None, None).expect("the same"), named);
+        assert_eq!(choose(Some(""), None).expect("none"), None);
+        assert_eq!(choose(None, None).expect("none"), None);
+    }
+}

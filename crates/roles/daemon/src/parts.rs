@@ -1,0 +1,290 @@
+//! The parts of the daemon, in the order in which they start.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, process};
+
+use anyhow::{Context, Result, anyhow};
+use synod_agent::log::LogReader;
+use synod_agent::{Agent, AgentOptions, GatewayProgress, Roster, UsageReader, tell_lost};
+use synod_console::Console;
+use synod_datadir::{DataDir, taken_down};
+use synod_http::{Api, ClusterApi, Health, Rejected, Token};
+use synod_jobs::{Jobs, Loop, LoopOptions};
+use synod_operation::{Failure, FailureKind, Interrupts};
+use synod_proxy::{FailedConnection, OnFailedConnection, ServedSoFar, View};
+use synod_registry::{Addresses, Registry};
+use synod_serve::{Entry, Listener, Metrics, Room};
+use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD};
+use synod_task::{TaskKind, Tasks};
+use synod_telemetry::Telemetry;
+
+use crate::data_plane::DataPlane;
+use crate::kept::Kept;
+use crate::options::DaemonOptions;
+use crate::programs::{Programs, Thread};
+use crate::{
+    console, events, measurements, otlp_backend, request_spans, slow_writes, timeline,
+    trusted_proxies,
+};
+
+/// How long each part gets to finish what it holds.
+const STOP_DEADLINE: Duration = Duration::from_secs(10);
+
+pub(crate) struct Parts {
+    api: Api,
+    data_plane: DataPlane,
+    tasks: Tasks,
+    edge: Tasks,
+    fronts: Tasks,
+    health: Health,
+    telemetry: Telemetry,
+    /// Where programs are served.
+    _programs: Thread,
+}
+
+impl Parts {
+    /// Starts everything that works with the store, as `tasks`.
+    pub(crate) async fn start(
+        data_dir: &DataDir,
+        args: &DaemonOptions,
+        kept: &Kept,
+        tasks: Tasks,
+    ) -> Result<Self> {
+        let Kept { store, node, .. } = kept;
+        // Before anything listens: a store that can't be read is the reason for all that would follow.
+        let nothing = RangeRequest::new(SYNOD, KeyRange::key("\0"));
+        store.range(nothing, Consistency::Linearizable).await?;
+        let edge = tasks.child();
+        let roster = Roster::default();
+        let probed = roster.clone();
+        let doubt = move |failed: FailedConnection<'_>| probed.doubt(failed.instance);
+        let trusted = trusted_proxies::choose(data_dir, args.trusted_proxies.as_deref())?;
+        // The data plane has something for it as soon as it is there.
+        let telemetry = Telemetry::open(&data_dir.telemetry(), synod_telemetry::Options::default());
+        let telemetry = telemetry.context("what happens cannot be kept")?;
+        let view = View::new(OnFailedConnection::new(doubt));
+        let forwarder = otlp_backend::start(data_dir, args, &tasks)?;
+        let view = view.with_spans(request_spans::keep(telemetry.clone(), forwarder.clone()));
+        let metrics = Metrics::default();
+        let data_plane =
+            DataPlane::start(data_dir, args, kept, &trusted, view, &metrics, &tasks).await?;
+        let api_tcp = match args.api_port {
+            Some(port) => Some(Listener::tcp((Ipv4Addr::LOCALHOST, port).into()).await?),
+            None => None,
+        };
+        let api_address = api_tcp.as_ref().and_then(Listener::address);
+        let health = health(node, data_plane.port(), api_address.map(|address| address.port()));
+
+        taken_down::carry_out(data_dir, &Jobs::new(Arc::clone(store))).await?;
+        if let Err(error) = tell_lost(Arc::clone(store), node, data_dir.path()).await {
+            tracing::warn!(%error, "instances that are gone may still be called ready");
+        }
+        // The directory's lock lets one process at a time be this holder, so that a daemon which
+        // comes back after a crash need not wait for the epoch of the one before.
+        let control = Loop::new(Arc::clone(store), LoopOptions::new(node.as_str(), now_ms));
+        let cancelled = tasks.child();
+        let run = async move { control.run(cancelled.cancelled()).await };
+        tasks.spawn(TaskKind::lasting("jobs-loop").waits(), run);
+
+        let programs = Programs::listen(data_dir, data_plane.view())?;
+        let view = data_plane.view();
+        let mut options = AgentOptions::new(
+            node.as_str(),
+            data_dir.path(),
+            Arc::clone(store),
+            GatewayProgress { routed: view.routed(), applied: view.applied() },
+            edge.child(),
+        );
+        options.gateway_port = Some(data_plane.port());
+        options.roster = roster;
+        options.passes = Some(programs.passes().clone());
+        let surroundings = options.surroundings.clone();
+        tasks.spawn(TaskKind::lasting("agent"), Agent::run(options));
+
+        let (subscriptions, sagas) = events::start(kept, now_ms, &programs, &tasks).await?;
+        let told = timeline::Told {
+            store: Arc::clone(store),
+            cluster: Arc::clone(&kept.cluster),
+            data_dir: data_dir.path().to_owned(),
+            keyspaces: subscriptions.keyspaces().clone(),
+            sagas: sagas.clone(),
+            view: Arc::clone(view),
+            gateway_port: data_plane.port(),
+        };
+        timeline::start(told, &telemetry, now_ms, &tasks);
+        let cluster = Arc::clone(&kept.cluster);
+        let slow_writes = slow_writes::run(cluster, kept.sockets(), telemetry.clone());
+        tasks.spawn(TaskKind::lasting("slow-writes"), slow_writes);
+        let usages = UsageReader::new(data_dir.path());
+        let measured =
+            measurements::run(Arc::clone(view), usages.clone(), telemetry.clone(), tasks.clone());
+        tasks.spawn(TaskKind::lasting("measurements").waits(), measured);
+        let fronts = tasks.child();
+        let shown = synod_console::Parts {
+            data_dir: data_dir.path().to_owned(),
+            node: node.clone(),
+            store: Arc::clone(store),
+            cluster: Arc::clone(&kept.cluster),
+            members: console::members(kept),
+            subscriptions: subscriptions.clone(),
+            sagas: sagas.clone(),
+            telemetry: telemetry.clone(),
+            view: Arc::clone(view),
+            gateway_port: data_plane.port(),
+            usages: usages.clone(),
+            surroundings: surroundings.clone(),
+            why: console::why(data_dir, fronts.clone()),
+        };
+        let mut beside = synod_jaeger::router(telemetry.clone());
+        // Apps run without it.
+        let opened = Console::open(shown, fronts.clone()).map_err(anyhow::Error::from);
+        match opened.and_then(|opened| Ok((console::listen(&opened, data_dir)?, opened))) {
+            Ok(((entry, port), opened)) => {
+                entry.open(&metrics, &fronts);
+                beside = beside.merge(opened.api(port));
+            }
+            Err(error) => tracing::error!("there is no console: {error:#}"),
+        }
+        let version = env!("CARGO_PKG_VERSION");
+        let parts = synod_http::Parts {
+            store: Arc::clone(store),
+            cluster: ClusterApi::new(Arc::clone(&kept.cluster), version),
+            jobs: Jobs::new(Arc::clone(store)),
+            subscriptions,
+            sagas,
+            registry: Registry::new(Arc::clone(store)),
+            logs: LogReader::new(data_dir.path()),
+            telemetry: telemetry.clone(),
+            surroundings,
+            addresses: Addresses::of_node(Arc::clone(store), node),
+            health: health.clone(),
+            rejected: rejected(Arc::clone(view)),
+            served: served(Arc::clone(view)),
+            usages,
+            connections: metrics.clone(),
+            ends_when_idle: args.detached,
+            beside,
+        };
+        let api = Api::new(parts, fronts.clone());
+        for entry in list(&api, data_dir, api_tcp)? {
+            entry.open(&metrics, &fronts);
+        }
+        let otlp = synod_otlp::router(telemetry.clone(), forwarder);
+        let front = api.for_programs(programs.passes().clone(), otlp);
+        let programs = programs.serve(front, &metrics, &fronts);
+        Ok(Self { api, data_plane, tasks, edge, fronts, health, telemetry, _programs: programs })
+    }
+
+    pub(crate) fn gateway_port(&self) -> u16 {
+        self.health.gateway_port
+    }
+
+    /// What a daemon in the foreground says of itself.
+    pub(crate) fn greeting(&self) -> String {
+        format!("synod {} runs; gateway on port {}", self.health.version, self.gateway_port())
+    }
+
+    /// Waits for a reason to end; an error is one that should be told.
+    pub(crate) async fn until_end(&self, interrupts: &mut Interrupts, kept: &Kept) -> Result<()> {
+        tokio::select! {
+            biased;
+            () = interrupts.next() => Ok(()),
+            () = self.api.shutdown_requested() => Ok(()),
+            reason = kept.stopped() => {
+                let message = format!("the store has stopped: {reason} [SYN-0009]");
+                Err(Failure::new(FailureKind::Failed, message).into())
+            }
+            failure = self.tasks.failed() => {
+                Err(anyhow!("{} failed: {}", failure.task, failure.reason))
+            }
+        }
+    }
+
+    /// Stops what takes work before what does it.
+    pub(crate) async fn stop(self) {
+        self.data_plane.settle().await;
+        for (what, tasks) in [("fronts", &self.fronts), ("edge", &self.edge), ("loop", &self.tasks)]
+        {
+            let overdue = tasks.shutdown(STOP_DEADLINE).await;
+            if !overdue.0.is_empty() {
+                tracing::warn!(part = what, tasks = ?overdue.0, "did not end in time");
+            }
+        }
+        if let Err(error) = self.data_plane.leave().await {
+            tracing::warn!("the data plane does not end: {error:#}");
+        }
+        self.telemetry.flush();
+    }
+}
+
+/// What the gateway does not apply, whenever it is asked.
+fn rejected(view: Arc<View>) -> Arc<dyn Fn() -> Vec<Rejected> + Send + Sync> {
+    Arc::new(move || {
+        let rejected = view.rejected().into_iter();
+        rejected.map(|one| Rejected { object: one.object, reason: one.reason }).collect()
+    })
+}
+
+/// What services were asked, whenever it is wanted.
+fn served(view: Arc<View>) -> Arc<dyn Fn() -> ServedSoFar + Send + Sync> {
+    Arc::new(move || view.traffic())
+}
+
+/// The fronts of a daemon, as a list.
+fn list(api: &Api, data_dir: &DataDir, api_tcp: Option<Listener>) -> Result<Vec<Entry>> {
+    let room = || Room::new(synod_http::CONNECTIONS_MAX);
+    let mut list =
+        vec![Entry::new("api", [Listener::unix(&data_dir.socket())?], &room(), api.for_owner())];
+    if let Some(listener) = api_tcp {
+        let address = listener.address().context("a TCP listener has an address")?;
+        tracing::info!(%address, token = %data_dir.token().display(), "admin API on TCP");
+        let front = api.for_holders(token(data_dir)?);
+        list.push(Entry::new("api-tcp", [listener], &room(), front));
+    }
+    Ok(list)
+}
+
+/// The TCP listener's token, made on first use and readable by this user alone.
+fn token(data_dir: &DataDir) -> Result<Token> {
+    use std::io::Write;
+    use std::os::unix::fs::OpenOptionsExt;
+    const BYTES: usize = 32;
+    let path = data_dir.token();
+    let secret = match fs::read_to_string(&path) {
+        Ok(text) => text.trim().to_owned(),
+        Err(_) => {
+            let secret = synod_sys::random::hex(BYTES).context("no randomness for a token")?;
+            let mut file = fs::File::options()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(&path)
+                .with_context(|| format!("cannot write {}", path.display()))?;
+            writeln!(file, "{secret}")
+                .with_context(|| format!("cannot write {}", path.display()))?;
+            secret
+        }
+    };
+    Token::new(secret).with_context(|| {
+        format!("the token in {} is too short; delete the file for a new one", path.display())
+    })
+}
+
+fn health(node: &str, gateway_port: u16, api_port: Option<u16>) -> Health {
+    Health {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        pid: process::id(),
+        node: node.to_owned(),
+        gateway_port,
+        api_port,
+        started_ms: now_ms(),
+    }
+}
+
+fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,198 @@
+//! Requests that the data plane tells of, as spans of OTLP.
+
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use synod_otlp::Forwarder;
+use synod_proxy::{RequestSpan, UNANSWERED};
+use synod_telemetry::{Batch, Telemetry};
+
+/// How much of a path is the name of an operation.
+const SEGMENTS_MAX: usize = 4;
+
+/// Keeps them, and passes them on: those of SDKs are their parts.
+pub(crate) fn keep(
+    telemetry: Telemetry,
+    forwarder: Option<Forwarder>,
+) -> impl Fn(Vec<RequestSpan>) + Send + Sync + 'static {
+    move |spans| {
+        let batch = Batch::Traces(spans.into_iter().map(resource_spans).collect());
+        if let Some(forwarder) = &forwarder {
+            forwarder.pass_on(&batch);
+        }
+        // What has no room is counted there.
+        let _ = telemetry.take(None, batch);
+    }
+}
+
+/// The span of a request, sent by whom it was for: so it is found where people look for the service.
+fn resource_spans(span: RequestSpan) -> ResourceSpans {
+    let (app, service) = app_and_service(&span.service);
+    let mut resource = vec![text("service.name", service)];
+    if !app.is_empty() {
+        resource.push(text("service.namespace", app));
+    }
+    resource.extend(span.instance.as_ref().map(|instance| text("service.instance.id", instance)));
+    let scope = InstrumentationScope { name: "synod.gateway".into(), ..Default::default() };
+    ResourceSpans {
+        resource: Some(Resource { attributes: resource, ..Default::default() }),
+        scope_spans: vec![ScopeSpans {
+            scope: Some(scope),
+            spans: vec![of_request(span)],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+fn of_request(span: RequestSpan) -> Span {
+    // By the names that OpenTelemetry has for them.
+    let mut attributes =
+        vec![text("http.request.method", &span.method), text("url.path", &span.path)];
+    if span.status != UNANSWERED {
+        attributes.push(number("http.response.status_code", span.status.into()));
+    }
+    if !span.route.is_empty() {
+        attributes.push(text("synod.route", &span.route));
+    }
+    if span.held_us > 0 {
+        attributes.push(number("synod.held_ms", span.held_us / 1000));
+    }
+    if span.retries > 0 {
+        attributes.push(number("http.request.resend_count", span.retries.into()));
+    }
+    let has_failed = span.has_failed();
+    let (cause, message) = span.cause.unwrap_or_default();
+    if !cause.is_empty() {
+        attributes.push(text("synod.cause", &cause));
+        attributes.push(text("synod.reason", &message));
+    }
+    let failed = || Status { code: StatusCode::Error.into(), message };
+    let begun = span.begun_us * 1000;
+    Span {
+        trace_id: span.trace.into(),
+        span_id: span.span.into(),
+        parent_span_id: span.parent.map(Vec::from).unwrap_or_default(),
+        name: format!("{} {}", span.method, operation(&span.path)),
+        kind: SpanKind::Server.into(),
+        start_time_unix_nano: begun,
+        end_time_unix_nano: begun + span.took_us * 1000,
+        attributes,
+        status: has_failed.then(failed),
+        ..Default::default()
+    }
+}
+
+/// The path without what is most likely the name of a thing.
+fn operation(path: &str) -> String {
+    let part = |part: &str| if is_id(part) { "/*".to_owned() } else { format!("/{part}") };
+    path.split('/').skip(1).take(SEGMENTS_MAX).map(part).collect()
+}
+
+/// Parts with digits are, but for words with one, as `s3` and `oauth2`, and versions, as `v10` and `v1beta1`.
+fn is_id(part: &str) -> bool {
+    let letters: String = part.chars().filter(|one| !one.is_ascii_digit()).collect();
+    let is_word = !letters.is_empty() && letters.bytes().all(|byte| byte.is_ascii_lowercase());
+    let is_version = part.starts_with('v') && matches!(&*letters, "v" | "valpha" | "vbeta");
+    match part.len() - letters.len() {
+        0 => false,
+        1 => !is_word,
+        _ => !is_version,
+    }
+}
+
+/// Of whom the data plane tells; what reached no service is the gateway's own.
+pub(crate) fn app_and_service(name: &str) -> (&str, &str) {
+    name.split_once('/').unwrap_or(("", "gateway"))
+}
+
+pub(crate) fn text(key: &str, value: &str) -> KeyValue {
+    attribute(key, Value::StringValue(value.to_owned()))
+}
+
+pub(crate) fn number(key: &str, value: u64) -> KeyValue {
+    attribute(key, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)))
+}
+
+fn attribute(key: &str, value: Value) -> KeyValue {
+    KeyValue {
+        key: key.to_owned(),
+        value: Some(AnyValue { value: Some(value) }),
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use synod_telemetry::TraceQuery;
+
+    use super::*;
+
+    fn failed() -> RequestSpan {
+        RequestSpan {
+            trace: [1; 16],
+            span: [2; 8],
+            parent: Some([3; 8]),
+            service: "shop/order".into(),
+            instance: Some("order-0-1".into()),
+            method: "GET".into(),
+            path: "/v1/orders/7/items".into(),
+            status: 503,
+            begun_us: 5,
+            took_us: 2000,
+            held_us: 1500,
+            cause: Some(("connect_failed".into(), "it took no connection".into())),
+            ..RequestSpan::default()
+        }
+    }
+
+    #[test]
+    fn a_failed_request_is_a_span_of_the_service_that_it_was_for() {
+        let sent = resource_spans(failed());
+        let resource = sent.resource.expect("who sent it").attributes;
+        let instance = text("service.instance.id", "order-0-1");
+        assert_eq!(
+            resource,
+            [text("service.name", "order"), text("service.namespace", "shop"), instance]
+        );
+        let span = &sent.scope_spans[0].spans[0];
+        assert_eq!((&*span.name, span.parent_span_id.len()), ("GET /v1/orders/*/items", 8));
+        assert_eq!((span.start_time_unix_nano, span.end_time_unix_nano), (5_000, 2_005_000));
+        assert!(span.attributes.contains(&number("synod.held_ms", 1)));
+        assert_eq!(span.status.as_ref().expect("it failed").message, "it took no connection");
+    }
+
+    #[test]
+    fn a_request_without_an_answer_has_failed_and_has_no_status() {
+        let span = of_request(RequestSpan { status: UNANSWERED, ..failed() });
+        assert!(span.status.is_some());
+        assert!(span.attributes.iter().all(|one| one.key != "http.response.status_code"));
+        assert_eq!(of_request(RequestSpan { status: 499, ..failed() }).status, None);
+    }
+
+    #[test]
+    fn a_digit_in_a_word_does_not_make_it_an_id() {
+        for path in ["/n1", "/s3/oauth2/2fa", "/v1", "/v10/k8s", "/apis/v1beta1", "/"] {
+            assert_eq!(operation(path), path);
+        }
+        for id in ["7", "42", "user42", "a1b2c3", "aB3xYz", "2026-12-25", "main.f3a.js"] {
+            assert_eq!(operation(&format!("/of/{id}")), "/of/*");
+        }
+    }
+
+    #[test]
+    fn it_is_found_among_the_traces() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let telemetry = Telemetry::open(dir.path(), synod_telemetry::Options::default());
+        let telemetry = telemetry.expect("an empty directory");
+        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+        let begun_us = now.expect("after 1970").as_micros().try_into().expect("not that late");
+        keep(telemetry.clone(), None)(vec![RequestSpan { begun_us, ..failed() }]);
+        let query = TraceQuery { service: Some("order".into()), ..TraceQuery::default() };
+        let found = telemetry.traces(&query).expect("an answer").traces;
+        assert_eq!(found.len(), 1, "{found:?}");
+    }
+}

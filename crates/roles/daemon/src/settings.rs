@@ -1,0 +1,43 @@
+//! What the environment says to a daemon, looked at before the one that works ends for it.
+
+use std::net::{Ipv4Addr, TcpListener};
+
+use anyhow::Result;
+use serde_json::Value;
+use synod_datadir::DataDir;
+use synod_operation::{Failure, FailureKind};
+
+use crate::gateway_port::Choice;
+use crate::options::DaemonOptions;
+use crate::{flight_recorder, otlp_backend, trusted_proxies};
+
+/// Fails where the next daemon would. `health` is what the one says that runs: its ports are free once it has
+/// ended. Without one only the next can tell which are its own.
+pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
+    let args = DaemonOptions::from_env()?;
+    args.flight_recorder.as_deref().map(flight_recorder::parse).transpose()?;
+    args.trusted_proxies.as_deref().map(trusted_proxies::parse).transpose()?;
+    otlp_backend::check(&args)?;
+    if let Some(port) = args.gateway_port.filter(|port| *port != 0 && args.api_port == Some(*port))
+    {
+        let message = format!(
+            "SYNOD_GATEWAY_PORT and SYNOD_API_PORT are both {port}; choose another for one of them"
+        );
+        return Err(Failure::new(FailureKind::Usage, message).into());
+    }
+    let Some(health) = health else { return Ok(()) };
+    let port = |port: &Value| port.as_u64().and_then(|port| u16::try_from(port).ok());
+    Choice::new(data_dir, args.gateway_port, port(&health["gateway_port"]))?;
+    // A daemon of the first release does not tell this one.
+    if let Some(ours) = health.get("api_port").map(port)
+        && let Some(wanted) = args.api_port.filter(|wanted| ours != Some(*wanted))
+        && let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, wanted))
+    {
+        let message = format!(
+            "port {wanted} for the admin API can't be used ({error}); choose another in SYNOD_API_PORT, where 0 \
+             takes a free one"
+        );
+        return Err(Failure::new(FailureKind::Conflict, message).into());
+    }
+    Ok(())
+}

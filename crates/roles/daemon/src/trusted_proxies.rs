@@ -1,0 +1,50 @@
+//! Whom the gateway believes on whose behalf a request is: the proxies that are named, else those of the
+//! daemon before, so that a restart from another terminal changes nothing.
+
+use std::fs;
+
+use anyhow::{Context, Result};
+use synod_datadir::DataDir;
+use synod_operation::{Failure, FailureKind};
+use synod_proxy::TrustedProxies;
+
+/// Reads the list, and remembers it for the next daemon.
+pub(crate) fn choose(data_dir: &DataDir, named: Option<&str>) -> Result<TrustedProxies> {
+    let path = data_dir.path().join("gateway.trusted");
+    let Some(named) = named else {
+        let before = fs::read_to_string(path).unwrap_or_default();
+        return Ok(before.parse().unwrap_or_default());
+    };
+    let trusted = parse(named)?;
+    fs::write(&path, trusted.to_string())
+        .with_context(|| format!("cannot write {}", path.display()))?;
+    Ok(trusted)
+}
+
+pub(crate) fn parse(named: &str) -> Result<TrustedProxies, Failure> {
+    named.parse().map_err(|error| {
+        Failure::new(FailureKind::Usage, format!("the gateway's trusted proxies: {error}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_was_named_is_trusted_until_others_are() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
+        let trusts = |named| {
+            let trusted = choose(&data_dir, named).expect("a list");
+            trusted.covers([127, 0, 0, 1].into())
+        };
+        assert!(!trusts(None));
+        assert!(trusts(Some("127.0.0.1")));
+        assert!(trusts(None));
+        let error = choose(&data_dir, Some("localhost")).expect_err("a name").to_string();
+        assert!(error.contains("`localhost` is no address"), "{error}");
+        assert!(!trusts(Some("")));
+        assert!(!trusts(None));
+    }
+}

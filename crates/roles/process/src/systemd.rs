@@ -1,0 +1,68 @@
+//! Running as a unit of `Type=notify`: the protocol of `sd_notify(3)`.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::{env, fs, io};
+
+use synod_sys::process;
+
+const SOCKET: &str = "NOTIFY_SOCKET";
+
+/// Says that the start is complete.
+pub fn ready(status: &str) {
+    notify(&format!("READY=1\nSTATUS={status}"));
+}
+
+/// Sets the line that `systemctl status` shows.
+pub fn status(status: &str) {
+    notify(&format!("STATUS={}", status.replace('\n', " ")));
+}
+
+pub fn stopping() {
+    notify("STOPPING=1");
+}
+
+/// The command that restarts the unit whose main process this is, if it is one of `Type=notify`.
+pub fn restart_command(pid: u32) -> Option<String> {
+    process::variable(pid, SOCKET)?;
+    process::variable(pid, "SYSTEMD_EXEC_PID").filter(|main| *main == pid.to_string())?;
+    restart_of(&fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?)
+}
+
+fn restart_of(cgroups: &str) -> Option<String> {
+    let path = cgroups.lines().find(|line| line.ends_with(".service"))?;
+    let (above, unit) = path.rsplit_once('/')?;
+    let user = if above.contains("/user@") { " --user" } else { "" };
+    Some(format!("systemctl{user} restart {unit}"))
+}
+
+fn notify(state: &str) {
+    let Some(socket) = env::var_os(SOCKET).filter(|socket| !socket.is_empty()) else { return };
+    let send = || UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address(&socket)?);
+    if let Err(error) = send() {
+        tracing::warn!(%error, "systemd could not be notified");
+    }
+}
+
+fn address(socket: &OsStr) -> io::Result<SocketAddr> {
+    match socket.as_bytes() {
+        [b'@', name @ ..] => synod_sys::socket::abstract_address(name),
+        _ => SocketAddr::from_pathname(socket),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_unit_is_found_in_the_control_group() {
+        let user = "0::/user.slice/user-1000.slice/user@1000.service/app.slice/synod.service\n";
+        let system =
+            "4:memory:/\n1:name=systemd:/system.slice/system-synod.slice/synod@shop.service\n";
+        assert_eq!(restart_of(user).as_deref(), Some("systemctl --user restart synod.service"));
+        assert_eq!(restart_of(system).as_deref(), Some("systemctl restart synod@shop.service"));
+        assert_eq!(restart_of("0::/user.slice/session-3.scope\n"), None);
+    }
+}

@@ -1,0 +1,92 @@
+//! What the etcd keyspace may hold, as the flags say, told to the cluster.
+//!
+//! Members that are started with different flags each say theirs; the last word counts. A member without
+//! such flags says nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use synod_keyspace::{Command, HistoryBudget, Origin};
+use synod_store::{Error, KeyspaceId, Store};
+use tokio::time::sleep;
+
+/// The pause before the cluster is told again. It may have no quorum, or members of an earlier release
+/// that do not understand it yet.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Reads the value of `--quota`. The store takes zero for no limit.
+pub fn quota(text: &str) -> Result<u64, &'static str> {
+    if text == "none" {
+        return Ok(0);
+    }
+    let bytes = synod_manifest::parse_size(text).or_else(|| text.parse().ok());
+    bytes.filter(|bytes| *bytes > 0).ok_or("write a size such as 512MiB or 8GiB, or `none`")
+}
+
+/// Reads the value of `--retention`.
+pub fn retention(text: &str) -> Result<HistoryBudget, &'static str> {
+    if text == "default" {
+        return Ok(HistoryBudget::default());
+    }
+    let kept = match text.parse::<u64>() {
+        Ok(revisions) => (revisions > 0).then(|| by_revisions(revisions)),
+        Err(_) => humantime::parse_duration(text).ok().filter(|age| !age.is_zero()).map(by_age),
+    };
+    kept.ok_or("write a duration such as 10m, a number of revisions such as 10000, or `default`")
+}
+
+/// Keeps the history that is younger than `age`. Half of the quota bounds its bytes.
+pub fn by_age(age: Duration) -> HistoryBudget {
+    HistoryBudget { bytes: u64::MAX, age, revisions_min: 1 }
+}
+
+/// Keeps the newest revisions.
+pub fn by_revisions(revisions_min: u64) -> HistoryBudget {
+    HistoryBudget { bytes: 0, age: Duration::MAX, revisions_min }
+}
+
+/// Tells the cluster until it has heard.
+pub async fn set(
+    store: Arc<dyn Store>,
+    keyspace: KeyspaceId,
+    quota_bytes: Option<u64>,
+    history: Option<HistoryBudget>,
+) {
+    let mut is_told = false;
+    loop {
+        let command = Command::SetBudgets { keyspace, quota_bytes, history };
+        match store.apply_once(Origin::default(), command).await {
+            Ok(_) => return tracing::info!(?quota_bytes, ?history, "quota and history are set"),
+            Err(Error::Stopped { .. }) => return,
+            Err(error) if !is_told => {
+                tracing::warn!(%error, "quota and history are not set yet; this goes on");
+                is_told = true;
+            }
+            Err(_) => {}
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quota_is_a_size_or_none() {
+        assert_eq!(["8GiB", "3000", "none"].map(quota), [Ok(8 << 30), Ok(3000), Ok(0)]);
+        for wrong in ["", "0", "0B", "-1", "8GB", "much"] {
+            assert!(quota(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_retention_without_a_unit_counts_revisions() {
+        assert_eq!(retention("10"), Ok(by_revisions(10)));
+        assert_eq!(retention("10m"), Ok(by_age(Duration::from_secs(600))));
+        assert_eq!(retention("default"), Ok(HistoryBudget::default()));
+        for wrong in ["", "0", "0s", "-1", "long"] {
+            assert!(retention(wrong).is_err(), "{wrong}");
+        }
+    }
+}

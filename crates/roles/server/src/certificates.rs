@@ -1,0 +1,170 @@
+//! The certificates that a running member uses: reading them again, and when they end.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use anyhow::{Result, ensure};
+use synod_crypto::{ClusterCa, Credentials, HostCredentials, authorities_end, chain_end, sha256};
+use synod_datadir::DataDir;
+use synod_datadir::credentials::credentials_file;
+use synod_member::Member;
+use synod_net::Security;
+use synod_store::CertificateEnd;
+
+use crate::config::Config;
+use crate::fronts::Fronts;
+use crate::identity::authority_file;
+
+/// Files that are replaced together or not at all.
+#[derive(Clone, Debug)]
+enum Set {
+    Client {
+        certificate: PathBuf,
+        key: PathBuf,
+        ca: Option<PathBuf>,
+    },
+    /// What the cluster's own authority has issued.
+    Member(PathBuf),
+    Peer {
+        certificate: PathBuf,
+        key: PathBuf,
+        ca: PathBuf,
+    },
+}
+
+/// The certificates in force. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Certificates {
+    sets: Arc<[Set]>,
+    data_dir: DataDir,
+    /// By purpose, when the one that was last read whole ends.
+    ends: Arc<Mutex<BTreeMap<&'static str, u64>>>,
+}
+
+impl Certificates {
+    /// Those that the member has just started with.
+    pub(crate) fn new(config: &Config, data_dir: &DataDir) -> Self {
+        let client = config.client_tls.clone().map(|tls| Set::Client {
+            certificate: tls.certificate,
+            key: tls.key,
+            ca: tls.client_ca,
+        });
+        let own = Some(credentials_file(data_dir)).filter(|file| file.exists()).map(Set::Member);
+        let peer = config.peer_tls.clone().map(|tls| Set::Peer {
+            certificate: tls.certificate,
+            key: tls.key,
+            ca: tls.ca,
+        });
+        let sets = client.into_iter().chain(own.or(peer)).collect();
+        let certificates = Self { sets, data_dir: data_dir.clone(), ends: Arc::default() };
+        certificates.sets.iter().for_each(|set| certificates.note(set));
+        certificates
+    }
+
+    pub(crate) fn ends(&self) -> Vec<CertificateEnd> {
+        // A new certificate and key of the operator's are taken up without a reload.
+        let taken_up = self.sets.iter().filter(|set| !matches!(set, Set::Member(_)));
+        taken_up.for_each(|set| self.note_chain(set));
+        let end = |(purpose, ends): (&&str, &u64)| CertificateEnd {
+            purpose: (*purpose).to_owned(),
+            ends: *ends,
+        };
+        self.noted().iter().map(end).collect()
+    }
+
+    /// Reads all files again, and logs what came of each. Open connections go on as they are.
+    pub(crate) fn reload(&self, fronts: &Fronts, member: Option<&Member>) {
+        let mut outcomes = Vec::new();
+        for set in self.sets.iter() {
+            let outcome = set.reload(fronts, member);
+            if outcome.is_ok() {
+                self.note(set);
+            }
+            outcomes.push((set.files(), outcome));
+        }
+        let authority = authority_file(&self.data_dir);
+        if let Some(member) = member.filter(|_| authority.exists()) {
+            let outcome = reload_authority(member, &self.data_dir);
+            outcomes.push((authority.display().to_string(), outcome));
+        }
+        if outcomes.is_empty() {
+            tracing::info!("nothing to reload: this member has no certificates");
+        }
+        for (files, outcome) in outcomes {
+            match outcome {
+                Ok(()) => tracing::info!(files, "reloaded"),
+                Err(error) => {
+                    let reason = format!("{error:#}");
+                    tracing::error!(files, reason, "not reloaded; the old ones stay in force");
+                }
+            }
+        }
+    }
+
+    fn note(&self, set: &Set) {
+        self.note_chain(set);
+        let authorities = match set {
+            Set::Client { ca, .. } => ca.as_ref().map(|ca| ("client CA", ca)),
+            Set::Member(_) => None,
+            Set::Peer { ca, .. } => Some(("peer CA", ca)),
+        };
+        if let Some((purpose, file)) = authorities
+            && let Ok(ends) = authorities_end(file)
+        {
+            self.noted().insert(purpose, ends);
+        }
+    }
+
+    /// Files that can't be used are not in force, so they change nothing.
+    fn note_chain(&self, set: &Set) {
+        let (purpose, ends) = match set {
+            Set::Client { certificate, key, .. } => {
+                ("client certificate", chain_end(certificate, key))
+            }
+            Set::Member(file) => ("member certificate", chain_end(file, file)),
+            Set::Peer { certificate, key, .. } => ("peer certificate", chain_end(certificate, key)),
+        };
+        if let Ok(ends) = ends {
+            self.noted().insert(purpose, ends);
+        }
+    }
+
+    fn noted(&self) -> MutexGuard<'_, BTreeMap<&'static str, u64>> {
+        self.ends.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Set {
+    fn reload(&self, fronts: &Fronts, member: Option<&Member>) -> Result<()> {
+        let security = match self {
+            Self::Client { .. } => return fronts.reload(),
+            Self::Member(file) => Security::Certificates(Arc::new(Credentials::load(file)?)),
+            Self::Peer { certificate, key, ca } => {
+                Security::Hosts(HostCredentials::open(certificate, key, ca)?)
+            }
+        };
+        Ok(member.map_or(Ok(()), |member| member.renew(security))?)
+    }
+
+    fn files(&self) -> String {
+        let files = match self {
+            Self::Client { certificate, key, ca } => {
+                [certificate, key].into_iter().chain(ca).collect()
+            }
+            Self::Member(file) => vec![file],
+            Self::Peer { certificate, key, ca } => vec![certificate, key, ca],
+        };
+        files.iter().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// Members would trust nobody whose certificate another authority has signed.
+fn reload_authority(member: &Member, data_dir: &DataDir) -> Result<()> {
+    let authority = ClusterCa::load(&authority_file(data_dir))?;
+    let own = Credentials::load(&credentials_file(data_dir))?;
+    let is_trusted = authority.digest() == sha256(own.authority_certificate());
+    ensure!(is_trusted, "it is not the authority of this cluster");
+    member.sign_with(authority);
+    Ok(())
+}

@@ -1,0 +1,174 @@
+//! `--force-new-cluster`: a restore whose source is the member's own directory.
+//!
+//! The whole log is applied, and the result becomes the store of a new cluster with this member as its only voter. The
+//! new cluster has another id, so a member of the old one that comes back can't mix its log with the new one's.
+
+mod report;
+mod stage;
+
+use std::io::Write;
+use std::time::SystemTime;
+
+use anyhow::{Context, Result};
+use synod_base::{MemberId, Membership};
+use synod_crypto::ClusterCa;
+use synod_datadir::credentials::credentials_file;
+use synod_datadir::{DataDir, start_failure};
+use synod_member::{Backup, Beginning, Identity, Salvage};
+use synod_operation::{Failure, FailureKind};
+use synod_sys::file::{Durability, replace};
+use synod_sys::lock::LockFile;
+
+use crate::config::Config;
+use crate::identity::{self, authority_file, stranger};
+use crate::restored::{mark_sagas, revisions_to_skip};
+use report::{Certificates, Report};
+
+/// Begins the new cluster if that is asked for and was not done before. Every start comes here, since it may have to
+/// complete what a crash has interrupted.
+pub async fn run(config: &Config, data_dir: &DataDir) -> Result<()> {
+    if stage::install(data_dir)? {
+        tracing::warn!("an interrupted --force-new-cluster was completed");
+        return print_report(data_dir);
+    }
+    if !config.forces_new_cluster {
+        return Ok(());
+    }
+    let report = data_dir.force_report();
+    if report.exists() {
+        tracing::warn!(
+            report = %report.display(),
+            "--force-new-cluster has acted here before and does nothing now; start without it, or \
+             remove the report to force another cluster"
+        );
+        return Ok(());
+    }
+    prepare(config, data_dir).await?;
+    stage::install(data_dir)?;
+    print_report(data_dir)
+}
+
+pub fn refusal_of_pbft() -> Failure {
+    let message = "--force-new-cluster is for Raft stores: under PBFT nobody believes one member's \
+                   directory; nothing was changed";
+    Failure::new(FailureKind::Usage, message)
+}
+
+/// It is no log line, so that no log level hides it.
+fn print_report(data_dir: &DataDir) -> Result<()> {
+    let report = DataDir::read(&data_dir.force_report())?.unwrap_or_default();
+    // A closed stderr is nobody to tell, and the file stays.
+    let _ = std::io::stderr().write_all(report.as_bytes());
+    Ok(())
+}
+
+/// Writes the new cluster's files beside the old ones, which it leaves as they are.
+async fn prepare(config: &Config, data_dir: &DataDir) -> Result<()> {
+    let store = data_dir.store();
+    if synod_member::identity(&store).map_err(start_failure::open)?.is_none() {
+        let message = format!(
+            "{} holds no member's data, so --force-new-cluster has nothing to begin with; name the \
+             survivor's directory with --data-dir",
+            data_dir.path().display()
+        );
+        return Err(Failure::new(FailureKind::NotFound, message).into());
+    }
+    let _lock = LockFile::acquire(&store.join("lock"))?;
+    let security = stranger(identity::network(config, data_dir)?.map(|network| network.security));
+    let Salvage { backup, report: found } = synod_member::salvage(&store).with_context(|| {
+        let store = store.display();
+        format!(
+            "nothing was changed; take another survivor or a backup, since {store} can't be used"
+        )
+    })?;
+    let up = synod_member::voters_up(&store, backup.membership(), &security).await;
+    let up = up.with_context(|| format!("cannot read the addresses in {}", store.display()))?;
+    refuse_quorum(backup.membership(), found.identity.member, &up)?;
+
+    let revisions = backup.keyspaces().map(|(name, stats)| (name.to_owned(), stats.revision));
+    let revisions = revisions.collect();
+    let beginning = Beginning::alone().context("the system has no randomness")?;
+    let new = beginning.identity();
+    stage::write(data_dir, |staged| {
+        restore(staged, backup, beginning)?;
+        let certificates = certify(config, data_dir, staged, new)?;
+        let report =
+            Report { found, revisions, new, certificates, up, kept: stage::kept(data_dir, new) };
+        Ok(replace(&staged.force_report(), report.to_string().as_bytes(), Durability::Durable)?)
+    })
+}
+
+fn restore(staged: &DataDir, mut backup: Backup, beginning: Beginning) -> Result<()> {
+    for warning in mark_sagas(&mut backup)? {
+        tracing::warn!("{warning}");
+    }
+    backup.skip_revisions(revisions_to_skip(SystemTime::now()));
+    Ok(synod_member::restore(&staged.store(), backup, beginning)?)
+}
+
+/// This member counts, since an ordinary start would bring it back. Alone it is never in its own way.
+fn refuse_quorum(
+    membership: &Membership,
+    own: MemberId,
+    up: &[(MemberId, String)],
+) -> Result<(), Failure> {
+    let is_up = |voter: &&MemberId| **voter == own || up.iter().any(|(id, _)| id == *voter);
+    let has_majority = |voters: &[MemberId]| {
+        voters.is_empty() || voters.iter().filter(is_up).count() > voters.len() / 2
+    };
+    if up.is_empty() || !has_majority(membership.voters()) || !has_majority(membership.outgoing()) {
+        return Ok(());
+    }
+    let message = format!(
+        "the old cluster still has a quorum: {} answers, and a forced cluster would run beside it; \
+         nothing was changed. Start this member without --force-new-cluster, and remove lost members \
+         with `synod member remove`. To give the old cluster up, stop its members first [SYN-0016]",
+        report::members(up)
+    );
+    Err(Failure::new(FailureKind::Conflict, message))
+}
+
+/// A certificate names cluster and member, so the old one is of no use.
+fn certify(
+    config: &Config,
+    data_dir: &DataDir,
+    staged: &DataDir,
+    new: Identity,
+) -> Result<Certificates> {
+    if !credentials_file(data_dir).exists() {
+        return Ok(Certificates::None);
+    }
+    let file = authority_file(data_dir);
+    let (authority, certificates) = match file.exists() {
+        true => (ClusterCa::load(&file)?, Certificates::SameAuthority),
+        false => (ClusterCa::create(new.cluster)?, Certificates::NewAuthority),
+    };
+    identity::certify(staged, &authority, new, &config.advertise_peer)?;
+    Ok(certificates)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quorum_counts_this_member_and_needs_somebody_who_answers() {
+        // Voters, who answers, and whether member 1 is refused.
+        for (voters, up, is_refused) in [
+            (&[1][..], &[][..], false),
+            (&[1], &[1], true),
+            (&[1, 2], &[2], true),
+            (&[1, 2, 3], &[], false),
+            (&[1, 2, 3], &[3], true),
+            (&[1, 2, 3, 4], &[2], false),
+            (&[1, 2, 3, 4, 5], &[2, 3], true),
+            (&[2, 3, 4], &[2], false),
+            (&[2, 3, 4], &[2, 4], true),
+        ] {
+            let membership = Membership::new(voters.iter().copied().map(MemberId::new));
+            let up: Vec<_> = up.iter().map(|id| (MemberId::new(*id), String::new())).collect();
+            let judged = refuse_quorum(&membership, MemberId::new(1), &up);
+            assert_eq!(judged.is_err(), is_refused, "{voters:?}, {up:?}");
+        }
+    }
+}

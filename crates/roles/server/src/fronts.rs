@@ -1,0 +1,176 @@
+//! The fronts of a member, as a list: one port serves the etcd API and the admin API of the cluster,
+//! another one the native protocol.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use synod_crypto::Clients;
+use synod_etcd::Front;
+use synod_http::ClusterApi;
+use synod_member::split_url;
+use synod_operation::{Failure, FailureKind};
+use synod_serve::{Entry, Listener, Metrics, Room, Tls};
+use synod_task::Tasks;
+use tokio::sync::watch;
+use tokio_rustls::rustls::ServerConfig;
+
+use crate::config::{self, Config, Listen};
+use crate::probes::{Native, Port, Serving, Stage};
+
+/// Files and connections of other kinds: the store's own, those of its peers, of probes and of operators.
+/// Where there are few, half are for clients.
+const OTHER_FILES: usize = 512;
+
+/// Connections at ports for probes and metrics alone. They have their own places, so that a member full of
+/// clients does not look dead.
+const PROBES_MAX: usize = 256;
+
+/// What is served. Ports are taken and probes answered from the start, clients as soon as the store works.
+pub(crate) struct Fronts {
+    tasks: Tasks,
+    /// Says who answers.
+    stage: watch::Sender<Stage>,
+    /// By what names clients reach this machine.
+    names: Arc<[String]>,
+    metrics: Metrics,
+    clients: Room,
+    tls: Option<ClientTls>,
+}
+
+/// How clients are shown in.
+struct ClientTls {
+    files: config::Tls,
+    listeners: Tls,
+    /// What the files held when they were last read whole.
+    read: watch::Sender<Arc<ServerConfig>>,
+}
+
+impl Fronts {
+    /// Binds every address, reads the certificates, and answers probes below `tasks`. Clients may have as
+    /// many connections as this process may open files, less those that it needs itself.
+    pub(crate) async fn open(config: &Config, files_max: u64, tasks: &Tasks) -> Result<Self> {
+        let tls = config.client_tls.clone().map(ClientTls::open).transpose()?;
+        let shown = tls.as_ref().map(|tls| &tls.listeners);
+        let (stage, stages) = watch::channel(Stage::default());
+        let port =
+            |is_for_clients| Port { is_for_clients, stage: stages.clone(), tasks: tasks.clone() };
+        let (clients, probes) = (Room::new(clients_max(files_max)), Room::new(PROBES_MAX));
+        let list = [
+            Entry::new("etcd", bind(&config.listen_client, shown).await?, &clients, port(true)),
+            Entry::new("probes", bind(&config.listen_metrics, shown).await?, &probes, port(false)),
+            Entry::new(
+                "native",
+                bind(&config.listen_native, shown).await?,
+                &clients,
+                Native(stages),
+            ),
+        ];
+        let metrics = Metrics::default();
+        list.into_iter().for_each(|entry| entry.open(&metrics, tasks));
+        let names = config.advertise_client.iter().filter_map(|url| host(url)).collect();
+        Ok(Self { tasks: tasks.clone(), stage, names, metrics, clients, tls })
+    }
+
+    /// Lets operators ask how the member stands, which has no quorum yet: at its ports, and at `socket`.
+    pub(crate) fn wait(&self, api: &ClusterApi, socket: &Path) -> Result<()> {
+        let (listener, room) = (Listener::unix(socket)?, Room::new(synod_http::CONNECTIONS_MAX));
+        let entry = Entry::new("api", [listener], &room, api.for_owner(&self.tasks));
+        entry.open(&self.metrics, &self.tasks);
+        self.stage.send_replace(Stage::Waiting(api.clone(), Arc::clone(&self.names)));
+        Ok(())
+    }
+
+    /// Serves the native protocol from now on, whatever becomes of the other fronts.
+    pub(crate) fn serve_native(&self, listeners: Vec<Listener>, front: synod_native::Front) {
+        Entry::new("signed", listeners, &self.clients, front).open(&self.metrics, &self.tasks);
+    }
+
+    /// Serves clients.
+    pub(crate) fn serve(&self, etcd: Front, api: &ClusterApi, native: synod_native::Front) {
+        if let Some(tls) = &self.tls {
+            tls.listeners.replace(Arc::clone(&tls.read.borrow()));
+        }
+        let etcd = etcd.beside(api.service(&self.names));
+        self.stage.send_replace(Stage::Serving(Arc::new(Serving { etcd, native })));
+    }
+
+    /// Reads the certificates for clients again. They count from the next handshake on.
+    pub(crate) fn reload(&self) -> Result<()> {
+        let Some(tls) = &self.tls else { return Ok(()) };
+        let config = read_tls(&tls.files)?;
+        let is_serving = self.stage.borrow().is_serving();
+        tls.listeners.replace(if is_serving { Arc::clone(&config) } else { early(&config) });
+        tls.read.send_replace(config);
+        Ok(())
+    }
+
+    /// What the etcd front has to know of the others.
+    pub(crate) fn described(&self, options: synod_etcd::Options) -> synod_etcd::Options {
+        let (names, connections) = (self.names.to_vec(), self.metrics.clone());
+        synod_etcd::Options { names, connections, ..options }
+    }
+}
+
+fn clients_max(files_max: u64) -> usize {
+    let files_max = usize::try_from(files_max).unwrap_or(usize::MAX);
+    files_max.saturating_sub(OTHER_FILES).max(files_max / 2)
+}
+
+fn host(url: &str) -> Option<String> {
+    let (host, _, _) = split_url(url).ok()?;
+    Some(if host.contains(':') { format!("[{host}]") } else { host.to_owned() })
+}
+
+pub(crate) async fn bind(listens: &[Listen], tls: Option<&Tls>) -> Result<Vec<Listener>> {
+    let mut bound = Vec::new();
+    for Listen { address, is_tls } in listens {
+        let listener = Listener::tcp(*address).await.map_err(|error| {
+            let message = format!("{:#}; nothing was started", anyhow::Error::from(error));
+            Failure::new(FailureKind::Conflict, message)
+        })?;
+        bound.push(match tls {
+            Some(tls) if *is_tls => listener.with_tls(tls.clone()),
+            _ => listener,
+        });
+    }
+    Ok(bound)
+}
+
+impl ClientTls {
+    fn open(files: config::Tls) -> Result<Self> {
+        let config = read_tls(&files)?;
+        Ok(Self { files, listeners: Tls::new(early(&config)), read: watch::Sender::new(config) })
+    }
+}
+
+fn read_tls(files: &config::Tls) -> Result<Arc<ServerConfig>> {
+    let read =
+        |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
+    let authorities = files.client_ca.as_deref().map(read).transpose()?;
+    let clients = authorities.as_deref().map_or(Clients::Any, Clients::Of);
+    let protocols = ["h2", "http/1.1"];
+    Ok(synod_crypto::server_config(&files.certificate, &files.key, clients, &protocols)?)
+}
+
+/// As long as only probes are answered, HTTP/1.1 is preferred: then clients of gRPC, which have no choice,
+/// are told apart.
+fn early(config: &ServerConfig) -> Arc<ServerConfig> {
+    let mut early = config.clone();
+    early.alpn_protocols.reverse();
+    Arc::new(early)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_leave_files_for_the_store() {
+        for (files, clients) in [(256, 128), (1024, 512), (4096, 3584), (1 << 20, (1 << 20) - 512)]
+        {
+            assert_eq!(clients_max(files), clients, "{files}");
+        }
+    }
+}

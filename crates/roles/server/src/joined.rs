@@ -1,0 +1,89 @@
+//! What a member was told when its token let it in, kept until its store has that too.
+//!
+//! A token is good once. A first start that ends after spending it leaves a learner in the cluster and a certificate in
+//! the directory, and the next start goes on with both.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+use synod_base::MemberId;
+use synod_crypto::{Credentials, JoinToken, MemberIdentity, sha256};
+use synod_datadir::DataDir;
+use synod_datadir::credentials::credentials_file;
+use synod_member::{Beginning, Identity};
+use synod_sys::file::{Durability, replace};
+
+use crate::config::Config;
+
+#[derive(Serialize, Deserialize)]
+struct Joined {
+    member: u64,
+    /// The hash of the token that was spent.
+    token: Option<Vec<u8>>,
+    /// Where the cluster looks for the member.
+    peer_urls: Vec<String>,
+    /// The other members, and where each is reached.
+    others: Vec<(u64, Vec<String>)>,
+}
+
+fn file(data_dir: &DataDir) -> PathBuf {
+    data_dir.path().join("joined.json")
+}
+
+fn hash(token: &JoinToken) -> Vec<u8> {
+    sha256(token.to_string().as_bytes()).to_vec()
+}
+
+/// Writes down what `token` has brought.
+pub(crate) fn keep(
+    config: &Config,
+    data_dir: &DataDir,
+    token: Option<&JoinToken>,
+    beginning: &Beginning,
+) -> Result<()> {
+    let joined = Joined {
+        member: beginning.identity().member.get(),
+        token: token.map(hash),
+        peer_urls: config.advertise_peer.clone(),
+        others: beginning.addresses().iter().map(|(id, urls)| (id.get(), urls.clone())).collect(),
+    };
+    let path = file(data_dir);
+    let written = replace(&path, &serde_json::to_vec(&joined)?, Durability::Durable);
+    written.with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// What an earlier start was let in as. Another token than the one that was spent asks to join anew.
+pub(crate) fn resume(
+    config: &Config,
+    data_dir: &DataDir,
+    token: Option<&JoinToken>,
+) -> Result<Option<Beginning>> {
+    let (path, own) = (file(data_dir), credentials_file(data_dir));
+    let Some(text) = DataDir::read(&path)?.filter(|_| own.exists()) else { return Ok(None) };
+    let joined: Joined = serde_json::from_str(&text).with_context(|| {
+        format!("{} is damaged; remove it, and join with a new token", path.display())
+    })?;
+    let MemberIdentity { cluster, member } = Credentials::load(&own)?.identity();
+    if joined.member != member.get() || token.is_some_and(|token| Some(hash(token)) != joined.token)
+    {
+        return Ok(None);
+    }
+    tracing::info!(%member, "an earlier start has joined; going on with its certificate");
+    if joined.peer_urls != config.advertise_peer {
+        tracing::warn!(
+            "the cluster looks for this member at {}; tell it the new address with \
+             `synod member update {member} {}`",
+            joined.peer_urls.join(" "),
+            config.advertise_peer.join(" ")
+        );
+    }
+    let others = joined.others.into_iter().map(|(id, urls)| (MemberId::new(id), urls));
+    Ok(Some(Beginning::joining(Identity { cluster, member }, others.collect())))
+}
+
+/// The store says who the member is. Should the store be lost, the member must not come back as the same one.
+pub(crate) fn forget(data_dir: &DataDir) {
+    // Most starts find none. If it stays, the others still refuse a member that has lost its data.
+    let _ = std::fs::remove_file(file(data_dir));
+}

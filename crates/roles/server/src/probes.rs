@@ -1,0 +1,248 @@
+//! Who answers on a port of the etcd API, from the first moment on.
+//!
+//! Members that wait for each other live, and whoever restarts them for their silence has them wait for
+//! ever. So probes are answered before the store works, and operators can ask who is missing. Everybody else
+//! is kept waiting until then: many would take an error for the last word.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http_body_util::BodyExt;
+use http_body_util::combinators::UnsyncBoxBody;
+use hyper::body::{Bytes, Incoming};
+use hyper::client::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use synod_etcd::{Error, Front};
+use synod_http::ClusterApi;
+use synod_serve::{Connection, Front as _, Io};
+use synod_task::{TaskKind, Tasks};
+use tokio::io::DuplexStream;
+use tokio::sync::watch;
+
+/// How long a client is kept waiting for the store. Whether it is still there can't be seen before it is served.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// How long a single request waits: the front would look for a leader as long.
+const ANSWER_MAX: Duration = Duration::from_secs(7);
+
+/// Both ends of a request that is passed on.
+const PASSED_ON: TaskKind = TaskKind::errand("early-request").waits();
+
+/// What it may be ahead of its reader.
+const PIPE_BYTES: usize = 64 << 10;
+
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// How far the member has come, which decides who answers.
+#[derive(Clone, Default)]
+pub(crate) enum Stage {
+    /// It lives, and nothing else is known.
+    #[default]
+    Opening,
+    /// It has no quorum, and can say how it stands. Clients know its machine by these names.
+    Waiting(ClusterApi, Arc<[String]>),
+    /// It serves clients.
+    Serving(Arc<Serving>),
+}
+
+/// The fronts that need a store.
+pub(crate) struct Serving {
+    pub(crate) etcd: Front,
+    pub(crate) native: synod_native::Front,
+}
+
+impl Stage {
+    pub(crate) fn is_serving(&self) -> bool {
+        matches!(self, Self::Serving(_))
+    }
+}
+
+/// A port of the etcd API.
+#[derive(Clone)]
+pub(crate) struct Port {
+    /// Whether clients come here, and not probes alone.
+    pub(crate) is_for_clients: bool,
+    pub(crate) stage: watch::Receiver<Stage>,
+    pub(crate) tasks: Tasks,
+}
+
+/// A port of the native protocol, whose clients are kept waiting until there is a store.
+#[derive(Clone)]
+pub(crate) struct Native(pub(crate) watch::Receiver<Stage>);
+
+impl synod_serve::Front for Native {
+    async fn serve(mut self, connection: Connection) {
+        if let Some(serving) = serving(&mut self.0).await {
+            serving.native.clone().serve(connection).await;
+        }
+    }
+}
+
+/// The fronts, if they are there in time.
+async fn serving(stage: &mut watch::Receiver<Stage>) -> Option<Arc<Serving>> {
+    let stage = tokio::time::timeout(WAIT_MAX, stage.wait_for(Stage::is_serving)).await;
+    match &*stage.ok()?.ok()? {
+        Stage::Serving(serving) => Some(Arc::clone(serving)),
+        Stage::Opening | Stage::Waiting(..) => None,
+    }
+}
+
+impl synod_serve::Front for Port {
+    async fn serve(mut self, connection: Connection) {
+        // gRPC needs HTTP/2, and probes do without it where they can choose.
+        if !self.stage.borrow().is_serving()
+            && self.is_for_clients
+            && self.speaks_http2(&connection).await
+            && serving(&mut self.stage).await.is_none()
+        {
+            return;
+        }
+        let stage = self.stage.borrow_and_update().clone();
+        match stage {
+            Stage::Serving(serving) => self.front(&serving).serve(connection).await,
+            // Apart, since it is large and every connection would keep room for it.
+            _ => Box::pin(self.serve_early(connection)).await,
+        }
+    }
+}
+
+impl Port {
+    fn front(&self, serving: &Serving) -> Front {
+        let front = serving.etcd.clone();
+        if self.is_for_clients { front } else { front.probes_only() }
+    }
+
+    async fn speaks_http2(&mut self, connection: &Connection) -> bool {
+        let Io::Tcp(socket) = &connection.io else { return connection.speaks_http2 };
+        let mut start = [0; 3];
+        tokio::select! {
+            _ = socket.peek(&mut start) => start == *b"PRI",
+            // Then it makes no difference.
+            _ = self.stage.wait_for(Stage::is_serving) => false,
+        }
+    }
+
+    /// Serves a connection until the member has come further.
+    async fn serve_early(self, connection: Connection) {
+        let Connection { io, certified, is_local, .. } = connection;
+        let mut stage = self.stage.clone();
+        let server = auto::Builder::new(TokioExecutor::new());
+        let service = service_fn(|request| {
+            let answer = self.clone().answer_early(request, certified.clone(), is_local);
+            async { Ok::<_, Infallible>(answer.await) }
+        });
+        let mut connection = pin!(server.serve_connection(TokioIo::new(io), service));
+        let served = tokio::select! {
+            served = connection.as_mut() => served,
+            // Whoever goes on asking connects again, and comes to those who know more.
+            _ = stage.changed() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        };
+        if let Err(error) = served {
+            tracing::debug!(error, "an early connection broke");
+        }
+    }
+
+    /// Answers probes and how the member stands. Everything else waits for the front, which alone knows
+    /// who may do what.
+    async fn answer_early(
+        mut self,
+        request: Request<Incoming>,
+        certified: Option<String>,
+        is_local: bool,
+    ) -> Response<Body> {
+        if let Some(answer) = probe(request.uri()) {
+            return boxed(answer);
+        }
+        if !self.is_for_clients {
+            return boxed(no_leader());
+        }
+        let asks_for_outlook = request.method() == Method::GET
+            && matches!(request.uri().path(), "/v1/checkup" | "/v1/members" | "/v1/status");
+        let is_due = |stage: &Stage| match stage {
+            Stage::Opening => false,
+            Stage::Waiting(..) => asks_for_outlook,
+            Stage::Serving(_) => true,
+        };
+        let stage = match tokio::time::timeout(ANSWER_MAX, self.stage.wait_for(is_due)).await {
+            Ok(Ok(stage)) => Stage::clone(&stage),
+            Ok(Err(_)) | Err(_) => Stage::Opening,
+        };
+        match stage {
+            Stage::Opening => boxed(no_leader()),
+            Stage::Serving(serving) => {
+                let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
+                let connection =
+                    Connection { certified, is_local, ..Connection::new(Io::Pipe(theirs)) };
+                self.tasks.spawn(PASSED_ON, self.front(&serving).serve(connection));
+                self.pass_on(ours, request).await.map_or_else(|_| boxed(no_leader()), boxed)
+            }
+            Stage::Waiting(api, names) => boxed(api.service(&names)(request).await),
+        }
+    }
+
+    /// Has the front behind `pipe` answer a request that came before it, as if its client had connected
+    /// only now.
+    async fn pass_on(
+        &self,
+        pipe: DuplexStream,
+        request: Request<Incoming>,
+    ) -> hyper::Result<Response<Incoming>> {
+        let (mut sender, connection) = http1::handshake(TokioIo::new(pipe)).await?;
+        // What breaks it breaks the answer, too.
+        self.tasks.spawn(PASSED_ON, async { drop(connection.await) });
+        sender.send_request(request).await
+    }
+}
+
+type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
+
+fn boxed<B>(response: Response<B>) -> Response<Body>
+where
+    B: hyper::body::Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
+    response.map(|body| body.map_err(Into::into).boxed_unsync())
+}
+
+/// What the front says to a probe of a member without a leader.
+fn probe(asked: &Uri) -> Option<Response<String>> {
+    const JSON: &str = "application/json";
+    let asks_for_life =
+        asked.query().unwrap_or_default().split('&').any(|pair| pair == "serializable=true");
+    Some(match asked.path() {
+        "/health" if asks_for_life => {
+            response(StatusCode::OK, JSON, r#"{"health":"true","reason":""}"#)
+        }
+        "/health" => {
+            let body = "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n";
+            response(StatusCode::SERVICE_UNAVAILABLE, TEXT, body)
+        }
+        "/livez" | "/livez/serializable_read" => response(StatusCode::OK, TEXT, "ok\n"),
+        "/metrics" => no_leader(),
+        "/readyz" | "/readyz/linearizable_read" => {
+            let body = format!("[-]linearizable_read failed: {}\n", Error::NoLeader.text());
+            response(StatusCode::SERVICE_UNAVAILABLE, TEXT, body)
+        }
+        _ => return None,
+    })
+}
+
+fn no_leader() -> Response<String> {
+    response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{}\n", Error::NoLeader.text()))
+}
+
+fn response(status: StatusCode, kind: &'static str, body: impl Into<String>) -> Response<String> {
+    let mut response = Response::new(body.into());
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+}

@@ -1,0 +1,61 @@
+//! The changes that `snapshot restore` and `--force-new-cluster` make to the state of the old cluster.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use synod_events::RESTORE_MARKER;
+use synod_keyspace::{Error, KeyRange, RangeRequest};
+use synod_member::{Backup, REVISIONS_SKIPPED};
+
+/// 2025-01-01, before the first release.
+const SKIP_EPOCH: Duration = Duration::from_secs(1_735_689_600);
+
+/// More than a store writes on average, and few enough that positions stay below 2^53 for hundreds of restores.
+const SKIPPED_PER_SECOND: f64 = 100_000.0;
+
+/// Returns a number of revisions to skip that also covers the writes since any earlier restore of the same store.
+pub fn revisions_to_skip(now: SystemTime) -> u64 {
+    let elapsed = now.duration_since(UNIX_EPOCH + SKIP_EPOCH).unwrap_or_default();
+    REVISIONS_SKIPPED + (elapsed.as_secs_f64() * SKIPPED_PER_SECOND) as u64
+}
+
+/// Writes the last event position to `sagas-restored` for each app with running sagas or triggers, which makes those
+/// sagas wait for an operator. Returns a warning for each app with running sagas.
+pub fn mark_sagas(backup: &mut Backup) -> Result<Vec<String>, Error> {
+    let state = backup.state_mut();
+    let app_of = |name: &str| Some(name.strip_prefix("app/")?.split('/').next()?.to_owned());
+    let apps: Vec<_> = state.names().filter_map(|(id, name)| Some((id, app_of(name)?))).collect();
+    let mut warnings = Vec::new();
+    for (keyspace, app) in apps {
+        let count = |range| {
+            let request = RangeRequest { count_only: true, ..RangeRequest::new(keyspace, range) };
+            state.range(&request).map(|found| found.count)
+        };
+        let running = count(KeyRange::prefix("sagas/"))?;
+        if running > 0 || count(KeyRange::key("sagas-heard"))? > 0 {
+            let position = state.position(keyspace)?.get().to_string();
+            state.put_initial(keyspace, &RESTORE_MARKER.into(), position.into())?;
+        }
+        if running > 0 {
+            let noun = if running == 1 { "saga" } else { "sagas" };
+            warnings.push(format!(
+                "app {app} has {running} unfinished {noun} that the old store may have continued. \
+                 Restored sagas wait for your decision: list them with `synod saga ls --state \
+                 stuck`, then run `synod saga retry --restored`, `synod saga undo --restored` or \
+                 `synod saga give-up --restored`"
+            ));
+        }
+    }
+    Ok(warnings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_skip_grows_with_the_clock_and_has_a_minimum() {
+        assert_eq!(revisions_to_skip(UNIX_EPOCH), REVISIONS_SKIPPED);
+        let later = UNIX_EPOCH + SKIP_EPOCH + Duration::from_secs(2);
+        assert_eq!(revisions_to_skip(later), REVISIONS_SKIPPED + 200_000);
+    }
+}

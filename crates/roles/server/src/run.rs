@@ -1,0 +1,313 @@
+//! A running member: its parts in the order in which they start.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::num::NonZero;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use synod_crypto::ed25519::SigningKey;
+use synod_datadir::{DataDir, start_failure};
+use synod_etcd::Front;
+use synod_http::ClusterApi;
+use synod_member::party::PartyMember;
+use synod_member::{Announcement, Member};
+use synod_net::Security;
+use synod_operation::{Failure, FailureKind, Interrupts};
+use synod_process::{log_to_stderr, systemd};
+use synod_store::{Cluster, Consistency, Error, MemberInfo, Store};
+use synod_task::{TaskKind, Tasks};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::certificates::Certificates;
+use crate::config::{Config, Limits};
+use crate::fronts::Fronts;
+use crate::party::{Party, read_key};
+use crate::{budgets, force, identity, joined, whereabouts};
+
+/// How long connections get to finish what they are at.
+const STOP_DEADLINE: Duration = Duration::from_secs(10);
+
+/// The pause before the store is asked again for what the front needs. Most often too few members
+/// are up for anything yet.
+const AGAIN: Duration = Duration::from_millis(250);
+
+/// How often a member logs that it still waits for its first comparison of checksums.
+const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(7);
+
+/// Files that a process may open where nobody has said anything else.
+const FILES_USUAL: u64 = 1024;
+
+/// When a member stopped without an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shutdown {
+    AfterStart,
+    /// A signal arrived before the member had started.
+    DuringStart,
+}
+
+/// Runs the member until it is asked to end.
+pub fn run(config: &Config, party: Option<Party>) -> Result<Shutdown> {
+    log_to_stderr(None);
+    synod_sys::signal::ignore_write_signals();
+    synod_sys::memory::share_one_heap();
+    // Fewer open files than wished for is no reason not to start.
+    let files_max = synod_sys::limit::raise_open_files().unwrap_or_else(|error| {
+        tracing::warn!(%error, "the limit of open files stays as it is");
+        FILES_USUAL
+    });
+    let data_dir = DataDir::resolve(Some(config.data_dir.clone()))?;
+    data_dir.refuse_etcds()?;
+    if config.forces_new_cluster && data_dir.pbft().exists() {
+        return Err(force::refusal_of_pbft().into());
+    }
+    data_dir.refuse_other_consensus(party.is_some())?;
+    data_dir.create()?;
+    let _lock = start_failure::lock_for_member(&data_dir)?;
+    // The member's log and its peers have threads of their own, which need one processor together.
+    let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .thread_name("synod-server")
+        .worker_threads(processors.saturating_sub(1).max(1))
+        .enable_all()
+        .build()
+        .context("the runtime could not start")?;
+    runtime.block_on(serve(config, party, &data_dir, files_max))
+}
+
+/// The member, under either protocol.
+enum Running {
+    Pbft(Box<PartyMember>),
+    Raft(Box<Member>),
+}
+
+impl Running {
+    fn ports(&self) -> (Arc<dyn Store>, Arc<dyn Cluster>) {
+        match self {
+            Self::Pbft(member) => (Arc::new(member.store()), Arc::new(member.cluster())),
+            Self::Raft(member) => (Arc::new(member.store()), Arc::new(member.cluster())),
+        }
+    }
+
+    fn raft(&self) -> Option<&Member> {
+        match self {
+            Self::Pbft(_) => None,
+            Self::Raft(member) => Some(member),
+        }
+    }
+
+    async fn stopped(&self) -> String {
+        match self {
+            Self::Pbft(member) => member.stopped().await,
+            Self::Raft(member) => member.stopped().await,
+        }
+    }
+
+    async fn shutdown(self) {
+        match self {
+            Self::Pbft(member) => member.shutdown().await,
+            Self::Raft(member) => member.shutdown().await,
+        }
+    }
+}
+
+async fn serve(
+    config: &Config,
+    party: Option<Party>,
+    data_dir: &DataDir,
+    files_max: u64,
+) -> Result<Shutdown> {
+    let signing_key = config.signing_key.as_deref().map(read_key).transpose()?;
+    let mut interrupts = Interrupts::new()?;
+    // A hangup that comes during the start is acted on after it.
+    let hangups = signal(SignalKind::hangup()).context("signals cannot be listened for")?;
+    let tasks = Tasks::new();
+    let clients = tasks.child();
+    // Before anything is written: a port that is taken should cost nothing.
+    let fronts = Fronts::open(config, files_max, &clients).await?;
+    let opened = async {
+        match party {
+            Some(party) => {
+                let member = party.open(config, data_dir, &fronts, (&tasks, &clients)).await?;
+                Ok(Running::Pbft(Box::new(member)))
+            }
+            None => open(config, data_dir, &tasks).await.map(Box::new).map(Running::Raft),
+        }
+    };
+    let member = tokio::select! {
+        biased;
+        () = interrupts.next() => return Ok(Shutdown::DuringStart),
+        member = opened => member?,
+    };
+    let certificates = Certificates::new(config, data_dir);
+    if let Some(member) = member.raft() {
+        let certificates = certificates.clone();
+        member.tell_certificates(move || certificates.ends());
+    }
+    let ended = tokio::select! {
+        biased;
+        () = interrupts.next() => Ok(()),
+        never = reload(hangups, &certificates, &fronts, member.raft()) => match never {},
+        reason = member.stopped() => {
+            let code = if reason.contains("[SYN-") { "" } else { " [SYN-0009]" };
+            let message = format!("the store has stopped: {reason}{code}");
+            Err(Failure::new(FailureKind::Failed, message).into())
+        }
+        failure = tasks.failed() => Err(anyhow!("{} failed: {}", failure.task, failure.reason)),
+        failed = serve_clients(config, data_dir, &member, signing_key, &fronts, &clients) => {
+            failed.map(|never| match never {})
+        }
+    };
+    systemd::stopping();
+    // Clients that still wait for the store are hung up on.
+    drop(fronts);
+    // Leadership goes first, so that clients who are turned away find another member that works.
+    if let Running::Raft(member) = &member {
+        member.hand_over().await;
+    }
+    // What is overdue is logged.
+    let _ = clients.shutdown(STOP_DEADLINE).await;
+    member.shutdown().await;
+    let _ = tasks.shutdown(STOP_DEADLINE).await;
+    tracing::info!("stopped");
+    ended.map(|()| Shutdown::AfterStart)
+}
+
+/// Reads the certificates again at each SIGHUP.
+async fn reload(
+    mut hangups: Signal,
+    certificates: &Certificates,
+    fronts: &Fronts,
+    member: Option<&Member>,
+) -> Infallible {
+    while hangups.recv().await.is_some() {
+        certificates.reload(fronts, member);
+    }
+    pending().await
+}
+
+async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Member> {
+    force::run(config, data_dir).await?;
+    let (beginning, network) = identity::find(config, data_dir).await?;
+    let peer_urls = match network.as_ref().map(|network| &network.security) {
+        Some(Security::Certificates(_) | Security::Hosts(_)) => {
+            whereabouts::with_tls(&config.advertise_peer)
+        }
+        _ => config.advertise_peer.clone(),
+    };
+    let mut options = synod_member::Options::new(data_dir.store());
+    options.beginning = beginning;
+    options.network = network;
+    options.is_moved = config.is_moved;
+    options.authority_file = Some(identity::authority_file(data_dir));
+    options.tasks = tasks.child();
+    options.replica.raft.heartbeat_interval = config.timing.heartbeat;
+    options.replica.raft.election_timeout = config.timing.election;
+    options.replica.feature_level = config.feature_level;
+    let member = Member::open(options).map_err(start_failure::open)?;
+    let identity = member.identity();
+    tracing::info!(name = config.name, member = %identity.member, cluster = %identity.cluster, "up");
+    if let Err(error) = identity::keep_name(data_dir, &config.name) {
+        // A full disk ends no member that could work.
+        tracing::warn!("{error:#}");
+    }
+    whereabouts::warn_of_hidden_clients(config);
+    member.announce(Announcement {
+        name: config.name.clone(),
+        peer_urls,
+        client_urls: config.advertise_client.clone(),
+        native_urls: crate::native_urls::of(config),
+    });
+    Ok(member)
+}
+
+/// Serves clients as soon as the store works, and for ever.
+async fn serve_clients(
+    config: &Config,
+    data_dir: &DataDir,
+    member: &Running,
+    signing_key: Option<SigningKey>,
+    fronts: &Fronts,
+    tasks: &Tasks,
+) -> Result<Infallible> {
+    let (store, cluster) = member.ports();
+    let api = ClusterApi::new(Arc::clone(&cluster), env!("CARGO_PKG_VERSION"));
+    // Operators can ask the member how it stands before it is of any use to others.
+    fronts.wait(&api, &data_dir.socket())?;
+    while let Some(raft) = member.raft()
+        && tokio::time::timeout(WAIT_LOG_INTERVAL, raft.verified()).await.is_err()
+    {
+        tell_why_waiting(config, member, &*cluster).await;
+    }
+    let front = loop {
+        let options = fronts.described(front_options(config.limits));
+        match Front::new(Arc::clone(&store), Arc::clone(&cluster), options, tasks).await {
+            Ok(front) => break front,
+            Err(Error::Busy | Error::Unknown { .. }) => {
+                tell_why_waiting(config, member, &*cluster).await;
+                tokio::time::sleep(AGAIN).await;
+            }
+            // A PBFT member whose key the roster does not list, or not yet. It has said so.
+            Err(Error::Denied { .. }) => tokio::time::sleep(AGAIN).await,
+            Err(error) => return Err(error.into()),
+        }
+    };
+    let api = api.showing(Arc::clone(&store), front.keyspace());
+    let native = synod_native::Front::new(Arc::clone(&store), Arc::clone(&cluster), tasks).await?;
+    let native = signing_key.into_iter().fold(native, synod_native::Front::signing_with);
+    let Limits { quota_bytes, history, .. } = config.limits;
+    if quota_bytes.is_some() || history.is_some() {
+        let work = budgets::set(store, front.keyspace(), quota_bytes, history);
+        tasks.spawn(TaskKind::errand("budgets"), work);
+    }
+    fronts.serve(front, &api, native);
+    joined::forget(data_dir);
+    // Tools wait for these words.
+    tracing::info!(name = config.name, "ready to serve client requests");
+    systemd::ready("serving clients");
+    pending().await
+}
+
+/// A member that has moved reaches all others and misses nobody, but their answers do not reach it.
+async fn tell_why_waiting(config: &Config, member: &Running, cluster: &dyn Cluster) {
+    let missing = missing(cluster).await.join(", ");
+    match member.raft().and_then(|member| whereabouts::moved(config, member)) {
+        Some(moved) => {
+            let missing = Some(missing).filter(|missing| !missing.is_empty());
+            tracing::warn!(missing, "waiting for a quorum: {moved}");
+            systemd::status(&format!("waiting for a quorum: {moved}"));
+        }
+        None => {
+            tracing::info!(missing, "waiting for a quorum");
+            systemd::status(&format!("waiting for a quorum; missing: {missing}"));
+        }
+    }
+}
+
+/// The members that there is no connection to, as people know them.
+async fn missing(cluster: &dyn Cluster) -> Vec<String> {
+    let peers = cluster.measured().map(|measured| measured.peers).unwrap_or_default();
+    let members = cluster.members(Consistency::Serializable).await.unwrap_or_default();
+    let is_missing = |member: &MemberInfo| {
+        peers.iter().any(|peer| peer.member == member.id && !peer.is_connected)
+    };
+    let missing = members.into_iter().filter(is_missing);
+    missing.map(|member| synod_http::Member::from(member).called().to_owned()).collect()
+}
+
+pub fn front_options(limits: Limits) -> synod_etcd::Options {
+    let usual = synod_etcd::Options::default();
+    let (interval, timeout) = limits.ping;
+    let pings = ![interval, timeout].contains(&Some(Duration::ZERO));
+    synod_etcd::Options {
+        quota_bytes: limits.quota_bytes.unwrap_or(usual.quota_bytes),
+        request_bytes_max: limits.request_bytes_max.unwrap_or(usual.request_bytes_max),
+        txn_ops_max: limits.txn_ops_max.unwrap_or(usual.txn_ops_max),
+        progress_interval: limits.progress_interval.unwrap_or(usual.progress_interval),
+        token_ttl: limits.token_ttl.unwrap_or(usual.token_ttl),
+        ping_interval: interval.or(usual.ping_interval).filter(|_| pings),
+        ping_timeout: timeout.unwrap_or(usual.ping_timeout),
+        ..usual
+    }
+}

@@ -1,0 +1,46 @@
+//! Whether others find this member where it says it is.
+
+use synod_datadir::access::is_loopback_url;
+use synod_member::{Member, is_same_place};
+
+use crate::config::Config;
+
+/// Warns if the member is a part of a network, and tells clients of its loopback address alone.
+pub(crate) fn warn_of_hidden_clients(config: &Config) {
+    let clients = &config.advertise_client;
+    let is_hidden = !clients.is_empty() && clients.iter().all(|url| is_loopback_url(url));
+    if is_hidden && !config.advertise_peer.iter().all(|url| is_loopback_url(url)) {
+        tracing::warn!(
+            "clients on other machines cannot reach this member: it advertises {} to them. To serve \
+             them, listen for clients on an address of this machine, with certificates \
+             (--listen-client, --client-cert, --client-key and --client-ca)",
+            clients.join(" ")
+        );
+    }
+}
+
+/// What to tell the operator of a member without a quorum, if it was last known at other URLs than it has now.
+pub(crate) fn moved(config: &Config, member: &Member) -> Option<String> {
+    let (name, urls, known_at) = (&config.name, &config.advertise_peer, member.known_at());
+    let is_here = |known: &String| urls.iter().any(|url| is_same_place(url, known));
+    (!known_at.is_empty() && !known_at.iter().any(is_here)).then(|| {
+        let (old, new) = (known_at.join(" "), urls.join(" "));
+        if let Some(other) = member.other_known_at(urls) {
+            return format!(
+                "this directory belongs to the member at {old}, but it was started at {new}, the \
+                 address of member {other}. If the directories were exchanged, stop both members and \
+                 exchange them back. If the addresses were, see `synod member readdress --help`"
+            );
+        }
+        format!(
+            "the other members look for this one at {old}, but it is at {new}. Tell them with `synod \
+             member update {name} {new}` on one of them. If they have moved too, stop all members and \
+             run `synod member readdress NAME=URL...` on each"
+        )
+    })
+}
+
+/// The peer URLs of a member that speaks TLS with its peers.
+pub(crate) fn with_tls(urls: &[String]) -> Vec<String> {
+    urls.iter().map(|url| url.replacen("http://", "https://", 1)).collect()
+}

@@ -1,0 +1,280 @@
+//! The copy of an app whose services reach each other through the intermediary.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use anyhow::{Context, Result};
+use synod_agent::variable_name;
+use synod_client::{Addresses, Client, Health};
+use synod_manifest::{
+    Action, App, EndpointPart, Listener, Port, Protocol, Segment, Service, Template,
+};
+
+use super::{LOAD, relay};
+use crate::{Caller, Edge, Intermediary, Upstream};
+
+/// What is called by HTTP.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    Route(String),
+    Service(String, String),
+}
+
+/// By caller and target, where the intermediary takes their calls.
+pub struct Detours(BTreeMap<(String, Target), SocketAddr>);
+
+impl Target {
+    fn of(to: &Listener) -> Self {
+        Self::Service(to.service.clone(), to.port.clone())
+    }
+
+    /// Whom its calls are to, as the report says it.
+    fn name(&self) -> &str {
+        match self {
+            Self::Route(name) | Self::Service(name, _) => name,
+        }
+    }
+
+    /// What its upstream is listed by.
+    fn key(&self) -> String {
+        match self {
+            Self::Route(route) => format!("route {route}"),
+            Self::Service(service, port) => format!("service {service} {port}"),
+        }
+    }
+}
+
+impl Detours {
+    /// Has the intermediary listen for everyone who may call somebody of the app.
+    pub async fn open(app: &App, intermediary: &Intermediary) -> Result<Self> {
+        let mut detours = BTreeMap::new();
+        for (from, target) in wanted(app) {
+            let (to, key) = (target.name().to_owned(), target.key());
+            let caller = match from.as_str() {
+                LOAD => Caller::Load,
+                service if app.services.contains_key(service) => Caller::Service,
+                _ => Caller::Synod,
+            };
+            let edge = Edge { caller, from: from.clone(), to, target: key };
+            let address = intermediary.listen(edge).await.context("no port is free")?;
+            detours.insert((from, target), address);
+        }
+        Ok(Self(detours))
+    }
+
+    /// The app whose services know the intermediary's addresses instead of each other's, and whose events pass it, too.
+    pub fn lead(&self, app: &App) -> Result<App> {
+        let mut led = app.clone();
+        for service in led.services.values_mut() {
+            let fill = |text: &Template| {
+                let segments =
+                    text.segments.iter().map(|segment| self.fill(app, &service.name, segment));
+                Template { segments: segments.collect() }
+            };
+            service.run = service.run.iter().map(fill).collect();
+            service.env =
+                service.env.iter().map(|(name, value)| (name.clone(), fill(value))).collect();
+            for (name, value) in self.environment(app, &service.name) {
+                service.env.entry(name).or_insert_with(|| Template::literal(&value));
+            }
+        }
+        let mut ways = BTreeMap::new();
+        for (number, (from, to)) in listeners(&mut led).into_iter().enumerate() {
+            let Some(address) = self.0.get(&(from, Target::of(to))) else { continue };
+            (to.service, to.port) = (relay::SERVICE.to_owned(), format!("way-{number}"));
+            ways.insert(to.port.clone(), *address);
+        }
+        if !ways.is_empty() {
+            led.services.insert(relay::SERVICE.to_owned(), relay::service(&app.path, &ways)?);
+        }
+        Ok(led)
+    }
+
+    /// The variables by which a caller finds the services.
+    pub fn environment(&self, app: &App, from: &str) -> BTreeMap<String, String> {
+        let mut told = BTreeMap::new();
+        for (service, port) in app.services.values().filter_map(first_http) {
+            let target = Target::Service(service.name.clone(), port.name.clone());
+            let Some(address) = self.0.get(&(from.to_owned(), target)) else { continue };
+            let name = variable_name(&service.name);
+            told.insert(format!("{name}_URL"), format!("http://{address}"));
+            told.insert(format!("{name}_HOST"), address.ip().to_string());
+            told.insert(format!("{name}_PORT"), address.port().to_string());
+        }
+        told
+    }
+
+    fn fill(&self, app: &App, from: &str, segment: &Segment) -> Segment {
+        let Some((target, part)) = target_of(segment) else { return segment.clone() };
+        let Some(address) = self.0.get(&(from.to_owned(), target)) else { return segment.clone() };
+        Segment::Literal(match (part, segment) {
+            (EndpointPart::Host, _) => address.ip().to_string(),
+            (EndpointPart::Port, _) => address.port().to_string(),
+            (EndpointPart::Url, Segment::Route { route, .. }) => {
+                let path = app.routes.get(route).map_or("", |route| &route.path);
+                format!("http://{address}{}", path.trim_end_matches('/'))
+            }
+            (EndpointPart::Url, _) => format!("http://{address}"),
+        })
+    }
+}
+
+/// Who may call whom: everyone the first port of each service, and what their manifest refers to.
+fn wanted(app: &App) -> BTreeSet<(String, Target)> {
+    let of = |(service, port): (&Service, &Port)| {
+        Target::Service(service.name.clone(), port.name.clone())
+    };
+    let mut wanted = BTreeSet::new();
+    for from in app.services.keys().map(String::as_str).chain([LOAD]) {
+        let others = app.services.values().filter(|service| service.name != from);
+        wanted.extend(others.filter_map(first_http).map(|first| (from.to_owned(), of(first))));
+    }
+    let mut called = app.clone();
+    let called = listeners(&mut called).into_iter();
+    wanted.extend(called.map(|(from, to)| (from, Target::of(to))));
+    for service in app.services.values() {
+        let texts = service.run.iter().chain(service.env.values());
+        let targets = texts.flat_map(|text| &text.segments).filter_map(target_of);
+        let by_http = targets.map(|(target, _)| target).filter(|target| is_http(app, target));
+        wanted.extend(by_http.map(|target| (service.name.clone(), target)));
+    }
+    wanted
+}
+
+/// Whom Synod itself calls, and on whose behalf, as the report says it.
+fn listeners(app: &mut App) -> Vec<(String, &mut Listener)> {
+    let told = app.subscriptions.values_mut();
+    let told =
+        told.filter_map(|one| Some((format!("subscription {}", one.name), one.to.as_mut()?)));
+    let mut listeners: Vec<_> = told.collect();
+    for saga in app.sagas.values_mut() {
+        for step in &mut saga.steps {
+            let of = format!("{} of saga {}", step.name, saga.name);
+            if let Action::Call(to) = &mut step.action {
+                listeners.push((format!("step {of}"), to));
+            }
+            listeners.extend(step.undo.as_mut().map(|to| (format!("undo of step {of}"), to)));
+        }
+    }
+    listeners
+}
+
+fn target_of(segment: &Segment) -> Option<(Target, EndpointPart)> {
+    match segment {
+        Segment::Route { route, part } => Some((Target::Route(route.clone()), *part)),
+        Segment::Service { service, port, part } => {
+            Some((Target::Service(service.clone(), port.clone()), *part))
+        }
+        _ => None,
+    }
+}
+
+fn is_http(app: &App, target: &Target) -> bool {
+    let Target::Service(service, port) = target else { return true };
+    let mut ports = app.services.get(service).into_iter().flat_map(|service| &service.ports);
+    ports.any(|known| known.name == *port && known.protocol == Protocol::Http)
+}
+
+/// The port by which a service is known, if HTTP is spoken there.
+fn first_http(service: &Service) -> Option<(&Service, &Port)> {
+    let port = service.ports.first().filter(|port| port.protocol == Protocol::Http)?;
+    Some((service, port))
+}
+
+/// Where the intermediary sends calls on to: the stable addresses of the app that runs. `None` while some are missing.
+pub async fn upstreams(app: &App, client: &Client) -> Result<Option<BTreeMap<String, Upstream>>> {
+    let addresses: Addresses = client.addresses(&app.name).await;
+    let health: Health = client.get("/v1/health").await?;
+    let mut upstreams = BTreeMap::new();
+    for service in app.services.values() {
+        for port in service.ports.iter().filter(|port| port.protocol == Protocol::Http) {
+            let url = addresses.get(&service.name).and_then(|ports| ports.get(&port.name));
+            let address = url.and_then(|url| url.strip_prefix("http://")?.parse().ok());
+            let Some(address) = address else { return Ok(None) };
+            let target = Target::Service(service.name.clone(), port.name.clone());
+            upstreams.insert(target.key(), Upstream { address, host: None });
+        }
+    }
+    let gateway = SocketAddr::from(([127, 0, 0, 1], health.gateway_port));
+    for route in app.routes.values() {
+        // Any name below it is as good.
+        let host = format!("{}:{}", route.host.replace('*', "rehearsal"), health.gateway_port);
+        let upstream = Upstream { address: gateway, host: Some(host) };
+        upstreams.insert(Target::Route(route.name.clone()).key(), upstream);
+    }
+    Ok(Some(upstreams))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use synod_manifest::Options;
+    use synod_task::Tasks;
+
+    use super::*;
+
+    const MANIFEST: &str = r#"
+app = "shop"
+[service.order]
+run = "order --pay ${service.payment.admin.port}"
+ports.http = "auto"
+env = { STOCK_URL = "mine", PAY = "${route.pay.url}/x", DB = "${service.db.url}" }
+[service.payment]
+run = "payment"
+ports = { http = "auto", admin = "auto" }
+[service.stock]
+run = "stock"
+ports.http = "auto"
+[service.db]
+run = "db"
+ports.sql = { proto = "tcp" }
+[route.pay]
+path = "/pay"
+to = "payment"
+[subscription.mail]
+on = "paid"
+to = "order:/events"
+[saga.checkout]
+steps = [
+  { name = "pay", call = "payment:/charges", undo = "payment:/refunds" },
+  { name = "ship", sleep = "1s" },
+]
+"#;
+
+    #[tokio::test]
+    async fn services_reach_each_other_through_the_intermediary() {
+        let app = synod_manifest::parse(MANIFEST, Path::new("/a/app.toml"), &Options::default());
+        let app = app.expect("a good manifest");
+        let tasks = Tasks::new();
+        let (intermediary, _kills) = Intermediary::new(&tasks);
+        let detours = Detours::open(&app, &intermediary).await.expect("ports are free");
+        let led = detours.lead(&app).expect("the relay is described");
+        let at = |target| detours.0[&("order".to_owned(), target)];
+        let order = &led.services["order"];
+        let value = |name: &str| order.env[name].to_string();
+        let of = |service: &str, port: &str| Target::Service(service.to_owned(), port.to_owned());
+        assert_eq!(value("PAY"), format!("http://{}/pay/x", at(Target::Route("pay".to_owned()))));
+        assert_eq!(value("PAYMENT_URL"), format!("http://{}", at(of("payment", "http"))));
+        assert_eq!(order.run[2].to_string(), at(of("payment", "admin")).port().to_string());
+        assert_eq!(value("STOCK_URL"), "mine", "the manifest's own word counts");
+        assert_eq!(value("DB"), "${service.db.sql.url}", "only HTTP is understood");
+        assert!(!order.env.contains_key("ORDER_URL") && !order.env.contains_key("DB_URL"));
+        assert_eq!(detours.environment(&app, LOAD).len(), 9);
+        let to = led.subscriptions["mail"].to.as_ref().expect("it is told");
+        let pay = &led.sagas["checkout"].steps[0];
+        let Action::Call(charge) = &pay.action else { panic!("it calls a service") };
+        let refund = pay.undo.as_ref().expect("it can be undone");
+        let ways: Vec<_> = led.services["rehearsal"].run.iter().map(ToString::to_string).collect();
+        for (number, listener, path, from, target) in [
+            (0, to, "/events", "subscription mail", of("order", "http")),
+            (1, charge, "/charges", "step pay of saga checkout", of("payment", "http")),
+            (2, refund, "/refunds", "undo of step pay of saga checkout", of("payment", "http")),
+        ] {
+            let port = format!("way-{number}");
+            let way = format!("{port}={}", detours.0[&(from.to_owned(), target)]);
+            let expect = Listener { service: "rehearsal".into(), port, path: path.into() };
+            assert_eq!((listener, ways.contains(&way)), (&expect, true), "{way}: {ways:?}");
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Instances that end without having been killed, or asked to.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use synod_client::Client;
+use synod_jobs::AppStatus;
+use synod_manifest::Kind;
+use synod_placement::ExitCause;
+use tokio::time::sleep;
+
+use crate::Finding;
+
+/// How often to look for the next daemon.
+const LOOK: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Default)]
+pub struct Exits {
+    /// By instance, its service and how it failed.
+    failed: RefCell<BTreeMap<String, (String, String)>>,
+    /// Instances that were ready once. One that fails before may only miss another that was killed, and comes again.
+    were_ready: RefCell<BTreeSet<String>>,
+}
+
+impl Exits {
+    /// Notes them, for ever.
+    pub async fn follow(&self, client: &Client, app: &str) -> Infallible {
+        loop {
+            if let Ok(mut lines) = client.stream(&format!("/v1/apps/{app}/watch")).await {
+                while let Ok(Some(status)) = lines.next::<AppStatus>().await {
+                    self.note(&status);
+                }
+            }
+            // The daemon may have been killed.
+            sleep(LOOK).await;
+        }
+    }
+
+    /// Forgets what was noted, such as what failed while the app started.
+    pub fn begin(&self) {
+        self.failed.borrow_mut().clear();
+    }
+
+    /// One finding for each service of which instances failed that nobody had killed.
+    pub fn findings(&self, killed: &BTreeSet<String>) -> Vec<Finding> {
+        let exits = self.failed.borrow();
+        let own = exits.iter().filter(|(id, _)| !killed.contains(*id)).map(|(_, exit)| exit);
+        let services: BTreeMap<&String, &String> =
+            own.map(|(service, how)| (service, how)).collect();
+        let finding = |(service, how): (&String, &String)| Finding::Ended {
+            service: service.clone(),
+            how: how.clone(),
+        };
+        services.into_iter().map(finding).collect()
+    }
+
+    fn note(&self, status: &AppStatus) {
+        for service in status.services.iter().filter(|service| service.kind == Kind::Service) {
+            for report in &service.instances {
+                let id = &report.instance.id;
+                let Some(status) = &report.status else { continue };
+                if status.ready {
+                    self.were_ready.borrow_mut().insert(id.clone());
+                }
+                // A busy machine may fail probes, and kill for want of memory.
+                let is_own = |exit: &&synod_placement::Exit| {
+                    exit.failure && matches!(exit.cause, ExitCause::Code(_) | ExitCause::Signal(_))
+                };
+                if let Some(exit) = status.exit.as_ref().filter(is_own)
+                    && self.were_ready.borrow().contains(id)
+                {
+                    let noted = (service.name.clone(), exit.cause.to_string());
+                    self.failed.borrow_mut().insert(id.clone(), noted);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! Replaying what a real member was told.
+//!
+//! A recording that reaches back to the member's opening is run again, step by step, by the same
+//! code, and must go the same way. One that does not still shows what came in last. Of what clients
+//! ask, only the kind is shown: keys and values may be secrets.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use serde::Serialize;
+use synod_base::{MemberId, Time};
+use synod_raft::Role;
+use synod_record::{EventId, MessageKey, NodeId, Trace, TraceEvent, What};
+use synod_replica::{Input, Lane, Output, Recording, Status, Step};
+use synod_world::message_label;
+
+/// All who are no members, as one column.
+const CLIENTS: NodeId = 1_000;
+const MEMBER: NodeId = 1;
+
+/// What came of a recording.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Flown {
+    /// In one line.
+    pub verdict: String,
+    /// Whether it was replayed to its end, the way the member went.
+    pub is_good: bool,
+    pub notes: Vec<String>,
+    #[serde(skip)]
+    pub trace: Trace,
+}
+
+/// Replays a recording, or tells what is in it.
+pub fn fly(recording: &Recording) -> Flown {
+    let (fresh, _) = recording.opened_with();
+    let id = fresh.identity.member;
+    let steps = recording.steps().len();
+    let mut story = Story::new(id);
+    if !recording.is_replayable() {
+        recording.steps().iter().for_each(|step| story.step(step, None));
+        let verdict = format!("n{id}: what came in during the last {steps} steps");
+        let why = format!(
+            "not replayed: {} earlier steps are missing, or the disk was too large to be recorded \
+             with them",
+            recording.dropped()
+        );
+        return Flown { verdict, is_good: true, notes: vec![why], trace: story.finish() };
+    }
+    let mut done = 0;
+    let replayed = catch_unwind(AssertUnwindSafe(|| {
+        recording.replay(|replica, step, outputs| {
+            story.step(step, Some((replica.status(), outputs)));
+            done += 1;
+        })
+    }));
+    let problem = match replayed {
+        Ok(Ok(Ok(_))) => None,
+        Ok(Ok(Err(divergence))) => Some(format!(
+            "step {} of {steps} went another way than it did on the member: this is another \
+             release, or the member's path depended on more than its inputs",
+            divergence.step + 1
+        )),
+        Ok(Err(error)) => Some(format!("it does not open: {error}")),
+        Err(_) => Some(format!("step {} of {steps} panics", done + 1)),
+    };
+    let is_good = problem.is_none();
+    let verdict = match problem {
+        None => format!("n{id}: all {steps} steps went the same way again"),
+        Some(problem) => {
+            story.tell(MEMBER, None, What::Violation { label: problem.clone() });
+            format!("n{id}: {problem}")
+        }
+    };
+    Flown { verdict, is_good, notes: Vec::new(), trace: story.finish() }
+}
+
+struct Story {
+    trace: Trace,
+    now: Time,
+    id: MemberId,
+    peers: BTreeMap<MemberId, NodeId>,
+    sent: BTreeMap<(NodeId, NodeId), u64>,
+    status: Option<Status>,
+}
+
+impl Story {
+    fn new(id: MemberId) -> Self {
+        Self {
+            trace: Trace::default(),
+            now: Time::ZERO,
+            id,
+            peers: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            status: None,
+        }
+    }
+
+    fn tell(&mut self, node: NodeId, cause: Option<EventId>, what: What) -> EventId {
+        let id = EventId(u32::try_from(self.trace.events.len()).expect("recordings are bounded"));
+        self.trace.events.push(TraceEvent { at: self.now, node, cause, what });
+        id
+    }
+
+    fn peer(&mut self, member: MemberId) -> NodeId {
+        let next = MEMBER + 1 + NodeId::try_from(self.peers.len()).expect("a few peers");
+        *self.peers.entry(member).or_insert(next)
+    }
+
+    fn send(&mut self, from: NodeId, to: NodeId, cause: Option<EventId>, label: String) -> EventId {
+        let number = self.sent.entry((from, to)).or_default();
+        let message = MessageKey { from, to, number: *number };
+        *number += 1;
+        self.tell(from, cause, What::Sent { to, message, label })
+    }
+
+    /// Something that arrived. When it was sent is not known here.
+    fn receive(&mut self, from: NodeId, label: &str) -> EventId {
+        let sent = self.send(from, MEMBER, None, label.to_owned());
+        let number = self.sent[&(from, MEMBER)] - 1;
+        let message = MessageKey { from, to: MEMBER, number };
+        self.tell(MEMBER, Some(sent), What::Delivered { message, label: label.to_owned() })
+    }
+
+    fn step(&mut self, step: &Step, result: Option<(Status, &[Output])>) {
+        let mut cause = None;
+        for (now, input) in &step.inputs {
+            self.now = *now;
+            cause = Some(self.take(input));
+        }
+        self.now = step.flushed;
+        let Some((status, outputs)) = result else { return };
+        for label in changes(self.status.as_ref(), &status) {
+            self.tell(MEMBER, cause, What::State { label });
+        }
+        self.status = Some(status);
+        for output in outputs {
+            self.put_out(output, cause);
+        }
+    }
+
+    fn take(&mut self, input: &Input) -> EventId {
+        let asked = match input {
+            Input::DiskDone { lane, ticket } => {
+                let label = format!("{} {ticket} durable", name(*lane));
+                return self.tell(MEMBER, None, What::Disk { label });
+            }
+            Input::DiskFailed { reason } => {
+                let label = format!("disk failed: {reason}");
+                return self.tell(MEMBER, None, What::Fault { label });
+            }
+            Input::LogFull => {
+                let label = "no room for the log".to_owned();
+                return self.tell(MEMBER, None, What::Fault { label });
+            }
+            Input::SnapshotFailed { ticket, failure } => {
+                let label = format!("snapshot {ticket} failed: {}", failure.reason);
+                return self.tell(MEMBER, None, What::Fault { label });
+            }
+            Input::DiskRead { ticket, .. } => {
+                let label = format!("read {ticket} done");
+                return self.tell(MEMBER, None, What::Disk { label });
+            }
+            Input::Receive { from, message } => {
+                let from = self.peer(*from);
+                return self.receive(from, &message_label(message));
+            }
+            Input::Timeout => {
+                return self.tell(MEMBER, None, What::Timer { label: "timeout".to_owned() });
+            }
+            Input::ChangeMembership { .. } => "change the membership",
+            Input::LeaseKeepAlive { .. } => "renew a lease",
+            Input::LeaseKeys { .. } => "the keys of a lease",
+            Input::LeaseList { .. } => "all leases",
+            Input::LeaseStatus { .. } => "how is a lease",
+            Input::Propose { .. } => "propose",
+            Input::Read { .. } => "read",
+            Input::ReadRecords { .. } => "read records",
+            Input::Snapshot { .. } => "cut a snapshot",
+            Input::TransferLeadership { .. } => "hand leadership over",
+            Input::WatchClose { .. } => "end a watch",
+            Input::WatchCredit { .. } => "more of a watch",
+            Input::WatchOpen { .. } => "watch",
+        };
+        self.receive(CLIENTS, asked)
+    }
+
+    fn put_out(&mut self, output: &Output, cause: Option<EventId>) {
+        let label = match output {
+            Output::Disk(job) => {
+                let label = format!("{} {} begins", name(job.lane), job.ticket);
+                self.tell(MEMBER, cause, What::Disk { label });
+                return;
+            }
+            Output::DiskRead { ticket, .. } => {
+                self.tell(MEMBER, cause, What::Disk { label: format!("read {ticket} begins") });
+                return;
+            }
+            Output::Extended { keyspace, last } => {
+                format!("keyspace {keyspace} has records up to {last}")
+            }
+            Output::Halt { reason } => {
+                self.tell(MEMBER, cause, What::Fault { label: format!("halt: {reason}") });
+                return;
+            }
+            Output::Send { to, message, .. } => {
+                let to = self.peer(*to);
+                self.send(MEMBER, to, cause, message_label(message));
+                return;
+            }
+            Output::Reply { result: Ok(_), .. } => "answer".to_owned(),
+            Output::Reply { result: Err(error), .. } => error.to_string(),
+            Output::Warn(warning) => warning.to_string(),
+            Output::WatchBatch { events, revision, .. } => {
+                format!("{} events up to {revision}", events.len())
+            }
+            Output::WatchEnded { error, .. } => format!("watch ends: {error}"),
+        };
+        self.send(MEMBER, CLIENTS, cause, label);
+    }
+
+    fn finish(mut self) -> Trace {
+        self.trace.nodes = vec![(MEMBER, format!("n{}", self.id))];
+        let peers = self.peers.iter().map(|(member, node)| (*node, format!("n{member}")));
+        self.trace.nodes.extend(peers);
+        self.trace.nodes.push((CLIENTS, "clients".to_owned()));
+        self.trace
+    }
+}
+
+fn name(lane: Lane) -> &'static str {
+    match lane {
+        Lane::Log => "log",
+        Lane::Snapshot => "snapshot",
+    }
+}
+
+/// What a step changed.
+fn changes(before: Option<&Status>, now: &Status) -> Vec<String> {
+    let mut changes = Vec::new();
+    if before.is_none_or(|before| (before.term, before.vote) != (now.term, now.vote)) {
+        let vote = now.vote.map(|vote| format!(" vote n{vote}")).unwrap_or_default();
+        changes.push(format!("term {}{vote}", now.term));
+    }
+    if before.is_none_or(|before| (before.term, before.role) != (now.term, now.role)) {
+        let role = match now.role {
+            Role::Candidate => "candidate",
+            Role::Follower => "follower",
+            Role::Leader => "leader",
+            Role::PreCandidate => "pre-candidate",
+        };
+        changes.push(format!("{role} t{}", now.term));
+    }
+    if before.is_none_or(|before| before.commit != now.commit) {
+        changes.push(format!("commit {}", now.commit));
+    }
+    changes
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use synod_base::ClusterId;
+    use synod_replica::{
+        FlightRecorder, Fresh, Identity, Image, Membership, Options, ReadError, Replica,
+    };
+
+    use super::*;
+
+    struct Empty;
+
+    impl Image for Empty {
+        fn files(&self) -> Vec<synod_wal::FileName> {
+            Vec::new()
+        }
+
+        fn read(&self, file: synod_wal::FileName, _: u64, _: usize) -> Result<Vec<u8>, ReadError> {
+            Err(ReadError { file, reason: "there is none".to_owned(), is_damage: false })
+        }
+    }
+
+    /// A lone member that starts, works off its disk jobs and meets some timeouts.
+    fn recorded(bytes_max: usize) -> Recording {
+        let (options, seed) = (Options::default(), 7);
+        let member = MemberId::new(1);
+        let identity = Identity { cluster: ClusterId::new(5), member };
+        let fresh = Fresh { identity, membership: Membership::new([member]) };
+        let mut now = Time::ZERO;
+        let mut recorder = FlightRecorder::new(bytes_max, now, &options, &fresh, seed, &Empty);
+        let opened = Replica::open(now, options, fresh, seed, &Empty);
+        let (mut replica, mut outputs) = opened.expect("an empty directory opens");
+        recorder.opened(now, &replica, &outputs);
+        for _ in 0..30 {
+            let jobs = outputs.iter().filter_map(|output| match output {
+                Output::Disk(job) => Some(Input::DiskDone { lane: job.lane, ticket: job.ticket }),
+                _ => None,
+            });
+            let mut inputs: Vec<Input> = jobs.collect();
+            if inputs.is_empty() {
+                now = replica.next_timeout().unwrap_or(now + Duration::from_secs(1));
+                inputs.push(Input::Timeout);
+            }
+            for input in inputs {
+                recorder.take(now, &input);
+                replica.take(now, input);
+            }
+            outputs = replica.flush(now);
+            recorder.flush(now, &outputs);
+        }
+        Recording::read(&recorder.recording()).expect("a whole recording")
+    }
+
+    #[test]
+    fn a_whole_recording_goes_the_same_way_again() {
+        let flown = fly(&recorded(1 << 20));
+        assert!(flown.is_good, "{}", flown.verdict);
+        let leads = |event: &TraceEvent| matches!(&event.what, What::State { label } if label.starts_with("leader t"));
+        assert!(flown.trace.events.iter().any(leads), "a lone voter comes to lead");
+    }
+
+    #[test]
+    fn a_recording_without_its_beginning_still_shows_what_came_in() {
+        let flown = fly(&recorded(400));
+        assert!(flown.is_good, "{}", flown.verdict);
+        assert!(flown.notes[0].starts_with("not replayed"), "{:?}", flown.notes);
+        assert!(!flown.trace.events.is_empty(), "the last inputs are there");
+    }
+}

@@ -1,0 +1,9 @@
+//! Reads the inputs of `synod lab` (scenarios, scripts, flight recordings), and measures scenarios.
+
+pub mod flight;
+pub mod meter;
+pub mod plan;
+pub mod report;
+pub mod script;
+mod sheet;
+pub mod source;

@@ -1,0 +1,145 @@
+//! Watching a run, and noting what its users notice.
+
+use synod_base::Time;
+use synod_oracle::Oracles;
+use synod_raft::Role;
+use synod_record::{Call, Observation, Observer, OpId, Outcome, Script, Violation};
+
+/// Notes what users notice; the oracles watch too. Times are the scenario's: what happens in the
+/// warm-up happens at zero.
+pub struct Meter {
+    warm_up_us: u64,
+    pub oracles: Oracles,
+    /// By the call's number.
+    pub calls: Vec<Option<Measured>>,
+    /// Who came to lead, in order.
+    pub leaders: Vec<Leadership>,
+    /// Revisions of writes that a client knows of, and since when.
+    pub(crate) acknowledged: Vec<(u64, u64)>,
+    newest: u64,
+}
+
+/// What became of a call. Times are in microseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Measured {
+    pub kind: CallKind,
+    pub(crate) invoked_us: u64,
+    /// The newest acknowledged revision when it was made.
+    pub(crate) floor: u64,
+    pub end: Option<Ended>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ended {
+    pub at_us: u64,
+    /// The revision it was answered at, if it was done.
+    pub(crate) revision: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CallKind {
+    Put,
+    Get,
+    GetSerializable,
+}
+
+impl CallKind {
+    pub const ALL: [Self; 3] = [Self::Put, Self::Get, Self::GetSerializable];
+
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Put => "put",
+            Self::Get => "get",
+            Self::GetSerializable => "get-serializable",
+        }
+    }
+
+    const fn of(call: &Call) -> Option<Self> {
+        match call {
+            Call::Put { .. } => Some(Self::Put),
+            Call::Get { linearizable: true, .. } => Some(Self::Get),
+            Call::Get { linearizable: false, .. } => Some(Self::GetSerializable),
+            _ => None,
+        }
+    }
+}
+
+/// A member began to lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leadership {
+    pub at_us: u64,
+    pub member: u64,
+    pub term: u64,
+}
+
+impl Meter {
+    pub fn new(script: &Script, warm_up_us: u64) -> Self {
+        Self {
+            warm_up_us,
+            oracles: Oracles::new(script),
+            calls: vec![None; script.calls.len()],
+            leaders: Vec::new(),
+            acknowledged: Vec::new(),
+            newest: 0,
+        }
+    }
+
+    /// Who leads at a time: the last one that came to.
+    pub fn leader_at(&self, at_us: u64) -> Option<u64> {
+        let before = self.leaders.iter().filter(|leader| leader.at_us <= at_us);
+        before.max_by_key(|leader| leader.term).map(|leader| leader.member)
+    }
+
+    fn invoked(&mut self, at_us: u64, OpId(op): OpId, call: &Call) {
+        let place = usize::try_from(op).ok().and_then(|op| self.calls.get_mut(op));
+        if let (Some(place), Some(kind)) = (place, CallKind::of(call)) {
+            *place = Some(Measured { kind, invoked_us: at_us, floor: self.newest, end: None });
+        }
+    }
+
+    fn returned(&mut self, at_us: u64, OpId(op): OpId, outcome: &Outcome) {
+        let place = usize::try_from(op).ok().and_then(|op| self.calls.get_mut(op));
+        let Some(Some(call)) = place else { return };
+        let revision = match outcome {
+            Outcome::Seen { revision, .. } | Outcome::Written { revision, .. } => {
+                Some(revision.get())
+            }
+            Outcome::Appended { .. }
+            | Outcome::Failed(_)
+            | Outcome::Lease { .. }
+            | Outcome::Records { .. }
+            | Outcome::Unknown => None,
+        };
+        call.end = Some(Ended { at_us, revision });
+        if let (CallKind::Put, Some(revision)) = (call.kind, revision) {
+            self.acknowledged.push((revision, at_us));
+            self.newest = self.newest.max(revision);
+        }
+    }
+}
+
+impl Observer for Meter {
+    fn observe(&mut self, at: Time, observation: &Observation<'_>) -> Result<(), Violation> {
+        let at_us = (at.as_nanos() / 1_000).saturating_sub(self.warm_up_us);
+        match observation {
+            Observation::Invoked { op, call, .. } => self.invoked(at_us, *op, call),
+            Observation::Returned { op, outcome, .. } => self.returned(at_us, *op, outcome),
+            Observation::Stepped { member, replica, .. } => {
+                let status = replica.status();
+                let now = Leadership { at_us, member: member.get(), term: status.term.get() };
+                let is_known = self
+                    .leaders
+                    .last()
+                    .is_some_and(|last| (last.member, last.term) == (now.member, now.term));
+                if status.role == Role::Leader
+                    && !is_known
+                    && self.leaders.iter().all(|leader| leader.term != now.term)
+                {
+                    self.leaders.push(now);
+                }
+            }
+            _ => {}
+        }
+        self.oracles.observe(at, observation)
+    }
+}

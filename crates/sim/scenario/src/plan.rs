@@ -1,0 +1,397 @@
+//! What a scenario says: zones, a workload, and a timeline of faults.
+
+use std::collections::BTreeSet;
+
+use synod_manifest::Problem;
+
+use crate::sheet::{Keys, Placed, Sheet};
+
+const MEMBERS_MAX: usize = 15;
+const CLIENTS_MAX: usize = 200;
+const CALLS_MAX: u64 = 1_000_000;
+const SECOND: u64 = 1_000_000;
+
+/// What a scenario says. Times are in microseconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scenario {
+    pub name: String,
+    pub seed: u64,
+    pub duration_us: u64,
+    /// So long without a success counts as an outage.
+    pub(crate) unavailable_after_us: u64,
+    pub zones: Vec<Zone>,
+    /// One way, from a zone to a zone.
+    pub(crate) zone_delay_us: Vec<Vec<u64>>,
+    pub(crate) delay_us: u64,
+    pub(crate) jitter_us: u64,
+    pub(crate) loss_ppm: u32,
+    pub(crate) sync_us: u64,
+    pub(crate) election_timeout_us: u64,
+    pub(crate) heartbeat_us: u64,
+    pub workload: Workload,
+    /// By time.
+    pub(crate) troubles: Vec<Trouble>,
+}
+
+/// Members and clients at one place.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Zone {
+    pub name: String,
+    pub members: u32,
+    pub clients: u32,
+}
+
+/// What all clients together ask.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Workload {
+    /// Calls per second.
+    pub rate: u64,
+    pub(crate) keys: u32,
+    pub(crate) timeout_us: u64,
+    /// Shares of the calls, relative to each other.
+    pub(crate) puts: u64,
+    pub(crate) gets: u64,
+    pub(crate) local_gets: u64,
+}
+
+/// Something that goes wrong.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Trouble {
+    pub at_us: u64,
+    pub(crate) for_us: u64,
+    pub kind: TroubleKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TroubleKind {
+    Crash(Vec<Target>),
+    /// Members of different groups do not reach each other; whoever is in none is in one more.
+    Partition(Vec<Vec<Target>>),
+    Pause(Vec<Target>),
+}
+
+/// Whom it hits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Target {
+    /// Whoever leads then.
+    Leader,
+    Member(u32),
+    /// All members of the zone; in a partition its clients too.
+    Zone(usize),
+}
+
+impl Scenario {
+    /// Reads a scenario.
+    ///
+    /// # Errors
+    /// All that is wrong with it.
+    pub fn parse(file: &str, text: &str) -> Result<Self, Vec<Problem>> {
+        let sheet = Sheet::new(file.to_owned(), text);
+        let scenario = sheet.document().map(|document| read(sheet.keys(document.as_table())));
+        let problems = sheet.problems();
+        match scenario {
+            Some(scenario) if problems.is_empty() => Ok(scenario),
+            _ => Err(problems),
+        }
+    }
+
+    /// How long the cluster has to find itself before the scenario's time begins: its first election
+    /// is no failure.
+    pub fn warm_up_us(&self) -> u64 {
+        self.election_timeout_us * 4
+    }
+
+    pub(crate) fn members_of(&self, zone: usize) -> impl Iterator<Item = u32> {
+        let before: u32 = self.zones[..zone].iter().map(|zone| zone.members).sum();
+        before + 1..=before + self.zones[zone].members
+    }
+
+    pub(crate) fn clients_of(&self, zone: usize) -> std::ops::Range<u32> {
+        let before: u32 = self.zones[..zone].iter().map(|zone| zone.clients).sum();
+        before..before + self.zones[zone].clients
+    }
+
+    pub fn members(&self) -> u32 {
+        self.zones.iter().map(|zone| zone.members).sum()
+    }
+
+    pub fn clients(&self) -> u32 {
+        self.zones.iter().map(|zone| zone.clients).sum()
+    }
+}
+
+fn read(keys: Keys<'_>) -> Scenario {
+    let name = keys.string("scenario").map_or_else(|| "scenario".to_owned(), |name| name.value);
+    let seed = keys.number("seed", 0..u64::MAX).unwrap_or(1);
+    let duration_us = keys.micros("duration").unwrap_or(30 * SECOND);
+    let unavailable_after_us = keys.micros("unavailable-after").unwrap_or(SECOND / 2);
+    if duration_us < SECOND {
+        keys.report("duration", "must be at least 1s", None);
+    }
+    let (zones, zone_delay_us) = read_zones(&keys);
+    let network = Section::of(&keys, "network");
+    let (delay_us, jitter_us) = (network.micros("delay", 200), network.micros("jitter", 50));
+    let loss_ppm = network.number("loss-ppm", 0..1_000_000, 0);
+    network.finish();
+    let disk = Section::of(&keys, "disk");
+    let sync_us = disk.micros("sync", 500);
+    disk.finish();
+    let cluster = Section::of(&keys, "cluster");
+    let election_timeout_us = cluster.micros("election-timeout", SECOND);
+    let heartbeat_us = cluster.micros("heartbeat", SECOND / 10);
+    if heartbeat_us == 0 || heartbeat_us * 2 > election_timeout_us {
+        let message = "must be more than zero and at most half of election-timeout";
+        let help = "followers that hear nothing for an election timeout stand for election";
+        cluster.report("heartbeat", message, Some(help));
+    }
+    cluster.finish();
+    let workload = read_workload(&keys, duration_us, unavailable_after_us);
+    let mut troubles: Vec<Trouble> = keys
+        .tables("fault")
+        .into_iter()
+        .filter_map(|fault| read_trouble(fault, &zones, duration_us))
+        .collect();
+    troubles.sort_by_key(|trouble| trouble.at_us);
+    let scenario = Scenario {
+        name,
+        seed,
+        duration_us,
+        unavailable_after_us,
+        zones,
+        zone_delay_us,
+        delay_us,
+        jitter_us,
+        loss_ppm: u32::try_from(loss_ppm).unwrap_or_default(),
+        sync_us,
+        election_timeout_us,
+        heartbeat_us,
+        workload,
+        troubles,
+    };
+    keys.finish();
+    scenario
+}
+
+/// A table that may be missing.
+struct Section<'s>(Option<Keys<'s>>);
+
+impl<'s> Section<'s> {
+    fn of(keys: &Keys<'s>, name: &'static str) -> Self {
+        Self(keys.table(name))
+    }
+
+    fn micros(&self, key: &'static str, default: u64) -> u64 {
+        self.0.as_ref().and_then(|keys| keys.micros(key)).unwrap_or(default)
+    }
+
+    fn number(&self, key: &'static str, range: std::ops::Range<u64>, default: u64) -> u64 {
+        self.0.as_ref().and_then(|keys| keys.number(key, range)).unwrap_or(default)
+    }
+
+    fn report(&self, key: &'static str, message: impl Into<String>, help: Option<&str>) {
+        if let Some(keys) = &self.0 {
+            keys.report(key, message, help);
+        }
+    }
+
+    fn finish(self) {
+        if let Some(keys) = self.0 {
+            keys.finish();
+        }
+    }
+}
+
+fn read_zones(keys: &Keys<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
+    let mut zones = Vec::new();
+    let mut delays = Vec::new();
+    for (name, zone) in keys.named_tables("zone") {
+        if name.value == "leader" || is_member_name(&name.value) {
+            let message =
+                format!("a zone cannot be called {:?}: faults name others so", name.value);
+            zone.report("members", message, Some("give the zone another name"));
+        }
+        let members = zone.number("members", 0..MEMBERS_MAX as u64 + 1).unwrap_or_default();
+        let clients = zone.number("clients", 0..CLIENTS_MAX as u64 + 1).unwrap_or_default();
+        delays.push(zone.named_micros("delay"));
+        zone.finish();
+        let count = |count: u64| u32::try_from(count).unwrap_or_default();
+        zones.push(Zone { name: name.value, members: count(members), clients: count(clients) });
+    }
+    let total = |of: fn(&Zone) -> u32| zones.iter().map(|zone| of(zone) as usize).sum::<usize>();
+    let (members, clients) = (total(|zone| zone.members), total(|zone| zone.clients));
+    if !(1..=MEMBERS_MAX).contains(&members) {
+        let message = format!("the zones must have 1 to {MEMBERS_MAX} members, found {members}");
+        keys.report("zone", message, Some("write [zone.NAME] with members = 3, for example"));
+    }
+    if !(1..=CLIENTS_MAX).contains(&clients) {
+        let message = format!("the zones must have 1 to {CLIENTS_MAX} clients, found {clients}");
+        keys.report("zone", message, Some("write clients = 4 in a zone, for example"));
+    }
+    let mut delay_us = vec![vec![0; zones.len()]; zones.len()];
+    let mut said: BTreeSet<(usize, usize)> = BTreeSet::new();
+    for (from, delays) in delays.iter().enumerate() {
+        for (name, micros) in delays {
+            let Some(to) = zones.iter().position(|zone| zone.name == name.value) else {
+                keys.wrong_name(name, "zone", zones.iter().map(|zone| zone.name.as_str()));
+                continue;
+            };
+            said.insert((from, to));
+            delay_us[from][to] = *micros;
+            // Said once, it holds both ways.
+            if !said.contains(&(to, from)) {
+                delay_us[to][from] = *micros;
+            }
+        }
+    }
+    (zones, delay_us)
+}
+
+fn read_workload(keys: &Keys<'_>, duration_us: u64, unavailable_after_us: u64) -> Workload {
+    let section = Section::of(keys, "workload");
+    let workload = Workload {
+        rate: section.number("rate", 1..100_001, 100),
+        keys: u32::try_from(section.number("keys", 1..10_001, 16)).unwrap_or(16),
+        timeout_us: section.micros("timeout", 3 * SECOND).max(1_000),
+        puts: section.number("put", 0..1_001, 50),
+        gets: section.number("get", 0..1_001, 40),
+        local_gets: section.number("get-serializable", 0..1_001, 10),
+    };
+    let shares = workload.puts + workload.gets + workload.local_gets;
+    if shares == 0 {
+        section.report("put", "put, get and get-serializable cannot all be 0", None);
+    }
+    let calls = workload.rate * (duration_us / 1_000).max(1) / 1_000;
+    if calls > CALLS_MAX {
+        let message = format!("makes {calls} calls in all, and {CALLS_MAX} is the limit");
+        section.report("rate", message, Some("lower it, or the scenario's duration"));
+    }
+    // An outage is told from chance only if calls come much more often than it lasts.
+    let puts_per_outage =
+        unavailable_after_us * workload.rate * workload.puts / (shares.max(1) * SECOND);
+    if workload.puts > 0 && puts_per_outage < 5 {
+        keys.report(
+            "unavailable-after",
+            "is too short for this workload: it must hold at least 5 puts on average",
+            Some("raise it, or the workload's rate or share of puts"),
+        );
+    }
+    section.finish();
+    workload
+}
+
+fn read_trouble(fault: Keys<'_>, zones: &[Zone], duration_us: u64) -> Option<Trouble> {
+    let at_us = fault.micros("at");
+    let for_us = fault.micros("for");
+    for key in ["at", "for"] {
+        if !fault.has(key) {
+            fault.report(key, "is missing", Some("write it as a duration, such as \"10s\""));
+        }
+    }
+    if at_us.is_some_and(|at| at >= duration_us) {
+        fault.report("at", "comes after the scenario's end", None);
+    }
+    let target = |name: &Placed<String>| target(&fault, name, zones);
+    let targets = |key| -> Vec<Target> { fault.names(key).iter().filter_map(target).collect() };
+    let kinds: Vec<&'static str> = ["crash", "isolate", "partition", "pause"]
+        .into_iter()
+        .filter(|kind| fault.has(kind))
+        .collect();
+    let kind = match kinds[..] {
+        ["crash"] => Some(TroubleKind::Crash(targets("crash"))),
+        ["isolate"] => Some(TroubleKind::Partition(vec![targets("isolate")])),
+        ["pause"] => Some(TroubleKind::Pause(targets("pause"))),
+        ["partition"] => {
+            let groups = fault.groups("partition");
+            let groups = groups.iter().map(|group| group.iter().filter_map(target).collect());
+            Some(TroubleKind::Partition(groups.collect()))
+        }
+        _ => {
+            let message = "must say exactly one of crash, isolate, partition and pause";
+            let help = "such as crash = \"leader\", or partition = [[\"n1\"], [\"n2\", \"n3\"]]";
+            fault.report("crash", message, Some(help));
+            None
+        }
+    };
+    let trouble = Trouble { at_us: at_us?, for_us: for_us?, kind: kind? };
+    fault.finish();
+    Some(trouble)
+}
+
+fn is_member_name(name: &str) -> bool {
+    name.strip_prefix('n').is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
+fn target(fault: &Keys<'_>, name: &Placed<String>, zones: &[Zone]) -> Option<Target> {
+    if name.value == "leader" {
+        return Some(Target::Leader);
+    }
+    let members: u32 = zones.iter().map(|zone| zone.members).sum();
+    let number = name.value.strip_prefix('n').and_then(|number| number.parse().ok());
+    if let Some(number) = number.filter(|number| (1..=members).contains(number)) {
+        return Some(Target::Member(number));
+    }
+    let zone = zones.iter().position(|zone| zone.name == name.value);
+    if zone.is_none() {
+        let members: Vec<String> = (1..=members).map(|number| format!("n{number}")).collect();
+        let names = zones.iter().map(|zone| zone.name.as_str());
+        let names = names.chain(members.iter().map(String::as_str)).chain(["leader"]);
+        fault.wrong_name(name, "zone or member", names);
+    }
+    zone.map(Target::Zone)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GOOD: &str = "[zone.eu]\nmembers = 2\nclients = 1\ndelay = { us = \"40ms\" }\n\
+                        [zone.us]\nmembers = 1\nclients = 1\n";
+
+    fn problems(text: &str) -> Vec<String> {
+        let problems = Scenario::parse("s.toml", text).expect_err("something is wrong");
+        problems.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn members_and_clients_are_numbered_zone_by_zone() {
+        let scenario = Scenario::parse("s.toml", GOOD).expect("it is good");
+        assert_eq!(scenario.members_of(0).collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(scenario.members_of(1).collect::<Vec<_>>(), [3]);
+        assert_eq!(scenario.clients_of(1), 1..2);
+        assert_eq!(scenario.zone_delay_us, [[0, 40_000], [40_000, 0]], "a delay holds both ways");
+    }
+
+    #[test]
+    fn mistakes_are_named_with_place_and_nearest_name() {
+        let text = format!(
+            "{GOOD}[workload]\nrte = 5\n[[fault]]\nat = \"1s\"\nfor = \"1 s\"\ncrash = \"ue\"\n"
+        );
+        assert_eq!(
+            problems(&text),
+            [
+                "s.toml:9:1: workload.rte: unknown key, did you mean \"rate\"?",
+                "s.toml:12:7: fault[0].for: \"1 s\" is no duration of at most an hour",
+                "s.toml:13:9: fault[0].crash: there is no zone or member \"ue\", did you mean \
+                 \"eu\"?",
+            ]
+        );
+    }
+
+    #[test]
+    fn what_cannot_be_measured_is_refused() {
+        let slow = format!("unavailable-after = \"20ms\"\n{GOOD}");
+        assert!(problems(&slow)[0].contains("s.toml:1:21: unavailable-after: is too short"));
+        assert!(problems("[zone.eu]\nmembers = 3\n")[0].contains("1 to 200 clients, found 0"));
+        assert!(problems("[zone.eu\n")[0].starts_with("s.toml:1:"), "no TOML");
+        let late = format!("duration = \"5s\"\n{GOOD}[[fault]]\nat = \"9s\"\nfor = \"1s\"\n");
+        let late = problems(&late);
+        assert!(
+            late.iter().any(|problem| problem.contains("after the scenario's end")),
+            "{late:?}"
+        );
+        assert!(
+            late.iter().any(|problem| problem.contains("must say exactly one of crash")),
+            "{late:?}"
+        );
+    }
+}

@@ -1,0 +1,299 @@
+//! What a scenario costs its users.
+
+use serde::Serialize;
+use synod_record::Script;
+
+use crate::meter::{CallKind, Measured, Meter};
+use crate::plan::Scenario;
+
+/// What a scenario costs its users. Times are in microseconds of the simulated world.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Report {
+    pub scenario: String,
+    pub seed: u64,
+    pub members: u32,
+    pub clients: u32,
+    pub duration_us: u64,
+    /// Calls by zone and kind.
+    pub calls: Vec<CallRow>,
+    /// Calls that had to wait for an earlier one of their client.
+    pub waited: usize,
+    pub writes_unavailable: Unavailability,
+    pub reads_unavailable: Unavailability,
+    pub leaders: Vec<LeaderRow>,
+    pub stale_reads: Staleness,
+    /// What was broken; nothing, if all is well.
+    pub violation: Option<String>,
+}
+
+/// Calls of one kind from one zone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct CallRow {
+    pub zone: String,
+    pub call: &'static str,
+    pub calls: usize,
+    /// Those done within the workload's timeout from when they were due.
+    pub succeeded: usize,
+    /// From when a call was due, so that waiting behind another counts; of those that succeeded.
+    pub latency_us: Option<Percentiles>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Percentiles {
+    pub p50: u64,
+    pub p90: u64,
+    pub p99: u64,
+    pub max: u64,
+}
+
+/// Times without a success within the scenario.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Unavailability {
+    pub longest_us: u64,
+    pub total_us: u64,
+    pub outages: Vec<Outage>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Outage {
+    pub from_us: u64,
+    pub until_us: u64,
+}
+
+/// A member came to lead.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct LeaderRow {
+    pub at_us: u64,
+    pub member: String,
+    pub zone: String,
+    pub term: u64,
+    /// How long after the beginning of the newest fault.
+    pub after_fault_us: Option<u64>,
+}
+
+/// Serializable reads that missed writes acknowledged before they were made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Staleness {
+    pub reads: usize,
+    pub stale: usize,
+    pub age_revisions_max: u64,
+    /// How long the oldest missed write had been acknowledged.
+    pub age_us: Option<Percentiles>,
+}
+
+impl Report {
+    pub fn new(
+        scenario: &Scenario,
+        script: &Script,
+        meter: &Meter,
+        violation: Option<String>,
+    ) -> Self {
+        let unavailable = |kind| unavailability(scenario, meter, kind);
+        Self {
+            scenario: scenario.name.clone(),
+            seed: scenario.seed,
+            members: scenario.members(),
+            clients: scenario.clients(),
+            duration_us: scenario.duration_us,
+            calls: call_rows(scenario, script, meter),
+            waited: waited(scenario, script, meter),
+            writes_unavailable: unavailable(CallKind::Put),
+            reads_unavailable: unavailable(CallKind::Get),
+            leaders: leader_rows(scenario, meter),
+            stale_reads: staleness(meter),
+            violation,
+        }
+    }
+}
+
+fn call_rows(scenario: &Scenario, script: &Script, meter: &Meter) -> Vec<CallRow> {
+    let mut rows = Vec::new();
+    for (zone, at) in scenario.zones.iter().zip(0..) {
+        let clients = scenario.clients_of(at);
+        for kind in CallKind::ALL {
+            let own: Vec<(u64, &Measured)> = script
+                .calls
+                .iter()
+                .zip(&meter.calls)
+                .filter(|(call, _)| clients.contains(&call.what.client))
+                .filter_map(|(call, measured)| {
+                    Some((call.at_us - scenario.warm_up_us(), measured.as_ref()?))
+                })
+                .filter(|(_, measured)| measured.kind == kind)
+                .collect();
+            if own.is_empty() {
+                continue;
+            }
+            let latencies: Vec<u64> = own
+                .iter()
+                .filter_map(|(due_us, measured)| {
+                    let end = measured.end.filter(|end| end.revision.is_some())?;
+                    Some(end.at_us.saturating_sub(*due_us))
+                })
+                .filter(|latency_us| *latency_us <= scenario.workload.timeout_us)
+                .collect();
+            rows.push(CallRow {
+                zone: zone.name.clone(),
+                call: kind.name(),
+                calls: own.len(),
+                succeeded: latencies.len(),
+                latency_us: percentiles(latencies),
+            });
+        }
+    }
+    rows
+}
+
+/// A client that waits for an answer makes its next call only then.
+fn waited(scenario: &Scenario, script: &Script, meter: &Meter) -> usize {
+    let calls = script.calls.iter().zip(&meter.calls);
+    let late = calls.filter(|(call, measured)| {
+        measured.is_some_and(|measured| measured.invoked_us > call.at_us - scenario.warm_up_us())
+    });
+    late.count()
+}
+
+fn percentiles(mut values: Vec<u64>) -> Option<Percentiles> {
+    values.sort_unstable();
+    let max = *values.last()?;
+    // The nearest rank: the least value that so many in a hundred do not exceed.
+    let rank = |percent: usize| values[(values.len() * percent).div_ceil(100).max(1) - 1];
+    Some(Percentiles { p50: rank(50), p90: rank(90), p99: rank(99), max })
+}
+
+fn unavailability(scenario: &Scenario, meter: &Meter, kind: CallKind) -> Unavailability {
+    let calls = || meter.calls.iter().flatten().filter(|call| call.kind == kind);
+    if calls().next().is_none() {
+        return Unavailability::default();
+    }
+    let ends = calls().filter_map(|call| call.end).filter(|end| end.revision.is_some());
+    let mut successes: Vec<u64> =
+        ends.map(|end| end.at_us).filter(|at| *at < scenario.duration_us).collect();
+    successes.sort_unstable();
+    let times: Vec<u64> = [0].into_iter().chain(successes).chain([scenario.duration_us]).collect();
+    let outages = times.windows(2).filter(|two| two[1] - two[0] > scenario.unavailable_after_us);
+    let outages: Vec<Outage> =
+        outages.map(|two| Outage { from_us: two[0], until_us: two[1] }).collect();
+    let lengths = || outages.iter().map(|outage| outage.until_us - outage.from_us);
+    Unavailability {
+        longest_us: lengths().max().unwrap_or_default(),
+        total_us: lengths().sum(),
+        outages,
+    }
+}
+
+fn leader_rows(scenario: &Scenario, meter: &Meter) -> Vec<LeaderRow> {
+    let zone_of = |member: u64| {
+        let zones = 0..scenario.zones.len();
+        let mut zones =
+            zones.filter(|zone| scenario.members_of(*zone).any(|own| u64::from(own) == member));
+        zones.next().map_or_else(String::new, |zone| scenario.zones[zone].name.clone())
+    };
+    let leaders = meter.leaders.iter().filter(|leader| leader.at_us < scenario.duration_us);
+    let row = |leader: &crate::meter::Leadership| {
+        let faults = scenario.troubles.iter().map(|trouble| trouble.at_us);
+        let fault = faults.filter(|at| *at <= leader.at_us).max();
+        LeaderRow {
+            at_us: leader.at_us,
+            member: format!("n{}", leader.member),
+            zone: zone_of(leader.member),
+            term: leader.term,
+            after_fault_us: fault.map(|fault| leader.at_us - fault),
+        }
+    };
+    leaders.map(row).collect()
+}
+
+fn staleness(meter: &Meter) -> Staleness {
+    // By revision, each with the time from which on a revision as new as that was known.
+    let mut known = meter.acknowledged.clone();
+    known.sort_unstable();
+    let mut earliest = u64::MAX;
+    for (_, since) in known.iter_mut().rev() {
+        earliest = earliest.min(*since);
+        *since = earliest;
+    }
+    let mut staleness = Staleness::default();
+    let mut ages = Vec::new();
+    for call in meter.calls.iter().flatten() {
+        let seen = call.end.and_then(|end| end.revision);
+        let (CallKind::GetSerializable, Some(seen)) = (call.kind, seen) else { continue };
+        staleness.reads += 1;
+        if seen < call.floor {
+            staleness.stale += 1;
+            staleness.age_revisions_max = staleness.age_revisions_max.max(call.floor - seen);
+            let missed = known.partition_point(|(revision, _)| *revision <= seen);
+            let since = known.get(missed).map_or(call.invoked_us, |(_, since)| *since);
+            ages.push(call.invoked_us.saturating_sub(since));
+        }
+    }
+    staleness.age_us = percentiles(ages);
+    staleness
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::meter::Ended;
+    use super::*;
+
+    #[test]
+    fn percentiles_are_values_that_occurred() {
+        assert_eq!(percentiles(Vec::new()), None);
+        let all = Percentiles { p50: 50, p90: 90, p99: 99, max: 100 };
+        assert_eq!(percentiles((1..=100).rev().collect()), Some(all));
+        let one = Percentiles { p50: 7, p90: 7, p99: 7, max: 7 };
+        assert_eq!(percentiles(vec![7]), Some(one));
+    }
+
+    fn scenario() -> Scenario {
+        let text = "duration = \"10s\"\nunavailable-after = \"1s\"\n[zone.eu]\nmembers = 3\n\
+                    clients = 1\n[[fault]]\nat = \"4s\"\nfor = \"1s\"\ncrash = \"n1\"\n";
+        Scenario::parse("s.toml", text).expect("it is good")
+    }
+
+    fn meter(calls: &[(CallKind, u64, u64, Option<u64>, u64)]) -> Meter {
+        let script = super::super::script::script(&scenario(), |_, _| None);
+        let mut meter = Meter::new(&script, scenario().warm_up_us());
+        for (place, (kind, invoked_us, at_us, revision, floor)) in
+            meter.calls.iter_mut().zip(calls.iter().copied())
+        {
+            let end = Some(Ended { at_us, revision });
+            *place = Some(Measured { kind, invoked_us, floor, end });
+        }
+        meter
+    }
+
+    #[test]
+    fn an_outage_lies_between_two_successes() {
+        let second = |at: u64| at * 1_000_000;
+        let put = |at: u64, revision| (CallKind::Put, second(at), second(at), revision, 0);
+        let mut calls: Vec<_> = (0..5).map(|at| put(at, Some(at))).collect();
+        calls.extend([put(5, None), put(6, None)]);
+        calls.extend((7..10).map(|at| put(at, Some(at))));
+        let found = unavailability(&scenario(), &meter(&calls), CallKind::Put);
+        assert_eq!((found.longest_us, found.total_us), (second(3), second(3)));
+        assert_eq!(found.outages, [Outage { from_us: second(4), until_us: second(7) }]);
+        let none = unavailability(&scenario(), &meter(&[put(5, None)]), CallKind::Put);
+        assert_eq!(none.total_us, second(10), "not one success is an outage all along");
+        let unasked = unavailability(&scenario(), &meter(&calls), CallKind::Get);
+        assert_eq!(unasked.total_us, 0, "what nobody asks for cannot be out of order");
+    }
+
+    #[test]
+    fn a_read_is_as_old_as_the_first_write_it_missed() {
+        let read = |at, seen, floor| (CallKind::GetSerializable, at, at + 5, Some(seen), floor);
+        let mut meter = meter(&[read(1_000, 7, 7), read(1_000, 4, 7), read(1_000, 6, 7)]);
+        meter.acknowledged = vec![(4, 100), (7, 300), (6, 500), (5, 600)];
+        let found = staleness(&meter);
+        assert_eq!((found.reads, found.stale, found.age_revisions_max), (3, 2, 3));
+        // After 4, that something newer exists was known from 300 on: by its revision 7.
+        let ages = Percentiles { p50: 700, p90: 700, p99: 700, max: 700 };
+        assert_eq!(found.age_us, Some(ages));
+    }
+}

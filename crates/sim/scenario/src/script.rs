@@ -1,0 +1,262 @@
+//! From a scenario to a script.
+//!
+//! A script's time begins with the warm-up of the cluster, a scenario's after it.
+//!
+//! Calls are due whether or not earlier ones have ended, as people's requests are: drawn like a
+//! Poisson process from the scenario's seed. A fault on "the leader" needs to know who that will be:
+//! the world is run up to then and looked at. Since the same script gives the same run, the one who
+//! led in that look leads again.
+
+use std::collections::BTreeSet;
+
+use synod_base::Xoshiro256;
+use synod_lab::VERSION;
+use synod_record::{
+    Call, ClientCall, ClockDials, DiskDials, Fault, Keep, LinkState, Mode, NetworkDials, Protocol,
+    Script, Timed, Tuning,
+};
+
+use crate::plan::{Scenario, Target, Trouble, TroubleKind};
+
+/// How long a member lets requests wait for a leader, as real ones do.
+const WAIT_MAX_US: u64 = 7_000_000;
+
+/// Clients have these numbers in the network.
+const CLIENTS: u32 = 1_000;
+
+/// The script of a scenario. `leader` runs a script and says who leads at a time of the
+/// scenario.
+pub fn script(scenario: &Scenario, mut leader: impl FnMut(&Script, u64) -> Option<u32>) -> Script {
+    let mut script = peaceful(scenario);
+    for trouble in &scenario.troubles {
+        let at_us = scenario.warm_up_us() + trouble.at_us;
+        let leads = match trouble.names_leader() {
+            true => leader(&up_to(&script, at_us), trouble.at_us),
+            false => None,
+        };
+        let faults = faults(scenario, trouble, leads);
+        script.faults.extend(faults.into_iter().map(|what| Timed { at_us, what }));
+    }
+    script
+}
+
+/// The script without what comes after a time.
+fn up_to(script: &Script, at_us: u64) -> Script {
+    let mut script = script.clone();
+    script.duration_us = at_us.saturating_add(1);
+    script.calls.retain(|call| call.at_us <= at_us);
+    script
+}
+
+fn peaceful(scenario: &Scenario) -> Script {
+    let zones = || scenario.zones.iter().zip(0_u32..);
+    let repeat = |count: u32, zone: u32| std::iter::repeat_n(zone, count as usize);
+    Script {
+        version: VERSION,
+        seed: scenario.seed,
+        protocol: Protocol::Raft,
+        mode: Mode::Safety,
+        members: scenario.members(),
+        clients: scenario.clients(),
+        tuning: Tuning {
+            election_timeout_us: scenario.election_timeout_us,
+            heartbeat_us: scenario.heartbeat_us,
+            segment_bytes: 4 << 20,
+            snapshot_after_bytes: 16 << 20,
+            snapshot_chunk_bytes: 256 << 10,
+            append_bytes_max: 256 << 10,
+            in_flight_max: 64,
+            kept_bytes_max: 16 << 20,
+            uncommitted_bytes_max: 16 << 20,
+            history_revisions: 100_000,
+            sessions_max: 0,
+            session_idle_us: 0,
+            replay_bytes_max: 0,
+            client_timeout_us: scenario.workload.timeout_us,
+            wait_max_us: WAIT_MAX_US,
+            clients_stay_near: true,
+            feature_level: 0,
+            upgraded_us: 0,
+            record_file_bytes: 0,
+        },
+        network: NetworkDials {
+            delay_min_us: scenario.delay_us,
+            delay_mean_us: scenario.jitter_us,
+            loss_ppm: scenario.loss_ppm,
+            duplicate_ppm: 0,
+            replay_ppm: 0,
+            corrupt_ppm: 0,
+            chunk_damage_ppm: 0,
+            zones: zones().flat_map(|(zone, at)| repeat(zone.members, at)).collect(),
+            client_zones: zones().flat_map(|(zone, at)| repeat(zone.clients, at)).collect(),
+            zone_delay_us: scenario.zone_delay_us.clone(),
+        },
+        disk: DiskDials {
+            sync_min_us: scenario.sync_us,
+            sync_mean_us: scenario.sync_us / 4,
+            slow_ppm: 0,
+            capacity_bytes: 0,
+        },
+        clock: ClockDials::default(),
+        calls: calls(scenario),
+        faults: Vec::new(),
+        fates: Vec::new(),
+        duration_us: scenario.warm_up_us() + scenario.duration_us,
+    }
+}
+
+fn calls(scenario: &Scenario) -> Vec<Timed<ClientCall>> {
+    let workload = &scenario.workload;
+    let shares = workload.puts + workload.gets + workload.local_gets;
+    let gap_us = u64::from(scenario.clients()) * 1_000_000 / workload.rate;
+    let mut random = Xoshiro256::new(scenario.seed);
+    let mut serial = 0;
+    let mut calls = Vec::new();
+    for client in 0..scenario.clients() {
+        let mut random = random.fork(client.into());
+        let mut at_us = random.below(gap_us.max(1));
+        while at_us < scenario.duration_us {
+            let key = u32::try_from(random.below(workload.keys.into())).expect("keys are few");
+            let drawn = random.below(shares.max(1));
+            let call = if drawn < workload.puts {
+                serial += 1;
+                Call::Put { key, serial }
+            } else {
+                Call::Get { key, linearizable: drawn < workload.puts + workload.gets }
+            };
+            let what = ClientCall { client, call, retries: false };
+            calls.push(Timed { at_us: scenario.warm_up_us() + at_us, what });
+            at_us += exponential(&mut random, gap_us).max(1);
+        }
+    }
+    calls.sort_by_key(|call| call.at_us);
+    calls
+}
+
+/// How long until the next of events that come at random, `mean` apart.
+fn exponential(random: &mut Xoshiro256, mean: u64) -> u64 {
+    const RESOLUTION: u64 = 1 << 32;
+    let uniform = (random.below(RESOLUTION) + 1) as f64 / RESOLUTION as f64;
+    // Cut at twelve means, which one in 160,000 reaches.
+    (-uniform.ln() * mean as f64).min(mean as f64 * 12.0) as u64
+}
+
+impl Trouble {
+    fn names_leader(&self) -> bool {
+        match &self.kind {
+            TroubleKind::Crash(targets) | TroubleKind::Pause(targets) => {
+                targets.contains(&Target::Leader)
+            }
+            TroubleKind::Partition(groups) => groups.iter().flatten().any(|t| *t == Target::Leader),
+        }
+    }
+}
+
+fn faults(scenario: &Scenario, trouble: &Trouble, leader: Option<u32>) -> Vec<Fault> {
+    let for_us = trouble.for_us;
+    match &trouble.kind {
+        TroubleKind::Crash(targets) => {
+            let crash = |member| Fault::Crash { member, keep: Keep::Nothing, down_us: for_us };
+            members(scenario, targets, leader).into_iter().map(crash).collect()
+        }
+        TroubleKind::Pause(targets) => {
+            let pause = |member| Fault::Pause { member, for_us };
+            members(scenario, targets, leader).into_iter().map(pause).collect()
+        }
+        TroubleKind::Partition(groups) => partition(scenario, groups, leader, for_us),
+    }
+}
+
+fn members(scenario: &Scenario, targets: &[Target], leader: Option<u32>) -> BTreeSet<u32> {
+    let mut members = BTreeSet::new();
+    for target in targets {
+        match target {
+            Target::Leader => members.extend(leader),
+            Target::Member(member) => _ = members.insert(*member),
+            Target::Zone(zone) => members.extend(scenario.members_of(*zone)),
+        }
+    }
+    members
+}
+
+/// Members are parted by one fault; clients, link by link, from members of other groups.
+fn partition(
+    scenario: &Scenario,
+    groups: &[Vec<Target>],
+    leader: Option<u32>,
+    for_us: u64,
+) -> Vec<Fault> {
+    let parted: Vec<BTreeSet<u32>> =
+        groups.iter().map(|group| members(scenario, group, leader)).collect();
+    let group_of_member = |member: u32| parted.iter().position(|group| group.contains(&member));
+    let group_of_zone =
+        |zone: usize| groups.iter().position(|group| group.contains(&Target::Zone(zone)));
+    let groups = parted.iter().map(|group| group.iter().copied().collect()).collect();
+    let mut faults = vec![Fault::Partition { groups, for_us }];
+    for zone in 0..scenario.zones.len() {
+        for client in scenario.clients_of(zone).map(|client| CLIENTS + client) {
+            let others = (1..=scenario.members())
+                .filter(|member| group_of_member(*member) != group_of_zone(zone));
+            for member in others {
+                for (from, to) in [(client, member), (member, client)] {
+                    faults.push(Fault::Link { from, to, state: LinkState::Cut, for_us });
+                }
+            }
+        }
+    }
+    faults
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn scenario(faults: &str) -> Scenario {
+        let zones = "[zone.eu]\nmembers = 2\nclients = 1\n[zone.us]\nmembers = 1\nclients = 1\n";
+        Scenario::parse("s.toml", &format!("duration = \"10s\"\n{zones}{faults}")).expect("good")
+    }
+
+    #[test]
+    fn calls_come_at_the_rate_that_is_asked_for() {
+        let script = script(&scenario("[workload]\nrate = 500\nput = 30\nget = 70\n"), |_, _| None);
+        let calls = script.calls.len();
+        assert!((4_700..5_300).contains(&calls), "{calls} in 10 s");
+        assert!(script.calls.is_sorted_by_key(|call| call.at_us));
+        let puts = script.calls.iter().filter(|call| matches!(call.what.call, Call::Put { .. }));
+        let share = puts.count() * 110 / calls;
+        assert!((27..=33).contains(&share), "{share} of 110");
+    }
+
+    #[test]
+    fn the_leader_is_whoever_leads_when_the_fault_comes() {
+        let text = "[[fault]]\nat = \"2s\"\nfor = \"1s\"\ncrash = \"leader\"\n\
+                    [[fault]]\nat = \"5s\"\nfor = \"1s\"\npause = [\"leader\", \"n1\"]\n";
+        let mut asked = Vec::new();
+        let script = script(&scenario(text), |script, at_us| {
+            let end_us = at_us + 4_000_000;
+            asked.push((script.faults.len(), script.calls.iter().all(|call| call.at_us <= end_us)));
+            Some(if at_us < 3_000_000 { 2 } else { 3 })
+        });
+        assert_eq!(asked, [(0, true), (1, true)], "each look holds the faults before it");
+        let faults: Vec<&Fault> = script.faults.iter().map(|fault| &fault.what).collect();
+        assert!(matches!(faults[0], Fault::Crash { member: 2, .. }), "{faults:?}");
+        assert!(matches!(faults[1], Fault::Pause { member: 1, .. }), "{faults:?}");
+        assert!(matches!(faults[2], Fault::Pause { member: 3, .. }), "{faults:?}");
+    }
+
+    #[test]
+    fn a_zone_is_cut_off_with_its_clients() {
+        let text = "[[fault]]\nat = \"2s\"\nfor = \"1s\"\nisolate = \"eu\"\n";
+        let script = script(&scenario(text), |_, _| None);
+        let mut cut = BTreeSet::new();
+        for fault in &script.faults {
+            match &fault.what {
+                Fault::Partition { groups, .. } => assert_eq!(*groups, [[1, 2]]),
+                Fault::Link { from, to, .. } => _ = cut.insert((*from, *to)),
+                other => panic!("{other:?} was not asked for"),
+            }
+        }
+        let expected = [(3, 1000), (1000, 3), (1, 1001), (1001, 1), (2, 1001), (1001, 2)];
+        assert_eq!(cut, BTreeSet::from(expected));
+    }
+}

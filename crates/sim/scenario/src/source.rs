@@ -1,0 +1,110 @@
+//! What is replayed: a seed, or a file of one of the kinds that are told apart by how they begin.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use synod_lab::{Swarm, read_script};
+use synod_operation::{Failure, FailureKind};
+use synod_record::Script;
+use synod_replica::Recording;
+
+/// What is replayed, as it is named on the command line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    File(PathBuf),
+    Seed(u64),
+}
+
+impl Source {
+    /// Digits are a seed; anything else names a file.
+    pub fn parse(text: &str) -> Self {
+        text.parse().map_or_else(|_| Self::File(PathBuf::from(text)), Self::Seed)
+    }
+
+    /// What is to be run.
+    pub fn read(&self, swarm: &Swarm) -> Result<Replayable> {
+        match self {
+            Self::File(path) => read(path),
+            Self::Seed(seed) => Ok(Replayable::Script(swarm.script(*seed))),
+        }
+    }
+}
+
+/// What can be run again.
+#[derive(Debug)]
+pub enum Replayable {
+    /// What a real member was told.
+    Flight(Recording),
+    /// A world of its own.
+    Script(Script),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Content {
+    /// A member's flight recording.
+    Flight,
+    /// A script, which is JSON.
+    Script,
+    Unknown,
+}
+
+impl Content {
+    fn of(bytes: &[u8]) -> Self {
+        if Recording::is_one(bytes) {
+            return Self::Flight;
+        }
+        match bytes.iter().find(|byte| !byte.is_ascii_whitespace()) {
+            Some(b'{') => Self::Script,
+            _ => Self::Unknown,
+        }
+    }
+}
+
+fn read(path: &Path) -> Result<Replayable> {
+    let shown = path.display();
+    let bytes = fs::read(path).map_err(|error| {
+        let kind = match error.kind() {
+            std::io::ErrorKind::NotFound => FailureKind::NotFound,
+            std::io::ErrorKind::PermissionDenied => FailureKind::Denied,
+            _ => FailureKind::Failed,
+        };
+        let remedy = if kind == FailureKind::NotFound { "; name a seed or a script" } else { "" };
+        Failure::new(kind, format!("cannot read {shown}: {error}{remedy}"))
+    })?;
+    match Content::of(&bytes) {
+        Content::Flight => match Recording::read(&bytes) {
+            Ok(recording) => Ok(Replayable::Flight(recording)),
+            Err(error) => {
+                let message = format!(
+                    "{shown} is a flight recording that cannot be read ({error}); replay it with \
+                     the release that the member ran, from an undamaged copy"
+                );
+                Err(Failure::new(FailureKind::Usage, message).into())
+            }
+        },
+        Content::Script => match read_script(path) {
+            Ok(script) => Ok(Replayable::Script(script)),
+            Err(error) => Err(Failure::new(FailureKind::Usage, error.to_string()).into()),
+        },
+        Content::Unknown => {
+            let message = format!(
+                "{shown} is no script and no flight recording; name a seed, a file that `synod lab \
+                 run` has saved, or the flight.recording of a member"
+            );
+            Err(Failure::new(FailureKind::Usage, message).into())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn digits_are_a_seed_and_all_else_a_file() {
+        assert_eq!(Source::parse("1742"), Source::Seed(1742));
+        assert_eq!(Source::parse("1742.json"), Source::File("1742.json".into()));
+        assert_eq!(Source::parse("-1"), Source::File("-1".into()));
+    }
+}

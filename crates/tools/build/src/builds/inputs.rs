@@ -1,0 +1,473 @@
+//! What a build is made from, and what is remembered of that.
+//!
+//! Records outlive releases. One that is reckoned otherwise than by the release before builds everything
+//! anew after an upgrade, for nothing; so all of this stays as the first release had it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fs::{self, File, Metadata};
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+use synod_base::Digest;
+use synod_manifest::Build;
+
+use super::ignored::Ignored;
+use crate::sources;
+use crate::sources::tree::{Tree, own_outputs};
+
+/// Directories that hold outputs or tools, never inputs.
+const IGNORED_DIRS: [&str; 4] = ["__pycache__", "node_modules", "target", "venv"];
+
+/// Directories that builds fill, where programs find what is in them without naming it in `run`.
+const OUTPUT_DIRS: [&str; 7] =
+    [".next", ".venv", "build", "dist", "node_modules", "vendor", "venv"];
+
+/// Every file below a directory that may matter to what is built there.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Inputs {
+    /// Those that people write.
+    pub files: Stamps,
+    /// The others, which the first release took for inputs as well.
+    passed: Stamps,
+    /// What links lead to, and what commands name outside of the directory. The first release looked at the links
+    /// themselves.
+    linked: Stamps,
+    /// The directories in which they are.
+    pub dirs: BTreeSet<PathBuf>,
+    /// The directories of outputs that are there.
+    outputs: BTreeSet<String>,
+}
+
+pub type Stamps = BTreeMap<PathBuf, Stamp>;
+
+/// By what a file that was changed is known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    size: u64,
+    secs: i64,
+    nanos: i64,
+}
+
+/// What is below an app's directories and that no build reads.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Unread {
+    /// Directories that belong to what runs, the manifest, and files that only services read.
+    pub paths: BTreeSet<PathBuf>,
+    /// Where the manifest is.
+    pub top: PathBuf,
+}
+
+impl Stamp {
+    fn of(meta: &Metadata) -> Self {
+        Self { size: meta.size(), secs: meta.mtime(), nanos: meta.mtime_nsec() }
+    }
+}
+
+impl Inputs {
+    /// Reads all below `dir` but what services own: that changes while they run. What can't be read is
+    /// passed over: it is somebody else's, or has just gone.
+    pub(super) fn read(dir: &Path, unread: &Unread) -> Self {
+        let outputs = OUTPUT_DIRS.into_iter().filter(|name| dir.join(name).is_dir());
+        let outputs = outputs.map(str::to_owned).collect();
+        let mut inputs = Self { outputs, ..Self::default() };
+        let own = own_outputs();
+        let mut ignored = Ignored::above(dir, &unread.top);
+        let mut pending = vec![(dir.to_owned(), false)];
+        while let Some((dir, is_passed)) = pending.pop() {
+            if !is_passed {
+                inputs.dirs.insert(dir.clone());
+                ignored.enter(&dir);
+            }
+            for entry in fs::read_dir(&dir).into_iter().flatten().flatten() {
+                let (path, name) = (entry.path(), entry.file_name());
+                let Ok(kind) = entry.file_type() else { continue };
+                if name.as_encoded_bytes().starts_with(b".") {
+                    continue;
+                }
+                let is_unread = unread.paths.contains(&path);
+                let is_left_out = is_unread || IGNORED_DIRS.iter().any(|ignored| name == *ignored);
+                let is_passed = is_passed || ignored.has(&path, kind.is_dir());
+                if kind.is_dir() {
+                    if !is_left_out {
+                        pending.push((path, is_passed));
+                    }
+                } else if let Ok(meta) = entry.metadata()
+                    && !own.contains(&(meta.dev(), meta.ino()))
+                {
+                    if kind.is_symlink() && !is_left_out && !is_passed {
+                        inputs.follow(&path, unread);
+                    }
+                    let is_passed = is_passed || is_unread || !is_input(&path);
+                    let files = if is_passed { &mut inputs.passed } else { &mut inputs.files };
+                    files.insert(path, Stamp::of(&meta));
+                }
+            }
+        }
+        inputs
+    }
+
+    /// Adds what `command` names outside of `dir`, such as `../requirements.txt`. Tools are no inputs.
+    pub(super) fn add_named(&mut self, dir: &Path, command: &str, unread: &Unread) {
+        let is_tool = |part: &OsStr| {
+            part != ".." && part.as_encoded_bytes().starts_with(b".")
+                || IGNORED_DIRS.iter().any(|ignored| part == *ignored)
+        };
+        let Ok(inside) = dir.canonicalize() else { return };
+        for path in sources::named_by(dir, command) {
+            let named = path.strip_prefix(dir).unwrap_or(&path);
+            let Ok(real) = path.canonicalize() else { continue };
+            let is_outside = !real.starts_with(&inside) && !unread.paths.contains(&real);
+            if is_outside && real.is_file() && is_input(&real) && !named.iter().any(is_tool) {
+                self.dirs.extend(real.parent().map(Path::to_owned));
+                self.follow(&real, unread);
+            }
+        }
+    }
+
+    fn follow(&mut self, link: &Path, unread: &Unread) {
+        let tree = match link.is_dir() {
+            true => Tree::read(link, &unread.paths, is_input).unwrap_or_default(),
+            false => Tree { files: [link.to_owned()].into(), ..Tree::default() },
+        };
+        self.dirs.extend(tree.dirs);
+        let stamped = |path: PathBuf| {
+            let stamp = Stamp::of(&fs::metadata(&path).ok()?);
+            Some((path, stamp))
+        };
+        self.linked.extend(tree.files.into_iter().filter_map(stamped));
+    }
+
+    /// Whether `known` is a digest of these. The first release took each file for one that is read.
+    fn is_digest(&self, known: &str, command: &str) -> bool {
+        let mut all = self.files.clone();
+        all.extend(self.passed.iter().map(|(path, stamp)| (path.clone(), *stamp)));
+        known == digest(command, &self.files) || known == digest_if(command, &all, |_| true)
+    }
+}
+
+/// The files that differ, the last one that was saved first.
+pub fn changed(before: &Stamps, now: &Stamps) -> Vec<PathBuf> {
+    let differ = now.iter().filter(|(path, stamp)| before.get(*path) != Some(*stamp));
+    let mut differ: Vec<_> = differ.collect();
+    differ.sort_by_key(|(_, stamp)| std::cmp::Reverse((stamp.secs, stamp.nanos)));
+    let gone = before.keys().filter(|path| !now.contains_key(*path));
+    differ.into_iter().map(|(path, _)| path).chain(gone).cloned().collect()
+}
+
+/// A service may write beside its sources for as long as it runs. Lists of packages end in `.lock`.
+fn is_input(path: &Path) -> bool {
+    !sources::is_written(path) || path.extension().is_some_and(|ending| ending == "lock")
+}
+
+/// As git tells it: by a zero byte near the beginning.
+fn is_binary(path: &Path) -> bool {
+    let mut head = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(8000).read_to_end(&mut head));
+    read.is_ok() && head.contains(&0)
+}
+
+/// Of the files that `command` reads.
+fn digest(command: &str, files: &Stamps) -> String {
+    let lists = Build::lists(command);
+    let is_list = |path: &Path| lists.as_ref().is_some_and(|is_list| is_list(path));
+    let lists_sources = |path: &PathBuf| {
+        is_list(path)
+            && fs::read(path)
+                .is_ok_and(|text| Build::lists_sources(path, &String::from_utf8_lossy(&text)))
+    };
+    let reads_all = lists.is_none() || files.keys().any(lists_sources);
+    digest_if(command, files, |path| reads_all || is_list(path))
+}
+
+fn digest_if(command: &str, files: &Stamps, is_read: impl Fn(&Path) -> bool) -> String {
+    let mut digest = Digest::default();
+    digest.add(format!("command {command}").as_bytes());
+    for (path, Stamp { size, secs, nanos }) in files.iter().filter(|(path, _)| is_read(path)) {
+        digest.add(format!("{} {size} {secs} {nanos}", path.display()).as_bytes());
+    }
+    digest.to_string()
+}
+
+/// What a past build was made from.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    inputs: String,
+    /// What links led to; missing where earlier releases wrote this, or there were none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    linked: Option<String>,
+    /// The inputs with which it failed; `inputs` is empty then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    failed: Option<String>,
+    /// Files that came or changed while it ran.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    touched: BTreeMap<String, Touched>,
+    /// Directories of outputs that were there when it had run. One that somebody removed is made anew.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    outputs: BTreeSet<String>,
+}
+
+/// A file that changed while a build ran: by the build, or by somebody who saved it meanwhile.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Touched {
+    bytes: Option<String>,
+    /// In how many more builds in a row it must change before it counts as an output whatever it holds.
+    doubt: u8,
+}
+
+impl Touched {
+    /// People save text during many builds in a row, but hardly a binary file during each since the first.
+    const DOUBT: u8 = 10;
+    const DOUBT_OF_FIRST_BINARY: u8 = 2;
+
+    fn is_output(&self, last: Option<&Self>) -> bool {
+        self.doubt == 0 || last.is_some_and(|last| last.bytes == self.bytes)
+    }
+}
+
+impl Record {
+    /// Where the build's record is.
+    pub(super) fn path(records: &Path, dir: &Path, command: &str) -> PathBuf {
+        let mut digest = Digest::default();
+        digest.add(dir.as_os_str().as_encoded_bytes());
+        digest.add(format!("command {command}").as_bytes());
+        records.join(format!("{digest}.json"))
+    }
+
+    /// The record of the last build, if there is a whole one.
+    pub(super) fn read(path: &Path) -> Option<Self> {
+        serde_json::from_slice(&fs::read(path).ok()?).ok()
+    }
+
+    pub(super) fn write(&self, path: &Path) -> Result<()> {
+        let bytes = serde_json::to_vec(self).context("a record is plain text")?;
+        fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// The record of `command`, for which builds ran from `before` to `after` and made `programs`.
+    ///
+    /// A file that changed meanwhile counts as saved by somebody, unless it is known as an output: what was made
+    /// may lack the change, so the next `up` builds once more.
+    pub(super) fn new(
+        command: &str,
+        before: &Inputs,
+        after: &Inputs,
+        last: Option<&Self>,
+        programs: &BTreeSet<PathBuf>,
+    ) -> Self {
+        let mut touched = BTreeMap::new();
+        let mut settled = |before: &Stamps, after: &Stamps| {
+            let mut files = after.clone();
+            for (path, stamp) in &mut files {
+                let old = before.get(path);
+                if old == Some(stamp) {
+                    continue;
+                }
+                let name = path.display().to_string();
+                let was = last.and_then(|last| last.touched.get(&name));
+                let doubt = match was {
+                    _ if old.is_none() || programs.contains(path) => 0,
+                    Some(was) => was.doubt.saturating_sub(1),
+                    None if last.is_none() && is_binary(path) => Touched::DOUBT_OF_FIRST_BINARY,
+                    None => Touched::DOUBT,
+                };
+                let now = Touched {
+                    bytes: (doubt > 0).then(|| sources::fingerprint(path)).flatten(),
+                    doubt,
+                };
+                if let Some(old) = old.filter(|_| !now.is_output(was)) {
+                    *stamp = *old;
+                }
+                touched.insert(name, now);
+            }
+            digest(command, &files)
+        };
+        let inputs = settled(&before.files, &after.files);
+        let linked = (!after.linked.is_empty()).then(|| settled(&before.linked, &after.linked));
+        Self { inputs, linked, failed: None, touched, outputs: after.outputs.clone() }
+    }
+
+    /// The record of a build that has not ended well, or whose outputs another has replaced.
+    pub(super) fn stale(last: Option<Self>) -> Self {
+        Self { inputs: String::new(), ..last.unwrap_or_default() }
+    }
+
+    /// The same of a build that failed. It may not have got as far as the outputs that `last` knows.
+    pub(super) fn into_failed(mut self, last: Option<&Self>) -> Self {
+        for (name, touched) in last.iter().flat_map(|last| &last.touched) {
+            self.touched.entry(name.clone()).or_insert_with(|| touched.clone());
+        }
+        Self { inputs: String::new(), failed: Some(self.inputs), ..self }
+    }
+
+    /// Whether it failed, and nothing has changed since.
+    pub(super) fn fails(&self, command: &str, now: &Inputs) -> bool {
+        self.failed.as_ref().is_some_and(|inputs| now.is_digest(inputs, command))
+    }
+
+    /// Whether nothing has changed since, and nothing that it made is gone.
+    pub(super) fn is_of(&self, command: &str, now: &Inputs) -> bool {
+        let is_linked = |linked: &String| *linked == digest(command, &now.linked);
+        now.is_digest(&self.inputs, command)
+            && self.linked.as_ref().is_none_or(is_linked)
+            && self.outputs.is_subset(&now.outputs)
+    }
+
+    /// This one with what links lead to and the directories of outputs, if an earlier release left them out.
+    pub(super) fn filled_in(&self, command: &str, now: &Inputs) -> Option<Self> {
+        let mut filled = self.clone();
+        if filled.linked.is_none() && !now.linked.is_empty() {
+            filled.linked = Some(digest(command, &now.linked));
+        }
+        if filled.outputs.is_empty() {
+            filled.outputs.clone_from(&now.outputs);
+        }
+        (filled != *self).then_some(filled)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As release 50ea954 wrote it.
+    #[test]
+    fn records_keep_the_form_of_the_first_release() {
+        let path = Record::path(Path::new("builds"), Path::new("/srv/app"), "make all");
+        assert_eq!(path, Path::new("builds/6cf33a98641c4d779b0f532a1a60ee21.json"));
+        let stamp = |size, secs, nanos| Stamp { size, secs, nanos };
+        let files =
+            [("/srv/app/main.c", stamp(12, 1_790_000_000, 5)), ("/srv/app/ü", stamp(0, -1, 0))];
+        let files = files.map(|(path, stamp)| (PathBuf::from(path), stamp)).into();
+        let now = Inputs { files, ..Inputs::default() };
+        let written = r#"{"inputs":"9087448da0e78ca948badca05fcc3a58"}"#;
+        assert!(serde_json::from_str::<Record>(written).expect("a record").is_of("make all", &now));
+        let record = Record::new("make all", &now, &now, None, &BTreeSet::new());
+        assert_eq!(serde_json::to_string(&record).expect("plain text"), written);
+    }
+
+    #[test]
+    fn a_changed_input_is_noticed_and_outputs_are_not_asked() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let write = |name: &str, text: &str| {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().expect("it has one")).expect("a directory");
+            fs::write(path, text).expect("it writes");
+        };
+        let paths = ["data/0", "api.env"].map(|name| dir.path().join(name)).into();
+        let unread = Unread { paths, top: dir.path().to_owned() };
+        let read = || digest("make", &Inputs::read(dir.path(), &unread).files);
+        write(".gitignore", "uploads\n");
+        write("src/main.c", "one");
+        let before = read();
+        for output in [
+            "target/out",
+            "node_modules/x",
+            "src/venv/x",
+            "src/__pycache__/x",
+            ".git/x",
+            "data/0/x",
+            "visits.log.1",
+            "src/app.db-wal",
+            "nginx.pid",
+            "api.env",
+            "uploads/a/face.png",
+        ] {
+            write(output, "x");
+            assert_eq!(read(), before, "{output}");
+        }
+        for input in ["src/main.c", "yarn.lock"] {
+            let before = read();
+            write(input, "longer");
+            assert_ne!(read(), before, "{input}");
+        }
+    }
+
+    #[test]
+    fn a_saved_source_is_no_reason_to_install_packages_and_old_records_hold() {
+        let command = "pip install -r requirements.txt";
+        let stamps = |source, list| {
+            let stamp = |size| Stamp { size, secs: 1, nanos: 0 };
+            let files = [("/app/main.py", stamp(source)), ("/app/requirements.txt", stamp(list))];
+            let files = files.map(|(path, stamp)| (PathBuf::from(path), stamp)).into();
+            Inputs { files, ..Inputs::default() }
+        };
+        let now = stamps(1, 1);
+        let record = Record::new(command, &now, &now, None, &BTreeSet::new());
+        assert!(record.is_of(command, &stamps(2, 1)));
+        assert!(!record.is_of(command, &stamps(1, 2)));
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let list = dir.path().join("requirements.txt");
+        fs::write(&list, "flask\n./lib\n").expect("it writes");
+        let local = |size| {
+            let stamp = |size| Stamp { size, secs: 1, nanos: 0 };
+            let files = [(dir.path().join("lib/a.py"), stamp(size)), (list.clone(), stamp(1))];
+            digest(command, &files.into())
+        };
+        assert_ne!(local(1), local(2), "sources in a listed directory are installed");
+        let inputs = digest_if(command, &now.files, |_| true);
+        let released = Record { inputs, ..Record::default() };
+        assert!(released.is_of(command, &now));
+    }
+
+    #[test]
+    fn packages_that_somebody_removed_are_installed_anew() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let read = || Inputs::read(dir.path(), &Unread::default());
+        let before = read();
+        fs::create_dir(dir.path().join("node_modules")).expect("a directory");
+        let record = Record::new("npm install", &before, &read(), None, &BTreeSet::new());
+        assert!(record.is_of("npm install", &read()));
+        let released = Record { outputs: BTreeSet::new(), ..record.clone() };
+        assert_eq!(released.filled_in("npm install", &read()), Some(record.clone()));
+        fs::remove_dir(dir.path().join("node_modules")).expect("it is empty");
+        assert!(!record.is_of("npm install", &read()));
+    }
+
+    #[test]
+    fn a_file_elsewhere_that_the_command_names_counts() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let app = dir.path().join("api");
+        fs::create_dir_all(&app).expect("a directory");
+        fs::create_dir_all(dir.path().join(".venv")).expect("a directory");
+        let command =
+            "test -d ../.venv; ../.venv/pip install -r ../list.txt --constraint=../bounds.txt";
+        let write =
+            |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("it writes");
+        let names = ["list.txt", "bounds.txt", "other.txt", ".venv/pip"];
+        names.iter().for_each(|name| write(name, "one"));
+        let read = || {
+            let mut inputs = Inputs::read(&app, &Unread::default());
+            inputs.add_named(&app, command, &Unread::default());
+            inputs
+        };
+        for (name, counts) in names.into_iter().zip([true, true, false, false]) {
+            let now = read();
+            let record = Record::new(command, &now, &now, None, &BTreeSet::new());
+            assert!(record.is_of(command, &now));
+            write(name, "longer");
+            assert_eq!(record.is_of(command, &read()), !counts, "{name}");
+        }
+    }
+
+    #[test]
+    fn what_links_lead_to_counts_once_it_was_recorded() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (app, shared) = (dir.path().join("app"), dir.path().join("shared"));
+        fs::create_dir_all(&app).expect("a directory");
+        fs::create_dir_all(&shared).expect("a directory");
+        fs::write(shared.join("main.c"), "one").expect("it writes");
+        std::os::unix::fs::symlink(&shared, app.join("src")).expect("a link");
+        let read = || Inputs::read(&app, &Unread::default());
+        let now = read();
+        let released = Record { inputs: digest("make", &now.files), ..Record::default() };
+        let record = released.filled_in("make", &now).expect("it lacks what the link leads to");
+        assert!(record.is_of("make", &now) && record.filled_in("make", &now).is_none());
+        fs::write(shared.join("main.c"), "longer").expect("it writes");
+        assert!(released.is_of("make", &read()));
+        assert!(!record.is_of("make", &read()));
+    }
+}

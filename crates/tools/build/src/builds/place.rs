@@ -1,0 +1,169 @@
+//! All that an app builds in one directory.
+//!
+//! Builds of one directory see each other's outputs. So what they were made from is read once, when all
+//! have run; and a build that ran may have replaced what other commands made there before.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use synod_base::Digest;
+use synod_manifest::{App, Build, Service, Template};
+use synod_operation::{Interrupts, Reporter};
+
+use super::When;
+use super::inputs::{Inputs, Record, Unread};
+use super::run::run;
+
+/// A directory in which an app builds, with the services of each command.
+pub(super) struct Place<'a> {
+    records: PathBuf,
+    unread: &'a Unread,
+    dir: &'a Path,
+    builds: BTreeMap<&'a str, Vec<(&'a Service, &'a Build)>>,
+}
+
+impl<'a> Place<'a> {
+    /// Every one of the app's, by path.
+    pub(super) fn all(app: &'a App, records: &Path, unread: &'a Unread) -> Vec<Self> {
+        let mut places = BTreeMap::<&Path, Self>::new();
+        for service in app.services.values() {
+            let Some(build) = &service.build else { continue };
+            let place = places.entry(&service.dir).or_insert_with(|| Self {
+                records: records.to_owned(),
+                unread,
+                dir: &service.dir,
+                builds: BTreeMap::new(),
+            });
+            place.builds.entry(&build.command).or_default().push((service, build));
+        }
+        places.into_values().collect()
+    }
+
+    /// What one process at a time holds while it builds here.
+    pub(super) fn lock(&self) -> PathBuf {
+        self.path("lock")
+    }
+
+    /// The services whose builds would run, each with its command.
+    pub(super) fn stale(&self) -> Vec<(&'a str, &'a str)> {
+        let now = self.inputs();
+        let stale = self.builds.iter().filter(|(command, _)| !self.is_up_to_date(command, &now));
+        stale
+            .flat_map(|(command, of)| of.iter().map(|(service, _)| (&*service.name, *command)))
+            .collect()
+    }
+
+    pub(super) async fn build(
+        &self,
+        when: When,
+        reporter: &dyn Reporter,
+        interrupts: &mut Interrupts,
+    ) -> Result<()> {
+        let before = self.inputs();
+        let needs_it =
+            |command: &&str| when == When::Always || !self.is_up_to_date(command, &before);
+        let stale: Vec<&str> = self.builds.keys().copied().filter(needs_it).collect();
+        let last: BTreeMap<&str, Option<Record>> =
+            self.builds.keys().map(|command| (*command, self.record(command))).collect();
+        if stale.is_empty() {
+            let records = last.iter().filter_map(|(command, last)| Some((command, last.as_ref()?)));
+            for (command, record) in records {
+                if let Some(record) = record.filled_in(command, &before) {
+                    self.write(command, &record)?;
+                }
+            }
+            return Ok(());
+        }
+        self.begin(&stale)?;
+        let services = self.builds.values().flatten();
+        let programs: BTreeSet<_> =
+            services.flat_map(|(service, _)| named_files(service)).collect();
+        let record = |command: &str, after: &Inputs| {
+            Record::new(command, &before, after, last[command].as_ref(), &programs)
+        };
+        for command in &stale {
+            let (service, build) = self.builds[command][0];
+            if let Err(error) =
+                run(service, build, &self.path("process"), reporter, interrupts).await
+            {
+                self.write(
+                    command,
+                    &record(command, &self.inputs()).into_failed(last[command].as_ref()),
+                )?;
+                return Err(error);
+            }
+        }
+        let after = self.inputs();
+        last.keys().try_for_each(|command| self.write(command, &record(command, &after)))
+    }
+
+    /// Whether a build may do better than the last time, and what it would be made from.
+    pub(super) fn look(&self) -> (bool, Inputs) {
+        let now = self.inputs();
+        let fails =
+            |command: &str| self.record(command).is_some_and(|last| last.fails(command, &now));
+        let mut commands = self.builds.keys();
+        (commands.any(|command| !self.is_up_to_date(command, &now) && !fails(command)), now)
+    }
+
+    /// Writes down that these builds are not done, so that one that fails runs again, and that what other
+    /// commands made here may be gone.
+    fn begin(&self, stale: &[&str]) -> Result<()> {
+        let path = self.path("commands.json");
+        let others: BTreeSet<String> = fs::read(&path)
+            .ok()
+            .and_then(|text| serde_json::from_slice(&text).ok())
+            .unwrap_or_default();
+        let others = others.iter().map(String::as_str);
+        let others = others.filter(|command| !self.builds.contains_key(command));
+        for command in stale.iter().copied().chain(others) {
+            self.write(command, &Record::stale(self.record(command)))?;
+        }
+        let commands: BTreeSet<_> = self.builds.keys().collect();
+        let text = serde_json::to_vec(&commands).context("commands are plain text")?;
+        fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// Whether nothing changed since the last build, and all that it made is still there.
+    fn is_up_to_date(&self, command: &str, now: &Inputs) -> bool {
+        let is_made = self.builds[command].iter().all(|(service, _)| program_exists(service));
+        is_made && self.record(command).is_some_and(|last| last.is_of(command, now))
+    }
+
+    fn inputs(&self) -> Inputs {
+        let mut inputs = Inputs::read(self.dir, self.unread);
+        for command in self.builds.keys() {
+            inputs.add_named(self.dir, command, self.unread);
+        }
+        inputs
+    }
+
+    fn record(&self, command: &str) -> Option<Record> {
+        Record::read(&Record::path(&self.records, self.dir, command))
+    }
+
+    fn write(&self, command: &str, record: &Record) -> Result<()> {
+        record.write(&Record::path(&self.records, self.dir, command))
+    }
+
+    fn path(&self, ending: &str) -> PathBuf {
+        let mut digest = Digest::default();
+        digest.add(self.dir.as_os_str().as_encoded_bytes());
+        self.records.join(format!("{digest}.{ending}"))
+    }
+}
+
+/// The files that the words of `run` name: the program, when it has a slash, and any argument that
+/// is a file below `dir`.
+pub(super) fn named_files(service: &Service) -> Vec<PathBuf> {
+    let words = service.run.iter().filter_map(Template::as_literal);
+    words.map(|word| service.dir.join(word)).collect()
+}
+
+fn program_exists(service: &Service) -> bool {
+    let program = service.run.first().and_then(Template::as_literal);
+    let program = program.filter(|program| program.contains('/'));
+    program.is_none_or(|program| service.dir.join(program).exists())
+}

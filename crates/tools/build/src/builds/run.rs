@@ -1,0 +1,184 @@
+//! One build: a shell command that shows what it prints, and may be given up.
+
+use std::fs;
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use synod_manifest::{Build, Service};
+use synod_operation::{Failure, FailureKind, Interrupts, Reporter};
+use synod_sys::process::{Process, boot, signal_group};
+use synod_sys::signal::Signal;
+use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
+use tokio::process::{Child, Command};
+
+use crate::group::until_empty;
+
+/// How many lines of a failed build are shown again when output was hidden.
+const TAIL_LINES: usize = 20;
+
+/// How long the last lines of a build may take after its end. What it left behind, such as a compiler's
+/// server, may hold its output open for ever.
+const LAST_LINES_MAX: Duration = Duration::from_millis(200);
+
+/// How long a build that is given up may clean up.
+const ENDING_MAX: Duration = Duration::from_secs(5);
+
+enum Ended {
+    Exited(ExitStatus),
+    Interrupted,
+    TimedOut,
+}
+
+/// Runs the build of `service`; an error says why it did not end well. `trace` is a file for all builds of its
+/// directory.
+pub(super) async fn run(
+    service: &Service,
+    build: &Build,
+    trace: &Path,
+    reporter: &dyn Reporter,
+    interrupts: &mut Interrupts,
+) -> Result<()> {
+    let name = &service.name;
+    if let Some(group) = left(trace) {
+        reporter.message("ending the build that an earlier command has left running");
+        give_up(group, async {}, interrupts).await;
+    }
+    reporter.message(&format!("building {name}: {}", build.command));
+    let mut child = Command::new("sh")
+        .args(["-c", &build.command])
+        .current_dir(&service.dir)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .process_group(0)
+        .spawn()
+        .with_context(|| format!("cannot start the build in {}", service.dir.display()))?;
+    let group = child.id().expect("it has not been waited for");
+    note(trace, group)?;
+    let ended = end(&mut child, group, service, build, reporter, interrupts).await?;
+    let unchanged = "nothing was changed [SYN-0011]";
+    let (kind, what) = match ended {
+        Ended::Exited(status) if status.success() => return Ok(()),
+        Ended::Exited(status) => (FailureKind::Failed, format!("failed: {status}; {unchanged}")),
+        Ended::Interrupted => (FailureKind::Interrupted, format!("was interrupted; {unchanged}")),
+        Ended::TimedOut => {
+            let timeout = humantime::format_duration(build.timeout);
+            (FailureKind::Failed, format!("passed its build.timeout of {timeout}; {unchanged}"))
+        }
+    };
+    Err(Failure::new(kind, format!("the build of {name} {what}")).into())
+}
+
+/// Waits for the build's end, showing what it prints.
+async fn end(
+    child: &mut Child,
+    group: u32,
+    service: &Service,
+    build: &Build,
+    reporter: &dyn Reporter,
+    interrupts: &mut Interrupts,
+) -> Result<Ended> {
+    let mut followed = std::pin::pin!(follow(child, service, reporter));
+    let ended = tokio::select! {
+        biased;
+        () = interrupts.next() => Ended::Interrupted,
+        status = &mut followed => return Ok(Ended::Exited(status?)),
+        () = tokio::time::sleep(build.timeout) => Ended::TimedOut,
+    };
+    // Its output is still read: a program that prints into a closed pipe would die before it has cleaned up.
+    give_up(group, async { drop(followed.await) }, interrupts).await;
+    Ok(ended)
+}
+
+/// Ends a build. `make` deletes a half-written target when it gets TERM, and would else take it for up to date.
+async fn give_up(group: u32, leader: impl Future<Output = ()>, interrupts: &mut Interrupts) {
+    // It may have ended by itself just now.
+    let _ = signal_group(group, Signal::TERM);
+    let ended = async {
+        leader.await;
+        until_empty(group).await;
+    };
+    tokio::select! {
+        biased;
+        () = ended => return,
+        () = interrupts.next() => {}
+        () = tokio::time::sleep(ENDING_MAX) => {}
+    }
+    let _ = signal_group(group, Signal::KILL);
+}
+
+/// Writes down which process builds. It outlives a command that is killed or loses its terminal.
+fn note(trace: &Path, pid: u32) -> Result<()> {
+    let noted = Process::find(pid).map(|process| (boot(), process.pid, process.start));
+    fs::write(trace, serde_json::to_vec(&noted)?)
+        .with_context(|| format!("cannot write {}", trace.display()))
+}
+
+/// The build that an earlier command has left running here.
+fn left(trace: &Path) -> Option<u32> {
+    let (of_boot, pid, start): (Option<String>, _, _) =
+        serde_json::from_slice(&fs::read(trace).ok()?).ok()?;
+    (of_boot == boot() && Process { pid, start }.is_running()).then_some(pid)
+}
+
+async fn follow(
+    child: &mut Child,
+    service: &Service,
+    reporter: &dyn Reporter,
+) -> Result<ExitStatus> {
+    let stdout = child.stdout.take().expect("stdout is piped");
+    let stderr = child.stderr.take().expect("stderr is piped");
+    let tail = Mutex::new(Vec::new());
+    let printed = async {
+        let (out, err) = tokio::join!(
+            print_lines(stdout, &service.name, reporter, &tail),
+            print_lines(stderr, &service.name, reporter, &tail)
+        );
+        out.and(err)
+    };
+    tokio::pin!(printed);
+    let status = tokio::select! {
+        biased;
+        printed = &mut printed => {
+            printed?;
+            child.wait().await
+        }
+        status = child.wait() => {
+            if let Ok(printed) = tokio::time::timeout(LAST_LINES_MAX, printed).await {
+                printed?;
+            }
+            status
+        }
+    };
+    let status = status.context("the build was lost")?;
+    if !status.success() {
+        let tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
+        let cut = tail.len().saturating_sub(TAIL_LINES);
+        reporter.build_failed(&tail[cut..]);
+    }
+    Ok(status)
+}
+
+async fn print_lines(
+    pipe: impl AsyncRead + Unpin,
+    service: &str,
+    reporter: &dyn Reporter,
+    tail: &Mutex<Vec<String>>,
+) -> Result<()> {
+    let mut reader = BufReader::new(pipe);
+    let mut line = Vec::new();
+    while reader.read_until(b'\n', &mut line).await.context("the build's output was lost")? > 0 {
+        let text = String::from_utf8_lossy(&line).trim_end().to_owned();
+        reporter.build_output(service, &text);
+        let mut tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
+        tail.push(text);
+        if tail.len() > 2 * TAIL_LINES {
+            tail.drain(..TAIL_LINES);
+        }
+        line.clear();
+    }
+    Ok(())
+}

@@ -1,0 +1,529 @@
+//! The command line's end of the admin API: HTTP/1.1 over the unix socket of a daemon or member, or
+//! over TCP.
+
+mod choice;
+pub mod log_stream;
+mod login;
+pub mod manifest;
+pub mod roster;
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{fmt, io};
+
+use anyhow::{Context, Result};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Bytes, Incoming};
+use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use synod_etcd_store::User;
+use synod_jobs::{AppOverview, AppStatus};
+use synod_member::split_url;
+use synod_operation::{Failure, FailureKind, kind_of};
+use synod_sys::socket::ShortPath;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::{self, ClientConfig};
+
+use crate::choice::Choice;
+use crate::login::Login;
+pub use choice::Candidate;
+
+/// How long a daemon that runs may take to say so.
+const UP_MAX: Duration = Duration::from_secs(5);
+/// How long it may take to begin an answer.
+const ANSWER_MAX: Duration = Duration::from_secs(30);
+/// How often to knock at a socket that has no place left.
+const AGAIN: Duration = Duration::from_millis(50);
+/// After so long without a word the system asks whether the other machine is still there.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+
+/// A way to ask one daemon or member.
+#[derive(Clone, Debug)]
+pub struct Client {
+    endpoint: Endpoint,
+    /// What tells its requests from others.
+    key: Option<String>,
+    /// Who asks, where the member wants to know.
+    login: Option<Arc<Login>>,
+    /// The members of which one is asked in the endpoint's place.
+    choice: Option<Arc<Choice>>,
+}
+
+/// A request, which may be sent again after it was refused.
+struct Asked<'a> {
+    method: Method,
+    path: &'a str,
+    body: Bytes,
+    key: Option<&'a str>,
+}
+
+#[derive(Clone, Debug)]
+enum Endpoint {
+    Tcp { host: String, port: u16, tls: Option<Arc<ClientConfig>> },
+    Unix { socket: PathBuf, owner: Owner },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    Daemon {
+        version: String,
+    },
+    None,
+    /// Such as a member of a cluster.
+    Other,
+}
+
+/// Who is expected behind a socket.
+#[derive(Clone, Copy, Debug)]
+enum Owner {
+    Daemon,
+    DaemonOrMember,
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp { host, port, .. } => write!(f, "{host}:{port}"),
+            Self::Unix { socket, .. } => write!(f, "{}", socket.display()),
+        }
+    }
+}
+
+/// A connection of either kind.
+trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+impl Endpoint {
+    async fn connect(&self) -> io::Result<Box<dyn Connection>> {
+        match self {
+            Self::Tcp { host, tls, .. } => {
+                let stream = synod_dial::connect(&self.host()).await?;
+                stream.set_nodelay(true)?;
+                // Some answers are waited for as long as the machine is there.
+                synod_sys::socket::keep_alive(&stream, IDLE_MAX)?;
+                let Some(tls) = tls else { return Ok(Box::new(stream)) };
+                let name = host.clone().try_into().map_err(io::Error::other)?;
+                let handshake = TlsConnector::from(tls.clone()).connect(name, stream);
+                Ok(Box::new(tokio::time::timeout(UP_MAX, handshake).await??))
+            }
+            Self::Unix { socket, .. } => {
+                let short = ShortPath::new(socket)?;
+                let give_up = Instant::now() + UP_MAX;
+                loop {
+                    match UnixStream::connect(short.path()).await {
+                        // Too many wait there already.
+                        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                            if Instant::now() > give_up {
+                                return Err(io::ErrorKind::TimedOut.into());
+                            }
+                            tokio::time::sleep(AGAIN).await;
+                        }
+                        connected => return Ok(Box::new(connected?)),
+                    }
+                }
+            }
+        }
+    }
+
+    /// Sends a request on a connection of its own. The answer may be a refusal.
+    async fn exchange(
+        &self,
+        asked: &Asked<'_>,
+        token: Option<&HeaderValue>,
+    ) -> Result<Response<Incoming>> {
+        let stream = self.connect().await.map_err(|error| self.unreachable(&error))?;
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        // A command is one request long: its end ends this too.
+        tokio::spawn(connection);
+        let mut request = Request::builder()
+            .method(asked.method.clone())
+            .uri(asked.path)
+            .header(http::header::HOST, self.host())
+            .header(http::header::CONTENT_TYPE, "application/json");
+        if let Some(key) = asked.key {
+            request = request.header("idempotency-key", key);
+        }
+        if let Some(token) = token {
+            request = request.header(http::header::AUTHORIZATION, token.clone());
+        }
+        let request = request.body(Full::new(asked.body.clone()));
+        let answer = sender.send_request(request.context("the request could not be built")?).await;
+        Ok(answer.map_err(|error| self.hung_up(error))?)
+    }
+
+    /// What a request names as its host.
+    fn host(&self) -> String {
+        match self {
+            Self::Tcp { host, port, .. } if host.contains(':') => format!("[{host}]:{port}"),
+            Self::Tcp { host, port, .. } => format!("{host}:{port}"),
+            Self::Unix { .. } => "localhost".into(),
+        }
+    }
+
+    /// Nobody is there, or nobody who trusts this command and is trusted.
+    fn unreachable(&self, error: &io::Error) -> Failure {
+        if let Some(reason) = tls_error(error) {
+            return self.distrusted(reason);
+        }
+        let message = match self {
+            Self::Tcp { .. } => format!("no member answers at {self} ({error}) [SYN-0005]"),
+            Self::Unix { owner: Owner::Daemon, .. } => format!(
+                "no daemon answers at {self} ({error}); `synod daemon start` starts one [SYN-0005]"
+            ),
+            Self::Unix { owner: Owner::DaemonOrMember, .. } => format!(
+                "neither a daemon nor a member answers at {self} ({error}); name a member with \
+                 --endpoint URL or its directory with --data-dir, or start a daemon with `synod daemon start` \
+                 [SYN-0005]"
+            ),
+        };
+        Failure::gone(message)
+    }
+
+    /// The connection ended before there was an answer. A certificate that is missing shows only now.
+    fn hung_up(&self, error: hyper::Error) -> Failure {
+        if error.is_parse() && matches!(self, Self::Tcp { tls: None, .. }) {
+            return self.speaks("TLS", "https");
+        }
+        let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+        match cause.and_then(tls_error) {
+            Some(reason) => self.distrusted(reason),
+            None => hung_up(error),
+        }
+    }
+
+    fn distrusted(&self, reason: &rustls::Error) -> Failure {
+        if matches!(reason, rustls::Error::InvalidMessage(_)) {
+            return self.speaks("plain HTTP", "http");
+        }
+        let message = format!(
+            "{self} and this command do not trust each other ({reason}); name the authority of its \
+             certificate, and a certificate of your own if it asks for one"
+        );
+        Failure::new(FailureKind::Denied, message)
+    }
+
+    /// The URL began otherwise than it should.
+    fn speaks(&self, protocol: &str, scheme: &str) -> Failure {
+        let message =
+            format!("{self} most likely speaks {protocol}: write {scheme}://{}", self.host());
+        Failure::new(FailureKind::Usage, message)
+    }
+}
+
+/// What TLS has against a connection.
+fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+/// What `GET /v1/health` answers.
+#[derive(Debug, Deserialize)]
+pub struct Health {
+    pub gateway_port: u16,
+    /// What the gateway does not apply.
+    pub rejected: Vec<Rejected>,
+}
+
+/// An object that the gateway does not apply.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Rejected {
+    pub object: String,
+    pub reason: String,
+}
+
+impl Rejected {
+    /// As people read it.
+    pub fn warning(&self) -> String {
+        format!("warning: the gateway does not apply {}: {}", self.object, self.reason)
+    }
+}
+
+/// A refusal in the form of RFC 9457.
+#[derive(Debug, Deserialize)]
+struct Problem {
+    title: String,
+    #[serde(default)]
+    detail: Option<String>,
+    #[serde(default)]
+    code: Option<String>,
+}
+
+/// URLs by service and port.
+pub type Addresses = BTreeMap<String, BTreeMap<String, String>>;
+
+impl Client {
+    pub fn new(socket: &Path) -> Self {
+        Self::at(Endpoint::Unix { socket: socket.to_owned(), owner: Owner::Daemon })
+    }
+
+    /// The same for what a member answers, too.
+    pub fn of_cluster(socket: &Path) -> Self {
+        let (socket, owner) = (socket.to_owned(), Owner::DaemonOrMember);
+        Self::at(Endpoint::Unix { socket, owner })
+    }
+
+    /// A way to ask the member whose clients connect to `url`, by TLS if there is a configuration for it.
+    pub fn over(url: &str, tls: Option<Arc<ClientConfig>>) -> Result<Self> {
+        let wrong = |reason: String| Failure::new(FailureKind::Usage, reason);
+        let (host, port, is_tls) = split_url(url).map_err(|error| wrong(error.to_string()))?;
+        if is_tls && tls.is_none() {
+            let message = format!("{url}: name the authority of its certificate");
+            return Err(wrong(message).into());
+        }
+        Ok(Self::at(Endpoint::Tcp { host: host.to_owned(), port, tls }))
+    }
+
+    /// The same, in the name of this user wherever the member refuses a request without one.
+    pub fn as_user(&self, user: User) -> Self {
+        Self { login: Some(Arc::new(Login::new(user))), ..self.clone() }
+    }
+
+    /// A way to ask this member, or one of the others if it is away.
+    pub fn or_any(self, others: Vec<Candidate>) -> Self {
+        if others.is_empty() {
+            return self;
+        }
+        let first = Candidate { client: self.clone(), cluster: None };
+        let choice = Choice::new(std::iter::once(first).chain(others).collect());
+        Self { choice: Some(Arc::new(choice)), ..self }
+    }
+
+    pub async fn is_up(&self) -> bool {
+        matches!(self.answer().await, Answer::Daemon { .. })
+    }
+
+    /// Who answers. A daemon that was just killed may still seem to accept connections.
+    pub async fn answer(&self) -> Answer {
+        #[derive(Deserialize)]
+        struct Version {
+            #[serde(default)]
+            version: String,
+        }
+        match tokio::time::timeout(UP_MAX, self.get("/v1/version")).await {
+            Ok(Ok(Version { version })) => Answer::Daemon { version },
+            Ok(Err(error)) if kind_of(&error) != FailureKind::Unreachable => Answer::Other,
+            _ => Answer::None,
+        }
+    }
+
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        self.call(Method::GET, path, None::<&()>).await
+    }
+
+    pub async fn call<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&impl Serialize>,
+    ) -> Result<T> {
+        let response = self.send(method, path, body).await?;
+        let bytes = response.into_body().collect().await.map_err(hung_up)?.to_bytes();
+        let bytes = if bytes.is_empty() { Bytes::from_static(b"null") } else { bytes };
+        serde_json::from_slice(&bytes)
+            .with_context(|| format!("the daemon's answer to {path} is not understood"))
+    }
+
+    /// How each app stands, or one of them.
+    pub async fn apps(&self, only: Option<&str>) -> Result<Vec<AppStatus>> {
+        if let Some(app) = only {
+            return Ok(vec![self.get(&format!("/v1/apps/{app}")).await?]);
+        }
+        let listed: Vec<AppOverview> = self.get("/v1/apps").await?;
+        let mut apps = Vec::new();
+        for overview in listed {
+            // One that vanished meanwhile is not there.
+            if let Ok(status) = self.get(&format!("/v1/apps/{}", overview.app)).await {
+                apps.push(status);
+            }
+        }
+        Ok(apps)
+    }
+
+    /// The addresses of an app's services, as its own services get them: `<NAME>_URL` and so on.
+    pub async fn environment(&self, app: &str) -> Result<BTreeMap<String, String>> {
+        self.get(&format!("/v1/apps/{app}/environment")).await
+    }
+
+    /// Where each port of an app's services is reached, whichever instances there are. Nothing when the app has just
+    /// gone, and from a daemon of the first release.
+    pub async fn addresses(&self, app: &str) -> Addresses {
+        self.get(&format!("/v1/apps/{app}/addresses")).await.unwrap_or_default()
+    }
+
+    /// Starts a stream of JSON values, one a line.
+    pub async fn stream(&self, path: &str) -> Result<Lines> {
+        let response = self.send(Method::GET, path, None::<&()>).await?;
+        Ok(Lines { body: response.into_body(), buffer: Vec::new(), read: 0 })
+    }
+
+    /// The answer as it comes, for what is no JSON. It may take any time to begin: a backup of much has to be
+    /// written first.
+    pub async fn raw(&self, path: &str) -> Result<Response<Incoming>> {
+        self.ask(Method::GET, path, None::<&()>).await
+    }
+
+    fn at(endpoint: Endpoint) -> Self {
+        Self { endpoint, key: None, login: None, choice: None }
+    }
+
+    /// The same for requests that are done once, however often they are sent.
+    pub fn keyed(&self, key: &str) -> Self {
+        Self { key: Some(key.to_owned()), ..self.clone() }
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&impl Serialize>,
+    ) -> Result<Response<Incoming>> {
+        // Members that are away do not use up the time of the one that answers.
+        self.chosen().await?;
+        let answer = tokio::time::timeout(ANSWER_MAX, self.ask(method, path, body)).await;
+        answer.map_err(|_| silent())?
+    }
+
+    async fn ask(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&impl Serialize>,
+    ) -> Result<Response<Incoming>> {
+        let body = match body {
+            Some(body) => Bytes::from(serde_json::to_vec(body)?),
+            None => Bytes::new(),
+        };
+        let asked = Asked { method, path, body, key: self.key.as_deref() };
+        self.chosen().await?.ask_own(&asked).await
+    }
+
+    async fn chosen(&self) -> Result<&Self> {
+        match &self.choice {
+            Some(choice) => choice.member().await,
+            None => Ok(self),
+        }
+    }
+
+    /// Asks this client's own endpoint. The password is sent only after a refusal: a member without a quorum tells
+    /// anybody how it stands, and cannot check a password.
+    async fn ask_own(&self, asked: &Asked<'_>) -> Result<Response<Incoming>> {
+        let present = self.login.as_deref().and_then(Login::present);
+        let mut response = self.endpoint.exchange(asked, present).await?;
+        let is_denied =
+            [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status());
+        if let Some(login) = self.login.as_ref().filter(|_| is_denied && present.is_none())
+            && let Some(token) = login.token(&self.endpoint).await?
+        {
+            response = self.endpoint.exchange(asked, Some(token)).await?;
+        }
+        if response.status().is_success() {
+            return Ok(response);
+        }
+        let status = response.status();
+        let bytes = response.into_body().collect().await.map_err(hung_up)?.to_bytes();
+        Err(refusal(status, &bytes).into())
+    }
+}
+
+/// Text as a part of a path or query.
+pub fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        match byte {
+            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
+                escaped.push(byte.into());
+            }
+            _ => escaped.push_str(&format!("%{byte:02X}")),
+        }
+    }
+    escaped
+}
+
+/// The connection ended before the answer did.
+#[expect(clippy::needless_pass_by_value, reason = "map_err gives it by value")]
+fn hung_up(error: hyper::Error) -> Failure {
+    let message = format!(
+        "the daemon stopped while answering ({error}); instances run on, and `synod daemon start` \
+         takes them up [SYN-0005]"
+    );
+    Failure::gone(message)
+}
+
+/// The daemon takes connections and does not answer.
+fn silent() -> Failure {
+    let message = format!(
+        "the daemon has not answered for {} s; whether it did what it was asked to is not known \
+         [SYN-0005]",
+        ANSWER_MAX.as_secs()
+    );
+    Failure::new(FailureKind::Unreachable, message)
+}
+
+fn refusal(status: StatusCode, body: &[u8]) -> Failure {
+    let kind = match status {
+        StatusCode::NOT_FOUND => FailureKind::NotFound,
+        StatusCode::CONFLICT => FailureKind::Conflict,
+        StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => FailureKind::Denied,
+        StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => FailureKind::Usage,
+        StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => FailureKind::Unreachable,
+        _ => FailureKind::Failed,
+    };
+    let Ok(problem) = serde_json::from_slice::<Problem>(body) else {
+        return Failure::new(kind, format!("the daemon answered {status}"));
+    };
+    let is_reused = problem.code.as_deref() == Some("idempotency-key-reused");
+    let kind = if is_reused { FailureKind::Conflict } else { kind };
+    let mut message = problem.detail.unwrap_or(problem.title);
+    if status == StatusCode::UNAUTHORIZED && message.starts_with("etcdserver:") {
+        message.push_str("; this cluster has users, so name one with the role root: --user NAME --password-file FILE");
+    }
+    if problem.code.as_deref() == Some("ended") {
+        return Failure::gone(message);
+    }
+    if let Some(code) = problem.code.filter(|code| code.starts_with("SYN-")) {
+        message = format!("{message} [{code}]");
+    }
+    Failure::new(kind, message)
+}
+
+/// A stream of JSON values, one a line.
+pub struct Lines {
+    body: Incoming,
+    buffer: Vec<u8>,
+    read: usize,
+}
+
+impl Lines {
+    /// The next value, or `None` when the daemon ended the stream.
+    ///
+    /// Cancel safety: nothing is lost when the future is dropped.
+    pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>> {
+        loop {
+            if let Some(end) = self.buffer[self.read..].iter().position(|byte| *byte == b'\n') {
+                let line = &self.buffer[self.read..self.read + end];
+                let value = serde_json::from_slice(line)
+                    .context("a line of the daemon's stream is not understood")?;
+                self.read += end + 1;
+                return Ok(Some(value));
+            }
+            self.buffer.drain(..self.read);
+            self.read = 0;
+            match self.body.frame().await {
+                None => return Ok(None),
+                Some(frame) => {
+                    if let Ok(data) = frame.map_err(hung_up)?.into_data() {
+                        self.buffer.extend_from_slice(&data);
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Finds the manifest with which an app was applied.
+
+use std::fs;
+use std::path::Path;
+
+use serde::Deserialize;
+use synod_manifest::{App, Options};
+
+use crate::Client;
+
+/// What a manifest is called where nobody names it.
+pub const NAME: &str = "app.toml";
+
+/// The app that the manifest at `path` describes without profiles and variables, if it is a good one.
+pub fn app_at(path: &Path) -> Option<App> {
+    let path = fs::canonicalize(path).ok()?;
+    let path = if path.is_dir() { path.join(NAME) } else { path };
+    let text = synod_manifest::text_of(&fs::read(&path).ok()?).ok()?;
+    synod_manifest::parse(&text, &path, &Options::default()).ok()
+}
+
+/// The app is looked at as it was applied, since the manifest may say something else now, or be gone, as on another
+/// branch.
+pub async fn applied(client: &Client, app: &str, path: &Path) -> Option<App> {
+    match client.get(&format!("/v1/apps/{app}/manifest")).await {
+        Ok(Applied { app }) => Some(app),
+        // An earlier release does not tell it.
+        Err(_) => app_at(path),
+    }
+}
+
+/// What the daemon knows of an app's manifest.
+#[derive(Deserialize)]
+struct Applied {
+    #[serde(with = "synod_jobs::format")]
+    app: App,
+}

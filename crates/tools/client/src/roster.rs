@@ -1,0 +1,21 @@
+//! Reads a PBFT store's roster, and queries the status of its members.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+use synod_operation::{Failure, FailureKind};
+use synod_pbft::Epochs;
+use synod_pbft_client::Survey;
+
+/// How long a member may take to say how it stands, which it knows by itself.
+const SURVEY_MAX: Duration = Duration::from_secs(3);
+
+pub fn read_roster(path: &Path) -> Result<Epochs, Failure> {
+    synod_pbft_client::read_roster(path)
+        .map_err(|error| Failure::from_error(FailureKind::Usage, error))
+}
+
+pub async fn survey(epochs: Epochs) -> Survey {
+    synod_pbft_client::survey(epochs, SURVEY_MAX).await
+}

@@ -1,0 +1,22 @@
+//! The key and certificate of a data directory's member.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Result;
+use synod_crypto::{Credentials, Trust, member_client};
+use tokio_rustls::rustls::ClientConfig;
+
+use crate::data_dir::DataDir;
+
+/// Where a member keeps its key and certificate, if it has any.
+pub fn credentials_file(data_dir: &DataDir) -> PathBuf {
+    data_dir.path().join("member.pem")
+}
+
+/// How to speak with the members of a cluster as the one whose directory this is. Nobody else is spoken to.
+pub fn tls_of_member(data_dir: &DataDir) -> Result<Arc<ClientConfig>> {
+    let credentials = Credentials::load(&credentials_file(data_dir))?;
+    let trust = Trust::Authority(credentials.authority_certificate().clone());
+    Ok(member_client(trust, Some(&credentials))?)
+}

@@ -1,0 +1,222 @@
+//! A cluster of several members on one machine, for `synod up --members 3`.
+//!
+//! Each member is a process, as it would be on a machine of its own, so that any of them can be killed to
+//! see what happens. They are as little part of the daemon as instances are: one that dies leaves them
+//! running, and the next one finds them.
+//!
+//! Loopback is open to every user of the machine, so members and daemon know each other by certificates,
+//! which lie in the data directory.
+
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use anyhow::{Context, Result};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use synod_agent::Companion;
+use synod_crypto::{ClusterCa, MemberKey};
+use synod_member::{InitialCluster, OpenError};
+use synod_operation::{Failure, FailureKind};
+use synod_remote::{Remote, Security};
+use synod_sys::file::{Durability, replace};
+use synod_sys::process::Process;
+use synod_task::{TaskKind, Tasks};
+use tokio_rustls::rustls::ClientConfig;
+
+use crate::credentials::{credentials_file, tls_of_member};
+use crate::data_dir::DataDir;
+use crate::outside_store::{Ports, ports};
+use crate::start_failure;
+
+/// How long calls wait while no member can be reached: all of them come back, on a slow machine late.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+const KEEPER: TaskKind = TaskKind::lasting("member-keeper");
+
+/// The members, running or not.
+#[derive(Clone, Debug)]
+pub struct LocalCluster {
+    directory: PathBuf,
+    members: Vec<Member>,
+}
+
+/// One of them, as it is remembered. Members know each other by their ports, so these stay.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Member {
+    name: String,
+    client_port: u16,
+    native_port: u16,
+    peer_port: u16,
+}
+
+impl LocalCluster {
+    /// The cluster of `size` members in this directory, which is made on first use.
+    pub fn new(data_dir: &DataDir, size: u8) -> Result<Self> {
+        let directory = data_dir.members(size);
+        let path = directory.join("members.json");
+        let members = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let local = Self { directory, members: choose_ports(size)? };
+                local.certify()?;
+                // Last, since it says that everything else is there.
+                replace(&path, &serde_json::to_vec(&local.members)?, Durability::Durable)?;
+                return Ok(local);
+            }
+            known => known
+                .map_err(anyhow::Error::from)
+                .and_then(|known| Ok(serde_json::from_slice(&known)?)),
+        };
+        let members = members.with_context(|| format!("{} can't be read", path.display()))?;
+        Ok(Self { directory, members })
+    }
+
+    /// Keeps all members running until `tasks` are cancelled.
+    pub fn keep(&self, tasks: &Tasks) -> Result<()> {
+        self.check_room()?;
+        for member in &self.members {
+            tasks.spawn(KEEPER, self.companion(member)?.keep());
+        }
+        Ok(())
+    }
+
+    /// Refuses a disk on which not all members can begin: each would only say so in its own log.
+    fn check_room(&self) -> Result<()> {
+        let is_new = |member: &&Member| {
+            self.data_dir(member).is_ok_and(|data_dir| !data_dir.store().exists())
+        };
+        let each = synod_member::Options::new(&self.directory).replica.segment_bytes;
+        let needed = self.members.iter().filter(is_new).map(|_| u64::from(each)).sum();
+        if synod_sys::file::has_room(&self.directory, needed) {
+            return Ok(());
+        }
+        Err(start_failure::open(OpenError::Full { path: self.directory.clone(), needed }))
+    }
+
+    /// Connects to the first member that serves clients, which takes a quorum.
+    pub async fn connect(&self, tasks: &Tasks) -> Result<Ports> {
+        let members = self.members.iter().map(|member| at(member.native_port));
+        let mut options = synod_remote::Options::new(members);
+        options.security = Security::Tls(self.tls()?);
+        options.tasks = tasks.child();
+        options.patience = PATIENCE;
+        Remote::connect(options).await.map(ports).map_err(|error| {
+            let message = format!(
+                "the members on this machine cannot be used, and nothing was started: {error}; their \
+                 messages are in {}",
+                self.directory.display()
+            );
+            Failure::new(FailureKind::Unreachable, message).into()
+        })
+    }
+
+    /// How to speak with the members: to them the data directory's owner is one of them.
+    pub fn tls(&self) -> Result<Arc<ClientConfig>> {
+        tls_of_member(&self.data_dir(&self.members[0])?)
+    }
+
+    /// Ends all members, once nobody keeps them any more.
+    pub async fn stop(self) -> Result<()> {
+        let members = self.members.iter().map(|member| self.companion(member));
+        let members = members.collect::<Result<Vec<_>>>()?;
+        // All at once, since none has anything to hand over to the others.
+        let stopped = join_all(members.into_iter().map(Companion::stop)).await;
+        let stopped: io::Result<()> = stopped.into_iter().collect();
+        stopped.context("a member on this machine does not end")
+    }
+
+    /// Where each member answers its owner.
+    pub fn sockets(&self) -> Vec<PathBuf> {
+        let directories = self.members.iter().filter_map(|member| self.data_dir(member).ok());
+        directories.map(|directory| directory.socket()).collect()
+    }
+
+    /// The processes that the members were last.
+    pub fn processes(&self) -> Result<Vec<Process>> {
+        let mut processes = Vec::new();
+        for member in &self.members {
+            processes.extend(self.companion(member)?.process()?);
+        }
+        Ok(processes)
+    }
+
+    fn companion(&self, member: &Member) -> Result<Companion> {
+        let text = |path: &Path| {
+            path.to_str().map(str::to_owned).context("the data directory's name is no text")
+        };
+        let data_dir = self.data_dir(member)?;
+        let credentials = text(&credentials_file(&data_dir))?;
+        let flags = [
+            ("--name", member.name.clone()),
+            ("--listen-client", at(member.client_port)),
+            ("--listen-native", at(member.native_port)),
+            ("--listen-peer", at(member.peer_port)),
+            ("--initial-cluster", self.initial_cluster()),
+            ("--initial-cluster-token", self.token()),
+            ("--client-cert", credentials.clone()),
+            ("--client-key", credentials),
+            ("--client-ca", text(&self.authority_file())?),
+        ];
+        let mut args = vec!["--data-dir".into(), text(data_dir.path())?, "server".into()];
+        args.extend(flags.into_iter().flat_map(|(flag, value)| [flag.into(), value]));
+        Ok(Companion::new(&member.name, self.directory.join(&member.name), args))
+    }
+
+    /// Gives each member a certificate of the cluster's own authority.
+    fn certify(&self) -> Result<()> {
+        let cluster = InitialCluster::parse(&self.token(), &self.initial_cluster())?;
+        let first = cluster.beginning(&self.members[0].name)?.identity();
+        let authority = ClusterCa::create(first.cluster)?;
+        for member in &self.members {
+            let identity = cluster.beginning(&member.name)?.identity();
+            let key = MemberKey::create()?;
+            let hosts = [Ipv4Addr::LOCALHOST.to_string()];
+            let certificates = authority.issue(identity.member, &key.request()?, &hosts)?;
+            let data_dir = self.data_dir(member)?;
+            data_dir.create()?;
+            key.with_certificates(certificates)?.save(&credentials_file(&data_dir))?;
+        }
+        Ok(authority.save(&self.authority_file())?)
+    }
+
+    fn authority_file(&self) -> PathBuf {
+        self.directory.join("authority.pem")
+    }
+
+    fn data_dir(&self, member: &Member) -> Result<DataDir> {
+        DataDir::resolve(Some(self.directory.join(&member.name).join("data")))
+    }
+
+    fn initial_cluster(&self) -> String {
+        let members = self.members.iter();
+        let members = members.map(|one| format!("{}=http://{}", one.name, at(one.peer_port)));
+        members.collect::<Vec<_>>().join(",")
+    }
+
+    /// Tells the cluster from others whose members had the same ports.
+    fn token(&self) -> String {
+        self.directory.display().to_string()
+    }
+}
+
+fn at(port: u16) -> String {
+    format!("{}:{port}", Ipv4Addr::LOCALHOST)
+}
+
+fn choose_ports(size: u8) -> io::Result<Vec<Member>> {
+    // Held until all are chosen, so that none is chosen twice.
+    let mut held = Vec::new();
+    let mut free = || {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let port = listener.local_addr()?.port();
+        held.push(listener);
+        io::Result::Ok(port)
+    };
+    let member = |number| {
+        let name = format!("n{number}");
+        Ok(Member { name, client_port: free()?, native_port: free()?, peer_port: free()? })
+    };
+    (1..=size).map(member).collect()
+}

@@ -1,0 +1,119 @@
+//! A connection to a cluster that others look after, in either protocol.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use synod_base::ClusterId;
+use synod_dial::{AddressBook, Endpoints};
+use synod_etcd_store::EtcdStore;
+use synod_operation::{Failure, FailureKind};
+use synod_remote::{Remote, Security};
+use synod_store::{Cluster, Consistency, Error, Store};
+use synod_task::Tasks;
+
+use crate::store_members::StoreMembers;
+use crate::store_url::{Kind, StoreUrl};
+
+/// A store that `--store` names.
+pub struct OutsideStore {
+    pub client: StoreClient,
+    /// Where the client looks for members.
+    pub endpoints: Endpoints,
+}
+
+pub enum StoreClient {
+    Etcd(EtcdStore),
+    Synod(Remote),
+}
+
+/// Who belongs to a cluster.
+pub struct Listing {
+    pub cluster: ClusterId,
+    /// Where the members speak this client's protocol.
+    pub store_urls: Vec<String>,
+    /// Where they serve the etcd API and the admin API.
+    pub client_urls: Vec<String>,
+}
+
+impl OutsideStore {
+    /// Connects to the first member that answers, of those that are named and those that are `known`.
+    pub async fn connect(
+        url: &StoreUrl,
+        known: Option<&StoreMembers>,
+        tasks: &Tasks,
+    ) -> Result<Self> {
+        let access = url.access();
+        let endpoints = Endpoints::new(AddressBook {
+            named: url.members().to_vec(),
+            learned: known.and_then(StoreMembers::for_store),
+            protection: access.protection(),
+            first: known.and_then(|known| known.reached.clone()),
+        });
+        let connected = match url.kind {
+            Kind::Etcd => {
+                let mut options = synod_etcd_store::Options::new(url.members());
+                options.tasks = tasks.child();
+                options.endpoints = endpoints.clone();
+                options.tls = access.tls(&["h2"])?;
+                options.user = access.user(url.members())?;
+                synod_etcd_store::EtcdStore::connect(options).await.map(StoreClient::Etcd)
+            }
+            Kind::Synod => {
+                let mut options = synod_remote::Options::new(url.members());
+                options.tasks = tasks.child();
+                options.endpoints = endpoints.clone();
+                options.security = access.tls(&[])?.map_or(Security::Plain, Security::Tls);
+                synod_remote::Remote::connect(options).await.map(StoreClient::Synod)
+            }
+        };
+        connected.map(|client| Self { client, endpoints }).map_err(|error| {
+            // Asking again would not help.
+            let is_lasting = matches!(error, synod_store::Error::Unsupported { .. });
+            let message = format!(
+                "the store {url} cannot be used, and nothing was started: {error}; `synod up --store \
+                 own` keeps apps in the data directory"
+            );
+            Failure::new(if is_lasting { FailureKind::Failed } else { FailureKind::Unreachable }, message).into()
+        })
+    }
+
+    pub fn ports(&self) -> Ports {
+        match &self.client {
+            StoreClient::Etcd(store) => ports(store.clone()),
+            StoreClient::Synod(store) => ports(store.clone()),
+        }
+    }
+
+    /// The members that a quorum agrees on. A member that is cut off would list those of long ago.
+    pub async fn listing(&self) -> Result<Listing, Error> {
+        match &self.client {
+            StoreClient::Etcd(store) => {
+                let (cluster, members) = store.listing(Consistency::Linearizable).await?;
+                // Etcd's learners accept connections and refuse nearly every call.
+                let voters = members.into_iter().filter(|member| !member.is_learner);
+                let client_urls: Vec<_> = voters.flat_map(|member| member.client_urls).collect();
+                Ok(Listing { cluster, store_urls: client_urls.clone(), client_urls })
+            }
+            StoreClient::Synod(store) => {
+                let members = store.members(Consistency::Linearizable).await?;
+                let mut native = synod_member::native_urls(store).await?;
+                let store_urls = members.iter().filter_map(|member| native.remove(&member.id));
+                Ok(Listing {
+                    cluster: store.cluster_id(),
+                    store_urls: store_urls.flatten().collect(),
+                    client_urls: members
+                        .into_iter()
+                        .flat_map(|member| member.client_urls)
+                        .collect(),
+                })
+            }
+        }
+    }
+}
+
+/// Both ports to a store that is not in this process.
+pub(crate) type Ports = (Arc<dyn Store>, Arc<dyn Cluster>);
+
+pub(crate) fn ports(store: impl Store + Cluster + Clone) -> Ports {
+    (Arc::new(store.clone()), Arc::new(store))
+}

@@ -1,0 +1,67 @@
+//! Why a daemon could not start, with the code that explains it.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use synod_member::OpenError;
+use synod_operation::{DirectoryHeld, Failure, FailureKind};
+use synod_sys::lock::{self, LockFile};
+
+use crate::data_dir::DataDir;
+
+/// How often the lock is tried: who only looks whether it is held, holds it for that moment.
+const TRIES: u32 = 20;
+const AGAIN: Duration = Duration::from_millis(5);
+
+/// Takes the directory for a daemon.
+pub fn lock(data_dir: &DataDir) -> Result<LockFile> {
+    acquire(data_dir, "daemon", "use it, or end it with `synod daemon stop`")
+}
+
+/// Takes the directory for `synod server`.
+pub fn lock_for_member(data_dir: &DataDir) -> Result<LockFile> {
+    acquire(data_dir, "member or daemon", "each member needs its own --data-dir")
+}
+
+fn acquire(data_dir: &DataDir, rival: &str, remedy: &str) -> Result<LockFile> {
+    let mut tries = 1;
+    loop {
+        match LockFile::acquire(&data_dir.lock()) {
+            Ok(lock) => return Ok(lock),
+            Err(lock::Error::Held { .. }) if tries < TRIES => {
+                tries += 1;
+                std::thread::sleep(AGAIN);
+            }
+            Err(lock::Error::Held { holder, .. }) => {
+                let dir = data_dir.path().display();
+                let message =
+                    format!("another {rival}, {holder}, holds {dir}; {remedy} [SYN-0003]");
+                return Err(DirectoryHeld(message).into());
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// Says what is wrong with the store.
+pub fn open(error: OpenError) -> anyhow::Error {
+    let code = match &error {
+        OpenError::Full { .. } => {
+            let message = format!(
+                "{error}; make room, or name a directory elsewhere with --data-dir [SYN-0009]"
+            );
+            return Failure::new(FailureKind::Failed, message).into();
+        }
+        // These errors name their own remedies.
+        OpenError::Diverged(_) | OpenError::Party { .. } => {
+            return Failure::new(FailureKind::Failed, format!("{:#}", anyhow::Error::new(error)))
+                .into();
+        }
+        OpenError::Lock(lock::Error::Held { .. }) => "SYN-0003",
+        OpenError::Data { .. } => "SYN-0004",
+        _ => "SYN-0009",
+    };
+    let kind = if code == "SYN-0003" { FailureKind::Conflict } else { FailureKind::Failed };
+    let chain = format!("{:#}", anyhow::Error::new(error));
+    Failure::new(kind, format!("the store cannot be opened: {chain} [{code}]")).into()
+}

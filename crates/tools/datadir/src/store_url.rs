@@ -1,0 +1,243 @@
+//! Names of clusters that can keep a daemon's apps: `synod://HOST:PORT` and `etcd://HOST:PORT`. What they
+//! ask for follows as in any URL, `?cacert=FILE&cert=FILE&key=FILE&user=NAME&password-file=FILE`. There
+//! `&` is written `%26`, and `%` is `%25`.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fmt::{self, Write};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use anyhow::Result;
+use synod_store::Cluster;
+
+use crate::access::{Access, is_tls};
+
+/// A cluster, by what it speaks and where its members are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreUrl {
+    pub kind: Kind,
+    /// As `host:port`.
+    members: Vec<String>,
+    /// What comes after the question mark, by its name.
+    fields: BTreeMap<&'static str, OsString>,
+}
+
+/// What a store may ask for. All but the user are files.
+const FIELDS: [&str; 5] = ["cacert", "cert", "key", "password-file", "user"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Etcd,
+    Synod,
+}
+
+impl StoreUrl {
+    pub fn members(&self) -> &[String] {
+        &self.members
+    }
+
+    /// Whether both name the same keys, if they name the same cluster. A Synod cluster keeps those of its etcd API
+    /// apart.
+    pub(crate) fn speaks_like(&self, other: &Self) -> bool {
+        self.kind == other.kind
+    }
+
+    /// Whether they differ in nothing but their members.
+    pub fn is_reached_like(&self, other: &Self) -> bool {
+        self.speaks_like(other) && self.fields == other.fields
+    }
+
+    pub fn access(&self) -> Access {
+        let file = |name: &str| self.fields.get(name).map(PathBuf::from);
+        let user = self.fields.get("user").and_then(|name| name.to_str());
+        Access {
+            cacert: file("cacert"),
+            cert: file("cert").zip(file("key")),
+            user: user.map(str::to_owned).zip(file("password-file")),
+        }
+    }
+}
+
+impl FromStr for StoreUrl {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let wrong = || {
+            format!(
+                "{text:?} names no store; write synod://HOST:PORT or etcd://HOST:PORT, with a comma \
+                 between several members, or own"
+            )
+        };
+        let (scheme, rest) = text.split_once("://").ok_or_else(wrong)?;
+        let (members, query) = rest.split_once('?').unwrap_or((rest, ""));
+        if members.contains('@') {
+            return Err("a password would be seen and kept here; name a user and a file with \
+                        ?user=NAME&password-file=FILE"
+                .into());
+        }
+        let kind = match scheme {
+            "etcd" | "etcds" | "https" => Kind::Etcd,
+            "synod" | "synods" => Kind::Synod,
+            _ => return Err(wrong()),
+        };
+        let fields = fields(query)?;
+        if is_tls(text) && !fields.contains_key("cacert") {
+            return Err("name the authority of the store's certificates with ?cacert=FILE".into());
+        }
+        if kind == Kind::Synod && fields.contains_key("user") {
+            return Err("only etcd:// has users; synod:// knows its clients by ?cert=FILE".into());
+        }
+        let members: Vec<&str> = members.trim_end_matches('/').split(',').collect();
+        if !members.iter().all(|member| is_address(member)) {
+            return Err(wrong());
+        }
+        Ok(Self { kind, members: members.into_iter().map(str::to_owned).collect(), fields })
+    }
+}
+
+/// Reads what follows the question mark.
+fn fields(query: &str) -> Result<BTreeMap<&'static str, OsString>, String> {
+    let mut given = BTreeMap::new();
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let field = FIELDS.into_iter().find(|field| *field == name && !value.is_empty());
+        let field = field.ok_or_else(|| {
+            format!("{name:?} is not understood; after ? there can be {}=", FIELDS.join("=, "))
+        })?;
+        let value = decode(value).ok_or_else(|| format!("{pair}: a % is written %25 here"))?;
+        let value = match field {
+            "user" if value.to_str().is_none() => return Err(format!("{pair}: this is no text")),
+            "user" => value,
+            // Later daemons are started elsewhere.
+            _ => std::path::absolute(value).map_err(|error| format!("{pair}: {error}"))?.into(),
+        };
+        given.insert(field, value);
+    }
+    for (one, other) in [
+        ("cert", "key"),
+        ("key", "cert"),
+        ("cert", "cacert"),
+        ("user", "password-file"),
+        ("password-file", "user"),
+    ] {
+        if given.contains_key(one) && !given.contains_key(other) {
+            return Err(format!("{one}= needs {other}="));
+        }
+    }
+    Ok(given)
+}
+
+/// Puts bytes in the place of their numbers, as RFC 3986 §2.1 has them.
+fn decode(text: &str) -> Option<OsString> {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        // Signs are no digits, though numbers may have them.
+        let number = u8::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))?;
+        bytes.push(number);
+        bytes.extend(rest.bytes());
+    }
+    Some(OsString::from_vec(bytes))
+}
+
+/// Writes what [`decode`] reads. Paths need not be text.
+fn encode(value: &OsStr, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    for &byte in value.as_bytes() {
+        match byte {
+            b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'-' | b'.' | b'/' | b'_' | b'~' => {
+                f.write_char(byte.into())?;
+            }
+            _ => write!(f, "%{byte:02X}")?,
+        }
+    }
+    Ok(())
+}
+
+pub fn is_address(text: &str) -> bool {
+    let parts = text.rsplit_once(':');
+    parts.is_some_and(|(host, port)| {
+        !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok()
+    })
+}
+
+impl fmt::Display for StoreUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = match self.kind {
+            Kind::Etcd => "etcd",
+            Kind::Synod => "synod",
+        };
+        write!(f, "{scheme}://{}", self.members.join(","))?;
+        for (at, (name, value)) in self.fields.iter().enumerate() {
+            write!(f, "{}{name}=", if at == 0 { '?' } else { '&' })?;
+            encode(value, f)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stores_are_named_by_url() {
+        for text in ["etcd://a:1", "synod://a:1,[::1]:2"] {
+            assert_eq!(text.parse::<StoreUrl>().expect("a store").to_string(), text);
+        }
+        for wrong in
+            ["", "a:1", "etcd://", "etcd://a", "http://a:1", "etcd://a:1/prefix", "etcd://:1"]
+        {
+            let error = wrong.parse::<StoreUrl>().expect_err("no store");
+            assert!(error.contains("synod://HOST:PORT"), "{wrong:?}: {error}");
+        }
+        for (wrong, part) in [
+            ("etcd://me:secret@a:1", "password-file=FILE"),
+            ("https://a:1", "?cacert=FILE"),
+            ("etcd://a:1?cert=/c&cacert=/a", "cert= needs key="),
+            ("etcd://a:1?cert=/c&key=/k", "cert= needs cacert="),
+            ("etcd://a:1?user=me", "user= needs password-file="),
+            ("etcd://a:1?password=secret", "\"password\" is not understood"),
+            ("synod://a:1?user=me&password-file=/p", "only etcd://"),
+            ("etcd://a:1?user=%FF&password-file=/p", "no text"),
+            ("etcd://a:1?cacert=/100%", "%25"),
+            ("etcd://a:1?cacert=/%+1", "%25"),
+        ] {
+            let error = wrong.parse::<StoreUrl>().expect_err(wrong);
+            assert!(error.contains(part) && !error.contains("secret"), "{error}");
+        }
+    }
+
+    #[test]
+    fn what_a_store_asks_for_is_kept_as_names_of_files() {
+        let text = "https://a:1,b:2?user=me&password-file=/p&cacert=ca.pem&key=/k&cert=/c";
+        let url: StoreUrl = text.parse().expect("a store");
+        let cacert = std::path::absolute("ca.pem").expect("there is a current directory");
+        let kept = format!(
+            "etcd://a:1,b:2?cacert={}&cert=/c&key=/k&password-file=/p&user=me",
+            cacert.display()
+        );
+        assert_eq!(url.to_string(), kept);
+        assert_eq!(kept.parse(), Ok(url.clone()));
+        let access = Access {
+            cacert: Some(cacert),
+            cert: Some(("/c".into(), "/k".into())),
+            user: Some(("me".into(), "/p".into())),
+        };
+        assert_eq!(url.access(), access);
+    }
+
+    #[test]
+    fn any_path_is_read_as_it_was_written() {
+        let path = OsString::from_vec((1..=255).collect());
+        let path = PathBuf::from("/").join(path);
+        let fields = BTreeMap::from([("cacert", path.clone().into())]);
+        let url = StoreUrl { kind: Kind::Synod, members: vec!["a:1".into()], fields };
+        let text = url.to_string();
+        assert!(text.bytes().all(|byte| byte.is_ascii_graphic()), "{text}");
+        assert_eq!(text.parse(), Ok(url.clone()));
+        assert_eq!(url.access().cacert, Some(path));
+    }
+}

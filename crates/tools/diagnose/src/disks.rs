@@ -1,0 +1,43 @@
+//! The disks that services write to.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use synod_diagnosis::Disk;
+use synod_manifest::{Segment, Service};
+
+/// Where a service of an app writes most, and its name as `app/service`.
+pub fn written(app: &str, service: &Service) -> (PathBuf, String) {
+    let data = service.data.as_ref().and_then(|data| match data.segments.first() {
+        Some(Segment::Literal(path)) => Some(PathBuf::from(path)),
+        _ => None,
+    });
+    let name = format!("{app}/{}", service.name);
+    (data.unwrap_or_else(|| service.dir.clone()), name)
+}
+
+/// The disks behind the directories that services write to.
+pub fn behind(writes: Vec<(PathBuf, String)>) -> Vec<Disk> {
+    let mut disks: BTreeMap<u64, Disk> = BTreeMap::new();
+    for (path, service) in writes {
+        // A directory that is not there yet will be on its parent's disk.
+        let Some(path) = path.ancestors().find(|path| path.exists()) else { continue };
+        let Ok(device) = path.metadata().map(|found| found.dev()) else { continue };
+        let Some(room) = synod_sys::file::room(path) else { continue };
+        let disk = disks.entry(device).or_insert_with(|| Disk {
+            path: mounted(path, device).display().to_string(),
+            free: room.free,
+            size: room.size,
+            services: Vec::new(),
+        });
+        disk.services.push(service);
+    }
+    disks.into_values().collect()
+}
+
+/// The highest directory above the path on the same device.
+fn mounted(path: &Path, device: u64) -> &Path {
+    let is_same = |path: &&Path| path.metadata().is_ok_and(|found| found.dev() == device);
+    path.ancestors().take_while(is_same).last().unwrap_or(path)
+}

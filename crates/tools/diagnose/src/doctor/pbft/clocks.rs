@@ -1,0 +1,103 @@
+//! A backup refuses the batches of a primary whose clock differs from its own. Members refuse the
+//! requests of a client whose clock is far off.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use synod_pbft_client::Survey;
+
+use crate::doctor::Finding;
+
+/// How far this machine's clock may be from the members'.
+const OWN_OFFSET_MAX: Duration = Duration::from_secs(60);
+
+/// Readings of clocks, as times since 1970.
+pub(super) struct Clocks<'a> {
+    members: Vec<(&'a str, Duration)>,
+    own: Duration,
+    /// The readings were taken within this time, so equal clocks may differ by as much.
+    spread: Duration,
+}
+
+impl<'a> Clocks<'a> {
+    /// The survey began at `start`, and has just ended.
+    pub(super) fn of(survey: &'a Survey, start: Instant) -> Self {
+        let members = survey.members.iter().filter_map(|(member, said)| {
+            Some((member.name.as_str(), Duration::from_nanos(said.as_ref().ok()?.wall.as_nanos())))
+        });
+        let own = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Self { members: members.collect(), own, spread: start.elapsed() }
+    }
+
+    pub(super) fn is_wrong(&self, name: &str) -> bool {
+        self.members
+            .iter()
+            .any(|(one, wall)| *one == name && self.offset(*wall, skew_max()).is_some())
+    }
+
+    pub(super) fn finding(&self) -> Finding {
+        if self.members.is_empty() {
+            return Finding::warning("clocks", "no member answers");
+        }
+        let members = self.members.iter().map(|(name, wall)| (*name, *wall, skew_max()));
+        let all = members.chain([("this machine", self.own, OWN_OFFSET_MAX)]);
+        let troubles: Vec<String> = all
+            .filter_map(|(name, wall, max)| Some(format!("{name} is {}", self.offset(wall, max)?)))
+            .collect();
+        if troubles.is_empty() {
+            return Finding::good("clocks", "the members that answer agree on the time");
+        }
+        let detail =
+            format!("against the members' median, {}; synchronise the clocks", troubles.join(", "));
+        Finding::warning("clocks", detail)
+    }
+
+    /// How far a reading is from the median, if that is surely more than `max`.
+    fn offset(&self, wall: Duration, max: Duration) -> Option<String> {
+        let median = self.median()?;
+        let (distance, side) =
+            (wall.abs_diff(median), if wall > median { "ahead" } else { "behind" });
+        (distance > max + self.spread).then(|| format!("{} s {side}", distance.as_secs()))
+    }
+
+    /// Of two readings in the middle, this takes the one that is nearer to this machine's.
+    fn median(&self) -> Option<Duration> {
+        let mut walls: Vec<Duration> = self.members.iter().map(|(_, wall)| *wall).collect();
+        walls.sort_unstable();
+        let middle = [walls[walls.len().checked_sub(1)? / 2], walls[walls.len() / 2]];
+        middle.into_iter().min_by_key(|wall| wall.abs_diff(self.own))
+    }
+}
+
+fn skew_max() -> Duration {
+    synod_pbft::Options::default().clock_skew_max
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::State;
+
+    /// All in seconds.
+    fn clocks(members: [u64; 4], own: u64, spread: u64) -> Clocks<'static> {
+        let walls = members.map(Duration::from_secs);
+        Clocks {
+            members: ["n1", "n2", "n3", "n4"].into_iter().zip(walls).collect(),
+            own: Duration::from_secs(own),
+            spread: Duration::from_secs(spread),
+        }
+    }
+
+    #[test]
+    fn a_member_is_wrong_only_if_a_slow_survey_does_not_explain_it() {
+        let quick = clocks([100, 100, 105, 100], 100, 0);
+        assert!(quick.is_wrong("n3") && !quick.is_wrong("n1"));
+        assert!(quick.finding().detail.contains("n3 is 5 s ahead"));
+        assert_eq!(clocks([100, 100, 105, 100], 100, 3).finding().state, State::Good);
+    }
+
+    #[test]
+    fn this_machine_may_be_a_minute_off() {
+        assert_eq!(clocks([100; 4], 40, 0).finding().state, State::Good);
+        assert!(clocks([100; 4], 39, 0).finding().detail.contains("this machine is 61 s behind"));
+    }
+}

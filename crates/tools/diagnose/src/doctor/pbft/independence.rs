@@ -1,0 +1,204 @@
+//! PBFT survives f liars. Whoever controls a host, an operator or a key controls every member that
+//! depends on it, so none of these may stand behind more than f members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use synod_pbft::{Access, Member, Roster};
+
+use crate::doctor::Finding;
+
+const LOOKUP_MAX: Duration = Duration::from_secs(3);
+
+/// The names of the members that have something in common, by what it is.
+type Groups<'a> = BTreeMap<String, BTreeSet<&'a str>>;
+
+/// The addresses of each member's host, in the roster's order; none if its name does not resolve.
+pub(super) async fn resolve(roster: &Roster) -> Vec<Vec<IpAddr>> {
+    let lookup = async |member: &Member| {
+        let found =
+            tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host(&member.peer_address)).await;
+        found.into_iter().flatten().flatten().map(|address| address.ip().to_canonical()).collect()
+    };
+    join_all(roster.members().iter().map(lookup)).await
+}
+
+pub(super) fn hosts(roster: &Roster, addresses: &[Vec<IpAddr>]) -> Finding {
+    let (mut groups, mut unknown) = (Groups::new(), Vec::new());
+    for (member, addresses) in roster.members().iter().zip(addresses) {
+        // All of 127.0.0.0/8 is one machine.
+        let host =
+            |ip: &IpAddr| if ip.is_loopback() { "localhost".to_owned() } else { ip.to_string() };
+        let mut hosts: Vec<String> = addresses.iter().map(host).collect();
+        if hosts.is_empty() {
+            unknown.push(&*member.name);
+            hosts.extend(member.peer_address.rsplit_once(':').map(|(name, _)| name.to_lowercase()));
+        }
+        for host in hosts {
+            groups.entry(host).or_default().insert(&member.name);
+        }
+    }
+    shared("hosts", "host", &groups, roster).unwrap_or_else(|| match unknown.is_empty() {
+        true => Finding::good("hosts", "each member has a host of its own"),
+        false => Finding::warning(
+            "hosts",
+            format!("the peer address of {} does not resolve here", unknown.join(", ")),
+        ),
+    })
+}
+
+pub(super) fn operators(roster: &Roster) -> Finding {
+    let mut groups = Groups::new();
+    for member in roster.members() {
+        groups.entry(member.operator.trim().to_lowercase()).or_default().insert(&member.name);
+    }
+    let unnamed = groups.remove("");
+    shared("operators", "operator", &groups, roster).unwrap_or_else(|| match unnamed {
+        None => Finding::good("operators", "each member has an operator of its own"),
+        Some(names) => {
+            let detail = format!(
+                "the roster names no operator for {}, so one person may run several members",
+                listed(&names)
+            );
+            Finding::warning("operators", detail)
+        }
+    })
+}
+
+pub(super) fn keys(roster: &Roster) -> Finding {
+    let shared = roster.clients().iter().filter_map(|client| {
+        let (member, name) = (&roster.member_with(client.key)?.name, &client.name);
+        Some(match client.access {
+            Access::Write => format!("{member} shares its key with the client {name}, so {member} alone can write whatever it likes"),
+            Access::Read => format!("{member} shares its key with the client {name}, so that client can vote as {member}"),
+        })
+    });
+    match &*shared.collect::<Vec<_>>() {
+        [] => Finding::good("keys", "each member has a key of its own"),
+        shared => Finding::warning("keys", shared.join("; ")),
+    }
+}
+
+/// Explains a file that is refused as a roster, if members in it have one key.
+pub(super) fn duplicate_key(path: &Path) -> Option<Finding> {
+    let text = std::fs::read_to_string(path).ok()?;
+    let document = toml_edit::Document::parse(text).ok()?;
+    let mut groups = Groups::new();
+    for (name, member) in document.get("member")?.as_table_like()?.iter() {
+        if let Some(key) = member.get("key").and_then(|key| key.as_str()) {
+            groups.entry(key.to_lowercase()).or_default().insert(name);
+        }
+    }
+    let names = groups.values().find(|names| names.len() > 1)?;
+    let detail = format!(
+        "{} have the same key, so its holder would cast {} votes; no member starts with this roster. \
+         Have each operator make its own key with `synod keygen`",
+        listed(names),
+        names.len()
+    );
+    Some(Finding::bad("keys", detail))
+}
+
+/// `None` if no two members have the same `what`.
+fn shared(
+    check: &'static str,
+    what: &str,
+    groups: &Groups<'_>,
+    roster: &Roster,
+) -> Option<Finding> {
+    // A host with several addresses counts once.
+    let crowds: BTreeMap<_, _> =
+        groups.iter().filter(|(_, names)| names.len() > 1).map(|(it, names)| (names, it)).collect();
+    let largest = crowds.keys().map(|names| names.len()).max()?;
+    let told = crowds.iter().map(|(names, it)| format!("{} share the {what} {it}", listed(names)));
+    let (told, f) = (told.collect::<Vec<_>>().join("; "), roster.faulty());
+    Some(if largest > f {
+        Finding::bad(
+            check,
+            format!("{told}; that is more than f = {f}, so one {what} can forge answers"),
+        )
+    } else {
+        Finding::warning(
+            check,
+            format!(
+                "{told}; one {what} takes {largest} of the f = {f} faults that the store survives"
+            ),
+        )
+    })
+}
+
+fn listed(names: &BTreeSet<&str>) -> String {
+    names.iter().copied().collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use synod_pbft::{Client, PublicKey};
+
+    use super::*;
+    use crate::doctor::State;
+
+    /// One member for each of these operators.
+    fn roster(operators: &[&str], clients: Vec<Client>) -> Roster {
+        let member = |(number, operator): (u8, &&str)| {
+            let name = format!("n{number}");
+            Member {
+                id: Member::id_of(&name),
+                key: PublicKey([number; 32]),
+                peer_address: format!("{name}.example:1"),
+                client_address: format!("{name}.example:2"),
+                operator: (*operator).to_owned(),
+                name,
+            }
+        };
+        Roster::new("test".into(), (1..).zip(operators).map(member).collect(), clients).unwrap()
+    }
+
+    #[track_caller]
+    fn expect(finding: &Finding, state: State, part: &str) {
+        assert!(finding.state == state && finding.detail.contains(part), "{finding:?}");
+    }
+
+    #[test]
+    fn an_operator_of_more_than_f_members_is_bad_and_one_of_fewer_a_warning() {
+        let check = |names: &[&str]| operators(&roster(names, Vec::new()));
+        expect(&check(&["a", "b", "c", "d"]), State::Good, "of its own");
+        expect(&check(&["a", "b", "A ", "d"]), State::Bad, "n1, n3 share the operator a");
+        expect(&check(&["a", "a", "c", "d", "e", "f", "g"]), State::Warning, "2 of the f = 2");
+        expect(&check(&["a", "", "", "d"]), State::Warning, "no operator for n2, n3");
+    }
+
+    #[test]
+    fn hosts_are_compared_by_their_addresses() {
+        let check = |last: &[&str]| {
+            let hosts = [&["192.0.2.1", "2001:db8::1"], &["192.0.2.2"][..], &["127.0.0.3"], last];
+            let addresses = hosts.map(|ips| ips.iter().map(|ip| ip.parse().unwrap()).collect());
+            super::hosts(&roster(&[""; 4], Vec::new()), &addresses)
+        };
+        expect(&check(&["192.0.2.4"]), State::Good, "of its own");
+        expect(
+            &check(&["192.0.2.4", "2001:db8::1"]),
+            State::Bad,
+            "n1, n4 share the host 2001:db8::1",
+        );
+        expect(&check(&["::1"]), State::Bad, "n3, n4 share the host localhost");
+        expect(&check(&[]), State::Warning, "n4 does not resolve");
+    }
+
+    #[test]
+    fn a_member_that_is_a_writing_client_is_named() {
+        let check = |number| {
+            let client = Client {
+                name: "front".into(),
+                key: PublicKey([number; 32]),
+                access: Access::Write,
+            };
+            keys(&roster(&[""; 4], vec![client]))
+        };
+        expect(&check(9), State::Good, "of its own");
+        expect(&check(2), State::Warning, "n2 alone can write");
+    }
+}

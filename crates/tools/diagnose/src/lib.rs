@@ -1,0 +1,6 @@
+//! Collects the facts for `synod why` and runs the checks of `synod doctor`.
+
+pub mod disks;
+pub mod doctor;
+pub mod stalled;
+pub mod why;

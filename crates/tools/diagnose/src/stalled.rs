@@ -1,0 +1,44 @@
+//! Work that makes no progress although the services may be healthy, for `ps`, `up`, `why` and the console.
+//!
+//! A failed request yields no finding: an etcd store has no events, and an older daemon lacks some routes.
+
+pub mod disk;
+mod quota;
+mod rebuilds;
+mod sagas;
+mod subscriptions;
+
+use synod_client::Client;
+use synod_correlate::printable;
+use synod_diagnosis::Cause;
+
+/// Returns the findings of an app, or only those of the subscriptions that deliver to `service`.
+pub async fn causes(client: &Client, app: &str, service: Option<&str>) -> Vec<Cause> {
+    let subscriptions = async {
+        let mut found = subscriptions::causes(client, app, service).await;
+        found.extend(rebuilds::causes(client, app, service).await);
+        found
+    };
+    if service.is_some() {
+        return subscriptions.await;
+    }
+    let (quota, subscriptions) = tokio::join!(quota::read(client, app), subscriptions);
+    let full = quota.and_then(|quota| quota::cause(app, quota));
+    let mut found: Vec<_> = full.into_iter().chain(subscriptions).collect();
+    // Listing sagas would create a keyspace for an app that has none.
+    if quota.is_none_or(|quota| quota.used_bytes > 0) {
+        found.extend(sagas::stuck(client, app).await);
+    }
+    found
+}
+
+/// Returns one line for each finding of an app.
+pub async fn stalled(client: &Client, app: &str) -> Vec<String> {
+    causes(client, app, None).await.iter().map(summary).collect()
+}
+
+/// Formats a finding as one line: the diagnosis, the first piece of evidence and the remedy.
+pub fn summary(Cause { wrong, why, remedy, .. }: &Cause) -> String {
+    let evidence = why.first().map(|reason| format!(" ({})", reason.text)).unwrap_or_default();
+    printable(&format!("{wrong}{evidence}: {remedy}"), false)
+}

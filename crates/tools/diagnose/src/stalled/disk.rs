@@ -1,0 +1,24 @@
+//! A full disk under the store. The check needs no daemon, because a full disk eventually stops it.
+
+use synod_datadir::{DataDir, StoreChoice};
+use synod_diagnosis::{Cause, Reason};
+
+/// Returns a finding if the store is in the data directory and its next log segment does not fit.
+pub fn full(data_dir: &DataDir) -> Option<Cause> {
+    let needed = u64::from(synod_member::Options::new(data_dir.store()).replica.segment_bytes);
+    let room = synod_sys::file::room(data_dir.path())?;
+    if room.free >= needed || matches!(StoreChoice::of(data_dir), Ok(StoreChoice::Elsewhere(_))) {
+        return None;
+    }
+    let (path, free_mib, needed_mib) = (data_dir.path().display(), room.free >> 20, needed >> 20);
+    let text =
+        format!("{free_mib} MiB are free, and the store's log needs {needed_mib} MiB to grow");
+    Some(Cause {
+        app: None,
+        service: None,
+        rule: "disk-full",
+        wrong: format!("the disk of the data directory {path} is full"),
+        why: vec![Reason { text, at_ms: None, command: Some(format!("df -h {path}")) }],
+        remedy: "free disk space; writes fail while the log cannot grow".into(),
+    })
+}

@@ -1,0 +1,46 @@
+//! An app whose quota is full.
+
+use synod_client::{Client, escaped};
+use synod_diagnosis::{Cause, Reason};
+use synod_http::Quota;
+
+pub(super) async fn read(client: &Client, app: &str) -> Option<Quota> {
+    client.get(&format!("/v1/apps/{}/quota", escaped(app))).await.ok()
+}
+
+/// Returns a finding if the quota is full.
+pub(super) fn cause(app: &str, quota: Quota) -> Option<Cause> {
+    let effect = match quota {
+        Quota { is_full: false, .. } => return None,
+        Quota { are_saga_starts_paused: true, .. } => "events wait to start their sagas",
+        Quota { .. } => "writes that do not fit are rejected",
+    };
+    let used_mib = quota.used_bytes >> 20;
+    let text = format!("its keys, sagas, delayed events and dead letters use {used_mib} MiB");
+    Some(Cause {
+        app: Some(app.to_owned()),
+        service: None,
+        rule: "quota-full",
+        wrong: format!("the quota of {app} is full, so {effect}"),
+        why: vec![Reason {
+            text,
+            at_ms: None,
+            command: Some(format!("synod saga --app {app} ls")),
+        }],
+        remedy: "finish or undo sagas, delete keys, cancel delayed events or discard dead letters"
+            .into(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_full_quota_is_reported() {
+        let quota = Quota { used_bytes: 239 << 20, is_full: true, are_saga_starts_paused: true };
+        let found = cause("shop", quota).unwrap();
+        assert_eq!(found.wrong, "the quota of shop is full, so events wait to start their sagas");
+        assert_eq!(cause("shop", Quota::default()), None);
+    }
+}

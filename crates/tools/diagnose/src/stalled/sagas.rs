@@ -1,0 +1,66 @@
+//! Sagas that are stuck: all services may be well while somebody waits for a refund.
+
+use serde::Deserialize;
+use synod_client::Client;
+use synod_diagnosis::{Cause, Reason};
+
+/// So many are named of each app.
+const NAMED_MAX: usize = 5;
+
+const REMEDY: &str =
+    "fix the cause and run `synod saga retry ID`, or decide with `skip` or `give-up`";
+const RESTORED_REMEDY: &str = "check the services, then run `synod saga retry --restored`, `undo --restored` or \
+    `give-up --restored`; to decide for one saga, pass its id instead";
+
+#[derive(Deserialize)]
+struct Listed {
+    sagas: Vec<Stuck>,
+}
+
+#[derive(Deserialize)]
+struct Stuck {
+    id: String,
+    why: Option<String>,
+    #[serde(default)]
+    restored: bool,
+}
+
+pub(super) async fn stuck(client: &Client, app: &str) -> Vec<Cause> {
+    let path = format!("/v1/apps/{app}/sagas?state=stuck&limit={}", NAMED_MAX + 1);
+    let Ok(Listed { sagas }) = client.get(&path).await else { return Vec::new() };
+    let is_partial = sagas.len() > NAMED_MAX;
+    let (restored, others): (Vec<_>, Vec<_>) = sagas.into_iter().partition(|saga| saga.restored);
+    [restored, others].iter().filter_map(|sagas| cause(app, sagas, is_partial)).collect()
+}
+
+/// Either all of `sagas` are restored, or none is.
+fn cause(app: &str, sagas: &[Stuck], is_partial: bool) -> Option<Cause> {
+    let (state, remedy) = if sagas.first()?.restored {
+        ("stuck after a restore", RESTORED_REMEDY)
+    } else {
+        ("stuck", REMEDY)
+    };
+    let count = match sagas.len() {
+        count if count > NAMED_MAX => format!("more than {NAMED_MAX} sagas that are"),
+        count if is_partial => format!("{count} or more sagas that are"),
+        1 => "a saga that is".to_owned(),
+        count => format!("{count} sagas that are"),
+    };
+    let reason = |Stuck { id, why, restored }: &Stuck| Reason {
+        text: match why {
+            _ if *restored => format!("{id} may have continued or finished after the backup"),
+            Some(why) => format!("{id}: {why}"),
+            None => id.clone(),
+        },
+        at_ms: None,
+        command: Some(format!("synod saga --app {app} show {id}")),
+    };
+    Some(Cause {
+        app: Some(app.to_owned()),
+        service: None,
+        rule: "saga-stuck",
+        wrong: format!("{app} has {count} {state}"),
+        why: sagas.iter().take(NAMED_MAX).map(reason).collect(),
+        remedy: remedy.into(),
+    })
+}

@@ -1,0 +1,84 @@
+//! Collects facts from the daemon and the logs, and derives the causes of a problem from them.
+
+mod facts;
+mod failing;
+mod logged;
+mod past;
+mod request;
+mod trace;
+
+use anyhow::Result;
+use synod_agent::log::LogReader;
+use synod_client::Client;
+use synod_diagnosis::{Cause, Reason, SLOW_MS, causes, of_answer};
+use synod_jobs::AppStatus;
+
+use crate::stalled;
+pub use facts::without_daemon;
+pub use trace::of_trace;
+
+/// All that is not well in these apps.
+pub async fn of_all(client: &Client, reader: &LogReader, apps: &[AppStatus]) -> Result<Vec<Cause>> {
+    let mut facts = facts::of_apps(client, reader, apps).await?;
+    failing::add(client, reader, &mut facts, None).await?;
+    let mut found = causes(&facts, None);
+    for status in apps {
+        found.extend(stalled::causes(client, &status.app, None).await);
+    }
+    Ok(found)
+}
+
+fn of_its_trace(trace: &str) -> Reason {
+    let text = "services that tell of traces soon tell more about this request".to_owned();
+    Reason { text, at_ms: None, command: Some(format!("synod why {trace}")) }
+}
+
+pub fn no_daemon(error: Option<anyhow::Error>) -> Cause {
+    let why = Reason {
+        text: error
+            .map_or_else(|| "instances run on without it".to_owned(), |error| format!("{error:#}")),
+        at_ms: None,
+        command: Some("synod ps".into()),
+    };
+    Cause {
+        app: None,
+        service: None,
+        rule: "no-daemon",
+        wrong: "no daemon runs, so nobody restarts what ends, and what waits is not known".into(),
+        why: vec![why],
+        remedy: "`synod daemon start` takes everything up again".into(),
+    }
+}
+
+/// Requests a gateway URL once, and diagnoses the response.
+pub async fn of_url(client: &Client, reader: &LogReader, url: &str) -> Result<Vec<Cause>> {
+    let apps = client.apps(None).await?;
+    let trace = synod_sys::random::hex(16)?;
+    let answer = request::ask(client, reader, &apps, url, &trace).await?;
+    let app = answer.service.as_deref().and_then(|name| name.split_once('/'));
+    let apps = apps.into_iter().filter(|status| app.is_some_and(|(app, _)| app == status.app));
+    let facts = facts::of_apps(client, reader, &apps.collect::<Vec<_>>()).await?;
+    let mut found = of_answer(&answer, &facts);
+    // Services send their spans some seconds later.
+    if let Some(first) =
+        found.first_mut().filter(|_| answer.status >= 500 || answer.took_ms >= SLOW_MS)
+    {
+        first.why.push(of_its_trace(&trace));
+    }
+    Ok(found)
+}
+
+/// Diagnoses an app, or one of its services.
+pub async fn of_app(
+    client: &Client,
+    reader: &LogReader,
+    app: &str,
+    service: Option<&str>,
+) -> Result<Vec<Cause>> {
+    let apps = client.apps(Some(app)).await?;
+    let mut facts = facts::of_apps(client, reader, &apps).await?;
+    failing::add(client, reader, &mut facts, service).await?;
+    let mut found = causes(&facts, service.map(|service| (app, service)));
+    found.extend(stalled::causes(client, app, service).await);
+    Ok(found)
+}

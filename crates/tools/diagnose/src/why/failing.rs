@@ -1,0 +1,111 @@
+//! Gathering the requests that services have failed lately, or answered slowly.
+
+use anyhow::Result;
+use serde::Deserialize;
+use synod_agent::log::LogReader;
+use synod_client::Client;
+use synod_diagnosis::{Facts, Failing, SLOW_MS, Service, Trace};
+use synod_http::{ServiceUsage, Usage};
+use synod_proxy::is_failure;
+use synod_telemetry::{Series, TracePage};
+
+use super::facts::{LATELY, ago_us};
+use super::past::timeline;
+use super::trace::{add_printed, fetch};
+
+/// How many traces of a search are looked into: the errors in them may all have been handled.
+const TRACES_MAX: usize = 5;
+/// The answers that are searched for by their status, when handled errors hide them.
+const STATUSES: [u16; 4] = [500, 502, 503, 504];
+
+#[derive(Default, Deserialize)]
+struct Metrics {
+    series: Vec<Series>,
+}
+
+/// Tells it of all services, or of the one with this name. Slow answers are told only of that: most apps have some.
+pub(super) async fn add(
+    client: &Client,
+    reader: &LogReader,
+    facts: &mut Facts,
+    only: Option<&str>,
+) -> Result<()> {
+    let usage = client.get::<Usage>("/v1/usage").await;
+    let usage = usage.map(|usage| usage.services).unwrap_or_default();
+    for at in 0..facts.services.len() {
+        let service = &facts.services[at];
+        let (app, name) = (&service.summary.app, &service.summary.service);
+        if only.is_some_and(|only| only != name) {
+            continue;
+        }
+        let counts = match usage.iter().find(|one| one.app == *app && one.service == *name) {
+            Some(usage) if usage.errors > 0 => counts(client, usage).await?,
+            _ => None,
+        };
+        let failed = last_failed(client, service, counts.is_some()).await;
+        if only.is_some() {
+            let slow = format!("status=ok&min_us={}", SLOW_MS * 1000);
+            facts.services[at].slow = last(client, service, &slow, Trace::is_slow_in).await;
+        }
+        let Some(mut trace) = failed else { continue };
+        add_printed(reader, &mut trace, facts).await?;
+        facts.services[at].failing = Some(Failing { counts, trace });
+    }
+    Ok(())
+}
+
+/// The last request that the service has failed, if that was lately.
+async fn last_failed(client: &Client, service: &Service, is_counted: bool) -> Option<Trace> {
+    let by_status = STATUSES
+        .map(|status| format!("status=error&attribute=http.response.status_code%3D{status}"));
+    let by_status = by_status.iter().map(String::as_str).filter(|_| is_counted);
+    let searches: Vec<_> = ["status=error"].into_iter().chain(by_status).collect();
+    for search in searches {
+        if let Some(trace) = last(client, service, search, Trace::has_failed_in).await {
+            return Some(trace);
+        }
+    }
+    None
+}
+
+/// Of the newest traces that a search finds of the service, the first that is meant.
+async fn last(
+    client: &Client,
+    service: &Service,
+    search: &str,
+    is_meant: fn(&Trace, &str, &str) -> bool,
+) -> Option<Trace> {
+    let (app, name) = (&service.summary.app, &service.summary.service);
+    let since_us = service.lately_ms * 1000;
+    let path = format!(
+        "/v1/traces?app={app}&service={name}&since_us={since_us}&limit={TRACES_MAX}&{search}"
+    );
+    for found in client.get::<TracePage>(&path).await.unwrap_or_default().traces {
+        let trace = fetch(client, &found.trace_id.to_string()).await;
+        if let Some(trace) = trace.filter(|trace| is_meant(trace, app, name)) {
+            return Some(trace);
+        }
+    }
+    None
+}
+
+/// How many of how many requests have failed lately, if any: the counts of now less the last that were kept before.
+async fn counts(client: &Client, now: &ServiceUsage) -> Result<Option<(u64, u64)>> {
+    let ServiceUsage { app, service, .. } = now;
+    // Counts begin anew with the daemon.
+    let since_us = timeline(client, app, "started").await.last().map_or(0, |event| event.at_us);
+    let until_us = ago_us(LATELY)?.max(since_us);
+    let path = format!(
+        "/v1/metrics?app={app}&service={service}&name=synod.requests&since_us={since_us}&until_us={until_us}&limit=500"
+    );
+    let before = client.get::<Metrics>(&path).await.unwrap_or_default().series;
+    let sum = |is_meant: fn(u16) -> bool| {
+        let status =
+            |series: &Series| u16::try_from(series.attributes.get("status")?.as_u64()?).ok();
+        let meant = before.iter().filter(|series| status(series).is_some_and(is_meant));
+        meant.filter_map(|series| series.points.last()?.value).sum::<f64>() as u64
+    };
+    let failed = now.errors.saturating_sub(sum(is_failure));
+    let all = now.requests.saturating_sub(sum(|_| true));
+    Ok((failed > 0).then_some((failed, all.max(failed))))
+}

@@ -1,0 +1,115 @@
+//! What services say, wherever they say it: in plain lines, in the fields of structured ones, or through an SDK.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value};
+use synod_agent::log::{Level, LogLine, Stream};
+use synod_client::Client;
+use synod_correlate::printable;
+use synod_diagnosis::{Thrown, is_known};
+use synod_telemetry::{Log, LogPage};
+
+/// ERROR, as OTLP counts.
+pub(super) const SEVERITY_ERROR: u8 = 17;
+
+/// The errors that SDKs have logged and that a query of `/v1/logs` finds, as if they were printed. The handler of
+/// Python's SDK takes the place of the one that prints.
+pub(super) async fn errors(client: &Client, query: &str) -> Vec<LogLine> {
+    let path = format!("/v1/logs?{query}&severity={SEVERITY_ERROR}");
+    let logs = client.get::<LogPage>(&path).await.unwrap_or_default().logs;
+    let lines = logs.into_iter().map(|log| LogLine {
+        text: of_record(&log),
+        at_us: log.at_us,
+        slot: log
+            .instance
+            .rsplit('-')
+            .nth(1)
+            .and_then(|slot| slot.parse().ok())
+            .unwrap_or_default(),
+        service: log.service,
+        instance: log.instance,
+        stream: Stream::Stderr,
+        level: Some(Level::Error),
+        fields: BTreeMap::new(),
+        continues: false,
+        continued: false,
+        printed: None,
+    });
+    lines.collect()
+}
+
+/// What a record says, with its exception.
+pub(super) fn of_record(log: &Log) -> String {
+    match thrown(&log.attributes).filter(|thrown| !log.text.contains(&thrown.message)) {
+        Some(Thrown { kind, message, .. }) => format!("{}: {kind}: {message}", log.text),
+        None => log.text.clone(),
+    }
+}
+
+pub(super) fn thrown(attributes: &Map<String, Value>) -> Option<Thrown> {
+    let [kind, message, stack] = ["exception.type", "exception.message", "exception.stacktrace"]
+        .map(|name| attributes.get(name).and_then(Value::as_str).unwrap_or_default().to_owned());
+    (!kind.is_empty() || !message.is_empty()).then_some(Thrown { kind, message, stack })
+}
+
+/// A line without colours. Of a structured one the message, and the error that stands in its fields.
+pub(super) fn text(line: &LogLine) -> String {
+    // The fields of other lines are often what clients have sent.
+    let error =
+        line.level.is_none_or(|level| level >= Level::Warn).then(|| error_in(line)).flatten();
+    printable(
+        &error.map_or_else(|| line.text.clone(), |error| format!("{}: {error}", line.text)),
+        false,
+    )
+}
+
+/// The field that loggers have for errors, or else any text that a rule knows.
+fn error_in(line: &LogLine) -> Option<String> {
+    let named = ["err", "error", "exception"].iter().find_map(|name| {
+        let error = line.fields.get(*name)?;
+        let message = error.get("message").unwrap_or(error).as_str()?.lines().next()?;
+        let kind = error.get("type").and_then(Value::as_str).unwrap_or("Error");
+        (!line.text.contains(message)).then(|| format!("{kind}: {message}"))
+    });
+    if is_known(&line.text) || named.as_deref().is_some_and(is_known) {
+        return named;
+    }
+    line.fields.values().find_map(known_in).map(str::to_owned).or(named)
+}
+
+fn known_in(value: &Value) -> Option<&str> {
+    match value {
+        Value::Array(values) => values.iter().find_map(known_in),
+        Value::Object(fields) => fields.values().find_map(known_in),
+        Value::String(text) => text.lines().rfind(|line| is_known(line)),
+        Value::Bool(_) | Value::Null | Value::Number(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_error_of_a_structured_line_stands_in_its_fields() {
+        let check = |level: &str, fields: Value, expect: &str| {
+            let line = json!({
+                "at_us": 1, "service": "web", "slot": 0, "instance": "web-0-1", "stream": "stdout",
+                "text": "failed", "level": level, "fields": fields,
+            });
+            assert_eq!(text(&serde_json::from_value(line).expect("a line")), expect);
+        };
+        check(
+            "error",
+            json!({ "err": { "type": "TypeError", "message": "no" } }),
+            "failed: TypeError: no",
+        );
+        check("error", json!({ "error": "no\n  at x" }), "failed: Error: no");
+        let deep =
+            json!({ "error": "no", "causes": [{ "stack": "at x\nconnect ECONNREFUSED a:1" }] });
+        check("error", deep.clone(), "failed: connect ECONNREFUSED a:1");
+        check("info", deep, "failed");
+    }
+}

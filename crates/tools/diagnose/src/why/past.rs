@@ -1,0 +1,146 @@
+//! What the timeline tells of a service: changes, exits and stops.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::Result;
+use serde::Deserialize;
+use synod_agent::log::LogLine;
+use synod_client::Client;
+use synod_diagnosis::{Change, Crash, Service};
+use synod_placement::{Phase, ServiceState};
+use synod_telemetry::Event;
+
+use super::facts::ago_us;
+
+/// How much later than it happened the timeline may date a deployment.
+const LATE_MS: u64 = 1500;
+
+/// What has happened to an app, by kind: one that fails again and again has many ends for each deployment.
+pub(super) struct Past {
+    deployed: Vec<Event>,
+    exited: Vec<Event>,
+    ready: Vec<Event>,
+    restarted: Vec<Event>,
+    stopped: Vec<Event>,
+}
+
+impl Past {
+    pub(super) async fn of(client: &Client, app: &str) -> Self {
+        Self {
+            deployed: timeline(client, app, "deployed").await,
+            exited: timeline(client, app, "exited").await,
+            ready: timeline(client, app, "ready").await,
+            restarted: timeline(client, app, "restarted").await,
+            stopped: timeline(client, app, "stopped").await,
+        }
+    }
+
+    pub(super) fn changes(&self) -> impl Iterator<Item = Change> {
+        self.deployed.iter().cloned().map(|Event { at_us, app, service, text, .. }| Change {
+            at_ms: at_us / 1000,
+            app,
+            service,
+            text,
+        })
+    }
+
+    /// Adds it to what is known of a service that has printed these lines.
+    pub(super) fn tell(&self, service: &mut Service, lines: &[LogLine]) -> Result<()> {
+        service.failing_since_ms = failing_since_ms(service, &self.exited);
+        service.crashes = crashes(service, &self.exited);
+        service.stops = stops(service, &self.stopped, &self.ready)?;
+        let changes = self.deployed.iter().chain(&self.restarted).chain(&self.stopped);
+        let changes = changes.filter(|event| event.is_about(&service.summary.service));
+        let changed_ms = changes.map(|event| event.at_us / 1000).max().unwrap_or_default();
+        service.lately_ms = service.lately_ms.max(changed_ms);
+        if has_ended_silently(service, lines, changed_ms) {
+            service.failed.clear();
+        }
+        Ok(())
+    }
+}
+
+/// Whether the last lines of instances that have ended are those of a run before the one that failed last.
+///
+/// An exit does not name its instance, so it is told by the time: the lines are older than the version that failed, or
+/// another failure in their slot lies between.
+fn has_ended_silently(service: &Service, lines: &[LogLine], changed_ms: u64) -> bool {
+    let is_running = |id: &str| {
+        let mut statuses = service.instances.iter().filter_map(|(_, status)| status.as_ref());
+        statuses.any(|status| status.id == id && status.phase == Phase::Running)
+    };
+    let line = lines.iter().rfind(|line| !is_running(&line.instance));
+    let (Some(line), Some((last, before))) = (line, service.crashes.split_last()) else {
+        return false;
+    };
+    let printed_ms = line.at_us / 1000;
+    // Only the first run of a version can have printed before the timeline knew of it.
+    let is_first = service.instances.iter().all(|(instance, _)| instance.restarts < 2);
+    let is_older = printed_ms + if is_first { LATE_MS } else { 0 } < changed_ms;
+    let slot = format!("{}/{} ", line.service, line.slot);
+    let is_between = |crash: &Crash| crash.at_ms >= printed_ms && crash.text.starts_with(&slot);
+    is_older && changed_ms < last.at_ms
+        || last.text.starts_with(&slot) && before.iter().any(is_between)
+}
+
+/// What the daemon says about the past.
+#[derive(Default, Deserialize)]
+struct Timeline {
+    events: Vec<Event>,
+}
+
+/// What of a kind happened to an app, oldest first. Nothing where nobody can say.
+pub(super) async fn timeline(client: &Client, app: &str, kind: &str) -> Vec<Event> {
+    let path = format!("/v1/timeline?app={app}&kind={kind}&limit=5000");
+    client.get::<Timeline>(&path).await.unwrap_or_default().events
+}
+
+/// When the first of the failures was that the service has had in a row.
+fn failing_since_ms(service: &Service, exits: &[Event]) -> Option<u64> {
+    let failures = service.instances.iter().map(|(instance, status)| {
+        let exit = status.as_ref().and_then(|status| status.exit.as_ref());
+        instance.failures as usize + usize::from(exit.is_some_and(|exit| exit.failure))
+    });
+    let before = failures.max()?.checked_sub(1)?;
+    let name = Some(service.summary.service.as_str());
+    let mut exits = exits.iter().rev().filter(|event| event.service.as_deref() == name);
+    exits.nth(before).map(|event| event.at_us / 1000)
+}
+
+/// The ends that were failures. The timeline has the last one a second late, so the instances are asked, too.
+fn crashes(service: &Service, exits: &[Event]) -> Vec<Crash> {
+    let name = &service.summary.service;
+    let told = exits
+        .iter()
+        .filter(|exit| exit.is_about(name) && !exit.text.contains("ended as it should"));
+    let told = told.map(|exit| Crash { at_ms: exit.at_us / 1000, text: exit.text.clone() });
+    let last = service.instances.iter().flat_map(|(instance, status)| {
+        let own = status.as_ref().and_then(|status| status.exit.as_ref());
+        let exits = own.into_iter().chain(&instance.previous).filter(|exit| exit.failure);
+        exits.map(move |exit| Crash {
+            at_ms: exit.at_ms,
+            text: format!("{name}/{} {}", instance.slot, exit.cause),
+        })
+    });
+    told.chain(last).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// From each stop until an instance was ready again.
+fn stops(service: &Service, stopped: &[Event], ready: &[Event]) -> Result<Vec<Range<u64>>> {
+    let times = |events: &[Event]| -> Vec<u64> {
+        let own = events.iter().filter(|event| event.is_about(&service.summary.service));
+        own.map(|event| event.at_us / 1000).collect()
+    };
+    let ready = times(ready);
+    let until =
+        |from_ms: u64| ready.iter().copied().find(|at_ms| *at_ms > from_ms).unwrap_or(u64::MAX);
+    let mut stops: Vec<_> =
+        times(stopped).into_iter().map(|from_ms| from_ms..until(from_ms)).collect();
+    // The timeline has a stop a second late.
+    if matches!(service.summary.state, ServiceState::Stopped | ServiceState::Stopping) {
+        stops.push(ago_us(Duration::ZERO)? / 1000..u64::MAX);
+    }
+    Ok(stops)
+}

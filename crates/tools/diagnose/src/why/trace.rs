@@ -1,0 +1,192 @@
+//! Gathering what is known of a trace: its spans, and the lines about it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result};
+use serde::Deserialize;
+use serde_json::Value;
+use synod_agent::log::{Level, LogFilter, LogLine, LogQuery, LogReader};
+use synod_client::Client;
+use synod_diagnosis::{Cause, Facts, Line, Reason, Role, Span, Trace, explained};
+use synod_operation::{Failure, FailureKind};
+use synod_telemetry::{Log, Span as TracedSpan};
+
+use super::facts::{self, read};
+use super::logged::{self, SEVERITY_ERROR, of_record, text, thrown};
+
+/// How long after a request has failed a service may still print about it, as when it ends of it.
+const AFTER_US: u64 = 2_000_000;
+/// How many lines of a service are read of those that it printed meanwhile.
+const MEANWHILE_MAX: usize = 10_000;
+
+/// What the daemon has of a trace.
+#[derive(Deserialize)]
+struct Whole {
+    spans: Vec<TracedSpan>,
+    #[serde(default)]
+    logs: Vec<Log>,
+}
+
+/// What went wrong with the request of this trace: by its spans, or else by the lines that name it.
+pub async fn of_trace(client: &Client, reader: &LogReader, id: &str) -> Result<Vec<Cause>> {
+    if let Some(mut trace) = fetch(client, id).await {
+        let names: BTreeSet<_> = trace.spans.iter().map(|span| span.app.clone()).collect();
+        let mut apps = client.apps(None).await?;
+        apps.retain(|app| names.contains(&app.app));
+        let facts = facts::of_apps(client, reader, &apps).await?;
+        add_printed(reader, &mut trace, &facts).await?;
+        if let Some(cause) = synod_diagnosis::of_trace(&trace, &facts) {
+            return Ok(vec![cause]);
+        }
+    }
+    by_lines(client, reader, id).await
+}
+
+/// Its spans and what SDKs logged in it, if the daemon has any.
+pub(super) async fn fetch(client: &Client, id: &str) -> Option<Trace> {
+    let Whole { spans, logs } = client.get(&format!("/v1/traces/{id}")).await.ok()?;
+    let lines = logs.into_iter().map(|log| Line {
+        text: of_record(&log),
+        app: log.app,
+        service: log.service,
+        at_us: log.at_us,
+        is_error: log.severity >= SEVERITY_ERROR,
+        is_named: true,
+    });
+    Some(Trace {
+        id: id.to_owned(),
+        spans: spans.into_iter().map(span).collect(),
+        lines: lines.collect(),
+    })
+}
+
+/// Adds what services printed while something failed in them, or while a call of them failed.
+pub(super) async fn add_printed(
+    reader: &LogReader,
+    trace: &mut Trace,
+    facts: &Facts,
+) -> Result<()> {
+    // Names become paths, so only those count that have a log.
+    let known = reader.services()?;
+    let mut times: BTreeMap<(&str, &str), (u64, u64)> = BTreeMap::new();
+    for span in trace.spans.iter().filter(|span| span.is_error) {
+        let called = facts.services.iter().filter(|service| {
+            span.address.as_ref().is_some_and(|address| service.addresses.contains(address))
+        });
+        let called = called.map(|service| (&*service.summary.app, &*service.summary.service));
+        let end_us = span.start_us.saturating_add(span.duration_us).saturating_add(AFTER_US);
+        for name in called.chain([(&*span.app, &*span.service)]) {
+            let time = times.entry(name).or_insert((span.start_us, end_us));
+            *time = (time.0.min(span.start_us), time.1.max(end_us));
+        }
+    }
+    times.retain(|(app, service), _| known.get(*app).is_some_and(|all| all.contains(*service)));
+    for ((app, service), (start_us, end_us)) in times {
+        let since_ms = Some(start_us / 1000);
+        let query = LogQuery { services: vec![service.to_owned()], since_ms, ..LogQuery::new(app) };
+        let mut lines = reader.query(query).context("the logs cannot be read")?;
+        for _ in 0..MEANWHILE_MAX {
+            let line = lines.next().await.context("the logs cannot be read")?;
+            let Some(line) = line.filter(|line| line.at_us <= end_us) else { break };
+            trace.lines.push(Line {
+                app: app.to_owned(),
+                service: service.to_owned(),
+                at_us: line.at_us,
+                text: text(&line),
+                is_error: line.level >= Some(Level::Error),
+                is_named: line.printed.as_ref().unwrap_or(&line.text).contains(&trace.id),
+            });
+        }
+    }
+    trace.lines.sort_by_key(|line| line.at_us);
+    Ok(())
+}
+
+/// A span as the rules want it. SDKs name attributes by old and by new conventions.
+fn span(span: TracedSpan) -> Span {
+    let first = |names: &[&str]| {
+        names.iter().find_map(|name| span.attributes.get(*name)).map(|value| match value {
+            Value::String(text) => text.clone(),
+            value => value.to_string(),
+        })
+    };
+    let role = match &*span.kind {
+        _ if span.attributes.contains_key("synod.cause") => Role::StandsIn,
+        "consumer" | "server" => Role::Answers,
+        "client" | "producer" => Role::Calls,
+        _ => Role::Internal,
+    };
+    let url = first(&["url.full", "http.url"]);
+    let peer =
+        first(&["server.address", "net.peer.name"]).zip(first(&["server.port", "net.peer.port"]));
+    let authority = || url.as_ref()?.split('/').nth(2).map(str::to_owned);
+    let address = peer.map(|(host, port)| format!("{host}:{port}")).or_else(authority);
+    let subject = first(&["db.query.text", "db.statement"]).or(url);
+    let status = first(&["http.response.status_code", "http.status_code"]);
+    Span {
+        id: span.span_id.to_string(),
+        parent: span.parent_id.map(|parent| parent.to_string()),
+        app: span.app,
+        service: span.service,
+        name: span.name,
+        role,
+        start_us: span.start_us,
+        duration_us: span.duration_us,
+        is_error: span.is_error,
+        message: span.status_message,
+        status: status.and_then(|status| status.parse().ok()),
+        subject: subject.filter(|_| role == Role::Calls),
+        address: address.filter(|_| role == Role::Calls),
+        thrown: span.events.iter().rev().find_map(|event| thrown(&event.attributes)),
+    }
+}
+
+/// The first error that services printed with the trace's id.
+async fn by_lines(client: &Client, reader: &LogReader, trace: &str) -> Result<Vec<Cause>> {
+    let mut lines: Vec<(String, LogLine)> = Vec::new();
+    for app in reader.services()?.into_keys() {
+        let filter = LogFilter { trace: Some(trace.to_owned()), ..LogFilter::default() };
+        let found = read(reader, LogQuery { filter, ..LogQuery::new(&*app) }).await?;
+        let logged = logged::errors(client, &format!("app={app}&trace={trace}")).await;
+        lines.extend(found.into_iter().chain(logged).map(|line| (app.clone(), line)));
+    }
+    lines.sort_by_key(|(_, line)| line.at_us);
+    let command = |app: &str| Some(format!("synod logs --app {app} --trace {trace}"));
+    let Some((first, _)) = lines.first() else {
+        let message = format!(
+            "no service has printed the trace {trace}; log its id as `trace_id` with each line about a request"
+        );
+        return Err(Failure::new(FailureKind::NotFound, message).into());
+    };
+    // What failed first has most likely made the others fail.
+    let is_bad = |line: &LogLine| line.level >= Some(Level::Error);
+    let Some((app, bad)) = lines.iter().find(|(_, line)| is_bad(line)) else {
+        let why = Reason {
+            text: format!("{} lines name it, and none is an error", lines.len()),
+            at_ms: None,
+            command: command(first),
+        };
+        return Ok(vec![Cause {
+            app: Some(first.clone()),
+            service: None,
+            rule: "no-error",
+            wrong: format!("nothing that was printed about {trace} is an error"),
+            why: vec![why],
+            remedy: "read what was printed about it".into(),
+        }]);
+    };
+    let (rule, meaning, remedy) = explained(&text(bad));
+    let why = lines.iter().filter(|(_, line)| is_bad(line)).map(|(app, line)| Reason {
+        text: format!("{app}/{} printed: {}", line.service, text(line)),
+        at_ms: Some(line.at_us / 1000),
+        command: command(app),
+    });
+    Ok(vec![Cause {
+        app: Some(app.clone()),
+        service: Some(bad.service.clone()),
+        rule,
+        wrong: format!("{trace} failed in {app}/{}: {meaning}", bad.service),
+        why: why.take(10).collect(),
+        remedy: remedy.to_owned(),
+    }])
+}

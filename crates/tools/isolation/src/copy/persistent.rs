@@ -1,0 +1,65 @@
+//! A copy that is saved once and never reset, so that several commands use it in turn.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use synod_sys::file::{Durability, replace};
+
+use super::{DATA, DataCopy, ORIGINAL};
+
+/// Lists the real paths that were saved.
+const INDEX: &str = "saved.json";
+
+impl DataCopy {
+    /// Uses `base` for the copy. Returns whether an earlier command has saved one there.
+    pub fn reopen(&mut self, base: &Path) -> Result<bool> {
+        base.clone_into(&mut self.base);
+        if !base.join(DATA).exists() {
+            return Ok(false);
+        }
+        let index = base.join(INDEX);
+        let cannot_read = || format!("cannot read {}; use a new --data-dir", index.display());
+        let bytes = fs::read(&index).with_context(cannot_read)?;
+        self.saved = serde_json::from_slice(&bytes).with_context(cannot_read)?;
+        Ok(true)
+    }
+
+    /// Like [`Self::save`], but the result becomes the working copy once it is whole.
+    pub fn save_once(&mut self, allowed: &[String]) -> Result<Vec<PathBuf>> {
+        let original = self.base.join(ORIGINAL);
+        // An interrupted command leaves a partial copy.
+        if original.exists() {
+            fs::remove_dir_all(&original)
+                .with_context(|| format!("cannot remove {}", original.display()))?;
+        }
+        let busy = self.save(allowed)?;
+        replace(&self.base.join(INDEX), &serde_json::to_vec(&self.saved)?, Durability::Volatile)
+            .and_then(|()| fs::create_dir_all(&original))
+            .and_then(|()| fs::rename(&original, self.base.join(DATA)))
+            .with_context(|| format!("cannot write to {}", self.base.display()))?;
+        Ok(busy)
+    }
+
+    /// Adds an empty directory for each `data` that the working copy lacks.
+    pub fn complete(&mut self) -> Result<()> {
+        let directories = self.directories();
+        let mut paths = std::mem::take(&mut self.saved);
+        paths.retain(|real| self.under(DATA, real).exists());
+        for real in &paths | &directories {
+            if self.is_saved(&real) {
+                continue;
+            }
+            let working = self.under(DATA, &real);
+            if !working.exists() {
+                let parent = working.parent().map_or(Ok(()), fs::create_dir_all);
+                parent
+                    .and_then(|()| DirBuilder::new().mode(0o700).create(&working))
+                    .with_context(|| format!("cannot create {}", working.display()))?;
+            }
+            self.saved.insert(real);
+        }
+        self.expose()
+    }
+}

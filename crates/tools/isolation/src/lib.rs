@@ -1,0 +1,23 @@
+//! Keeps the app that `synod rehearse` or `synod test` starts apart from the real app.
+
+mod copy;
+mod paths;
+mod real_app;
+mod references;
+pub mod sandbox;
+
+use synod_datadir::DataDir;
+use synod_manifest::{App, Template};
+
+pub use copy::{DataCopy, temporary_directory};
+pub use paths::{is_allowed, resolve};
+pub use real_app::RealApp;
+pub use references::refuse_references;
+
+/// Makes `synod` commands that the app's services run use the daemon of `data_dir`.
+pub fn set_daemon(app: &mut App, data_dir: &DataDir) {
+    let path = Template::literal(&data_dir.path().to_string_lossy());
+    for service in app.services.values_mut() {
+        service.env.entry("SYNOD_DATA_DIR".to_owned()).or_insert_with(|| path.clone());
+    }
+}

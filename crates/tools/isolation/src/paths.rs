@@ -1,0 +1,28 @@
+//! Compares paths that may have several names, or may not exist yet.
+
+use std::path::{Component, Path, PathBuf};
+
+/// The files that SQLite keeps beside a database.
+const COMPANIONS: [&str; 3] = ["-journal", "-shm", "-wal"];
+
+/// Returns the absolute `path` without `..`, and without links in the part that exists.
+pub fn resolve(path: &Path) -> PathBuf {
+    let mut resolved = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::ParentDir => drop(resolved.pop()),
+            other => resolved.push(other),
+        }
+        resolved = resolved.canonicalize().unwrap_or(resolved);
+    }
+    resolved
+}
+
+/// Whether `--allow` names the file, the database that it belongs to, or a directory that it is in.
+pub fn is_allowed(file: &Path, allowed: &[String]) -> bool {
+    let text = file.to_string_lossy();
+    let database = COMPANIONS.iter().find_map(|end| text.strip_suffix(end)).map(Path::new);
+    let names = allowed.iter().map(|name| name.trim_start_matches("./"));
+    let mut names = names.filter(|name| !name.is_empty());
+    names.any(|name| file.ancestors().chain(database).any(|path| path.ends_with(name)))
+}

@@ -1,0 +1,126 @@
+//! The real app's directories, builds and ports, which a copy must not use.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use synod_agent::offline;
+use synod_client::Client;
+use synod_client::manifest::applied;
+use synod_datadir::DataDir;
+use synod_manifest::{App, Options, Service};
+use synod_operation::{Failure, FailureKind};
+
+use crate::resolve;
+
+pub struct RealApp {
+    /// The data directories in which it may run: the command's, the shell's and the default one.
+    pub(crate) daemon_dirs: BTreeSet<PathBuf>,
+    /// Its resolved `data` directories, which a profile may have replaced in the copy.
+    pub data: BTreeSet<PathBuf>,
+    /// The services of the running app, as they were applied.
+    running: Vec<Service>,
+}
+
+impl RealApp {
+    /// Finds the app of which `copy` is a copy. Starts no daemon.
+    pub async fn find(copy: &App, data_dir: &DataDir) -> Result<Self> {
+        let of_shell = std::env::var_os("SYNOD_DATA_DIR").map(PathBuf::from);
+        let others = [of_shell, None].into_iter().filter_map(|dir| DataDir::resolve(dir).ok());
+        let daemon_dirs: BTreeSet<PathBuf> =
+            others.chain([data_dir.clone()]).map(|dir| resolve(dir.path())).collect();
+        let plain = without_profile(&copy.path, data_dir);
+        let mut running = Vec::new();
+        for dir in &daemon_dirs {
+            // An unreadable directory belongs to another user.
+            if offline::is_running(dir, &copy.name).unwrap_or(false) {
+                let client = Client::new(&DataDir::resolve(Some(dir.clone()))?.socket());
+                let app = if client.is_up().await {
+                    applied(&client, &copy.name, &copy.path).await
+                } else {
+                    plain.clone()
+                };
+                running.extend(app.into_iter().flat_map(|app| app.services.into_values()));
+            }
+        }
+        let services = plain.iter().flat_map(|app| app.services.values()).chain(&running);
+        let named = services.flat_map(Service::directories);
+        let data = named.flat_map(|dir| with_rebuilds(&dir)).map(|dir| resolve(&dir)).collect();
+        Ok(Self { daemon_dirs, data, running })
+    }
+
+    /// Fails if a build of `copy` could replace a program of the running app with another one.
+    pub fn refuse_builds(&self, copy: &App, allowed: &[String]) -> Result<()> {
+        for service in copy.services.values() {
+            let Some(build) = &service.build else { continue };
+            let (dir, name) = (resolve(&service.dir), &service.name);
+            let neighbours: Vec<&Service> =
+                self.running.iter().filter(|real| resolve(&real.dir) == dir).collect();
+            let mut builds = neighbours.iter().filter_map(|real| real.build.as_ref());
+            if neighbours.is_empty()
+                || builds.any(|real| real.command == build.command)
+                || allowed.contains(&format!("{name}.build"))
+            {
+                continue;
+            }
+            let message = format!(
+                "service.{name}.build differs from the running app's, and could replace its \
+                 programs in {}; nothing was built. Run `synod down {}` first, or pass --allow \
+                 {name}.build if the build writes to other files",
+                dir.display(),
+                copy.name
+            );
+            return Err(Failure::new(FailureKind::Denied, message).into());
+        }
+        Ok(())
+    }
+
+    /// Fails if a fixed port of `copy` belongs to another process, which would get the copy's requests.
+    pub fn refuse_ports(&self, copy: &App, allowed: &[String]) -> Result<()> {
+        // The port of a real service is free while that service restarts.
+        let real: BTreeSet<u16> = self.running.iter().flat_map(fixed_ports).collect();
+        let is_taken = |port: &u16| {
+            real.contains(port)
+                || synod_sys::port::check(*port)
+                    .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+        };
+        for service in copy.services.values() {
+            let Some(port) = fixed_ports(service).find(is_taken) else { continue };
+            let name = &service.name;
+            if allowed.contains(&format!("{name}.ports")) {
+                continue;
+            }
+            let message = format!(
+                "service.{name}: port {port} is in use, so requests to it would reach another process; \
+                 nothing was started. Free the port, set it to \"auto\" in a profile, or pass --allow \
+                 {name}.ports if the real service is stopped"
+            );
+            return Err(Failure::new(FailureKind::Failed, message).into());
+        }
+        Ok(())
+    }
+}
+
+/// The app as a plain `synod up` would start it, if the manifest is valid without a profile.
+fn without_profile(manifest: &Path, data_dir: &DataDir) -> Option<App> {
+    let text = synod_manifest::text_of(&fs::read(manifest).ok()?).ok()?;
+    let options = Options { daemon_dir: Some(data_dir.path().to_owned()), ..Options::default() };
+    synod_manifest::parse(&text, &resolve(manifest), &options).ok()
+}
+
+fn fixed_ports(service: &Service) -> impl Iterator<Item = u16> + '_ {
+    service.ports.iter().filter_map(|port| port.number)
+}
+
+/// Returns `dir`, and the numbered directories that rebuilds have created beside it.
+fn with_rebuilds(dir: &Path) -> Vec<PathBuf> {
+    let is_rebuild = |path: &PathBuf| {
+        let number = path.extension().and_then(|number| number.to_str()?.parse::<u32>().ok());
+        number.is_some() && path.with_extension("") == dir
+    };
+    let entries = dir.parent().and_then(|parent| fs::read_dir(parent).ok());
+    let siblings = entries.into_iter().flatten().flatten().map(|entry| entry.path());
+    siblings.filter(is_rebuild).chain([dir.to_owned()]).collect()
+}

@@ -1,0 +1,107 @@
+//! The namespaces in which the daemon, services and command of a rehearsal or test run.
+//!
+//! The copy is mounted over the real `data`, and the real app's other directories are hidden. This
+//! prevents accidents. It does not confine a hostile program.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use synod_manifest::App;
+use synod_sys::namespace::{Namespaces, Network};
+
+use crate::{DataCopy, RealApp, is_allowed, resolve};
+
+/// Database clients without a host connect to sockets here, which a network namespace does not hide.
+const SOCKET_DIRS: [&str; 3] = ["/run/mysqld", "/run/postgresql", "/run/redis"];
+
+/// Returns why this user cannot create the namespaces, if the system refuses.
+pub fn refusal(network: Network) -> Result<Option<String>> {
+    let probe = Command::new(env::current_exe()?)
+        .args(["probe-sandbox", "--color", "never", "--data-dir", "/"])
+        .args((network == Network::Private).then_some("--network"))
+        .output()
+        .context("cannot check for namespaces")?;
+    let reason = String::from_utf8_lossy(&probe.stderr);
+    Ok((!probe.status.success()).then(|| reason.trim().trim_start_matches("error: ").to_owned()))
+}
+
+/// Returns the paths that must stay visible in the sandbox.
+pub fn needed(app: &App) -> Result<Vec<PathBuf>> {
+    let mut needed = vec![env::current_exe()?, env::current_dir()?, resolve(&env::temp_dir())];
+    needed.extend(app.services.values().map(|service| resolve(&service.dir)));
+    Ok(needed)
+}
+
+/// Returns the real app's directories that have no copy, and hold nothing that is [`needed`].
+pub fn hidden(
+    real: &RealApp,
+    app: &App,
+    copy: &DataCopy,
+    allowed: &[String],
+) -> Result<BTreeSet<PathBuf>> {
+    let needed = needed(app)?;
+    let copied = copy.directories();
+    let is_hidden = |dir: &&PathBuf| {
+        dir.is_dir()
+            && !copied.iter().any(|copied| dir.starts_with(copied))
+            && !needed.iter().any(|path| path.starts_with(dir))
+            && !is_allowed(dir, allowed)
+    };
+    Ok(real.data.iter().chain(&real.daemon_dirs).filter(is_hidden).cloned().collect())
+}
+
+pub struct Sandbox {
+    namespaces: Namespaces,
+    working_dir: PathBuf,
+    /// The real directories over which a copy is mounted.
+    covered: RefCell<Vec<PathBuf>>,
+}
+
+impl Sandbox {
+    /// Moves this process, which must have one thread, into the sandbox.
+    pub fn enter(network: Network, hidden: &BTreeSet<PathBuf>) -> Result<Self> {
+        let namespaces = Namespaces::enter(network)
+            .context("cannot create the sandbox; --sandbox off runs without it")?;
+        // A directory below a hidden one is gone by its turn.
+        for dir in hidden.iter().filter(|dir| dir.is_dir()) {
+            namespaces.hide(dir).with_context(|| cannot_hide(dir))?;
+        }
+        if network == Network::Private {
+            for dir in SOCKET_DIRS.map(Path::new).into_iter().filter(|dir| dir.is_dir()) {
+                namespaces.scratch(dir).with_context(|| cannot_hide(dir))?;
+            }
+        }
+        Ok(Self { namespaces, working_dir: env::current_dir()?, covered: RefCell::default() })
+    }
+
+    /// Resets the copy, and mounts it over the real directories. No service may be running.
+    pub fn reset(&self, copy: &DataCopy) -> Result<()> {
+        for real in self.covered.take() {
+            let unmounted = self.namespaces.unmount(&real);
+            unmounted.with_context(|| format!("cannot unmount {}", real.display()))?;
+        }
+        copy.reset()?;
+        self.cover(copy)
+    }
+
+    /// Mounts the copy over the real directories.
+    pub fn cover(&self, copy: &DataCopy) -> Result<()> {
+        for (real, working) in copy.copies().filter(|(real, _)| real.is_dir()) {
+            self.namespaces.bind(&working, real).with_context(|| cannot_hide(real))?;
+            self.covered.borrow_mut().push(real.to_owned());
+            // A working directory keeps referring to the directory below a new mount.
+            if self.working_dir.starts_with(real) {
+                env::set_current_dir(&self.working_dir)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn cannot_hide(dir: &Path) -> String {
+    format!("cannot hide {} in the sandbox; --sandbox off hides nothing", dir.display())
+}

@@ -1,0 +1,48 @@
+//! Errors about the process that holds the lock of a data directory.
+
+use std::fmt;
+
+use synod_sys::lock::Holder;
+
+/// Another process holds the data directory.
+#[derive(Debug)]
+pub struct DirectoryHeld(pub String);
+
+impl fmt::Display for DirectoryHeld {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for DirectoryHeld {}
+
+/// Why nothing was done: this process holds the data directory, and does not answer.
+#[derive(Debug)]
+pub struct DaemonUnresponsive(pub Holder);
+
+impl DaemonUnresponsive {
+    /// Returns the message without the remedy.
+    pub fn summary(&self) -> String {
+        match self.0 {
+            Holder::Process(pid) => format!("the daemon (pid {pid}) does not answer"),
+            Holder::Unknown => "the daemon does not answer".to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for DaemonUnresponsive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let pid = match self.0 {
+            Holder::Process(pid) => pid.to_string(),
+            Holder::Unknown => "PID".to_owned(),
+        };
+        write!(
+            f,
+            "{}, and nothing was changed; `kill -CONT {pid}` wakes it if it was stopped, and `kill -KILL {pid}` \
+             ends it: instances run on, and the next daemon takes them up [SYN-0005]",
+            self.summary()
+        )
+    }
+}
+
+impl std::error::Error for DaemonUnresponsive {}
