@@ -7,16 +7,13 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use http::Method;
+use synod_api::{ConsoleLink, ConsoleRole, ConsoleUser};
 use synod_cli_session::{Session, block_on};
 use synod_client::Client;
-use synod_console::{Holder, Invitation, Role};
 use synod_correlate::printable;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::{Exit, Output, Terminal};
-
-const PATH: &str = "/v1/console";
 
 /// Print a sign-in link to the web console.
 ///
@@ -61,19 +58,18 @@ async fn execute(session: &Session, args: &ConsoleArgs) -> Result<Exit> {
         return Err(Failure::new(FailureKind::Unreachable, message).into());
     }
     if args.revoke {
-        client.call::<()>(Method::DELETE, PATH, None::<&()>).await.map_err(explained)?;
+        client.revoke_console().await.map_err(explained)?;
         terminal.say("no link works any more, and all browsers are signed out");
         return Ok(Exit::Done);
     }
-    let role = if args.viewer { Role::Viewer } else { Role::Operator };
-    let holder = Holder { name: args.name.clone().unwrap_or_else(user), role };
-    let invitation: Invitation =
-        client.call(Method::POST, PATH, Some(&holder)).await.map_err(explained)?;
+    let role = if args.viewer { ConsoleRole::Viewer } else { ConsoleRole::Operator };
+    let holder = ConsoleUser { name: args.name.clone().unwrap_or_else(user), role };
+    let invitation = client.create_console_link(&holder).await.map_err(explained)?;
     print(terminal, args, &invitation)?;
     Ok(Exit::Done)
 }
 
-fn print(terminal: &Terminal, args: &ConsoleArgs, invitation: &Invitation) -> Result<()> {
+fn print(terminal: &Terminal, args: &ConsoleArgs, invitation: &ConsoleLink) -> Result<()> {
     match args.output {
         Output::Json => terminal.data(&serde_json::to_string_pretty(invitation)?)?,
         Output::Table => {
@@ -92,8 +88,8 @@ pub(crate) async fn mention(client: &Client, app: &str, terminal: &Terminal) {
     if terminal.is_quiet() {
         return;
     }
-    let holder = Holder { name: user(), role: Role::Operator };
-    if let Ok(Invitation { url, port, .. }) = client.call(Method::POST, PATH, Some(&holder)).await {
+    let holder = ConsoleUser { name: user(), role: ConsoleRole::Operator };
+    if let Ok(ConsoleLink { url, port, .. }) = client.create_console_link(&holder).await {
         terminal.say(&format!("console: {url}&app={app}"));
         tell_tunnel(terminal, port);
     }

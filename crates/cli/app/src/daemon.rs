@@ -4,7 +4,6 @@ mod run_args;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use http::Method;
 use serde_json::{Value, json};
 use synod_agent::offline;
 use synod_cli_session::{Session, block_on};
@@ -80,7 +79,7 @@ pub(crate) async fn restart(session: &Session) -> Result<Exit> {
     // One that was killed is followed by another.
     let Session { data_dir, terminal } = session;
     let health = match launch::is_there(&client, data_dir, terminal, HELD_MAX).await? {
-        true => unless_gone(client.get("/v1/health").await)?,
+        true => unless_gone(client.show_health_json().await)?,
         false => None,
     };
     refuse_unit(data_dir)?;
@@ -129,7 +128,7 @@ async fn status(session: &Session, output: Output) -> Result<Exit> {
         }
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
-    let health: Value = client.get("/v1/health").await?;
+    let health: Value = client.show_health_json().await?;
     if output == Output::Json {
         let status = json!({ "running": true, "data_dir": dir.to_string(), "health": health });
         session.terminal.data(&status.to_string())?;
@@ -157,7 +156,7 @@ async fn stop(session: &Session) -> Result<Exit> {
         }
     }
     let daemon = LockFile::holder(&session.data_dir.lock())?;
-    unless_gone::<Value>(client.call(Method::POST, "/v1/shutdown", None::<&()>).await)?;
+    unless_gone(client.shutdown().await)?;
     launch::wait_until_gone(&session.data_dir, daemon).await?;
     session.terminal.say("the daemon has ended; instances keep running");
     Ok(Exit::Done)

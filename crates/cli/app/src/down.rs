@@ -5,8 +5,6 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use futures_util::future::join_all;
-use http::Method;
-use serde_json::Value;
 use synod_agent::offline;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, named, of_apps, pending};
@@ -124,7 +122,7 @@ async fn stop_named(
 ) -> Result<()> {
     let patience = args.wait.patience();
     let apps = if args.all {
-        let apps = session.steadily(async || client.get("/v1/apps").await);
+        let apps = session.steadily(async || client.list_apps().await);
         let apps = interrupts.beside(&session.terminal, apps);
         let apps: Vec<AppOverview> = apps.await?;
         apps.into_iter().map(|app| app.app).collect()
@@ -178,8 +176,7 @@ fn gone_is_good(args: &DownArgs, stopped: Result<()>) -> Result<()> {
 }
 
 async fn take_down(client: &Client, app: &str) -> Result<()> {
-    let _: Value = client.call(Method::DELETE, &format!("/v1/apps/{app}"), None::<&()>).await?;
-    Ok(())
+    client.app(app).delete().await
 }
 
 /// Stops the app and waits until nothing of it is left, or until an interrupt kills it. Without a `patience`

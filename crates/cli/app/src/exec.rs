@@ -13,7 +13,6 @@ use synod_cli_session::named::{self, Named};
 use synod_cli_session::{Session, block_on};
 use synod_client::Client;
 use synod_daemon::launch::{self, GLANCE_MAX};
-use synod_jobs::{AppOverview, AppStatus};
 use synod_operation::{Failure, FailureKind};
 use synod_term::{Exit, Output};
 
@@ -121,9 +120,9 @@ async fn find(session: &Session, word: &str) -> Result<(Named, Option<String>)> 
     if !matches!(launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await, Ok(true)) {
         return without_daemon(&offline::running(data_dir.path())?, word, Own::find());
     }
-    let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+    let apps = client.list_apps().await?;
     let named = named::known_service(&apps, word)?;
-    let app: AppStatus = client.get(&format!("/v1/apps/{}", named.app)).await?;
+    let app = client.app(&named.app).show().await?;
     let listed = app.services.iter().filter(|service| service.name == named.service);
     let reports = listed.flat_map(|service| &service.instances);
     let started = reports.filter_map(|report| {

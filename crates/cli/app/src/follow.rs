@@ -10,7 +10,7 @@ use anyhow::Result;
 use jiff::Timestamp;
 use synod_agent::offline;
 use synod_cli_session::log_lines;
-use synod_client::{Client, Health, Lines};
+use synod_client::{Client, Lines};
 use synod_correlate::printable;
 use synod_daemon::launch::GLANCE_MAX;
 use synod_datadir::DataDir;
@@ -86,12 +86,12 @@ pub(crate) struct Follow {
 
 impl Follow {
     pub(crate) async fn open(client: &Client, app: &str, terminal: Terminal) -> Result<Self> {
-        let health: Health = client.get("/v1/health").await?;
-        let lines = client.stream(&format!("/v1/apps/{app}/watch")).await?;
+        let health = client.show_health().await?;
+        let lines = client.app(app).watch().await?;
         Ok(Self {
             app: app.to_owned(),
             client: client.clone(),
-            live: Live::new(terminal, health.gateway_port),
+            live: Live::new(terminal, health.info.gateway_port),
             lines,
             beside: Beside::new()?,
             shown: BTreeSet::new(),
@@ -131,9 +131,9 @@ impl Follow {
 
     /// Asks anew how the app stands, as where another daemon runs now. What was said of it stays said.
     pub(crate) async fn renew(&mut self) -> Result<()> {
-        let health: Health = self.client.get("/v1/health").await?;
-        self.lines = self.client.stream(&format!("/v1/apps/{}/watch", self.app)).await?;
-        self.live.set_gateway_port(health.gateway_port);
+        let health = self.client.show_health().await?;
+        self.lines = self.client.app(&self.app).watch().await?;
+        self.live.set_gateway_port(health.info.gateway_port);
         if self.beside.has_logs() {
             self.beside.show_logs(&self.client, &self.app, Timestamp::UNIX_EPOCH).await?;
         }
@@ -339,8 +339,7 @@ impl Follow {
     /// Fails if another command has started the app since it was taken down. The watch can't tell: it may lag, and
     /// it shows quick changes as one. A daemon that does not answer is no proof of a start.
     pub(crate) async fn expect_leaving(&self) -> Result<()> {
-        let path = format!("/v1/apps/{}", self.app);
-        match tokio::time::timeout(GLANCE_MAX, self.client.get::<AppStatus>(&path)).await {
+        match tokio::time::timeout(GLANCE_MAX, self.client.app(&self.app).show()).await {
             Ok(Ok(status)) if status.state == AppState::Run => {
                 let message = format!("{} was started again by another command", self.app);
                 Err(Failure::new(FailureKind::Conflict, message).into())
@@ -436,7 +435,7 @@ impl Follow {
 
     /// Says what is wrong although all services are ready.
     async fn warn(&mut self) -> Result<()> {
-        let health = self.client.get::<Health>("/v1/health");
+        let health = self.client.show_health();
         let (health, stalled) = tokio::join!(health, stalled(&self.client, &self.app));
         for rejected in &health?.rejected {
             self.live.say(&rejected.warning());

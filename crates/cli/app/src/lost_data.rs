@@ -9,8 +9,6 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Result;
-use http::Method;
-use serde_json::Value;
 use synod_client::Client;
 use synod_jobs::AppStatus;
 use synod_manifest::{App, Kind};
@@ -49,7 +47,7 @@ pub(crate) async fn redo(
     if lost.is_empty() {
         return Ok(redone);
     }
-    let status: AppStatus = match client.get(&format!("/v1/apps/{}", app.name)).await {
+    let status = match client.app(&app.name).show().await {
         Ok(status) => status,
         Err(error) if kind_of(&error) == FailureKind::Unreachable => return Err(error),
         // It does not run yet, or a daemon of an earlier release tells it otherwise.
@@ -64,8 +62,7 @@ pub(crate) async fn redo(
         may().await?;
     }
     for task in redone.keys() {
-        let path = format!("/v1/apps/{}/services/{task}/restart", app.name);
-        let _: Value = client.call(Method::POST, &path, None::<&()>).await?;
+        client.app(&app.name).restart_service(task, None).await?;
     }
     Ok(redone)
 }

@@ -10,10 +10,9 @@ use synod_agent::offline::{self, Running};
 use synod_agent::variable_name;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, named, of_apps};
-use synod_client::{Client, Health};
+use synod_client::Client;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_diagnose::stalled::{causes, disk, stalled, summary};
-use synod_jobs::AppOverview;
 use synod_manifest::Kind;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_placement::{JobSummary, ServiceState};
@@ -127,7 +126,7 @@ async fn add_addresses(client: &Client, view: &mut PsView) {
         }
         let addresses = client.addresses(&app.app).await;
         // An app that has just gone has none.
-        let told = client.environment(&app.app).await.unwrap_or_default();
+        let told = client.app(&app.app).show_environment().await.unwrap_or_default();
         for row in rows {
             if row.url.is_none() {
                 row.url = told.get(&format!("{}_URL", variable_name(&row.service))).cloned();
@@ -141,7 +140,7 @@ async fn add_addresses(client: &Client, view: &mut PsView) {
 pub(crate) type Meant = (String, Option<String>);
 
 async fn of_daemon(client: &Client, only: &[String]) -> Result<PsView> {
-    let health: Health = client.get("/v1/health").await?;
+    let health = client.show_health().await?;
     if only.is_empty() {
         return Ok(PsView::new(health, &client.apps(None).await?));
     }
@@ -169,7 +168,7 @@ pub(crate) async fn find(client: &Client, word: &str) -> Result<Meant> {
         Err(error)
             if kind_of(&error) == FailureKind::NotFound && Own::at(Path::new(word)).is_none() =>
         {
-            let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+            let apps = client.list_apps().await?;
             let (_, name) = word.split_once('/').unwrap_or(("", word));
             let is_known =
                 apps.iter().any(|app| app.services.iter().any(|service| service.service == name));

@@ -1,18 +1,13 @@
 //! `synod restart` and `synod stop`.
 
-use std::collections::BTreeMap;
-
 use anyhow::Result;
 use clap::Args;
-use http::Method;
-use serde::Serialize;
-use serde_json::Value;
+use synod_api::RestartBody;
 use synod_build::{builds, sources};
 use synod_cli_session::manifest_file::Own;
 use synod_cli_session::{Session, named, of_apps};
 use synod_client::manifest::applied;
 use synod_daemon::launch;
-use synod_jobs::{AppOverview, Sources};
 use synod_manifest::{App, Kind};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_placement::{JobSummary, ServiceState};
@@ -88,7 +83,7 @@ pub(crate) async fn reach(
     patience: Option<Patience>,
 ) -> Result<Exit> {
     let client = launch::find(&session.data_dir, &session.terminal).await?;
-    let apps: Vec<AppOverview> = session.steadily(async || client.get("/v1/apps").await).await?;
+    let apps = session.steadily(async || client.list_apps().await).await?;
     let own = Own::find();
     let find =
         |implied: fn(&JobSummary) -> bool| named::services(&apps, words, own.as_ref(), implied);
@@ -109,13 +104,13 @@ pub(crate) async fn reach(
         let message = "the app has only tasks; name those that are to run again";
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
-    let (verb, doing, done) = match goal {
-        Goal::Replaced => ("restart", "restarting", "has been replaced"),
-        Goal::Stopped => ("stop", "stopping", "has stopped"),
+    let (doing, done) = match goal {
+        Goal::Replaced => ("restarting", "has been replaced"),
+        Goal::Stopped => ("stopping", "has stopped"),
     };
     for (app, services) in &mut targets {
         if goal == Goal::Stopped && services.len() > 1 {
-            dependents_first(&client.get(&format!("/v1/apps/{app}")).await?, services);
+            dependents_first(&client.app(app).show().await?, services);
         }
         let applied = match apps.iter().find(|known| known.app == *app) {
             Some(known) if goal == Goal::Replaced => {
@@ -132,8 +127,10 @@ pub(crate) async fn reach(
         }
         let files = applied.and_then(|app| files(session, &app));
         for service in services {
-            let path = format!("/v1/apps/{app}/services/{service}/{verb}");
-            let _: Value = client.call(Method::POST, &path, files.as_ref()).await?;
+            match goal {
+                Goal::Replaced => client.app(app).restart_service(service, files.as_ref()).await?,
+                Goal::Stopped => client.app(app).stop_service(service).await?,
+            }
             session.terminal.say(&format!("{doing} {app}/{service}"));
         }
     }
@@ -166,17 +163,10 @@ pub(crate) async fn reach(
     Ok(Exit::Done)
 }
 
-/// The files that services run from now, so that the next `up` does not replace them for these again.
-#[derive(Serialize)]
-struct Files {
-    builds: BTreeMap<String, String>,
-    #[serde(with = "synod_jobs::format")]
-    sources: BTreeMap<String, Sources>,
-}
-
-fn files(session: &Session, app: &App) -> Option<Files> {
+/// Returns the files that services run from now, so that the next `up` does not replace them again.
+fn files(session: &Session, app: &App) -> Option<RestartBody> {
     let builds = builds::digests(app).ok()?;
-    Some(Files { builds, sources: sources::find(app, &session.data_dir).sources })
+    Some(RestartBody { builds, sources: sources::find(app, &session.data_dir).sources })
 }
 
 fn is_stopped(service: &JobSummary) -> bool {

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result};
 use clap::Args;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use synod_agent::{offline, variable_name};
+use synod_api::{Registrations, ServiceParams};
 use synod_cli_session::{Session, named, of_apps};
 use synod_client::Client;
 use synod_daemon::launch::{self, GLANCE_MAX};
@@ -30,11 +31,6 @@ pub struct ServicesArgs {
     output: Output,
 }
 
-#[derive(Debug, Deserialize)]
-struct Listing {
-    services: Vec<Registration>,
-}
-
 pub fn run(session: &Session, args: &ServicesArgs) -> Result<Exit> {
     of_apps(session, execute(session, args))
 }
@@ -56,12 +52,12 @@ async fn execute(session: &Session, args: &ServicesArgs) -> Result<Exit> {
         }
         return Ok(Exit::Done);
     }
-    let filter = match &args.app {
-        Some(word) => format!("?app={}", named::app(&client, Some(word)).await?),
-        None => String::new(),
+    let app = match &args.app {
+        Some(word) => Some(named::app(&client, Some(word)).await?),
+        None => None,
     };
-    let mut value: Value = client.get(&format!("/v1/services{filter}")).await?;
-    let listing: Listing = Listing::deserialize(&value).context("the list is not understood")?;
+    let mut value = client.list_services_json(&ServiceParams { app, ..Default::default() }).await?;
+    let listing = Registrations::deserialize(&value).context("the list is not understood")?;
     let mut addresses = BTreeMap::new();
     for row in &listing.services {
         if !addresses.contains_key(&row.app) {
@@ -81,7 +77,10 @@ async fn execute(session: &Session, args: &ServicesArgs) -> Result<Exit> {
     for row in &listing.services {
         if !told.contains_key(&row.app) {
             // An app that has just gone has none.
-            told.insert(&row.app, client.environment(&row.app).await.unwrap_or_default());
+            told.insert(
+                &row.app,
+                client.app(&row.app).show_environment().await.unwrap_or_default(),
+            );
         }
     }
     let mut table = Table::new(["SERVICE", "INSTANCE", "HEALTH", "ADDRESS", "NODE", "REACHED AT"]);

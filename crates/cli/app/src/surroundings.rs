@@ -6,22 +6,10 @@ use std::path::Path;
 use std::{fs, io};
 
 use anyhow::Result;
-use serde::Serialize;
 use synod_agent::{CallerEnvironment, references};
-use synod_jobs::Apply;
 use synod_manifest::{App, Service, parse_env_file};
 use synod_operation::{Failure, FailureKind};
 use synod_term::Terminal;
-
-/// The body of a plan or an apply: the manifest, and the environment beside it.
-#[derive(Debug, Serialize)]
-pub(crate) struct Call {
-    #[serde(flatten)]
-    pub(crate) apply: Apply,
-    /// A daemon of the first release knows nothing of it, and is asked without.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) surroundings: Option<CallerEnvironment>,
-}
 
 /// What programs need to run at all. It tells none of them whom to talk to.
 const OF_THE_MACHINE: [&str; 10] =

@@ -18,7 +18,7 @@ use synod_client::Client;
 use synod_daemon::{launch, programs};
 use synod_datadir::test_sandbox;
 use synod_isolation::RealApp;
-use synod_jobs::{AppOverview, AppState};
+use synod_jobs::AppState;
 use synod_manifest::{App, Saga};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_term::Exit;
@@ -187,7 +187,7 @@ async fn refuse_running(session: &Session, app: &str, patience: Duration) -> Res
         Err(error) if kind_of(&error) == FailureKind::NotFound => return Ok(()),
         client => client?,
     };
-    let apps: Vec<AppOverview> = session.steadily(async || client.get("/v1/apps").await).await?;
+    let apps = session.steadily(async || client.list_apps().await).await?;
     match apps.iter().find(|running| running.app == app) {
         None => return Ok(()),
         // Most likely of a test that was cut off just now.
@@ -248,7 +248,7 @@ async fn ready_and_run(
     }
     let mut environment = programs::told(&session.data_dir, app)?;
     // A service may be called `synod`.
-    environment.extend(session.steadily(async || client.environment(app).await).await?);
+    environment.extend(session.steadily(async || client.app(app).show_environment().await).await?);
     let mut command = Command::new(&args.command[0]);
     command
         .args(&args.command[1..])

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use jiff::Timestamp;
+use synod_api::ApplyRequest;
 use synod_build::builds::{self, Turn, When};
 use synod_build::sources;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
@@ -18,7 +19,7 @@ use synod_cli_session::{Session, of_apps, pending};
 use synod_client::Client;
 use synod_daemon::launch;
 use synod_datadir::{Chosen, StoreChoice, taken_down};
-use synod_jobs::{AppOverview, Apply, Sources};
+use synod_jobs::{Apply, Sources};
 use synod_manifest::App;
 use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_term::Exit;
@@ -27,7 +28,7 @@ use crate::check::hint;
 use crate::down::{FirstInterrupt, stop_app};
 use crate::follow::{Follow, Reached};
 use crate::lost_data;
-use crate::surroundings::{self, Call};
+use crate::surroundings;
 use ask::ask;
 use saves::Saves;
 
@@ -238,7 +239,7 @@ async fn apply(
 ) -> Result<Started> {
     let surroundings = Some(surroundings::gather(&wanted.app, &session.terminal)?);
     let Session { data_dir, terminal } = session;
-    let mut call = Call { apply: wanted, surroundings };
+    let mut call = ApplyRequest { apply: wanted, surroundings };
     if seen.services.values().any(|service| service.build.is_some()) {
         refuse_early(session, &mut call, interrupts).await?;
     }
@@ -253,7 +254,8 @@ async fn apply(
     if call.apply.orphan_after_ms.is_none() {
         synod_datadir::test_only::clear(data_dir, &seen.name)?;
     }
-    let applied = session.steadily(async || ask(session, &client, "/v1/apply", &mut call).await);
+    let applied =
+        session.steadily(async || ask(session, &client, Client::apply_app, &mut call).await);
     let mut plan = interrupts.beside(terminal, applied).await?;
     crashed::name_redone(&redone, &mut plan);
     crashed::replace(&client, seen, &found.sources, &mut plan).await?;
@@ -273,23 +275,23 @@ async fn redo(
     session: &Session,
     client: &Client,
     seen: &App,
-    call: &mut Call,
+    call: &mut ApplyRequest,
 ) -> Result<BTreeMap<String, String>> {
-    let may = async || ask(session, client, "/v1/plan", call).await.map(drop);
+    let may = async || ask(session, client, Client::plan_app, call).await.map(drop);
     lost_data::redo(client, seen, may).await
 }
 
 /// Whoever has to hear that another manifest has the app's name hears it before a long build.
 async fn refuse_early(
     session: &Session,
-    call: &mut Call,
+    call: &mut ApplyRequest,
     interrupts: &mut Interrupts,
 ) -> Result<()> {
     let client = Client::new(&session.data_dir.socket());
     if !client.is_up().await {
         return Ok(());
     }
-    let planned = ask(session, &client, "/v1/plan", call);
+    let planned = ask(session, &client, Client::plan_app, call);
     match interrupts.beside(&session.terminal, planned).await {
         Err(error)
             if matches!(kind_of(&error), FailureKind::Conflict | FailureKind::Interrupted) =>
@@ -303,7 +305,7 @@ async fn refuse_early(
 
 /// The app of this file may have had another name before; that one runs on.
 async fn warn_of_renamed(session: &Session, client: &Client, app: &App) -> Result<()> {
-    let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+    let apps = client.list_apps().await?;
     for other in apps.iter().filter(|other| other.path == app.path && other.app != app.name) {
         let name = &other.app;
         session.terminal.say(&format!(

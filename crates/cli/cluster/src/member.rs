@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use http::Method;
-use serde::Deserialize;
 use serde_json::{Value, json};
+use synod_api::{Member, MemberAddition, MemberList, MemberStatus, MemberUpdate};
 use synod_cli_session::{Session, block_on};
 use synod_client::Client;
 use synod_diagnose::doctor::cluster::NO_QUORUM_REMEDY;
-use synod_http::{Member, Status};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::{Exit, Output, Table};
 
@@ -100,11 +98,6 @@ enum MemberVerb {
     },
 }
 
-#[derive(Deserialize)]
-struct Listing {
-    members: Vec<Member>,
-}
-
 pub fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
@@ -114,7 +107,7 @@ async fn execute(session: &Session, args: &MemberArgs) -> Result<Exit> {
         return readdress::run(session, moves, args.output);
     }
     let client = args.asked.client(session)?;
-    let status: Status = client.get("/v1/status").await?;
+    let status = client.show_status().await?;
     if status.is_pbft() {
         point_to_roster(session, &args.verb)?;
     }
@@ -134,8 +127,8 @@ async fn execute(session: &Session, args: &MemberArgs) -> Result<Exit> {
 
 /// Returns the missing voters and the next step, if the contacted member reaches too few voters for a quorum.
 async fn diagnose_quorum(client: &Client) -> Option<String> {
-    let status: Status = client.get("/v1/status").await.ok()?;
-    let Listing { members } = client.get("/v1/members?local=true").await.ok()?;
+    let status = client.show_status().await.ok()?;
+    let MemberList { members } = client.list_members_locally().await.ok()?;
     let missing = voters_blocking_quorum(&members, &status)?.join(", ");
     Some(format!(
         "The change needs a quorum, and there is no connection to {missing}. {NO_QUORUM_REMEDY}"
@@ -143,7 +136,10 @@ async fn diagnose_quorum(client: &Client) -> Option<String> {
 }
 
 /// Returns the names of the missing voters, unless the others are a quorum.
-fn voters_blocking_quorum<'a>(members: &'a [Member], status: &Status) -> Option<Vec<&'a str>> {
+fn voters_blocking_quorum<'a>(
+    members: &'a [Member],
+    status: &MemberStatus,
+) -> Option<Vec<&'a str>> {
     let voters = || members.iter().filter(|member| !member.is_learner);
     let mut missing: Vec<&str> =
         voters().filter(|voter| is_missing(voter, status)).map(Member::called).collect();
@@ -155,54 +151,49 @@ async fn run_verb(
     session: &Session,
     args: &MemberArgs,
     client: &Client,
-    status: &Status,
+    status: &MemberStatus,
 ) -> Result<Exit> {
     let done = match &args.verb {
         MemberVerb::List { local } => {
             return list(session, client, status, args.output, *local).await;
         }
         MemberVerb::Add { peer_urls, learner } => {
-            let body = json!({ "peer_urls": peer_urls, "learner": learner });
-            let added: Value = client.call(Method::POST, "/v1/members", Some(&body)).await?;
-            let id = added["id"].as_str().unwrap_or_default().to_owned();
+            let member = MemberAddition { peer_urls: peer_urls.clone(), learner: *learner };
+            let added = client.add_member(&member).await?;
+            let id = &added.id;
             let next = "start it with `synod server --join`";
-            Done { value: added, text: format!("member {id} is added; {next}") }
+            Done { value: json!(added), text: format!("member {id} is added; {next}") }
         }
         MemberVerb::Invite => {
-            let made: Value = client.call(Method::POST, "/v1/invitations", None::<&()>).await?;
+            let made = client.create_invitation().await?;
             if args.output == Output::Table {
                 // The token is data: it is to be handed on.
-                session.terminal.data(made["token"].as_str().unwrap_or_default())?;
+                session.terminal.data(&made.token)?;
             }
-            let text = format!("good for {} s and one member", made["seconds"]);
-            Done { value: made, text }
+            let text = format!("good for {} s and one member", made.seconds);
+            Done { value: json!(made), text }
         }
         MemberVerb::Readdress { .. } => unreachable!("it asks no member"),
         MemberVerb::ShareAuthority { member } => {
             let id = find(client, member).await?;
-            let path = format!("/v1/members/{id}/authority");
-            let _: Value = client.call(Method::POST, &path, None::<&()>).await?;
+            client.share_authority(&id).await?;
             let text =
                 format!("member {id} holds the authority now, and can invite and admit members");
             Done { value: json!({ "id": id, "done": "shared" }), text }
         }
         MemberVerb::Remove { member } => {
             let id = find(client, member).await?;
-            let _: Value =
-                client.call(Method::DELETE, &format!("/v1/members/{id}"), None::<&()>).await?;
+            client.remove_member(&id).await?;
             Done::of(&id, "removed")
         }
         MemberVerb::Promote { member } => {
             let id = find(client, member).await?;
-            let path = format!("/v1/members/{id}/promote");
-            let _: Value = client.call(Method::POST, &path, None::<&()>).await?;
+            client.promote_member(&id).await?;
             Done::of(&id, "promoted")
         }
         MemberVerb::Update { member, peer_urls } => {
             let id = find(client, member).await?;
-            let body = json!({ "peer_urls": peer_urls });
-            let _: Value =
-                client.call(Method::PUT, &format!("/v1/members/{id}"), Some(&body)).await?;
+            client.update_member(&id, &MemberUpdate { peer_urls: peer_urls.clone() }).await?;
             let mut done = Done::of(&id, "updated");
             done.text +=
                 "; it counts as down until it runs there, so start it before you update another";
@@ -213,10 +204,9 @@ async fn run_verb(
                 Some(member) => Some(find(client, member).await?),
                 None => None,
             };
-            let body = json!({ "to": to });
-            let leader: Value = client.call(Method::POST, "/v1/leader", Some(&body)).await?;
-            let text = format!("member {} leads", leader["leader"].as_str().unwrap_or_default());
-            Done { value: leader, text }
+            let leader = client.transfer_leadership(to).await?;
+            let text = format!("member {} leads", leader.leader);
+            Done { value: json!(leader), text }
         }
     };
     match args.output {
@@ -273,11 +263,11 @@ impl Done {
 async fn list(
     session: &Session,
     client: &Client,
-    status: &Status,
+    status: &MemberStatus,
     output: Output,
     local: bool,
 ) -> Result<Exit> {
-    let Listing { mut members } = client.get("/v1/members?local=true").await?;
+    let MemberList { mut members } = client.list_members_locally().await?;
     let mut exit = Exit::Done;
     if !local {
         match agreed(client, &members, status).await? {
@@ -302,23 +292,23 @@ async fn list(
 async fn agreed(
     client: &Client,
     members: &[Member],
-    status: &Status,
+    status: &MemberStatus,
 ) -> Result<Option<Vec<Member>>> {
     if voters_blocking_quorum(members, status).is_some() {
         return Ok(None);
     }
-    match tokio::time::timeout(QUORUM_MAX, client.get::<Listing>("/v1/members")).await {
+    match tokio::time::timeout(QUORUM_MAX, client.list_members()).await {
         Ok(Ok(listing)) => Ok(Some(listing.members)),
         Ok(Err(error)) if kind_of(&error) != FailureKind::Unreachable => Err(error),
         Ok(Err(_)) | Err(_) => Ok(None),
     }
 }
 
-fn is_missing(member: &Member, status: &Status) -> bool {
+fn is_missing(member: &Member, status: &MemberStatus) -> bool {
     status.missing.iter().flatten().any(|id| *id == member.id)
 }
 
-fn no_quorum(members: &[Member], status: &Status) -> String {
+fn no_quorum(members: &[Member], status: &MemberStatus) -> String {
     let missing = members.iter().filter(|member| is_missing(member, status));
     let missing: Vec<&str> = missing.map(Member::called).collect();
     let mut text = "no quorum answers; this is what the member that was asked knows".to_owned();
@@ -328,7 +318,7 @@ fn no_quorum(members: &[Member], status: &Status) -> String {
     text
 }
 
-fn print(session: &Session, members: &[Member], status: &Status) -> Result<()> {
+fn print(session: &Session, members: &[Member], status: &MemberStatus) -> Result<()> {
     let mut table = Table::new(["MEMBER", "NAME", "ROLE", "PEERS", "CLIENTS"]);
     for member in members {
         let is_leader = status.leader.as_ref() == Some(&member.id);
@@ -349,7 +339,7 @@ fn print(session: &Session, members: &[Member], status: &Status) -> Result<()> {
     Ok(session.terminal.data(&lines.join("\n"))?)
 }
 
-fn name<'a>(member: &'a Member, status: &Status) -> &'a str {
+fn name<'a>(member: &'a Member, status: &MemberStatus) -> &'a str {
     match &*member.name {
         // Names are written down by a quorum.
         "" if status.leader.is_none() => "(not known yet)",
@@ -360,7 +350,7 @@ fn name<'a>(member: &'a Member, status: &Status) -> &'a str {
 
 /// The id of the member that is called so.
 async fn find(client: &Client, word: &str) -> Result<String> {
-    let listing: Listing = client.get("/v1/members").await?;
+    let listing = client.list_members().await?;
     let id = word.trim_start_matches("0x");
     let id = format!("{id:0>16}").to_ascii_lowercase();
     let is_meant = |member: &&Member| member.name == word || member.id == id;

@@ -1,16 +1,12 @@
 //! The app whose events are meant.
 
 use anyhow::Result;
-use http::Method;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
+use synod_api::EventParams;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, named};
-use synod_client::{Client, escaped};
+use synod_client::{AppClient, Client};
 use synod_daemon::launch;
 use synod_datadir::StoreChoice;
-use synod_jobs::AppOverview;
 use synod_operation::{Failure, FailureKind, kind_of};
 
 /// An app, and the daemon that has its events.
@@ -48,10 +44,11 @@ impl Asked {
         let is_woken = !Client::new(&session.data_dir.socket()).is_up().await;
         let client = launch::ensure(&session.data_dir, &session.terminal).await?;
         let asked = Self { app, is_there: false, client, is_woken };
-        let running: Vec<AppOverview> = asked.client.get("/v1/apps").await?;
+        let running = asked.client.list_apps().await?;
         // One that runs from elsewhere is not meant by the manifest here.
         let is_other = running.iter().any(|running| running.app == asked.app);
-        if !is_other && asked.get::<Value>("/events?limit=1").await.is_ok() {
+        let first = EventParams { limit: Some(1), ..Default::default() };
+        if !is_other && asked.api().list_events(&first).await.is_ok() {
             return Ok(asked);
         }
         asked.leave(session).await?;
@@ -75,17 +72,8 @@ impl Asked {
         Self { app: self.app.clone(), client: self.client.keyed(key), ..*self }
     }
 
-    /// Asks for something of the app.
-    pub(crate) async fn call<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<&impl Serialize>,
-    ) -> Result<T> {
-        self.client.call(method, &format!("/v1/apps/{}{path}", escaped(&self.app)), body).await
-    }
-
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        self.call(Method::GET, path, None::<&()>).await
+    /// Returns the app's routes.
+    pub(crate) fn api(&self) -> AppClient<'_> {
+        self.client.app(&self.app)
     }
 }

@@ -6,10 +6,9 @@ mod shown;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
+use synod_api::{CancelTimerParams, PositionForm, SubscriptionMove};
 use synod_cli_session::{Session, of_apps, pending};
-use synod_client::escaped;
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_term::{Exit, Output, is_sure};
 
@@ -81,7 +80,7 @@ enum EventVerb {
         /// The first event to deliver: start, now, a position, or a time such as
         /// 2026-12-24T18:00:00Z
         #[arg(long, value_name = "start|now|POSITION|TIME", value_parser = goal)]
-        from: Value,
+        from: SubscriptionMove,
     },
 }
 
@@ -125,14 +124,14 @@ async fn obey(session: &Session, asked: &Asked, args: &EventArgs) -> Result<Exit
             // The daemon refuses to clear a running app.
             if !asked.is_there
                 && let Some(warning) =
-                    pending::warning(app, "clearing deletes", asked.get("/pending").await)
+                    pending::warning(app, "clearing deletes", asked.api().show_pending_work().await)
             {
                 terminal.error(&warning);
             }
             if !yes && !is_sure(&format!("Remove all events and keys of {app} for good?")).await? {
                 return Err(Failure::new(FailureKind::Failed, "nothing was removed").into());
             }
-            let _: Value = asked.call(Method::DELETE, "/events", None::<&()>).await?;
+            asked.api().clear_events().await?;
             terminal.say(&format!(
                 "{app} begins anew, at position 1: empty the databases of services that remember positions, too"
             ));
@@ -171,11 +170,10 @@ async fn obey(session: &Session, asked: &Asked, args: &EventArgs) -> Result<Exit
             }
         }
         EventVerb::Replay { subscription, from } => {
-            let path = format!("/subscriptions/{}/position", escaped(subscription));
-            let answer: Value = asked.call(Method::POST, &path, Some(from)).await?;
+            let result = asked.api().move_subscription(subscription, from).await?;
             match args.output {
-                Output::Json => terminal.data(&answer.to_string())?,
-                Output::Table => terminal.say(&moved(subscription, &answer)),
+                Output::Json => terminal.data(&json!(result).to_string())?,
+                Output::Table => terminal.say(&moved(subscription, result)),
             }
         }
     }
@@ -207,23 +205,22 @@ async fn cancel(asked: &Asked, id: &str, source: Option<&str>) -> Result<()> {
             }
         }
     };
-    let path = format!("/timers?source={}&id={}", escaped(&source), escaped(id));
-    let _: Value = asked.call(Method::DELETE, &path, None::<&()>).await?;
-    Ok(())
+    asked.api().cancel_timer(&CancelTimerParams { source, id: id.to_owned() }).await
 }
 
 /// Where a subscription is to go on, as the API takes it.
-fn goal(text: &str) -> Result<Value, Failure> {
+fn goal(text: &str) -> Result<SubscriptionMove, Failure> {
+    let after = |position| SubscriptionMove { position: Some(position), time: None };
     match text {
-        "start" => return Ok(json!({ "position": "start" })),
-        "end" | "now" => return Ok(json!({ "position": "end" })),
+        "start" => return Ok(after(PositionForm::Text("start".into()))),
+        "end" | "now" => return Ok(after(PositionForm::Text("end".into()))),
         _ => {}
     }
     if let Ok(first) = text.parse::<u64>() {
-        return Ok(json!({ "position": first.saturating_sub(1) }));
+        return Ok(after(PositionForm::Number(first.saturating_sub(1))));
     }
     if text.parse::<jiff::Timestamp>().is_ok() {
-        return Ok(json!({ "time": text }));
+        return Ok(SubscriptionMove { position: None, time: Some(text.to_owned()) });
     }
     let message = "write start, now, a position or a time such as 2026-12-24T18:00:00Z";
     Err(Failure::new(FailureKind::Usage, message))

@@ -5,16 +5,19 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use http::Method;
-use serde_json::Value;
+use serde_json::json;
+use synod_api::ProjectionChange;
 use synod_cli_session::named::{self, Named};
 use synod_cli_session::{Session, of_apps};
-use synod_client::Client;
+use synod_client::{AppClient, Client, ResponseFuture};
 use synod_daemon::launch;
 use synod_events::{Projection, Rebuild};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_term::{Exit, Output, Table, is_sure};
 use tokio::time::{Instant, sleep};
+
+/// A request that changes a service's read model.
+type Route<'a> = fn(AppClient<'a>, &str) -> ResponseFuture<'a, ProjectionChange>;
 
 /// List read models, and rebuild them while they serve.
 ///
@@ -73,13 +76,19 @@ pub fn run(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
 
 async fn execute(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
     let client = launch::find(&session.data_dir, &session.terminal).await?;
-    let (service, verb, done) = match &args.verb {
+    let (service, route, done): (_, Route<'_>, _) = match &args.verb {
         ProjectionVerb::Ls { app } => {
             return list(session, &client, args.output, app.as_deref()).await;
         }
-        ProjectionVerb::Rebuild { service, .. } => (service, "rebuild", "is being rebuilt"),
-        ProjectionVerb::Abort { service } => (service, "abort", "goes on as it is"),
-        ProjectionVerb::Prune { service } => (service, "prune", "keeps only what it works on"),
+        ProjectionVerb::Rebuild { service, .. } => {
+            (service, AppClient::rebuild_projection, "is being rebuilt")
+        }
+        ProjectionVerb::Abort { service } => {
+            (service, AppClient::abort_rebuild, "goes on as it is")
+        }
+        ProjectionVerb::Prune { service } => {
+            (service, AppClient::prune_projection, "keeps only what it works on")
+        }
     };
     let named = named::service(&client, service).await?;
     named::expect_service(&client, &named).await?;
@@ -87,10 +96,9 @@ async fn execute(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
         confirm_missing_events(session, &client, &named, yes).await?;
     }
     let Named { app, service } = &named;
-    let path = format!("/v1/apps/{app}/projections/{service}/{verb}");
-    let answer: Value = client.call(Method::POST, &path, None::<&()>).await?;
+    let change = route(client.app(app), service).await?;
     match args.output {
-        Output::Json => session.terminal.data(&answer.to_string())?,
+        Output::Json => session.terminal.data(&json!(change).to_string())?,
         Output::Table => session.terminal.say(&format!("{app}/{service} {done}")),
     }
     match args.verb {
@@ -107,7 +115,7 @@ async fn confirm_missing_events(
     yes: bool,
 ) -> Result<()> {
     let Named { app, service } = named;
-    let all = projections(client, app).await?;
+    let all = client.app(app).list_projections().await?;
     let projection = all.iter().find(|one| one.service == *service);
     let Some(Projection { removed_before: Some(oldest), directory, .. }) = projection else {
         return Ok(());
@@ -124,10 +132,6 @@ async fn confirm_missing_events(
     Err(Failure::new(FailureKind::Failed, format!("{app}/{service} was not rebuilt")).into())
 }
 
-async fn projections(client: &Client, app: &str) -> Result<Vec<Projection>> {
-    client.get(&format!("/v1/apps/{app}/projections")).await
-}
-
 async fn list(
     session: &Session,
     client: &Client,
@@ -135,7 +139,7 @@ async fn list(
     app: Option<&str>,
 ) -> Result<Exit> {
     let app = named::app(client, app).await?;
-    let all = projections(client, &app).await?;
+    let all = client.app(&app).list_projections().await?;
     if output == Output::Json {
         session.terminal.data(&serde_json::to_string_pretty(&all)?)?;
         return Ok(Exit::Done);
@@ -182,7 +186,7 @@ async fn until_rebuilt(session: &Session, client: &Client, named: &Named) -> Res
     let mut interrupts = Interrupts::new()?;
     let mut said = (Instant::now(), 0);
     loop {
-        let all = projections(client, app).await?;
+        let all = client.app(app).list_projections().await?;
         let Some(one) = all.into_iter().find(|one| one.service == *service) else {
             let message = format!("{app}/{service} is no read model any more");
             return Err(Failure::new(FailureKind::Conflict, message).into());

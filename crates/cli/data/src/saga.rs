@@ -8,18 +8,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
-use http::Method;
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
+use synod_api::{SagaDecision, SagaDecisionDetails, SagaListParams};
 use synod_cli_session::{Session, of_apps};
-use synod_client::escaped;
+use synod_client::decode_saga;
 use synod_operation::{Failure, FailureKind, kind_of};
+use synod_sagas::View;
 use synod_term::{Exit, Output};
 use tokio::time::sleep;
 
 use crate::app_client::Asked;
 use json::indented;
-use shown::Saga;
 
 /// From one look at a saga that is waited for to the next.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -154,19 +153,9 @@ struct Which {
     step: Option<String>,
 }
 
-/// What goes with a decision. JSON stays as it was typed, since numbers may have more digits than a float.
-#[derive(Default, Serialize)]
-struct Details<'a> {
-    step: Option<&'a str>,
-    answer: Option<&'a RawValue>,
-    input: Option<&'a RawValue>,
-    reason: Option<&'a str>,
-    renew: bool,
-}
-
 impl Which {
-    fn details(&self) -> Details<'_> {
-        Details { step: self.step.as_deref(), ..Details::default() }
+    fn details(&self) -> SagaDecisionDetails {
+        SagaDecisionDetails { step: self.step.clone(), ..Default::default() }
     }
 }
 
@@ -195,55 +184,61 @@ async fn execute(session: &Session, args: &SagaArgs) -> Result<Exit> {
 async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit> {
     let (id, verb, details) = match &args.verb {
         SagaVerb::Ls { state, saga, limit } => {
-            let mut path = format!("/sagas?limit={limit}");
-            if let Some(state) = state.and_then(|state| state.to_possible_value()) {
-                path += &format!("&state={}", state.get_name());
-            }
-            if let Some(saga) = saga {
-                path += &format!("&saga={}", escaped(saga));
-            }
-            return list(session, asked, &path, args.output).await;
+            let state = state.and_then(|state| state.to_possible_value());
+            let params = SagaListParams {
+                state: state.map(|state| state.get_name().to_owned()),
+                saga: saga.clone(),
+                limit: Some(*limit),
+            };
+            return list(session, asked, &params, args.output).await;
         }
         SagaVerb::Show { id } => {
-            let saga: Box<RawValue> = asked.get(&format!("/sagas/{}", escaped(id))).await?;
+            let saga = asked.api().show_saga(id, None).await?;
             return print(session, asked, &saga, args.output).await;
         }
         SagaVerb::Start { saga, input, key, wait } => {
             let saga = start(asked, saga, key.as_deref(), input, *wait).await?;
-            if let Saga { id, ended_ms: None, .. } = Saga::read(&saga)? {
+            if let View { id, ended_ms: None, .. } = decode_saga(&saga)? {
                 let message = format!("it goes on; `synod saga show {id}` shows how it stands");
                 session.terminal.say(&message);
             }
             return print(session, asked, &saga, args.output).await;
         }
-        SagaVerb::Approve { which, answer } => {
-            (Some(&which.id), "approve", Details { answer: answer.as_deref(), ..which.details() })
-        }
-        SagaVerb::Refuse { which, reason } => {
-            (Some(&which.id), "refuse", Details { reason: reason.as_deref(), ..which.details() })
-        }
+        SagaVerb::Approve { which, answer } => (
+            Some(&which.id),
+            SagaDecision::Approve,
+            SagaDecisionDetails { answer: answer.clone(), ..which.details() },
+        ),
+        SagaVerb::Refuse { which, reason } => (
+            Some(&which.id),
+            SagaDecision::Refuse,
+            SagaDecisionDetails { reason: reason.clone(), ..which.details() },
+        ),
         SagaVerb::Retry { target, step, input, renew } => {
-            let (step, input) = (step.as_deref(), input.as_deref());
+            let (step, input) = (step.clone(), input.clone());
             (
                 target.id.as_ref(),
-                "retry",
-                Details { step, input, renew: *renew, ..Details::default() },
+                SagaDecision::Retry,
+                SagaDecisionDetails { step, input, renew: *renew, ..Default::default() },
             )
         }
-        SagaVerb::Skip { which } => (Some(&which.id), "skip", which.details()),
-        SagaVerb::Undo { target } => (target.id.as_ref(), "undo", Details::default()),
-        SagaVerb::GiveUp { target } => (target.id.as_ref(), "give-up", Details::default()),
+        SagaVerb::Skip { which } => (Some(&which.id), SagaDecision::Skip, which.details()),
+        SagaVerb::Undo { target } => {
+            (target.id.as_ref(), SagaDecision::Undo, SagaDecisionDetails::default())
+        }
+        SagaVerb::GiveUp { target } => {
+            (target.id.as_ref(), SagaDecision::GiveUp, SagaDecisionDetails::default())
+        }
     };
     let Some(id) = id else { return restored::decide(session, asked, verb, args.output).await };
-    let path = format!("/sagas/{}/{verb}", escaped(id));
-    let saga: Box<RawValue> = asked.call(Method::POST, &path, Some(&details)).await?;
+    let saga = asked.api().decide_saga(id, verb, &details).await?;
     if !asked.is_there {
         let message = format!("{} does not run; its sagas go on when it does", asked.app);
         session.terminal.say(&message);
     }
     let what = if matches!(args.verb, SagaVerb::GiveUp { .. }) {
         "ends as it is"
-    } else if Saga::read(&saga)?.restored {
+    } else if decode_saga(&saga)?.restored {
         "was restored from a backup, and still waits for `retry`, `undo` or `give-up`"
     } else {
         "goes on by that"
@@ -252,7 +247,8 @@ async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit>
         Output::Json => session.terminal.data(&indented(&saga))?,
         Output::Table => {
             if matches!(args.verb, SagaVerb::Skip { .. })
-                && let Some(step) = details.step.or(Saga::read(&saga)?.last_skipped())
+                && let Some(step) =
+                    details.step.as_deref().or(shown::last_skipped(&decode_saga(&saga)?))
             {
                 session.terminal.say(&format!("step {step} is skipped"));
             }
@@ -270,13 +266,12 @@ async fn start(
     input: &RawValue,
     wait: Duration,
 ) -> Result<Box<RawValue>> {
-    let path = format!("/sagas/{}", escaped(saga));
     let until = Instant::now() + wait;
     // With a key the request can be sent again when nobody knows what became of it.
     let key = key.map_or_else(new_key, |key| Ok(key.to_owned()))?;
     let keyed = asked.keyed(&key);
     let mut begun: Box<RawValue> = loop {
-        match keyed.call(Method::POST, &path, Some(&input)).await {
+        match keyed.api().start_saga(saga, input).await {
             Err(error) if kind_of(&error) == FailureKind::Unreachable && Instant::now() < until => {
                 sleep(PAUSE).await;
             }
@@ -288,12 +283,12 @@ async fn start(
             begun => break begun?,
         }
     };
-    let id = Saga::read(&begun)?.id;
-    while Saga::read(&begun)?.ended_ms.is_none() && Instant::now() < until {
+    let id = decode_saga(&begun)?.id;
+    while decode_saga(&begun)?.ended_ms.is_none() && Instant::now() < until {
         let left = until.saturating_duration_since(Instant::now()).min(WAIT_MAX);
         let left = humantime::format_duration(Duration::from_millis(left.as_millis() as u64 + 1));
         let left = left.to_string().replace(' ', "");
-        match asked.get(&format!("/sagas/{}?wait={left}", escaped(&id))).await {
+        match asked.api().show_saga(&id, Some(left)).await {
             Err(error) if kind_of(&error) == FailureKind::Unreachable => sleep(PAUSE).await,
             shown => begun = shown?,
         }
@@ -307,19 +302,19 @@ fn new_key() -> Result<String> {
     Ok(format!("{:011x}{random}", jiff::Timestamp::now().as_millisecond()))
 }
 
-async fn list(session: &Session, asked: &Asked, path: &str, output: Output) -> Result<Exit> {
-    #[derive(Deserialize)]
-    struct Listed {
-        sagas: Box<RawValue>,
-    }
-    let Listed { sagas } = asked.get(path).await?;
+async fn list(
+    session: &Session,
+    asked: &Asked,
+    params: &SagaListParams,
+    output: Output,
+) -> Result<Exit> {
+    let sagas = asked.api().list_sagas(params).await?.sagas;
     let terminal = &session.terminal;
     if output == Output::Json {
-        terminal.data(&indented(&sagas))?;
+        terminal.data(&indented(&to_raw_value(&sagas)?))?;
         return Ok(Exit::Done);
     }
-    let sagas: Vec<Saga> =
-        serde_json::from_str(sagas.get()).context("the list is not understood")?;
+    let sagas = sagas.iter().map(|saga| decode_saga(saga)).collect::<Result<Vec<_>>>()?;
     match sagas.is_empty() {
         true => terminal.say(&format!("{} has no such sagas", asked.app)),
         false => terminal.data(&shown::table(sagas, terminal))?,
@@ -330,7 +325,7 @@ async fn list(session: &Session, asked: &Asked, path: &str, output: Output) -> R
 /// Prints a saga. Who waits for the end of one learns from the exit code whether it was done.
 async fn print(session: &Session, asked: &Asked, json: &RawValue, output: Output) -> Result<Exit> {
     let terminal = &session.terminal;
-    let saga = Saga::read(json)?;
+    let saga = decode_saga(json)?;
     let exit = match &*saga.state {
         "given-up" | "undone" => Exit::Failed,
         "done" => Exit::Done,
@@ -338,7 +333,7 @@ async fn print(session: &Session, asked: &Asked, json: &RawValue, output: Output
     };
     match output {
         Output::Json => terminal.data(&indented(json))?,
-        Output::Table => terminal.data(&saga.told(session, &asked.app).await?)?,
+        Output::Table => terminal.data(&shown::details(&saga, session, &asked.app).await?)?,
     }
     if saga.state == "stuck" && output == Output::Table {
         let id = &saga.id;

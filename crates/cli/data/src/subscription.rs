@@ -1,16 +1,11 @@
 //! `synod subscription …`: who is told of events, how far each is, and what was not taken.
 
-use std::fmt;
-
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::{Args, Subcommand};
-use http::Method;
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use synod_api::{DeadLetterAction, EventPosition, SkipEvent};
 use synod_cli_session::{Session, of_apps};
-use synod_client::escaped;
-use synod_events::{Blocked, SkippedEvent};
+use synod_events::{AtWork, DeadLetter, Moved, RemovedEvents, SkippedEvent, SubscriptionStatus};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::{Exit, Output, Table, moment_ms};
 
@@ -78,64 +73,6 @@ fn which(text: &str) -> Result<Which, Failure> {
         .map_err(|_| Failure::new(FailureKind::Usage, "write the position of an event, or all"))
 }
 
-/// What the API says of a subscription.
-#[derive(Debug, Deserialize)]
-struct Subscription {
-    name: String,
-    on: Vec<String>,
-    to: Option<String>,
-    position: u64,
-    lag: u64,
-    held: Vec<u64>,
-    dead: u64,
-    waits: Option<String>,
-    failure: Option<Failed>,
-    #[serde(default)]
-    at_work: Vec<AtWork>,
-    removed: Option<Removed>,
-    blocked: Option<Blocked>,
-}
-
-/// Events that were removed before they were delivered.
-#[derive(Debug, Deserialize)]
-struct Removed {
-    first: u64,
-    last: u64,
-    at_ms: u64,
-}
-
-/// An event that somebody has.
-#[derive(Debug, Deserialize)]
-struct AtWork {
-    position: u64,
-    by: Vec<String>,
-    since_ms: u64,
-    until_ms: u64,
-}
-
-#[derive(Debug, Deserialize)]
-struct Failed {
-    position: u64,
-    reason: String,
-    attempt: u32,
-    at_ms: u64,
-}
-
-#[derive(Debug, Deserialize)]
-struct Letters {
-    dead: Vec<Dead>,
-}
-
-#[derive(Debug, Deserialize, Serialize)]
-struct Dead {
-    position: u64,
-    reason: String,
-    attempts: u32,
-    since_ms: Option<u64>,
-    at_ms: u64,
-    event: Box<RawValue>,
-}
-
 /// What a table shows of an event.
 #[derive(Debug, Deserialize)]
 struct Event {
@@ -161,8 +98,10 @@ async fn execute(session: &Session, args: &SubscriptionArgs) -> Result<Exit> {
             skip(session, &asked, name, *position, *rebuild, args.output).await
         }
         SubscriptionVerb::Dead { name, retry, skip } => match (retry, skip) {
-            (Some(which), _) => decide(session, &asked, name, *which, "retry").await,
-            (_, Some(which)) => decide(session, &asked, name, *which, "skip").await,
+            (Some(which), _) => {
+                decide(session, &asked, name, *which, DeadLetterAction::Retry).await
+            }
+            (_, Some(which)) => decide(session, &asked, name, *which, DeadLetterAction::Skip).await,
             _ => dead(session, &asked, name, args.output).await,
         },
     };
@@ -171,13 +110,12 @@ async fn execute(session: &Session, args: &SubscriptionArgs) -> Result<Exit> {
 }
 
 async fn list(session: &Session, asked: &Asked, output: Output) -> Result<()> {
-    let answer: Value = asked.get("/subscriptions").await?;
     let terminal = &session.terminal;
     if output == Output::Json {
+        let answer = asked.api().list_subscriptions_json().await?;
         return Ok(terminal.data(&serde_json::to_string_pretty(&answer)?)?);
     }
-    let all: Vec<Subscription> = serde_json::from_value(answer["subscriptions"].clone())
-        .context("the list is not understood")?;
+    let all = asked.api().list_subscriptions().await?.subscriptions;
     if all.is_empty() {
         let message = format!("{} has no subscriptions; its manifest can name some", asked.app);
         terminal.say(&message);
@@ -185,9 +123,9 @@ async fn list(session: &Session, asked: &Asked, output: Output) -> Result<()> {
     }
     let mut table = Table::new(["SUBSCRIPTION", "ON", "TO", "POSITION", "LAG", "DEAD", "WHY"]);
     // Below the table, because the last column is cut to the width of the terminal.
-    let notes: Vec<String> = all.iter().flat_map(Subscription::notes).collect();
+    let notes: Vec<String> = all.iter().flat_map(notes).collect();
     for one in all {
-        let why = one.why();
+        let why = why(&one);
         table.row([
             one.name.into(),
             one.on.join(" ").into(),
@@ -205,13 +143,12 @@ async fn list(session: &Session, asked: &Asked, output: Output) -> Result<()> {
 }
 
 async fn show(session: &Session, asked: &Asked, name: &str, output: Output) -> Result<()> {
-    let answer: Value = asked.get(&format!("/subscriptions/{}", escaped(name))).await?;
     let terminal = &session.terminal;
     if output == Output::Json {
+        let answer = asked.api().show_subscription_json(name).await?;
         return Ok(terminal.data(&serde_json::to_string_pretty(&answer)?)?);
     }
-    let one: Subscription =
-        serde_json::from_value(answer).context("the subscription is not understood")?;
+    let one = asked.api().show_subscription(name).await?;
     let mut table = Table::new(["SUBSCRIPTION", ""]);
     let mut row = |name: &str, value: String| table.row([name.into(), value.into()]);
     row("name", one.name.clone());
@@ -227,20 +164,20 @@ async fn show(session: &Session, asked: &Asked, name: &str, output: Output) -> R
         row("waits", waits.clone());
     }
     if let Some(failed) = &one.failure {
-        let Failed { position, reason, attempt, at_ms } = failed;
+        let synod_events::Failure { position, reason, attempt, at_ms } = failed;
         let when = moment_ms(*at_ms);
         row("last failure", format!("{when}, event {position}, attempt {attempt}: {reason}"));
     }
     for at_work in &one.at_work {
-        row("in work", at_work.to_string());
+        row("in work", describe_at_work(at_work));
     }
     if let Some(removed) = &one.removed {
-        row("removed", removed.to_string());
+        row("removed", describe_removed(removed));
     }
     if let Some(blocked) = &one.blocked {
         row("blocked", blocked.to_string());
     }
-    if let Some(remedy) = one.remedy() {
+    if let Some(remedy) = remedy(&one) {
         row("to unblock", remedy);
     }
     let lines = table.lines(&terminal.for_data(), usize::MAX);
@@ -255,9 +192,8 @@ async fn skip(
     rebuild: bool,
     output: Output,
 ) -> Result<()> {
-    let path = format!("/subscriptions/{}/skip", escaped(name));
-    let body = json!({ "position": position, "rebuild": rebuild });
-    let skipped: SkippedEvent = asked.call(Method::POST, &path, Some(&body)).await?;
+    let event = SkipEvent { position: position.map(EventPosition), rebuild };
+    let skipped = asked.api().skip_event(name, &event).await?;
     if output == Output::Json {
         return Ok(session.terminal.data(&serde_json::to_string_pretty(&skipped)?)?);
     }
@@ -273,100 +209,91 @@ async fn skip(
     Ok(())
 }
 
-impl Subscription {
-    fn remedy(&self) -> Option<String> {
-        self.blocked.as_ref()?.remedy(&self.name)
-    }
+fn remedy(status: &SubscriptionStatus) -> Option<String> {
+    status.blocked.as_ref()?.remedy(&status.name)
+}
 
-    /// How to unblock the subscription, and a loss of events that [`why`](Self::why) does not show.
-    fn notes(&self) -> Vec<String> {
-        let name = &self.name;
-        let remedy = self.remedy().map(|remedy| format!("{name} is blocked: {remedy}"));
-        let lost = self.removed.as_ref().map(Removed::to_string).filter(|lost| *lost != self.why());
-        remedy.into_iter().chain(lost.map(|lost| format!("{name} missed events: {lost}"))).collect()
-    }
+/// How to unblock the subscription, and a loss of events that [`why`](Self::why) does not show.
+fn notes(status: &SubscriptionStatus) -> Vec<String> {
+    let name = &status.name;
+    let remedy = remedy(status).map(|remedy| format!("{name} is blocked: {remedy}"));
+    let lost = status.removed.as_ref().map(describe_removed).filter(|lost| *lost != why(status));
+    remedy.into_iter().chain(lost.map(|lost| format!("{name} missed events: {lost}"))).collect()
+}
 
-    /// What a person should know of it, if anything.
-    fn why(&self) -> String {
-        if let Some(blocked) = &self.blocked {
-            return blocked.to_string();
+/// What a person should know of it, if anything.
+fn why(status: &SubscriptionStatus) -> String {
+    if let Some(blocked) = &status.blocked {
+        return blocked.to_string();
+    }
+    // An older daemon does not report `blocked`.
+    if let Some(waits) = &status.waits {
+        return waits.clone();
+    }
+    if let [first, ..] = status.held.as_slice() {
+        return format!("event {first} holds its key until somebody decides");
+    }
+    match &status.failure {
+        Some(failed) if status.position < failed.position => {
+            format!("event {}, attempt {}: {}", failed.position, failed.attempt, failed.reason)
         }
-        // An older daemon does not report `blocked`.
-        if let Some(waits) = &self.waits {
-            return waits.clone();
-        }
-        if let [first, ..] = self.held.as_slice() {
-            return format!("event {first} holds its key until somebody decides");
-        }
-        match &self.failure {
-            Some(failed) if self.position < failed.position => {
-                format!("event {}, attempt {}: {}", failed.position, failed.attempt, failed.reason)
+        _ => match &status.at_work[..] {
+            [] => status.removed.as_ref().map(describe_removed).unwrap_or_default(),
+            [only] => describe_at_work(only),
+            [first, others @ ..] => {
+                format!("{}; {} more are, too", describe_at_work(first), others.len())
             }
-            _ => match &self.at_work[..] {
-                [] => self.removed.as_ref().map(Removed::to_string).unwrap_or_default(),
-                [only] => only.to_string(),
-                [first, others @ ..] => format!("{first}; {} more are, too", others.len()),
-            },
-        }
+        },
     }
 }
 
-impl fmt::Display for AtWork {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { position, by, since_ms, until_ms } = self;
-        write!(f, "event {position} is in work since {}", moment_ms(*since_ms))?;
-        if let [by] = &by[..] {
-            write!(f, " at {by}")?;
-        }
-        write!(f, ", and is tried again at {} unless it is answered", moment_ms(*until_ms))
-    }
+fn describe_at_work(AtWork { position, by, since_ms, until_ms }: &AtWork) -> String {
+    let (since, until) = (moment_ms(*since_ms), moment_ms(*until_ms));
+    let at = if let [by] = &by[..] { format!(" at {by}") } else { String::new() };
+    format!(
+        "event {position} is in work since {since}{at}, and is tried again at {until} unless it is answered"
+    )
 }
 
-impl fmt::Display for Removed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { first, last, at_ms } = self;
-        write!(f, "{}: ", moment_ms(*at_ms))?;
-        match first == last {
-            true => write!(f, "event {first} was removed by [events] before it was delivered"),
-            false => write!(
-                f,
-                "events from {first} to {last} were removed by [events] before they were delivered"
-            ),
-        }
+fn describe_removed(RemovedEvents { first, last, at_ms }: &RemovedEvents) -> String {
+    let at = moment_ms(*at_ms);
+    match first == last {
+        true => format!("{at}: event {first} was removed by [events] before it was delivered"),
+        false => format!(
+            "{at}: events from {first} to {last} were removed by [events] before they were delivered"
+        ),
     }
 }
 
 /// Where a subscription goes on, and what becomes of events that it had not delivered.
-pub(crate) fn moved(name: &str, answer: &Value) -> String {
-    let count = |what: &str| answer[what].as_u64().unwrap_or_default();
+pub(crate) fn moved(name: &str, Moved { position, open, dead, passed }: Moved) -> String {
     let events = |count| match count {
         1 => "1 event".to_owned(),
         // Not all of very many are counted.
         1000.. => "1000 events or more".to_owned(),
         _ => format!("{count} events"),
     };
-    let mut message = format!("{name} goes on after position {}", count("position"));
-    if count("open") > 0 {
-        message += &format!(", and goes on trying {} before that", events(count("open")));
+    let mut message = format!("{name} goes on after position {position}");
+    if open > 0 {
+        message += &format!(", and goes on trying {} before that", events(open));
     }
-    if count("dead") > 0 {
+    if dead > 0 {
         message += &format!(
             "; {} before that had not been taken: `synod subscription dead {name}`",
-            events(count("dead"))
+            events(dead)
         );
     }
-    if count("passed") > 0 {
-        message += &format!("; it passes over {} that nobody has taken", events(count("passed")));
+    if passed > 0 {
+        message += &format!("; it passes over {} that nobody has taken", events(passed));
     }
     message
 }
 
-async fn letters(asked: &Asked, name: &str) -> Result<Vec<Dead>> {
-    let mut all: Vec<Dead> = Vec::new();
+async fn letters(asked: &Asked, name: &str) -> Result<Vec<DeadLetter>> {
+    let mut all: Vec<DeadLetter> = Vec::new();
     loop {
         let after = all.last().map_or(0, |last| last.position);
-        let path = format!("/subscriptions/{}/dead?after={after}", escaped(name));
-        let Letters { dead } = asked.get(&path).await?;
+        let dead = asked.api().list_dead_letters(name, after).await?.dead;
         if dead.is_empty() {
             return Ok(all);
         }
@@ -378,9 +305,8 @@ async fn letters(asked: &Asked, name: &str) -> Result<Vec<Dead>> {
 async fn report_no_letters(session: &Session, asked: &Asked, name: &str) {
     session.terminal.say(&format!("{name} has no dead letters"));
     // The subscription has no status while its app is down.
-    let status: Result<Subscription> =
-        asked.get(&format!("/subscriptions/{}", escaped(name))).await;
-    if let Some(remedy) = status.ok().and_then(|status| status.remedy()) {
+    let status = asked.api().show_subscription(name).await;
+    if let Some(remedy) = status.ok().and_then(|status| remedy(&status)) {
         session.terminal.say(&format!("{name} is blocked: {remedy}"));
     }
 }
@@ -419,7 +345,7 @@ async fn decide(
     asked: &Asked,
     name: &str,
     which: Which,
-    action: &str,
+    action: DeadLetterAction,
 ) -> Result<()> {
     let positions = match which {
         Which::At(position) => vec![position],
@@ -431,16 +357,15 @@ async fn decide(
     }
     let (mut count, mut left) = (0, None);
     for position in positions {
-        let path = format!("/subscriptions/{}/dead/{position}", escaped(name));
-        let body = json!({ "action": action });
-        match asked.call::<Value>(Method::POST, &path, Some(&body)).await {
-            Ok(_) => count += 1,
+        match asked.api().decide_dead_letter(name, position, action).await {
+            Ok(()) => count += 1,
             // One that can't be decided about keeps none of the others.
             Err(error) => left = Some(error),
         }
     }
     if count > 0 {
-        let done = if action == "retry" { "delivered again" } else { "discarded" };
+        let done =
+            if matches!(action, DeadLetterAction::Retry) { "delivered again" } else { "discarded" };
         let noun = if count == 1 { "event is" } else { "events are" };
         session.terminal.say(&format!("{count} {noun} {done}"));
     }

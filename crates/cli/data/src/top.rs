@@ -6,10 +6,10 @@ use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
+use synod_api::{InstanceUse, ServiceUsage, Usage, UsageParams};
 use synod_cli_session::{Session, named, of_apps};
 use synod_client::Client;
 use synod_daemon::launch::{self, GLANCE_MAX};
-use synod_http::{InstanceUse, ServiceUsage, Usage};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_term::{Canvas, Cell, Exit, Output, Table, Terminal, Tone};
 use tokio::time::sleep;
@@ -66,20 +66,20 @@ async fn execute(session: &Session, args: &TopArgs) -> Result<Exit> {
         let message = "no daemon runs, and without it nothing is counted; `synod up` starts one";
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
-    let path = match &args.app {
-        Some(word) => format!("/v1/usage?app={}", named::app(&client, Some(word)).await?),
-        None => "/v1/usage".to_owned(),
+    let params = match &args.app {
+        Some(word) => UsageParams { app: Some(named::app(&client, Some(word)).await?) },
+        None => UsageParams { app: None },
     };
     let is_live = args.output == Output::Table && terminal.is_live() && terminal.shows_data();
     let (mut interrupts, mut canvas) = (Interrupts::new()?, Canvas::default());
-    let mut before: Usage = client.get(&path).await?;
+    let mut before = client.show_usage(&params).await?;
     loop {
         tokio::select! {
             biased;
             () = interrupts.next() => return Ok(Exit::Interrupted),
             () = sleep(EVERY) => {}
         }
-        let now: Usage = client.get(&path).await?;
+        let now = client.show_usage(&params).await?;
         let rows = rows(&before, &now);
         if args.output == Output::Json {
             terminal.data(&serde_json::to_string_pretty(&json!({ "services": rows }))?)?;

@@ -11,9 +11,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Deserialize;
-use serde_json::Value;
+use synod_api::{TelemetryResult, TraceParams};
 use synod_cli_session::{Session, of_apps};
-use synod_client::{Client, escaped};
+use synod_client::Client;
 use synod_daemon::launch;
 use synod_operation::Interrupts;
 use synod_telemetry::{TraceId, TracePage, TraceSummary};
@@ -100,14 +100,6 @@ enum Status {
     Ok,
 }
 
-/// A page, and what is kept at all.
-#[derive(Debug, Deserialize)]
-struct Listed {
-    #[serde(flatten)]
-    page: TracePage,
-    kept: synod_telemetry::Usage,
-}
-
 pub fn run(session: &Session, args: &TraceArgs) -> Result<Exit> {
     of_apps(session, execute(session, args))
 }
@@ -119,7 +111,7 @@ async fn execute(session: &Session, args: &TraceArgs) -> Result<Exit> {
         TraceVerb::Ls(asked) if asked.follow => follow(&client, terminal, asked, args.output).await,
         TraceVerb::Ls(asked) => list(&client, terminal, asked, args.output).await,
         TraceVerb::Show { id } => {
-            let trace: Value = client.get(&format!("/v1/traces/{id}")).await?;
+            let trace = client.show_trace_json(&id.to_string()).await?;
             match args.output {
                 Output::Json => terminal.data(&serde_json::to_string_pretty(&trace)?)?,
                 Output::Table => {
@@ -140,7 +132,7 @@ async fn list(
 ) -> Result<Exit> {
     let since = asked.since.map(ago_us);
     let whose = asked.whose()?;
-    let answer: Value = client.get(&asked.path(&whose, since, asked.limit)).await?;
+    let answer = client.list_traces_json(&asked.params(&whose, since, asked.limit)).await?;
     if answer["traces"].as_array().is_some_and(Vec::is_empty) {
         whose.expect_known(client).await?;
     }
@@ -148,7 +140,7 @@ async fn list(
         terminal.data(&serde_json::to_string_pretty(&answer)?)?;
         return Ok(Exit::Done);
     }
-    let Listed { page, kept } = Listed::deserialize(answer)?;
+    let TelemetryResult { data: page, kept } = TelemetryResult::<TracePage>::deserialize(answer)?;
     if page.traces.is_empty() {
         let message = match kept.oldest_us {
             Some(oldest_us) => {
@@ -190,8 +182,8 @@ async fn follow(
     }
     let mut shown = Shown::default();
     loop {
-        let path = asked.path(&whose, Some(began_us.max(ago_us(FOLLOWED))), FOLLOWED_MAX);
-        let Listed { mut page, .. } = client.get(&path).await?;
+        let params = asked.params(&whose, Some(began_us.max(ago_us(FOLLOWED))), FOLLOWED_MAX);
+        let mut page = client.list_traces(&params).await?;
         page.traces.reverse();
         for trace in page.traces {
             let is_late = trace.start_us.saturating_add(trace.duration_us) < ago_us(ROOT_WITHIN);
@@ -238,25 +230,22 @@ impl LsArgs {
         Whose::new(self.app.as_deref(), self.service.as_deref())
     }
 
-    fn path(&self, whose: &Whose, since_us: Option<u64>, limit: usize) -> String {
+    fn params(&self, whose: &Whose, since_us: Option<u64>, limit: usize) -> TraceParams {
         let status = self.status.map(|status| match status {
             Status::Error => "error".to_owned(),
             Status::Ok => "ok".to_owned(),
         });
-        let micros = |duration: Duration| duration.as_micros().to_string();
-        let conditions = [
-            ("operation", self.operation.clone()),
-            ("status", status),
-            ("min_us", self.min.map(micros)),
-            ("max_us", self.max.map(micros)),
-            ("attribute", self.attribute.clone()),
-            ("text", self.text.clone()),
-            ("since_us", since_us.map(|since| since.to_string())),
-        ];
-        let given = conditions.into_iter().filter_map(|(name, value)| Some((name, value?)));
-        given.fold(whose.path(limit), |path, (name, value)| {
-            format!("{path}&{name}={}", escaped(&value))
-        })
+        let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+        TraceParams {
+            operation: self.operation.clone(),
+            status,
+            min_us: self.min.map(micros),
+            max_us: self.max.map(micros),
+            attribute: self.attribute.clone(),
+            text: self.text.clone(),
+            since_us,
+            ..whose.params(limit)
+        }
     }
 }
 

@@ -23,7 +23,7 @@ pub struct Named {
 
 /// The app that `word` means: a name, a manifest's path, or without a word the app of the manifest here.
 pub async fn app(client: &Client, word: Option<&str>) -> Result<String> {
-    let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+    let apps = client.list_apps().await?;
     match word {
         Some(word) => named_app(&apps, word),
         None => implied_app(&apps, Own::find().as_ref()),
@@ -33,7 +33,7 @@ pub async fn app(client: &Client, word: Option<&str>) -> Result<String> {
 /// The service that `word` means: `APP/SERVICE`, or one of the app of the manifest here. Where there is no
 /// manifest, it is one that a single app has.
 pub async fn service(client: &Client, word: &str) -> Result<Named> {
-    let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+    let apps = client.list_apps().await?;
     named_service(&apps, word, Own::find().as_ref())
 }
 
@@ -83,7 +83,7 @@ pub fn services(
 
 /// Refuses a service that its app does not have. An app that is not there has none to refuse.
 pub async fn expect_service(client: &Client, named: &Named) -> Result<()> {
-    check_service(&client.get::<Vec<AppOverview>>("/v1/apps").await?, named)
+    check_service(&client.list_apps().await?, named)
 }
 
 fn check_service(apps: &[AppOverview], named: &Named) -> Result<()> {

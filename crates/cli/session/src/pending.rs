@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use synod_client::{Client, escaped};
+use synod_api::PendingWork;
+use synod_client::Client;
 use synod_correlate::printable;
-use synod_http::PendingWork;
 use synod_operation::{FailureKind, is_gone, kind_of};
 use synod_term::Terminal;
 use tokio::time::timeout;
@@ -15,9 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prints the work that waits while `app` is down.
 pub async fn warn_before_stop(client: &Client, app: &str, terminal: &Terminal) {
-    let path = format!("/v1/apps/{}/pending", escaped(app));
-    let response =
-        timeout(TIMEOUT, client.get(&path)).await.unwrap_or_else(|late| Err(late.into()));
+    let request = client.app(app).show_pending_work();
+    let response = timeout(TIMEOUT, request).await.unwrap_or_else(|late| Err(late.into()));
     // The app or the daemon is gone already, or the daemon is of a release without the route.
     if response
         .as_ref()

@@ -10,12 +10,12 @@ use std::{fs, io};
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::join_all;
 use synod_agent::log::LogReader;
+use synod_api::MemberStatus;
 use synod_client::Client;
 use synod_console::{Console, Front, MemberReport, Members, Watched, Why};
 use synod_datadir::DataDir;
 use synod_diagnose::stalled;
 use synod_diagnose::why::{of_all, of_trace};
-use synod_http::{Status, Watchers};
 use synod_serve::{Entry, Listener, Room};
 use synod_store::Cluster;
 use synod_task::Tasks;
@@ -136,13 +136,15 @@ async fn of_cluster(cluster: &dyn Cluster) -> Option<MemberReport> {
 
 async fn of_process(socket: PathBuf) -> Option<MemberReport> {
     let client = Client::of_cluster(&socket);
-    let Status { id, leader, term, committed, applied, .. } =
-        client.get("/v1/status").await.ok()?;
-    let watchers: Watchers = client.get("/v1/watchers").await.unwrap_or_default();
+    let MemberStatus { id, leader, term, committed, applied, .. } =
+        client.show_status().await.ok()?;
+    let watchers = client.list_watchers().await.unwrap_or_default();
     let watched = watchers.watched.map(|all| all.into_iter().map(watched).collect());
     Some(MemberReport { id, leader, term, committed, applied, watched })
 }
 
-fn watched(synod_http::Watched { keyspace, keys, watchers, slow }: synod_http::Watched) -> Watched {
+fn watched(
+    synod_api::WatchedRange { keyspace, keys, watchers, slow }: synod_api::WatchedRange,
+) -> Watched {
     Watched { keyspace, keys, watchers, slow }
 }

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use synod_agent::offline;
+use synod_api::Shutdown;
 use synod_client::{Answer, Client};
 use synod_datadir::{DataDir, StoreChoice};
-use synod_jobs::AppOverview;
 use synod_operation::{DirectoryHeld, Failure, FailureKind, Reporter, is_gone, kind_of};
 use synod_sys::lock::{Holder, LockFile};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -48,12 +48,6 @@ pub enum Report {
     },
     /// It answers on its socket.
     Ready,
-}
-
-/// What `POST /v1/shutdown` answers.
-#[derive(Debug, Deserialize)]
-struct Stopping {
-    stopping: bool,
 }
 
 /// A client of the running daemon, which is started when there is none.
@@ -129,8 +123,7 @@ pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Client>
     }
     if StoreChoice::is_begun(data_dir)? {
         let client = ensure(data_dir, reporter).await?;
-        let apps: Vec<AppOverview> =
-            steadily(data_dir, reporter, async || client.get("/v1/apps").await).await?;
+        let apps = steadily(data_dir, reporter, async || client.list_apps().await).await?;
         if !apps.is_empty() {
             return Ok(client);
         }
@@ -235,10 +228,10 @@ fn command(data_dir: &DataDir, program: &Path, log: File) -> Command {
 /// foreground stays.
 pub async fn shutdown_if_idle(client: &Client, data_dir: &DataDir) -> Result<()> {
     let daemon = LockFile::holder(&data_dir.lock())?;
-    let asked = client.call(http::Method::POST, "/v1/shutdown?if_idle=true", None::<&()>).await;
+    let asked = client.shutdown_if_idle().await;
     match asked {
-        Ok(Stopping { stopping: true }) => wait_until_gone(data_dir, daemon).await,
-        Ok(Stopping { stopping: false }) => Ok(()),
+        Ok(Shutdown { stopping: true }) => wait_until_gone(data_dir, daemon).await,
+        Ok(Shutdown { stopping: false }) => Ok(()),
         // Someone else has ended it already.
         Err(error) if kind_of(&error) == FailureKind::Unreachable => Ok(()),
         Err(error) => Err(error),

@@ -8,13 +8,15 @@ use std::{fs, process};
 use anyhow::{Context, Result, anyhow};
 use synod_agent::log::LogReader;
 use synod_agent::{Agent, AgentOptions, GatewayProgress, Roster, UsageReader, tell_lost};
+use synod_api::{DaemonInfo, RejectedObject};
 use synod_console::Console;
 use synod_datadir::{DataDir, taken_down};
-use synod_http::{Api, ClusterApi, Health, Rejected, Token};
+use synod_http::{Api, ClusterApi};
 use synod_jobs::{Jobs, Loop, LoopOptions};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_proxy::{FailedConnection, OnFailedConnection, ServedSoFar, View};
 use synod_registry::{Addresses, Registry};
+use synod_rest::Token;
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD};
 use synod_task::{TaskKind, Tasks};
@@ -38,7 +40,7 @@ pub(crate) struct Parts {
     tasks: Tasks,
     edge: Tasks,
     fronts: Tasks,
-    health: Health,
+    health: DaemonInfo,
     telemetry: Telemetry,
     /// Where programs are served.
     _programs: Thread,
@@ -172,7 +174,7 @@ impl Parts {
             entry.open(&metrics, &fronts);
         }
         let otlp = synod_otlp::router(telemetry.clone(), forwarder);
-        let front = api.for_programs(programs.passes().clone(), otlp);
+        let front = api.app_api().front(programs.passes().clone(), otlp);
         let programs = programs.serve(front, &metrics, &fronts);
         Ok(Self { api, data_plane, tasks, edge, fronts, health, telemetry, _programs: programs })
     }
@@ -220,10 +222,10 @@ impl Parts {
 }
 
 /// What the gateway does not apply, whenever it is asked.
-fn rejected(view: Arc<View>) -> Arc<dyn Fn() -> Vec<Rejected> + Send + Sync> {
+fn rejected(view: Arc<View>) -> Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync> {
     Arc::new(move || {
         let rejected = view.rejected().into_iter();
-        rejected.map(|one| Rejected { object: one.object, reason: one.reason }).collect()
+        rejected.map(|one| RejectedObject { object: one.object, reason: one.reason }).collect()
     })
 }
 
@@ -273,8 +275,8 @@ fn token(data_dir: &DataDir) -> Result<Token> {
     })
 }
 
-fn health(node: &str, gateway_port: u16, api_port: Option<u16>) -> Health {
-    Health {
+fn health(node: &str, gateway_port: u16, api_port: Option<u16>) -> DaemonInfo {
+    DaemonInfo {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         pid: process::id(),
         node: node.to_owned(),

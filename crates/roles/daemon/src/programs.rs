@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use anyhow::{Context, Result};
 use synod_agent::Passes;
+use synod_app::AppFront;
 use synod_datadir::DataDir;
-use synod_http::ForPrograms;
 use synod_proxy::View;
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_task::Tasks;
@@ -106,7 +106,7 @@ impl Programs {
     }
 
     /// Serves them by `front` for as long as the thread is kept, or until `tasks` are cancelled.
-    pub fn serve(self, front: ForPrograms, metrics: &Metrics, tasks: &Tasks) -> Thread {
+    pub fn serve(self, front: AppFront, metrics: &Metrics, tasks: &Tasks) -> Thread {
         let Self { listener, thread, .. } = self;
         {
             let _on_it = thread.enter();

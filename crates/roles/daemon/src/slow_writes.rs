@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
+use synod_api::SlowWrite;
 use synod_client::Client;
-use synod_http::{SlowWrite, Status};
 use synod_store::Cluster;
 use synod_telemetry::{Batch, Source, Telemetry};
 
@@ -47,7 +47,7 @@ async fn ask(cluster: &dyn Cluster, sockets: &[PathBuf]) -> Vec<(String, Vec<Slo
     }
     let mut found = Vec::new();
     for socket in sockets {
-        if let Ok(status) = Client::of_cluster(socket).get::<Status>("/v1/status").await {
+        if let Ok(status) = Client::of_cluster(socket).show_status().await {
             found.push((status.id, status.slow_writes));
         }
     }

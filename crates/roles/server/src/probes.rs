@@ -165,8 +165,8 @@ impl Port {
         if !self.is_for_clients {
             return boxed(no_leader());
         }
-        let asks_for_outlook = request.method() == Method::GET
-            && matches!(request.uri().path(), "/v1/checkup" | "/v1/members" | "/v1/status");
+        let asks_for_outlook =
+            request.method() == Method::GET && ClusterApi::is_diagnostic_path(request.uri().path());
         let is_due = |stage: &Stage| match stage {
             Stage::Opening => false,
             Stage::Waiting(..) => asks_for_outlook,

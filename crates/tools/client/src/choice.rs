@@ -6,8 +6,8 @@ use anyhow::{Context, Result};
 use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Bytes;
+use synod_api::MemberStatus;
 use synod_base::ClusterId;
-use synod_http::Status;
 use synod_operation::{Failure, FailureKind, kind_of};
 use tokio::sync::OnceCell;
 
@@ -55,7 +55,7 @@ impl Choice {
 }
 
 impl Candidate {
-    async fn status(&self) -> Result<Status> {
+    async fn status(&self) -> Result<MemberStatus> {
         let endpoint = &self.client.endpoint;
         let asked =
             Asked { method: Method::GET, path: "/v1/status", body: Bytes::new(), key: None };
@@ -68,7 +68,7 @@ impl Candidate {
         };
         let answer = tokio::time::timeout(STATUS_MAX, answer).await;
         let bytes = answer.map_err(|_| unusable("does not answer in time"))??;
-        let status: Status = serde_json::from_slice(&bytes)
+        let status: MemberStatus = serde_json::from_slice(&bytes)
             .with_context(|| format!("{endpoint} is no member of a Synod cluster"))?;
         if self.cluster.is_some_and(|cluster| cluster.to_string() != status.cluster_id) {
             return Err(unusable("belongs to another cluster by now").into());

@@ -2,12 +2,11 @@
 //! over TCP.
 
 mod choice;
-pub mod log_stream;
 mod login;
 pub mod manifest;
 pub mod roster;
+mod routes;
 
-use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,10 +18,10 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper_util::rt::TokioIo;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use synod_api::{ProblemDocument, Version};
 use synod_etcd_store::User;
-use synod_jobs::{AppOverview, AppStatus};
 use synod_member::split_url;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_sys::socket::ShortPath;
@@ -34,6 +33,7 @@ use tokio_rustls::rustls::{self, ClientConfig};
 use crate::choice::Choice;
 use crate::login::Login;
 pub use choice::Candidate;
+pub use routes::{AppClient, ResponseFuture, decode_saga};
 
 /// How long a daemon that runs may take to say so.
 const UP_MAX: Duration = Duration::from_secs(5);
@@ -224,41 +224,6 @@ fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// What `GET /v1/health` answers.
-#[derive(Debug, Deserialize)]
-pub struct Health {
-    pub gateway_port: u16,
-    /// What the gateway does not apply.
-    pub rejected: Vec<Rejected>,
-}
-
-/// An object that the gateway does not apply.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Rejected {
-    pub object: String,
-    pub reason: String,
-}
-
-impl Rejected {
-    /// As people read it.
-    pub fn warning(&self) -> String {
-        format!("warning: the gateway does not apply {}: {}", self.object, self.reason)
-    }
-}
-
-/// A refusal in the form of RFC 9457.
-#[derive(Debug, Deserialize)]
-struct Problem {
-    title: String,
-    #[serde(default)]
-    detail: Option<String>,
-    #[serde(default)]
-    code: Option<String>,
-}
-
-/// URLs by service and port.
-pub type Addresses = BTreeMap<String, BTreeMap<String, String>>;
-
 impl Client {
     pub fn new(socket: &Path) -> Self {
         Self::at(Endpoint::Unix { socket: socket.to_owned(), owner: Owner::Daemon })
@@ -302,23 +267,14 @@ impl Client {
 
     /// Who answers. A daemon that was just killed may still seem to accept connections.
     pub async fn answer(&self) -> Answer {
-        #[derive(Deserialize)]
-        struct Version {
-            #[serde(default)]
-            version: String,
-        }
-        match tokio::time::timeout(UP_MAX, self.get("/v1/version")).await {
+        match tokio::time::timeout(UP_MAX, self.show_version()).await {
             Ok(Ok(Version { version })) => Answer::Daemon { version },
             Ok(Err(error)) if kind_of(&error) != FailureKind::Unreachable => Answer::Other,
             _ => Answer::None,
         }
     }
 
-    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        self.call(Method::GET, path, None::<&()>).await
-    }
-
-    pub async fn call<T: DeserializeOwned>(
+    async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
@@ -331,42 +287,15 @@ impl Client {
             .with_context(|| format!("the daemon's answer to {path} is not understood"))
     }
 
-    /// How each app stands, or one of them.
-    pub async fn apps(&self, only: Option<&str>) -> Result<Vec<AppStatus>> {
-        if let Some(app) = only {
-            return Ok(vec![self.get(&format!("/v1/apps/{app}")).await?]);
-        }
-        let listed: Vec<AppOverview> = self.get("/v1/apps").await?;
-        let mut apps = Vec::new();
-        for overview in listed {
-            // One that vanished meanwhile is not there.
-            if let Ok(status) = self.get(&format!("/v1/apps/{}", overview.app)).await {
-                apps.push(status);
-            }
-        }
-        Ok(apps)
-    }
-
-    /// The addresses of an app's services, as its own services get them: `<NAME>_URL` and so on.
-    pub async fn environment(&self, app: &str) -> Result<BTreeMap<String, String>> {
-        self.get(&format!("/v1/apps/{app}/environment")).await
-    }
-
-    /// Where each port of an app's services is reached, whichever instances there are. Nothing when the app has just
-    /// gone, and from a daemon of the first release.
-    pub async fn addresses(&self, app: &str) -> Addresses {
-        self.get(&format!("/v1/apps/{app}/addresses")).await.unwrap_or_default()
-    }
-
     /// Starts a stream of JSON values, one a line.
-    pub async fn stream(&self, path: &str) -> Result<Lines> {
+    async fn stream(&self, path: &str) -> Result<Lines> {
         let response = self.send(Method::GET, path, None::<&()>).await?;
         Ok(Lines { body: response.into_body(), buffer: Vec::new(), read: 0 })
     }
 
     /// The answer as it comes, for what is no JSON. It may take any time to begin: a backup of much has to be
     /// written first.
-    pub async fn raw(&self, path: &str) -> Result<Response<Incoming>> {
+    async fn raw(&self, path: &str) -> Result<Response<Incoming>> {
         self.ask(Method::GET, path, None::<&()>).await
     }
 
@@ -434,7 +363,7 @@ impl Client {
 }
 
 /// Text as a part of a path or query.
-pub fn escaped(text: &str) -> String {
+fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {
@@ -476,7 +405,7 @@ fn refusal(status: StatusCode, body: &[u8]) -> Failure {
         StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => FailureKind::Unreachable,
         _ => FailureKind::Failed,
     };
-    let Ok(problem) = serde_json::from_slice::<Problem>(body) else {
+    let Ok(problem) = serde_json::from_slice::<ProblemDocument>(body) else {
         return Failure::new(kind, format!("the daemon answered {status}"));
     };
     let is_reused = problem.code.as_deref() == Some("idempotency-key-reused");

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use serde::Deserialize;
+use synod_api::AppliedManifest;
 use synod_manifest::{App, Options};
 
 use crate::Client;
@@ -22,16 +22,9 @@ pub fn app_at(path: &Path) -> Option<App> {
 /// The app is looked at as it was applied, since the manifest may say something else now, or be gone, as on another
 /// branch.
 pub async fn applied(client: &Client, app: &str, path: &Path) -> Option<App> {
-    match client.get(&format!("/v1/apps/{app}/manifest")).await {
-        Ok(Applied { app }) => Some(app),
+    match client.app(app).show_manifest().await {
+        Ok(AppliedManifest { app }) => Some(app),
         // An earlier release does not tell it.
         Err(_) => app_at(path),
     }
-}
-
-/// What the daemon knows of an app's manifest.
-#[derive(Deserialize)]
-struct Applied {
-    #[serde(with = "synod_jobs::format")]
-    app: App,
 }

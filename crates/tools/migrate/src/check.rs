@@ -2,8 +2,6 @@
 //! take in what the source has.
 
 use anyhow::Result;
-use http::Method;
-use serde_json::{Value, json};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_store::Revision;
 
@@ -50,9 +48,8 @@ impl Migration<'_> {
         if is_ahead(self.target.revision().await?, at) {
             return Ok(());
         }
-        let past = json!({ "past": at.get() + AHEAD });
-        let moved: Result<Value> = self.admin.call(Method::POST, "/v1/revision", Some(&past)).await;
-        moved.map(drop).map_err(|error| {
+        let moved = self.admin.skip_revisions(at.get() + AHEAD).await;
+        moved.map_err(|error| {
             let target = &self.target;
             let message = format!(
                 "{target} does not take in what another cluster has, and its keys are as they were: \

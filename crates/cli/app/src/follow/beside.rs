@@ -5,7 +5,7 @@ use std::future::pending;
 use anyhow::{Context, Result};
 use jiff::Timestamp;
 use synod_agent::log::{LogLine, LogQuery};
-use synod_client::{Client, Lines, log_stream};
+use synod_client::{Client, Lines};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The window, and what services print if that is wanted.
@@ -48,7 +48,7 @@ impl Beside {
         let since_ms = u64::try_from(since.as_millisecond()).unwrap_or_default();
         let since_ms = Some(since_ms.max(self.shown_us / 1_000));
         let query = LogQuery { since_ms, follow: true, ..LogQuery::new(app) };
-        self.logs = Some(log_stream::open(client, &query).await?);
+        self.logs = Some(client.read_logs(&query).await?);
         Ok(())
     }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use synod_agent::log::{LogLine, LogQuery};
 use synod_cli_session::log_lines;
-use synod_client::log_stream;
 use synod_jobs::{AppStatus, InstanceReport};
 use synod_placement::{Desired, ExitCause, Instance, Phase};
 use synod_term::Tone;
@@ -88,7 +87,7 @@ impl Follow {
     async fn read(&self, query: &LogQuery) -> Result<Vec<LogLine>> {
         let mut read = Vec::new();
         if !self.beside.has_logs() {
-            let mut lines = log_stream::open(&self.client, query).await?;
+            let mut lines = self.client.read_logs(query).await?;
             while let Some(line) = lines.next().await? {
                 read.push(line);
             }

@@ -7,7 +7,6 @@ use anyhow::Result;
 use synod_cli_session::Session;
 use synod_daemon::launch;
 use synod_isolation::DataCopy;
-use synod_jobs::AppOverview;
 use synod_operation::{Failure, FailureKind};
 use synod_placement::ServiceState;
 use synod_term::Exit;
@@ -57,7 +56,7 @@ pub(super) async fn save(
 async fn running(session: &Session, app: &str, owners: &BTreeSet<String>) -> Result<Vec<String>> {
     use ServiceState::{Done, Stopped, Stopping};
     let client = launch::find(&session.data_dir, &session.terminal).await?;
-    let apps: Vec<AppOverview> = session.steadily(async || client.get("/v1/apps").await).await?;
+    let apps = session.steadily(async || client.list_apps().await).await?;
     let jobs = apps.iter().filter(|one| one.app == app).flat_map(|one| &one.services);
     Ok(jobs
         .filter(|job| owners.contains(&job.service))

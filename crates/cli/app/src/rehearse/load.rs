@@ -81,7 +81,7 @@ impl Scene<'_> {
         let (stage, app) = (self.performance.stage, self.performance.app);
         let session = stage.session();
         let mut environment = programs::told(&session.data_dir, &app.name)?;
-        environment.extend(self.client.environment(&app.name).await?);
+        environment.extend(self.client.app(&app.name).show_environment().await?);
         environment.extend(self.detours.environment(app, LOAD));
         let log = File::options()
             .write(true)
@@ -118,8 +118,7 @@ impl Scene<'_> {
     /// Waits for the task's end. How it failed, if it did.
     async fn task_ended(&self) -> Option<String> {
         loop {
-            let path = format!("/v1/apps/{}/watch", self.performance.app.name);
-            if let Ok(mut lines) = self.client.stream(&path).await {
+            if let Ok(mut lines) = self.client.app(&self.performance.app.name).watch().await {
                 while let Ok(Some(status)) = lines.next::<AppStatus>().await {
                     let Some(load) = status.services.iter().find(|one| one.name == LOAD) else {
                         continue;

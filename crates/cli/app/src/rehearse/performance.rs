@@ -5,15 +5,15 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use anyhow::Result;
-use http::Method;
 use serde_json::Value;
 use synod_agent::CallerEnvironment;
+use synod_api::ApplyRequest;
 use synod_client::Client;
 use synod_daemon::launch;
 use synod_datadir::StoreChoice;
 use synod_isolation::DataCopy;
 use synod_isolation::sandbox::Sandbox;
-use synod_jobs::{Apply, Plan as Changes};
+use synod_jobs::Apply;
 use synod_manifest::App;
 use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_rehearsal::app::LOAD;
@@ -32,7 +32,6 @@ use super::stage::Stage;
 use crate::down::{FirstInterrupt, stop_app};
 use crate::follow::{Follow, Reached};
 use crate::heir::Heir;
-use crate::surroundings::Call;
 
 /// Instances end so long after a daemon that is gone for good.
 const ORPHAN_AFTER_MS: u64 = 15_000;
@@ -223,11 +222,11 @@ impl Scene<'_> {
             force: false,
             on_save: false,
         };
-        let call = Call { apply, surroundings: Some(self.performance.surroundings.clone()) };
+        let call =
+            ApplyRequest { apply, surroundings: Some(self.performance.surroundings.clone()) };
         let mut again = APPLY_AGAIN;
         loop {
-            let applied = self.client.call(Method::POST, "/v1/apply", Some(&call)).await;
-            match applied.map(|_: Changes| ()) {
+            match self.client.apply_app(&call).await.map(drop) {
                 Err(error) if again > 0 && kind_of(&error) == FailureKind::Unreachable => {
                     again -= 1;
                     self.wait_for_daemon().await?;
@@ -305,7 +304,7 @@ impl Scene<'_> {
     async fn trace(&self, id: &str) -> Option<Value> {
         let give_up = Instant::now() + TRACE_WITHIN;
         loop {
-            match self.client.get(&format!("/v1/traces/{id}")).await {
+            match self.client.show_trace_json(id).await {
                 Ok(trace) => return Some(trace),
                 Err(_) if Instant::now() > give_up => return None,
                 Err(_) => sleep(LOOK_FOR_TRACE).await,

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use serde_json::value::RawValue;
+use synod_api::ServiceUrls;
 use synod_caller::Caller;
-use synod_client::{Addresses, Client};
+use synod_client::Client;
 use synod_manifest::{Action, App, Listener, Saga, did_you_mean};
 use synod_operation::{Failure, FailureKind};
 use synod_rehearsal::difference;
@@ -110,7 +111,7 @@ pub(super) async fn are_safe(
     Ok(are_safe)
 }
 
-fn addresses(urls: &Addresses) -> BTreeMap<(String, String), SocketAddr> {
+fn addresses(urls: &ServiceUrls) -> BTreeMap<(String, String), SocketAddr> {
     let ports = urls.iter().flat_map(|(service, ports)| {
         ports.iter().filter_map(move |(port, url)| {
             let (_, address) = url.split_once("://")?;

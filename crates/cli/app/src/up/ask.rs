@@ -4,34 +4,35 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::Result;
-use http::Method;
+use synod_api::ApplyRequest;
 use synod_cli_session::Session;
-use synod_client::Client;
+use synod_client::{Client, ResponseFuture};
 use synod_datadir::StoreChoice;
-use synod_jobs::{AppOverview, Plan};
+use synod_jobs::Plan;
 use synod_manifest::App;
 use synod_operation::{Failure, FailureKind, kind_of};
 
-use crate::surroundings::Call;
+/// [`Client::plan_app`] or [`Client::apply_app`].
+type Route = for<'a> fn(&'a Client, &ApplyRequest) -> ResponseFuture<'a, Plan>;
 
 /// What the daemon answers, also where the manifest has moved since the last time.
 pub(super) async fn ask(
     session: &Session,
     client: &Client,
-    path: &str,
-    call: &mut Call,
+    route: Route,
+    call: &mut ApplyRequest,
 ) -> Result<Plan> {
-    match send(session, client, path, call).await {
+    match send(session, client, route, call).await {
         Err(error)
             if kind_of(&error) == FailureKind::Conflict
                 && error.to_string().contains("[SYN-0002]") =>
         {
-            let apps: Vec<AppOverview> = client.get("/v1/apps").await?;
+            let apps = client.list_apps().await?;
             let known = apps.iter().find(|known| known.app == call.apply.app.name);
             match known {
                 Some(known) if has_moved(session, &known.path, &call.apply.app)? => {
                     call.apply.force = true;
-                    send(session, client, path, call).await
+                    send(session, client, route, call).await
                 }
                 _ => Err(error),
             }
@@ -40,9 +41,14 @@ pub(super) async fn ask(
     }
 }
 
-async fn send(session: &Session, client: &Client, path: &str, call: &mut Call) -> Result<Plan> {
+async fn send(
+    session: &Session,
+    client: &Client,
+    route: Route,
+    call: &mut ApplyRequest,
+) -> Result<Plan> {
     loop {
-        let answer: Result<Plan> = client.call(Method::POST, path, Some(&*call)).await;
+        let answer = route(client, call).await;
         let Err(error) = answer else { return answer };
         let is_refused =
             |field: &str| error.to_string().contains(&format!("unknown field `{field}`"));

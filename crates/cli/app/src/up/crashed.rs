@@ -11,10 +11,8 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use anyhow::Result;
-use http::Method;
-use serde_json::Value;
 use synod_client::Client;
-use synod_jobs::{AppStatus, Change, Plan, Sources, Target};
+use synod_jobs::{Change, Plan, Sources, Target};
 use synod_manifest::{App, Service};
 
 use crate::lost_data::undone;
@@ -32,8 +30,8 @@ pub(super) async fn add(
     let mut rows =
         rows.filter(|row| row.target == Target::Service && stays(&row.change)).peekable();
     let mut added = Vec::new();
-    let status: Option<AppStatus> = match rows.peek() {
-        Some(_) if !lost.is_empty() => Some(client.get(&format!("/v1/apps/{}", app.name)).await?),
+    let status = match rows.peek() {
+        Some(_) if !lost.is_empty() => Some(client.app(&app.name).show().await?),
         _ => None,
     };
     for row in rows {
@@ -62,8 +60,7 @@ pub(super) async fn replace(
     plan: &mut Plan,
 ) -> Result<()> {
     for service in add(client, app, sources, &BTreeSet::new(), plan).await? {
-        let path = format!("/v1/apps/{}/services/{service}/restart", app.name);
-        let _: Value = client.call(Method::POST, &path, None::<&()>).await?;
+        client.app(&app.name).restart_service(&service, None).await?;
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use synod_agent::KeptSurroundings;
+use synod_api::ApplyRequest;
 use synod_build::{builds, sources};
 use synod_cli_session::Session;
 use synod_client::Client;
@@ -24,7 +25,7 @@ use synod_term::Exit;
 use super::ask::{ask, has_moved};
 use super::crashed;
 use crate::lost_data;
-use crate::surroundings::{self, Call};
+use crate::surroundings;
 
 pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit> {
     let Session { data_dir, terminal } = session;
@@ -39,7 +40,7 @@ pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit
         let sources = sources::find(&app, data_dir).sources;
         let on_save = false;
         let apply = Apply { app, builds, sources, orphan_after_ms: None, force, on_save };
-        plan(session, Call { apply, surroundings }).await?
+        plan(session, ApplyRequest { apply, surroundings }).await?
     } else {
         all_new(&app)
     };
@@ -55,7 +56,7 @@ pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit
 }
 
 /// Asks the daemon, or its store where none runs: a daemon would start every app that it keeps.
-async fn plan(session: &Session, mut call: Call) -> Result<Plan> {
+async fn plan(session: &Session, mut call: ApplyRequest) -> Result<Plan> {
     let client = Client::new(&session.data_dir.socket());
     if !client.is_up().await
         && let Ok(_lock) = LockFile::acquire(&session.data_dir.lock())
@@ -65,14 +66,14 @@ async fn plan(session: &Session, mut call: Call) -> Result<Plan> {
     // One that starts at this moment is waited for.
     let client = launch::ensure(&session.data_dir, &session.terminal).await?;
     let mut plan =
-        session.steadily(async || ask(session, &client, "/v1/plan", &mut call).await).await?;
+        session.steadily(async || ask(session, &client, Client::plan_app, &mut call).await).await?;
     let lost = lost_data::lost(&call.apply.app);
     crashed::add(&client, &call.apply.app, &call.apply.sources, &lost, &mut plan).await?;
     Ok(plan)
 }
 
-async fn of_store(session: &Session, call: Call) -> Result<Plan> {
-    let Call { apply, surroundings } = call;
+async fn of_store(session: &Session, call: ApplyRequest) -> Result<Plan> {
+    let ApplyRequest { apply, surroundings } = call;
     let tasks = Tasks::new();
     let kept = Kept::open(&session.data_dir, &DaemonOptions::default(), &tasks).await?;
     let mut jobs = Jobs::new(kept.store.clone());

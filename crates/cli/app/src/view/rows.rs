@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use jiff::Timestamp;
 use serde::Serialize;
 use synod_agent::offline::Running;
-use synod_client::{Health, Rejected};
+use synod_api::{DaemonHealth, RejectedObject};
 use synod_jobs::{AppState, AppStatus, InstanceReport, ServiceStatus};
 use synod_manifest::Kind;
 use synod_placement::{Desired, JobSummary, ServiceState};
@@ -21,7 +21,7 @@ pub(crate) struct PsView {
     pub(crate) services: Vec<JobSummary>,
     pub(crate) instances: Vec<InstanceRow>,
     /// What the gateway does not apply.
-    pub(crate) rejected: Vec<Rejected>,
+    pub(crate) rejected: Vec<RejectedObject>,
 }
 
 #[derive(Debug, Serialize)]
@@ -88,8 +88,8 @@ impl PsView {
         self.instances.retain(|row| is_meant(&row.app, &row.service));
     }
 
-    pub(crate) fn new(health: Health, apps: &[AppStatus]) -> Self {
-        let gateway_port = health.gateway_port;
+    pub(crate) fn new(health: DaemonHealth, apps: &[AppStatus]) -> Self {
+        let gateway_port = health.info.gateway_port;
         Self {
             services: apps
                 .iter()

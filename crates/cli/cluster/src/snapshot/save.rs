@@ -9,9 +9,9 @@ use anyhow::{Context, Result};
 use http::Response;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use synod_api::WITHOUT_QUORUM;
 use synod_cli_session::Session;
 use synod_client::Client;
-use synod_http::{Status, WITHOUT_QUORUM};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::Exit;
 
@@ -92,11 +92,11 @@ async fn to_file(client: &Client, path: &Path) -> Result<Saved> {
 
 /// A member that has had no quorum since its start does not know its users, and answers only its owner.
 async fn ask(client: &Client) -> Result<Response<Incoming>> {
-    let error = match client.raw("/v1/snapshot").await {
+    let error = match client.download_snapshot().await {
         Err(error) if kind_of(&error) == FailureKind::Unreachable => error,
         answer => return answer,
     };
-    if !client.get::<Status>("/v1/status").await.is_ok_and(|status| status.leader.is_none()) {
+    if !client.show_status().await.is_ok_and(|status| status.leader.is_none()) {
         return Err(error);
     }
     let message = format!(

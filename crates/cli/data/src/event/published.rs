@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use http::Method;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
@@ -97,7 +96,8 @@ impl PublishArgs {
             datacontenttype: data.is_some().then_some("application/json"),
             data,
         };
-        let answer: Value = asked.call(Method::POST, "/events", Some(&event)).await?;
+        let published = asked.api().publish_events(&event).await?;
+        let answer = serde_json::to_value(&published)?;
         let (app, position) = (&asked.app, &answer["position"]);
         let message = match at {
             Some(at) if position.is_null() => {
@@ -105,7 +105,7 @@ impl PublishArgs {
                 let when = if asked.is_there { at } else { format!("{at}, or when {app} runs") };
                 format!("it comes at {when}; `synod event cancel {id}` prevents it")
             }
-            _ if answer["duplicate"] == true => {
+            _ if published.duplicate => {
                 format!("it was there already: event {position} of {app}")
             }
             _ => format!("it is event {position} of {app}"),

@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::Args;
-use serde::Deserialize;
-use synod_client::escaped;
+use synod_api::{EventPage, EventParams, TimerParams};
 use synod_operation::{FailureKind, kind_of};
 
 use super::Event;
@@ -29,20 +28,6 @@ pub(super) struct Filter {
     stream: Option<String>,
 }
 
-#[derive(Deserialize)]
-struct Page {
-    events: Vec<Event>,
-    /// Up to where was looked.
-    position: u64,
-}
-
-#[derive(Deserialize)]
-struct Later {
-    events: Vec<Event>,
-    /// Where there may be more.
-    next: Option<String>,
-}
-
 impl Filter {
     /// The first `limit` events after a position.
     pub(super) async fn after(
@@ -59,8 +44,12 @@ impl Filter {
     pub(super) async fn newest(&self, asked: &Asked, limit: usize) -> Result<Vec<Event>> {
         let end = self.end(asked).await?;
         // Those before the first one may be kept no longer.
-        let begin: Page = asked.get("/events?after=start&limit=1").await?;
-        let Some(first) = begin.events.first() else { return Ok(Vec::new()) };
+        let params =
+            EventParams { after: Some("start".into()), limit: Some(1), ..Default::default() };
+        let begin = asked.api().list_events(&params).await?;
+        let Some(first) = begin.events.into_iter().next().map(Event::from) else {
+            return Ok(Vec::new());
+        };
         let begin = first.columns()[0].parse::<u64>().map_or(0, |first| first.saturating_sub(1));
         let mut width = limit as u64;
         loop {
@@ -77,12 +66,13 @@ impl Filter {
     /// The first `limit` events that are to come.
     pub(super) async fn later(&self, asked: &Asked, limit: usize) -> Result<Vec<Event>> {
         let mut events = Vec::new();
-        let mut place = String::new();
+        let mut params = TimerParams { after: None, limit: Some(1000) };
         loop {
-            let page: Later = asked.get(&format!("/timers?limit=1000{place}")).await?;
-            events.extend(page.events.into_iter().filter(|event| self.is_of(event)));
+            let page = asked.api().list_timers(&params).await?;
+            events
+                .extend(page.events.into_iter().map(Event::from).filter(|event| self.is_of(event)));
             match page.next {
-                Some(next) if events.len() < limit => place = format!("&after={next}"),
+                Some(next) if events.len() < limit => params.after = Some(next),
                 _ => break,
             }
         }
@@ -103,7 +93,7 @@ impl Filter {
         };
         let mut lost: Option<Instant> = None;
         loop {
-            let page = match self.page(asked, &after.to_string(), &format!("&wait={WAIT}")).await {
+            let page = match self.page(asked, &after.to_string(), Some(WAIT)).await {
                 // The next daemon goes on where this one was.
                 Err(error)
                     if kind_of(&error) == FailureKind::Unreachable
@@ -115,14 +105,15 @@ impl Filter {
                 page => page?,
             };
             lost = None;
-            page.events.iter().filter(|event| self.fits(event)).try_for_each(&mut see)?;
+            let events = page.events.into_iter().map(Event::from);
+            events.filter(|event| self.fits(event)).try_for_each(|event| see(&event))?;
             after = page.position;
         }
     }
 
     /// The position of the newest event.
     async fn end(&self, asked: &Asked) -> Result<u64> {
-        Ok(self.page(asked, "end", "").await?.position)
+        Ok(self.page(asked, "end", None).await?.position)
     }
 
     async fn between(
@@ -134,20 +125,23 @@ impl Filter {
     ) -> Result<Vec<Event>> {
         let mut events = Vec::new();
         while after < end && events.len() < limit {
-            let page = self.page(asked, &after.to_string(), "").await?;
-            events.extend(page.events.into_iter().filter(|event| self.fits(event)));
+            let page = self.page(asked, &after.to_string(), None).await?;
+            events
+                .extend(page.events.into_iter().map(Event::from).filter(|event| self.fits(event)));
             after = page.position;
         }
         events.truncate(limit);
         Ok(events)
     }
 
-    async fn page(&self, asked: &Asked, after: &str, rest: &str) -> Result<Page> {
-        let mut path = format!("/events?after={after}{rest}");
-        if let Some(kind) = &self.kind {
-            path.push_str(&format!("&type={}", escaped(kind)));
-        }
-        asked.get(&path).await
+    async fn page(&self, asked: &Asked, after: &str, wait: Option<&str>) -> Result<EventPage> {
+        let params = EventParams {
+            after: Some(after.to_owned()),
+            r#type: self.kind.clone(),
+            wait: wait.map(str::to_owned),
+            ..Default::default()
+        };
+        asked.api().list_events(&params).await
     }
 
     /// Whether an event is meant that the daemon was not asked for by its type.

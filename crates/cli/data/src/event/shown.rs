@@ -1,10 +1,9 @@
 //! Events as people read them.
 
-use std::collections::BTreeMap;
-
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::value::RawValue;
+use synod_api::RawEvent;
 use synod_correlate::printable;
 use synod_term::{Table, Terminal, Tone, moment};
 
@@ -13,12 +12,11 @@ const DATA_MAX: usize = 500;
 
 /// An event in the structured form of CloudEvents. What it holds stays as it was written, but for line ends and
 /// blanks between values: its numbers may have more digits than ours.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-#[serde(from = "BTreeMap<String, Box<RawValue>>")]
-pub(crate) struct Event(BTreeMap<String, Box<RawValue>>);
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Event(RawEvent);
 
-impl From<BTreeMap<String, Box<RawValue>>> for Event {
-    fn from(mut members: BTreeMap<String, Box<RawValue>>) -> Self {
+impl From<RawEvent> for Event {
+    fn from(mut members: RawEvent) -> Self {
         members.values_mut().for_each(|value| *value = dense(value));
         Self(members)
     }

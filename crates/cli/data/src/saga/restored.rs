@@ -1,9 +1,9 @@
 //! `synod saga retry|undo|give-up --restored`: one decision for all sagas that wait after a restore.
 
 use anyhow::Result;
-use http::Method;
+use synod_api::SagaDecision;
 use synod_cli_session::Session;
-use synod_sagas::{Rejected, RestoredReport};
+use synod_sagas::Rejected;
 use synod_term::{Exit, Output};
 
 use crate::app_client::Asked;
@@ -11,11 +11,10 @@ use crate::app_client::Asked;
 pub(super) async fn decide(
     session: &Session,
     asked: &Asked,
-    verb: &str,
+    verb: SagaDecision,
     output: Output,
 ) -> Result<Exit> {
-    let path = format!("/restored-sagas/{verb}");
-    let report: RestoredReport = asked.call(Method::POST, &path, None::<&()>).await?;
+    let report = asked.api().decide_restored_sagas(verb).await?;
     let (terminal, app) = (&session.terminal, &asked.app);
     match output {
         Output::Json => terminal.data(&serde_json::to_string_pretty(&report)?)?,

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use synod_agent::log::{LogQuery, LogReader};
-use synod_client::{Client, escaped};
+use synod_api::LogRecordParams;
+use synod_client::Client;
 use synod_correlate::{APART_MAX_US, as_line, drop_printed, severity};
-use synod_telemetry::{Log, LogPage};
+use synod_telemetry::Log;
 
 use super::{LOOK_EVERY, ago_us};
 
@@ -80,22 +81,24 @@ impl Records {
     async fn ask(&mut self, since_us: u64, limit: usize) -> Result<Vec<Log>> {
         let since_us = since_us.max(self.query.since_ms.unwrap_or(0) * 1000);
         let LogQuery { app, services, filter, .. } = &self.query;
-        let mut path = format!("/v1/logs?app={}&since_us={since_us}&limit={limit}", escaped(app));
-        let severity = filter.level.map(|level| severity(level).to_string());
-        for (name, value) in
-            [("severity", &severity), ("text", &filter.text), ("trace", &filter.trace)]
-        {
-            path.extend(value.iter().map(|value| format!("&{name}={}", escaped(value))));
-        }
-        let of_service = |service: &String| format!("{path}&service={}", escaped(service));
-        let paths: Vec<String> = if services.is_empty() {
-            vec![path.clone()]
+        let params = LogRecordParams {
+            app: Some(app.clone()),
+            trace: filter.trace.clone(),
+            severity: filter.level.map(severity),
+            text: filter.text.clone(),
+            since_us: Some(since_us),
+            limit,
+            ..Default::default()
+        };
+        let services = if services.is_empty() {
+            vec![None]
         } else {
-            services.iter().map(of_service).collect()
+            services.iter().cloned().map(Some).collect()
         };
         let mut logs = Vec::new();
-        for path in paths {
-            let page: LogPage = self.client.get(&path).await?;
+        for service in services {
+            let params = LogRecordParams { service, ..params.clone() };
+            let page = self.client.list_log_records(&params).await?;
             self.is_cut |= page.next_until_us.is_some() || page.searched_since_us.is_some();
             logs.extend(page.logs);
         }

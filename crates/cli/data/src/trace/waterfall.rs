@@ -4,9 +4,10 @@
 use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::Value;
-use synod_agent::log::{Level, LogLine};
+use synod_agent::log::Level;
+use synod_api::TraceDetails;
 use synod_correlate::{Tree, details, printable, said_in};
-use synod_telemetry::{Log, Span, Trace};
+use synod_telemetry::{Span, Trace};
 use synod_term::{Cell, Table, Terminal, Tone, moment_us};
 
 use super::took;
@@ -17,79 +18,67 @@ const BAR: u64 = 20;
 /// Deeper spans are not moved further to the right.
 const DEPTH_MAX: usize = 24;
 
-/// What the API says of a trace.
-#[derive(Debug, Deserialize)]
-struct Told {
-    #[serde(flatten)]
-    trace: Trace,
-    logs: Vec<Log>,
-    printed: Vec<LogLine>,
-}
-
 /// A trace for a terminal.
-pub fn of(told: Value, terminal: &Terminal) -> Result<String> {
-    let told = Told::deserialize(told).context("the trace is not understood")?;
+pub fn of(details: Value, terminal: &Terminal) -> Result<String> {
+    let details = TraceDetails::deserialize(details).context("the trace is not understood")?;
     let painted = terminal.for_data();
-    Ok(told.lines(&painted, painted.data_width()).join("\n"))
+    Ok(render(details, &painted, painted.data_width()).join("\n"))
 }
 
-impl Told {
-    fn lines(self, terminal: &Terminal, width: usize) -> Vec<String> {
-        let Self { trace: Trace { trace_id, spans, is_cut }, logs, printed } = self;
-        let start_us = spans.iter().map(|span| span.start_us).min().unwrap_or(0);
-        let end_us = spans.iter().map(Span::end_us).max().unwrap_or(0);
-        let length_us = end_us.saturating_sub(start_us);
-        let errors = spans.iter().filter(|span| span.is_error).count();
-        let noun = if spans.len() == 1 { "span" } else { "spans" };
-        let mut head = format!(
-            "trace {trace_id}: began {}, took {}, {} {noun}, {errors} with errors",
-            moment_us(start_us),
-            took(length_us),
-            spans.len()
-        );
-        if is_cut {
-            head += "; it has more spans than are shown";
-        }
-        let mut said_in = said_in(&spans, logs, printed);
-        let mut table = Table::new(["AT", "TOOK", "", "SERVICE", "SPAN"]);
-        for (depth, number) in Tree::new(&spans).in_order() {
-            let span = &spans[number];
-            let indent = "  ".repeat(depth.min(DEPTH_MAX));
-            let at = |at_us: u64| took(at_us.saturating_sub(start_us));
-            let tone = if span.is_error { Tone::Bad } else { Tone::Strong };
-            table.row([
-                at(span.start_us).into(),
-                took(span.duration_us).into(),
-                bar(span.start_us - start_us, span.duration_us, length_us).into(),
-                (&*span.service).into(),
-                Cell::toned(format!("{indent}{}", details::title(span)), tone),
-            ]);
-            let below = |text: String| {
-                ["".into(), "".into(), "".into(), "".into(), format!("{indent}  {text}").into()]
-            };
-            // Behind the reason of a failure there is seldom room.
-            if let Some(subject) = details::subject(span).filter(|_| span.is_error) {
-                table.row(below(subject));
-            }
-            for said in said_in.remove(&number).unwrap_or_default() {
-                let text = format!("{indent}  {}", said.text.trim_end());
-                let cell = match said.level {
-                    Some(Level::Error) => Cell::toned(&*text, Tone::Bad),
-                    Some(_) => Cell::toned(&*text, Tone::Busy),
-                    None => Cell::from(&*text),
-                };
-                let service =
-                    if said.service == span.service { String::new() } else { said.service };
-                table.row([at(said.at_us).into(), "".into(), "".into(), service.into(), cell]);
-                if let Some(frame) = said.frame {
-                    table.row(below(format!("  {frame}")));
-                }
-            }
-        }
-        let mut lines = vec![printable(&head, false), String::new()];
-        lines.extend(table.lines(terminal, width));
-        lines
+fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<String> {
+    let TraceDetails { trace: Trace { trace_id, spans, is_cut }, logs, printed } = details;
+    let start_us = spans.iter().map(|span| span.start_us).min().unwrap_or(0);
+    let end_us = spans.iter().map(Span::end_us).max().unwrap_or(0);
+    let length_us = end_us.saturating_sub(start_us);
+    let errors = spans.iter().filter(|span| span.is_error).count();
+    let noun = if spans.len() == 1 { "span" } else { "spans" };
+    let mut head = format!(
+        "trace {trace_id}: began {}, took {}, {} {noun}, {errors} with errors",
+        moment_us(start_us),
+        took(length_us),
+        spans.len()
+    );
+    if is_cut {
+        head += "; it has more spans than are shown";
     }
+    let mut said_in = said_in(&spans, logs, printed);
+    let mut table = Table::new(["AT", "TOOK", "", "SERVICE", "SPAN"]);
+    for (depth, number) in Tree::new(&spans).in_order() {
+        let span = &spans[number];
+        let indent = "  ".repeat(depth.min(DEPTH_MAX));
+        let at = |at_us: u64| took(at_us.saturating_sub(start_us));
+        let tone = if span.is_error { Tone::Bad } else { Tone::Strong };
+        table.row([
+            at(span.start_us).into(),
+            took(span.duration_us).into(),
+            bar(span.start_us - start_us, span.duration_us, length_us).into(),
+            (&*span.service).into(),
+            Cell::toned(format!("{indent}{}", details::title(span)), tone),
+        ]);
+        let below = |text: String| {
+            ["".into(), "".into(), "".into(), "".into(), format!("{indent}  {text}").into()]
+        };
+        // Behind the reason of a failure there is seldom room.
+        if let Some(subject) = details::subject(span).filter(|_| span.is_error) {
+            table.row(below(subject));
+        }
+        for said in said_in.remove(&number).unwrap_or_default() {
+            let text = format!("{indent}  {}", said.text.trim_end());
+            let cell = match said.level {
+                Some(Level::Error) => Cell::toned(&*text, Tone::Bad),
+                Some(_) => Cell::toned(&*text, Tone::Busy),
+                None => Cell::from(&*text),
+            };
+            let service = if said.service == span.service { String::new() } else { said.service };
+            table.row([at(said.at_us).into(), "".into(), "".into(), service.into(), cell]);
+            if let Some(frame) = said.frame {
+                table.row(below(format!("  {frame}")));
+            }
+        }
+    }
+    let mut lines = vec![printable(&head, false), String::new()];
+    lines.extend(table.lines(terminal, width));
+    lines
 }
 
 /// When a span was, in the whole trace.
@@ -125,8 +114,8 @@ mod tests {
             "trace_id": "4bf92f3577b34da6a3ce929d0e0e4736", "is_cut": false,
             "spans": spans, "logs": logs, "printed": printed,
         });
-        let told = Told::deserialize(trace).unwrap();
-        told.lines(&Terminal::new(ColorChoice::Never, false), usize::MAX).split_off(3)
+        let details = TraceDetails::deserialize(trace).unwrap();
+        render(details, &Terminal::new(ColorChoice::Never, false), usize::MAX).split_off(3)
     }
 
     #[test]

@@ -1,13 +1,13 @@
 //! Whose traces are asked for.
 
 use anyhow::Result;
+use synod_api::TraceParams;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::named::{self, Named};
-use synod_client::{Client, escaped};
+use synod_client::Client;
 use synod_jobs::AppOverview;
 use synod_manifest::did_you_mean;
 use synod_operation::{Failure, FailureKind};
-use synod_telemetry::TracePage;
 
 /// Synod's own parts, which belong to no app.
 const OWN_PARTS: [&str; 2] = ["gateway", "store"];
@@ -40,18 +40,19 @@ impl Whose {
     }
 
     /// Where the API lists their traces.
-    pub(super) fn path(&self, limit: usize) -> String {
-        let names = [("app", &self.app), ("service", &self.service)];
-        let given = names.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        given.fold(format!("/v1/traces?limit={limit}"), |path, (name, value)| {
-            format!("{path}&{name}={}", escaped(value))
-        })
+    pub(super) fn params(&self, limit: usize) -> TraceParams {
+        TraceParams {
+            app: self.app.clone(),
+            service: self.service.clone(),
+            limit,
+            ..Default::default()
+        }
     }
 
     /// Refuses a name that nothing runs by and that no trace has: traces outlive their apps.
     pub(super) async fn expect_known(&self, client: &Client) -> Result<()> {
         let Err(unknown) = self.expect_running(client).await else { return Ok(()) };
-        let page: TracePage = client.get(&self.path(1)).await?;
+        let page = client.list_traces(&self.params(1)).await?;
         if page.traces.is_empty() && page.searched_since_us.is_none() {
             return Err(unknown);
         }
@@ -75,9 +76,7 @@ impl Whose {
                 }
             }
             (None, Some(_)) if is_own_part => Ok(()),
-            (None, Some(service)) => {
-                expect_in_any(&client.get::<Vec<_>>("/v1/apps").await?, service)
-            }
+            (None, Some(service)) => expect_in_any(&client.list_apps().await?, service),
         }
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use serde::Deserialize;
 use synod_diagnose::disks;
 use synod_diagnosis::Disk;
 use synod_events::Keyspaces;
@@ -51,14 +50,6 @@ pub(super) async fn run(watched: Watched, telemetry: Telemetry, now_ms: fn() -> 
     }
 }
 
-/// What of a saga says why it is stuck.
-#[derive(Deserialize)]
-struct Stuck {
-    id: String,
-    #[serde(default)]
-    why: Option<String>,
-}
-
 impl Watched {
     async fn look(&self) -> Result<Alarms> {
         let apps = self.jobs.apps().await?.into_iter().map(|one| one.app);
@@ -76,7 +67,7 @@ impl Watched {
             }
             let which = Which { state: Some("stuck".into()), saga: None, limit: SAGAS_MAX };
             for saga in self.sagas.list(keyspace, &which).await? {
-                let Stuck { id, why } = serde_json::from_str(saga.get())?;
+                let synod_sagas::View { id, why, .. } = synod_client::decode_saga(&saga)?;
                 let why = why.map(|why| format!(": {why}")).unwrap_or_default();
                 alarms.insert((Some(app.clone()), format!("saga {id}")), format!("is stuck{why}"));
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_http::Member;
+use synod_api::Member;
 use synod_store::{Cluster, Consistency, Error, MemberId};
 use synod_telemetry::{Event, Telemetry};
 

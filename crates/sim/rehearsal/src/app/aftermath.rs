@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use serde::Deserialize;
-use synod_client::{Client, escaped};
+use synod_client::Client;
+use synod_events::{DeadLetter, Failure, SubscriptionStatus};
 use synod_manifest::{Action, App, Listener, SagaStep};
 use synod_operation::Interrupts;
+use synod_sagas::{StepView, View};
 use tokio::time::{Instant, sleep};
 
 use super::relay;
@@ -44,67 +45,6 @@ pub struct Left {
     open_subscriptions: usize,
     /// Whether waiting may change something.
     is_busy: bool,
-}
-
-/// What the API says.
-#[derive(Debug, Deserialize)]
-struct Sagas {
-    sagas: Vec<Saga>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Saga {
-    id: String,
-    saga: String,
-    state: String,
-    why: Option<String>,
-    begun_ms: u64,
-    steps: Vec<Step>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Step {
-    name: String,
-    state: String,
-    action: String,
-    attempts: u32,
-    since_ms: u64,
-    next_ms: Option<u64>,
-    reason: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Subscriptions {
-    subscriptions: Vec<Subscription>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Subscription {
-    name: String,
-    to: Option<String>,
-    position: u64,
-    lag: u64,
-    dead: u64,
-    #[serde(default)]
-    held: Vec<u64>,
-    /// The last failure, or the first dead letter if there is one.
-    failure: Option<Failed>,
-    #[serde(default)]
-    at_work: Vec<serde::de::IgnoredAny>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Letters {
-    dead: Vec<Failed>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Failed {
-    position: u64,
-    reason: String,
-    #[serde(alias = "attempts")]
-    attempt: u32,
-    at_ms: u64,
 }
 
 impl<'a> Aftermath<'a> {
@@ -147,28 +87,32 @@ impl<'a> Aftermath<'a> {
     }
 
     async fn look(&mut self, client: &Client) -> Result<Left> {
-        let app = format!("/v1/apps/{}", self.app.name);
+        let app = client.app(&self.app.name);
         let mut left = Left::default();
         for state in ["running", "stuck"] {
-            let path = format!("{app}/sagas?state={state}&limit={SAGAS_MAX}");
-            let Sagas { sagas } = client.get(&path).await?;
+            let sagas = app.list_sagas_in_state(state, SAGAS_MAX).await?;
             sagas.iter().for_each(|saga| self.judge_saga(saga, &mut left));
         }
-        let Subscriptions { subscriptions } = client.get(&format!("{app}/subscriptions")).await?;
-        for mut one in subscriptions {
+        for mut one in app.list_subscriptions().await?.subscriptions {
             if one.dead > 0 {
-                let path = format!("{app}/subscriptions/{}/dead", escaped(&one.name));
-                let Letters { dead } = client.get(&path).await?;
-                one.failure = dead.into_iter().next();
+                // The first dead letter is reported instead of the last failure.
+                let first = app.list_dead_letters(&one.name, 0).await?.dead.into_iter().next();
+                one.failure =
+                    first.map(|DeadLetter { position, reason, attempts, at_ms, .. }| Failure {
+                        position,
+                        reason,
+                        attempt: attempts,
+                        at_ms,
+                    });
             }
             self.judge_subscription(&one, &mut left);
         }
         Ok(left)
     }
 
-    fn judge_saga(&mut self, saga: &Saga, left: &mut Left) {
-        let steps: Vec<&Step> = saga.steps.iter().filter(|step| step.is_under_way()).collect();
-        let failing: Vec<&Step> =
+    fn judge_saga(&mut self, saga: &View, left: &mut Left) {
+        let steps: Vec<&StepView> = saga.steps.iter().filter(|step| is_under_way(step)).collect();
+        let failing: Vec<&StepView> =
             steps.iter().copied().filter(|step| self.has_failed_again(saga, step)).collect();
         // What is tried on may yet go well.
         let is_tried = steps.iter().any(|step| step.next_ms.is_some())
@@ -189,7 +133,7 @@ impl<'a> Aftermath<'a> {
         }
         let step = failing.iter().chain(&steps).copied().find(|step| step.reason.is_some());
         let why = match step.filter(|_| !is_stuck) {
-            Some(Step { name, state, reason, .. }) => {
+            Some(StepView { name, state, reason, .. }) => {
                 let what = if state == "undoing" { "undoing " } else { "" };
                 format!("{what}{name} fails on: {}", reason.as_deref().unwrap_or_default())
             }
@@ -200,14 +144,14 @@ impl<'a> Aftermath<'a> {
         self.add(stuck, left);
     }
 
-    fn has_failed_again(&mut self, saga: &Saga, step: &Step) -> bool {
+    fn has_failed_again(&mut self, saga: &View, step: &StepView) -> bool {
         let key = (saga.id.clone(), step.name.clone());
         let (attempts, next_ms) = *self.first.entry(key).or_insert((step.attempts, step.next_ms));
         step.attempts > attempts && step.next_ms.is_some() && step.next_ms != next_ms
     }
 
     /// Whether a step may end while it is watched, without a person or an event.
-    fn goes_on(&self, saga: &Saga, step: &Step) -> bool {
+    fn goes_on(&self, saga: &View, step: &StepView) -> bool {
         let is_soon = |from_ms: u64, time| from_ms.saturating_add(millis(time)) < self.until_ms;
         let (verb, rest) = step.action.split_once(' ').unwrap_or_default();
         match verb {
@@ -228,7 +172,7 @@ impl<'a> Aftermath<'a> {
     }
 
     /// Whom the manifest names for what a step does now.
-    fn called(&self, saga: &Saga, step: &Step) -> Option<&'a Listener> {
+    fn called(&self, saga: &View, step: &StepView) -> Option<&'a Listener> {
         let steps = &self.app.sagas.get(&saga.saga)?.steps;
         match steps.iter().find(|spec| spec.name == step.name)? {
             SagaStep { undo, .. } if step.state == "undoing" => undo.as_ref(),
@@ -237,8 +181,8 @@ impl<'a> Aftermath<'a> {
         }
     }
 
-    fn judge_subscription(&self, one: &Subscription, left: &mut Left) {
-        let is_present = |failed: &&Failed| {
+    fn judge_subscription(&self, one: &SubscriptionStatus, left: &mut Left) {
+        let is_present = |failed: &&Failure| {
             one.dead > 0 || one.position < failed.position && failed.at_ms > self.since_ms
         };
         let failed = one.failure.as_ref().filter(is_present);
@@ -246,7 +190,7 @@ impl<'a> Aftermath<'a> {
         let is_over = fails_on || !one.held.is_empty();
         // Nobody may be there to pull.
         left.is_busy |= !is_over && one.lag > 0 && (one.to.is_some() || !one.at_work.is_empty());
-        let Some(Failed { position, reason, attempt, .. }) = failed else {
+        let Some(Failure { position, reason, attempt, .. }) = failed else {
             left.open_subscriptions += usize::from(one.lag > 0);
             return;
         };
@@ -292,10 +236,8 @@ impl Left {
     }
 }
 
-impl Step {
-    fn is_under_way(&self) -> bool {
-        matches!(&*self.state, "ready" | "running" | "undoing")
-    }
+fn is_under_way(step: &StepView) -> bool {
+    matches!(&*step.state, "ready" | "running" | "undoing")
 }
 
 /// What `--allow` calls a finding that may be meant.
@@ -339,10 +281,13 @@ mod tests {
         let mut left = Left::default();
         for look in looks {
             left = Left::default();
-            match from_value(look.clone()) {
+            let mut whole =
+                json!({ "input": null, "definition": {}, "on": [], "open": 0, "held": [] });
+            whole.as_object_mut().unwrap().extend(look.as_object().unwrap().clone());
+            match from_value(whole.clone()) {
                 Ok(saga) => aftermath.judge_saga(&saga, &mut left),
                 Err(_) => {
-                    aftermath.judge_subscription(&from_value(look.clone()).unwrap(), &mut left);
+                    aftermath.judge_subscription(&from_value(whole).unwrap(), &mut left);
                 }
             }
         }

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use synod_agent::variable_name;
-use synod_client::{Addresses, Client, Health};
+use synod_api::ServiceUrls;
+use synod_client::Client;
 use synod_manifest::{
     Action, App, EndpointPart, Listener, Port, Protocol, Segment, Service, Template,
 };
@@ -183,8 +184,8 @@ fn first_http(service: &Service) -> Option<(&Service, &Port)> {
 
 /// Where the intermediary sends calls on to: the stable addresses of the app that runs. `None` while some are missing.
 pub async fn upstreams(app: &App, client: &Client) -> Result<Option<BTreeMap<String, Upstream>>> {
-    let addresses: Addresses = client.addresses(&app.name).await;
-    let health: Health = client.get("/v1/health").await?;
+    let addresses: ServiceUrls = client.addresses(&app.name).await;
+    let health = client.show_health().await?;
     let mut upstreams = BTreeMap::new();
     for service in app.services.values() {
         for port in service.ports.iter().filter(|port| port.protocol == Protocol::Http) {
@@ -195,10 +196,10 @@ pub async fn upstreams(app: &App, client: &Client) -> Result<Option<BTreeMap<Str
             upstreams.insert(target.key(), Upstream { address, host: None });
         }
     }
-    let gateway = SocketAddr::from(([127, 0, 0, 1], health.gateway_port));
+    let gateway = SocketAddr::from(([127, 0, 0, 1], health.info.gateway_port));
     for route in app.routes.values() {
         // Any name below it is as good.
-        let host = format!("{}:{}", route.host.replace('*', "rehearsal"), health.gateway_port);
+        let host = format!("{}:{}", route.host.replace('*', "rehearsal"), health.info.gateway_port);
         let upstream = Upstream { address: gateway, host: Some(host) };
         upstreams.insert(Target::Route(route.name.clone()).key(), upstream);
     }

@@ -28,7 +28,7 @@ impl Exits {
     /// Notes them, for ever.
     pub async fn follow(&self, client: &Client, app: &str) -> Infallible {
         loop {
-            if let Ok(mut lines) = client.stream(&format!("/v1/apps/{app}/watch")).await {
+            if let Ok(mut lines) = client.app(app).watch().await {
                 while let Ok(Some(status)) = lines.next::<AppStatus>().await {
                     self.note(&status);
                 }

@@ -9,7 +9,6 @@ use anyhow::Result;
 use synod_client::Client;
 use synod_daemon::data_plane;
 use synod_datadir::{DataDir, LocalCluster, StoreChoice};
-use synod_jobs::AppStatus;
 use synod_manifest::App;
 use synod_sys::lock::{Holder, LockFile};
 use synod_sys::process::Process;
@@ -97,7 +96,7 @@ impl<'a> Victims<'a> {
     }
 
     async fn kill_instance(&self, service: &str) -> Result<bool> {
-        let app: AppStatus = self.client.get(&format!("/v1/apps/{}", self.app.name)).await?;
+        let app = self.client.app(&self.app.name).show().await?;
         let services = app.services.iter().filter(|known| known.name == service);
         let mut running = services.flat_map(|known| &known.instances).filter_map(|report| {
             let pid = report

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use synod_client::Client;
 use synod_isolation::is_allowed;
-use synod_jobs::AppStatus;
 use synod_operation::{Failure, FailureKind};
 use synod_sys::process::{descendants, written_files};
 
@@ -20,7 +19,7 @@ pub async fn refuse_own_files(
     stage: &Path,
     allowed: &[String],
 ) -> Result<()> {
-    let status: AppStatus = client.get(&format!("/v1/apps/{app}")).await?;
+    let status = client.app(app).show().await?;
     let is_own = |file: &PathBuf| {
         let is_elsewhere =
             !file.starts_with(stage) && !OF_NOBODY.iter().any(|dir| file.starts_with(dir));

@@ -250,7 +250,7 @@ fn hosts(all: &[Surveyed]) -> Finding {
 
 #[cfg(test)]
 pub mod tests {
-    use synod_http::{Member, Vitals};
+    use synod_api::{Member, Vitals};
 
     use super::*;
     use crate::doctor::State;

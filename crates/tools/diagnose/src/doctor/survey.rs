@@ -7,10 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
 use futures_util::future::join_all;
-use serde::Deserialize;
+use synod_api::{CheckedMember, Member, MemberList, MemberStatus, Vitals};
 use synod_client::Client;
 use synod_datadir::access::is_loopback_url;
-use synod_http::{CheckedMember, Checkup, Member, Status, Vitals};
 use synod_operation::{FailureKind, kind_of};
 
 /// How long a member may take to say how it stands, which it knows by itself.
@@ -40,14 +39,9 @@ pub(super) enum Heard {
     Nothing,
 }
 
-#[derive(Deserialize)]
-struct Listing {
-    members: Vec<Member>,
-}
-
 /// A member's status, and its clock against this machine's in milliseconds.
 pub(super) struct Asked {
-    pub(super) status: Status,
+    pub(super) status: MemberStatus,
     clock_offset_ms: i64,
 }
 
@@ -74,7 +68,7 @@ pub(super) fn answers(all: &[Surveyed]) -> impl Iterator<Item = (&Surveyed, &Vit
 /// The clock is compared with the middle of the time that the answer took.
 pub(super) async fn ask(client: &Client) -> Result<Asked> {
     let before = now_ms();
-    let status: Status = client.get("/v1/status").await?;
+    let status = client.show_status().await?;
     let middle = i64::midpoint(before, now_ms());
     let clock_offset_ms = i64::try_from(status.clock_ms).unwrap_or(i64::MAX) - middle;
     Ok(Asked { status, clock_offset_ms })
@@ -87,7 +81,7 @@ pub(super) async fn survey(
     first: &Asked,
 ) -> Result<Vec<Surveyed>> {
     // What this member knows, since there may be no quorum to ask.
-    let Listing { members } = client.get("/v1/members?local=true").await?;
+    let MemberList { members } = client.list_members_locally().await?;
     let mut checked = checkup(client).await;
     if has_one_way_link(&checked) {
         // A member that has just started is not dialled again at once.
@@ -110,7 +104,7 @@ pub(super) async fn survey(
 
 /// Empty where the question is not known.
 async fn checkup(client: &Client) -> Vec<CheckedMember> {
-    match tokio::time::timeout(CHECKUP_MAX, client.get::<Checkup>("/v1/checkup")).await {
+    match tokio::time::timeout(CHECKUP_MAX, client.show_checkup()).await {
         Ok(Ok(checkup)) => checkup.members.unwrap_or_default(),
         Ok(Err(_)) | Err(_) => Vec::new(),
     }
@@ -155,7 +149,8 @@ async fn ask_as_client(
 }
 
 fn answer(asked: &Asked, first: &Asked) -> Heard {
-    let Status { version, leader, applied, digest, missing, twice, .. } = asked.status.clone();
+    let MemberStatus { version, leader, applied, digest, missing, twice, .. } =
+        asked.status.clone();
     Heard::Answer(Box::new(Vitals {
         version,
         leader,

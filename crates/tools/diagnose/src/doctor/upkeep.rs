@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use synod_api::{CertificateEnd, DiskSpace};
 use synod_datadir::access::is_loopback_url;
-use synod_http::{CertificateEnd, DiskSpace};
 
 use super::Finding;
 use super::survey::{Heard, Surveyed, answers, now_ms};
@@ -240,7 +240,7 @@ fn authority(all: &[Surveyed]) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use synod_http::Vitals;
+    use synod_api::Vitals;
 
     use super::*;
     use crate::doctor::State;

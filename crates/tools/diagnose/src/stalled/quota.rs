@@ -1,11 +1,11 @@
 //! An app whose quota is full.
 
-use synod_client::{Client, escaped};
+use synod_api::Quota;
+use synod_client::Client;
 use synod_diagnosis::{Cause, Reason};
-use synod_http::Quota;
 
 pub(super) async fn read(client: &Client, app: &str) -> Option<Quota> {
-    client.get(&format!("/v1/apps/{}/quota", escaped(app))).await.ok()
+    client.app(app).show_quota().await.ok()
 }
 
 /// Returns a finding if the quota is full.

@@ -1,12 +1,11 @@
 //! Projection rebuilds that make no progress.
 
-use synod_client::{Client, escaped};
+use synod_client::Client;
 use synod_diagnosis::{Cause, Reason};
 use synod_events::Projection;
 
 pub(super) async fn causes(client: &Client, app: &str, service: Option<&str>) -> Vec<Cause> {
-    let path = format!("/v1/apps/{}/projections", escaped(app));
-    let all: Vec<Projection> = client.get(&path).await.unwrap_or_default();
+    let all = client.app(app).list_projections().await.unwrap_or_default();
     let selected = all.into_iter().filter(|one| service.is_none_or(|name| name == one.service));
     selected.filter_map(|one| cause(app, one)).collect()
 }

@@ -1,8 +1,8 @@
 //! Sagas that are stuck: all services may be well while somebody waits for a refund.
 
-use serde::Deserialize;
 use synod_client::Client;
 use synod_diagnosis::{Cause, Reason};
+use synod_sagas::View;
 
 /// So many are named of each app.
 const NAMED_MAX: usize = 5;
@@ -12,29 +12,17 @@ const REMEDY: &str =
 const RESTORED_REMEDY: &str = "check the services, then run `synod saga retry --restored`, `undo --restored` or \
     `give-up --restored`; to decide for one saga, pass its id instead";
 
-#[derive(Deserialize)]
-struct Listed {
-    sagas: Vec<Stuck>,
-}
-
-#[derive(Deserialize)]
-struct Stuck {
-    id: String,
-    why: Option<String>,
-    #[serde(default)]
-    restored: bool,
-}
-
 pub(super) async fn stuck(client: &Client, app: &str) -> Vec<Cause> {
-    let path = format!("/v1/apps/{app}/sagas?state=stuck&limit={}", NAMED_MAX + 1);
-    let Ok(Listed { sagas }) = client.get(&path).await else { return Vec::new() };
+    let Ok(sagas) = client.app(app).list_sagas_in_state("stuck", NAMED_MAX + 1).await else {
+        return Vec::new();
+    };
     let is_partial = sagas.len() > NAMED_MAX;
     let (restored, others): (Vec<_>, Vec<_>) = sagas.into_iter().partition(|saga| saga.restored);
     [restored, others].iter().filter_map(|sagas| cause(app, sagas, is_partial)).collect()
 }
 
 /// Either all of `sagas` are restored, or none is.
-fn cause(app: &str, sagas: &[Stuck], is_partial: bool) -> Option<Cause> {
+fn cause(app: &str, sagas: &[View], is_partial: bool) -> Option<Cause> {
     let (state, remedy) = if sagas.first()?.restored {
         ("stuck after a restore", RESTORED_REMEDY)
     } else {
@@ -46,7 +34,7 @@ fn cause(app: &str, sagas: &[Stuck], is_partial: bool) -> Option<Cause> {
         1 => "a saga that is".to_owned(),
         count => format!("{count} sagas that are"),
     };
-    let reason = |Stuck { id, why, restored }: &Stuck| Reason {
+    let reason = |View { id, why, restored, .. }: &View| Reason {
         text: match why {
             _ if *restored => format!("{id} may have continued or finished after the backup"),
             Some(why) => format!("{id}: {why}"),

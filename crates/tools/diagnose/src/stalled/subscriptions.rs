@@ -1,136 +1,108 @@
 //! Subscriptions that are blocked, have dead letters, or lost events to retention.
 
-use serde::Deserialize;
-use synod_client::{Client, escaped};
+use synod_client::Client;
 use synod_diagnosis::{Cause, Reason};
-use synod_events::Blocked;
-
-#[derive(Deserialize)]
-struct Listed {
-    subscriptions: Vec<Subscription>,
-}
-
-/// The fields of the API's subscription status that the findings need.
-#[derive(Deserialize)]
-struct Subscription {
-    name: String,
-    to: Option<String>,
-    position: u64,
-    lag: u64,
-    open: u64,
-    dead: u64,
-    waits: Option<String>,
-    failure: Option<Failure>,
-    removed: Option<Removed>,
-    blocked: Option<Blocked>,
-}
-
-#[derive(Deserialize)]
-struct Failure {
-    position: u64,
-    reason: String,
-}
-
-#[derive(Deserialize)]
-struct Removed {
-    first: u64,
-    last: u64,
-    at_ms: u64,
-}
+use synod_events::{RemovedEvents, SubscriptionStatus};
 
 pub(super) async fn causes(client: &Client, app: &str, service: Option<&str>) -> Vec<Cause> {
-    let listed = client.get::<Listed>(&format!("/v1/apps/{}/subscriptions", escaped(app))).await;
+    let listed = client.app(app).list_subscriptions().await;
     let all = listed.map(|listed| listed.subscriptions).unwrap_or_default();
-    let selected = all.iter().filter(|one| service.is_none() || one.service() == service);
-    selected.flat_map(|one| one.causes(app)).collect()
+    let selected = all.iter().filter(|one| service.is_none() || service_of(one) == service);
+    selected.flat_map(|one| causes_of(one, app)).collect()
 }
 
-impl Subscription {
-    fn service(&self) -> Option<&str> {
-        self.to.as_deref()?.split(':').next()
-    }
+fn service_of(status: &SubscriptionStatus) -> Option<&str> {
+    status.to.as_deref()?.split(':').next()
+}
 
-    fn causes(&self, app: &str) -> impl Iterator<Item = Cause> + use<> {
-        [self.blockage(app), self.dead_letters(app), self.lost_events(app)].into_iter().flatten()
-    }
+fn causes_of(status: &SubscriptionStatus, app: &str) -> impl Iterator<Item = Cause> + use<> {
+    [blockage(status, app), dead_letters(status, app), lost_events(status, app)]
+        .into_iter()
+        .flatten()
+}
 
-    fn blockage(&self, app: &str) -> Option<Cause> {
-        let Self { name, lag, open, blocked, .. } = self;
-        let evidence = match blocked {
-            Some(blocked) => self.evidence(app, "show", blocked.reason.clone(), blocked.since_ms),
-            None => self.evidence(app, "show", self.legacy_block_reason()?, None),
-        };
-        let pending = match lag {
-            1 => "1 event is".to_owned(),
-            // The lag includes unread events, which may be of other types.
-            _ if lag > open => format!("up to {lag} events are"),
-            _ => format!("{lag} events are"),
-        };
-        let remedy = blocked.as_ref().and_then(|blocked| blocked.remedy(name));
-        Some(Cause {
-            app: Some(app.to_owned()),
-            service: self.service().map(str::to_owned),
-            rule: "subscription-blocked",
-            wrong: format!("subscription {app}/{name} is blocked, and {pending} pending"),
-            why: vec![evidence],
-            remedy: remedy.unwrap_or_else(|| "deliveries resume once the cause is resolved".into()),
-        })
-    }
+fn blockage(status: &SubscriptionStatus, app: &str) -> Option<Cause> {
+    let SubscriptionStatus { name, lag, open, blocked, .. } = status;
+    let evidence = match blocked {
+        Some(blocked) => evidence(status, app, "show", blocked.reason.clone(), blocked.since_ms),
+        None => evidence(status, app, "show", legacy_block_reason(status)?, None),
+    };
+    let pending = match lag {
+        1 => "1 event is".to_owned(),
+        // The lag includes unread events, which may be of other types.
+        _ if lag > open => format!("up to {lag} events are"),
+        _ => format!("{lag} events are"),
+    };
+    let remedy = blocked.as_ref().and_then(|blocked| blocked.remedy(name));
+    Some(Cause {
+        app: Some(app.to_owned()),
+        service: service_of(status).map(str::to_owned),
+        rule: "subscription-blocked",
+        wrong: format!("subscription {app}/{name} is blocked, and {pending} pending"),
+        why: vec![evidence],
+        remedy: remedy.unwrap_or_else(|| "deliveries resume once the cause is resolved".into()),
+    })
+}
 
-    /// Derives the reason from the fields of a 0.2.0 daemon, which does not report `blocked`.
-    fn legacy_block_reason(&self) -> Option<String> {
-        if self.lag == 0 {
-            return None;
-        }
-        self.waits.clone().or_else(|| {
-            // Only the first unfinished event is known not to have succeeded since it failed.
-            let failure = self.failure.as_ref().filter(|one| one.position == self.position + 1)?;
-            Some(format!("event {}: {}", failure.position, failure.reason))
-        })
+/// Derives the reason from the fields of a 0.2.0 daemon, which does not report `blocked`.
+fn legacy_block_reason(status: &SubscriptionStatus) -> Option<String> {
+    if status.lag == 0 {
+        return None;
     }
+    status.waits.clone().or_else(|| {
+        // Only the first unfinished event is known not to have succeeded since it failed.
+        let failure = status.failure.as_ref().filter(|one| one.position == status.position + 1)?;
+        Some(format!("event {}: {}", failure.position, failure.reason))
+    })
+}
 
-    fn dead_letters(&self, app: &str) -> Option<Cause> {
-        let name = &self.name;
-        let letters = match self.dead {
-            0 => return None,
-            1 => "a dead letter".to_owned(),
-            count => format!("{count} dead letters"),
-        };
-        // The last failure is no evidence: its event may still be retried, or may have succeeded since.
-        let text = "dead letters are not retried automatically".to_owned();
-        Some(Cause {
-            app: Some(app.to_owned()),
-            service: None,
-            rule: "subscription-dead-letters",
-            wrong: format!("subscription {app}/{name} has {letters}"),
-            why: vec![self.evidence(app, "dead", text, None)],
-            remedy: format!(
-                "fix the consumer and run `synod subscription dead {name} --retry all`, or discard with `--skip all`"
-            ),
-        })
-    }
+fn dead_letters(status: &SubscriptionStatus, app: &str) -> Option<Cause> {
+    let name = &status.name;
+    let letters = match status.dead {
+        0 => return None,
+        1 => "a dead letter".to_owned(),
+        count => format!("{count} dead letters"),
+    };
+    // The last failure is no evidence: its event may still be retried, or may have succeeded since.
+    let text = "dead letters are not retried automatically".to_owned();
+    Some(Cause {
+        app: Some(app.to_owned()),
+        service: None,
+        rule: "subscription-dead-letters",
+        wrong: format!("subscription {app}/{name} has {letters}"),
+        why: vec![evidence(status, app, "dead", text, None)],
+        remedy: format!(
+            "fix the consumer and run `synod subscription dead {name} --retry all`, or discard with `--skip all`"
+        ),
+    })
+}
 
-    fn lost_events(&self, app: &str) -> Option<Cause> {
-        let Removed { first, last, at_ms } = self.removed.as_ref()?;
-        let (name, next) = (&self.name, self.position + 1);
-        let text = format!("undelivered events between positions {first} and {last} were removed");
-        Some(Cause {
-            app: Some(app.to_owned()),
-            service: None,
-            rule: "subscription-lost-events",
-            wrong: format!("subscription {app}/{name} lost events to retention"),
-            why: vec![self.evidence(app, "show", text, Some(*at_ms))],
-            remedy: format!(
-                "raise the limits in `[events]`; `synod event replay {name} --from {next}` redelivers from there \
-                 and clears this warning"
-            ),
-        })
-    }
+fn lost_events(status: &SubscriptionStatus, app: &str) -> Option<Cause> {
+    let RemovedEvents { first, last, at_ms } = status.removed.as_ref()?;
+    let (name, next) = (&status.name, status.position + 1);
+    let text = format!("undelivered events between positions {first} and {last} were removed");
+    Some(Cause {
+        app: Some(app.to_owned()),
+        service: None,
+        rule: "subscription-lost-events",
+        wrong: format!("subscription {app}/{name} lost events to retention"),
+        why: vec![evidence(status, app, "show", text, Some(*at_ms))],
+        remedy: format!(
+            "raise the limits in `[events]`; `synod event replay {name} --from {next}` redelivers from there \
+             and clears this warning"
+        ),
+    })
+}
 
-    fn evidence(&self, app: &str, verb: &str, text: String, at_ms: Option<u64>) -> Reason {
-        let command = format!("synod subscription --app {app} {verb} {}", self.name);
-        Reason { text, at_ms, command: Some(command) }
-    }
+fn evidence(
+    status: &SubscriptionStatus,
+    app: &str,
+    verb: &str,
+    text: String,
+    at_ms: Option<u64>,
+) -> Reason {
+    let command = format!("synod subscription --app {app} {verb} {}", status.name);
+    Reason { text, at_ms, command: Some(command) }
 }
 
 #[cfg(test)]
@@ -142,10 +114,11 @@ mod tests {
 
     #[track_caller]
     fn check(fields: &Value, expected: &[&str]) {
-        let mut status = json!({"name": "mail", "position": 4, "lag": 3, "open": 3, "dead": 0});
+        let mut status = json!({"name": "mail", "position": 4, "lag": 3, "open": 3, "dead": 0,
+            "on": [], "held": []});
         status.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
-        let status: Subscription = serde_json::from_value(status).unwrap();
-        let lines: Vec<_> = status.causes("shop").map(|cause| summary(&cause)).collect();
+        let status: SubscriptionStatus = serde_json::from_value(status).unwrap();
+        let lines: Vec<_> = causes_of(&status, "shop").map(|cause| summary(&cause)).collect();
         assert_eq!(lines.len(), expected.len(), "{lines:?}");
         assert!(lines.iter().zip(expected).all(|(line, part)| line.contains(part)), "{lines:?}");
     }
@@ -165,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_dead_letter_is_not_attributed_to_the_last_failure() {
-        let failure = json!({"position": 7, "reason": "answered 500", "at_ms": 1});
+        let failure = json!({"position": 7, "reason": "answered 500", "attempt": 1, "at_ms": 1});
         check(
             &json!({"failure": failure, "dead": 1}),
             &["has a dead letter (dead letters are not"],
@@ -174,7 +147,7 @@ mod tests {
 
     #[test]
     fn the_status_of_an_older_daemon_shows_a_blocked_subscription() {
-        let failure = json!({"position": 5, "reason": "answered 404", "at_ms": 1});
+        let failure = json!({"position": 5, "reason": "answered 404", "attempt": 1, "at_ms": 1});
         check(&json!({"failure": failure}), &["(event 5: answered 404)"]);
         check(&json!({"failure": failure, "position": 5}), &[]);
         check(&json!({"waits": "no instance is ready"}), &["(no instance is ready)"]);

@@ -7,8 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use synod_agent::log::{LogLine, LogQuery, LogReader};
 use synod_agent::{offline, variable_name};
+use synod_api::{LogRecordParams, ServiceUrls};
+use synod_client::Client;
 use synod_client::manifest::applied;
-use synod_client::{Addresses, Client, Health};
 use synod_datadir::DataDir;
 use synod_diagnosis::{Cause, Facts, Service, causes, taken_port};
 use synod_jobs::{AppStatus, ServiceStatus};
@@ -33,7 +34,7 @@ pub(super) async fn of_apps(
     reader: &LogReader,
     apps: &[AppStatus],
 ) -> Result<Facts> {
-    let health: Health = client.get("/v1/health").await?;
+    let health = client.show_health().await?;
     let rejected = health.rejected.into_iter().map(|one| (one.object, one.reason)).collect();
     let mut facts = Facts { rejected, ..Facts::default() };
     let mut writes: Vec<(PathBuf, String)> = Vec::new();
@@ -87,14 +88,17 @@ async fn lines_of(
     let query = LogQuery { services: vec![service.to_owned()], ..LogQuery::new(app) };
     let mut lines = read(reader, LogQuery { tail: Some(LINES_TO_SEARCH), ..query }).await?;
     let since_us = ago_us(LATELY)?;
-    lines.extend(
-        logged::errors(client, &format!("app={app}&service={service}&since_us={since_us}")).await,
-    );
+    let params = LogRecordParams { since_us: Some(since_us), ..logged::of_service(app, service) };
+    lines.extend(logged::errors(client, params).await);
     lines.sort_by_key(|line| line.at_us);
     Ok(lines)
 }
 
-fn of_service(status: &ServiceStatus, addresses: &Addresses, lines: &[LogLine]) -> Result<Service> {
+fn of_service(
+    status: &ServiceStatus,
+    addresses: &ServiceUrls,
+    lines: &[LogLine],
+) -> Result<Service> {
     let stable = addresses.get(&status.name).into_iter().flat_map(BTreeMap::values);
     let stable = stable.map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest));
     let mut addresses: Vec<String> = stable.map(str::to_owned).collect();

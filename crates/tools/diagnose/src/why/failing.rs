@@ -1,13 +1,12 @@
 //! Gathering the requests that services have failed lately, or answered slowly.
 
 use anyhow::Result;
-use serde::Deserialize;
 use synod_agent::log::LogReader;
+use synod_api::{MetricParams, ServiceUsage, TraceParams, UsageParams};
 use synod_client::Client;
 use synod_diagnosis::{Facts, Failing, SLOW_MS, Service, Trace};
-use synod_http::{ServiceUsage, Usage};
 use synod_proxy::is_failure;
-use synod_telemetry::{Series, TracePage};
+use synod_telemetry::Series;
 
 use super::facts::{LATELY, ago_us};
 use super::past::timeline;
@@ -18,11 +17,6 @@ const TRACES_MAX: usize = 5;
 /// The answers that are searched for by their status, when handled errors hide them.
 const STATUSES: [u16; 4] = [500, 502, 503, 504];
 
-#[derive(Default, Deserialize)]
-struct Metrics {
-    series: Vec<Series>,
-}
-
 /// Tells it of all services, or of the one with this name. Slow answers are told only of that: most apps have some.
 pub(super) async fn add(
     client: &Client,
@@ -30,7 +24,7 @@ pub(super) async fn add(
     facts: &mut Facts,
     only: Option<&str>,
 ) -> Result<()> {
-    let usage = client.get::<Usage>("/v1/usage").await;
+    let usage = client.show_usage(&UsageParams { app: None }).await;
     let usage = usage.map(|usage| usage.services).unwrap_or_default();
     for at in 0..facts.services.len() {
         let service = &facts.services[at];
@@ -44,8 +38,12 @@ pub(super) async fn add(
         };
         let failed = last_failed(client, service, counts.is_some()).await;
         if only.is_some() {
-            let slow = format!("status=ok&min_us={}", SLOW_MS * 1000);
-            facts.services[at].slow = last(client, service, &slow, Trace::is_slow_in).await;
+            let slow = TraceParams {
+                status: Some("ok".into()),
+                min_us: Some(SLOW_MS * 1000),
+                ..Default::default()
+            };
+            facts.services[at].slow = last(client, service, slow, Trace::is_slow_in).await;
         }
         let Some(mut trace) = failed else { continue };
         add_printed(reader, &mut trace, facts).await?;
@@ -56,11 +54,13 @@ pub(super) async fn add(
 
 /// The last request that the service has failed, if that was lately.
 async fn last_failed(client: &Client, service: &Service, is_counted: bool) -> Option<Trace> {
-    let by_status = STATUSES
-        .map(|status| format!("status=error&attribute=http.response.status_code%3D{status}"));
-    let by_status = by_status.iter().map(String::as_str).filter(|_| is_counted);
-    let searches: Vec<_> = ["status=error"].into_iter().chain(by_status).collect();
-    for search in searches {
+    let mut attributes = vec![None];
+    if is_counted {
+        attributes
+            .extend(STATUSES.map(|status| Some(format!("http.response.status_code={status}"))));
+    }
+    for attribute in attributes {
+        let search = TraceParams { status: Some("error".into()), attribute, ..Default::default() };
         if let Some(trace) = last(client, service, search, Trace::has_failed_in).await {
             return Some(trace);
         }
@@ -72,15 +72,19 @@ async fn last_failed(client: &Client, service: &Service, is_counted: bool) -> Op
 async fn last(
     client: &Client,
     service: &Service,
-    search: &str,
+    search: TraceParams,
     is_meant: fn(&Trace, &str, &str) -> bool,
 ) -> Option<Trace> {
     let (app, name) = (&service.summary.app, &service.summary.service);
     let since_us = service.lately_ms * 1000;
-    let path = format!(
-        "/v1/traces?app={app}&service={name}&since_us={since_us}&limit={TRACES_MAX}&{search}"
-    );
-    for found in client.get::<TracePage>(&path).await.unwrap_or_default().traces {
+    let params = TraceParams {
+        app: Some(app.clone()),
+        service: Some(name.clone()),
+        since_us: Some(since_us),
+        limit: TRACES_MAX,
+        ..search
+    };
+    for found in client.list_traces(&params).await.unwrap_or_default().traces {
         let trace = fetch(client, &found.trace_id.to_string()).await;
         if let Some(trace) = trace.filter(|trace| is_meant(trace, app, name)) {
             return Some(trace);
@@ -95,10 +99,15 @@ async fn counts(client: &Client, now: &ServiceUsage) -> Result<Option<(u64, u64)
     // Counts begin anew with the daemon.
     let since_us = timeline(client, app, "started").await.last().map_or(0, |event| event.at_us);
     let until_us = ago_us(LATELY)?.max(since_us);
-    let path = format!(
-        "/v1/metrics?app={app}&service={service}&name=synod.requests&since_us={since_us}&until_us={until_us}&limit=500"
-    );
-    let before = client.get::<Metrics>(&path).await.unwrap_or_default().series;
+    let params = MetricParams {
+        app: Some(app.clone()),
+        service: Some(service.clone()),
+        name: Some("synod.requests".into()),
+        since_us: Some(since_us),
+        until_us: Some(until_us),
+        limit: 500,
+    };
+    let before = client.list_metrics(&params).await.map(|list| list.series).unwrap_or_default();
     let sum = |is_meant: fn(u16) -> bool| {
         let status =
             |series: &Series| u16::try_from(series.attributes.get("status")?.as_u64()?).ok();

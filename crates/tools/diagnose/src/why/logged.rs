@@ -4,19 +4,20 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 use synod_agent::log::{Level, LogLine, Stream};
+use synod_api::LogRecordParams;
 use synod_client::Client;
 use synod_correlate::printable;
 use synod_diagnosis::{Thrown, is_known};
-use synod_telemetry::{Log, LogPage};
+use synod_telemetry::Log;
 
 /// ERROR, as OTLP counts.
 pub(super) const SEVERITY_ERROR: u8 = 17;
 
-/// The errors that SDKs have logged and that a query of `/v1/logs` finds, as if they were printed. The handler of
+/// The errors that SDKs have logged and that `params` selects, as if they were printed. The handler of
 /// Python's SDK takes the place of the one that prints.
-pub(super) async fn errors(client: &Client, query: &str) -> Vec<LogLine> {
-    let path = format!("/v1/logs?{query}&severity={SEVERITY_ERROR}");
-    let logs = client.get::<LogPage>(&path).await.unwrap_or_default().logs;
+pub(super) async fn errors(client: &Client, params: LogRecordParams) -> Vec<LogLine> {
+    let params = LogRecordParams { severity: Some(SEVERITY_ERROR), ..params };
+    let logs = client.list_log_records(&params).await.unwrap_or_default().logs;
     let lines = logs.into_iter().map(|log| LogLine {
         text: of_record(&log),
         at_us: log.at_us,
@@ -36,6 +37,16 @@ pub(super) async fn errors(client: &Client, query: &str) -> Vec<LogLine> {
         printed: None,
     });
     lines.collect()
+}
+
+/// Selects the log records of one service.
+pub(super) fn of_service(app: &str, service: &str) -> LogRecordParams {
+    LogRecordParams { app: Some(app.into()), service: Some(service.into()), ..Default::default() }
+}
+
+/// Selects the log records of one trace.
+pub(super) fn of_trace(app: &str, trace: &str) -> LogRecordParams {
+    LogRecordParams { app: Some(app.into()), trace: Some(trace.into()), ..Default::default() }
 }
 
 /// What a record says, with its exception.

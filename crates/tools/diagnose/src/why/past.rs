@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Result;
-use serde::Deserialize;
 use synod_agent::log::LogLine;
+use synod_api::TimelineParams;
 use synod_client::Client;
 use synod_diagnosis::{Change, Crash, Service};
 use synod_placement::{Phase, ServiceState};
@@ -85,16 +85,15 @@ fn has_ended_silently(service: &Service, lines: &[LogLine], changed_ms: u64) -> 
         || last.text.starts_with(&slot) && before.iter().any(is_between)
 }
 
-/// What the daemon says about the past.
-#[derive(Default, Deserialize)]
-struct Timeline {
-    events: Vec<Event>,
-}
-
 /// What of a kind happened to an app, oldest first. Nothing where nobody can say.
 pub(super) async fn timeline(client: &Client, app: &str, kind: &str) -> Vec<Event> {
-    let path = format!("/v1/timeline?app={app}&kind={kind}&limit=5000");
-    client.get::<Timeline>(&path).await.unwrap_or_default().events
+    let params = TimelineParams {
+        app: Some(app.into()),
+        kind: Some(kind.into()),
+        limit: 5000,
+        ..Default::default()
+    };
+    client.show_timeline(&params).await.map(|timeline| timeline.events).unwrap_or_default()
 }
 
 /// When the first of the failures was that the service has had in a row.

@@ -11,12 +11,12 @@ use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use synod_agent::log::{LogFilter, LogLine, LogQuery, LogReader};
-use synod_client::{Client, Health};
+use synod_api::LogRecordParams;
+use synod_client::Client;
 use synod_diagnosis::Answer;
 use synod_jobs::AppStatus;
 use synod_manifest::Route;
 use synod_operation::{Failure, FailureKind};
-use synod_telemetry::LogPage;
 use tokio::net::TcpStream;
 
 use super::facts::{ago_us, read};
@@ -53,7 +53,7 @@ pub(super) async fn ask(
     url: &str,
     trace: &str,
 ) -> Result<Answer> {
-    let Health { gateway_port, .. } = client.get("/v1/health").await?;
+    let gateway_port = client.show_health().await?.info.gateway_port;
     let begun_us = ago_us(Duration::ZERO)?;
     let mut answer = Answer { url: url.to_owned(), ..Answer::default() };
     let mut next = checked(url, gateway_port)?;
@@ -115,12 +115,13 @@ pub(super) async fn ask(
 
 /// The errors that SDKs log about a request, once that of the service has sent one. Only one that logs is waited for.
 async fn logged_about(client: &Client, app: &str, service: &str, trace: &str) -> Vec<LogLine> {
-    let any = client.get::<LogPage>(&format!("/v1/logs?app={app}&service={service}&limit=1")).await;
+    let params = LogRecordParams { limit: 1, ..logged::of_service(app, service) };
+    let any = client.list_log_records(&params).await;
     let wait =
         if any.is_ok_and(|page| !page.logs.is_empty()) { LOGGED_MAX } else { Duration::ZERO };
     let end = Instant::now() + wait;
     loop {
-        let lines = logged::errors(client, &format!("app={app}&trace={trace}")).await;
+        let lines = logged::errors(client, logged::of_trace(app, trace)).await;
         if lines.iter().any(|line| line.service == service) || Instant::now() >= end {
             return lines;
         }

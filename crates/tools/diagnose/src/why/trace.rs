@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
-use serde::Deserialize;
 use serde_json::Value;
 use synod_agent::log::{Level, LogFilter, LogLine, LogQuery, LogReader};
 use synod_client::Client;
 use synod_diagnosis::{Cause, Facts, Line, Reason, Role, Span, Trace, explained};
 use synod_operation::{Failure, FailureKind};
-use synod_telemetry::{Log, Span as TracedSpan};
+use synod_telemetry::Span as TracedSpan;
 
 use super::facts::{self, read};
 use super::logged::{self, SEVERITY_ERROR, of_record, text, thrown};
@@ -18,14 +17,6 @@ use super::logged::{self, SEVERITY_ERROR, of_record, text, thrown};
 const AFTER_US: u64 = 2_000_000;
 /// How many lines of a service are read of those that it printed meanwhile.
 const MEANWHILE_MAX: usize = 10_000;
-
-/// What the daemon has of a trace.
-#[derive(Deserialize)]
-struct Whole {
-    spans: Vec<TracedSpan>,
-    #[serde(default)]
-    logs: Vec<Log>,
-}
 
 /// What went wrong with the request of this trace: by its spans, or else by the lines that name it.
 pub async fn of_trace(client: &Client, reader: &LogReader, id: &str) -> Result<Vec<Cause>> {
@@ -44,7 +35,8 @@ pub async fn of_trace(client: &Client, reader: &LogReader, id: &str) -> Result<V
 
 /// Its spans and what SDKs logged in it, if the daemon has any.
 pub(super) async fn fetch(client: &Client, id: &str) -> Option<Trace> {
-    let Whole { spans, logs } = client.get(&format!("/v1/traces/{id}")).await.ok()?;
+    let details = client.show_trace(id).await.ok()?;
+    let (spans, logs) = (details.trace.spans, details.logs);
     let lines = logs.into_iter().map(|log| Line {
         text: of_record(&log),
         app: log.app,
@@ -147,7 +139,7 @@ async fn by_lines(client: &Client, reader: &LogReader, trace: &str) -> Result<Ve
     for app in reader.services()?.into_keys() {
         let filter = LogFilter { trace: Some(trace.to_owned()), ..LogFilter::default() };
         let found = read(reader, LogQuery { filter, ..LogQuery::new(&*app) }).await?;
-        let logged = logged::errors(client, &format!("app={app}&trace={trace}")).await;
+        let logged = logged::errors(client, logged::of_trace(&app, trace)).await;
         lines.extend(found.into_iter().chain(logged).map(|line| (app.clone(), line)));
     }
     lines.sort_by_key(|(_, line)| line.at_us);

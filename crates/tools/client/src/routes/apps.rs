@@ -1,0 +1,109 @@
+//! Apps and their services.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use http::Method;
+use serde_json::Value;
+use synod_api::{
+    AppliedManifest, ApplyRequest, PendingWork, Quota, RestartBody, ServiceParams, ServiceUrls,
+    Usage, UsageParams,
+};
+use synod_jobs::{AppOverview, AppStatus, Plan};
+
+use super::{AppClient, ResponseFuture, discard, with_query};
+use crate::{Client, Lines, escaped};
+
+impl Client {
+    pub fn list_apps(&self) -> ResponseFuture<'_, Vec<AppOverview>> {
+        self.fetch("/v1/apps".into())
+    }
+
+    pub fn plan_app(&self, request: &ApplyRequest) -> ResponseFuture<'_, Plan> {
+        self.with_body(Method::POST, "/v1/plan".into(), request)
+    }
+
+    pub fn apply_app(&self, request: &ApplyRequest) -> ResponseFuture<'_, Plan> {
+        self.with_body(Method::POST, "/v1/apply".into(), request)
+    }
+
+    /// Returns the JSON of [`synod_api::Registrations`].
+    pub fn list_services_json(&self, params: &ServiceParams) -> ResponseFuture<'_, Value> {
+        self.fetch(with_query("/v1/services", params))
+    }
+
+    pub fn show_usage(&self, params: &UsageParams) -> ResponseFuture<'_, Usage> {
+        self.fetch(with_query("/v1/usage", params))
+    }
+
+    /// Returns the status of every app, or of only one.
+    pub async fn apps(&self, only: Option<&str>) -> Result<Vec<AppStatus>> {
+        if let Some(app) = only {
+            return Ok(vec![self.app(app).show().await?]);
+        }
+        let mut apps = Vec::new();
+        for overview in self.list_apps().await? {
+            // The app may have been removed since it was listed.
+            apps.extend(self.app(&overview.app).show().await.ok());
+        }
+        Ok(apps)
+    }
+
+    /// Returns an app's addresses, or none if the app is gone or the daemon is 0.1.0.
+    pub async fn addresses(&self, app: &str) -> ServiceUrls {
+        self.app(app).show_addresses().await.unwrap_or_default()
+    }
+}
+
+impl<'a> AppClient<'a> {
+    pub fn show(self) -> ResponseFuture<'a, AppStatus> {
+        self.client.fetch(self.path(""))
+    }
+
+    pub fn delete(self) -> ResponseFuture<'a, ()> {
+        discard(self.client.without_body(Method::DELETE, self.path("")))
+    }
+
+    pub fn show_addresses(self) -> ResponseFuture<'a, ServiceUrls> {
+        self.client.fetch(self.path("/addresses"))
+    }
+
+    /// Returns the variables with which the services find each other, such as `<NAME>_URL`.
+    pub fn show_environment(self) -> ResponseFuture<'a, BTreeMap<String, String>> {
+        self.client.fetch(self.path("/environment"))
+    }
+
+    pub fn show_manifest(self) -> ResponseFuture<'a, AppliedManifest> {
+        self.client.fetch(self.path("/manifest"))
+    }
+
+    pub fn show_pending_work(self) -> ResponseFuture<'a, PendingWork> {
+        self.client.fetch(self.path("/pending"))
+    }
+
+    pub fn show_quota(self) -> ResponseFuture<'a, Quota> {
+        self.client.fetch(self.path("/quota"))
+    }
+
+    pub fn stop_service(self, service: &str) -> ResponseFuture<'a, ()> {
+        let path = self.path(&format!("/services/{}/stop", escaped(service)));
+        discard(self.client.without_body(Method::POST, path))
+    }
+
+    pub fn restart_service(
+        self,
+        service: &str,
+        files: Option<&RestartBody>,
+    ) -> ResponseFuture<'a, ()> {
+        let path = self.path(&format!("/services/{}/restart", escaped(service)));
+        discard(match files {
+            Some(files) => self.client.with_body(Method::POST, path, files),
+            None => self.client.without_body(Method::POST, path),
+        })
+    }
+
+    /// Streams an [`AppStatus`] on each change, until the app is gone.
+    pub fn watch(self) -> ResponseFuture<'a, Lines> {
+        Box::pin(async move { self.client.stream(&self.path("/watch")).await })
+    }
+}

@@ -1,0 +1,73 @@
+//! Members and backups.
+
+use http::{Method, Response};
+use hyper::body::Incoming;
+use synod_api::{
+    Checkup, Invitation, Leader, LeaderTransfer, Member, MemberAddition, MemberList, MemberParams,
+    MemberStatus, MemberUpdate, RevisionSkip, Watchers,
+};
+
+use super::{ResponseFuture, discard, with_query};
+use crate::Client;
+
+impl Client {
+    pub fn show_status(&self) -> ResponseFuture<'_, MemberStatus> {
+        self.fetch("/v1/status".into())
+    }
+
+    pub fn show_checkup(&self) -> ResponseFuture<'_, Checkup> {
+        self.fetch("/v1/checkup".into())
+    }
+
+    pub fn list_watchers(&self) -> ResponseFuture<'_, Watchers> {
+        self.fetch("/v1/watchers".into())
+    }
+
+    pub fn list_members(&self) -> ResponseFuture<'_, MemberList> {
+        self.fetch("/v1/members".into())
+    }
+
+    /// Lists the members that this member knows, which needs no quorum.
+    pub fn list_members_locally(&self) -> ResponseFuture<'_, MemberList> {
+        let path = with_query("/v1/members", &MemberParams { local: true });
+        self.fetch(path)
+    }
+
+    pub fn add_member(&self, member: &MemberAddition) -> ResponseFuture<'_, Member> {
+        self.with_body(Method::POST, "/v1/members".into(), member)
+    }
+
+    pub fn update_member(&self, id: &str, update: &MemberUpdate) -> ResponseFuture<'_, ()> {
+        discard(self.with_body(Method::PUT, format!("/v1/members/{id}"), update))
+    }
+
+    pub fn remove_member(&self, id: &str) -> ResponseFuture<'_, ()> {
+        discard(self.without_body(Method::DELETE, format!("/v1/members/{id}")))
+    }
+
+    pub fn promote_member(&self, id: &str) -> ResponseFuture<'_, ()> {
+        discard(self.without_body(Method::POST, format!("/v1/members/{id}/promote")))
+    }
+
+    pub fn share_authority(&self, id: &str) -> ResponseFuture<'_, ()> {
+        let path = format!("/v1/members/{id}/authority");
+        discard(self.without_body(Method::POST, path))
+    }
+
+    pub fn transfer_leadership(&self, to: Option<String>) -> ResponseFuture<'_, Leader> {
+        self.with_body(Method::POST, "/v1/leader".into(), &LeaderTransfer { to })
+    }
+
+    pub fn create_invitation(&self) -> ResponseFuture<'_, Invitation> {
+        self.without_body(Method::POST, "/v1/invitations".into())
+    }
+
+    pub fn skip_revisions(&self, past: u64) -> ResponseFuture<'_, ()> {
+        discard(self.with_body(Method::POST, "/v1/revision".into(), &RevisionSkip { past }))
+    }
+
+    /// Has no timeout, because the member may first have to write a large snapshot.
+    pub fn download_snapshot(&self) -> ResponseFuture<'_, Response<Incoming>> {
+        Box::pin(self.raw("/v1/snapshot"))
+    }
+}

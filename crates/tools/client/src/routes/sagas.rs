@@ -1,0 +1,60 @@
+//! An app's sagas. A saga is returned as the JSON of a [`synod_sagas::View`], which `--output json` prints.
+
+use anyhow::{Context, Result};
+use http::Method;
+use serde_json::value::RawValue;
+use synod_api::{SagaDecision, SagaDecisionDetails, SagaList, SagaListParams, SagaWaitParams};
+use synod_sagas::{RestoredReport, View};
+
+use super::{AppClient, ResponseFuture, with_query};
+use crate::escaped;
+
+impl<'a> AppClient<'a> {
+    pub fn list_sagas(self, params: &SagaListParams) -> ResponseFuture<'a, SagaList> {
+        let path = with_query(&self.path("/sagas"), params);
+        self.client.fetch(path)
+    }
+
+    pub fn show_saga(self, id: &str, wait: Option<String>) -> ResponseFuture<'a, Box<RawValue>> {
+        let path =
+            with_query(&self.path(&format!("/sagas/{}", escaped(id))), &SagaWaitParams { wait });
+        self.client.fetch(path)
+    }
+
+    pub fn start_saga(self, name: &str, input: &RawValue) -> ResponseFuture<'a, Box<RawValue>> {
+        let path = self.path(&format!("/sagas/{}", escaped(name)));
+        self.client.with_body(Method::POST, path, input)
+    }
+
+    pub fn decide_saga(
+        self,
+        id: &str,
+        decision: SagaDecision,
+        details: &SagaDecisionDetails,
+    ) -> ResponseFuture<'a, Box<RawValue>> {
+        let path = self.path(&format!("/sagas/{}/{decision}", escaped(id)));
+        self.client.with_body(Method::POST, path, details)
+    }
+
+    /// The daemon accepts only retry, undo and give-up.
+    pub fn decide_restored_sagas(
+        self,
+        decision: SagaDecision,
+    ) -> ResponseFuture<'a, RestoredReport> {
+        let path = self.path(&format!("/restored-sagas/{decision}"));
+        self.client.without_body(Method::POST, path)
+    }
+
+    /// Lists and decodes the sagas in one state.
+    pub fn list_sagas_in_state(self, state: &str, limit: usize) -> ResponseFuture<'a, Vec<View>> {
+        let params =
+            SagaListParams { state: Some(state.to_owned()), saga: None, limit: Some(limit) };
+        Box::pin(async move {
+            self.list_sagas(&params).await?.sagas.iter().map(|saga| decode_saga(saga)).collect()
+        })
+    }
+}
+
+pub fn decode_saga(json: &RawValue) -> Result<View> {
+    serde_json::from_slice(json.get().as_bytes()).context("the saga is not understood")
+}

@@ -1,0 +1,79 @@
+//! An app's subscriptions, dead letters and read models.
+
+use http::Method;
+use serde_json::Value;
+use synod_api::{
+    DeadLetterAction, DeadLetterDecision, DeadLetterParams, DeadLetters, ProjectionChange,
+    SkipEvent, SubscriptionList, SubscriptionMove,
+};
+use synod_events::{Moved, Projection, SkippedEvent, SubscriptionStatus};
+
+use super::{AppClient, ResponseFuture, discard, with_query};
+use crate::escaped;
+
+impl<'a> AppClient<'a> {
+    pub fn list_subscriptions(self) -> ResponseFuture<'a, SubscriptionList> {
+        self.client.fetch(self.path("/subscriptions"))
+    }
+
+    pub fn list_subscriptions_json(self) -> ResponseFuture<'a, Value> {
+        self.client.fetch(self.path("/subscriptions"))
+    }
+
+    pub fn show_subscription(self, name: &str) -> ResponseFuture<'a, SubscriptionStatus> {
+        let path = self.path(&format!("/subscriptions/{}", escaped(name)));
+        self.client.fetch(path)
+    }
+
+    pub fn show_subscription_json(self, name: &str) -> ResponseFuture<'a, Value> {
+        let path = self.path(&format!("/subscriptions/{}", escaped(name)));
+        self.client.fetch(path)
+    }
+
+    pub fn move_subscription(self, name: &str, to: &SubscriptionMove) -> ResponseFuture<'a, Moved> {
+        let path = self.path(&format!("/subscriptions/{}/position", escaped(name)));
+        self.client.with_body(Method::POST, path, to)
+    }
+
+    pub fn skip_event(self, name: &str, event: &SkipEvent) -> ResponseFuture<'a, SkippedEvent> {
+        let path = self.path(&format!("/subscriptions/{}/skip", escaped(name)));
+        self.client.with_body(Method::POST, path, event)
+    }
+
+    pub fn list_dead_letters(self, name: &str, after: u64) -> ResponseFuture<'a, DeadLetters> {
+        let path = with_query(
+            &self.path(&format!("/subscriptions/{}/dead", escaped(name))),
+            &DeadLetterParams { after, limit: None },
+        );
+        self.client.fetch(path)
+    }
+
+    pub fn decide_dead_letter(
+        self,
+        name: &str,
+        position: u64,
+        action: DeadLetterAction,
+    ) -> ResponseFuture<'a, ()> {
+        let path = self.path(&format!("/subscriptions/{}/dead/{position}", escaped(name)));
+        discard(self.client.with_body(Method::POST, path, &DeadLetterDecision { action }))
+    }
+
+    pub fn list_projections(self) -> ResponseFuture<'a, Vec<Projection>> {
+        self.client.fetch(self.path("/projections"))
+    }
+
+    pub fn rebuild_projection(self, service: &str) -> ResponseFuture<'a, ProjectionChange> {
+        let path = self.path(&format!("/projections/{}/rebuild", escaped(service)));
+        self.client.without_body(Method::POST, path)
+    }
+
+    pub fn abort_rebuild(self, service: &str) -> ResponseFuture<'a, ProjectionChange> {
+        let path = self.path(&format!("/projections/{}/abort", escaped(service)));
+        self.client.without_body(Method::POST, path)
+    }
+
+    pub fn prune_projection(self, service: &str) -> ResponseFuture<'a, ProjectionChange> {
+        let path = self.path(&format!("/projections/{}/prune", escaped(service)));
+        self.client.without_body(Method::POST, path)
+    }
+}
