@@ -1,10 +1,12 @@
-//! The house rules: which crate may know which.
+//! Checks the dependencies between crates, and between the top-level modules of each crate.
 //!
-//! [`House`] is what `docs/ARCHITECTURE.md` permits, [`Package`] what cargo says there is, and
-//! [`violations`] compares the two without looking at anything else.
+//! [`Rules`] is what `docs/internals/layers.md` permits, [`Package`] is what cargo reports, and
+//! [`violations`] compares the two.
 
-mod house;
+mod cycles;
+mod imports;
 mod package;
+mod rules;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,17 +14,24 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 
-use house::House;
 use package::{DependencyKind, Package};
+use rules::Rules;
+
+const DOCUMENT: &str = "docs/internals/layers.md";
 
 /// Checks the workspace at `root` and says what was checked.
 pub(crate) fn check_workspace(root: &Path) -> anyhow::Result<String> {
-    let document = root.join("docs/ARCHITECTURE.md");
+    let document = root.join(DOCUMENT);
     let text = fs::read_to_string(&document)
         .with_context(|| format!("cannot read {}", document.display()))?;
-    let house = House::parse(&text).context("docs/ARCHITECTURE.md")?;
+    let rules = Rules::parse(&text).context(DOCUMENT)?;
     let packages = package::read_all(root)?;
-    let found = violations(&house, &packages);
+    let mut found = violations(&rules, &packages);
+    for package in packages.iter().filter(|package| package.floor().is_some()) {
+        for crate_root in &package.crate_roots {
+            found.extend(cycles::check(root, crate_root)?);
+        }
+    }
     if found.is_empty() {
         let edges = packages.iter().map(|package| package.ours.len()).sum::<usize>();
         return Ok(format!("layers: {} packages, {edges} edges, all in order", packages.len()));
@@ -30,23 +39,24 @@ pub(crate) fn check_workspace(root: &Path) -> anyhow::Result<String> {
     for violation in &found {
         eprintln!("layers: {violation}");
     }
-    bail!("{} broken house rules; see docs/ARCHITECTURE.md", found.len());
+    bail!("{} violations; see {DOCUMENT}", found.len());
 }
 
 /// Every broken rule, one line each.
-fn violations(house: &House, packages: &[Package]) -> Vec<String> {
+fn violations(rules: &Rules, packages: &[Package]) -> Vec<String> {
     let mut found = Vec::new();
     let mut used = BTreeSet::new();
     for package in packages {
-        check_floor(house, package, &mut found);
-        check_edges(house, package, &mut used, &mut found);
-        check_purity(house, package, &mut found);
+        check_floor(rules, package, &mut found);
+        check_edges(rules, package, &mut used, &mut found);
+        check_purity(rules, package, &mut found);
+        check_product_dependencies(rules, package, &mut found);
     }
-    let stale = house.edges.iter().filter(|edge| !used.contains(*edge));
+    let stale = rules.edges.iter().filter(|edge| !used.contains(*edge));
     found.extend(stale.map(|(from, to)| {
         format!("the listed edge {from} -> {to} does not exist; remove it from the list")
     }));
-    for listed in house.no_std.iter().chain(&house.may_be_unsafe) {
+    for listed in rules.no_std.iter().chain(&rules.may_be_unsafe).chain(&rules.dev_only) {
         if !packages.iter().any(|package| package.place == *listed) {
             found.push(format!("{listed} is listed, but there is no such crate"));
         }
@@ -54,16 +64,16 @@ fn violations(house: &House, packages: &[Package]) -> Vec<String> {
     found
 }
 
-fn check_floor(house: &House, package: &Package, found: &mut Vec<String>) {
+fn check_floor(rules: &Rules, package: &Package, found: &mut Vec<String>) {
     if let Some(floor) = package.floor()
-        && house.height(floor).is_none()
+        && rules.height(floor).is_none()
     {
         found.push(format!("{} stands on {floor}, which is no listed floor", package.place));
     }
 }
 
 fn check_edges(
-    house: &House,
+    rules: &Rules,
     package: &Package,
     used: &mut BTreeSet<(String, String)>,
     found: &mut Vec<String>,
@@ -76,13 +86,13 @@ fn check_edges(
             continue;
         };
         let edge = (from.clone(), to.clone());
-        match house.height(from_floor).cmp(&house.height(to_floor)) {
+        match rules.height(from_floor).cmp(&rules.height(to_floor)) {
             std::cmp::Ordering::Greater => {}
             std::cmp::Ordering::Less => {
                 found.push(format!("{from} -> {to} points up, from {from_floor} to {to_floor}"));
             }
             std::cmp::Ordering::Equal if *kind == DependencyKind::Dev => {}
-            std::cmp::Ordering::Equal if house.edges.contains(&edge) => {
+            std::cmp::Ordering::Equal if rules.edges.contains(&edge) => {
                 used.insert(edge);
             }
             std::cmp::Ordering::Equal => found.push(format!(
@@ -93,18 +103,36 @@ fn check_edges(
     }
 }
 
-fn check_purity(house: &House, package: &Package, found: &mut Vec<String>) {
+fn check_purity(rules: &Rules, package: &Package, found: &mut Vec<String>) {
     let place = &package.place;
-    if house.no_std.contains(place) {
+    if rules.no_std.contains(place) {
         if !package.is_no_std {
             found.push(format!("{place} is a replicated core; its root must say #![no_std]"));
         }
-        for theirs in package.theirs.difference(&house.no_std_dependencies) {
+        for theirs in package.theirs.difference(&rules.no_std_dependencies) {
             found.push(format!("{place} uses {theirs}, which replicated cores may not"));
         }
     }
-    if !package.takes_workspace_lints && !house.may_be_unsafe.contains(place) {
+    if !package.takes_workspace_lints && !rules.may_be_unsafe.contains(place) {
         found.push(format!("{place} must say [lints] workspace = true, which forbids unsafe code"));
+    }
+}
+
+/// Keeps test support out of the product, and clap out of its lower libraries.
+fn check_product_dependencies(rules: &Rules, package: &Package, found: &mut Vec<String>) {
+    let place = &package.place;
+    let Some(floor) = package.floor().filter(|_| !rules.dev_only.contains(place)) else { return };
+    for (to, kind) in &package.ours {
+        if *kind == DependencyKind::Normal && rules.dev_only.contains(to) {
+            found.push(format!("{place} -> {to}: {to} is dev-only; move it to [dev-dependencies]"));
+        }
+    }
+    if let Some(lowest) = &rules.lowest_clap_floor
+        && package.has_library
+        && package.requires_clap
+        && rules.height(floor) < rules.height(lowest)
+    {
+        found.push(format!("{place} depends on clap; move its argument parsing to {lowest}"));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, ensure};
@@ -17,6 +17,11 @@ pub(crate) struct Package {
     pub(crate) ours: Vec<(String, DependencyKind)>,
     /// The names of other people's packages that its code (not its tests) depends on.
     pub(crate) theirs: BTreeSet<String>,
+    /// Whether it has a normal dependency on a clap crate that is not optional.
+    pub(crate) requires_clap: bool,
+    pub(crate) has_library: bool,
+    /// The root files of its library and binaries.
+    pub(crate) crate_roots: Vec<PathBuf>,
     /// Whether the root of its library says `#![no_std]`.
     pub(crate) is_no_std: bool,
     /// Whether its manifest takes the workspace's lint table.
@@ -48,7 +53,7 @@ pub(crate) fn is_outside(place: &str) -> bool {
 
 /// Asks cargo for every package of the workspace at `root`.
 pub(crate) fn read_all(root: &Path) -> anyhow::Result<Vec<Package>> {
-    let output = crate::verify::cargo()
+    let output = crate::cargo::command()
         .args(["metadata", "--format-version=1", "--no-deps"])
         .current_dir(root)
         .stdin(Stdio::null())
@@ -90,6 +95,8 @@ fn read(metadata: &Value, places: &BTreeMap<&str, String>) -> anyhow::Result<Pac
             }
             _ if kind == DependencyKind::Normal => {
                 package.theirs.insert(name.to_owned());
+                let is_clap = name == "clap" || name.starts_with("clap_");
+                package.requires_clap |= is_clap && dependency["optional"] != true;
             }
             _ => {}
         }
@@ -97,7 +104,13 @@ fn read(metadata: &Value, places: &BTreeMap<&str, String>) -> anyhow::Result<Pac
     let manifest = fs::read_to_string(text(metadata, "manifest_path")?)?;
     package.takes_workspace_lints = takes_workspace_lints(&manifest);
     for target in metadata["targets"].as_array().context("targets are a list")? {
-        if target["kind"].as_array().is_some_and(|kinds| kinds.contains(&"lib".into())) {
+        let is_kind =
+            |kind: &str| target["kind"].as_array().is_some_and(|all| all.contains(&kind.into()));
+        if is_kind("lib") || is_kind("bin") {
+            package.crate_roots.push(text(target, "src_path")?.into());
+        }
+        if is_kind("lib") {
+            package.has_library = true;
             package.is_no_std = is_no_std(&fs::read_to_string(text(target, "src_path")?)?);
         }
     }
@@ -138,6 +151,22 @@ mod tests {
         assert!(takes_workspace_lints("[package]\nname = \"a\"\n[lints]\nworkspace = true\n"));
         assert!(!takes_workspace_lints("[lints]\n[dependencies]\nworkspace = true\n"));
         assert!(!takes_workspace_lints("[lints.rust]\nmissing_docs = \"warn\"\n"));
+    }
+
+    #[test]
+    fn optional_and_dev_dependencies_do_not_require_clap() {
+        let places = BTreeMap::from([("synod-a", "core/a".to_owned())]);
+        let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
+        let requires_clap = |kind: Option<&str>, optional: bool| {
+            let metadata = serde_json::json!({
+                "name": "synod-a", "manifest_path": manifest, "targets": [],
+                "dependencies": [{ "name": "clap", "kind": kind, "optional": optional }],
+            });
+            read(&metadata, &places).expect("well-formed metadata").requires_clap
+        };
+        assert!(requires_clap(None, false));
+        assert!(!requires_clap(None, true));
+        assert!(!requires_clap(Some("dev"), false));
     }
 
     #[test]

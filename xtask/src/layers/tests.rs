@@ -4,16 +4,17 @@ const LIST: &str = "
 # A document
 
 ```layers
-floor core
-floor engine
-edge core/wal -> core/base
+floor core engine
+clap-from engine
+dev-only core/testkit
+edge core/wal -> base  # a reason
 no-std core/base
 no-std-dependency hash
 unsafe engine/sys
 ```
 ";
 
-/// A house that breaks no rule.
+/// A workspace that breaks no rule.
 fn packages() -> Vec<Package> {
     let mut base = package("core/base", &[]);
     base.is_no_std = true;
@@ -23,7 +24,7 @@ fn packages() -> Vec<Package> {
     let wal = package("core/wal", &[("core/base", DependencyKind::Normal)]);
     let store = package("engine/store", &[("core/wal", DependencyKind::Normal)]);
     let xtask = package("./xtask", &[("engine/store", DependencyKind::Normal)]);
-    vec![base, sys, wal, store, xtask]
+    vec![base, sys, wal, store, xtask, package("core/testkit", &[])]
 }
 
 fn package(place: &str, ours: &[(&str, DependencyKind)]) -> Package {
@@ -35,19 +36,19 @@ fn package(place: &str, ours: &[(&str, DependencyKind)]) -> Package {
     }
 }
 
-/// Changes the good house and returns what the rules say then.
+/// Changes the good workspace and returns what the rules say then.
 fn broken(change: impl FnOnce(&mut Vec<Package>)) -> Vec<String> {
-    let house = House::parse(LIST).expect("the list is well-formed");
+    let rules = Rules::parse(LIST).expect("the list is well-formed");
     let mut packages = packages();
     change(&mut packages);
-    violations(&house, &packages)
+    violations(&rules, &packages)
 }
 
-/// Adds an edge between the good house's packages and returns what the rules say then.
+/// Adds an edge between the good workspace's packages and returns what the rules say then.
 fn with_edge(from: &str, to: &str, kind: DependencyKind) -> Vec<String> {
     broken(|packages| {
         let from = packages.iter_mut().find(|package| package.place == from);
-        from.expect("a package of the house").ours.push((to.into(), kind));
+        from.expect("a package of the workspace").ours.push((to.into(), kind));
     })
 }
 
@@ -57,7 +58,7 @@ fn assert_one(found: &[String], says: &str) {
 }
 
 #[test]
-fn a_house_in_order_passes() {
+fn a_workspace_in_order_passes() {
     assert_eq!(broken(|_| ()), Vec::<String>::new());
 }
 
@@ -131,13 +132,35 @@ fn a_listed_crate_that_is_gone_fails() {
 #[test]
 fn a_malformed_list_names_the_line() {
     let bad = |line: &str| {
-        let error = House::parse(&format!("```layers\n{line}\n```\n")).expect_err(line);
+        let error = Rules::parse(&format!("```layers\n{line}\n```\n")).expect_err(line);
         format!("{error:#}")
     };
-    assert!(bad("edge core/a -> engine/b").contains("only edges within one floor"));
+    assert!(bad("floor a b\nedge a/x -> b/y").contains("only edges within one floor"));
+    assert!(bad("edge core/a -> b b").contains("b is listed twice"));
+    assert!(bad("clap-from cli").contains("cli is not a listed floor"));
     assert!(bad("edge core/a").contains("expected `from -> to`"));
     assert!(bad("roof blue").contains("line `roof blue`"));
     assert!(bad("floor a\nfloor a").contains("listed twice"));
-    assert!(House::parse("no block").is_err());
-    assert!(House::parse("```layers\nfloor a\n").is_err());
+    assert!(Rules::parse("no block").is_err());
+    assert!(Rules::parse("```layers\nfloor a\n").is_err());
+}
+
+#[test]
+fn only_tests_may_use_a_dev_only_crate() {
+    let found = with_edge("engine/store", "core/testkit", DependencyKind::Normal);
+    assert_one(&found, "core/testkit is dev-only");
+    assert!(with_edge("engine/store", "core/testkit", DependencyKind::Dev).is_empty());
+}
+
+#[test]
+fn product_libraries_on_low_floors_may_not_use_clap() {
+    let with_clap = |place: &str, has_library| {
+        broken(|packages| {
+            packages.push(Package { has_library, requires_clap: true, ..package(place, &[]) });
+        })
+    };
+    assert_one(&with_clap("core/library", true), "core/library depends on clap");
+    assert!(with_clap("core/program", false).is_empty());
+    assert!(with_clap("core/testkit", true).is_empty());
+    assert!(with_clap("engine/library", true).is_empty());
 }
