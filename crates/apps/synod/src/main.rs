@@ -12,7 +12,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 fn main() -> ExitCode {
     // The shim must stay single-threaded, so it starts before anything else.
     if std::env::args_os().nth(1).is_some_and(|word| word == "shim") {
-        return synod_agent::shim::main();
+        return synod_shim::main();
     }
     synod_cli::main()
 }

@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use clap::Args;
-use synod_agent::log::{LogReader, trace_id};
 use synod_agent::offline;
 use synod_cli_session::{Session, of_apps};
 use synod_client::Client;
@@ -10,6 +9,7 @@ use synod_correlate::printable;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_diagnose::{stalled, why};
 use synod_diagnosis::{Cause, Reason};
+use synod_logs::{LogReader, trace_id};
 use synod_term::{Exit, Output, Terminal, Tone, moment_ms};
 
 use crate::cause_json::told;

@@ -7,12 +7,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use synod_agent::log::{Level, LogFilter, LogLine, LogQuery, LogReader, trace_id};
 use synod_agent::offline;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, log_lines, named, of_apps};
 use synod_client::Client;
 use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_logs::{Level, LogFilter, LogLine, LogQuery, LogReader, trace_id};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_telemetry::Log;
 use synod_term::{Exit, Output, Terminal};

@@ -1,7 +1,7 @@
 //! Formats the log lines of services.
 
-use synod_agent::log::{Level, LogLine};
 use synod_correlate::printable;
+use synod_logs::{Level, LogLine};
 use synod_term::{Terminal, Tone, moment_us};
 
 /// A line as people read it: when, who, how important, what. `None` for one that only says that the line
@@ -38,7 +38,7 @@ fn last_state(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use synod_agent::log::Stream;
+    use synod_logs::Stream;
 
     use super::*;
     use synod_term::ColorChoice;

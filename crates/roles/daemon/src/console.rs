@@ -9,13 +9,13 @@ use std::{fs, io};
 
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::join_all;
-use synod_agent::log::LogReader;
 use synod_api::MemberStatus;
 use synod_client::Client;
 use synod_console::{Console, Front, MemberReport, Members, Watched, Why};
 use synod_datadir::DataDir;
 use synod_diagnose::stalled;
 use synod_diagnose::why::{of_all, of_trace};
+use synod_logs::LogReader;
 use synod_serve::{Entry, Listener, Room};
 use synod_store::Cluster;
 use synod_task::Tasks;

@@ -6,13 +6,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, process};
 
 use anyhow::{Context, Result, anyhow};
-use synod_agent::log::LogReader;
 use synod_agent::{Agent, AgentOptions, GatewayProgress, Roster, UsageReader, tell_lost};
 use synod_api::{DaemonInfo, RejectedObject};
 use synod_console::Console;
 use synod_datadir::{DataDir, taken_down};
 use synod_http::{Api, ClusterApi};
 use synod_jobs::{Jobs, Loop, LoopOptions};
+use synod_logs::LogReader;
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_proxy::{FailedConnection, OnFailedConnection, ServedSoFar, View};
 use synod_registry::{Addresses, Registry};

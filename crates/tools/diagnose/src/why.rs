@@ -8,10 +8,10 @@ mod request;
 mod trace;
 
 use anyhow::Result;
-use synod_agent::log::LogReader;
 use synod_client::Client;
 use synod_diagnosis::{Cause, Reason, SLOW_MS, causes, of_answer};
 use synod_jobs::AppStatus;
+use synod_logs::LogReader;
 
 use crate::stalled;
 pub use facts::without_daemon;

@@ -4,8 +4,8 @@ use std::future::pending;
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
-use synod_agent::log::{LogLine, LogQuery};
 use synod_client::{Client, Lines};
+use synod_logs::{LogLine, LogQuery};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The window, and what services print if that is wanted.

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use synod_agent::log::{LogLine, LogQuery};
 use synod_cli_session::log_lines;
 use synod_jobs::{AppStatus, InstanceReport};
+use synod_logs::{LogLine, LogQuery};
 use synod_placement::{Desired, ExitCause, Instance, Phase};
 use synod_term::Tone;
 

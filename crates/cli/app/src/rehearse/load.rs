@@ -5,9 +5,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::process::{ExitStatus, Stdio};
 
 use anyhow::{Context, Result};
-use synod_agent::log::{LogQuery, LogReader};
 use synod_daemon::programs;
 use synod_jobs::AppStatus;
+use synod_logs::{LogQuery, LogReader};
 use synod_manifest::{App, Kind};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_placement::ServiceState;

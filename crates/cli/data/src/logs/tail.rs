@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use anyhow::Result;
-use synod_agent::log::{LogLine, LogQuery, LogReader};
+use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_telemetry::Log;
 
 use super::ago_ms;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use synod_agent::log::{LogLine, LogQuery, LogReader};
 use synod_cli_session::Session;
 use synod_cli_session::log_lines::shown;
 use synod_correlate::printable;
+use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_sagas::{StepView, View};
 use synod_term::{Cell, Table, Terminal, Tone, moment_ms};
 

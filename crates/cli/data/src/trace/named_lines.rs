@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use synod_agent::log::{LogLine, Stream};
+use synod_logs::{LogLine, Stream};
 
 /// A stack is printed at once with its line. What comes so much later is about something else.
 const GAP_MAX_US: u64 = 1_000_000;

@@ -5,10 +5,10 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use synod_agent::log::{LogQuery, LogReader};
 use synod_api::LogRecordParams;
 use synod_client::Client;
 use synod_correlate::{APART_MAX_US, as_line, drop_printed, severity};
+use synod_logs::{LogQuery, LogReader};
 use synod_telemetry::Log;
 
 use super::{LOOK_EVERY, ago_us};

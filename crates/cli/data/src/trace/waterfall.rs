@@ -4,9 +4,9 @@
 use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::Value;
-use synod_agent::log::Level;
 use synod_api::TraceDetails;
 use synod_correlate::{Tree, details, printable, said_in};
+use synod_logs::Level;
 use synod_telemetry::{Span, Trace};
 use synod_term::{Cell, Table, Terminal, Tone, moment_us};
 

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
-use synod_agent::log::{LogLine, LogQuery, LogReader};
 use synod_agent::{offline, variable_name};
 use synod_api::{LogRecordParams, ServiceUrls};
 use synod_client::Client;
@@ -13,6 +12,7 @@ use synod_client::manifest::applied;
 use synod_datadir::DataDir;
 use synod_diagnosis::{Cause, Facts, Service, causes, taken_port};
 use synod_jobs::{AppStatus, ServiceStatus};
+use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_manifest::{Kind, Segment, Service as Applied};
 use synod_operation::{Failure, FailureKind};
 use synod_placement::{JobSummary, Phase, ServiceState};

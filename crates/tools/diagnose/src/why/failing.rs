@@ -1,10 +1,10 @@
 //! Gathering the requests that services have failed lately, or answered slowly.
 
 use anyhow::Result;
-use synod_agent::log::LogReader;
 use synod_api::{MetricParams, ServiceUsage, TraceParams, UsageParams};
 use synod_client::Client;
 use synod_diagnosis::{Facts, Failing, SLOW_MS, Service, Trace};
+use synod_logs::LogReader;
 use synod_proxy::is_failure;
 use synod_telemetry::Series;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
-use synod_agent::log::{Level, LogLine, Stream};
 use synod_api::LogRecordParams;
 use synod_client::Client;
 use synod_correlate::printable;
 use synod_diagnosis::{Thrown, is_known};
+use synod_logs::{Level, LogLine, Stream};
 use synod_telemetry::Log;
 
 /// ERROR, as OTLP counts.

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Result;
-use synod_agent::log::LogLine;
 use synod_api::TimelineParams;
 use synod_client::Client;
 use synod_diagnosis::{Change, Crash, Service};
+use synod_logs::LogLine;
 use synod_placement::{Phase, ServiceState};
 use synod_telemetry::Event;
 

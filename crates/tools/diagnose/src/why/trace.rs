@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
 use serde_json::Value;
-use synod_agent::log::{Level, LogFilter, LogLine, LogQuery, LogReader};
 use synod_client::Client;
 use synod_diagnosis::{Cause, Facts, Line, Reason, Role, Span, Trace, explained};
+use synod_logs::{Level, LogFilter, LogLine, LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind};
 use synod_telemetry::Span as TracedSpan;
 
