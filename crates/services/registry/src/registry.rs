@@ -67,7 +67,7 @@ impl Registry {
         health: Health,
     ) -> Result<Revision, Error> {
         let key = RegistrationKey::new(app, service, instance);
-        let range = KeyRange::key(registration_path(key)?);
+        let range = KeyRange::key(registration_path(&key)?);
         loop {
             let found = list(&*self.store, SYNOD, std::slice::from_ref(&range)).await?;
             let Some(kv) = found.kvs.first() else { return Err(Error::NotRegistered(key)) };
@@ -94,7 +94,7 @@ impl Registry {
         service: &str,
         instance: &str,
     ) -> Result<Option<Revision>, Error> {
-        let path = RegistrationKey::new(app, service, instance).path()?;
+        let path = registration_path(&RegistrationKey::new(app, service, instance))?;
         let delete = DeleteRange::new(SYNOD, KeyRange::key(path));
         let done = self.store.txn(Txn::new(vec![Op::Delete(delete)])).await?;
         Ok(changed(&done))

@@ -3,7 +3,7 @@
 use serde_json::value::RawValue;
 use synod_controller::Corrupt;
 use synod_jobs::ReadError;
-use synod_store::{Error as StoreError, Store};
+use synod_store::Error as StoreError;
 use thiserror::Error;
 
 /// Why something could not be done with a saga.

@@ -18,7 +18,7 @@ use crate::clock::Timestamp;
 use crate::definition::{Definition, Definitions};
 use crate::ended;
 use crate::error::SagaError;
-use crate::record::{Record, key};
+use crate::record::{ATTEMPTS, Record, key};
 use crate::restore::Restore;
 use crate::start::{Found, begin_from};
 

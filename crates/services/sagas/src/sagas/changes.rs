@@ -11,7 +11,7 @@ use crate::ask::ANSWER_BYTES;
 use crate::clock::Timestamp;
 use crate::ended::Ended;
 use crate::error::{SagaError, check_len};
-use crate::record::{Record, SAGAS, key};
+use crate::record::{ATTEMPTS, Record, SAGAS, key};
 use crate::start::{Found, INPUT_BYTES};
 use crate::undo::{is_turned_back, take_back};
 use crate::{ended, id};
