@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use http::{Request, Response};
@@ -201,13 +202,21 @@ impl Shared {
 
 /// Serves a request of gRPC's with one answer.
 pub(crate) async fn unary<C: Call>(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
-    let (head, body) = request.into_parts();
-    let caller = Caller::new(MetadataMap::from_headers(head.headers), &head.extensions);
     let answer = async {
-        let call = message::read::<C>(body, shared.longest()).await?;
-        message::response(&shared.call(&caller, call).await?)
+        let (caller, bytes) = receive(request, shared.longest()).await?;
+        message::response(&shared.call(&caller, message::decode::<C>(bytes)?).await?)
     };
     answer.await.unwrap_or_else(Status::into_http)
+}
+
+/// Reads a unary request. This part is not generic, so that it is compiled once for all methods.
+fn receive(
+    request: Request<Body>,
+    longest: usize,
+) -> impl Future<Output = Result<(Caller, Bytes), Status>> {
+    let (head, body) = request.into_parts();
+    let caller = Caller::new(MetadataMap::from_headers(head.headers), &head.extensions);
+    async move { Ok((caller, message::read(body, longest).await?)) }
 }
 
 /// Serves a request of gRPC's with a stream of answers.

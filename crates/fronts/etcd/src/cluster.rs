@@ -50,7 +50,7 @@ impl Call for MemberAddRequest {
         let mut members = members_before_change(shared).await?;
         let added = member(shared.cluster.add_member(new).await?);
         members.push(added.clone());
-        members.sort_by_key(|member| member.id);
+        members.sort_unstable_by_key(|member| member.id);
         Ok(MemberAddResponse {
             header: Some(shared.standing.plain_header()),
             member: Some(added),

@@ -63,13 +63,22 @@ impl Front {
     ///
     /// # Errors
     /// When the store can't be asked.
-    pub async fn new(
+    pub fn new(
         store: Arc<dyn Store>,
         cluster: Arc<dyn Cluster>,
         options: Options,
         tasks: &Tasks,
+    ) -> BoxFuture<'static, Result<Self, StoreError>> {
+        // A public `async fn` would be compiled in its caller, together with the tasks that it spawns.
+        Box::pin(Self::start(store, cluster, options, tasks.child()))
+    }
+
+    async fn start(
+        store: Arc<dyn Store>,
+        cluster: Arc<dyn Cluster>,
+        options: Options,
+        tasks: Tasks,
     ) -> Result<Self, StoreError> {
-        let tasks = tasks.child();
         let keyspace = store.create_keyspace(&options.keyspace, options.quota_bytes).await?;
         let standing = Arc::new(Standing::new(&*cluster).await?);
         let hub = Hub::start(&store, keyspace, Arc::clone(&standing), &tasks).await?;

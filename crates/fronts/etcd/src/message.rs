@@ -21,10 +21,7 @@ pub(crate) const PREFIX: usize = 5;
 const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Reads a request that is no longer than `longest`.
-pub(crate) async fn read<M: Message + Default>(
-    mut body: Body,
-    longest: usize,
-) -> Result<M, Status> {
+pub(crate) async fn read(mut body: Body, longest: usize) -> Result<Bytes, Status> {
     let mut bytes = next(&mut body).await?.unwrap_or_default();
     check_length(&bytes, longest)?;
     if let Some(second) = next(&mut body).await? {
@@ -48,6 +45,10 @@ pub(crate) async fn read<M: Message + Default>(
     if bytes.get_u32() as usize != bytes.len() {
         return Err(Status::internal("the request is not one whole message"));
     }
+    Ok(bytes)
+}
+
+pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     M::decode(bytes).map_err(|error| Status::internal(error.to_string()))
 }
 
@@ -83,9 +84,13 @@ pub(crate) fn response(message: &impl Message) -> Result<Response<Body>, Status>
     let mut bytes = BytesMut::with_capacity(PREFIX + len);
     bytes.put_slice(&prefix);
     message.encode_raw(&mut bytes);
+    Ok(framed_response(bytes))
+}
+
+fn framed_response(bytes: BytesMut) -> Response<Body> {
     let mut response = Response::new(Body::new(Answer::Message(bytes.freeze())));
     response.headers_mut().insert(http::header::CONTENT_TYPE, CONTENT_TYPE);
-    Ok(response)
+    response
 }
 
 /// What precedes a message of this length. Ranges without a limit can be longer than the wire takes.
@@ -143,7 +148,8 @@ mod tests {
     async fn read_pieces(pieces: &[&'static [u8]]) -> Result<i64, Code> {
         let frames = pieces.iter().map(|piece| Frame::data(Bytes::from_static(piece)));
         let frames: Vec<_> = frames.map(Ok::<_, Infallible>).collect();
-        let read = read::<CompactionRequest>(Body::new(StreamBody::new(iter(frames))), 16).await;
+        let read = read(Body::new(StreamBody::new(iter(frames))), 16).await;
+        let read = read.and_then(decode::<CompactionRequest>);
         read.map(|request| request.revision).map_err(|status| status.code())
     }
 

@@ -9,12 +9,27 @@ use synod_etcd_proto::v3electionpb::{
     CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest,
 };
 use synod_etcd_proto::v3lockpb::{LockRequest, UnlockRequest};
+use synod_store::BoxFuture;
 use tonic::Status;
 use tonic::body::Body;
 
 use crate::call::{Shared, duplex, streamed, unary};
 use crate::metrics::Name;
 use crate::{deadline, lease, watch};
+
+/// The future is boxed, because every call would otherwise be as large as the largest one.
+type Handler = fn(Arc<Shared>, Request<Body>) -> BoxFuture<'static, Response<Body>>;
+
+/// Serves a gRPC call.
+pub(crate) async fn answer(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
+    let path = request.uri().path();
+    let Some((service, method, handler)) = route(path) else {
+        return Status::unimplemented(format!("unknown method {path}")).into_http();
+    };
+    let running = shared.metrics.start(service, method);
+    let time = deadline::time(request.headers());
+    running.answer(deadline::within(time, handler(shared, request)).await)
+}
 
 macro_rules! routes {
     ($($service:literal { $($method:literal = $kind:ident $serve:expr;)+ })+) => {
@@ -23,22 +38,14 @@ macro_rules! routes {
             $($((stringify!($kind), $service, $method),)+)+
         ];
 
-        /// Answers a call of gRPC's.
-        pub(crate) async fn answer(
-            shared: Arc<Shared>,
-            request: Request<Body>,
-        ) -> Response<Body> {
-            let path = request.uri().path();
-            let name = path.strip_prefix('/').and_then(|path| path.split_once('/'));
-            match name {
-                $($(Some(($service, $method)) => {
-                    let running = shared.metrics.start($service, $method);
-                    let time = deadline::time(request.headers());
-                    // In a box of its own: otherwise each call would be as large as the largest.
-                    let call = Box::pin($serve(shared, request));
-                    running.answer(deadline::within(time, call).await)
+        /// Returns the service, the method and the handler of a path.
+        fn route(path: &str) -> Option<(&'static str, &'static str, Handler)> {
+            match path.strip_prefix('/')?.split_once('/')? {
+                $($(($service, $method) => {
+                    let handler: Handler = |shared, request| Box::pin($serve(shared, request));
+                    Some(($service, $method, handler))
                 })+)+
-                _ => Status::unimplemented(format!("unknown method {path}")).into_http(),
+                _ => None,
             }
         }
     };
