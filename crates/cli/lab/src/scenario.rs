@@ -81,7 +81,7 @@ fn read(args: &ScenarioArgs, terminal: &Terminal) -> Result<Scenario> {
     })?;
     Scenario::parse(&shown, &text).map_err(|problems| {
         for problem in &problems {
-            terminal.error(&synod_manifest::render(problem, &text, &shown));
+            terminal.error(&synod_toml::render(problem, &text, &shown));
         }
         let count = problems.len();
         let noun = if count == 1 { "problem" } else { "problems" };

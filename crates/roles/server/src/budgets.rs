@@ -19,7 +19,7 @@ pub fn quota(text: &str) -> Result<u64, &'static str> {
     if text == "none" {
         return Ok(0);
     }
-    let bytes = synod_manifest::parse_size(text).or_else(|| text.parse().ok());
+    let bytes = synod_text::parse_size(text).or_else(|| text.parse().ok());
     bytes.filter(|bytes| *bytes > 0).ok_or("write a size such as 512MiB or 8GiB, or `none`")
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use synod_manifest::Problem;
+use synod_toml::Problem;
 
 use crate::sheet::{Keys, Placed, Sheet};
 

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use synod_manifest::{Problem, did_you_mean, parse_duration};
+use synod_text::{did_you_mean, parse_duration};
+use synod_toml::Problem;
 use toml_edit::{Document, Item, Key, TableLike, Value};
 
 /// The text of a file and what is wrong with it.

@@ -18,8 +18,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use synod_base::Digest;
 use synod_datadir::DataDir;
-use synod_manifest::{App, Service};
 use synod_operation::{Failure, FailureKind, Interrupts, Reporter};
+use synod_spec::{App, Service};
 use synod_sys::lock::{Error as LockError, LockFile};
 
 use crate::{program, sources};

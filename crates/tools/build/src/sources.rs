@@ -26,7 +26,7 @@ use synod_agent::youngest_ms;
 use synod_base::Digest;
 use synod_datadir::DataDir;
 use synod_jobs::Sources;
-use synod_manifest::{App, Kind, Segment, Service, Template};
+use synod_spec::{App, Kind, Segment, Service, Template};
 
 use command::{Command, base_name, commands};
 use language::{Language, find_program, interpreter, is_interpreter, is_source};

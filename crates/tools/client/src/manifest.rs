@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use synod_api::AppliedManifest;
-use synod_manifest::{App, Options};
+use synod_manifest::Options;
+use synod_spec::App;
 
 use crate::Client;
 

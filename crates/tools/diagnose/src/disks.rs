@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use synod_diagnosis::Disk;
-use synod_manifest::{Segment, Service};
+use synod_spec::{Segment, Service};
 
 /// Where a service of an app writes most, and its name as `app/service`.
 pub fn written(app: &str, service: &Service) -> (PathBuf, String) {

@@ -12,8 +12,8 @@ use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use synod_manifest::{App, Segment};
 use synod_operation::{Failure, FailureKind};
+use synod_spec::{App, Segment};
 use synod_sys::ownership::OwnedDirectory;
 use tempfile::TempDir;
 

@@ -7,7 +7,7 @@ mod references;
 pub mod sandbox;
 
 use synod_datadir::DataDir;
-use synod_manifest::{App, Template};
+use synod_spec::{App, Template};
 
 pub use copy::{DataCopy, temporary_directory};
 pub use paths::{is_allowed, resolve};

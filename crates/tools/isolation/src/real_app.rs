@@ -10,8 +10,9 @@ use synod_agent::offline;
 use synod_client::Client;
 use synod_client::manifest::applied;
 use synod_datadir::DataDir;
-use synod_manifest::{App, Options, Service};
+use synod_manifest::Options;
 use synod_operation::{Failure, FailureKind};
+use synod_spec::{App, Service};
 
 use crate::resolve;
 

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use synod_agent::CallerEnvironment;
-use synod_manifest::{App, Segment, Service, Template};
 use synod_operation::{Failure, FailureKind};
+use synod_spec::{App, Segment, Service, Template};
 
 use crate::{is_allowed, resolve};
 

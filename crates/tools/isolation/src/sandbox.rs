@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use synod_manifest::App;
+use synod_spec::App;
 use synod_sys::namespace::{Namespaces, Network};
 
 use crate::{DataCopy, RealApp, is_allowed, resolve};

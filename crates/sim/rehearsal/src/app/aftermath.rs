@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use synod_client::Client;
 use synod_events::{DeadLetter, Failure, SubscriptionStatus};
-use synod_manifest::{Action, App, Listener, SagaStep};
 use synod_operation::Interrupts;
 use synod_sagas::{StepView, View};
+use synod_spec::{Action, App, Listener, SagaStep};
 use tokio::time::{Instant, sleep};
 
 use super::relay;

@@ -7,9 +7,7 @@ use anyhow::{Context, Result};
 use synod_agent::variable_name;
 use synod_api::ServiceUrls;
 use synod_client::Client;
-use synod_manifest::{
-    Action, App, EndpointPart, Listener, Port, Protocol, Segment, Service, Template,
-};
+use synod_spec::{Action, App, EndpointPart, Listener, Port, Protocol, Segment, Service, Template};
 
 use super::{LOAD, relay};
 use crate::{Caller, Edge, Intermediary, Upstream};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use synod_client::Client;
 use synod_jobs::AppStatus;
-use synod_manifest::Kind;
 use synod_placement::ExitCause;
+use synod_spec::Kind;
 use tokio::time::sleep;
 
 use crate::Finding;

@@ -10,8 +10,8 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use synod_isolation::is_allowed;
-use synod_manifest::App;
 use synod_operation::{Failure, FailureKind};
+use synod_spec::App;
 use synod_sys::process::written_files;
 
 use super::writes::OF_NOBODY;

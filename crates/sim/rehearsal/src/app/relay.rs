@@ -9,7 +9,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
 use synod_agent::variable_name;
-use synod_manifest::{Options, Service, Template};
+use synod_manifest::Options;
+use synod_spec::{Service, Template};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;

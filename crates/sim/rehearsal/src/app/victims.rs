@@ -9,7 +9,7 @@ use anyhow::Result;
 use synod_client::Client;
 use synod_daemon::data_plane;
 use synod_datadir::{DataDir, LocalCluster, StoreChoice};
-use synod_manifest::App;
+use synod_spec::App;
 use synod_sys::lock::{Holder, LockFile};
 use synod_sys::process::Process;
 use synod_sys::signal::Signal;

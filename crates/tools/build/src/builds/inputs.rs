@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use synod_base::Digest;
-use synod_manifest::Build;
+use synod_spec::Build;
 
 use super::ignored::Ignored;
 use crate::sources;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use synod_base::Digest;
-use synod_manifest::{App, Build, Service, Template};
 use synod_operation::{Interrupts, Reporter};
+use synod_spec::{App, Build, Service, Template};
 
 use super::When;
 use super::inputs::{Inputs, Record, Unread};

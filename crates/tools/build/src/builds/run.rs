@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use synod_manifest::{Build, Service};
 use synod_operation::{Failure, FailureKind, Interrupts, Reporter};
+use synod_spec::{Build, Service};
 use synod_sys::process::{Process, boot, signal_group};
 use synod_sys::signal::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};

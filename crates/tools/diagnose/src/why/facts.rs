@@ -13,9 +13,9 @@ use synod_datadir::DataDir;
 use synod_diagnosis::{Cause, Facts, Service, causes, taken_port};
 use synod_jobs::{AppStatus, ServiceStatus};
 use synod_logs::{LogLine, LogQuery, LogReader};
-use synod_manifest::{Kind, Segment, Service as Applied};
 use synod_operation::{Failure, FailureKind};
 use synod_placement::{JobSummary, Phase, ServiceState};
+use synod_spec::{Kind, Segment, Service as Applied};
 
 use super::logged::{self, text};
 use super::past::Past;

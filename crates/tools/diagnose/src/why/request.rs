@@ -15,8 +15,8 @@ use synod_client::Client;
 use synod_diagnosis::Answer;
 use synod_jobs::AppStatus;
 use synod_logs::{LogFilter, LogLine, LogQuery, LogReader};
-use synod_manifest::Route;
 use synod_operation::{Failure, FailureKind};
+use synod_spec::Route;
 use tokio::net::TcpStream;
 
 use super::facts::{ago_us, read};
