@@ -6,7 +6,7 @@ use anyhow::Result;
 use synod_caller::Caller;
 use synod_events::{Keyspaces, Subscriptions};
 use synod_manifest::Listener;
-use synod_registry::{Address, AddressKey, Addresses};
+use synod_registry::{AddressCache, Addresses};
 use synod_sagas::Sagas;
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::watch;
@@ -34,16 +34,14 @@ pub(crate) async fn start(
     let addresses = Addresses::of_node(store, &kept.node).watch(None).await?;
     let (published, known) = watch::channel(Arc::new(addresses.entries().clone()));
     tasks.spawn(TaskKind::lasting("addresses-of-listeners"), addresses.publish(published));
-    let address = move |app: &str, to: &Listener| {
-        let key = AddressKey::service(app, &to.service, &to.port);
-        known.borrow().get(&key).copied().map(Address::socket_addr)
-    };
+    let cache = AddressCache::new(known);
+    let address = move |app: &str, to: &Listener| cache.service(app, &to.service, &to.port);
     let caller = Caller::new(Arc::new(address));
     let post = synod_events::by_http(caller.clone());
     let mut deliveries = subscriptions.deliveries(&kept.node, post);
     deliveries.companion = sagas.conductor(synod_sagas::by_http(caller));
     let _on_it = programs.enter();
-    tasks.spawn(TaskKind::lasting("deliveries").waits(), deliveries.run(tasks.child()));
+    tasks.spawn_boxed(TaskKind::lasting("deliveries").waits(), deliveries.run(tasks.child()));
     Ok((subscriptions, sagas))
 }
 

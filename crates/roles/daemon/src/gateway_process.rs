@@ -27,7 +27,8 @@ pub fn run(data_dir: &DataDir, control: &Path) -> Result<()> {
         tracing::warn!(%error, "the limit of open files stays as it is");
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    runtime(cores.min(THREADS_MAX), "synod-data")?.block_on(async {
+    let runtime = runtime(cores.min(THREADS_MAX), "synod-data")?;
+    synod_task::block_on(&runtime, async {
         let mut interrupts = Interrupts::new()?;
         let restarter = DaemonRestarter(data_dir.clone());
         let tasks = Tasks::new();

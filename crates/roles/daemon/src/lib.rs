@@ -67,7 +67,7 @@ fn serve(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
         return Ok(());
     }
     let control = runtime(1, "synod-control")?;
-    control.block_on(async {
+    synod_task::block_on(&control, async {
         let mut interrupts = Interrupts::new()?;
         let tasks = Tasks::new();
         let kept = Kept::open(data_dir, args, &tasks).await?;

@@ -87,7 +87,7 @@ impl Parts {
         // comes back after a crash need not wait for the epoch of the one before.
         let control = Loop::new(Arc::clone(store), LoopOptions::new(node.as_str(), now_ms));
         let cancelled = tasks.child();
-        let run = async move { control.run(cancelled.cancelled()).await };
+        let run = control.run(Box::pin(async move { cancelled.cancelled().await }));
         tasks.spawn(TaskKind::lasting("jobs-loop").waits(), run);
 
         let programs = Programs::listen(data_dir, data_plane.view())?;

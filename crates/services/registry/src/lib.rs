@@ -13,6 +13,7 @@
 //! reason to fail the whole answer.
 
 mod address;
+mod address_cache;
 mod error;
 mod keys;
 mod node_lease;
@@ -21,6 +22,7 @@ mod registration_key;
 mod registry;
 
 pub use address::{Address, AddressKey, Addresses};
+pub use address_cache::AddressCache;
 pub use error::Error;
 pub use node_lease::{NODE_LEASE_TTL, NodeLease};
 pub use registration::{Filter, Health, RegisteredPort, Registration};
