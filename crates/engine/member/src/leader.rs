@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_base::{LeaseId, MemberId};
+use synod_base::{Backoff, LeaseId, MemberId};
 use synod_net::{AskError, Handle};
 use synod_store::{ChangeError, Error, LeaseStatus};
 use synod_task::Tasks;
@@ -22,8 +22,7 @@ use crate::watchers::Watchers;
 const PATIENCE: Duration = Duration::from_secs(7);
 
 /// The pause before asking again. Leadership moves within a round trip when it is handed over.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const BACKOFF: Backoff = Backoff::from_millis(10, 250);
 
 /// Asks the leader, which may be this member. Clones are the same.
 #[derive(Clone)]
@@ -71,7 +70,7 @@ impl Leader {
     /// anew, for a bounded time.
     pub(crate) async fn ask(&self, question: Question) -> Result<Reply, ChangeError> {
         let deadline = Instant::now() + PATIENCE;
-        let mut pause = PAUSE_MIN;
+        let mut pause = BACKOFF.min;
         loop {
             let answer = match self.serve(question.clone()).await {
                 Err(ChangeError::NotLeader) => self.forward(&question, deadline).await,
@@ -82,7 +81,7 @@ impl Leader {
                 return answer;
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = BACKOFF.after(pause);
         }
     }
 

@@ -15,6 +15,7 @@ use std::{fs, io};
 
 use anyhow::{Context, Result};
 use synod_agent::{Companion, offline};
+use synod_base::Backoff;
 use synod_datadir::DataDir;
 use synod_proxy::{BindError, Setup, Steering, TrustedProxies, View};
 use synod_serve::{Entry, Listener, Metrics, Room};
@@ -37,8 +38,7 @@ const CLIENTS_MAX: usize = 64;
 /// How long one that runs may take to say what it has. Without it the gateway would lose its port.
 const TAKE_UP_MAX: Duration = Duration::from_secs(10);
 /// How often one that starts is looked for: first often, since everybody waits for it.
-const LOOK_MIN: Duration = Duration::from_millis(1);
-const LOOK_MAX: Duration = Duration::from_millis(50);
+const POLL: Backoff = Backoff::from_millis(1, 50);
 /// How long connections wait for one that starts, and for one that comes again after a failure, before they
 /// are told.
 const START_MAX: Duration = Duration::from_secs(30);
@@ -318,7 +318,7 @@ impl Steer {
 
     /// Waits for it. From `give_up` on callers are told that it is not there.
     async fn connect(&self, give_up: Option<Instant>) -> Steering {
-        let mut pause = LOOK_MIN;
+        let mut pause = POLL.min;
         let mut stand_in = None;
         loop {
             if stand_in.is_none() && give_up.is_some_and(|at| Instant::now() >= at) {
@@ -339,7 +339,7 @@ impl Steer {
                 return steering;
             }
             sleep(pause).await;
-            pause = (pause * 2).min(LOOK_MAX);
+            pause = POLL.after(pause);
         }
     }
 }
@@ -369,7 +369,7 @@ fn listen(data_dir: &DataDir, args: &DaemonOptions, view: &View) -> Result<(u16,
 /// Completes when nobody listens there.
 async fn free(address: SocketAddr) {
     while TcpListener::bind(address).is_err() {
-        sleep(LOOK_MAX).await;
+        sleep(POLL.max).await;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_base::{Decode, LogIndex, MemberId, Reader};
+use synod_base::{Backoff, Decode, LogIndex, MemberId, Reader};
 use synod_net::{AskError, Handle};
 use synod_replica::{Checksum, Comparison};
 use synod_store::MemberStatus;
@@ -24,7 +24,8 @@ pub(super) enum Outcome {
 
 /// Waits for whichever member is behind, so the caller must set a timeout. Cancel safe.
 pub(super) async fn compare(mailbox: Mailbox, peers: Handle, peer: MemberId) -> Outcome {
-    let mut backoff = POLL_INTERVAL;
+    let backoff = Backoff::new(POLL_INTERVAL, Duration::MAX);
+    let mut delay = backoff.min;
     loop {
         let response = match peers.ask(peer, topic::CHECKUP, STATUS_ONLY, ROUND_TIMEOUT).await {
             Ok(response) => response,
@@ -37,8 +38,8 @@ pub(super) async fn compare(mailbox: Mailbox, peers: Handle, peer: MemberId) -> 
         if let Some(comparison) = compare_with(&mailbox, &status).await {
             return Outcome::Compared(status.applied, comparison);
         }
-        sleep(backoff).await;
-        backoff *= 2;
+        sleep(delay).await;
+        delay = backoff.after(delay);
     }
 }
 

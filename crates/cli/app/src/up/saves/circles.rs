@@ -6,6 +6,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use synod_base::Backoff;
+
 /// People save the same file less often than this.
 const QUICK: Duration = Duration::from_secs(2);
 /// The same for files that programs write more often than people.
@@ -43,7 +45,11 @@ impl Circles {
             return None;
         }
         let is_over = self.again >= AGAIN_MAX;
-        Some(if is_over { Duration::MAX } else { REST_MIN * 2_u32.pow(self.again - 1) })
+        Some(if is_over {
+            Duration::MAX
+        } else {
+            Backoff::new(REST_MIN, Duration::MAX).delay(self.again - 1)
+        })
     }
 
     /// Whether there are no others than those that were built for. Of data each time another file may come.

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use synod_base::Backoff;
+
 /// People save less often than this, and seldom several times in a row.
 const QUICK: Duration = Duration::from_secs(2);
 /// So many quick changes in a row come from a program.
@@ -34,7 +36,8 @@ impl Pace {
             (false, true) => PAUSE_MIN * 10,
             (false, false) => Duration::ZERO,
         };
-        self.pause = if least.is_zero() { least } else { (self.pause * 2).clamp(least, PAUSE_MAX) };
+        self.pause =
+            if least.is_zero() { least } else { Backoff::new(least, PAUSE_MAX).after(self.pause) };
         !is_idle && self.quick == QUICK_MAX
     }
 }
