@@ -4,24 +4,20 @@
 //! ever. So probes are answered before the store works, and operators can ask who is missing. Everybody else
 //! is kept waiting until then: many would take an error for the last word.
 
-use std::convert::Infallible;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
-use http_body_util::BodyExt;
-use http_body_util::combinators::UnsyncBoxBody;
-use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto;
+use hyper::body::Incoming;
 use synod_etcd::{Error, Front};
 use synod_http::ClusterApi;
-use synod_serve::{Connection, Front as _, Io};
-use synod_task::{TaskKind, Tasks};
+use synod_http_client::{HttpConnection, RequestBody};
+use synod_serve::{
+    Connection, Front as _, Http2Options, HttpOptions, HttpService, HttpStream, Io,
+    RequestExecutor, ResponseBody, serve_http,
+};
+use synod_task::{BoxFuture, TaskKind, Tasks};
 use tokio::io::DuplexStream;
 use tokio::sync::watch;
 
@@ -33,6 +29,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(7);
 
 /// Both ends of a request that is passed on.
 const PASSED_ON: TaskKind = TaskKind::errand("early-request").waits();
+
+/// An HTTP/2 request that arrives before the store works.
+const EARLY_STREAM: TaskKind = TaskKind::errand("early-stream").waits();
 
 /// What it may be ahead of its reader.
 const PIPE_BYTES: usize = 64 << 10;
@@ -77,10 +76,16 @@ pub(crate) struct Port {
 pub(crate) struct Native(pub(crate) watch::Receiver<Stage>);
 
 impl synod_serve::Front for Native {
-    async fn serve(mut self, connection: Connection) {
-        if let Some(serving) = serving(&mut self.0).await {
-            serving.native.clone().serve(connection).await;
+    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
+        if let Stage::Serving(serving) = &*self.0.borrow() {
+            return serving.native.serve(connection);
         }
+        let mut stage = self.0.clone();
+        Box::pin(async move {
+            if let Some(serving) = serving(&mut stage).await {
+                serving.native.serve(connection).await;
+            }
+        })
     }
 }
 
@@ -94,7 +99,17 @@ async fn serving(stage: &mut watch::Receiver<Stage>) -> Option<Arc<Serving>> {
 }
 
 impl synod_serve::Front for Port {
-    async fn serve(mut self, connection: Connection) {
+    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
+        // The front's future is returned unwrapped, so no code of this crate runs per request.
+        if let Stage::Serving(serving) = &*self.stage.borrow() {
+            return self.front(serving).serve(connection);
+        }
+        Box::pin(self.clone().serve_during_start(connection))
+    }
+}
+
+impl Port {
+    async fn serve_during_start(mut self, connection: Connection) {
         // gRPC needs HTTP/2, and probes do without it where they can choose.
         if !self.stage.borrow().is_serving()
             && self.is_for_clients
@@ -106,13 +121,10 @@ impl synod_serve::Front for Port {
         let stage = self.stage.borrow_and_update().clone();
         match stage {
             Stage::Serving(serving) => self.front(&serving).serve(connection).await,
-            // Apart, since it is large and every connection would keep room for it.
-            _ => Box::pin(self.serve_early(connection)).await,
+            _ => self.serve_early(connection).await,
         }
     }
-}
 
-impl Port {
     fn front(&self, serving: &Serving) -> Front {
         let front = serving.etcd.clone();
         if self.is_for_clients { front } else { front.probes_only() }
@@ -129,26 +141,18 @@ impl Port {
     }
 
     /// Serves a connection until the member has come further.
-    async fn serve_early(self, connection: Connection) {
+    fn serve_early(self, connection: Connection) -> BoxFuture<'static, ()> {
         let Connection { io, certified, is_local, .. } = connection;
         let mut stage = self.stage.clone();
-        let server = auto::Builder::new(TokioExecutor::new());
-        let service = service_fn(|request| {
-            let answer = self.clone().answer_early(request, certified.clone(), is_local);
-            async { Ok::<_, Infallible>(answer.await) }
+        let http2 = Http2Options::new(RequestExecutor::spawning(&self.tasks, EARLY_STREAM));
+        let options = HttpOptions { head_timeout: None, http2: Some(http2) };
+        let service = HttpService::new(move |request| {
+            let response = self.clone().answer_early(request, certified.clone(), is_local);
+            Box::pin(async { Ok(response.await) })
         });
-        let mut connection = pin!(server.serve_connection(TokioIo::new(io), service));
-        let served = tokio::select! {
-            served = connection.as_mut() => served,
-            // Whoever goes on asking connects again, and comes to those who know more.
-            _ = stage.changed() => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
-            }
-        };
-        if let Err(error) = served {
-            tracing::debug!(error, "an early connection broke");
-        }
+        // The client then reconnects and reaches the next stage.
+        let shutdown = Box::pin(async move { stage.changed().await.unwrap_or_default() });
+        serve_http(HttpStream::new(io), service, options, shutdown)
     }
 
     /// Answers probes and how the member stands. Everything else waits for the front, which alone knows
@@ -158,12 +162,12 @@ impl Port {
         request: Request<Incoming>,
         certified: Option<String>,
         is_local: bool,
-    ) -> Response<Body> {
+    ) -> Response<ResponseBody> {
         if let Some(answer) = probe(request.uri()) {
-            return boxed(answer);
+            return answer;
         }
         if !self.is_for_clients {
-            return boxed(no_leader());
+            return no_leader();
         }
         let asks_for_outlook =
             request.method() == Method::GET && ClusterApi::is_diagnostic_path(request.uri().path());
@@ -177,15 +181,18 @@ impl Port {
             Ok(Err(_)) | Err(_) => Stage::Opening,
         };
         match stage {
-            Stage::Opening => boxed(no_leader()),
+            Stage::Opening => no_leader(),
             Stage::Serving(serving) => {
                 let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
                 let connection =
                     Connection { certified, is_local, ..Connection::new(Io::Pipe(theirs)) };
-                self.tasks.spawn(PASSED_ON, self.front(&serving).serve(connection));
-                self.pass_on(ours, request).await.map_or_else(|_| boxed(no_leader()), boxed)
+                self.tasks.spawn_boxed(PASSED_ON, self.front(&serving).serve(connection));
+                match self.pass_on(ours, request).await {
+                    Ok(response) => response.map(ResponseBody::new),
+                    Err(_) => no_leader(),
+                }
             }
-            Stage::Waiting(api, names) => boxed(api.service(&names)(request).await),
+            Stage::Waiting(api, names) => api.service(&names)(request).await,
         }
     }
 
@@ -196,25 +203,13 @@ impl Port {
         pipe: DuplexStream,
         request: Request<Incoming>,
     ) -> hyper::Result<Response<Incoming>> {
-        let (mut sender, connection) = http1::handshake(TokioIo::new(pipe)).await?;
-        // What breaks it breaks the answer, too.
-        self.tasks.spawn(PASSED_ON, async { drop(connection.await) });
-        sender.send_request(request).await
+        let mut connection = HttpConnection::open(Box::new(pipe), &self.tasks, PASSED_ON).await?;
+        connection.send(request.map(RequestBody::Forwarded)).await
     }
 }
 
-type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
-
-fn boxed<B>(response: Response<B>) -> Response<Body>
-where
-    B: hyper::body::Body<Data = Bytes> + Send + 'static,
-    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-{
-    response.map(|body| body.map_err(Into::into).boxed_unsync())
-}
-
 /// What the front says to a probe of a member without a leader.
-fn probe(asked: &Uri) -> Option<Response<String>> {
+fn probe(asked: &Uri) -> Option<Response<ResponseBody>> {
     const JSON: &str = "application/json";
     let asks_for_life =
         asked.query().unwrap_or_default().split('&').any(|pair| pair == "serializable=true");
@@ -236,11 +231,15 @@ fn probe(asked: &Uri) -> Option<Response<String>> {
     })
 }
 
-fn no_leader() -> Response<String> {
+fn no_leader() -> Response<ResponseBody> {
     response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{}\n", Error::NoLeader.text()))
 }
 
-fn response(status: StatusCode, kind: &'static str, body: impl Into<String>) -> Response<String> {
+fn response(
+    status: StatusCode,
+    kind: &'static str,
+    body: impl Into<ResponseBody>,
+) -> Response<ResponseBody> {
     let mut response = Response::new(body.into());
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));

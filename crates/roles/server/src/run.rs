@@ -73,7 +73,7 @@ pub fn run(config: &Config, party: Option<Party>) -> Result<Shutdown> {
         .enable_all()
         .build()
         .context("the runtime could not start")?;
-    runtime.block_on(serve(config, party, &data_dir, files_max))
+    synod_task::block_on(&runtime, serve(config, party, &data_dir, files_max))
 }
 
 /// The member, under either protocol.
