@@ -15,19 +15,17 @@ use std::{fmt, io};
 
 use anyhow::{Context, Result};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
-use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use synod_api::{ProblemDocument, Version};
 use synod_etcd_store::User;
+use synod_http_client::{ByteStream, RequestBody, connect_tls, send_once};
 use synod_member::split_url;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_sys::socket::ShortPath;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::{self, ClientConfig};
 
 use crate::choice::Choice;
@@ -96,13 +94,8 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// A connection of either kind.
-trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
-
 impl Endpoint {
-    async fn connect(&self) -> io::Result<Box<dyn Connection>> {
+    async fn connect(&self) -> io::Result<Box<dyn ByteStream>> {
         match self {
             Self::Tcp { host, tls, .. } => {
                 let stream = synod_dial::connect(&self.host()).await?;
@@ -110,9 +103,7 @@ impl Endpoint {
                 // Some answers are waited for as long as the machine is there.
                 synod_sys::socket::keep_alive(&stream, IDLE_MAX)?;
                 let Some(tls) = tls else { return Ok(Box::new(stream)) };
-                let name = host.clone().try_into().map_err(io::Error::other)?;
-                let handshake = TlsConnector::from(tls.clone()).connect(name, stream);
-                Ok(Box::new(tokio::time::timeout(UP_MAX, handshake).await??))
+                tokio::time::timeout(UP_MAX, connect_tls(stream, host, Arc::clone(tls))).await?
             }
             Self::Unix { socket, .. } => {
                 let short = ShortPath::new(socket)?;
@@ -140,10 +131,6 @@ impl Endpoint {
         token: Option<&HeaderValue>,
     ) -> Result<Response<Incoming>> {
         let stream = self.connect().await.map_err(|error| self.unreachable(&error))?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        // A command is one request long: its end ends this too.
-        tokio::spawn(connection);
         let mut request = Request::builder()
             .method(asked.method.clone())
             .uri(asked.path)
@@ -155,8 +142,8 @@ impl Endpoint {
         if let Some(token) = token {
             request = request.header(http::header::AUTHORIZATION, token.clone());
         }
-        let request = request.body(Full::new(asked.body.clone()));
-        let answer = sender.send_request(request.context("the request could not be built")?).await;
+        let request = request.body(RequestBody::Full(asked.body.clone()));
+        let answer = send_once(stream, request.context("the request could not be built")?).await;
         Ok(answer.map_err(|error| self.hung_up(error))?)
     }
 
