@@ -6,7 +6,7 @@ pub mod waterfall;
 mod whose;
 
 use std::collections::{HashSet, VecDeque};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
@@ -16,6 +16,7 @@ use synod_cli_session::{Session, of_apps};
 use synod_client::Client;
 use synod_daemon::launch;
 use synod_operation::Interrupts;
+use synod_sys::clock::unix_time;
 use synod_telemetry::{TraceId, TracePage, TraceSummary};
 use synod_term::{Cell, Exit, Output, Table, Terminal, Tone, moment_us};
 
@@ -296,7 +297,7 @@ fn took(us: u64) -> String {
 }
 
 fn ago_us(ago: Duration) -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = unix_time();
     u64::try_from(now.saturating_sub(ago).as_micros()).unwrap_or(u64::MAX)
 }
 

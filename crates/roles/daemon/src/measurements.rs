@@ -2,7 +2,7 @@
 //! take.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use opentelemetry_proto::tonic::metrics::v1::number_data_point::Value;
@@ -12,6 +12,7 @@ use opentelemetry_proto::tonic::metrics::v1::{
 };
 use synod_agent::{InstanceUsage, UsageReader};
 use synod_proxy::{LATENCY_BOUNDS_US, Served, View};
+use synod_sys::clock::unix_time;
 use synod_task::Tasks;
 use synod_telemetry::{Batch, Source, Telemetry};
 use tokio::time::{MissedTickBehavior, interval};
@@ -127,8 +128,7 @@ fn point(now_ns: u64, value: u64) -> NumberDataPoint {
 }
 
 fn now_ns() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+    u64::try_from(unix_time().as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use std::{fs, process};
 
 use anyhow::{Context, Result, anyhow};
@@ -19,6 +19,7 @@ use synod_registry::{Addresses, Registry};
 use synod_rest::Token;
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD};
+use synod_sys::clock::now_ms;
 use synod_task::{TaskKind, Tasks};
 use synod_telemetry::Telemetry;
 
@@ -284,9 +285,4 @@ fn health(node: &str, gateway_port: u16, api_port: Option<u16>) -> DaemonInfo {
         api_port,
         started_ms: now_ms(),
     }
-}
-
-fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -3,7 +3,7 @@
 //! The member that is asked asks the others over its peer connections. Members of the first release do not know that
 //! question, and a daemon whose store is elsewhere cannot put it. Such members are asked where their clients connect.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::join_all;
@@ -11,6 +11,7 @@ use synod_api::{CheckedMember, Member, MemberList, MemberStatus, Vitals};
 use synod_client::Client;
 use synod_datadir::access::is_loopback_url;
 use synod_operation::{FailureKind, kind_of};
+use synod_sys::clock::unix_time;
 
 /// How long a member may take to say how it stands, which it knows by itself.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -164,6 +165,5 @@ fn answer(asked: &Asked, first: &Asked) -> Heard {
 }
 
 pub(super) fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    i64::try_from(unix_time().as_millis()).unwrap_or(i64::MAX)
 }

@@ -1,9 +1,10 @@
 //! A backup refuses the batches of a primary whose clock differs from its own. Members refuse the
 //! requests of a client whose clock is far off.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use synod_pbft_client::Survey;
+use synod_sys::clock::unix_time;
 
 use crate::doctor::Finding;
 
@@ -24,7 +25,7 @@ impl<'a> Clocks<'a> {
         let members = survey.members.iter().filter_map(|(member, said)| {
             Some((member.name.as_str(), Duration::from_nanos(said.as_ref().ok()?.wall.as_nanos())))
         });
-        let own = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let own = unix_time();
         Self { members: members.collect(), own, spread: start.elapsed() }
     }
 
