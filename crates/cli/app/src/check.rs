@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::Args;
 use synod_cli_session::Session;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
-use synod_manifest::App;
+use synod_spec::App;
 use synod_term::Exit;
 
 /// Check a manifest without running anything.
@@ -54,7 +54,7 @@ pub fn run(session: &Session, args: &CheckArgs) -> Result<Exit> {
 /// Says what is no mistake and may still be better otherwise.
 pub(crate) fn hint(session: &Session, app: &App) {
     let is_root = synod_sys::user::id() == 0;
-    for hint in synod_manifest::hints(app, is_root, &configuration) {
+    for hint in synod_hints::hints(app, is_root, &configuration) {
         session.terminal.say(&format!("hint: {hint}"));
     }
 }

@@ -14,6 +14,7 @@ use synod_cli_session::{Session, block_on};
 use synod_client::Client;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_operation::{Failure, FailureKind};
+use synod_shell::quote;
 use synod_term::{Exit, Output};
 
 /// Run a command with a service's environment, directory and user.
@@ -81,7 +82,7 @@ pub fn run_env(session: &Session, args: &EnvArgs) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     let lines = variables.iter().filter(|(name, _)| is_shell_name(name));
-    let lines = lines.map(|(name, value)| format!("export {name}={}", quoted(value)));
+    let lines = lines.map(|(name, value)| format!("export {name}={}", quote(value)));
     session.terminal.data(&lines.collect::<Vec<_>>().join("\n"))?;
     Ok(Exit::Done)
 }
@@ -169,10 +170,6 @@ fn is_shell_name(name: &str) -> bool {
     name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || c.is_ascii_digit())
 }
 
-fn quoted(value: &str) -> String {
-    format!("'{}'", value.replace('\'', r"'\''"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -180,7 +177,7 @@ mod tests {
     #[test]
     fn shells_read_each_value_as_it_is() {
         for value in ["", "a b", "it's $HOME `x` \"y\" \\", "two\nlines"] {
-            let script = format!("export X={}; printf %s \"$X\"", quoted(value));
+            let script = format!("export X={}; printf %s \"$X\"", quote(value));
             let ran = Command::new("sh").args(["-c", &script]).output().expect("sh runs");
             assert_eq!(String::from_utf8_lossy(&ran.stdout), value);
         }

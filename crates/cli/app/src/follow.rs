@@ -16,9 +16,9 @@ use synod_daemon::launch::GLANCE_MAX;
 use synod_datadir::DataDir;
 use synod_diagnose::stalled::stalled;
 use synod_jobs::{AppState, AppStatus, InstanceReport};
-use synod_manifest::Kind;
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_placement::{Desired, ExitCause, Instance, JobState, NEVER_MS, Phase, ServiceState};
+use synod_spec::Kind;
 use synod_term::Terminal;
 
 use crate::needs::needed;

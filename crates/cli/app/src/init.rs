@@ -158,7 +158,7 @@ fn check(terminal: &Terminal, dir: &Path, manifest: &str) -> Result<()> {
         return Ok(());
     };
     for problem in &problems {
-        terminal.error(&synod_manifest::render(problem, manifest, NAME));
+        terminal.error(&synod_toml::render(problem, manifest, NAME));
     }
     Err(Failure::new(FailureKind::Usage, "the manifest needs these corrections before it runs")
         .into())

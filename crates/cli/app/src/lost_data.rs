@@ -11,9 +11,9 @@ use std::path::Path;
 use anyhow::Result;
 use synod_client::Client;
 use synod_jobs::AppStatus;
-use synod_manifest::{App, Kind};
 use synod_operation::{FailureKind, kind_of};
 use synod_placement::ServiceState;
+use synod_spec::{App, Kind};
 
 use crate::needs::needed;
 

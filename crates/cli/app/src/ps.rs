@@ -13,9 +13,9 @@ use synod_cli_session::{Session, named, of_apps};
 use synod_client::Client;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_diagnose::stalled::{causes, disk, stalled, summary};
-use synod_manifest::Kind;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_placement::{JobSummary, ServiceState};
+use synod_spec::Kind;
 use synod_term::{Exit, Output};
 
 use crate::cause_json::{CauseJson, told};

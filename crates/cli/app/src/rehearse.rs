@@ -21,10 +21,10 @@ use synod_cli_session::{Session, block_on};
 use synod_datadir::StoreChoice;
 use synod_isolation::sandbox::{self, Sandbox};
 use synod_isolation::{DataCopy, RealApp};
-use synod_manifest::App;
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_rehearsal::app::files::Files;
 use synod_rehearsal::{Fault, outside};
+use synod_spec::App;
 use synod_sys::namespace::Network;
 use synod_term::{Exit, Output};
 
@@ -274,7 +274,7 @@ fn spared(args: &RehearseArgs, app: &App) -> Result<BTreeSet<String>> {
     are_known("--spare", &args.spare, &services)?;
     let called: Vec<&str> = services.iter().copied().chain(routes()).collect();
     are_known("--only", args.only.as_slice(), &called)?;
-    let leads_to_one = |target: &synod_manifest::RouteTarget| args.spare.contains(&target.service);
+    let leads_to_one = |target: &synod_spec::RouteTarget| args.spare.contains(&target.service);
     let routes = app.routes.values().filter(|route| route.to.iter().any(leads_to_one));
     spared.extend(routes.map(|route| route.name.clone()));
     Ok(spared)

@@ -8,9 +8,9 @@ use synod_cli_session::manifest_file::Own;
 use synod_cli_session::{Session, named, of_apps};
 use synod_client::manifest::applied;
 use synod_daemon::launch;
-use synod_manifest::{App, Kind};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_placement::{JobSummary, ServiceState};
+use synod_spec::{App, Kind};
 use synod_term::Exit;
 
 use crate::follow::{Follow, Goal, Reached};

@@ -7,8 +7,9 @@ use std::{fs, io};
 
 use anyhow::Result;
 use synod_agent::{CallerEnvironment, references};
-use synod_manifest::{App, Service, parse_env_file};
+use synod_manifest::parse_env_file;
 use synod_operation::{Failure, FailureKind};
+use synod_spec::{App, Service};
 use synod_term::Terminal;
 
 /// What programs need to run at all. It tells none of them whom to talk to.

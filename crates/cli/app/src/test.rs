@@ -19,8 +19,8 @@ use synod_daemon::{launch, programs};
 use synod_datadir::test_sandbox;
 use synod_isolation::RealApp;
 use synod_jobs::AppState;
-use synod_manifest::{App, Saga};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
+use synod_spec::{App, Saga};
 use synod_term::Exit;
 use tokio::process::Command;
 

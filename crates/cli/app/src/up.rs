@@ -20,8 +20,8 @@ use synod_client::Client;
 use synod_daemon::launch;
 use synod_datadir::{Chosen, StoreChoice, taken_down};
 use synod_jobs::{Apply, Sources};
-use synod_manifest::App;
 use synod_operation::{FailureKind, Interrupts, kind_of};
+use synod_spec::App;
 use synod_term::Exit;
 
 use crate::check::hint;

@@ -8,8 +8,9 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use synod_client::manifest::{NAME, app_at};
-use synod_manifest::{App, Options};
+use synod_manifest::Options;
 use synod_operation::{Failure, FailureKind};
+use synod_spec::App;
 use synod_term::Terminal;
 
 use crate::session::Session;
@@ -77,7 +78,7 @@ pub fn read(args: &ManifestArgs, session: &Session) -> Result<App> {
     };
     let mut app = synod_manifest::parse(&text, &path, &options).map_err(|problems| {
         for problem in &problems {
-            terminal.error(&synod_manifest::render(problem, &text, &shown));
+            terminal.error(&synod_toml::render(problem, &text, &shown));
         }
         let count = problems.len();
         let noun = if count == 1 { "problem" } else { "problems" };

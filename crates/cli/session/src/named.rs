@@ -9,9 +9,9 @@ use std::path::Path;
 use anyhow::Result;
 use synod_client::Client;
 use synod_jobs::AppOverview;
-use synod_manifest::did_you_mean;
 use synod_operation::{Failure, FailureKind};
 use synod_placement::JobSummary;
+use synod_text::did_you_mean;
 
 use crate::manifest_file::Own;
 

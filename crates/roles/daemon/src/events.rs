@@ -5,9 +5,9 @@ use std::sync::Arc;
 use anyhow::Result;
 use synod_caller::Caller;
 use synod_events::{Keyspaces, Subscriptions};
-use synod_manifest::Listener;
 use synod_registry::{AddressCache, Addresses};
 use synod_sagas::Sagas;
+use synod_spec::Listener;
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::watch;
 

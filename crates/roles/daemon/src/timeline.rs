@@ -246,8 +246,8 @@ fn moments(status: &AppStatus) -> BTreeMap<(String, u32, u64, &'static str), Str
 #[cfg(test)]
 mod tests {
     use synod_jobs::{AppState, InstanceReport, ServiceStatus};
-    use synod_manifest::{Kind, Route};
     use synod_placement::{Desired, ExitCause, Instance, JobState, JobSummary, ServiceState};
+    use synod_spec::{Kind, Route};
 
     use super::*;
 

@@ -86,8 +86,8 @@ impl Scenario {
     /// # Errors
     /// All that is wrong with it.
     pub fn parse(file: &str, text: &str) -> Result<Self, Vec<Problem>> {
-        let sheet = Sheet::new(file.to_owned(), text);
-        let scenario = sheet.document().map(|document| read(sheet.keys(document.as_table())));
+        let sheet = Sheet::new(file, text);
+        let scenario = sheet.document().map(|document| read(sheet.keys(&document)));
         let problems = sheet.problems();
         match scenario {
             Some(scenario) if problems.is_empty() => Ok(scenario),

@@ -8,20 +8,18 @@ use std::ops::Range;
 use std::time::Duration;
 
 use synod_text::{did_you_mean, parse_duration};
-use synod_toml::Problem;
-use toml_edit::{Document, Item, Key, TableLike, Value};
+use synod_toml::{Entry, Node, Problem, SourceFile, Value};
 
 /// The text of a file and what is wrong with it.
 pub(crate) struct Sheet<'t> {
-    file: String,
-    text: &'t str,
+    source: SourceFile<'t>,
     problems: RefCell<Vec<Problem>>,
 }
 
 /// A table of which keys are asked for; those that nobody asked for are mistakes.
 pub(crate) struct Keys<'s> {
     sheet: &'s Sheet<'s>,
-    table: &'s dyn TableLike,
+    table: &'s Node,
     path: String,
     /// Where the table itself is written.
     pub(crate) span: Range<usize>,
@@ -37,13 +35,13 @@ pub(crate) struct Placed<T> {
 }
 
 impl<'t> Sheet<'t> {
-    pub(crate) fn new(file: String, text: &'t str) -> Self {
-        Self { file, text, problems: RefCell::default() }
+    pub(crate) fn new(file: &'t str, text: &'t str) -> Self {
+        Self { source: SourceFile::new(file, text), problems: RefCell::default() }
     }
 
     /// The document, unless it is no TOML.
-    pub(crate) fn document(&self) -> Option<Document<&'t str>> {
-        match Document::parse(self.text) {
+    pub(crate) fn document(&self) -> Option<Node> {
+        match Node::parse(self.source.text()) {
             Ok(document) => Some(document),
             Err(error) => {
                 let span = error.span().unwrap_or(0..0);
@@ -60,17 +58,8 @@ impl<'t> Sheet<'t> {
         message: impl Into<String>,
         help: Option<&str>,
     ) {
-        let before = &self.text[..span.start.min(self.text.len())];
-        let line_start = before.rfind('\n').map_or(0, |at| at + 1);
-        self.problems.borrow_mut().push(Problem {
-            file: self.file.clone(),
-            line: before.matches('\n').count() + 1,
-            column: before[line_start..].chars().count() + 1,
-            span: span.clone(),
-            key: key.to_owned(),
-            message: message.into(),
-            help: help.map(str::to_owned),
-        });
+        let problem = self.source.problem(span, key, message.into(), help.map(str::to_owned));
+        self.problems.borrow_mut().push(problem);
     }
 
     /// What was wrong, in the order of the text.
@@ -81,7 +70,7 @@ impl<'t> Sheet<'t> {
     }
 
     /// The keys of the document itself.
-    pub(crate) fn keys<'s>(&'s self, table: &'s dyn TableLike) -> Keys<'s> {
+    pub(crate) fn keys<'s>(&'s self, table: &'s Node) -> Keys<'s> {
         Keys { sheet: self, table, path: String::new(), span: 0..0, asked: RefCell::default() }
     }
 }
@@ -92,11 +81,16 @@ impl<'s> Keys<'s> {
     }
 
     fn key_span(&self, key: &str) -> Range<usize> {
-        self.table.key(key).and_then(Key::span).unwrap_or_else(|| self.span.clone())
+        self.table.entry(key).map_or(&self.span, |entry| &entry.key_span).clone()
+    }
+
+    /// Returns the span of a value, or of `key` if the value has none.
+    fn span_of(&self, node: &Node, key: &str) -> Range<usize> {
+        node.value_span.clone().unwrap_or_else(|| self.key_span(key))
     }
 
     /// The item of a key. Lives as long as the document, not only as this.
-    fn item(&self, key: &'static str) -> Option<&'s Item> {
+    fn item(&self, key: &'static str) -> Option<&'s Node> {
         self.asked.borrow_mut().insert(key);
         self.table.get(key)
     }
@@ -105,13 +99,14 @@ impl<'s> Keys<'s> {
         self.item(key).is_some()
     }
 
-    fn wrong(&self, key: &str, item: &Item, expected: &str) {
-        let span = item.span().unwrap_or_else(|| self.key_span(key));
-        let found = match item.type_name() {
-            "array" | "array of tables" => "a list",
-            "inline table" | "table" => "a table",
-            "integer" => "an integer",
-            other => other,
+    fn wrong(&self, key: &str, item: &Node, expected: &str) {
+        let span = self.span_of(item, key);
+        let found = match item.value {
+            Value::Array(_) | Value::Integer(_) | Value::Table(_) => item.kind(),
+            Value::Boolean(_) => "boolean",
+            Value::Datetime => "datetime",
+            Value::Float => "float",
+            Value::String(_) => "string",
         };
         let message = format!("must be {expected}, found {found}");
         self.sheet.report(&span, &self.path_of(key), message, None);
@@ -120,7 +115,7 @@ impl<'s> Keys<'s> {
     /// Reports something about a key, or about the table when the key is not there.
     pub(crate) fn report(&self, key: &'static str, message: impl Into<String>, help: Option<&str>) {
         let span = match self.item(key) {
-            Some(item) => item.span().unwrap_or_else(|| self.key_span(key)),
+            Some(item) => self.span_of(item, key),
             None => self.span.clone(),
         };
         self.sheet.report(&span, &self.path_of(key), message, help);
@@ -145,14 +140,14 @@ impl<'s> Keys<'s> {
             self.wrong(key, item, "a string");
             return None;
         };
-        let span = item.span().unwrap_or_else(|| self.key_span(key));
+        let span = self.span_of(item, key);
         Some(Placed { value: text.to_owned(), path: self.path_of(key), span })
     }
 
     /// A whole number in a range.
     pub(crate) fn number(&self, key: &'static str, range: Range<u64>) -> Option<u64> {
         let item = self.item(key)?;
-        let Some(number) = item.as_integer() else {
+        let Value::Integer(number) = item.value else {
             self.wrong(key, item, "an integer");
             return None;
         };
@@ -176,19 +171,17 @@ impl<'s> Keys<'s> {
     /// Names, one or a list of them.
     pub(crate) fn names(&self, key: &'static str) -> Vec<Placed<String>> {
         let Some(item) = self.item(key) else { return Vec::new() };
-        match item {
-            Item::Value(value) => self.names_in(value, &self.path_of(key), key),
-            other => {
-                self.wrong(key, other, "a name or a list of names");
-                Vec::new()
-            }
+        if !item.is_inline {
+            self.wrong(key, item, "a name or a list of names");
+            return Vec::new();
         }
+        self.names_in(item, &self.path_of(key), key)
     }
 
     /// A list of groups of names.
     pub(crate) fn groups(&self, key: &'static str) -> Vec<Vec<Placed<String>>> {
         let Some(item) = self.item(key) else { return Vec::new() };
-        let Some(groups) = item.as_array() else {
+        let Some(groups) = item.as_array().filter(|_| item.is_inline) else {
             self.wrong(key, item, "a list of groups, such as [[\"n1\"], [\"n2\", \"n3\"]]");
             return Vec::new();
         };
@@ -197,11 +190,11 @@ impl<'s> Keys<'s> {
         groups.map(|(group, at)| self.names_in(group, &format!("{path}[{at}]"), key)).collect()
     }
 
-    fn names_in(&self, value: &Value, path: &str, key: &str) -> Vec<Placed<String>> {
-        let span = value.span().unwrap_or_else(|| self.key_span(key));
-        match value {
+    fn names_in(&self, value: &Node, path: &str, key: &str) -> Vec<Placed<String>> {
+        let span = self.span_of(value, key);
+        match &value.value {
             Value::String(name) => {
-                let name = Placed { value: name.value().clone(), path: path.to_owned(), span };
+                let name = Placed { value: name.clone(), path: path.to_owned(), span };
                 vec![name]
             }
             Value::Array(names) => names
@@ -209,7 +202,7 @@ impl<'s> Keys<'s> {
                 .zip(0_usize..)
                 .filter_map(|(name, at)| {
                     let path = format!("{path}[{at}]");
-                    let span = name.span().unwrap_or_else(|| span.clone());
+                    let span = name.span.clone();
                     match name.as_str() {
                         Some(name) => Some(Placed { value: name.to_owned(), path, span }),
                         None => {
@@ -228,46 +221,43 @@ impl<'s> Keys<'s> {
 
     pub(crate) fn table(&self, key: &'static str) -> Option<Keys<'s>> {
         let item = self.item(key)?;
-        match item.as_table_like() {
-            Some(table) => Some(self.below(table, self.path_of(key), item.span(), key)),
-            None => {
-                self.wrong(key, item, "a table");
-                None
-            }
+        if !item.is_table() {
+            self.wrong(key, item, "a table");
+            return None;
         }
+        Some(self.below(item, self.path_of(key), self.span_of(item, key)))
     }
 
     /// Every table of an array of tables.
     pub(crate) fn tables(&self, key: &'static str) -> Vec<Keys<'s>> {
         let Some(item) = self.item(key) else { return Vec::new() };
-        let Some(tables) = item.as_array_of_tables() else {
+        let Some(tables) = item.as_array().filter(|_| !item.is_inline) else {
             self.wrong(key, item, "tables, each under [[fault]]");
             return Vec::new();
         };
         let path = self.path_of(key);
         let tables = tables.iter().zip(0_usize..);
         tables
-            .map(|(table, at)| self.below(table, format!("{path}[{at}]"), table.span(), key))
+            .map(|(table, at)| self.below(table, format!("{path}[{at}]"), table.span.clone()))
             .collect()
     }
 
     /// Tables under any names, in order.
     pub(crate) fn named_tables(&self, key: &'static str) -> Vec<(Placed<String>, Keys<'s>)> {
         let Some(item) = self.item(key) else { return Vec::new() };
-        let Some(all) = item.as_table_like() else {
+        let Value::Table(entries) = &item.value else {
             self.wrong(key, item, "tables, each under a name");
             return Vec::new();
         };
         let mut tables = Vec::new();
-        for (name, item) in all.iter() {
+        for Entry { key: name, key_span, node: item } in entries {
             let path = format!("{}.{name}", self.path_of(key));
-            let span = all.key(name).and_then(Key::span).or(item.span());
-            let span = span.unwrap_or_else(|| self.key_span(key));
-            let Some(table) = item.as_table_like() else {
+            let span = key_span.clone();
+            if !item.is_table() {
                 self.sheet.report(&span, &path, "must be a table", None);
                 continue;
-            };
-            let keys = self.below(table, path.clone(), Some(span.clone()), key);
+            }
+            let keys = self.below(item, path.clone(), span.clone());
             tables.push((Placed { value: name.to_owned(), path, span }, keys));
         }
         tables
@@ -276,14 +266,14 @@ impl<'s> Keys<'s> {
     /// Durations under any names.
     pub(crate) fn named_micros(&self, key: &'static str) -> Vec<(Placed<String>, u64)> {
         let Some(item) = self.item(key) else { return Vec::new() };
-        let Some(all) = item.as_table_like() else {
+        let Value::Table(entries) = &item.value else {
             self.wrong(key, item, "a table of durations");
             return Vec::new();
         };
         let mut durations = Vec::new();
-        for (name, item) in all.iter() {
+        for Entry { key: name, node: item, .. } in entries {
             let path = format!("{}.{name}", self.path_of(key));
-            let span = item.span().unwrap_or_else(|| self.key_span(key));
+            let span = self.span_of(item, key);
             let Some(text) = item.as_str() else {
                 self.sheet.report(&span, &path, "must be a duration, such as \"40ms\"", None);
                 continue;
@@ -296,21 +286,15 @@ impl<'s> Keys<'s> {
         durations
     }
 
-    fn below(
-        &self,
-        table: &'s dyn TableLike,
-        path: String,
-        span: Option<Range<usize>>,
-        key: &str,
-    ) -> Keys<'s> {
-        let span = span.unwrap_or_else(|| self.key_span(key));
+    fn below(&self, table: &'s Node, path: String, span: Range<usize>) -> Keys<'s> {
         Keys { sheet: self.sheet, table, path, span, asked: RefCell::default() }
     }
 
     /// Reports keys that nobody asked for.
     pub(crate) fn finish(self) {
         let asked = self.asked.borrow();
-        for (key, _) in self.table.iter().filter(|(key, _)| !asked.contains(key)) {
+        let keys = self.table.entries().iter().map(|entry| entry.key.as_str());
+        for key in keys.filter(|key| !asked.contains(key)) {
             let near = did_you_mean(key, asked.iter().copied());
             let known: Vec<&str> = asked.iter().copied().collect();
             let help = format!("the keys here are: {}", known.join(", "));

@@ -16,23 +16,14 @@ pub(super) fn repeat(args: impl Iterator<Item = String>, seed: u64, only: Option
         if OF_SEEDS.contains(&word.as_str()) {
             args.next();
         } else if !OF_SEEDS.iter().any(|option| word.starts_with(&format!("{option}="))) {
-            words.push(quoted(&word));
+            words.push(synod_shell::quote_if_needed(&word));
         }
     }
     words.extend(["--seed".to_owned(), seed.to_string()]);
     words.extend(only.into_iter().flat_map(|service| ["--only".to_owned(), service.to_owned()]));
     words.extend(load);
-    words.extend(args.map(|word| quoted(&word)));
+    words.extend(args.map(|word| synod_shell::quote_if_needed(&word)));
     words.join(" ")
-}
-
-/// The word as a shell reads it.
-fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-./:=,@%+".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

@@ -8,11 +8,11 @@ use anyhow::{Context, Result};
 use synod_daemon::programs;
 use synod_jobs::AppStatus;
 use synod_logs::{LogQuery, LogReader};
-use synod_manifest::{App, Kind};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_placement::ServiceState;
 use synod_rehearsal::Finding;
 use synod_rehearsal::app::{LOAD, relay};
+use synod_spec::{App, Kind};
 use tokio::process::Command;
 
 use super::performance::Scene;

@@ -14,7 +14,6 @@ use synod_datadir::StoreChoice;
 use synod_isolation::DataCopy;
 use synod_isolation::sandbox::Sandbox;
 use synod_jobs::Apply;
-use synod_manifest::App;
 use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_rehearsal::app::LOAD;
 use synod_rehearsal::app::aftermath::{Aftermath, Left};
@@ -24,6 +23,7 @@ use synod_rehearsal::app::files::{Files, Stamps};
 use synod_rehearsal::app::victims::Victims;
 use synod_rehearsal::app::writes::refuse_own_files;
 use synod_rehearsal::{Call as Disturbed, Case, Finding, Intermediary, Plan, Storm};
+use synod_spec::App;
 use synod_task::Tasks;
 use tokio::time::{Instant, sleep};
 

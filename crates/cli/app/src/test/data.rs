@@ -4,8 +4,8 @@ use anyhow::{Context, Result};
 use synod_cli_session::Session;
 use synod_datadir::{DataDir, test_only, test_sandbox};
 use synod_isolation::{DataCopy, RealApp, refuse_references, resolve, sandbox};
-use synod_manifest::App;
 use synod_operation::{Failure, FailureKind};
+use synod_spec::App;
 
 use super::mounts::{self, Mounts};
 use super::{TestArgs, kept_copy};

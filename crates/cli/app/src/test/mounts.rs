@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use synod_datadir::{DataDir, test_sandbox};
 use synod_isolation::sandbox::{self, Sandbox};
 use synod_isolation::{DataCopy, resolve};
-use synod_manifest::App;
+use synod_spec::App;
 use synod_sys::lock::LockFile;
 use synod_sys::namespace::Network;
 use synod_term::Terminal;

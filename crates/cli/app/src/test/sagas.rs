@@ -9,11 +9,12 @@ use serde_json::value::RawValue;
 use synod_api::ServiceUrls;
 use synod_caller::Caller;
 use synod_client::Client;
-use synod_manifest::{Action, App, Listener, Saga, did_you_mean};
 use synod_operation::{Failure, FailureKind};
 use synod_rehearsal::difference;
 use synod_sagas::{Names, Tried, by_http, try_out};
+use synod_spec::{Action, App, Listener, Saga};
 use synod_term::Terminal;
+use synod_text::did_you_mean;
 
 /// A saga, and what its services are given.
 #[derive(Clone, Debug)]

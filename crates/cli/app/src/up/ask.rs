@@ -9,8 +9,8 @@ use synod_cli_session::Session;
 use synod_client::{Client, ResponseFuture};
 use synod_datadir::StoreChoice;
 use synod_jobs::Plan;
-use synod_manifest::App;
 use synod_operation::{Failure, FailureKind, kind_of};
+use synod_spec::App;
 
 /// [`Client::plan_app`] or [`Client::apply_app`].
 type Route = for<'a> fn(&'a Client, &ApplyRequest) -> ResponseFuture<'a, Plan>;

@@ -13,7 +13,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use anyhow::Result;
 use synod_client::Client;
 use synod_jobs::{Change, Plan, Sources, Target};
-use synod_manifest::{App, Service};
+use synod_spec::{App, Service};
 
 use crate::lost_data::undone;
 

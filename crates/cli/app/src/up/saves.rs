@@ -16,8 +16,8 @@ use synod_build::watcher::Watcher;
 use synod_cli_session::{Session, manifest_file};
 use synod_client::Client;
 use synod_jobs::{Apply, Sources};
-use synod_manifest::App;
 use synod_operation::{FailureKind, Interrupts, kind_of};
+use synod_spec::App;
 use synod_term::Tone;
 
 use super::{UpArgs, apply};

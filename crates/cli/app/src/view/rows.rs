@@ -8,8 +8,8 @@ use serde::Serialize;
 use synod_agent::offline::Running;
 use synod_api::{DaemonHealth, RejectedObject};
 use synod_jobs::{AppState, AppStatus, InstanceReport, ServiceStatus};
-use synod_manifest::Kind;
 use synod_placement::{Desired, JobSummary, ServiceState};
+use synod_spec::Kind;
 
 /// Everything that runs.
 #[derive(Debug, Default, Serialize)]
@@ -155,8 +155,7 @@ impl InstanceRow {
     fn new(app: &str, service: &ServiceStatus, report: &InstanceReport, gateway_port: u16) -> Self {
         let InstanceReport { instance, status } = report;
         let (state, reason) = report.stand(service.kind);
-        let offered =
-            service.ports.iter().any(|port| port.protocol != synod_manifest::Protocol::Tcp);
+        let offered = service.ports.iter().any(|port| port.protocol != synod_spec::Protocol::Tcp);
         let name = &service.name;
         let started_ms = status.as_ref().and_then(|status| status.started_ms);
         Self {

@@ -6,8 +6,8 @@ use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::named::{self, Named};
 use synod_client::Client;
 use synod_jobs::AppOverview;
-use synod_manifest::did_you_mean;
 use synod_operation::{Failure, FailureKind};
+use synod_text::did_you_mean;
 
 /// Synod's own parts, which belong to no app.
 const OWN_PARTS: [&str; 2] = ["gateway", "store"];

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use synod_shell::input_words;
+
 use super::language::Language;
 
 /// A program with its arguments, and the directory in which it runs.
@@ -40,7 +42,7 @@ pub(super) fn commands(dir: &Path, words: &[String]) -> Vec<Command> {
     let command = Command { dir: dir.to_owned(), words: unwrapped(words).to_vec() };
     let Some(script) = command.script() else { return vec![command] };
     let (mut dir, mut all) = (dir.to_owned(), Vec::new());
-    for words in split(script) {
+    for words in input_words(script) {
         match unwrapped(&words) {
             [cd, to] if cd == "cd" => dir = dir.join(to),
             [program, ..] if program == "tee" => {}
@@ -108,44 +110,6 @@ fn unwrapped(words: &[String]) -> &[String] {
         Some(at) => unwrapped(&arguments[at..]),
         None => words,
     }
-}
-
-/// The simple commands of a shell script, without what they write to. Good enough to find files in: what
-/// a variable holds is not known, and words of the shell itself are no files.
-fn split(script: &str) -> Vec<Vec<String>> {
-    let (mut commands, mut words, mut word) = (Vec::new(), Vec::new(), String::new());
-    let (mut quote, mut is_output) = (None, false);
-    let mut characters = script.chars().peekable();
-    // A last operator ends the last command.
-    while let Some(character) = characters.next().or_else(|| quote.take().map(|_| ';')) {
-        match (quote, character) {
-            (Some(open), _) if character == open => quote = None,
-            (Some(_), _) => word.push(character),
-            (None, '\'' | '"') => quote = Some(character),
-            (None, '\\') => word.extend(characters.next().filter(|next| *next != '\n')),
-            (None, ' ' | '\t' | '\n' | ';' | '&' | '|' | '(' | ')' | '<' | '>') => {
-                let ended = std::mem::take(&mut word);
-                // As in `2> file`.
-                let is_number = character == '>' && ended.parse::<u32>().is_ok();
-                if !ended.is_empty() && !is_number && !std::mem::take(&mut is_output) {
-                    words.push(ended);
-                }
-                match character {
-                    '>' => is_output = true,
-                    '<' | ' ' | '\t' => {}
-                    '&' if is_output => {}
-                    _ => commands.push(std::mem::take(&mut words)),
-                }
-            }
-            (None, _) => word.push(character),
-        }
-    }
-    if !word.is_empty() && !is_output {
-        words.push(word);
-    }
-    commands.push(words);
-    commands.retain(|words| !words.is_empty());
-    commands
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use synod_pbft::{Access, Member, Roster};
+use synod_toml::Node;
 
 use crate::doctor::Finding;
 
@@ -85,11 +86,11 @@ pub(super) fn keys(roster: &Roster) -> Finding {
 /// Explains a file that is refused as a roster, if members in it have one key.
 pub(super) fn duplicate_key(path: &Path) -> Option<Finding> {
     let text = std::fs::read_to_string(path).ok()?;
-    let document = toml_edit::Document::parse(text).ok()?;
+    let document = Node::parse(text).ok()?;
     let mut groups = Groups::new();
-    for (name, member) in document.get("member")?.as_table_like()?.iter() {
-        if let Some(key) = member.get("key").and_then(|key| key.as_str()) {
-            groups.entry(key.to_lowercase()).or_default().insert(name);
+    for member in document.get("member")?.entries() {
+        if let Some(key) = member.node.get("key").and_then(Node::as_str) {
+            groups.entry(key.to_lowercase()).or_default().insert(member.key.as_str());
         }
     }
     let names = groups.values().find(|names| names.len() > 1)?;
