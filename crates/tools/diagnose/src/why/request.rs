@@ -6,13 +6,11 @@ use anyhow::{Context, Result, bail};
 use http::header::{HOST, LOCATION};
 use http::uri::{Authority, PathAndQuery};
 use http::{Request, Uri};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::body::Bytes;
-use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use synod_api::LogRecordParams;
 use synod_client::Client;
 use synod_diagnosis::Answer;
+use synod_http_client::{RequestBody, read_body, send_once};
 use synod_jobs::AppStatus;
 use synod_logs::{LogFilter, LogLine, LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind};
@@ -167,9 +165,6 @@ async fn get(uri: &Uri, gateway_port: u16, trace: &str) -> Result<Got> {
     let stream = TcpStream::connect(("127.0.0.1", gateway_port)).await;
     let stream =
         stream.with_context(|| format!("the gateway does not answer on port {gateway_port}"))?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
     let Some(authority) = uri.authority() else { bail!("{uri} names no host") };
     let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
     let request = Request::get(path)
@@ -177,16 +172,16 @@ async fn get(uri: &Uri, gateway_port: u16, trace: &str) -> Result<Got> {
         .header("accept", "*/*")
         .header("traceparent", format!("00-{trace}-{}-01", synod_sys::random::hex(8)?))
         .header("user-agent", concat!("synod-why/", env!("CARGO_PKG_VERSION")))
-        .body(Empty::<Bytes>::new())?;
+        .body(RequestBody::empty())?;
     let response =
-        sender.send_request(request).await.context("the gateway ended the connection")?;
+        send_once(Box::new(stream), request).await.context("the gateway ended the connection")?;
     let status = response.status().as_u16();
     let location =
         response.headers().get(LOCATION).and_then(|to| to.to_str().ok()).map(str::to_owned);
     let is_own = response.headers().contains_key("x-synod-cause");
     let mut problem = Problem::default();
-    if is_own && let Ok(body) = Limited::new(response.into_body(), BODY_MAX).collect().await {
-        problem = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
+    if is_own && let Ok(body) = read_body(response.into_body(), BODY_MAX).await {
+        problem = serde_json::from_slice(&body).unwrap_or_default();
     }
     Ok(Got { status, location, problem })
 }
