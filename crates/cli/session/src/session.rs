@@ -1,7 +1,6 @@
 //! The context and the runtime of a command.
 
 use std::future::Future;
-use std::pin::Pin;
 
 use anyhow::{Context, Result};
 use synod_datadir::DataDir;
@@ -30,9 +29,9 @@ pub fn of_apps(session: &Session, command: impl Future<Output = Result<Exit>>) -
 
 /// Runs a command's future on a runtime of its own.
 pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::runtime::Builder::new_current_thread()
+    let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("the runtime could not start")?
-        .block_on(Box::pin(future) as Pin<Box<dyn Future<Output = _>>>)
+        .context("the runtime could not start")?;
+    synod_task::block_on(&runtime, future)
 }
