@@ -12,8 +12,8 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use ring::hmac;
 use synod_base::hex;
+use synod_crypto::HmacKey;
 use synod_sys::file::{Durability, replace};
 use synod_sys::process::{self, Process};
 use tokio::sync::watch;
@@ -26,7 +26,7 @@ pub struct Passes(Arc<Shared>);
 
 struct Shared {
     url: String,
-    key: hmac::Key,
+    key: HmacKey,
     boot: String,
     holders: RwLock<HashMap<Vec<u8>, Arc<Holder>>>,
     /// Whether every instance that runs is known.
@@ -65,7 +65,7 @@ impl Passes {
             }
         };
         let (holders, are_complete) = Default::default();
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
+        let key = HmacKey::new(&key);
         let boot = process::boot().unwrap_or_default();
         Ok(Self(Arc::new(Shared { url, key, boot, holders, are_complete })))
     }
@@ -96,14 +96,14 @@ impl Passes {
     /// The same for a daemon of release 0.2.0. Later daemons reject this token, because it never expires.
     #[must_use]
     pub fn of_app_for_old_daemon(&self, app: &str) -> BTreeMap<String, String> {
-        let tag = hmac::sign(&self.0.key, &named(app));
-        self.told(&format!("{app}.{}", hex(tag.as_ref())))
+        let tag = self.0.key.sign(&named(app));
+        self.told(&format!("{app}.{}", hex(&tag)))
     }
 
     fn app_token(&self, app: &str, owner: Process) -> String {
         let claim = format!("{app}.{}.{}", owner.pid, owner.start);
-        let tag = hmac::sign(&self.0.key, &self.signed_bytes(&claim));
-        format!("{claim}.{}", hex(tag.as_ref()))
+        let tag = self.0.key.sign(&self.signed_bytes(&claim));
+        format!("{claim}.{}", hex(&tag))
     }
 
     /// Process ids and start times repeat after a reboot, so the boot id is signed too.
@@ -118,7 +118,9 @@ impl Passes {
         let pairs = tag.as_bytes().chunks(2);
         let tag = pairs.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
         let tag: Vec<u8> = tag.collect::<Option<_>>()?;
-        hmac::verify(&self.0.key, &self.signed_bytes(claim), &tag).ok()?;
+        if !self.0.key.verify(&self.signed_bytes(claim), &tag) {
+            return None;
+        }
         let (app, owner) = claim.split_once('.')?;
         let (pid, start) = owner.split_once('.')?;
         let owner = Process { pid: pid.parse().ok()?, start: start.parse().ok()? };
@@ -134,8 +136,8 @@ impl Passes {
     pub(crate) fn admit(&self, holder: Holder, created_ms: u64) -> Pass {
         let created = created_ms.to_string();
         let who = [&*holder.app, &*holder.service, &*holder.instance, &*created].join("\0");
-        let tag = hmac::sign(&self.0.key, who.as_bytes());
-        let token = hex(tag.as_ref());
+        let tag = self.0.key.sign(who.as_bytes());
+        let token = hex(&tag);
         let mut holders = self.0.holders.write().unwrap_or_else(PoisonError::into_inner);
         holders.insert(token.clone().into_bytes(), Arc::new(holder));
         Pass { passes: self.clone(), token }

@@ -41,8 +41,30 @@ impl Sha256 {
 /// HMAC-SHA-256 of `bytes` under `key` (RFC 2104).
 #[must_use]
 pub fn hmac_sha256(key: &[u8], bytes: &[u8]) -> Hash {
-    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), bytes);
-    tag.as_ref().try_into().expect("HMAC-SHA-256 has 32 bytes")
+    HmacKey::new(key).sign(bytes)
+}
+
+/// An HMAC-SHA-256 key, prepared for repeated use.
+pub struct HmacKey(hmac::Key);
+
+impl HmacKey {
+    /// Prepares a key of any length.
+    #[must_use]
+    pub fn new(key: &[u8]) -> Self {
+        Self(hmac::Key::new(hmac::HMAC_SHA256, key))
+    }
+
+    /// Returns the tag of `bytes`.
+    #[must_use]
+    pub fn sign(&self, bytes: &[u8]) -> Hash {
+        hmac::sign(&self.0, bytes).as_ref().try_into().expect("HMAC-SHA-256 has 32 bytes")
+    }
+
+    /// Checks in constant time that `tag` is the tag of `bytes`.
+    #[must_use]
+    pub fn verify(&self, bytes: &[u8], tag: &[u8]) -> bool {
+        hmac::verify(&self.0, bytes, tag).is_ok()
+    }
 }
 
 /// Whether two secrets are equal, in a time that tells only whether their lengths are.
@@ -52,8 +74,8 @@ pub fn is_equal(one: &[u8], other: &[u8]) -> bool {
     // comparison; without one the answer is no.
     let Ok(key) = random::<32>() else { return false };
     one.len() == other.len() && {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
-        hmac::verify(&key, one, hmac::sign(&key, other).as_ref()).is_ok()
+        let key = HmacKey::new(&key);
+        key.verify(one, &key.sign(other))
     }
 }
 

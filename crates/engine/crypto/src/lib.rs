@@ -41,7 +41,7 @@ pub use authority::ClusterCa;
 pub use credentials::member_tls::{member_client, member_server};
 pub use credentials::{Credentials, MemberKey};
 pub use error::Error;
-pub use hash::{Hash, Sha256, hmac_sha256, is_equal, random, sha256};
+pub use hash::{Hash, HmacKey, Sha256, hmac_sha256, is_equal, random, sha256};
 pub use host_credentials::HostCredentials;
 pub use identity::{MemberIdentity, common_name};
 pub use join_token::{JoinToken, JoinTokens, TokenError};
