@@ -389,12 +389,7 @@ async fn store(path: &Path, kept: &Kept, tasks: &Tasks) -> Result<Entry> {
 
 /// Which build of the program this is.
 fn program() -> Result<String> {
-    let path = if cfg!(target_os = "linux") {
-        // Also after its file was replaced.
-        "/proc/self/exe".into()
-    } else {
-        std::env::current_exe()?
-    };
-    let file = fs::metadata(path)?;
+    // The link still works after an upgrade has replaced the file.
+    let file = fs::metadata("/proc/self/exe")?;
     Ok(format!("{}:{}:{}.{}", file.dev(), file.ino(), file.mtime(), file.mtime_nsec()))
 }
