@@ -15,16 +15,16 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{env, fs, thread};
 
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTraceServiceRequest, ExportTraceServiceResponse,
-};
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
-use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use prost::Message;
 use synod_base::checksum;
+use synod_otlp_proto::collector::logs::v1::ExportLogsServiceRequest;
+use synod_otlp_proto::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
+use synod_otlp_proto::common::v1::any_value::Value;
+use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
+use synod_otlp_proto::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
+use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 
 use client::{cpu_time, message};
 use house::{House, path, report};

@@ -12,10 +12,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use synod_otlp_proto::common::v1::any_value::Value;
+use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
+use synod_otlp_proto::resource::v1::Resource;
+use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use synod_telemetry::{Batch, Options, Telemetry, TraceId, TraceQuery};
 
 const SPANS: u64 = 1_000_000;

@@ -2,15 +2,15 @@
 
 use std::collections::HashMap;
 
-use opentelemetry_proto::tonic::common::v1::KeyValue;
-use opentelemetry_proto::tonic::logs::v1::LogRecord;
-use opentelemetry_proto::tonic::metrics::v1::metric::Data;
-use opentelemetry_proto::tonic::metrics::v1::number_data_point::Value as Number;
-use opentelemetry_proto::tonic::metrics::v1::{AggregationTemporality, Metric, NumberDataPoint};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::Span as OtlpSpan;
-use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
 use prost::Message;
+use synod_otlp_proto::common::v1::KeyValue;
+use synod_otlp_proto::logs::v1::LogRecord;
+use synod_otlp_proto::metrics::v1::metric::Data;
+use synod_otlp_proto::metrics::v1::number_data_point::Value as Number;
+use synod_otlp_proto::metrics::v1::{AggregationTemporality, Metric, NumberDataPoint};
+use synod_otlp_proto::resource::v1::Resource;
+use synod_otlp_proto::trace::v1::Span as OtlpSpan;
+use synod_otlp_proto::trace::v1::span::{Event, Link};
 
 use crate::attributes::{map_of, map_with, text_of};
 use crate::intake::STATUS_ERROR;

@@ -1,8 +1,8 @@
 //! Converts attributes to text and JSON.
 
-use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use serde_json::{Map, Value};
+use synod_otlp_proto::common::v1::any_value::Value as Any;
+use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
 
 use crate::float;
 

@@ -1,11 +1,11 @@
 //! From OTLP's messages to rows.
 
-use opentelemetry_proto::tonic::logs::v1::ResourceLogs;
-use opentelemetry_proto::tonic::metrics::v1::metric::Data;
-use opentelemetry_proto::tonic::metrics::v1::{AggregationTemporality, Metric, ResourceMetrics};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
 use prost::Message;
+use synod_otlp_proto::logs::v1::ResourceLogs;
+use synod_otlp_proto::metrics::v1::metric::Data;
+use synod_otlp_proto::metrics::v1::{AggregationTemporality, Metric, ResourceMetrics};
+use synod_otlp_proto::resource::v1::Resource;
+use synod_otlp_proto::trace::v1::{ResourceSpans, Span};
 
 use crate::attributes::{NAME_BYTES_MAX, cut_text};
 use crate::resource::sender;

@@ -1,8 +1,8 @@
 //! Identifies the sender of telemetry by its OpenTelemetry resource.
 
-use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
-use opentelemetry_proto::tonic::resource::v1::Resource;
+use synod_otlp_proto::common::v1::any_value::Value as Any;
+use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
+use synod_otlp_proto::resource::v1::Resource;
 
 use crate::Source;
 use crate::attributes::{NAME_BYTES_MAX, cut_text, text_of};

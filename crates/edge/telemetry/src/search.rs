@@ -8,8 +8,8 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use memchr::memmem::{self, Finder};
-use opentelemetry_proto::tonic::common::v1::KeyValue;
 use prost::Message;
+use synod_otlp_proto::common::v1::KeyValue;
 
 use crate::QueryError;
 use crate::attributes::text_of;

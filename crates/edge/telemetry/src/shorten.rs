@@ -4,12 +4,12 @@
 //! at the beginning in one language and at the end in another. Only when short texts are still too much do
 //! attributes, events and links go, also from the middle, and OTLP's counts of what was dropped say so.
 
-use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
-use opentelemetry_proto::tonic::logs::v1::LogRecord;
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
+use synod_otlp_proto::common::v1::any_value::Value as Any;
+use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
+use synod_otlp_proto::logs::v1::LogRecord;
+use synod_otlp_proto::resource::v1::Resource;
+use synod_otlp_proto::trace::v1::Span;
 
 use crate::attributes::{NAME_BYTES_MAX, cut_text, text_of};
 

@@ -1,8 +1,8 @@
 //! What is taken, and from whom.
 
-use opentelemetry_proto::tonic::logs::v1::ResourceLogs;
-use opentelemetry_proto::tonic::metrics::v1::ResourceMetrics;
-use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
+use synod_otlp_proto::logs::v1::ResourceLogs;
+use synod_otlp_proto::metrics::v1::ResourceMetrics;
+use synod_otlp_proto::trace::v1::ResourceSpans;
 
 /// Who sent something.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

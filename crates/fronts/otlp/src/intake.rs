@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::Bytes;
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
-use opentelemetry_proto::tonic::resource::v1::Resource;
+use synod_otlp_proto::common::v1::any_value::Value;
+use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
+use synod_otlp_proto::resource::v1::Resource;
 use synod_telemetry::{Batch, Source, Taken, Telemetry};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;

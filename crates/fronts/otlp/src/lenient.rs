@@ -5,15 +5,15 @@
 
 use std::fmt;
 
-use opentelemetry_proto::tonic::common::v1::AnyValue;
-use opentelemetry_proto::tonic::logs::v1::SeverityNumber;
-use opentelemetry_proto::tonic::metrics::v1::AggregationTemporality;
-use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
-use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use prost::Message;
 use prost::encoding::encode_varint;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::json;
+use synod_otlp_proto::common::v1::AnyValue;
+use synod_otlp_proto::logs::v1::SeverityNumber;
+use synod_otlp_proto::metrics::v1::AggregationTemporality;
+use synod_otlp_proto::trace::v1::span::SpanKind;
+use synod_otlp_proto::trace::v1::status::StatusCode;
 use synod_telemetry::{SpanId, TraceId};
 
 use crate::schema::{Kind, Schema};

@@ -2,15 +2,15 @@
 
 use std::fmt;
 
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
-};
-use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use prost::Message;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use synod_otlp_proto::collector::logs::v1::ExportLogsServiceRequest;
+use synod_otlp_proto::collector::metrics::v1::ExportMetricsServiceRequest;
+use synod_otlp_proto::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
+use synod_otlp_proto::metrics::v1::metric::Data;
 use synod_telemetry::{Batch, Taken};
 
 use crate::lenient;

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use opentelemetry_proto::tonic::metrics::v1::metric::Data;
-use opentelemetry_proto::tonic::metrics::v1::number_data_point::Value;
-use opentelemetry_proto::tonic::metrics::v1::{
+use synod_agent::{InstanceUsage, UsageReader};
+use synod_otlp_proto::metrics::v1::metric::Data;
+use synod_otlp_proto::metrics::v1::number_data_point::Value;
+use synod_otlp_proto::metrics::v1::{
     AggregationTemporality, Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint,
     ResourceMetrics, ScopeMetrics, Sum,
 };
-use synod_agent::{InstanceUsage, UsageReader};
 use synod_proxy::{LATENCY_BOUNDS_US, Served, View};
 use synod_sys::clock::unix_time;
 use synod_task::Tasks;

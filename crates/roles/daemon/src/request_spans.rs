@@ -1,12 +1,12 @@
 //! Requests that the data plane tells of, as spans of OTLP.
 
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
-use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use synod_otlp::Forwarder;
+use synod_otlp_proto::common::v1::any_value::Value;
+use synod_otlp_proto::common::v1::{AnyValue, InstrumentationScope, KeyValue};
+use synod_otlp_proto::resource::v1::Resource;
+use synod_otlp_proto::trace::v1::span::SpanKind;
+use synod_otlp_proto::trace::v1::status::StatusCode;
+use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use synod_proxy::{RequestSpan, UNANSWERED};
 use synod_telemetry::{Batch, Telemetry};
 

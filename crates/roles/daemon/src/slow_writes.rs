@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use synod_api::SlowWrite;
 use synod_client::Client;
+use synod_otlp_proto::trace::v1::span::SpanKind;
+use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use synod_store::Cluster;
 use synod_telemetry::{Batch, Source, Telemetry};
 

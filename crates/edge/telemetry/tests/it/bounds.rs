@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use opentelemetry_proto::tonic::trace::v1::span::Event as SpanEvent;
+use synod_otlp_proto::trace::v1::span::Event as SpanEvent;
 use synod_telemetry::{Event, EventQuery, Options, Source, Telemetry, TraceQuery};
 
 use crate::world::{batch, open, span, take, text, trace};

@@ -1,11 +1,11 @@
 //! What is found.
 
-use opentelemetry_proto::tonic::common::v1::AnyValue;
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
-use opentelemetry_proto::tonic::metrics::v1::metric::Data;
-use opentelemetry_proto::tonic::metrics::v1::number_data_point::Value as Number;
-use opentelemetry_proto::tonic::metrics::v1::{
+use synod_otlp_proto::common::v1::AnyValue;
+use synod_otlp_proto::common::v1::any_value::Value;
+use synod_otlp_proto::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
+use synod_otlp_proto::metrics::v1::metric::Data;
+use synod_otlp_proto::metrics::v1::number_data_point::Value as Number;
+use synod_otlp_proto::metrics::v1::{
     Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics,
 };
 use synod_telemetry::{

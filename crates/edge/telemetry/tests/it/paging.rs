@@ -1,6 +1,6 @@
 //! Pages lead to everything, wherever blocks end and whatever has the same time.
 
-use opentelemetry_proto::tonic::logs::v1::LogRecord;
+use synod_otlp_proto::logs::v1::LogRecord;
 use synod_telemetry::{LogQuery, Telemetry, TraceQuery};
 
 use crate::world::{batch, logs, open, span, take};

@@ -1,15 +1,15 @@
 //! What services send is shown as they meant it.
 
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, ArrayValue, KeyValue};
-use opentelemetry_proto::tonic::logs::v1::LogRecord;
-use opentelemetry_proto::tonic::metrics::v1::metric::Data;
-use opentelemetry_proto::tonic::metrics::v1::{
+use serde_json::json;
+use synod_otlp_proto::common::v1::any_value::Value;
+use synod_otlp_proto::common::v1::{AnyValue, ArrayValue, KeyValue};
+use synod_otlp_proto::logs::v1::LogRecord;
+use synod_otlp_proto::metrics::v1::metric::Data;
+use synod_otlp_proto::metrics::v1::{
     Histogram, HistogramDataPoint, Metric, ResourceMetrics, ScopeMetrics,
 };
-use opentelemetry_proto::tonic::trace::v1::Span;
-use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
-use serde_json::json;
+use synod_otlp_proto::trace::v1::Span;
+use synod_otlp_proto::trace::v1::span::{Event, Link};
 use synod_telemetry::{Batch, LogQuery, MetricQuery, Series, TraceQuery};
 
 use crate::world::{batch, failed, logs, open, span, take, text, trace};

@@ -1,9 +1,7 @@
 //! Questions about all that happened in a time.
 
-use opentelemetry_proto::tonic::metrics::v1::metric::Data;
-use opentelemetry_proto::tonic::metrics::v1::{
-    Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum,
-};
+use synod_otlp_proto::metrics::v1::metric::Data;
+use synod_otlp_proto::metrics::v1::{Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum};
 use synod_telemetry::{Batch, MetricQuery, Source, Status, Telemetry, TraceQuery};
 
 use crate::world::{batch, failed, open, span, take, trace};

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
-use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use synod_otlp_proto::common::v1::any_value::Value;
+use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
+use synod_otlp_proto::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
+use synod_otlp_proto::resource::v1::Resource;
+use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use synod_telemetry::{Batch, Options, Telemetry, TraceId};
 
 /// Kept for longer than any test or golden file is old.

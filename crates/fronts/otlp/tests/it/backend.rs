@@ -10,9 +10,9 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use prost::Message;
 use synod_otlp::{Backend, Endpoint, Forwarder};
+use synod_otlp_proto::collector::trace::v1::ExportTraceServiceRequest;
 use synod_task::Tasks;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -84,8 +84,8 @@ impl Recorder {
     }
 }
 
-fn text(value: opentelemetry_proto::tonic::common::v1::any_value::Value) -> String {
-    use opentelemetry_proto::tonic::common::v1::any_value::Value;
+fn text(value: synod_otlp_proto::common::v1::any_value::Value) -> String {
+    use synod_otlp_proto::common::v1::any_value::Value;
     match value {
         Value::StringValue(text) => text,
         other => format!("{other:?}"),

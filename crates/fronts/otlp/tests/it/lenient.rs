@@ -1,11 +1,11 @@
 //! One odd value costs no batch.
 
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use prost::Message;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use synod_otlp_proto::collector::logs::v1::ExportLogsServiceRequest;
+use synod_otlp_proto::collector::metrics::v1::ExportMetricsServiceRequest;
+use synod_otlp_proto::collector::trace::v1::ExportTraceServiceRequest;
 use synod_task::Tasks;
 
 use crate::backend::Recorder;

@@ -13,12 +13,12 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt;
-use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTraceServiceRequest, ExportTraceServiceResponse,
-};
 use prost::Message;
 use serde_json::{Value, json};
 use synod_otlp::Forwarder;
+use synod_otlp_proto::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use synod_task::Tasks;
 use synod_telemetry::{Options, Source, Telemetry};
 use tonic::codegen::Service;
