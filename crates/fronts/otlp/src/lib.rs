@@ -20,6 +20,7 @@ mod http_api;
 mod intake;
 mod lenient;
 mod message;
+pub mod platform;
 mod refusal;
 mod schema;
 mod signal;

@@ -18,7 +18,6 @@ mod options;
 mod otlp_backend;
 mod parts;
 pub mod programs;
-mod request_spans;
 pub mod settings;
 mod slow_writes;
 mod timeline;

@@ -4,27 +4,19 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use synod_agent::{InstanceUsage, UsageReader};
-use synod_otlp_proto::metrics::v1::metric::Data;
-use synod_otlp_proto::metrics::v1::number_data_point::Value;
-use synod_otlp_proto::metrics::v1::{
-    AggregationTemporality, Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint,
-    ResourceMetrics, ScopeMetrics, Sum,
-};
-use synod_proxy::{LATENCY_BOUNDS_US, Served, View};
-use synod_sys::clock::unix_time;
+use synod_agent::UsageReader;
+use synod_otlp::platform::{record_traffic, record_usage};
+use synod_proxy::View;
 use synod_task::Tasks;
-use synod_telemetry::{Batch, Source, Telemetry};
+use synod_telemetry::Telemetry;
 use tokio::time::{MissedTickBehavior, interval};
-
-use crate::request_spans::{app_and_service, number, text};
 
 /// A week of it has room beside what services measure.
 const EVERY: Duration = Duration::from_secs(30);
 
 /// Measures until `tasks` are cancelled, and then keeps the last counts.
 pub(crate) async fn run(view: Arc<View>, usages: UsageReader, telemetry: Telemetry, tasks: Tasks) {
-    let began_ns = now_ns();
+    let start = SystemTime::now();
     let mut told = SystemTime::UNIX_EPOCH;
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -37,10 +29,7 @@ pub(crate) async fn run(view: Arc<View>, usages: UsageReader, telemetry: Telemet
         // While nobody asks for anything, the last counts hold.
         if served.until != told {
             told = served.until;
-            for service in served.services.chunk_by(|one, next| one.service == next.service) {
-                let (app, name) = app_and_service(&service[0].service);
-                keep(&telemetry, [app, name, ""], requests(service, began_ns, now_ns()));
-            }
+            record_traffic(&telemetry, &served.services, start);
         }
         if ends {
             return;
@@ -50,114 +39,7 @@ pub(crate) async fn run(view: Arc<View>, usages: UsageReader, telemetry: Telemet
             continue;
         };
         for one in &running {
-            keep(&telemetry, [&one.app, &one.service, &one.instance], taken(one, now_ns()));
+            record_usage(&telemetry, one);
         }
-    }
-}
-
-fn keep(telemetry: &Telemetry, [app, service, instance]: [&str; 3], metrics: Vec<Metric>) {
-    let from = Source { app: app.into(), service: service.into(), instance: instance.into() };
-    let scope = ScopeMetrics { metrics, ..Default::default() };
-    let all = ResourceMetrics { scope_metrics: vec![scope], ..Default::default() };
-    // What has no room is counted there.
-    let _ = telemetry.take(Some(&from), Batch::Metrics(vec![all]));
-}
-
-/// What a service was asked by each of its routes.
-fn requests(routes: &[Served], began_ns: u64, now_ns: u64) -> Vec<Metric> {
-    let answers = routes.iter().flat_map(|one| {
-        one.answers.iter().map(|(status, count)| NumberDataPoint {
-            attributes: vec![text("route", &one.route), number("status", (*status).into())],
-            start_time_unix_nano: began_ns,
-            ..point(now_ns, *count)
-        })
-    });
-    let latencies = routes.iter().map(|one| HistogramDataPoint {
-        attributes: vec![text("route", &one.route)],
-        start_time_unix_nano: began_ns,
-        time_unix_nano: now_ns,
-        count: one.latencies.iter().sum(),
-        sum: Some(one.sum_us as f64 / 1e6),
-        bucket_counts: one.latencies.clone(),
-        explicit_bounds: LATENCY_BOUNDS_US.map(|bound| bound as f64 / 1e6).into(),
-        ..Default::default()
-    });
-    let latencies = Histogram {
-        data_points: latencies.collect(),
-        aggregation_temporality: AggregationTemporality::Cumulative.into(),
-    };
-    vec![
-        metric("synod.requests", "{request}", sum(answers.collect())),
-        metric("synod.request.duration", "s", Data::Histogram(latencies)),
-    ]
-}
-
-/// What an instance takes of the machine.
-fn taken(one: &InstanceUsage, now_ns: u64) -> Vec<Metric> {
-    let usage = one.usage;
-    let cpu = NumberDataPoint {
-        value: Some(Value::AsDouble(usage.cpu.as_secs_f64())),
-        ..point(now_ns, 0)
-    };
-    let gauge = |value| Data::Gauge(Gauge { data_points: vec![point(now_ns, value)] });
-    let mut metrics = vec![
-        metric("synod.instance.cpu", "s", sum(vec![cpu])),
-        metric("synod.instance.memory", "By", gauge(usage.memory_bytes)),
-    ];
-    metrics.extend(
-        usage.open_files.map(|files| metric("synod.instance.open_files", "{file}", gauge(files))),
-    );
-    metrics
-}
-
-fn metric(name: &str, unit: &str, data: Data) -> Metric {
-    Metric { name: name.into(), unit: unit.into(), data: Some(data), ..Default::default() }
-}
-
-fn sum(data_points: Vec<NumberDataPoint>) -> Data {
-    Data::Sum(Sum {
-        data_points,
-        aggregation_temporality: AggregationTemporality::Cumulative.into(),
-        is_monotonic: true,
-    })
-}
-
-fn point(now_ns: u64, value: u64) -> NumberDataPoint {
-    let value = Value::AsInt(i64::try_from(value).unwrap_or(i64::MAX));
-    NumberDataPoint { time_unix_nano: now_ns, value: Some(value), ..Default::default() }
-}
-
-fn now_ns() -> u64 {
-    u64::try_from(unix_time().as_nanos()).unwrap_or(u64::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use synod_telemetry::MetricQuery;
-
-    use super::*;
-
-    #[test]
-    fn what_a_service_was_asked_is_found_among_the_metrics() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let telemetry = Telemetry::open(dir.path(), synod_telemetry::Options::default());
-        let telemetry = telemetry.expect("an empty directory");
-        let mut latencies = vec![0; LATENCY_BOUNDS_US.len() + 1];
-        latencies[0] = 3;
-        let served = Served {
-            service: "shop/web".into(),
-            route: "site".into(),
-            answers: [(200, 2), (503, 1)].into(),
-            latencies,
-            sum_us: 900,
-        };
-        let now = now_ns();
-        keep(&telemetry, ["shop", "web", ""], requests(&[served], now, now));
-        let query = MetricQuery { service: Some("web".into()), ..MetricQuery::default() };
-        let series = telemetry.metrics(&query).expect("an answer");
-        let found: Vec<_> = series.iter().map(|one| (&*one.name, one.points[0].value)).collect();
-        let counts = [("synod.requests", Some(2.0)), ("synod.requests", Some(1.0))];
-        assert_eq!(found, [&[("synod.request.duration", Some(0.0009))][..], &counts].concat());
-        assert_eq!(series[1].attributes["status"], 200);
     }
 }

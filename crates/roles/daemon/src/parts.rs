@@ -14,6 +14,7 @@ use synod_http::{Api, ClusterApi};
 use synod_jobs::{Jobs, Loop, LoopOptions};
 use synod_logs::LogReader;
 use synod_operation::{Failure, FailureKind, Interrupts};
+use synod_otlp::platform::record_requests;
 use synod_proxy::{FailedConnection, OnFailedConnection, ServedSoFar, View};
 use synod_registry::{Addresses, Registry};
 use synod_rest::Token;
@@ -27,10 +28,7 @@ use crate::data_plane::DataPlane;
 use crate::kept::Kept;
 use crate::options::DaemonOptions;
 use crate::programs::{Programs, Thread};
-use crate::{
-    console, events, measurements, otlp_backend, request_spans, slow_writes, timeline,
-    trusted_proxies,
-};
+use crate::{console, events, measurements, otlp_backend, slow_writes, timeline, trusted_proxies};
 
 /// How long each part gets to finish what it holds.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
@@ -69,7 +67,10 @@ impl Parts {
         let telemetry = telemetry.context("what happens cannot be kept")?;
         let view = View::new(OnFailedConnection::new(doubt));
         let forwarder = otlp_backend::start(data_dir, args, &tasks)?;
-        let view = view.with_spans(request_spans::keep(telemetry.clone(), forwarder.clone()));
+        let view = view.with_spans({
+            let (telemetry, forwarder) = (telemetry.clone(), forwarder.clone());
+            move |spans| record_requests(&telemetry, forwarder.as_ref(), spans)
+        });
         let metrics = Metrics::default();
         let data_plane =
             DataPlane::start(data_dir, args, kept, &trusted, view, &metrics, &tasks).await?;

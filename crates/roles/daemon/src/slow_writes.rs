@@ -7,18 +7,12 @@ use std::time::Duration;
 
 use synod_api::SlowWrite;
 use synod_client::Client;
-use synod_otlp_proto::trace::v1::span::SpanKind;
-use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span};
+use synod_otlp::platform::{WriteTimings, record_slow_writes};
 use synod_store::Cluster;
-use synod_telemetry::{Batch, Source, Telemetry};
-
-use crate::request_spans::text;
+use synod_telemetry::Telemetry;
 
 /// Members remember more than come in that time.
 const EVERY: Duration = Duration::from_secs(5);
-
-/// What was waited for no longer is not shown.
-const SHORTEST_US: u64 = 1000;
 
 /// Asks for ever, in the place of a store that can't tell itself the members at these sockets.
 pub(crate) async fn run(cluster: Arc<dyn Cluster>, sockets: Vec<PathBuf>, telemetry: Telemetry) {
@@ -28,12 +22,9 @@ pub(crate) async fn run(cluster: Arc<dyn Cluster>, sockets: Vec<PathBuf>, teleme
         for (member, writes) in ask(&*cluster, &sockets).await {
             let newest = told.entry(member.clone()).or_default();
             let news: Vec<_> =
-                writes.into_iter().filter(|write| write.ended_us > *newest).collect();
+                writes.iter().filter(|write| write.ended_us > *newest).map(timings).collect();
             *newest = news.iter().map(|write| write.ended_us).max().unwrap_or(*newest);
-            let spans: Vec<_> = news.iter().filter_map(|write| spans(&member, write)).collect();
-            if !spans.is_empty() {
-                keep(&telemetry, spans.concat());
-            }
+            record_slow_writes(&telemetry, &member, &news);
         }
         tokio::time::sleep(EVERY).await;
     }
@@ -54,70 +45,7 @@ async fn ask(cluster: &dyn Cluster, sockets: &[PathBuf]) -> Vec<(String, Vec<Slo
     found
 }
 
-fn keep(telemetry: &Telemetry, spans: Vec<Span>) {
-    let from = Source { service: "store".to_owned(), ..Source::default() };
-    let scope_spans = vec![ScopeSpans { spans, ..Default::default() }];
-    let batch = vec![ResourceSpans { scope_spans, ..Default::default() }];
-    // What has no room is counted there.
-    let _ = telemetry.take(Some(&from), Batch::Traces(batch));
-}
-
-/// The write and what it waited for, one after the other. `None` without randomness for their ids.
-fn spans(member: &str, write: &SlowWrite) -> Option<Vec<Span>> {
+fn timings(write: &SlowWrite) -> WriteTimings {
     let SlowWrite { ended_us, turn_us, disk_us, members_us } = *write;
-    let trace = synod_sys::random::bytes::<16>().ok()?;
-    let root = synod_sys::random::bytes::<8>().ok()?;
-    let mut at_us = ended_us.saturating_sub(turn_us + disk_us + members_us);
-    let span = |id: [u8; 8], name: &str, start_us: u64, end_us: u64| Span {
-        trace_id: trace.into(),
-        span_id: id.into(),
-        name: name.to_owned(),
-        kind: SpanKind::Internal.into(),
-        start_time_unix_nano: start_us * 1000,
-        end_time_unix_nano: end_us * 1000,
-        ..Default::default()
-    };
-    let mut spans = vec![span(root, "write", at_us, ended_us)];
-    if !member.is_empty() {
-        spans[0].attributes.push(text("synod.member", member));
-    }
-    for (name, took_us) in
-        [("wait for its turn", turn_us), ("disk", disk_us), ("other members", members_us)]
-    {
-        if took_us >= SHORTEST_US {
-            let id = synod_sys::random::bytes::<8>().ok()?;
-            let part = span(id, name, at_us, at_us + took_us);
-            spans.push(Span { parent_span_id: root.into(), ..part });
-        }
-        at_us += took_us;
-    }
-    Some(spans)
-}
-
-#[cfg(test)]
-mod tests {
-    use synod_telemetry::{Options, TraceQuery};
-
-    use super::*;
-
-    #[test]
-    fn a_slow_write_is_a_trace_of_what_it_waited_for() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let telemetry =
-            Telemetry::open(dir.path(), Options::default()).expect("an empty directory");
-        let write =
-            SlowWrite { ended_us: 900_000, turn_us: 10, disk_us: 200_000, members_us: 300_000 };
-        keep(&telemetry, spans("7f", &write).expect("randomness"));
-        let query = TraceQuery { service: Some("store".into()), ..TraceQuery::default() };
-        let found = telemetry.traces(&query).expect("an answer").traces;
-        assert_eq!((found[0].operation.as_str(), found[0].duration_us), ("write", 500_010));
-        let trace = telemetry.trace(found[0].trace_id).expect("an answer").expect("a trace");
-        let parts = trace.spans.iter().map(|span| (&*span.name, span.start_us, span.duration_us));
-        let expected = [
-            ("write", 399_990, 500_010),
-            ("disk", 400_000, 200_000),
-            ("other members", 600_000, 300_000),
-        ];
-        assert_eq!(parts.collect::<Vec<_>>(), expected);
-    }
+    WriteTimings { ended_us, turn_us, disk_us, members_us }
 }

@@ -1,8 +1,6 @@
 //! Requests that the data plane tells of, as spans of OTLP.
 
-use synod_otlp::Forwarder;
-use synod_otlp_proto::common::v1::any_value::Value;
-use synod_otlp_proto::common::v1::{AnyValue, InstrumentationScope, KeyValue};
+use synod_otlp_proto::common::v1::InstrumentationScope;
 use synod_otlp_proto::resource::v1::Resource;
 use synod_otlp_proto::trace::v1::span::SpanKind;
 use synod_otlp_proto::trace::v1::status::StatusCode;
@@ -10,22 +8,24 @@ use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use synod_proxy::{RequestSpan, UNANSWERED};
 use synod_telemetry::{Batch, Telemetry};
 
+use super::attributes::{app_and_service, number, text};
+use crate::forwarder::Forwarder;
+
 /// How much of a path is the name of an operation.
 const SEGMENTS_MAX: usize = 4;
 
-/// Keeps them, and passes them on: those of SDKs are their parts.
-pub(crate) fn keep(
-    telemetry: Telemetry,
-    forwarder: Option<Forwarder>,
-) -> impl Fn(Vec<RequestSpan>) + Send + Sync + 'static {
-    move |spans| {
-        let batch = Batch::Traces(spans.into_iter().map(resource_spans).collect());
-        if let Some(forwarder) = &forwarder {
-            forwarder.pass_on(&batch);
-        }
-        // What has no room is counted there.
-        let _ = telemetry.take(None, batch);
+/// Records the spans of proxied requests. They are forwarded too, as the parents of the apps' spans.
+pub fn record_requests(
+    telemetry: &Telemetry,
+    forwarder: Option<&Forwarder>,
+    spans: Vec<RequestSpan>,
+) {
+    let batch = Batch::Traces(spans.into_iter().map(resource_spans).collect());
+    if let Some(forwarder) = forwarder {
+        forwarder.pass_on(&batch);
     }
+    // What has no room is counted there.
+    let _ = telemetry.take(None, batch);
 }
 
 /// The span of a request, sent by whom it was for: so it is found where people look for the service.
@@ -104,27 +104,6 @@ fn is_id(part: &str) -> bool {
     }
 }
 
-/// Of whom the data plane tells; what reached no service is the gateway's own.
-pub(crate) fn app_and_service(name: &str) -> (&str, &str) {
-    name.split_once('/').unwrap_or(("", "gateway"))
-}
-
-pub(crate) fn text(key: &str, value: &str) -> KeyValue {
-    attribute(key, Value::StringValue(value.to_owned()))
-}
-
-pub(crate) fn number(key: &str, value: u64) -> KeyValue {
-    attribute(key, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)))
-}
-
-fn attribute(key: &str, value: Value) -> KeyValue {
-    KeyValue {
-        key: key.to_owned(),
-        value: Some(AnyValue { value: Some(value) }),
-        ..Default::default()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use synod_telemetry::TraceQuery;
@@ -190,7 +169,7 @@ mod tests {
         let telemetry = telemetry.expect("an empty directory");
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let begun_us = now.expect("after 1970").as_micros().try_into().expect("not that late");
-        keep(telemetry.clone(), None)(vec![RequestSpan { begun_us, ..failed() }]);
+        record_requests(&telemetry, None, vec![RequestSpan { begun_us, ..failed() }]);
         let query = TraceQuery { service: Some("order".into()), ..TraceQuery::default() };
         let found = telemetry.traces(&query).expect("an answer").traces;
         assert_eq!(found.len(), 1, "{found:?}");

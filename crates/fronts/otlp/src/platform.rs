@@ -1,0 +1,10 @@
+//! Converts what Synod itself measures to OTLP, and records it beside the telemetry of apps.
+
+mod attributes;
+mod metrics;
+mod request_spans;
+mod slow_writes;
+
+pub use metrics::{record_traffic, record_usage};
+pub use request_spans::record_requests;
+pub use slow_writes::{WriteTimings, record_slow_writes};

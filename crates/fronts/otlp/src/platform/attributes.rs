@@ -1,0 +1,25 @@
+//! Attributes of the spans and metrics that Synod records.
+
+use synod_otlp_proto::common::v1::any_value::Value;
+use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
+
+/// Of whom the data plane tells; what reached no service is the gateway's own.
+pub(super) fn app_and_service(name: &str) -> (&str, &str) {
+    name.split_once('/').unwrap_or(("", "gateway"))
+}
+
+pub(super) fn text(key: &str, value: &str) -> KeyValue {
+    attribute(key, Value::StringValue(value.to_owned()))
+}
+
+pub(super) fn number(key: &str, value: u64) -> KeyValue {
+    attribute(key, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)))
+}
+
+fn attribute(key: &str, value: Value) -> KeyValue {
+    KeyValue {
+        key: key.to_owned(),
+        value: Some(AnyValue { value: Some(value) }),
+        ..Default::default()
+    }
+}
