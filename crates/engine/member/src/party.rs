@@ -1,7 +1,7 @@
 //! A member of a PBFT store: the same threads, files and transport around another replica.
 //!
 //! Its [`Store`](synod_store::Store) is this member's word alone. Clients that believe no single member
-//! use the [`Party`](synod_store::Party) behind its [`PartyCluster`].
+//! use the [`Party`](synod_party::Party) behind its [`PartyCluster`].
 
 mod cluster;
 mod inbound;

@@ -10,9 +10,7 @@ use synod_base::{LogPosition, MemberId};
 use thiserror::Error as ThisError;
 use tokio::sync::mpsc;
 
-use crate::{
-    BoxFuture, Bytes, Checked, Consistency, Error, Measured, MemberStatus, Party, Watched,
-};
+use crate::{BoxFuture, Bytes, Checked, Consistency, Error, Measured, MemberStatus, Watched};
 
 /// The members behind a store, spoken to through one of them. Changes may be asked of any: the
 /// leader makes them.
@@ -23,9 +21,9 @@ pub trait Cluster: Send + Sync + 'static {
     /// How the member that was asked stands. Answered without asking others.
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, Error>>;
 
-    /// The member as a party to PBFT; `None` under Raft, and where the member is remote.
-    fn party(&self) -> Option<&dyn Party> {
-        None
+    /// Whether this is a PBFT member in this process.
+    fn runs_pbft(&self) -> bool {
+        false
     }
 
     /// What the member that was asked has measured; `None` where only it can tell.

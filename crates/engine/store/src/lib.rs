@@ -10,7 +10,6 @@ mod codec;
 mod error;
 mod measured;
 mod member_status;
-mod party;
 mod port;
 mod sync;
 mod together;
@@ -20,7 +19,6 @@ pub use cluster::{ChangeError, Cluster, MemberInfo, NewMember, SnapshotStream};
 pub use error::Error;
 pub use measured::{Durations, Measured, PeerTraffic, SlowWrite, Watched};
 pub use member_status::MemberStatus;
-pub use party::Party;
 pub use port::{
     BoxFuture, Capabilities, Consistency, LeaseStatus, RecordsRequest, RecordsResponse, Store,
     Watch, WatchBatch, WatchRequest,

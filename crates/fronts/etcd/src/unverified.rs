@@ -12,7 +12,7 @@ use tonic::body::Body;
 
 /// What gives a response the header, if the member is a party.
 pub(crate) fn marker(cluster: &dyn Cluster) -> fn(Response<Body>) -> Response<Body> {
-    if cluster.party().is_some() { mark } else { identity }
+    if cluster.runs_pbft() { mark } else { identity }
 }
 
 fn mark(mut response: Response<Body>) -> Response<Body> {
@@ -22,13 +22,13 @@ fn mark(mut response: Response<Body>) -> Response<Body> {
 
 /// The word is build metadata, which comparisons of semantic versions ignore.
 pub(crate) fn version(cluster: &dyn Cluster, version: &str) -> String {
-    match cluster.party() {
-        Some(_) if version.contains('+') => format!("{version}.unverified"),
-        Some(_) => format!("{version}+unverified"),
-        None => version.to_owned(),
+    match cluster.runs_pbft() {
+        true if version.contains('+') => format!("{version}.unverified"),
+        true => format!("{version}+unverified"),
+        false => version.to_owned(),
     }
 }
 
 pub(crate) fn name(cluster: &dyn Cluster, name: String) -> String {
-    if cluster.party().is_some() { name + " (unverified)" } else { name }
+    if cluster.runs_pbft() { name + " (unverified)" } else { name }
 }

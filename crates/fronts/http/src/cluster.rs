@@ -127,7 +127,7 @@ async fn status(State(api): State<ClusterApi>) -> Result<Json<MemberStatus>, Pro
     let since = unix_time();
     Ok(Json(MemberStatus {
         version: api.version.to_string(),
-        consensus: api.cluster.party().map(|_| "pbft".into()),
+        consensus: api.cluster.runs_pbft().then(|| "pbft".into()),
         cluster_id: status.cluster.to_string(),
         id: status.id.to_string(),
         leader: status.leader.map(|leader| leader.to_string()),

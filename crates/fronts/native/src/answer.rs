@@ -18,7 +18,7 @@ pub(crate) struct Answer {
 
 /// Has the store or the cluster answer.
 pub(crate) async fn answer(shared: &Shared, call: Call) -> Answer {
-    if let Some(party) = shared.cluster.party() {
+    if let Some(party) = shared.party.as_deref() {
         let reply = party::reply(party, &*shared.store, call).await;
         return Answer { reply: reply.map_err(ChangeError::Store), flow: None };
     }

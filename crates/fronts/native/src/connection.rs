@@ -246,7 +246,7 @@ impl Connection {
 
     /// Whether the client may have one more flow, or wait once more.
     fn has_room(&self) -> bool {
-        let max = self.shared.cluster.party().map_or(FLOWS_MAX, |_| PUBLIC_WAITS_MAX);
+        let max = self.shared.party.as_ref().map_or(FLOWS_MAX, |_| PUBLIC_WAITS_MAX);
         self.flows.len() + self.waits.len() < max
     }
 

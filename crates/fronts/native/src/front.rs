@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use synod_party::Party;
 use synod_pbft::Signer;
 use synod_remote::wire::{
     HELLO_BYTES_MAX, Hello, Inbox, PREFACE, REQUEST_BYTES_MAX, SIGNED_ONLY, VERSION, Welcome,
@@ -34,15 +35,40 @@ impl Front {
     /// A front over `store`, whose members `cluster` speaks for. It runs below `tasks`.
     ///
     /// # Errors
-    /// When the member can't say who it is.
+    /// When the member can't say who it is, or runs PBFT, which needs [`Self::for_party`].
     pub async fn new(
         store: Arc<dyn Store>,
         cluster: Arc<dyn Cluster>,
         tasks: &Tasks,
     ) -> Result<Self, Error> {
+        if cluster.runs_pbft() {
+            return Err(Error::runs_pbft());
+        }
+        Self::open(store, cluster, None, tasks).await
+    }
+
+    /// Creates the front of a PBFT member, which accepts only signed requests.
+    ///
+    /// # Errors
+    /// If the member's status cannot be read.
+    pub async fn for_party(
+        store: Arc<dyn Store>,
+        party: Arc<dyn Party>,
+        tasks: &Tasks,
+    ) -> Result<Self, Error> {
+        Self::open(store, party.clone(), Some(party), tasks).await
+    }
+
+    async fn open(
+        store: Arc<dyn Store>,
+        cluster: Arc<dyn Cluster>,
+        party: Option<Arc<dyn Party>>,
+        tasks: &Tasks,
+    ) -> Result<Self, Error> {
         let status = cluster.status().await?;
         let shared = Shared {
-            capabilities: cluster.party().map_or_else(|| store.capabilities(), |_| SIGNED_ONLY),
+            capabilities: party.as_ref().map_or_else(|| store.capabilities(), |_| SIGNED_ONLY),
+            party,
             signer: None,
             store,
             cluster,
@@ -78,7 +104,7 @@ impl Front {
         let hello = inbox.receive(stream).await.map_err(|error| error.to_string())?;
         let hello: Hello = synod_base::decode_all(&hello).map_err(|error| error.to_string())?;
         self.check(&hello)?;
-        inbox.allow(self.shared.cluster.party().map_or(REQUEST_BYTES_MAX, |_| party::frame_max()));
+        inbox.allow(self.shared.party.as_ref().map_or(REQUEST_BYTES_MAX, |_| party::frame_max()));
         let Shared { id, member, capabilities, .. } = *self.shared;
         let welcome = Welcome::Accepted { cluster: id, member, capabilities };
         write(stream, &welcome).await.map_err(lost)?;

@@ -1,8 +1,9 @@
 //! What a member of a PBFT store serves: signed requests, and what anyone may know.
 
+use synod_party::Party;
 use synod_remote::wire::{Call, Reply, Standing};
 use synod_store::{
-    Consistency, Error, KeyRange, KeyspaceId, Party, RangeRequest, Revision, Store, WatchRequest,
+    Consistency, Error, KeyRange, KeyspaceId, RangeRequest, Revision, Store, WatchRequest,
 };
 
 /// The longest frame that a party takes: a request that fills a batch, and the call around it.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use synod_party::Party;
 use synod_pbft::Signer;
 use synod_store::{Capabilities, Cluster, ClusterId, MemberId, Store};
 
@@ -9,6 +10,8 @@ use synod_store::{Capabilities, Cluster, ClusterId, MemberId, Store};
 pub(crate) struct Shared {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) cluster: Arc<dyn Cluster>,
+    /// Set under PBFT, where only signed requests are served.
+    pub(crate) party: Option<Arc<dyn Party>>,
     pub(crate) signer: Option<Arc<dyn Signer>>,
     pub(crate) id: ClusterId,
     pub(crate) member: MemberId,

@@ -12,8 +12,8 @@ use synod_crypto::ed25519::SigningKey;
 use synod_datadir::{DataDir, start_failure};
 use synod_member::party::{PartyMember, PartyOptions};
 use synod_operation::Failure;
+use synod_party::Party as _;
 use synod_pbft::{Epochs, Member, PublicKey, Roster};
-use synod_store::Party as _;
 use synod_task::Tasks;
 
 use crate::config::{Config, Listen, usage};
@@ -76,7 +76,10 @@ impl Party {
         let identity = member.identity();
         tracing::info!(name = self.name, member = %identity.member, cluster = %identity.cluster, "up");
         let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
-        fronts.serve_native(listeners, synod_native::Front::new(store, cluster, clients).await?);
+        fronts.serve_native(
+            listeners,
+            synod_native::Front::for_party(store, cluster, clients).await?,
+        );
         // A member that cannot answer has stopped, which the caller reports.
         let overview = member.cluster().overview().await;
         if let Ok((_, epochs)) = overview {

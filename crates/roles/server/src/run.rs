@@ -90,6 +90,16 @@ impl Running {
         }
     }
 
+    async fn native_front(&self, tasks: &Tasks) -> Result<synod_native::Front, Error> {
+        let (store, cluster) = self.ports();
+        match self {
+            Self::Pbft(member) => {
+                synod_native::Front::for_party(store, Arc::new(member.cluster()), tasks).await
+            }
+            Self::Raft(_) => synod_native::Front::new(store, cluster, tasks).await,
+        }
+    }
+
     fn raft(&self) -> Option<&Member> {
         match self {
             Self::Pbft(_) => None,
@@ -254,7 +264,7 @@ async fn serve_clients(
         }
     };
     let api = api.showing(Arc::clone(&store), front.keyspace());
-    let native = synod_native::Front::new(Arc::clone(&store), Arc::clone(&cluster), tasks).await?;
+    let native = member.native_front(tasks).await?;
     let native = signing_key.into_iter().fold(native, synod_native::Front::signing_with);
     let Limits { quota_bytes, history, .. } = config.limits;
     if quota_bytes.is_some() || history.is_some() {

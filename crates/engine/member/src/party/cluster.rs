@@ -4,10 +4,11 @@ use std::fmt;
 use std::time::Duration;
 
 use synod_base::MemberId;
+use synod_party::Party;
 use synod_pbft::{Epochs, Member, Overview, Refusal, Reply, Request};
 use synod_store::{
     BoxFuture, ChangeError, Cluster, Consistency, Error, Measured, MemberInfo, MemberStatus,
-    NewMember, Party, SnapshotStream, Watched,
+    NewMember, SnapshotStream, Watched,
 };
 
 use crate::core_thread::mailbox::{Answer, Message, Place};
@@ -54,8 +55,8 @@ impl Cluster for PartyCluster {
         Box::pin(self.ask(ToParty::Status))
     }
 
-    fn party(&self) -> Option<&dyn Party> {
-        Some(self)
+    fn runs_pbft(&self) -> bool {
+        true
     }
 
     fn measured(&self) -> Option<Measured> {

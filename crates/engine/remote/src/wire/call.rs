@@ -34,7 +34,7 @@ pub enum ToMember {
 }
 
 /// What can be asked: the calls of the two ports, [`Store`](synod_store::Store) and
-/// [`Cluster`](synod_store::Cluster), and those of a [`Party`](synod_store::Party).
+/// [`Cluster`](synod_store::Cluster), and those of a PBFT member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     AddMember(NewMember),

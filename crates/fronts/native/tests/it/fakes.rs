@@ -9,12 +9,13 @@ use std::time::Duration;
 use synod_base::{Bytes, Time, decode_all, encode_to_vec};
 use synod_byzantine::{Answer, Call, Failure, Response};
 use synod_keyspace::{Command, Outcome};
+use synod_party::Party;
 use synod_pbft::{Epochs, Evidence, Hash, Operation, Overview, Refusal, Reply, Request, Sequence};
 use synod_pbft_client::Quorum;
 use synod_serve::Listener;
 use synod_store::{
     BoxFuture, ChangeError, Cluster, Consistency, Error, MemberId, MemberInfo, MemberStatus,
-    NewMember, Party, SnapshotStream, Store,
+    NewMember, SnapshotStream, Store,
 };
 use synod_task::Tasks;
 use synod_testkit::MemoryStore;
@@ -222,8 +223,8 @@ impl Party for Fake {
 
 /// The front must ask a party for nothing else, so all else never completes.
 impl Cluster for Fake {
-    fn party(&self) -> Option<&dyn Party> {
-        Some(self)
+    fn runs_pbft(&self) -> bool {
+        true
     }
 
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, Error>> {

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use synod_crypto::ed25519::SigningKey;
 use synod_native::Front;
+use synod_party::Party;
 use synod_pbft::{Access, Client, Epochs, Member, Roster, Signer};
 use synod_pbft_client::{Options, RosterFile, write_roster};
 use synod_serve::{Entry, Listener, Metrics, Room};
-use synod_store::{Cluster, Op, Put, SYNOD, Store, Txn};
+use synod_store::{Op, Put, SYNOD, Store, Txn};
 use synod_task::Tasks;
 
 pub(crate) const READER: u8 = 101;
@@ -58,13 +59,8 @@ pub(crate) async fn listen() -> (Listener, SocketAddr) {
     (listener, address)
 }
 
-pub(crate) async fn serve(
-    listener: Listener,
-    store: impl Store,
-    cluster: impl Cluster,
-    tasks: &Tasks,
-) {
-    let front = Front::new(Arc::new(store), Arc::new(cluster), tasks).await.unwrap();
+pub(crate) async fn serve(listener: Listener, store: impl Store, party: impl Party, tasks: &Tasks) {
+    let front = Front::for_party(Arc::new(store), Arc::new(party), tasks).await.unwrap();
     Entry::new("native", [listener], &Room::new(64), front).open(&Metrics::default(), tasks);
 }
 

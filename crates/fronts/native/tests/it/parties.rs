@@ -105,6 +105,15 @@ async fn a_quorum_of_four_parties_is_a_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pbft_member_gets_no_front_for_unsigned_requests() {
+    let parties = Parties::start().await;
+    let Running { member, front: tasks } = &parties.running[0];
+    let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
+    let front = synod_native::Front::new(store, cluster, tasks).await;
+    assert!(matches!(front, Err(Error::Unsupported { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_key_does_only_what_the_roster_allows() {
     let parties = Parties::start().await;
     let (reader, stranger) = (parties.client(READER).await, parties.client(99).await);

@@ -11,6 +11,7 @@ use synod_base::{Decode, Encode, decode_all, encode_to_vec};
 use synod_byzantine::Call;
 use synod_crypto::ed25519::to_hex;
 use synod_native::Front;
+use synod_party::Party;
 use synod_pbft::{
     Epoch, Epochs, Evidence, Hash, Member, Phase, Sequence, SignedVote, Signer, View, Vote,
 };
@@ -19,7 +20,7 @@ use synod_pbft_client::receipt::{self, Consensus, Receipt, ReceiptError, Verifie
 use synod_pbft_client::{RosterFile, survey};
 use synod_remote::Security;
 use synod_serve::{Entry, Metrics, Room};
-use synod_store::{KeyRange, Party, RangeRequest, SYNOD, Store};
+use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
 
 use crate::fakes::Fakes;
 use crate::fakes::Manner::{Honest, Lying, Silent};

@@ -1,14 +1,15 @@
-//! A member of a PBFT store, as its fronts see it.
+//! The interface between a PBFT member and the native front.
 //!
-//! Nothing that one member says can be believed. Clients send their signed request to all members,
-//! and compare the signed replies.
+//! Clients trust no single member: they send a signed request to all members and compare the signed
+//! replies. The trait has its own crate so that users of `synod-store` do not depend on PBFT.
 
 use synod_pbft::{Epochs, Overview, Refusal, Reply, Request};
+use synod_store::{BoxFuture, Cluster, Error};
 
-use crate::{BoxFuture, Error};
-
+/// A member of a PBFT store. Its [`Cluster::runs_pbft`] must return `true`.
+///
 /// Cancel safety: a request whose future is dropped may still be executed.
-pub trait Party: Send + Sync + 'static {
+pub trait Party: Cluster {
     /// Has a request ordered, and answers with this member's signed reply, also if the request was
     /// executed a short while ago. A refusal is this member's word alone, and others may take the
     /// request. It waits as long as the request could still be executed.
