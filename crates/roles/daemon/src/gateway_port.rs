@@ -102,7 +102,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
         let choose = |asked| Choice::new(&data_dir, asked, None);
-        let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let taken = TcpListener::bind(synod_testkit::reserved_address()).expect("a free port");
         let port = taken.local_addr().expect("an address").port();
         let error = choose(Some(port)).expect_err("it is taken");
         assert!(error.to_string().contains(&port.to_string()), "{error}");
