@@ -4,7 +4,7 @@
 //! turns: `A B C A B C ..`. The client shares the processors with them, so ratios say more than rates. A server that is
 //! not installed is left out, and that is said.
 //!
-//! The client is `events`, a bench of `synod-http`.
+//! The client is `events`, a bench of `synod-bench`.
 
 mod anchors;
 mod ours;
@@ -60,7 +60,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
         Some(file) => file.clone(),
         None => build::synod(root, "release")?,
     };
-    let load = build::bench(root, "synod-http", "events", "release")?;
+    let load = build::bench(root, "synod-bench", "events", "release")?;
     let parent = options.dir.clone().unwrap_or_else(|| root.join("target"));
     fs::create_dir_all(&parent).with_context(|| format!("{} is no folder", parent.display()))?;
     let dir = tempfile::Builder::new().prefix("bench-events-").tempdir_in(&parent)?;

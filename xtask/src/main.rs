@@ -2,6 +2,7 @@
 //!
 //! `cargo xtask --help` lists the commands.
 
+mod bench_daemon;
 mod bench_etcd;
 mod bench_events;
 mod bench_gateway;
@@ -61,6 +62,8 @@ enum Command {
         #[arg(long, value_name = "FOLDER")]
         screenshots: Option<PathBuf>,
     },
+    /// Measures the daemon's start-up, sagas or telemetry.
+    BenchDaemon(bench_daemon::Options),
     /// Measures three members beside three of etcd, on this machine and its disk.
     BenchEtcd(bench_etcd::Options),
     /// Measures events beside Redis Streams, an outbox in PostgreSQL and NATS JetStream where installed.
@@ -139,6 +142,9 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::BenchConsole { screenshots } => {
             Ok(ExitCode::from(u8::from(!interop::bench_console(&root, screenshots.as_deref())?)))
+        }
+        Command::BenchDaemon(options) => {
+            bench_daemon::run(&root, options).map(|()| ExitCode::SUCCESS)
         }
         Command::BenchEtcd(options) => {
             bench_etcd::run(&root, options)?;

@@ -1,4 +1,4 @@
-//! What a saga of three HTTP requests costs with Restate, to be compared with `cargo bench -p synod --bench sagas`.
+//! What a saga of three HTTP requests costs with Restate, to be compared with `cargo xtask bench-daemon sagas`.
 //!
 //! Its server is the package `@restatedev/restate-server` of npm:
 //!

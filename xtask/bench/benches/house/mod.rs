@@ -65,7 +65,9 @@ impl House {
 }
 
 fn command(data_dir: &Path, args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
+    let synod =
+        std::env::var_os("SYNOD_BINARY").expect("`cargo xtask bench-daemon` sets SYNOD_BINARY");
+    let mut command = Command::new(synod);
     command
         .args(args)
         .env("SYNOD_DATA_DIR", data_dir)

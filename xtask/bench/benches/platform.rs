@@ -1,4 +1,4 @@
-//! What a person waits for, measured from outside: `cargo bench -p synod --bench platform`.
+//! What a person waits for, measured from outside: `cargo xtask bench-daemon platform`.
 //!
 //! - `ready`: from the start of the daemon's process until it answers on its socket.
 //! - `idle memory`: what daemon, gateway and the gateway's shim have in memory a second later; what they share

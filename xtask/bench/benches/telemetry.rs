@@ -1,4 +1,4 @@
-//! What telemetry costs the daemon, measured from outside: `cargo bench -p synod --bench telemetry [-- DAYS]`.
+//! What telemetry costs the daemon, measured from outside: `cargo xtask bench-daemon telemetry [DAYS]`.
 //!
 //! - `idle`: the share of one core that daemon and gateway use while an app runs and nothing happens.
 //! - `day`: a soak. A day's worth is 200 spans and 25 log records a second, sent by OTLP over HTTP as fast as the daemon

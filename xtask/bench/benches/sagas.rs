@@ -1,4 +1,4 @@
-//! What a saga of three HTTP requests costs: `cargo bench -p synod --bench sagas`.
+//! What a saga of three HTTP requests costs: `cargo xtask bench-daemon sagas`.
 //!
 //! - `alone`: one after the other, each from the request that begins it to the answer that says it is done.
 //! - `64 side by side`: the same by 64 clients.
