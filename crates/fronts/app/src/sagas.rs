@@ -10,14 +10,14 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use synod_api::{SagaDecision, SagaDecisionDetails, SagaList, SagaListParams, SagaWaitParams};
 use synod_rest::{
-    Body, Json, Params, Problem, ProblemKind, RawBody, is_name, json_response, routes,
+    Body, Json, Params, Problem, ProblemKind, RawBody, WAIT_MAX, is_name, json_response,
+    parse_wait, routes,
 };
 use synod_sagas::{Begin, Decision, RestoredDecision, RestoredReport, What, Which};
 use synod_store::{Op, Put};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::events::idempotency_key;
-use crate::services::{WAIT_MAX, parse_wait};
 use crate::state::AppApi;
 use crate::whose::Whose;
 

@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use synod_api::{ConsoleLink, ConsoleRole, ConsoleUser};
+use synod_api::{ConsoleLink, ConsoleUser};
 use synod_sys::file::{Durability, replace};
 use synod_sys::random;
 
@@ -130,6 +130,8 @@ fn host(path: &Path) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use std::time::SystemTime;
+
+    use synod_api::ConsoleRole;
 
     use super::*;
 

@@ -4,10 +4,9 @@ use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use synod_events::{answer_to, json_of};
-use synod_rest::{Json, Params, Problem, ProblemKind};
+use synod_rest::{Json, Params, Problem, ProblemKind, WAIT_MAX, parse_wait};
 use synod_store::Position;
 
-use crate::services::{WAIT_MAX, parse_wait};
 use crate::state::AppApi;
 use crate::whose::Whose;
 
