@@ -42,7 +42,7 @@ impl Schemas {
         as_object(T::json_schema(&mut self.requests.borrow_mut()))
     }
 
-    pub(super) fn response<T: JsonSchema>(&self) -> Value {
+    pub fn response<T: JsonSchema>(&self) -> Value {
         as_object(self.responses.borrow_mut().subschema_for::<T>())
     }
 
