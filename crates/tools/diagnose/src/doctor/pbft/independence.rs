@@ -86,7 +86,7 @@ pub(super) fn keys(roster: &Roster) -> Finding {
 /// Explains a file that is refused as a roster, if members in it have one key.
 pub(super) fn duplicate_key(path: &Path) -> Option<Finding> {
     let text = std::fs::read_to_string(path).ok()?;
-    let document = Node::parse(text).ok()?;
+    let document = Node::parse(&text).ok()?;
     let mut groups = Groups::new();
     for member in document.get("member")?.entries() {
         if let Some(key) = member.node.get("key").and_then(Node::as_str) {
