@@ -1,6 +1,5 @@
 //! Steps that wait for events, across retention, restarts and long histories.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
