@@ -1,7 +1,6 @@
 //! The time that a page is about. Times are in microseconds since the Unix epoch.
 
 use synod_proxy::SLICE_US;
-use synod_sys::clock::now_us;
 
 use crate::link::Link;
 use crate::trouble::Trouble;
