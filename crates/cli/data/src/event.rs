@@ -232,7 +232,8 @@ mod tests {
 
     #[test]
     fn a_replay_begins_with_the_event_that_is_named() {
-        let check = |text, expect| assert_eq!(goal(text).unwrap(), expect);
+        let check =
+            |text, expect: serde_json::Value| assert_eq!(json!(goal(text).unwrap()), expect);
         check("start", json!({ "position": "start" }));
         check("40", json!({ "position": 39 }));
         check("now", json!({ "position": "end" }));

@@ -213,7 +213,7 @@ fn remedy(status: &SubscriptionStatus) -> Option<String> {
     status.blocked.as_ref()?.remedy(&status.name)
 }
 
-/// How to unblock the subscription, and a loss of events that [`why`](Self::why) does not show.
+/// How to unblock the subscription, and a loss of events that [`why`] does not show.
 fn notes(status: &SubscriptionStatus) -> Vec<String> {
     let name = &status.name;
     let remedy = remedy(status).map(|remedy| format!("{name} is blocked: {remedy}"));

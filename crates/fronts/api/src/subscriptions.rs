@@ -89,8 +89,10 @@ pub struct SkipEvent {
 #[serde(deny_unknown_fields)]
 pub struct SubscriptionMove {
     /// After this position.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub position: Option<PositionForm>,
     /// With the first event of this time, by RFC 3339, or later.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
 }
 

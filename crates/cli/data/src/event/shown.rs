@@ -160,6 +160,6 @@ mod tests {
     }
 
     fn event(text: &str) -> Event {
-        serde_json::from_str(text).unwrap()
+        serde_json::from_str::<RawEvent>(text).unwrap().into()
     }
 }
