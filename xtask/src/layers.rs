@@ -6,6 +6,7 @@
 mod cycles;
 mod imports;
 mod package;
+mod profiles;
 mod rules;
 
 use std::collections::BTreeSet;
@@ -27,6 +28,8 @@ pub(crate) fn check_workspace(root: &Path) -> anyhow::Result<String> {
     let rules = Rules::parse(&text).context(DOCUMENT)?;
     let packages = package::read_all(root)?;
     let mut found = violations(&rules, &packages);
+    let manifest = fs::read_to_string(root.join("Cargo.toml")).context("cannot read Cargo.toml")?;
+    found.extend(profiles::check(&manifest));
     for package in packages.iter().filter(|package| package.floor().is_some()) {
         for crate_root in &package.crate_roots {
             found.extend(cycles::check(root, crate_root)?);
