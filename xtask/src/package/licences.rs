@@ -11,7 +11,10 @@ use super::output;
 use crate::cargo;
 
 const OWN: &str = "Synod is licensed under the Apache License, Version 2.0; on Debian its text is in\n\
-    /usr/share/common-licenses/Apache-2.0. The program contains the following Rust crates.\n";
+    /usr/share/common-licenses/Apache-2.0.\n\n\
+    The OTLP messages and their JSON decoders are derived from opentelemetry-proto,\n\
+    Copyright The OpenTelemetry Authors, under the same licence.\n\n\
+    The program contains the following Rust crates.\n";
 
 /// Each text once, after the crates that have it.
 pub(super) fn all(root: &Path) -> anyhow::Result<String> {
