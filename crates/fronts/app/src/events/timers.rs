@@ -32,7 +32,7 @@ pub(crate) async fn list(
     body.extend_from_slice(&found.events.join(&b',')[..]);
     body.push(b']');
     if let Some(next) = found.next {
-        body.extend_from_slice(format!(r#","next":"{}""#, to_hex(&next)).as_bytes());
+        body.extend_from_slice(format!(r#","next":"{}""#, synod_base::hex(&next)).as_bytes());
     }
     body.push(b'}');
     Ok(json_response(body))
@@ -52,10 +52,6 @@ pub(crate) async fn delete(
         "no event with source {source:?} and id {id:?} is to come; it may have come already"
     );
     Err(Problem::new(ProblemKind::TimerNotFound, detail))
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    synod_base::hex(&bytes)
 }
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {
