@@ -349,7 +349,7 @@ impl Client {
     }
 }
 
-/// Text as a part of a path or query.
+/// Percent-encodes a path segment.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {

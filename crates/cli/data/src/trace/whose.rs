@@ -39,7 +39,7 @@ impl Whose {
         })
     }
 
-    /// Where the API lists their traces.
+    /// Returns the parameters that select their traces.
     pub(super) fn params(&self, limit: usize) -> TraceParams {
         TraceParams {
             app: self.app.clone(),
