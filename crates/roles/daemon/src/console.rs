@@ -35,7 +35,7 @@ const WHY_WITHIN: Duration = Duration::from_secs(20);
 const MEMBER_WITHIN: Duration = Duration::from_secs(1);
 
 /// Listens where the last daemon did, if that port is free. Answers the port, too.
-pub fn listen(console: &Console, data_dir: &DataDir) -> Result<(Entry, u16)> {
+pub(crate) fn listen(console: &Console, data_dir: &DataDir) -> Result<(Entry, u16)> {
     let path = data_dir.path().join("console.port");
     let before = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
     let mut ports = before.into_iter().chain(data_dir.ports(PORTS));
@@ -72,7 +72,7 @@ fn bind(port: u16) -> io::Result<Vec<Listener>> {
 }
 
 /// Answers as `synod why` does, by the same code, which asks this daemon.
-pub fn why(data_dir: &DataDir, tasks: Tasks) -> Why {
+pub(crate) fn why(data_dir: &DataDir, tasks: Tasks) -> Why {
     let (client, reader) = (Client::new(&data_dir.socket()), LogReader::new(data_dir.path()));
     let data_dir = data_dir.clone();
     Arc::new(move |trace| {
@@ -103,7 +103,7 @@ pub fn why(data_dir: &DataDir, tasks: Tasks) -> Why {
 }
 
 /// Asks each member that is a process on this machine, or else the one that the daemon speaks to.
-pub fn members(kept: &Kept) -> Members {
+pub(crate) fn members(kept: &Kept) -> Members {
     let (cluster, sockets) = (Arc::clone(&kept.cluster), kept.sockets());
     Arc::new(move || {
         let (cluster, sockets) = (Arc::clone(&cluster), sockets.clone());

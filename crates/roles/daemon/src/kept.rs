@@ -86,7 +86,7 @@ impl Kept {
 
     /// Completes when the store has stopped by itself, with the reason. One in other processes comes
     /// back, or is waited for.
-    pub async fn stopped(&self) -> String {
+    pub(crate) async fn stopped(&self) -> String {
         match &self.runs {
             Runs::Member(member) => member.stopped().await,
             Runs::Cluster(..) | Runs::Nothing => pending().await,

@@ -38,7 +38,7 @@ const LOOK: Duration = Duration::from_millis(5);
 /// The line that a starting daemon prints on its stdout, once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Report {
+pub(crate) enum Report {
     /// It could not start.
     Failed { kind: FailureKind, message: String },
     /// Another process holds the data directory.

@@ -42,7 +42,7 @@ pub fn told(data_dir: &DataDir, app: &str) -> Result<BTreeMap<String, String>> {
 
 /// Listens where the last daemon did, which the instances that run were told. Its data plane has kept the socket;
 /// without one the port is bound anew.
-pub fn bind(data_dir: &DataDir, view: &View) -> Result<()> {
+pub(crate) fn bind(data_dir: &DataDir, view: &View) -> Result<()> {
     if view.kept()?.is_some() {
         return Ok(());
     }
@@ -73,14 +73,14 @@ pub fn bind(data_dir: &DataDir, view: &View) -> Result<()> {
 ///
 /// However much they ask, it delays nothing of what Synod does for itself; and what they ask for at a time goes to the
 /// store as one.
-pub struct Programs {
+pub(crate) struct Programs {
     listener: Listener,
     passes: Passes,
     thread: Thread,
 }
 
 impl Programs {
-    pub fn listen(data_dir: &DataDir, view: &View) -> Result<Self> {
+    pub(crate) fn listen(data_dir: &DataDir, view: &View) -> Result<Self> {
         let thread = Thread::start()?;
         let socket = view.kept()?.context("it was bound before")?;
         let listener = {
@@ -101,12 +101,12 @@ impl Programs {
     }
 
     /// Has what is begun meanwhile run on the thread.
-    pub fn enter(&self) -> EnterGuard<'_> {
+    pub(crate) fn enter(&self) -> EnterGuard<'_> {
         self.thread.enter()
     }
 
     /// Serves them by `front` for as long as the thread is kept, or until `tasks` are cancelled.
-    pub fn serve(self, front: AppFront, metrics: &Metrics, tasks: &Tasks) -> Thread {
+    pub(crate) fn serve(self, front: AppFront, metrics: &Metrics, tasks: &Tasks) -> Thread {
         let Self { listener, thread, .. } = self;
         {
             let _on_it = thread.enter();
@@ -118,7 +118,7 @@ impl Programs {
 }
 
 /// A thread and its runtime. What runs there ends when this is dropped.
-pub struct Thread(Option<Runtime>);
+pub(crate) struct Thread(Option<Runtime>);
 
 impl Thread {
     fn start() -> Result<Self> {

@@ -46,7 +46,7 @@ pub fn by_revisions(revisions_min: u64) -> HistoryBudget {
 }
 
 /// Tells the cluster until it has heard.
-pub async fn set(
+pub(crate) async fn set(
     store: Arc<dyn Store>,
     keyspace: KeyspaceId,
     quota_bytes: Option<u64>,

@@ -36,7 +36,7 @@ const TRIES: u32 = 30;
 const BUSY_MAX: Duration = Duration::from_secs(600);
 
 /// What the member begins with if its directory is empty, and how it is reached.
-pub async fn find(
+pub(crate) async fn find(
     config: &Config,
     data_dir: &DataDir,
 ) -> Result<(Option<Beginning>, Option<Network>)> {

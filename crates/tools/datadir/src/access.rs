@@ -49,7 +49,7 @@ impl Access {
         Ok(Some(User { name: name.clone(), password: password(file)? }))
     }
 
-    pub fn protection(&self) -> Protection {
+    pub(crate) fn protection(&self) -> Protection {
         match (&self.cacert, &self.user) {
             (Some(_), _) => Protection::Tls,
             (None, Some(_)) => Protection::BarePassword,

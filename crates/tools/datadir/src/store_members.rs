@@ -48,7 +48,7 @@ impl StoreMembers {
         u64::from_str_radix(&self.cluster, 16).ok().map(ClusterId::new)
     }
 
-    pub fn for_store(&self) -> Option<Learned> {
+    pub(crate) fn for_store(&self) -> Option<Learned> {
         Some(Learned { cluster: self.cluster()?, urls: self.store_urls.clone() })
     }
 

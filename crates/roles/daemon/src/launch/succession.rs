@@ -26,7 +26,7 @@ struct Note {
 }
 
 /// Has a daemon follow this one, should it die and be `detached`.
-pub fn begin(data_dir: &DataDir, detached: bool) {
+pub(crate) fn begin(data_dir: &DataDir, detached: bool) {
     let begun = if detached { arrange(data_dir) } else { call_off(data_dir) };
     if let Err(error) = begun {
         tracing::warn!("who follows this daemon can't be settled: {error:#}");
@@ -34,7 +34,7 @@ pub fn begin(data_dir: &DataDir, detached: bool) {
 }
 
 /// Has no daemon follow this one, which is about to end.
-pub fn end(data_dir: &DataDir) {
+pub(crate) fn end(data_dir: &DataDir) {
     if let Err(error) = call_off(data_dir) {
         tracing::warn!("another daemon will be started: {error:#}");
     }
@@ -77,7 +77,7 @@ pub(crate) fn absence(data_dir: &DataDir) -> Absence {
 }
 
 /// Starts the daemon that is to follow, and does not wait for it.
-pub fn follow(data_dir: &DataDir) -> Result<()> {
+pub(crate) fn follow(data_dir: &DataDir) -> Result<()> {
     // It was called off just now.
     let Some(note) = DataDir::read(&data_dir.succession())? else { return Ok(()) };
     let Note { mut program, environment } = serde_json::from_str(&note)?;

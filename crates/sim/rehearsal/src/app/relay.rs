@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 pub const SERVICE: &str = "rehearsal";
 
 /// The service of an app whose manifest is at `path`. By its port, each way leads to an address.
-pub fn service(path: &Path, ways: &BTreeMap<String, SocketAddr>) -> Result<Service> {
+pub(crate) fn service(path: &Path, ways: &BTreeMap<String, SocketAddr>) -> Result<Service> {
     let program = std::env::current_exe().context("the path of this program is not known")?;
     let mut run = vec![program.to_string_lossy().into_owned(), "relay".to_owned()];
     run.extend(ways.iter().map(|(port, address)| format!("{port}={address}")));

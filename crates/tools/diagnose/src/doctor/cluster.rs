@@ -249,7 +249,7 @@ fn hosts(all: &[Surveyed]) -> Finding {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use synod_api::{Member, Vitals};
 
     use super::*;
