@@ -10,7 +10,6 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use anyhow::Result;
-use synod_store::Cluster;
 
 use crate::access::{Access, is_tls};
 
