@@ -5,8 +5,9 @@
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExportMetricsServiceRequest {
     #[prost(message, repeated, tag = "1")]
-    pub resource_metrics:
-        ::prost::alloc::vec::Vec<super::super::super::metrics::v1::ResourceMetrics>,
+    pub resource_metrics: ::prost::alloc::vec::Vec<
+        super::super::super::metrics::v1::ResourceMetrics,
+    >,
 }
 #[derive(serde::Deserialize)]
 #[serde(rename_all = "camelCase")]

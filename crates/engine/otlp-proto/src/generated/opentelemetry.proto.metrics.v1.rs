@@ -275,7 +275,9 @@ pub mod summary_data_point {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Exemplar {
     #[prost(message, repeated, tag = "7")]
-    pub filtered_attributes: ::prost::alloc::vec::Vec<super::super::common::v1::KeyValue>,
+    pub filtered_attributes: ::prost::alloc::vec::Vec<
+        super::super::common::v1::KeyValue,
+    >,
     #[prost(fixed64, tag = "2")]
     #[serde(deserialize_with = "crate::json::unsigned")]
     pub time_unix_nano: u64,

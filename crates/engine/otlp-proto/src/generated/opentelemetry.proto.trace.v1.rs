@@ -86,7 +86,9 @@ pub mod span {
         #[prost(string, tag = "2")]
         pub name: ::prost::alloc::string::String,
         #[prost(message, repeated, tag = "3")]
-        pub attributes: ::prost::alloc::vec::Vec<super::super::super::common::v1::KeyValue>,
+        pub attributes: ::prost::alloc::vec::Vec<
+            super::super::super::common::v1::KeyValue,
+        >,
         #[prost(uint32, tag = "4")]
         pub dropped_attributes_count: u32,
     }
@@ -104,7 +106,9 @@ pub mod span {
         #[prost(string, tag = "3")]
         pub trace_state: ::prost::alloc::string::String,
         #[prost(message, repeated, tag = "4")]
-        pub attributes: ::prost::alloc::vec::Vec<super::super::super::common::v1::KeyValue>,
+        pub attributes: ::prost::alloc::vec::Vec<
+            super::super::super::common::v1::KeyValue,
+        >,
         #[prost(uint32, tag = "5")]
         pub dropped_attributes_count: u32,
         #[prost(fixed32, tag = "6")]
@@ -112,7 +116,17 @@ pub mod span {
     }
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "camelCase")]
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum SpanKind {
         Unspecified = 0,
@@ -165,7 +179,17 @@ pub struct Status {
 pub mod status {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "camelCase")]
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum StatusCode {
         Unset = 0,
