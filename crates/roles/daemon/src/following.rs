@@ -113,7 +113,7 @@ impl Following {
     /// A restored cluster is for the next daemon, which must not inherit the members of this one.
     async fn is_same_cluster(&self, url: &StoreUrl) -> bool {
         let tasks = self.tasks.child();
-        let found = match OutsideStore::connect(&url, None, &tasks).await {
+        let found = match OutsideStore::connect(url, None, &tasks).await {
             Ok(store) => store.listing().await.ok().map(|listing| listing.cluster),
             Err(_) => None,
         };

@@ -418,7 +418,7 @@ impl Steering {
                         }
                         // The listeners are another's.
                         ToDaemon::Kept | ToDaemon::Listener { .. } => {
-                            drop(self.receiver.descriptor())
+                            drop(self.receiver.descriptor());
                         }
                         served @ ToDaemon::Served { .. } => {
                             let _ = view.take(self.number, served, &mut self.receiver);

@@ -134,7 +134,7 @@ async fn ask_as_client(
             // A loopback address may lead to another member.
             Ok(Ok(asked)) if asked.status.id == member.id => return answer(&asked, first),
             Ok(Err(error)) if kind_of(&error) == FailureKind::Denied => {
-                closed = Some(error.to_string())
+                closed = Some(error.to_string());
             }
             _ if is_elsewhere && is_loopback_url(url) => {
                 closed = Some("clients are served on loopback only".to_owned());
