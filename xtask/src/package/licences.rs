@@ -12,7 +12,7 @@ use crate::cargo;
 
 const OWN: &str = "Synod is licensed under the Apache License, Version 2.0; on Debian its text is in\n\
     /usr/share/common-licenses/Apache-2.0.\n\n\
-    The OTLP messages and their JSON decoders are derived from opentelemetry-proto,\n\
+    The OTLP messages are generated from the definitions of opentelemetry-proto,\n\
     Copyright The OpenTelemetry Authors, under the same licence.\n\n\
     The program contains the following Rust crates.\n";
 
