@@ -168,7 +168,7 @@ impl Transport {
             payload_bytes_max: options.security.payload_bytes_max(),
             feature_level: options.feature_level,
             door,
-            handler: Arc::clone(&handler),
+            handler,
             newest: Arc::clone(&newest),
             outsiders: Arc::clone(&outsiders),
             warnings: Default::default(),

@@ -31,6 +31,7 @@ impl Residents {
     /// All of them, at first and then after each change. An app that can't be read stays as it was.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
+    #[expect(clippy::should_implement_trait, reason = "an asynchronous iterator")]
     pub fn next(&mut self) -> BoxFuture<'_, &BTreeMap<String, Arc<AppRecord>>> {
         Box::pin(async move {
             loop {

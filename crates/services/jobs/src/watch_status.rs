@@ -31,6 +31,7 @@ impl StatusWatch {
     ///
     /// # Errors
     /// When the store stopped, or when what it holds of the app cannot be read.
+    #[expect(clippy::should_implement_trait, reason = "an asynchronous iterator")]
     pub fn next(&mut self) -> BoxFuture<'_, Result<Option<AppStatus>, ReadError>> {
         Box::pin(async move {
             while !std::mem::take(&mut self.is_news) {
