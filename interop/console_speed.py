@@ -1,6 +1,6 @@
 """How fast the console is in headless Chromium, and what it costs the daemon. `cargo xtask bench-console` runs it.
 
-With a folder as its second argument it takes the screenshots of docs/console.md instead.
+With a folder as its second argument it takes the screenshots of docs/debug/console.md instead.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The pages of docs/runbook, typed as they stand into machines that are namespaces.
+"""The pages of docs/operate/runbook, typed as they stand into machines that are namespaces.
 
     python3 interop/runbook.py target/release/synod ETCDCTL [PAGE]
 
@@ -20,7 +20,7 @@ from pathlib import Path
 from client import output_of
 from machines import Machines
 
-PAGES = Path(__file__).resolve().parent.parent / "docs/runbook"
+PAGES = Path(__file__).resolve().parent.parent / "docs/operate/runbook"
 NAMESPACES = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
 FIRST, OTHERS = ["n1", "n2", "n3"], ["n4", "n5", "n6"]
 # Commands that change nothing. They are repeated until they print what the page shows, as a person would.

@@ -1,4 +1,4 @@
-"""Runs a shop under faults, and checks the balance of money and goods: docs/torture.md.
+"""Runs a shop under faults, and checks the balance of money and goods: docs/internals/torture.md.
 
 `cargo xtask torture-events` starts this script in its own mount, network and process namespaces.
 """
