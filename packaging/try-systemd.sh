@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs the Debian package in a new Debian system, boots that without a network, and tries the units.
-# Usage: try-systemd.sh DEB. Takes root, debootstrap and systemd-nspawn.
+# Installs the Debian package in a new Debian system, boots it without a network, and tests the units.
+# Usage: try-systemd.sh DEB. Requires root, debootstrap and systemd-nspawn.
 set -euo pipefail
 deb=$(realpath "$1")
 work=$(mktemp -d)
@@ -21,7 +21,7 @@ inside() {
     init=$(pgrep --parent "$machine" --exact systemd) || return
     nsenter --all --target "$init" env -i PATH=/usr/sbin:/usr/bin "$@"
 }
-# As a login of that user would, in a control group apart from the units.
+# Runs a command like a login of that user, in a cgroup separate from the units.
 as_shop() {
     inside systemd-run --quiet --wait --pipe --uid shop -p WorkingDirectory=/home/shop -p KillMode=process bash -ec "$1"
 }
