@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
-# A walk through etcdctl. It runs against Synod and against etcd, and both must print the same, apart
-# from ids and times. ETCDCTL_ENDPOINTS names the cluster, which is new.
+# Exercises etcdctl. The output must be identical for Synod and etcd, apart from ids and times.
+# ETCDCTL_ENDPOINTS must point to a new cluster.
 
-# Shows the command with what it answers.
+# Prints a command and its output.
 ctl() {
     echo "\$ etcdctl $*"
     etcdctl "$@" 2>&1 || echo "(exit status $?)"
 }
 
-# The same for a command that asks one member.
+# Prints a command that queries one member, and its output.
 ctl_one() {
     local member=${ETCDCTL_ENDPOINTS%%,*}
     ETCDCTL_ENDPOINTS=$member ctl "$@"
 }
 
-# The first lines of a command that would go on.
+# Prints the first lines of a command that does not exit.
 first() {
     local lines=$1 process
     shift
@@ -105,7 +105,7 @@ echo "== leadership"
 follower=$(etcdctl endpoint status | grep -m 1 'false, false' | cut -d' ' -f2 | tr -d ,)
 endpoints=$ETCDCTL_ENDPOINTS
 (
-    # 3.5.1 reads the variable twice here, and complains that it was given twice.
+    # etcdctl 3.5.1 reads the variable twice here, and rejects it as a duplicate.
     unset ETCDCTL_ENDPOINTS
     ctl move-leader "$follower" --endpoints "$endpoints"
     ctl move-leader 1234 --endpoints "$endpoints"
@@ -115,7 +115,7 @@ echo "leads now: $(etcdctl endpoint status | grep "$follower" | cut -d, -f5)"
 echo "== members"
 ctl member list
 ctl member list -w json
-# etcd takes changes when its members have been connected for some seconds.
+# etcd accepts membership changes only after its members have been connected for a few seconds.
 SECONDS=0
 until etcdctl member add n4 --peer-urls=http://127.0.0.1:1 --learner 2>/dev/null; do
     [ "$SECONDS" -lt 20 ] || break

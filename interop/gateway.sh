@@ -1,21 +1,21 @@
 #!/usr/bin/env bash
-# The JSON gateway as APISIX and Patroni use it, by curl: bytes are base64, 64-bit numbers are strings,
-# and what is zero is left out. It must print the same on Synod and on etcd.
+# Calls the JSON gateway with curl, as APISIX and Patroni use it: bytes are base64, 64-bit numbers are
+# strings, and zero values are omitted. The output must be identical for Synod and etcd.
 url=${ETCDCTL_ENDPOINTS%%,*}
 
-# Shows the call, the answer, and its status.
+# Prints the request, the response and its status.
 ask() { # PATH [MESSAGE]
     echo "\$ $*"
     curl -sS -w '\n%{http_code} %{content_type}\n' "$url$1" ${2+-d "$2"}
 }
 
-# What is no message is refused alike, in other words.
+# Both servers reject a malformed message, but with different error texts.
 refused() {
     echo "\$ $*"
     curl -sS -o /dev/null -w '%{http_code}\n' "$url$1" -d "$2"
 }
 
-# The first lines of a watch, which has no end.
+# Prints the first lines of a watch stream.
 watch() { # LINES MESSAGE
     echo "\$ /v3/watch $2"
     coproc curl -sSN "$url/v3/watch" -d "$2"
