@@ -161,11 +161,11 @@ impl Encode for bool {
 
 impl Decode for bool {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         match u8::decode(input)? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(at.error("a bool (0 or 1)")),
+            _ => Err(start.error("a bool (0 or 1)")),
         }
     }
 }
@@ -206,9 +206,9 @@ impl Encode for String {
 
 impl Decode for String {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         let bytes = input.byte_string()?;
-        core::str::from_utf8(bytes).map(Self::from).map_err(|_| at.error("UTF-8 text"))
+        core::str::from_utf8(bytes).map(Self::from).map_err(|_| start.error("UTF-8 text"))
     }
 }
 
@@ -243,7 +243,7 @@ impl<T: Encode> Encode for Vec<T> {
 impl<T: Decode> Decode for Vec<T> {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let len = u32::decode(input)? as usize;
-        let mut items = Self::with_capacity(len.min(room::<T>(input.remaining())));
+        let mut items = Self::with_capacity(len.min(max_capacity::<T>(input.remaining())));
         for _ in 0..len {
             items.push(T::decode(input)?);
         }
@@ -253,7 +253,7 @@ impl<T: Decode> Decode for Vec<T> {
 
 /// For how many items to make room before they are read. Most are larger in memory than on the wire,
 /// and lists may hold lists: what is only claimed must not take more memory than what is there.
-fn room<T>(remaining: usize) -> usize {
+fn max_capacity<T>(remaining: usize) -> usize {
     remaining / size_of::<T>().max(1)
 }
 
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_bytes_name_the_place() {
+    fn decode_errors_report_offset() {
         let error = decode_all::<bool>(&[2]).unwrap_err();
         assert_eq!(error, DecodeError { offset: 0, expected: "a bool (0 or 1)" });
         let error = decode_all::<u8>(&[1, 2]).unwrap_err();
@@ -302,9 +302,12 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_length_reserves_no_memory() {
+    fn huge_length_reserves_no_memory() {
         assert!(decode_all::<Vec<u64>>(&[0xff, 0xff, 0xff, 0xff]).is_err());
         assert!(decode_all::<Bytes>(&[0xff, 0xff, 0xff, 0xff, 1]).is_err());
-        assert_eq!((room::<[u8; 100]>(99), room::<[u8; 100]>(250), room::<()>(7)), (0, 2, 7));
+        assert_eq!(
+            (max_capacity::<[u8; 100]>(99), max_capacity::<[u8; 100]>(250), max_capacity::<()>(7)),
+            (0, 2, 7)
+        );
     }
 }

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_have_the_checksum_of_the_whole() {
+    fn checksum_of_parts_matches_whole() {
         let bytes = [7; 1000];
         let parts = [&bytes[..3], &[], &bytes[3..700], &bytes[700..]];
         assert_eq!(checksum_of_parts(5, parts), checksum(5, &bytes));
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn order_does_not_matter_and_removal_undoes() {
+    fn digest_ignores_order_and_removed_items() {
         let mut one = Digest::default();
         one.add(b"a");
         one.add(b"b");

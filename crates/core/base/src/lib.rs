@@ -33,7 +33,7 @@ pub use id::{
 pub use mark::Mark;
 #[cfg(feature = "marks")]
 pub use mark::{hit_mark, mark_hits};
-pub use membership::{Change, Membership};
+pub use membership::{Membership, MembershipChange};
 pub use position::{HardState, LogPosition};
 pub use snapshot::SnapshotMeta;
 pub use time::Time;

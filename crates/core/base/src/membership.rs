@@ -17,7 +17,7 @@ pub struct Membership {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum MembershipChange {
     /// Adds a member that does not vote.
     AddLearner(MemberId),
     /// Makes a learner a voter.
@@ -81,7 +81,7 @@ impl Membership {
     ///
     /// # Errors
     /// When the change would leave no voter, or changes nothing.
-    pub fn changed(&self, change: &Change) -> Result<Self, &'static str> {
+    pub fn with_change(&self, change: &MembershipChange) -> Result<Self, &'static str> {
         let without = |list: &[MemberId], member: MemberId| -> Vec<MemberId> {
             list.iter().copied().filter(|other| *other != member).collect()
         };
@@ -93,22 +93,28 @@ impl Membership {
             Ok(Self { voters, outgoing: self.voters.clone(), learners })
         };
         match change {
-            Change::AddLearner(member) if self.members().any(|other| other == *member) => {
+            MembershipChange::AddLearner(member)
+                if self.members().any(|other| other == *member) =>
+            {
                 Err("it is a member already")
             }
-            Change::AddLearner(member) => {
+            MembershipChange::AddLearner(member) => {
                 Ok(Self { learners: with(&self.learners, *member), ..self.clone() })
             }
-            Change::Promote(member) if !self.learners.contains(member) => Err("it is no learner"),
-            Change::Promote(member) => {
+            MembershipChange::Promote(member) if !self.learners.contains(member) => {
+                Err("it is no learner")
+            }
+            MembershipChange::Promote(member) => {
                 joint(with(&self.voters, *member), without(&self.learners, *member))
             }
-            Change::Remove(member) if self.learners.contains(member) => {
+            MembershipChange::Remove(member) if self.learners.contains(member) => {
                 Ok(Self { learners: without(&self.learners, *member), ..self.clone() })
             }
-            Change::Remove(member) if !self.is_voter(*member) => Err("it is no member"),
-            Change::Remove(member) => joint(without(&self.voters, *member), self.learners.clone()),
-            Change::Replace { voters } => {
+            MembershipChange::Remove(member) if !self.is_voter(*member) => Err("it is no member"),
+            MembershipChange::Remove(member) => {
+                joint(without(&self.voters, *member), self.learners.clone())
+            }
+            MembershipChange::Replace { voters } => {
                 let voters = sorted(voters.iter().copied());
                 if voters == self.voters {
                     return Err("these are the voters already");
@@ -138,12 +144,12 @@ impl Encode for Membership {
 impl Decode for Membership {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut list = || {
-            let at = input.clone();
+            let start = input.clone();
             let list = Vec::<MemberId>::decode(input)?;
             if list.windows(2).all(|pair| pair[0] < pair[1]) {
                 Ok(list)
             } else {
-                Err(at.error("members in ascending order"))
+                Err(start.error("members in ascending order"))
             }
         };
         Ok(Self { voters: list()?, outgoing: list()?, learners: list()? })
@@ -168,28 +174,30 @@ mod tests {
     #[test]
     fn voters_change_in_two_steps_and_learners_in_one() {
         let one = Membership::new(ids(&[1]));
-        let two = one.changed(&Change::AddLearner(MemberId::new(2))).expect("2 is new");
+        let two =
+            one.with_change(&MembershipChange::AddLearner(MemberId::new(2))).expect("2 is new");
         assert_eq!((two.learners(), two.is_joint()), (&ids(&[2])[..], false));
-        let joint = two.changed(&Change::Promote(MemberId::new(2))).expect("2 is a learner");
+        let joint =
+            two.with_change(&MembershipChange::Promote(MemberId::new(2))).expect("2 is a learner");
         assert_eq!((joint.voters(), joint.outgoing()), (&ids(&[1, 2])[..], &ids(&[1])[..]));
         assert!(joint.learners().is_empty());
         let both = joint.without_outgoing();
-        let replace = Change::Replace { voters: ids(&[3, 2]) };
-        let joint = both.changed(&replace).expect("the voters differ");
+        let replace = MembershipChange::Replace { voters: ids(&[3, 2]) };
+        let joint = both.with_change(&replace).expect("the voters differ");
         assert_eq!((joint.voters(), joint.outgoing()), (&ids(&[2, 3])[..], &ids(&[1, 2])[..]));
         assert_eq!(joint.members().collect::<Vec<_>>(), ids(&[1, 2, 3]));
     }
 
     #[test]
-    fn what_changes_nothing_or_leaves_nobody_is_refused() {
+    fn rejects_invalid_changes() {
         let one = Membership::new(ids(&[1]));
         let member = MemberId::new;
-        assert!(one.changed(&Change::AddLearner(member(1))).is_err());
-        assert!(one.changed(&Change::Promote(member(1))).is_err());
-        assert!(one.changed(&Change::Promote(member(2))).is_err());
-        assert!(one.changed(&Change::Remove(member(1))).is_err());
-        assert!(one.changed(&Change::Remove(member(2))).is_err());
-        assert!(one.changed(&Change::Replace { voters: ids(&[1]) }).is_err());
-        assert!(one.changed(&Change::Replace { voters: ids(&[]) }).is_err());
+        assert!(one.with_change(&MembershipChange::AddLearner(member(1))).is_err());
+        assert!(one.with_change(&MembershipChange::Promote(member(1))).is_err());
+        assert!(one.with_change(&MembershipChange::Promote(member(2))).is_err());
+        assert!(one.with_change(&MembershipChange::Remove(member(1))).is_err());
+        assert!(one.with_change(&MembershipChange::Remove(member(2))).is_err());
+        assert!(one.with_change(&MembershipChange::Replace { voters: ids(&[1]) }).is_err());
+        assert!(one.with_change(&MembershipChange::Replace { voters: ids(&[]) }).is_err());
     }
 }

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_newer_term_beats_a_longer_log() {
+    fn orders_by_term_then_index() {
         let long = LogPosition::new(Term::new(1), LogIndex::new(9));
         let new = LogPosition::new(Term::new(2), LogIndex::new(3));
         assert!(new > long);

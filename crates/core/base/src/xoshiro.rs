@@ -70,8 +70,8 @@ mod tests {
     /// Frozen: a change here makes every recorded seed worthless.
     #[test]
     fn golden_numbers() {
-        let mut random = Xoshiro256::new(42);
-        let numbers = [random.next_u64(), random.next_u64(), random.next_u64()];
+        let mut rng = Xoshiro256::new(42);
+        let numbers = [rng.next_u64(), rng.next_u64(), rng.next_u64()];
         assert_eq!(numbers, GOLDEN);
     }
 
@@ -79,11 +79,11 @@ mod tests {
         [1_546_998_764_402_558_742, 6_990_951_692_964_543_102, 12_544_586_762_248_559_009];
 
     #[test]
-    fn below_stays_below_and_reaches_everything() {
-        let mut random = Xoshiro256::new(7);
+    fn below_covers_its_range() {
+        let mut rng = Xoshiro256::new(7);
         let mut seen = [false; 10];
         for _ in 0..1000 {
-            seen[usize::try_from(random.below(10)).expect("small")] = true;
+            seen[usize::try_from(rng.below(10)).expect("small")] = true;
         }
         assert_eq!(seen, [true; 10]);
     }

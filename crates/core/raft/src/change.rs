@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::journal::Journal;
 use crate::progress::State;
 use crate::role::Leading;
-use crate::{Body, Change, Membership, Output, Payload, Refusal, Token};
+use crate::{Body, Membership, MembershipChange, Output, Payload, Refusal, Token};
 
 /// The change that was started here and not answered, if any. It outlives the leadership.
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ impl Changes {
 }
 
 impl Changer<'_> {
-    pub(crate) fn on_change(&mut self, token: Token, change: &Change) {
+    pub(crate) fn on_change(&mut self, token: Token, change: &MembershipChange) {
         match self.plan(change) {
             Ok(membership) => {
                 let target = membership.without_outgoing();
@@ -130,7 +130,7 @@ impl Changer<'_> {
         position
     }
 
-    fn plan(&self, change: &Change) -> Result<Membership, Refusal> {
+    fn plan(&self, change: &MembershipChange) -> Result<Membership, Refusal> {
         if self.is_handing_over {
             return Err(Refusal::Busy);
         }
@@ -138,13 +138,13 @@ impl Changer<'_> {
         if !self.is_settled() || current.is_joint() || self.changes.pending.is_some() {
             return Err(Refusal::ChangeInProgress);
         }
-        if let Change::Promote(member) = change
+        if let MembershipChange::Promote(member) = change
             && current.learners().contains(member)
             && !self.has_caught_up(*member)
         {
             return Err(Refusal::InvalidChange("the learner is behind"));
         }
-        current.changed(change).map_err(Refusal::InvalidChange)
+        current.with_change(change).map_err(Refusal::InvalidChange)
     }
 
     /// Whether the leader may move on from the present membership.

@@ -2,7 +2,7 @@
 
 use synod_base::{Bytes, LogIndex, LogPosition, MemberId, Ticket, Time};
 
-use crate::{Change, Message, SnapshotMeta, Token};
+use crate::{MembershipChange, Message, SnapshotMeta, Token};
 
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq)]
@@ -14,7 +14,7 @@ pub enum Input {
     },
     /// Change who belongs to the cluster (Raft §6). Answered with
     /// [`Changed`](crate::Output::Changed) when the last step of the change is committed.
-    ChangeMembership { token: Token, change: Change },
+    ChangeMembership { token: Token, change: MembershipChange },
     /// A [`Persist`](crate::Output::Persist), and all before it, are durable.
     Durable {
         /// The newest such ticket.

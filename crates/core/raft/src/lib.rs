@@ -54,5 +54,5 @@ pub use options::{Options, Restored};
 pub use output::{Output, Outputs, Persist, Refusal};
 pub use raft::Raft;
 pub use status::{ProgressState, ProgressView, Role, Status};
-pub use synod_base::{Change, Membership, SnapshotMeta};
+pub use synod_base::{Membership, MembershipChange, SnapshotMeta};
 pub use token::Token;

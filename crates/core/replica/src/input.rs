@@ -5,7 +5,7 @@ use alloc::string::String;
 use synod_base::{Bytes, KeyspaceId, LeaseId, MemberId, Revision, Ticket};
 use synod_keyspace::{KeyRange, Pick, RangeRequest, Request};
 use synod_machine::{Consistency, Failure, Lane, Token, WatchId};
-use synod_raft::{Change, Message};
+use synod_raft::{MembershipChange, Message};
 
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq)]
@@ -14,7 +14,7 @@ pub enum Input {
     /// [`Answer::MembershipChanged`](crate::Answer) when the last step of the change is committed.
     ChangeMembership {
         token: Token,
-        change: Change,
+        change: MembershipChange,
     },
     /// Every operation of a disk job was executed.
     DiskDone {

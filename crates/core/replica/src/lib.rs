@@ -52,4 +52,4 @@ pub use synod_machine::{
     Identity, Image, Lane, LeaseStatus, OpenError, ReadError, RecoveryReport, Token, Warning,
     WatchId, snapshot_records,
 };
-pub use synod_raft::{Change, Membership, Message, Status};
+pub use synod_raft::{Membership, MembershipChange, Message, Status};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use synod_raft::Change;
+use synod_raft::MembershipChange;
 use synod_replica::ChangeRefusal;
 use synod_store::{
     ChangeError, Check, Compare, Consistency, Error, KeyRange, MemberId, MemberInfo, NewMember,
@@ -44,7 +44,7 @@ impl Leader {
         // The record comes first: a member whose address nobody knows could not be reached. One
         // without a member does no harm.
         roster::write(&store, id, &record, Vec::new()).await?;
-        self.change(id, Change::AddLearner(id)).await?;
+        self.change(id, MembershipChange::AddLearner(id)).await?;
         Ok(MemberInfo { id, peer_urls, is_learner: true, ..MemberInfo::default() })
     }
 
@@ -66,7 +66,7 @@ impl Leader {
         }
         let store = self.store();
         roster::note_removal(&store, id).await?;
-        self.change(id, Change::Remove(id)).await?;
+        self.change(id, MembershipChange::Remove(id)).await?;
         roster::remove(&store, id).await?;
         Ok(())
     }
@@ -83,7 +83,7 @@ impl Leader {
         }
         let voters: Vec<MemberId> = membership.voters().iter().copied().chain([id]).collect();
         check_quorum(&view, &voters)?;
-        self.change(id, Change::Promote(id)).await
+        self.change(id, MembershipChange::Promote(id)).await
     }
 
     pub(crate) async fn update_member(
@@ -119,8 +119,8 @@ impl Leader {
         if view.status.has_authority { Ok(view) } else { Err(ChangeError::NotLeader) }
     }
 
-    async fn change(&self, id: MemberId, change: Change) -> Result<(), ChangeError> {
-        let is_promotion = matches!(change, Change::Promote(_));
+    async fn change(&self, id: MemberId, change: MembershipChange) -> Result<(), ChangeError> {
+        let is_promotion = matches!(change, MembershipChange::Promote(_));
         let asked = self.mailbox.ask(|answer, place| Message::Change(change, answer, place)).await;
         asked.map_err(|error| match error {
             synod_replica::Error::ChangeRefused(ChangeRefusal::Invalid(_)) if is_promotion => {

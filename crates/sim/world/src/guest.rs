@@ -5,7 +5,7 @@ pub(crate) mod hub;
 use synod_base::{
     Bytes, LogIndex, LogPosition, MemberId, Revision, Term, Ticket, Time, Xoshiro256,
 };
-use synod_raft::{Change, Membership, Raft};
+use synod_raft::{Membership, MembershipChange, Raft};
 use synod_record::{Call, EndFile, EndMember, NodeId, OpId, Script, Successor};
 use synod_replica::{DiskJob, Failure, Lane};
 use synod_wal::{FileName, ModelDisk};
@@ -229,7 +229,7 @@ impl<G: Guest> Clone for Packet<G> {
 /// What an operator asks of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    Change(Change),
+    Change(MembershipChange),
     Snapshot,
     Transfer(Option<MemberId>),
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use synod_base::{Bytes, HardState, LogIndex, LogPosition, MemberId, Term, Ticket, Time, checksum};
 use synod_raft::{
-    AppendOutcome, Body, Change, Entry, Input, Membership, Message, Options, Output, Outputs,
-    Payload, Persist, ProgressState, Raft, Refusal, Restored, Role, SnapshotMeta, Token,
+    AppendOutcome, Body, Entry, Input, Membership, MembershipChange, Message, Options, Output,
+    Outputs, Payload, Persist, ProgressState, Raft, Refusal, Restored, Role, SnapshotMeta, Token,
 };
 
 use crate::network::member;

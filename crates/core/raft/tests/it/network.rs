@@ -12,8 +12,8 @@ use synod_base::{
     encode_to_vec,
 };
 use synod_raft::{
-    AppendOutcome, Body, Change, Entry, Input, Membership, Message, Options, Output, Outputs,
-    Payload, Persist, Raft, Refusal, Restored, Role, SnapshotMeta, Token,
+    AppendOutcome, Body, Entry, Input, Membership, MembershipChange, Message, Options, Output,
+    Outputs, Payload, Persist, Raft, Refusal, Restored, Role, SnapshotMeta, Token,
 };
 
 /// How bad the world is, in parts per million.
@@ -322,7 +322,7 @@ impl World {
         self.feed(id, Input::Read { token });
     }
 
-    pub(crate) fn change(&mut self, id: MemberId, change: Change) {
+    pub(crate) fn change(&mut self, id: MemberId, change: MembershipChange) {
         let token = self.token();
         self.feed(id, Input::ChangeMembership { token, change });
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use synod_base::{MemberId, Xoshiro256};
-use synod_raft::{Change, Raft};
+use synod_raft::{MembershipChange, Raft};
 
 use crate::network::{Faults, World, member};
 
@@ -22,20 +22,20 @@ fn pick(random: &mut Xoshiro256, ids: &[MemberId]) -> MemberId {
     ids[usize::try_from(random.below(ids.len() as u64)).expect("small")]
 }
 
-fn change(random: &mut Xoshiro256, world: &World, leader: MemberId) -> Change {
+fn change(random: &mut Xoshiro256, world: &World, leader: MemberId) -> MembershipChange {
     let target = pick(random, &world.ids());
     let membership = world.raft(leader).expect("it leads").membership();
     if membership.learners().contains(&target) {
-        Change::Promote(target)
+        MembershipChange::Promote(target)
     } else if !membership.is_voter(target) {
-        Change::AddLearner(target)
+        MembershipChange::AddLearner(target)
     } else if random.chance(500_000) && membership.voters().len() > 2 {
-        Change::Remove(target)
+        MembershipChange::Remove(target)
     } else {
         let mut voters = membership.voters().to_vec();
         voters.retain(|voter| *voter != target || membership.voters().len() <= 2);
         voters.push(pick(random, &world.ids()));
-        Change::Replace { voters }
+        MembershipChange::Replace { voters }
     }
 }
 

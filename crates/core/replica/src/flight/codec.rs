@@ -11,7 +11,7 @@ use synod_base::{
 use synod_keyspace::{
     Held, HistoryBudget, KeyRange, Pick, PollBudget, RangeRequest, Request, SessionBudget,
 };
-use synod_raft::{Change, Membership, Message};
+use synod_raft::{Membership, MembershipChange, Message};
 use synod_wal::{DiskOp, FileName};
 
 use crate::{Consistency, Failure, Fresh, Identity, Input, Lane, Options, Output, Token, WatchId};
@@ -233,34 +233,34 @@ fn lane(input: &mut Reader<'_>) -> Result<Lane, DecodeError> {
     }
 }
 
-fn encode_change(change: &Change, out: &mut Vec<u8>) {
+fn encode_change(change: &MembershipChange, out: &mut Vec<u8>) {
     match change {
-        Change::AddLearner(member) => {
+        MembershipChange::AddLearner(member) => {
             out.push(0);
             member.encode(out);
         }
-        Change::Promote(member) => {
+        MembershipChange::Promote(member) => {
             out.push(1);
             member.encode(out);
         }
-        Change::Remove(member) => {
+        MembershipChange::Remove(member) => {
             out.push(2);
             member.encode(out);
         }
-        Change::Replace { voters } => {
+        MembershipChange::Replace { voters } => {
             out.push(3);
             voters.encode(out);
         }
     }
 }
 
-fn decode_change(input: &mut Reader<'_>) -> Result<Change, DecodeError> {
+fn decode_change(input: &mut Reader<'_>) -> Result<MembershipChange, DecodeError> {
     let at = input.clone();
     Ok(match u8::decode(input)? {
-        0 => Change::AddLearner(MemberId::decode(input)?),
-        1 => Change::Promote(MemberId::decode(input)?),
-        2 => Change::Remove(MemberId::decode(input)?),
-        3 => Change::Replace { voters: Vec::decode(input)? },
+        0 => MembershipChange::AddLearner(MemberId::decode(input)?),
+        1 => MembershipChange::Promote(MemberId::decode(input)?),
+        2 => MembershipChange::Remove(MemberId::decode(input)?),
+        3 => MembershipChange::Replace { voters: Vec::decode(input)? },
         _ => return Err(at.error("a change's tag (0 to 3)")),
     })
 }

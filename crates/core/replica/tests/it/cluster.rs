@@ -10,8 +10,9 @@ use synod_base::{Bytes, ClusterId, LogIndex, MemberId, Ticket, Time, decode_all,
 use synod_keyspace::{Applied, Command, KeyRange, Origin, RangeRequest, Request};
 use synod_raft::Role;
 use synod_replica::{
-    Answer, Change, Consistency, DiskJob, Error, Fresh, Identity, Input, Lane, Membership, Message,
-    OpenError, Options, Output, Outputs, Replica, Token, Warning, WatchId,
+    Answer, Consistency, DiskJob, Error, Fresh, Identity, Input, Lane, Membership,
+    MembershipChange, Message, OpenError, Options, Output, Outputs, Replica, Token, Warning,
+    WatchId,
 };
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
@@ -258,7 +259,11 @@ impl Cluster {
         self.ask_value(id, key, Consistency::Linearizable).expect("served")
     }
 
-    pub(crate) fn change(&mut self, id: MemberId, change: Change) -> Result<Answer, Error> {
+    pub(crate) fn change(
+        &mut self,
+        id: MemberId,
+        change: MembershipChange,
+    ) -> Result<Answer, Error> {
         let token = self.token();
         self.give(id, Input::ChangeMembership { token, change });
         self.answer(token)

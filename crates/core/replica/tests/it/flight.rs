@@ -9,8 +9,8 @@ use synod_base::{
 use synod_keyspace::{Command, KeyRange, Op, Origin, Pick, RangeRequest, Request, Txn};
 use synod_raft::{AppendOutcome, Body};
 use synod_replica::{
-    Change, Consistency, Divergence, FlightRecorder, Input, Lane, Message, Options, Output,
-    Recording, Replica, Token, WatchId,
+    Consistency, Divergence, FlightRecorder, Input, Lane, MembershipChange, Message, Options,
+    Output, Recording, Replica, Token, WatchId,
 };
 use synod_wal::{DiskOp, ModelDisk, Unwritten};
 
@@ -199,10 +199,10 @@ fn inputs() -> Vec<Input> {
     let member = MemberId::new(3);
     let lease = LeaseId::new(4);
     let changes = [
-        Change::AddLearner(member),
-        Change::Promote(member),
-        Change::Remove(member),
-        Change::Replace { voters: vec![member, MemberId::new(9)] },
+        MembershipChange::AddLearner(member),
+        MembershipChange::Promote(member),
+        MembershipChange::Remove(member),
+        MembershipChange::Replace { voters: vec![member, MemberId::new(9)] },
     ];
     let outcome = AppendOutcome::Mismatch {
         prev: LogIndex::new(5),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use synod_base::{LeaseId, MemberId};
 use synod_keyspace::{Command, KeyRange, RangeRequest};
-use synod_replica::{Answer, Change, Consistency, Error, Input, Lane, Membership};
+use synod_replica::{Answer, Consistency, Error, Input, Lane, Membership, MembershipChange};
 
 use crate::cluster::{Cluster, group, member};
 use crate::world::{SYNOD, put};
@@ -328,13 +328,16 @@ fn a_member_is_added_promoted_and_takes_the_place_of_another() {
     let new = member(4);
     cluster.add(new, &Membership::default());
     let changed = Ok(Answer::MembershipChanged);
-    assert_eq!(cluster.change(leader, Change::AddLearner(new)), changed);
+    assert_eq!(cluster.change(leader, MembershipChange::AddLearner(new)), changed);
     cluster.converge();
     assert_eq!(cluster.value(new, "9").as_deref(), Some("x"));
-    assert_eq!(cluster.change(leader, Change::Promote(new)), changed);
-    assert!(matches!(cluster.change(leader, Change::Promote(new)), Err(Error::ChangeRefused(_))));
+    assert_eq!(cluster.change(leader, MembershipChange::Promote(new)), changed);
+    assert!(matches!(
+        cluster.change(leader, MembershipChange::Promote(new)),
+        Err(Error::ChangeRefused(_))
+    ));
     let old = cluster.up().into_iter().find(|id| *id != leader && *id != new).expect("four");
-    assert_eq!(cluster.change(leader, Change::Remove(old)), changed);
+    assert_eq!(cluster.change(leader, MembershipChange::Remove(old)), changed);
     cluster.crash(old);
     let voters = cluster.replica(leader).raft().membership().voters().to_vec();
     assert!(voters.contains(&new) && !voters.contains(&old), "{voters:?}");
@@ -376,7 +379,10 @@ fn a_halt_tells_everyone_who_waits() {
     cluster.cut(leader);
     let write = cluster.propose(leader, put("k", "2"));
     let change = cluster.token();
-    cluster.give(leader, Input::ChangeMembership { token: change, change: Change::Remove(leader) });
+    cluster.give(
+        leader,
+        Input::ChangeMembership { token: change, change: MembershipChange::Remove(leader) },
+    );
     let lease = cluster.token();
     cluster.give(leader, Input::LeaseStatus { token: lease, lease: LeaseId::new(1) });
     cluster.round();
@@ -395,7 +401,7 @@ fn a_member_on_its_way_out_leads_while_it_alone_has_the_entry_that_removes_it() 
     let voters = vec![member(2), member(3)];
     voters.iter().for_each(|id| cluster.add(*id, &Membership::default()));
     let token = cluster.token();
-    let change = Change::Replace { voters: voters.clone() };
+    let change = MembershipChange::Replace { voters: voters.clone() };
     cluster.give(leader, Input::ChangeMembership { token, change });
     cluster.run_until(|cluster| {
         cluster.replica(leader).raft().membership().voters() == voters

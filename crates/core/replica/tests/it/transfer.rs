@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use synod_base::{MemberId, Revision};
 use synod_keyspace::{Command, HistoryBudget, KeyRange};
-use synod_replica::{Answer, Change, Error, Input, Lane, Membership, Options, WatchId};
+use synod_replica::{Answer, Error, Input, Lane, Membership, MembershipChange, Options, WatchId};
 use synod_wal::FileName;
 
 use crate::cluster::{Cluster, group, member};
@@ -56,7 +56,7 @@ fn a_new_member_is_brought_up_by_a_snapshot() {
     cluster.heal();
     let new = member(4);
     cluster.add(new, &Membership::default());
-    let change = Change::AddLearner(new);
+    let change = MembershipChange::AddLearner(new);
     assert_eq!(cluster.change(leader, change), Ok(Answer::MembershipChanged));
     cluster.converge();
     assert_eq!(cluster.value(new, "key-7").as_deref(), Some("value 47"));
@@ -345,7 +345,7 @@ fn a_sole_voter_grows_although_its_followers_were_away_when_they_were_named() {
         cluster.cut(*id);
     }
     let token = cluster.token();
-    let change = Change::Replace { voters: voters.clone() };
+    let change = MembershipChange::Replace { voters: voters.clone() };
     cluster.give(first, Input::ChangeMembership { token, change });
     // Long enough to step down, and to be elected again without them.
     cluster.run_for(Duration::from_secs(5));

@@ -16,7 +16,7 @@ use synod_base::{KeyspaceId, LeaseId, LogIndex, MemberId, Position, Revision};
 use synod_keyspace::{
     Applied, AttachedKey, Command, KeyRange, Origin, RangeRequest, RangeResponse, Stats,
 };
-use synod_replica::{Change, Checksum, Consistency, Error, Input, LeaseStatus, WatchId};
+use synod_replica::{Checksum, Consistency, Error, Input, LeaseStatus, MembershipChange, WatchId};
 use synod_store::{RecordsRequest, RecordsResponse, WatchBatch, WatchRequest};
 use tokio::sync::{oneshot, watch};
 
@@ -43,7 +43,7 @@ pub(crate) type Answer<T> = oneshot::Sender<Result<T, Error>>;
 #[derive(Debug)]
 pub(crate) enum Message {
     /// Change who belongs to the cluster.
-    Change(Change, Answer<()>, Place),
+    Change(MembershipChange, Answer<()>, Place),
     /// Look up the checksum of the log up to an index.
     Checksum(LogIndex, Answer<Checksum>, Place),
     /// Replicate and apply a command of whoever asked, at that time.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use synod_base::{MemberId, Time};
-use synod_raft::{Change, Membership};
+use synod_raft::{Membership, MembershipChange};
 use synod_record::Operator;
 
 use crate::guest::hub::Happening;
@@ -198,16 +198,16 @@ impl<G: Guest> World<'_, G> {
         let id = |member: &u32| MemberId::new(u64::from(*member));
         let action = match &task.goal {
             Goal::Start => unreachable!("it was started"),
-            Goal::Learn(member) => Action::Change(Change::AddLearner(id(member))),
-            Goal::Promote(member) => Action::Change(Change::Promote(id(member))),
+            Goal::Learn(member) => Action::Change(MembershipChange::AddLearner(id(member))),
+            Goal::Promote(member) => Action::Change(MembershipChange::Promote(id(member))),
             Goal::Remove(member) => {
                 let newest = self.members[leader as usize - 1].standing().last;
                 self.meetings.note_removal(id(member), newest);
-                Action::Change(Change::Remove(id(member)))
+                Action::Change(MembershipChange::Remove(id(member)))
             }
-            Goal::Replace(voters) => {
-                Action::Change(Change::Replace { voters: voters.iter().map(id).collect() })
-            }
+            Goal::Replace(voters) => Action::Change(MembershipChange::Replace {
+                voters: voters.iter().map(id).collect(),
+            }),
             Goal::Transfer(to) => {
                 task.looks = LOOKS_MAX;
                 Action::Transfer(to.as_ref().map(id))

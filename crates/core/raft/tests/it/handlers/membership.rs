@@ -8,17 +8,17 @@ fn a_promotion_passes_through_a_joint_membership_that_ends_by_itself() {
     let opened = bench.opened.clone();
     bench.durable(&opened);
     let change = |token, change| Input::ChangeMembership { token: Token::new(token), change };
-    let early = bench.step(change(1, Change::Promote(member(2))));
+    let early = bench.step(change(1, MembershipChange::Promote(member(2))));
     assert!(matches!(early[..], [Output::Refused { refusal: Refusal::InvalidChange(_), .. }]));
-    let outputs = bench.step(change(2, Change::AddLearner(member(2))));
-    let second = bench.step(change(3, Change::AddLearner(member(3))));
+    let outputs = bench.step(change(2, MembershipChange::AddLearner(member(2))));
+    let second = bench.step(change(3, MembershipChange::AddLearner(member(3))));
     assert!(matches!(second[..], [Output::Refused { refusal: Refusal::ChangeInProgress, .. }]));
     let outputs = bench.durable(&outputs);
     assert!(outputs.contains(&Output::Changed { token: Token::new(2) }));
-    let behind = bench.step(change(4, Change::Promote(member(2))));
+    let behind = bench.step(change(4, MembershipChange::Promote(member(2))));
     assert!(matches!(behind[..], [Output::Refused { refusal: Refusal::InvalidChange(_), .. }]));
     bench.matched(2, 2, 0);
-    let joint = bench.step(change(5, Change::Promote(member(2))));
+    let joint = bench.step(change(5, MembershipChange::Promote(member(2))));
     assert!(bench.raft.membership().is_joint());
     bench.durable(&joint);
     assert_eq!(bench.raft.status().commit, index(2), "the new half must have it, too");
@@ -39,7 +39,7 @@ fn a_removed_leader_hands_over_when_the_last_step_is_committed() {
     bench.matched(2, 1, 0);
     bench.matched(3, 1, 0);
     let token = Token::new(1);
-    let change = Change::Remove(member(1));
+    let change = MembershipChange::Remove(member(1));
     let outputs = bench.step(Input::ChangeMembership { token, change });
     bench.durable(&outputs);
     bench.matched(2, 2, 0);
@@ -77,8 +77,10 @@ fn a_learner_grants_votes_but_does_not_campaign() {
 fn a_change_waits_for_a_commit_of_the_leaders_own_term() {
     let mut bench = Bench::new(3, &[1]);
     bench.lead();
-    let input =
-        || Input::ChangeMembership { token: Token::new(1), change: Change::AddLearner(member(4)) };
+    let input = || Input::ChangeMembership {
+        token: Token::new(1),
+        change: MembershipChange::AddLearner(member(4)),
+    };
     let refusal = Refusal::ChangeInProgress;
     assert_eq!(bench.step(input()), [Output::Refused { token: Token::new(1), refusal }]);
     bench.matched(2, 2, 0);
@@ -94,7 +96,7 @@ fn a_new_leader_ends_the_change_that_it_finds() {
         let opened = one.opened.clone();
         one.durable(&opened);
         let voters = vec![member(1), member(2), member(3)];
-        let change = Change::Replace { voters };
+        let change = MembershipChange::Replace { voters };
         one.step(Input::ChangeMembership { token: Token::new(1), change });
         one.raft.membership().clone()
     };
@@ -117,8 +119,10 @@ fn a_change_that_another_leader_replaces_here_is_not_called_undone() {
     let mut bench = Bench::new(3, &[]);
     bench.lead();
     bench.matched(2, 1, 0);
-    let input =
-        Input::ChangeMembership { token: Token::new(1), change: Change::AddLearner(member(4)) };
+    let input = Input::ChangeMembership {
+        token: Token::new(1),
+        change: MembershipChange::AddLearner(member(4)),
+    };
     bench.step(input);
     let outputs = bench.append(2, at(1, 1), vec![noop(2, 2)], 0);
     let refusal = outputs.iter().find_map(|output| match output {

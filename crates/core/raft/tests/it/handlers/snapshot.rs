@@ -115,7 +115,7 @@ fn a_snapshot_in_the_middle_of_a_change_brings_both_halves() {
     let mut bench = Bench::new(1, &[]);
     let opened = bench.opened.clone();
     bench.durable(&opened);
-    let replace = Change::Replace { voters: vec![member(2), member(3)] };
+    let replace = MembershipChange::Replace { voters: vec![member(2), member(3)] };
     bench.step(Input::ChangeMembership { token: Token::new(1), change: replace });
     let joint = bench.raft.membership().clone();
     assert!(joint.is_joint());
@@ -146,7 +146,7 @@ fn a_new_member_is_spoken_to_although_every_entry_is_gone() {
     let opened = bench.opened.clone();
     bench.durable(&opened);
     bench.step(Input::Applied { index: index(1) });
-    let change = Change::AddLearner(member(2));
+    let change = MembershipChange::AddLearner(member(2));
     let outputs = bench.step(Input::ChangeMembership { token: Token::new(1), change });
     bench.durable(&outputs);
     bench.step(Input::Applied { index: index(2) });

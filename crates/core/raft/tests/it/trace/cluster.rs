@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use synod_base::{Bytes, HardState, LogIndex, LogPosition, MemberId, Term, Ticket, Time, checksum};
 use synod_raft::{
-    Change, Command, Entry, Input, Membership, Message, Options, Output, Payload, Persist, Raft,
-    Restored, SnapshotMeta, Token,
+    Command, Entry, Input, Membership, MembershipChange, Message, Options, Output, Payload,
+    Persist, Raft, Restored, SnapshotMeta, Token,
 };
 
 use super::print;
@@ -436,15 +436,15 @@ fn content(position: LogPosition) -> Vec<u8> {
     (0..SNAPSHOT_BYTES).map(|at| (at as u64 + position.index.get()) as u8).collect()
 }
 
-fn change(words: &[&str]) -> Answer<Change> {
+fn change(words: &[&str]) -> Answer<MembershipChange> {
     let who = |at: usize| member(word(words, at)?);
     match word(words, 0)? {
-        "add" => who(1).map(Change::AddLearner),
-        "promote" => who(1).map(Change::Promote),
-        "remove" => who(1).map(Change::Remove),
+        "add" => who(1).map(MembershipChange::AddLearner),
+        "promote" => who(1).map(MembershipChange::Promote),
+        "remove" => who(1).map(MembershipChange::Remove),
         "replace" => {
             let voters = words[1..].iter().map(|word| member(word)).collect::<Answer<_>>()?;
-            Ok(Change::Replace { voters })
+            Ok(MembershipChange::Replace { voters })
         }
         other => Err(format!("no such change: {other}")),
     }
