@@ -11,52 +11,52 @@ use synod_base::encode_to_vec;
 use synod_keyspace::{Event, KeyValue};
 use synod_pbft::PublicKey;
 
-use crate::call::Answer;
+use crate::call::CallResult;
 
 /// A key's calls are executed until it has had this much. The last call may go beyond it.
 const BYTES_MAX: usize = 8 << 20;
-const VISITS_MAX: usize = 200_000;
+const SCANNED_MAX: usize = 200_000;
 
 /// What a key takes in an answer beside its bytes and its value.
 const KEY_OVERHEAD_BYTES: usize = 48;
 
 /// What each key has used in this batch.
 #[derive(Debug, Default)]
-pub(crate) struct Budgets(BTreeMap<PublicKey, Used>);
+pub(crate) struct ReadBudgets(BTreeMap<PublicKey, ReadUsage>);
 
 #[derive(Debug, Default)]
-pub(crate) struct Used {
+pub(crate) struct ReadUsage {
     pub(crate) bytes: usize,
     /// Keys, leases and events that were looked at.
-    pub(crate) visits: usize,
+    pub(crate) scanned: usize,
 }
 
-impl Budgets {
-    pub(crate) fn of(&mut self, key: PublicKey) -> &mut Used {
+impl ReadBudgets {
+    pub(crate) fn usage_mut(&mut self, key: PublicKey) -> &mut ReadUsage {
         self.0.entry(key).or_default()
     }
 }
 
-impl Used {
-    pub(crate) fn is_spent(&self) -> bool {
-        self.bytes >= BYTES_MAX || self.visits >= VISITS_MAX
+impl ReadUsage {
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.bytes >= BYTES_MAX || self.scanned >= SCANNED_MAX
     }
 }
 
 /// About the bytes of an answer. A range shares its values with the store, and may hold all of them, so it is not
 /// encoded to find out.
-pub(crate) fn weight(answer: &Answer) -> usize {
-    match answer {
-        Answer::Events { events, .. } => events.iter().map(event_weight).sum(),
-        Answer::Range(found) => found.kvs.iter().map(|kv| key_weight(kv)).sum(),
+pub(crate) fn estimated_size(result: &CallResult) -> usize {
+    match result {
+        CallResult::Events { events, .. } => events.iter().map(event_size).sum(),
+        CallResult::Range(range) => range.kvs.iter().map(|kv| kv_size(kv)).sum(),
         other => encode_to_vec(other).len(),
     }
 }
 
-pub(crate) fn event_weight(event: &Event) -> usize {
-    key_weight(&event.kv) + event.prev.as_deref().map_or(0, key_weight)
+pub(crate) fn event_size(event: &Event) -> usize {
+    kv_size(&event.kv) + event.prev.as_deref().map_or(0, kv_size)
 }
 
-fn key_weight(kv: &KeyValue) -> usize {
+fn kv_size(kv: &KeyValue) -> usize {
     kv.key.len() + kv.value.len() + KEY_OVERHEAD_BYTES
 }

@@ -14,7 +14,7 @@ use thiserror::Error as ThisError;
 
 /// One of [`Operation::Commands`](synod_pbft::Operation::Commands), in its canonical bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Call {
+pub enum PbftCall {
     Apply {
         origin: Origin,
         command: Command,
@@ -36,28 +36,28 @@ pub enum Call {
 
 /// A [`Reply`](synod_pbft::Reply)'s result, in its canonical bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Response {
+pub enum PbftResponse {
     /// One for each call, in order.
-    Answers(Vec<Answer>),
+    Results(Vec<CallResult>),
     /// So many members consent to the roster now. It takes over when there are `needed`.
     Endorsed {
         count: u32,
         needed: u32,
     },
-    Refused(Refusal),
+    Rejected(Refusal),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum CallResult {
     Applied(Outcome),
     /// Everything up to and including `revision` is in it, and perhaps a part of the next revision. `is_all`
     /// says that no more follow yet.
     Events {
         events: Vec<Event>,
         revision: Revision,
-        is_all: bool,
+        is_caught_up: bool,
     },
-    Failed(Failure),
+    Failed(PbftCallError),
     Lease(LeaseTime),
     LeaseKeys(Vec<AttachedKey>),
     Leases(Vec<LeaseId>),
@@ -75,7 +75,7 @@ pub struct LeaseTime {
 
 /// Why a call did nothing.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
-pub enum Failure {
+pub enum PbftCallError {
     /// Asked for again, in a later batch, it is done.
     #[error("this key has had its share of the batch")]
     Busy,
@@ -84,18 +84,18 @@ pub enum Failure {
     #[error("the roster lets this key only read")]
     ReadOnly,
     #[error(transparent)]
-    Refused(Error),
+    Rejected(Error),
     /// Asked for alone, or with a limit, it may fit.
     #[error(
         "the answers to one request may have {} bytes; read less at a time",
-        Response::BYTES_MAX
+        PbftResponse::BYTES_MAX
     )]
     TooLong,
     #[error("a PBFT store has no streams, and takes no commands that only members give")]
     Unsupported,
 }
 
-impl Call {
+impl PbftCall {
     /// Whether it needs a key that may write.
     #[must_use]
     pub fn is_write(&self) -> bool {
@@ -103,13 +103,13 @@ impl Call {
     }
 }
 
-impl Response {
+impl PbftResponse {
     /// A read that would make the answers longer than this fails.
     pub const BYTES_MAX: usize = 4 << 20;
 }
 
 fields!(LeaseTime { lease, ttl_ms, remaining_ms });
-variants!(Call, "the kind of a call" {
+variants!(PbftCall, "the kind of a call" {
     0 => Apply { origin, command },
     1 => Range(request),
     2 => Events { keyspace, range, from, skip },
@@ -119,21 +119,21 @@ variants!(Call, "the kind of a call" {
     6 => LeaseKeys(lease),
     7 => Leases,
 });
-variants!(Response, "the kind of a response" {
-    0 => Answers(answers),
+variants!(PbftResponse, "the kind of a response" {
+    0 => Results(results),
     1 => Endorsed { count, needed },
-    2 => Refused(refusal),
+    2 => Rejected(reason),
 });
-variants!(Answer, "the kind of an answer" {
+variants!(CallResult, "the kind of an answer" {
     0 => Applied(outcome),
     1 => Range(response),
-    2 => Events { events, revision, is_all },
+    2 => Events { events, revision, is_caught_up },
     3 => Stats(stats),
     4 => Lease(time),
     5 => LeaseKeys(keys),
     6 => Leases(leases),
     7 => Failed(failure),
 });
-variants!(Failure, "the kind of a failure" {
-    0 => Refused(error), 1 => Malformed, 2 => ReadOnly, 3 => TooLong, 4 => Unsupported, 5 => Busy,
+variants!(PbftCallError, "the kind of a failure" {
+    0 => Rejected(error), 1 => Malformed, 2 => ReadOnly, 3 => TooLong, 4 => Unsupported, 5 => Busy,
 });

@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use synod_base::{KeyspaceId, Revision};
 use synod_keyspace::{Error, Event, KeyRange, Keyspaces, PollBudget};
 
-use crate::budget::event_weight;
-use crate::call::Answer;
+use crate::budget::event_size;
+use crate::call::CallResult;
 
 /// A page ends with the event that takes it beyond this, also within a revision.
 const PAGE_BYTES: usize = 1 << 20;
@@ -15,12 +15,12 @@ const PAGE_BYTES: usize = 1 << 20;
 const SCANNED_MAX: u64 = 10_000;
 
 /// The events from a revision on, less the first `skip`. Answers also about how many were looked at.
-pub(crate) fn page(
+pub(crate) fn read_page(
     keyspaces: &Keyspaces,
     (keyspace, range): (KeyspaceId, KeyRange),
     from: Option<Revision>,
     skip: u32,
-) -> Result<(Answer, usize), Error> {
+) -> Result<(CallResult, usize), Error> {
     let mut cursor = keyspaces.watch(keyspace, range, from)?;
     let first = cursor.next;
     let poll = keyspaces.poll(&mut cursor, PollBudget::default())?;
@@ -31,12 +31,15 @@ pub(crate) fn page(
         if bytes >= PAGE_BYTES {
             break;
         }
-        bytes += event_weight(event);
+        bytes += event_size(event);
         events.push(Event::clone(event));
     }
-    let (revision, is_all) = match rest.get(events.len()) {
+    let (revision, is_caught_up) = match rest.get(events.len()) {
         Some(left_out) => (Revision::new(left_out.kv.mod_revision.get() - 1), false),
         None => (poll.revision, poll.idle),
     };
-    Ok((Answer::Events { events, revision, is_all }, poll.events.len() + scanned as usize))
+    Ok((
+        CallResult::Events { events, revision, is_caught_up },
+        poll.events.len() + scanned as usize,
+    ))
 }

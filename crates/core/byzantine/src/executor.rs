@@ -11,11 +11,11 @@ use synod_keyspace::{Command, Error, Expiry, Keyspaces, Origin, Outcome, Request
 use synod_machine::Machine;
 use synod_pbft::{Access, Execution, Message, Operation, Verdict};
 
-use crate::annex::Annex;
-use crate::budget::{Budgets, Used, weight};
-use crate::call::{Answer, Call, Failure, LeaseTime, Response};
+use crate::budget::{ReadBudgets, ReadUsage, estimated_size};
+use crate::call::{CallResult, LeaseTime, PbftCall, PbftCallError, PbftResponse};
 use crate::events;
-use crate::leases::Deadlines;
+use crate::leases::LeaseDeadlines;
+use crate::metadata::PbftMetadata;
 
 /// The keyspace of the etcd API and of `synod kv`. It is there from the start, with the one for etcd's
 /// users, because a member or client that may only read could not make it.
@@ -34,34 +34,34 @@ const BATCH_OVERHEAD_BYTES: u64 = 1024;
 
 /// The replicated state that is neither the keyspaces' nor the ledger's.
 #[derive(Debug, Default)]
-pub(crate) struct Executor {
-    deadlines: Deadlines,
+pub(crate) struct BatchExecutor {
+    deadlines: LeaseDeadlines,
     /// Bytes of the batches since the last checkpoint at which a snapshot was due.
-    grown: u64,
+    bytes_since_snapshot: u64,
 }
 
 /// What came of a batch.
 #[derive(Debug)]
-pub(crate) struct Executed {
+pub(crate) struct BatchOutcome {
     /// One for each request that counted.
-    pub(crate) responses: Vec<Response>,
+    pub(crate) responses: Vec<PbftResponse>,
     /// What to cut a snapshot with, if one is due here.
-    pub(crate) annex: Option<Annex>,
+    pub(crate) metadata: Option<PbftMetadata>,
 }
 
 /// One batch on its way through the state machine.
-struct Run<'a> {
+struct BatchContext<'a> {
     machine: &'a mut Machine<Message>,
-    deadlines: &'a mut Deadlines,
+    deadlines: &'a mut LeaseDeadlines,
     now: Time,
     /// The agreed time.
     time: Time,
 }
 
-impl Executor {
+impl BatchExecutor {
     /// Goes on from a snapshot.
-    pub(crate) fn new(deadlines: Deadlines) -> Self {
-        Self { deadlines, grown: 0 }
+    pub(crate) fn new(deadlines: LeaseDeadlines) -> Self {
+        Self { deadlines, bytes_since_snapshot: 0 }
     }
 
     /// The agreed time at which the next lease runs out.
@@ -74,31 +74,35 @@ impl Executor {
         now: Time,
         machine: &mut Machine<Message>,
         execution: &Execution,
-    ) -> Executed {
-        self.grown += execution.size as u64 + BATCH_OVERHEAD_BYTES;
-        let mut run = Run { machine, deadlines: &mut self.deadlines, now, time: execution.time };
-        if run.machine.applied().index == LogIndex::ZERO {
-            run.found();
+    ) -> BatchOutcome {
+        self.bytes_since_snapshot += execution.size as u64 + BATCH_OVERHEAD_BYTES;
+        let mut context =
+            BatchContext { machine, deadlines: &mut self.deadlines, now, time: execution.time };
+        if context.machine.applied().index == LogIndex::ZERO {
+            context.bootstrap();
         }
-        run.expire_leases();
-        let mut budgets = Budgets::default();
+        context.expire_leases();
+        let mut budgets = ReadBudgets::default();
         let respond = |(request, verdict): &(synod_pbft::Request, Verdict)| {
-            run.respond(budgets.of(request.client()), request.operation(), *verdict)
+            context.respond(budgets.usage_mut(request.client()), request.operation(), *verdict)
         };
         let responses = execution.requests.iter().map(respond).collect();
         // A new member begins with a snapshot of its own epoch, which the current members vouch for.
         let due = execution.checkpoint.as_ref().filter(|ledger| {
-            ledger.ends_epoch() || self.grown >= snapshot_after_bytes(run.machine)
+            ledger.ends_epoch()
+                || self.bytes_since_snapshot >= snapshot_after_bytes(context.machine)
         });
         if due.is_some() {
             // Snapshots are named by their last entry, and reads make none.
-            run.apply_own(Command::Noop);
-            self.grown = 0;
+            context.apply_internal(Command::Noop);
+            self.bytes_since_snapshot = 0;
         }
-        run.machine.end_batch(now);
-        let annex =
-            due.map(|ledger| Annex { ledger: ledger.clone(), deadlines: self.deadlines.clone() });
-        Executed { responses, annex }
+        context.machine.end_batch(now);
+        let metadata = due.map(|ledger| PbftMetadata {
+            ledger: ledger.clone(),
+            deadlines: self.deadlines.clone(),
+        });
+        BatchOutcome { responses, metadata }
     }
 }
 
@@ -110,11 +114,11 @@ fn snapshot_after_bytes(machine: &Machine<Message>) -> u64 {
     machine.options().snapshot_after_bytes.max(bytes)
 }
 
-impl Run<'_> {
-    fn found(&mut self) {
-        self.apply_own(Command::RaiseFeatures { level: FEATURE_LEVEL });
+impl BatchContext<'_> {
+    fn bootstrap(&mut self) {
+        self.apply_internal(Command::RaiseFeatures { level: FEATURE_LEVEL });
         for (name, quota_bytes) in [(KEYSPACE, QUOTA_BYTES), (USERS_KEYSPACE, 0)] {
-            self.apply_own(Command::CreateKeyspace { name: name.into(), quota_bytes });
+            self.apply_internal(Command::CreateKeyspace { name: name.into(), quota_bytes });
         }
     }
 
@@ -123,84 +127,101 @@ impl Run<'_> {
         for leases in due.chunks(EXPIRY_BATCH_MAX) {
             let leases = leases.iter().filter_map(|lease| self.keyspaces().lease(*lease));
             let expired = leases.map(|it| Expiry { lease: it.id, generation: it.generation });
-            self.apply_own(Command::LeaseExpire { expired: expired.collect() });
+            self.apply_internal(Command::LeaseExpire { expired: expired.collect() });
         }
         due.into_iter().for_each(|lease| self.deadlines.remove(lease));
     }
 
-    fn respond(&mut self, used: &mut Used, operation: &Operation, verdict: Verdict) -> Response {
+    fn respond(
+        &mut self,
+        usage: &mut ReadUsage,
+        operation: &Operation,
+        verdict: Verdict,
+    ) -> PbftResponse {
         match (verdict, operation) {
             (Verdict::Admitted(access), Operation::Commands(calls)) => {
-                Response::Answers(self.answer_all(used, access, calls))
+                PbftResponse::Results(self.execute_calls(usage, access, calls))
             }
-            (Verdict::Admitted(_), Operation::Endorse { .. }) => Response::Answers(Vec::new()),
-            (Verdict::Endorsed { count, needed }, _) => Response::Endorsed { count, needed },
-            (Verdict::Refused(refusal), _) => Response::Refused(refusal),
+            (Verdict::Admitted(_), Operation::Endorse { .. }) => PbftResponse::Results(Vec::new()),
+            (Verdict::Endorsed { count, needed }, _) => PbftResponse::Endorsed { count, needed },
+            (Verdict::Refused(reason), _) => PbftResponse::Rejected(reason),
         }
     }
 
     /// Once the answers are too long or the key's share is used up, later calls are not tried. A write that was
     /// done is always answered, and so is a page of events.
-    fn answer_all(&mut self, used: &mut Used, access: Access, calls: &[Bytes]) -> Vec<Answer> {
+    fn execute_calls(
+        &mut self,
+        usage: &mut ReadUsage,
+        access: Access,
+        calls: &[Bytes],
+    ) -> Vec<CallResult> {
         let mut bytes = 0;
-        let answer = |call: &Bytes| {
-            if bytes > Response::BYTES_MAX {
-                return Err(Failure::TooLong);
+        let result = |call: &Bytes| {
+            if bytes > PbftResponse::BYTES_MAX {
+                return Err(PbftCallError::TooLong);
             }
-            if used.is_spent() {
-                return Err(Failure::Busy);
+            if usage.is_exhausted() {
+                return Err(PbftCallError::Busy);
             }
-            let call = decode_all::<Call>(call).map_err(|_| Failure::Malformed)?;
-            let may_fail = !call.is_write() && !matches!(call, Call::Events { .. });
-            let answer = self.answer(used, access, call)?;
-            let weight = weight(&answer);
-            bytes += weight;
-            if may_fail && bytes > Response::BYTES_MAX {
-                return Err(Failure::TooLong);
+            let call = decode_all::<PbftCall>(call).map_err(|_| PbftCallError::Malformed)?;
+            let may_fail = !call.is_write() && !matches!(call, PbftCall::Events { .. });
+            let result = self.execute_call(usage, access, call)?;
+            let size = estimated_size(&result);
+            bytes += size;
+            if may_fail && bytes > PbftResponse::BYTES_MAX {
+                return Err(PbftCallError::TooLong);
             }
-            used.bytes += weight;
-            Ok(answer)
+            usage.bytes += size;
+            Ok(result)
         };
-        calls.iter().map(answer).map(|answer| answer.unwrap_or_else(Answer::Failed)).collect()
+        calls.iter().map(result).map(|result| result.unwrap_or_else(CallResult::Failed)).collect()
     }
 
-    fn answer(&mut self, used: &mut Used, access: Access, call: Call) -> Result<Answer, Failure> {
-        if let Call::Apply { command: Command::CreateKeyspace { name, .. }, .. } = &call
+    fn execute_call(
+        &mut self,
+        usage: &mut ReadUsage,
+        access: Access,
+        call: PbftCall,
+    ) -> Result<CallResult, PbftCallError> {
+        if let PbftCall::Apply { command: Command::CreateKeyspace { name, .. }, .. } = &call
             && let Some(id) = self.keyspaces().keyspace_named(name)
         {
-            return Ok(Answer::Applied(Outcome::Keyspace { id, created: false }));
+            return Ok(CallResult::Applied(Outcome::Keyspace { id, created: false }));
         }
         if call.is_write() && access != Access::Write {
-            return Err(Failure::ReadOnly);
+            return Err(PbftCallError::ReadOnly);
         }
         let keyspaces = self.machine.keyspaces();
-        let answer = match call {
-            Call::Apply { origin, command } => {
-                check(keyspaces, &command)?;
-                self.apply(origin, command).map(Answer::Applied)
+        let result = match call {
+            PbftCall::Apply { origin, command } => {
+                check_command(keyspaces, &command)?;
+                self.apply(origin, command).map(CallResult::Applied)
             }
-            Call::Events { keyspace, range, from, skip } => {
-                let page = events::page(keyspaces, (keyspace, range), from, skip);
-                page.inspect(|(_, visits)| used.visits += visits).map(|(answer, _)| answer)
+            PbftCall::Events { keyspace, range, from, skip } => {
+                let page = events::read_page(keyspaces, (keyspace, range), from, skip);
+                page.inspect(|(_, scanned)| usage.scanned += scanned).map(|(result, _)| result)
             }
-            Call::LeaseKeepAlive(lease) => self.renew(lease).map(Answer::Lease),
-            Call::LeaseKeys(lease) => keyspaces.lease_keys(lease).map(Answer::LeaseKeys),
-            Call::LeaseStatus(lease) => self.lease_time(lease).map(Answer::Lease),
-            Call::Leases => Ok(Answer::Leases(keyspaces.leases().map(|lease| lease.id).collect())),
-            Call::Range(request) => keyspaces.range(&request).map(Answer::Range),
+            PbftCall::LeaseKeepAlive(lease) => self.renew(lease).map(CallResult::Lease),
+            PbftCall::LeaseKeys(lease) => keyspaces.lease_keys(lease).map(CallResult::LeaseKeys),
+            PbftCall::LeaseStatus(lease) => self.lease_time(lease).map(CallResult::Lease),
+            PbftCall::Leases => {
+                Ok(CallResult::Leases(keyspaces.leases().map(|lease| lease.id).collect()))
+            }
+            PbftCall::Range(request) => keyspaces.range(&request).map(CallResult::Range),
             // What a member still holds of compacted history is its own affair.
-            Call::Stats(keyspace) => {
-                keyspaces.stats(keyspace).map(|it| Answer::Stats(Stats { held_bytes: 0, ..it }))
+            PbftCall::Stats(keyspace) => {
+                keyspaces.stats(keyspace).map(|it| CallResult::Stats(Stats { held_bytes: 0, ..it }))
             }
         };
-        used.visits += match &answer {
-            Ok(Answer::LeaseKeys(keys)) => keys.len(),
-            Ok(Answer::Leases(leases)) => leases.len(),
+        usage.scanned += match &result {
+            Ok(CallResult::LeaseKeys(keys)) => keys.len(),
+            Ok(CallResult::Leases(leases)) => leases.len(),
             // A range is walked to its end for its count, whatever its limit.
-            Ok(Answer::Range(found)) => found.count,
+            Ok(CallResult::Range(found)) => found.count,
             _ => 0,
         };
-        answer.map_err(Failure::Refused)
+        result.map_err(PbftCallError::Rejected)
     }
 
     fn apply(&mut self, origin: Origin, command: Command) -> Result<Outcome, Error> {
@@ -222,7 +243,7 @@ impl Run<'_> {
         Ok(applied.outcome)
     }
 
-    fn apply_own(&mut self, command: Command) {
+    fn apply_internal(&mut self, command: Command) {
         self.apply(Origin::default(), command)
             .expect("the keyspaces take what members ask of them");
     }
@@ -234,7 +255,7 @@ impl Run<'_> {
     }
 
     fn lease_time(&self, id: LeaseId) -> Result<LeaseTime, Error> {
-        let found = self.keyspaces().lease(id).zip(self.deadlines.of(id));
+        let found = self.keyspaces().lease(id).zip(self.deadlines.get(id));
         let (lease, deadline) = found.ok_or(Error::LeaseNotFound(id))?;
         let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         Ok(LeaseTime {
@@ -250,8 +271,8 @@ impl Run<'_> {
 }
 
 /// Whether a client may give this command.
-fn check(keyspaces: &Keyspaces, command: &Command) -> Result<(), Failure> {
-    let is_of_members = matches!(
+fn check_command(keyspaces: &Keyspaces, command: &Command) -> Result<(), PbftCallError> {
+    let is_internal = matches!(
         command,
         Command::DropRecords { .. }
             | Command::LeaseExpire { .. }
@@ -259,8 +280,8 @@ fn check(keyspaces: &Keyspaces, command: &Command) -> Result<(), Failure> {
             | Command::RaiseFeatures { .. }
     );
     match keyspaces.check(command) {
-        _ if is_of_members => Err(Failure::Unsupported),
-        Err(Error::FeatureLevel { .. }) => Err(Failure::Unsupported),
-        checked => checked.map_err(Failure::Refused),
+        _ if is_internal => Err(PbftCallError::Unsupported),
+        Err(Error::FeatureLevel { .. }) => Err(PbftCallError::Unsupported),
+        checked => checked.map_err(PbftCallError::Rejected),
     }
 }

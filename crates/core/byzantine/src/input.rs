@@ -6,14 +6,14 @@ use synod_base::{Bytes, MemberId, Ticket, Time};
 use synod_machine::{Consistency, Failure, Lane, Query, Token, WatchId};
 use synod_pbft::{Message, Request};
 
-use crate::call::Call;
+use crate::call::PbftCall;
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Input {
+pub enum PbftReplicaInput {
     /// A write or a lease's call from one of this member's fronts. The member signs it with its own key.
     Call {
         token: Token,
-        call: Call,
+        call: PbftCall,
     },
     /// What the wall clock says now.
     Clock {
@@ -34,7 +34,7 @@ pub enum Input {
     },
     /// There is no room for the log's next segment, and its job waits.
     LogFull,
-    /// A client's signed request. Answered with [`Signed`](crate::Output::Signed).
+    /// A client's signed request. Answered with [`Signed`](crate::PbftReplicaOutput::Signed).
     Order {
         token: Token,
         request: Request,
@@ -55,7 +55,7 @@ pub enum Input {
         ticket: Ticket,
         failure: Failure,
     },
-    /// Time has reached [`next_timeout`](crate::Replica::next_timeout).
+    /// Time has reached [`next_timeout`](crate::PbftReplica::next_timeout).
     Timeout,
     WatchClose {
         watch: WatchId,

@@ -13,24 +13,24 @@ use synod_pbft::{Message, Record};
 use synod_wal::{Entry, FileName};
 
 #[derive(Debug, Default)]
-pub(crate) struct Journal {
+pub(crate) struct JournalLog {
     /// The first record that the protocol needs.
-    needed: Ticket,
+    first_needed: Ticket,
     /// The same, as far as a durable entry says so.
-    needed_durably: Ticket,
+    durable_first_needed: Ticket,
     /// For each batch of the log that is not durable: its last record, and what that says is needed.
     batches: VecDeque<(Ticket, Ticket, Ticket)>,
 }
 
 /// Why the entries of a log are no journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub(crate) enum JournalReadError {
     /// The entries from this one on are needed, and the log begins later.
     Missing(Ticket),
     Unreadable(LogIndex, synod_base::DecodeError),
 }
 
-impl Journal {
+impl JournalLog {
     /// The entry after which to read: the one before the newest unbroken row of segments. Older segments
     /// are left over from a removal that a crash has interrupted.
     pub(crate) fn base(files: &[FileName]) -> LogPosition {
@@ -40,8 +40,8 @@ impl Journal {
         };
         let mut segments: Vec<(u64, LogIndex)> = files.iter().filter_map(segment).collect();
         segments.sort_unstable();
-        let row = segments.chunk_by(|one, next| one.0 + 1 == next.0).next_back();
-        let first = row.map_or(0, |row| row[0].1.get());
+        let run = segments.chunk_by(|one, next| one.0 + 1 == next.0).next_back();
+        let first = run.map_or(0, |run| run[0].1.get());
         LogPosition::new(Term::ZERO, LogIndex::new(first.saturating_sub(1)))
     }
 
@@ -49,35 +49,41 @@ impl Journal {
     pub(crate) fn read(
         base: LogIndex,
         entries: &[Entry],
-    ) -> Result<(Self, Vec<(Ticket, Record)>), Flaw> {
+    ) -> Result<(Self, Vec<(Ticket, Record)>), JournalReadError> {
         let mut needed = Ticket::ZERO.next();
         let mut records = Vec::with_capacity(entries.len());
         for Entry { position: LogPosition { index, .. }, payload } in entries {
-            let (from, record) = decode_all(payload).map_err(|it| Flaw::Unreadable(*index, it))?;
+            let (from, record) =
+                decode_all(payload).map_err(|it| JournalReadError::Unreadable(*index, it))?;
             needed = needed.max(from);
             records.push((Ticket::new(index.get()), record));
         }
         if needed.get() <= base.get() {
-            return Err(Flaw::Missing(needed));
+            return Err(JournalReadError::Missing(needed));
         }
         records.retain(|(ticket, _)| *ticket >= needed);
-        Ok((Self { needed, ..Self::default() }, records))
+        Ok((Self { first_needed: needed, ..Self::default() }, records))
     }
 
-    pub(crate) fn note(&mut self, machine: &mut Machine<Message>, ticket: Ticket, record: &Record) {
+    pub(crate) fn append(
+        &mut self,
+        machine: &mut Machine<Message>,
+        ticket: Ticket,
+        record: &Record,
+    ) {
         let mut payload = Vec::new();
-        self.needed.encode(&mut payload);
+        self.first_needed.encode(&mut payload);
         record.encode(&mut payload);
         let (index, term) = (LogIndex::new(ticket.get()), Term::ZERO);
         let batch = machine.append(synod_wal::Record::Entry { index, term, payload: &payload });
         if self.batches.back().is_some_and(|(last, ..)| *last == batch) {
             self.batches.pop_back();
         }
-        self.batches.push_back((batch, ticket, self.needed));
+        self.batches.push_back((batch, ticket, self.first_needed));
     }
 
-    pub(crate) fn forget(&mut self, before: Ticket) {
-        self.needed = self.needed.max(before);
+    pub(crate) fn compact(&mut self, before: Ticket) {
+        self.first_needed = self.first_needed.max(before);
     }
 
     /// A batch of the log is durable. Answers the last record that is, if that is news.
@@ -86,14 +92,14 @@ impl Journal {
         while let Some((_, ticket, needed)) =
             self.batches.front().filter(|it| it.0 <= batch).copied()
         {
-            (newest, self.needed_durably) = (Some(ticket), needed);
+            (newest, self.durable_first_needed) = (Some(ticket), needed);
             self.batches.pop_front();
         }
         newest
     }
 
     /// The last entry that may go.
-    pub(crate) fn spare(&self) -> Option<LogIndex> {
-        self.needed_durably.get().checked_sub(1).map(LogIndex::new)
+    pub(crate) fn last_removable(&self) -> Option<LogIndex> {
+        self.durable_first_needed.get().checked_sub(1).map(LogIndex::new)
     }
 }

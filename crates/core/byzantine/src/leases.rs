@@ -10,13 +10,13 @@ use alloc::vec::Vec;
 use synod_base::{Decode, DecodeError, Encode, LeaseId, Reader, Time};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Deadlines {
+pub(crate) struct LeaseDeadlines {
     by_lease: BTreeMap<LeaseId, Time>,
     by_time: BTreeSet<(Time, LeaseId)>,
 }
 
-impl Deadlines {
-    pub(crate) fn of(&self, lease: LeaseId) -> Option<Time> {
+impl LeaseDeadlines {
+    pub(crate) fn get(&self, lease: LeaseId) -> Option<Time> {
         self.by_lease.get(&lease).copied()
     }
 
@@ -42,13 +42,13 @@ impl Deadlines {
     }
 }
 
-impl Encode for Deadlines {
+impl Encode for LeaseDeadlines {
     fn encode(&self, out: &mut Vec<u8>) {
         self.by_time.iter().copied().collect::<Vec<_>>().encode(out);
     }
 }
 
-impl Decode for Deadlines {
+impl Decode for LeaseDeadlines {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut deadlines = Self::default();
         for (deadline, lease) in Vec::<(Time, LeaseId)>::decode(input)? {

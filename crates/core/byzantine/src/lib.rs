@@ -1,6 +1,6 @@
 //! A member of a store whose members may lie, as a value: PBFT around the state machine.
 //!
-//! [`Replica`] is to [`synod_pbft`] what `synod-replica` is to Raft. Both put their protocol around the
+//! [`PbftReplica`] is to [`synod_pbft`] what `synod-replica` is to Raft. Both put their protocol around the
 //! same [`Machine`](synod_machine::Machine), with its log, keyspaces, watches and snapshots. What differs:
 //!
 //! | | Raft | here |
@@ -17,7 +17,6 @@
 
 extern crate alloc;
 
-mod annex;
 mod budget;
 mod call;
 mod events;
@@ -25,18 +24,19 @@ mod executor;
 mod input;
 mod journal;
 mod leases;
+mod local_client;
+mod metadata;
 mod opening;
 mod options;
 mod output;
-mod own;
 mod replica;
 mod replies;
 mod snapshots;
 
-pub use call::{Answer, Call, Failure, LeaseTime, Response};
+pub use call::{CallResult, LeaseTime, PbftCall, PbftCallError, PbftResponse};
 pub use executor::{KEYSPACE, QUOTA_BYTES};
-pub use input::Input;
-pub use opening::{OpenError, Party, cluster_id};
-pub use options::Options;
-pub use output::Output;
-pub use replica::Replica;
+pub use input::PbftReplicaInput;
+pub use opening::{PbftCredentials, PbftOpenError, cluster_id};
+pub use options::PbftReplicaOptions;
+pub use output::PbftReplicaOutput;
+pub use replica::PbftReplica;

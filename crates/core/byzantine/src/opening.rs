@@ -11,14 +11,14 @@ use synod_pbft::{Epochs, Message, Pbft, Restored, Signer};
 use synod_wal::{FileName, OnDamage, RecoverError, Recovery};
 use thiserror::Error as ThisError;
 
-use crate::executor::Executor;
-use crate::journal::{Flaw, Journal};
-use crate::options::Options;
-use crate::snapshots::Snapshots;
+use crate::executor::BatchExecutor;
+use crate::journal::{JournalLog, JournalReadError};
+use crate::options::PbftReplicaOptions;
+use crate::snapshots::SnapshotAdapter;
 
 /// Who a member is.
 #[derive(Debug)]
-pub struct Party {
+pub struct PbftCredentials {
     /// The first roster, and the handovers that the operator has given.
     pub epochs: Epochs,
     pub signer: Box<dyn Signer>,
@@ -26,14 +26,14 @@ pub struct Party {
 
 /// Why a replica can't start. Nothing was changed on disk.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
-pub enum OpenError {
+pub enum PbftOpenError {
     #[error(transparent)]
     Directory(synod_machine::OpenError),
-    #[error("the journal is damaged, and the member could contradict its own votes; {ANEW}")]
+    #[error("the journal is damaged, and the member could contradict its own votes; {REKEY_HINT}")]
     Damaged(#[source] RecoverError),
     #[error(
         "the journal lacks its records from {first} on, and the member could contradict its own \
-         votes; {ANEW}"
+         votes; {REKEY_HINT}"
     )]
     Missing { first: u64 },
     #[error(
@@ -50,20 +50,21 @@ pub enum OpenError {
         "the roster lists no member with this key; have it added, then start with the file that \
          `synod roster export` writes"
     )]
-    Stranger,
+    UnknownKey,
     #[error("journal record {index} can't be read ({source}); start the release that wrote it")]
     Unreadable { index: LogIndex, source: DecodeError },
 }
 
-const ANEW: &str = "give it a new key (`synod roster set-key`), and start it on an empty directory";
+const REKEY_HINT: &str =
+    "give it a new key (`synod roster set-key`), and start it on an empty directory";
 
 /// The parts of a replica, as the directory has left them.
-pub(crate) struct Opened {
+pub(crate) struct RecoveredReplica {
     pub(crate) machine: Machine<Message>,
     pub(crate) pbft: Pbft,
-    pub(crate) journal: Journal,
-    pub(crate) executor: Executor,
-    pub(crate) snapshots: Snapshots,
+    pub(crate) journal: JournalLog,
+    pub(crate) executor: BatchExecutor,
+    pub(crate) snapshots: SnapshotAdapter,
     pub(crate) report: RecoveryReport,
 }
 
@@ -71,67 +72,69 @@ pub(crate) struct Opened {
 #[must_use]
 pub fn cluster_id(epochs: &Epochs) -> ClusterId {
     let digest = epochs.first().cluster;
-    ClusterId::new(u64::from_be_bytes(core::array::from_fn(|at| digest.0[at])))
+    ClusterId::new(u64::from_be_bytes(core::array::from_fn(|index| digest.0[index])))
 }
 
 pub(crate) fn open(
     (now, wall): (Time, Time),
-    options: &Options,
-    party: Party,
+    options: &PbftReplicaOptions,
+    credentials: PbftCredentials,
     image: &impl Image,
-) -> Result<Opened, OpenError> {
-    let identity = party.identity(Identity::read(image)?)?;
+) -> Result<RecoveredReplica, PbftOpenError> {
+    let identity = credentials.identity(Identity::read(image)?)?;
     // Snapshots name the founders. Who the members are now is in the ledger.
-    let founders = party.epochs.first().roster.members().iter().map(|member| member.id);
+    let founders = credentials.epochs.first().roster.members().iter().map(|member| member.id);
     let fresh = Fresh { identity, membership: Membership::new(founders.collect::<Vec<_>>()) };
     let directory = Directory::read(options.machine, fresh, image)?;
-    let base = Journal::base(directory.files());
+    let base = JournalLog::base(directory.files());
     let open_log =
         |_, _: &_| Recovery::new(directory.log_config(), base, directory.files(), OnDamage::Refuse);
     let (mut opening, mut recovery) = Opening::new(now, &directory, image, open_log)?;
     while opening.read_segment(&mut recovery)? {}
     let meta = opening.snapshot().cloned();
-    let recovered = recovery.finish().map_err(OpenError::Damaged)?;
+    let recovered = recovery.finish().map_err(PbftOpenError::Damaged)?;
     let Started { machine, entries, report } = opening.start(now, recovered);
-    let (journal, records) = Journal::read(base.index, &entries)?;
+    let (journal, records) = JournalLog::read(base.index, &entries)?;
     if records.is_empty() && meta.is_some() {
-        return Err(OpenError::Missing { first: 1 });
+        return Err(PbftOpenError::Missing { first: 1 });
     }
 
-    let mut snapshots = Snapshots::default();
-    let found = meta.map(|meta| {
-        let unsealed = OpenError::Snapshot(FileName::Snapshot(meta.position.index));
+    let mut snapshots = SnapshotAdapter::default();
+    let loaded = meta.map(|meta| {
+        let unsealed = PbftOpenError::Snapshot(FileName::Snapshot(meta.position.index));
         snapshots.offer(&machine, &meta).ok_or(unsealed)
     });
-    let (snapshot, executor) = match found.transpose()? {
-        Some((snapshot, annex)) => (Some((snapshot, annex.ledger)), Executor::new(annex.deadlines)),
-        None => (None, Executor::default()),
+    let (snapshot, executor) = match loaded.transpose()? {
+        Some((snapshot, metadata)) => {
+            (Some((snapshot, metadata.ledger)), BatchExecutor::new(metadata.deadlines))
+        }
+        None => (None, BatchExecutor::default()),
     };
-    let Party { epochs, signer } = party;
+    let PbftCredentials { epochs, signer } = credentials;
     let restored =
         Restored { id: identity.member, signer, epochs, snapshot, journal: records, wall };
     let pbft = Pbft::open(now, options.pbft, restored);
-    Ok(Opened { machine, pbft, journal, executor, snapshots, report })
+    Ok(RecoveredReplica { machine, pbft, journal, executor, snapshots, report })
 }
 
-impl Party {
+impl PbftCredentials {
     /// A directory knows its member. The key may be one that only the journal's handovers list.
-    fn identity(&self, found: Option<Identity>) -> Result<Identity, OpenError> {
+    fn identity(&self, stored: Option<Identity>) -> Result<Identity, PbftOpenError> {
         let cluster = cluster_id(&self.epochs);
         let listed = self.epochs.current().roster.member_with(self.signer.public_key());
         let listed: Option<MemberId> = listed.map(|member| member.id);
-        match found {
-            None => Ok(Identity { cluster, member: listed.ok_or(OpenError::Stranger)? }),
-            Some(found) if found.cluster != cluster => Err(OpenError::OtherCluster),
-            Some(found) if listed.is_some_and(|id| id != found.member) => {
-                Err(OpenError::OtherMember)
+        match stored {
+            None => Ok(Identity { cluster, member: listed.ok_or(PbftOpenError::UnknownKey)? }),
+            Some(stored) if stored.cluster != cluster => Err(PbftOpenError::OtherCluster),
+            Some(stored) if listed.is_some_and(|id| id != stored.member) => {
+                Err(PbftOpenError::OtherMember)
             }
-            Some(found) => Ok(found),
+            Some(stored) => Ok(stored),
         }
     }
 }
 
-impl From<synod_machine::OpenError> for OpenError {
+impl From<synod_machine::OpenError> for PbftOpenError {
     fn from(error: synod_machine::OpenError) -> Self {
         match error {
             synod_machine::OpenError::Log(damage) => Self::Damaged(damage),
@@ -140,11 +143,11 @@ impl From<synod_machine::OpenError> for OpenError {
     }
 }
 
-impl From<Flaw> for OpenError {
-    fn from(flaw: Flaw) -> Self {
-        match flaw {
-            Flaw::Missing(first) => Self::Missing { first: first.get() },
-            Flaw::Unreadable(index, source) => Self::Unreadable { index, source },
+impl From<JournalReadError> for PbftOpenError {
+    fn from(error: JournalReadError) -> Self {
+        match error {
+            JournalReadError::Missing(first) => Self::Missing { first: first.get() },
+            JournalReadError::Unreadable(index, source) => Self::Unreadable { index, source },
         }
     }
 }

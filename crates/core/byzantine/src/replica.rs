@@ -10,47 +10,47 @@ use synod_keyspace::Keyspaces;
 use synod_machine::{Consistency, Error, Identity, Image, Lane, Machine, Notice, RecoveryReport};
 use synod_pbft::{Event, Execution, Input as Told, Message, Output as Wanted, Pbft};
 
-use crate::executor::{Executed, Executor};
-use crate::input::Input;
-use crate::journal::Journal;
-use crate::opening::{self, OpenError, Opened, Party};
-use crate::options::Options;
-use crate::output::Output;
-use crate::own::Own;
-use crate::replies::Replies;
-use crate::snapshots::Snapshots;
+use crate::executor::{BatchExecutor, BatchOutcome};
+use crate::input::PbftReplicaInput;
+use crate::journal::JournalLog;
+use crate::local_client::LocalClient;
+use crate::opening::{self, PbftCredentials, PbftOpenError, RecoveredReplica};
+use crate::options::PbftReplicaOptions;
+use crate::output::PbftReplicaOutput;
+use crate::replies::ReplyCache;
+use crate::snapshots::SnapshotAdapter;
 
 /// Batches that are executed in one step. Then votes and timers have their turn.
 const EXECUTIONS_MAX: usize = 16;
 
 /// A member of a PBFT store, as a value.
 #[derive(Debug)]
-pub struct Replica {
-    options: Options,
+pub struct PbftReplica {
+    options: PbftReplicaOptions,
     machine: Machine<Message>,
     pbft: Pbft,
-    journal: Journal,
-    executor: Executor,
-    snapshots: Snapshots,
-    replies: Replies,
-    own: Own,
+    journal: JournalLog,
+    executor: BatchExecutor,
+    snapshots: SnapshotAdapter,
+    replies: ReplyCache,
+    local_client: LocalClient,
     /// Why the protocol has not been asked for the next batch yet, if it has not.
-    pause: Option<Pause>,
+    pause: Option<ExecutionPause>,
     /// Whether to look for clients that wait in vain, once the protocol has seen the newest requests.
     is_sweep_due: bool,
     report: RecoveryReport,
-    outputs: Vec<Output>,
+    outputs: Vec<PbftReplicaOutput>,
 }
 
 #[derive(Debug)]
-enum Pause {
+enum ExecutionPause {
     /// This step has executed enough; the next goes on.
-    Turn(Time),
+    Yield(Time),
     /// A snapshot with this annex is due, and the one before is still being cut. Every member must cut this one.
     Snapshot(Vec<u8>),
 }
 
-impl Replica {
+impl PbftReplica {
     /// Starts a replica from a data directory. `clocks` are the monotone and the wall clock, and `seed`
     /// must be another one each time. What it wants done first comes with the first
     /// [`flush`](Self::flush).
@@ -59,13 +59,13 @@ impl Replica {
     /// When the directory is damaged or another member's, or the roster does not list the key.
     pub fn open(
         clocks: (Time, Time),
-        options: Options,
-        party: Party,
+        options: PbftReplicaOptions,
+        credentials: PbftCredentials,
         seed: u64,
         image: &impl Image,
-    ) -> Result<Self, OpenError> {
-        let Opened { machine, pbft, journal, executor, snapshots, report } =
-            opening::open(clocks, &options, party, image)?;
+    ) -> Result<Self, PbftOpenError> {
+        let RecoveredReplica { machine, pbft, journal, executor, snapshots, report } =
+            opening::open(clocks, &options, credentials, image)?;
         Ok(Self {
             options,
             machine,
@@ -73,8 +73,8 @@ impl Replica {
             journal,
             executor,
             snapshots,
-            replies: Replies::default(),
-            own: Own::new(seed),
+            replies: ReplyCache::default(),
+            local_client: LocalClient::new(seed),
             pause: None,
             is_sweep_due: false,
             report,
@@ -83,23 +83,26 @@ impl Replica {
     }
 
     /// [`take`](Self::take), then [`flush`](Self::flush).
-    pub fn step(&mut self, now: Time, input: Input) -> Vec<Output> {
-        self.take(now, input);
+    pub fn step(&mut self, now: Time, input: PbftReplicaInput) -> Vec<PbftReplicaOutput> {
+        self.handle(now, input);
         self.flush(now)
     }
 
     /// Takes one input. What follows from it comes with the next [`flush`](Self::flush).
-    pub fn take(&mut self, now: Time, input: Input) {
+    pub fn handle(&mut self, now: Time, input: PbftReplicaInput) {
         match (self.machine.halted(), input) {
             (None, input) => {
                 self.on_input(now, input);
-                self.take_notices(now);
+                self.handle_notices(now);
             }
-            (Some(reason), Input::Call { token, .. } | Input::Query { token, .. }) => {
+            (
+                Some(reason),
+                PbftReplicaInput::Call { token, .. } | PbftReplicaInput::Query { token, .. },
+            ) => {
                 self.machine.reply(token, Err(Error::Stopped { reason: reason.into() }));
             }
-            (Some(_), Input::Order { token, .. }) => {
-                self.outputs.push(Output::Signed { token, result: None });
+            (Some(_), PbftReplicaInput::Order { token, .. }) => {
+                self.outputs.push(PbftReplicaOutput::Signed { token, result: None });
             }
             (Some(_), _) => {}
         }
@@ -107,31 +110,31 @@ impl Replica {
 
     /// What is to be done after the inputs taken since the last time, in order.
     #[must_use]
-    pub fn flush(&mut self, now: Time) -> Vec<Output> {
+    pub fn flush(&mut self, now: Time) -> Vec<PbftReplicaOutput> {
         if self.machine.halted().is_none() {
             self.run_protocol(now);
         }
         if mem::take(&mut self.is_sweep_due) {
-            let is_held = |(client, session), digest| self.pbft.holds(client, session, digest);
-            self.replies.give_up(is_held, &mut self.outputs);
+            let is_pending = |(client, session), digest| self.pbft.holds(client, session, digest);
+            self.replies.fail_dropped(is_pending, &mut self.outputs);
         }
         if self.machine.halted().is_none() {
             self.machine.drop_received_snapshot();
             self.machine.flush_state(now);
             self.machine.flush_log();
         }
-        self.gather();
+        self.drain_machine_outputs();
         mem::take(&mut self.outputs)
     }
 
     /// When [`Input::Timeout`] is due, if ever.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
-        let turn = match self.pause {
-            Some(Pause::Turn(due)) => Some(due),
-            Some(Pause::Snapshot(_)) | None => None,
+        let resume_at = match self.pause {
+            Some(ExecutionPause::Yield(due)) => Some(due),
+            Some(ExecutionPause::Snapshot(_)) | None => None,
         };
-        let timers = [Some(self.pbft.next_timeout()), self.machine.next_timeout(), turn];
+        let timers = [Some(self.pbft.next_timeout()), self.machine.next_timeout(), resume_at];
         timers.into_iter().flatten().min().filter(|_| self.machine.halted().is_none())
     }
 
@@ -154,7 +157,8 @@ impl Replica {
     /// keys have the other members.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.machine.halted().is_some() || (self.own.is_empty() && self.machine.is_settled())
+        self.machine.halted().is_some()
+            || (self.local_client.is_empty() && self.machine.is_settled())
     }
 
     #[must_use]
@@ -162,53 +166,55 @@ impl Replica {
         &self.report
     }
 
-    fn on_input(&mut self, now: Time, input: Input) {
-        let spare = self.journal.spare();
+    fn on_input(&mut self, now: Time, input: PbftReplicaInput) {
+        let removable = self.journal.last_removable();
         match input {
-            Input::Call { token, call } => {
-                if let Err(error) = self.own.on_call(&self.options, now, token, &call) {
+            PbftReplicaInput::Call { token, call } => {
+                if let Err(error) = self.local_client.on_call(&self.options, now, token, &call) {
                     self.machine.reply(token, Err(error));
                 }
             }
-            Input::Clock { wall } => self.pbft.take(now, Told::Clock { wall }),
-            Input::DiskDone { lane: Lane::Log, ticket } => {
+            PbftReplicaInput::Clock { wall } => self.pbft.take(now, Told::Clock { wall }),
+            PbftReplicaInput::DiskDone { lane: Lane::Log, ticket } => {
                 self.machine.on_log_done(now, ticket);
                 if let Some(ticket) = self.journal.on_durable(ticket) {
                     self.pbft.take(now, Told::Durable { ticket });
                 }
-                if self.journal.spare() > spare {
+                if self.journal.last_removable() > removable {
                     self.remove_old_files(now);
                 }
             }
-            Input::DiskDone { lane: Lane::Snapshot, ticket } => {
+            PbftReplicaInput::DiskDone { lane: Lane::Snapshot, ticket } => {
                 self.machine.on_job_done(now, ticket);
             }
-            Input::DiskFailed { reason } => self.halt(now, &reason),
-            Input::DiskRead { ticket, bytes } => self.machine.on_disk_read(now, ticket, bytes),
+            PbftReplicaInput::DiskFailed { reason } => self.halt(now, &reason),
+            PbftReplicaInput::DiskRead { ticket, bytes } => {
+                self.machine.on_disk_read(now, ticket, bytes)
+            }
             // A member cannot cut a snapshot when it likes, so it can only hurry the one under way.
-            Input::LogFull => {
-                if self.machine.on_log_full(now, &|_| spare) {
+            PbftReplicaInput::LogFull => {
+                if self.machine.on_log_full(now, &|_| removable) {
                     self.machine.hurry_snapshot(now);
                 }
             }
-            Input::Order { token, request } => {
+            PbftReplicaInput::Order { token, request } => {
                 if self.replies.on_request(token, &request, &mut self.outputs) {
                     self.pbft.take(now, Told::Request(request));
                 }
             }
-            Input::Query { token, query, consistency: Consistency::Linearizable } => {
-                self.own.on_query(now, token, query);
+            PbftReplicaInput::Query { token, query, consistency: Consistency::Linearizable } => {
+                self.local_client.on_query(now, token, query);
             }
-            Input::Query { token, query, .. } => self.machine.serve(now, token, query),
-            Input::Receive { from, message } => {
+            PbftReplicaInput::Query { token, query, .. } => self.machine.serve(now, token, query),
+            PbftReplicaInput::Receive { from, message } => {
                 self.pbft.take(now, Told::Receive { from, message });
             }
-            Input::SnapshotFailed { ticket, failure } => {
-                self.machine.on_job_failed(now, ticket, failure, &|_| spare);
+            PbftReplicaInput::SnapshotFailed { ticket, failure } => {
+                self.machine.on_job_failed(now, ticket, failure, &|_| removable);
             }
-            Input::Timeout => self.on_timeout(now),
-            Input::WatchClose { watch } => self.machine.close_watch(watch),
-            Input::WatchCredit { watch, batches } => {
+            PbftReplicaInput::Timeout => self.on_timeout(now),
+            PbftReplicaInput::WatchClose { watch } => self.machine.close_watch(watch),
+            PbftReplicaInput::WatchCredit { watch, batches } => {
                 self.machine.on_watch_credit(now, watch, batches);
             }
         }
@@ -220,10 +226,15 @@ impl Replica {
             return;
         }
         self.pbft.take(now, Told::Timeout);
-        self.own.give_up(now, &mut self.machine, self.options.patience, &Error::Busy);
+        self.local_client.expire(
+            now,
+            &mut self.machine,
+            self.options.request_timeout,
+            &Error::Busy,
+        );
         self.is_sweep_due = true;
         if let Some(deadline) = self.executor.next_expiry().filter(|at| *at <= self.pbft.wall()) {
-            self.own.want_time(now, deadline);
+            self.local_client.advance_time_to(now, deadline);
         }
     }
 
@@ -234,19 +245,19 @@ impl Replica {
             if executions < EXECUTIONS_MAX && self.resume_executing(now) {
                 executions += 1;
             }
-            if let Some(request) = self.own.next_request(&self.options, now, &self.pbft) {
+            if let Some(request) = self.local_client.next_request(&self.options, now, &self.pbft) {
                 self.pbft.take(now, Told::Submit(request));
             }
-            let wanted = self.pbft.flush(now);
-            let is_done = wanted.is_empty();
-            for output in wanted {
-                self.carry_out(now, output);
-                self.take_notices(now);
+            let outputs = self.pbft.flush(now);
+            let is_done = outputs.is_empty();
+            for output in outputs {
+                self.handle_output(now, output);
+                self.handle_notices(now);
                 if self.machine.halted().is_some() {
                     return;
                 }
             }
-            self.own.on_flushed();
+            self.local_client.on_flushed();
             if is_done {
                 return;
             }
@@ -257,21 +268,21 @@ impl Replica {
     fn resume_executing(&mut self, now: Time) -> bool {
         match &self.pause {
             None => return false,
-            Some(Pause::Snapshot(_)) if self.machine.is_cutting() => {
+            Some(ExecutionPause::Snapshot(_)) if self.machine.is_cutting() => {
                 self.machine.hurry_snapshot(now);
                 return false;
             }
-            Some(Pause::Snapshot(annex)) => {
-                self.machine.begin_sealed_snapshot(annex);
+            Some(ExecutionPause::Snapshot(metadata)) => {
+                self.machine.begin_sealed_snapshot(metadata);
             }
-            Some(Pause::Turn(_)) => {}
+            Some(ExecutionPause::Yield(_)) => {}
         }
         self.pause = None;
         self.pbft.take(now, Told::Executed);
         true
     }
 
-    fn carry_out(&mut self, now: Time, output: Wanted) {
+    fn handle_output(&mut self, now: Time, output: Wanted) {
         match output {
             Wanted::Event(Event::Diverged { sequence }) => self.halt(
                 now,
@@ -282,42 +293,45 @@ impl Replica {
             ),
             Wanted::Event(event) => {
                 // What was sent before a new epoch goes by the old roster.
-                self.gather();
-                self.outputs.push(Output::Event(event));
+                self.drain_machine_outputs();
+                self.outputs.push(PbftReplicaOutput::Event(event));
             }
             Wanted::Execute(execution) => self.execute(now, execution),
-            Wanted::Forget { before } => self.journal.forget(before),
+            Wanted::Forget { before } => self.journal.compact(before),
             Wanted::InstallSnapshot(_) => {
-                let annex = self.snapshots.install(now, &mut self.machine);
-                self.executor = Executor::new(annex.deadlines);
-                self.pause = self.pause.take().map(|_| Pause::Turn(now));
+                let metadata = self.snapshots.install(now, &mut self.machine);
+                self.executor = BatchExecutor::new(metadata.deadlines);
+                self.pause = self.pause.take().map(|_| ExecutionPause::Yield(now));
                 self.remove_old_files(now);
             }
             // The machine was told the digest, and has kept the file already.
             Wanted::KeepSnapshot(snapshot) => {
                 self.pbft.take(now, Told::SnapshotKept { sequence: snapshot.sequence, is_durable: true });
             }
-            Wanted::Note { ticket, record } => self.journal.note(&mut self.machine, ticket, &record),
+            Wanted::Note { ticket, record } => self.journal.append(&mut self.machine, ticket, &record),
             Wanted::ReadSnapshot { to, sequence, offset, len } => match self.snapshots.position(sequence) {
                 Some(position) => self.machine.read_chunk(now, to, position, offset, len),
                 None => self.pbft.take(now, Told::SnapshotChunk { to, sequence, offset, bytes: None }),
             },
-            Wanted::Refused { request, refusal } => {
-                self.own.on_refused(&mut self.machine, &request, refusal);
-                self.replies.on_refused(&request, refusal, &mut self.outputs);
+            Wanted::Refused { request, refusal: reason } => {
+                self.local_client.on_rejected(&mut self.machine, &request, reason);
+                self.replies.on_rejected(&request, reason, &mut self.outputs);
             }
             Wanted::Send { to, message } => self.machine.send(to, message, None),
             Wanted::WriteSnapshot { snapshot, offset, bytes } => {
-                let told = self.snapshots.write(now, &mut self.machine, snapshot, (offset, &bytes));
-                self.tell(now, told);
+                let input = self.snapshots.write(now, &mut self.machine, snapshot, (offset, &bytes));
+                self.forward_to_protocol(now, input);
             }
         }
     }
 
     fn execute(&mut self, now: Time, execution: Execution) {
-        let Executed { responses, annex } =
+        let BatchOutcome { responses, metadata } =
             self.executor.execute(now, &mut self.machine, &execution);
-        self.pause = Some(annex.map_or(Pause::Turn(now), |it| Pause::Snapshot(encode_to_vec(&it))));
+        self.pause =
+            Some(metadata.map_or(ExecutionPause::Yield(now), |it| {
+                ExecutionPause::Snapshot(encode_to_vec(&it))
+            }));
         let requests = execution.requests.into_iter().map(|(request, _)| request);
         let executed: Vec<_> = requests.zip(responses).collect();
         let results =
@@ -330,7 +344,7 @@ impl Replica {
                 self.options.replies_bytes_max,
                 &mut self.outputs,
             );
-            self.own.on_executed(
+            self.local_client.on_executed(
                 (now, execution.time),
                 &mut self.machine,
                 request.digest(),
@@ -339,9 +353,9 @@ impl Replica {
         }
     }
 
-    fn take_notices(&mut self, now: Time) {
+    fn handle_notices(&mut self, now: Time) {
         while let Some(notice) = self.machine.next_notice() {
-            let told = match notice {
+            let input = match notice {
                 Notice::ChunkRead { to, snapshot, offset, bytes } => {
                     self.snapshots.on_chunk(to, snapshot, offset, bytes)
                 }
@@ -369,30 +383,31 @@ impl Replica {
                 | Notice::SnapshotDamaged(_)
                 | Notice::SnapshotLoaded => None,
             };
-            self.tell(now, told);
+            self.forward_to_protocol(now, input);
         }
     }
 
-    fn tell(&mut self, now: Time, told: Option<Told>) {
-        if let Some(told) = told {
-            self.pbft.take(now, told);
+    fn forward_to_protocol(&mut self, now: Time, input: Option<Told>) {
+        if let Some(input) = input {
+            self.pbft.take(now, input);
         }
     }
 
     fn remove_old_files(&mut self, now: Time) {
-        let spare = self.journal.spare();
-        self.machine.remove_old_files(now, &|_| spare);
+        let removable = self.journal.last_removable();
+        self.machine.remove_old_files(now, &|_| removable);
     }
 
     /// Stops for good, and tells everyone who waits.
     fn halt(&mut self, now: Time, reason: &str) {
         let stopped = Error::Stopped { reason: reason.into() };
-        self.own.give_up(now, &mut self.machine, Duration::ZERO, &stopped);
-        self.replies.give_up(|_, _| false, &mut self.outputs);
+        self.local_client.expire(now, &mut self.machine, Duration::ZERO, &stopped);
+        self.replies.fail_dropped(|_, _| false, &mut self.outputs);
         self.machine.halt(reason);
     }
 
-    fn gather(&mut self) {
-        self.outputs.extend(self.machine.take_outputs().into_iter().map(Output::Machine));
+    fn drain_machine_outputs(&mut self) {
+        self.outputs
+            .extend(self.machine.take_outputs().into_iter().map(PbftReplicaOutput::Machine));
     }
 }

@@ -10,44 +10,45 @@ use alloc::vec::Vec;
 use synod_machine::Token;
 use synod_pbft::{Hash, PublicKey, Refusal, Reply, Request, Signature};
 
-use crate::output::Output;
+use crate::output::PbftReplicaOutput;
 
 /// What a kept reply takes beside its result and path.
 const REPLY_OVERHEAD_BYTES: usize = 384;
 
-type Session = (PublicKey, u64);
+type ClientSessionKey = (PublicKey, u64);
 
 #[derive(Debug, Default)]
-pub(crate) struct Replies {
+pub(crate) struct ReplyCache {
     /// By the request's digest. Anybody who has seen a request can send a copy with a wrong signature.
-    waiting: BTreeMap<Hash, Vec<Waiting>>,
-    kept: BTreeMap<Session, Reply>,
+    waiting: BTreeMap<Hash, Vec<ReplyWaiter>>,
+    cached: BTreeMap<ClientSessionKey, Reply>,
     /// The sessions and requests of kept replies, oldest first, with their bytes. Some have been replaced.
-    ages: VecDeque<(Session, Hash, usize)>,
+    eviction_queue: VecDeque<(ClientSessionKey, Hash, usize)>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct ReplyWaiter {
     token: Token,
-    session: Session,
+    session: ClientSessionKey,
     signature: Signature,
 }
 
-impl Replies {
+impl ReplyCache {
     /// Answers from memory, or notes who waits. Returns whether the request is still to be ordered.
     pub(crate) fn on_request(
         &mut self,
         token: Token,
         request: &Request,
-        outputs: &mut Vec<Output>,
+        outputs: &mut Vec<PbftReplicaOutput>,
     ) -> bool {
-        let kept = self.kept.get(&session(request));
-        if let Some(reply) = kept.filter(|reply| reply.request == request.digest()) {
-            outputs.push(Output::Signed { token, result: Some(Ok(reply.clone())) });
+        let cached = self.cached.get(&session(request));
+        if let Some(reply) = cached.filter(|reply| reply.request == request.digest()) {
+            outputs.push(PbftReplicaOutput::Signed { token, result: Some(Ok(reply.clone())) });
             return false;
         }
-        let waiting = Waiting { token, session: session(request), signature: request.signature() };
+        let waiting =
+            ReplyWaiter { token, session: session(request), signature: request.signature() };
         self.waiting.entry(request.digest()).or_default().push(waiting);
         true
     }
@@ -57,36 +58,36 @@ impl Replies {
         request: &Request,
         reply: Reply,
         bytes_max: usize,
-        outputs: &mut Vec<Output>,
+        outputs: &mut Vec<PbftReplicaOutput>,
     ) {
-        for Waiting { token, .. } in self.waiting.remove(&reply.request).unwrap_or_default() {
-            outputs.push(Output::Signed { token, result: Some(Ok(reply.clone())) });
+        for ReplyWaiter { token, .. } in self.waiting.remove(&reply.request).unwrap_or_default() {
+            outputs.push(PbftReplicaOutput::Signed { token, result: Some(Ok(reply.clone())) });
         }
         let bytes = reply.result.len() + size_of_val(&reply.path[..]) + REPLY_OVERHEAD_BYTES;
-        self.ages.push_back((session(request), reply.request, bytes));
+        self.eviction_queue.push_back((session(request), reply.request, bytes));
         self.bytes += bytes;
-        self.kept.insert(session(request), reply);
+        self.cached.insert(session(request), reply);
         while self.bytes > bytes_max
-            && let Some((session, request, bytes)) = self.ages.pop_front()
+            && let Some((session, request, bytes)) = self.eviction_queue.pop_front()
         {
             self.bytes -= bytes;
-            if self.kept.get(&session).is_some_and(|reply| reply.request == request) {
-                self.kept.remove(&session);
+            if self.cached.get(&session).is_some_and(|reply| reply.request == request) {
+                self.cached.remove(&session);
             }
         }
     }
 
-    pub(crate) fn on_refused(
+    pub(crate) fn on_rejected(
         &mut self,
         request: &Request,
-        refusal: Refusal,
-        outputs: &mut Vec<Output>,
+        reason: Refusal,
+        outputs: &mut Vec<PbftReplicaOutput>,
     ) {
         let Some(waiting) = self.waiting.get_mut(&request.digest()) else { return };
-        for Waiting { token, .. } in
+        for ReplyWaiter { token, .. } in
             waiting.extract_if(.., |waiting| waiting.signature == request.signature())
         {
-            outputs.push(Output::Signed { token, result: Some(Err(refusal)) });
+            outputs.push(PbftReplicaOutput::Signed { token, result: Some(Err(reason)) });
         }
         if waiting.is_empty() {
             self.waiting.remove(&request.digest());
@@ -94,19 +95,21 @@ impl Replies {
     }
 
     /// Gives up on the requests that the protocol no longer holds. So its bounds hold for those who wait, too.
-    pub(crate) fn give_up(
+    pub(crate) fn fail_dropped(
         &mut self,
-        is_held: impl Fn(Session, Hash) -> bool,
-        outputs: &mut Vec<Output>,
+        is_pending: impl Fn(ClientSessionKey, Hash) -> bool,
+        outputs: &mut Vec<PbftReplicaOutput>,
     ) {
         self.waiting.retain(|digest, waiting| {
-            let dropped = waiting.extract_if(.., |waiting| !is_held(waiting.session, *digest));
-            outputs.extend(dropped.map(|it| Output::Signed { token: it.token, result: None }));
+            let dropped = waiting.extract_if(.., |waiting| !is_pending(waiting.session, *digest));
+            outputs.extend(
+                dropped.map(|it| PbftReplicaOutput::Signed { token: it.token, result: None }),
+            );
             !waiting.is_empty()
         });
     }
 }
 
-fn session(request: &Request) -> Session {
+fn session(request: &Request) -> ClientSessionKey {
     (request.client(), request.session())
 }

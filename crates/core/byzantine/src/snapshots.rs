@@ -7,32 +7,32 @@ use synod_base::{Bytes, LogPosition, MemberId, SnapshotMeta, Time, decode_all, e
 use synod_machine::Machine;
 use synod_pbft::{Hash, Input, Message, Sequence, Snapshot};
 
-use crate::annex::Annex;
+use crate::metadata::PbftMetadata;
 
 /// Snapshots whose files the protocol may still ask for.
 const OFFERED_MAX: usize = 2;
 
 #[derive(Debug, Default)]
-pub(crate) struct Snapshots {
+pub(crate) struct SnapshotAdapter {
     /// The last entry of each snapshot that this member offers.
     offered: BTreeMap<Sequence, LogPosition>,
     /// The snapshot that is coming in, and its file.
     incoming: Option<(Snapshot, SnapshotMeta)>,
 }
 
-impl Snapshots {
+impl SnapshotAdapter {
     /// The machine has a durable snapshot. Answers it in the protocol's words, with its annex.
     pub(crate) fn offer(
         &mut self,
         machine: &Machine<Message>,
         meta: &SnapshotMeta,
-    ) -> Option<(Snapshot, Annex)> {
-        let (snapshot, annex) = describe(machine, meta)?;
+    ) -> Option<(Snapshot, PbftMetadata)> {
+        let (snapshot, metadata) = describe(machine, meta)?;
         self.offered.insert(snapshot.sequence, meta.position);
         while self.offered.len() > OFFERED_MAX {
             self.offered.pop_first();
         }
-        Some((snapshot, annex))
+        Some((snapshot, metadata))
     }
 
     pub(crate) fn position(&self, sequence: Sequence) -> Option<LogPosition> {
@@ -70,11 +70,15 @@ impl Snapshots {
     }
 
     /// The machine has kept the incoming snapshot, or has given it up.
-    pub(crate) fn on_received(&self, machine: &Machine<Message>, is_kept: bool) -> Option<Input> {
+    pub(crate) fn on_received(
+        &self,
+        machine: &Machine<Message>,
+        is_persisted: bool,
+    ) -> Option<Input> {
         let (snapshot, meta) = self.incoming.as_ref()?;
-        let found = describe(machine, meta).filter(|_| is_kept);
-        let found = found.map(|(kept, annex)| (kept.digest, annex.ledger));
-        Some(Input::SnapshotRead { sequence: snapshot.sequence, found })
+        let contents = describe(machine, meta).filter(|_| is_persisted);
+        let contents = contents.map(|(persisted, metadata)| (persisted.digest, metadata.ledger));
+        Some(Input::SnapshotRead { sequence: snapshot.sequence, found: contents })
     }
 
     pub(crate) fn is_incoming(&self, position: LogPosition) -> bool {
@@ -82,22 +86,22 @@ impl Snapshots {
     }
 
     /// Replaces the machine's state by the snapshot that has come in, and answers its annex.
-    pub(crate) fn install(&mut self, now: Time, machine: &mut Machine<Message>) -> Annex {
+    pub(crate) fn install(&mut self, now: Time, machine: &mut Machine<Message>) -> PbftMetadata {
         let (_, meta) = self.incoming.take().expect("the protocol installs what it was told of");
         machine.install_snapshot(now, meta.position);
         self.offer(machine, &meta).expect("its annex was read before").1
     }
 }
 
-fn describe(machine: &Machine<Message>, meta: &SnapshotMeta) -> Option<(Snapshot, Annex)> {
+fn describe(machine: &Machine<Message>, meta: &SnapshotMeta) -> Option<(Snapshot, PbftMetadata)> {
     let seal = machine.seal(meta.position.index)?;
-    let annex: Annex = decode_all(&seal.annex).ok()?;
+    let metadata: PbftMetadata = decode_all(&seal.annex).ok()?;
     let snapshot = Snapshot {
-        sequence: annex.ledger.sequence(),
+        sequence: metadata.ledger.sequence(),
         digest: Hash(seal.digest),
         size: seal.size,
         len: meta.len,
         file: encode_to_vec(meta).into(),
     };
-    Some((snapshot, annex))
+    Some((snapshot, metadata))
 }

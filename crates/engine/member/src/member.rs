@@ -137,7 +137,7 @@ pub enum OpenError {
     Party {
         path: PathBuf,
         #[source]
-        source: synod_byzantine::OpenError,
+        source: synod_byzantine::PbftOpenError,
     },
     /// The system has no randomness or no thread to give.
     #[error("a member can't be started")]

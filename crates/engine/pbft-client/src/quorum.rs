@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::{Bytes, KeyspaceId, Revision, encode_to_vec};
-use synod_byzantine::{Answer, Call, Response};
+use synod_byzantine::{CallResult, PbftCall, PbftResponse};
 use synod_crypto::ed25519::is_weak;
 use synod_pbft::{Epoch, Epochs, Operation, Roster};
 use synod_store::{BoxFuture, Error};
@@ -88,12 +88,12 @@ impl Quorum {
     }
 
     /// Has a call ordered, together with those of other callers. The answer may be
-    /// [`Answer::Failed`], which [`error_of`](crate::error_of) translates.
+    /// [`CallResult::Failed`], which [`error_of`](crate::error_of) translates.
     ///
     /// # Errors
     /// `Unknown` when f + 1 members do not agree within the patience. `Denied`, `TooLarge` and
     /// `Busy` say that nothing was done.
-    pub async fn call(&self, call: Call) -> Result<Vouched<Answer>, Error> {
+    pub async fn call(&self, call: PbftCall) -> Result<Vouched<CallResult>, Error> {
         let (is_write, call) = (call.is_write(), encode(&call)?);
         self.submit(|deadline, answer| {
             Job::Call(CallJob { call, is_write, is_sociable: true, deadline, answer })
@@ -107,9 +107,9 @@ impl Quorum {
     /// As [`call`](Self::call).
     pub async fn call_and_hear_all(
         &self,
-        call: Call,
+        call: PbftCall,
         linger: Duration,
-    ) -> Result<Vouched<Answer>, Error> {
+    ) -> Result<Vouched<CallResult>, Error> {
         let mut decided = self.call_alone(&call).await?;
         decided.hear(linger, Check::All).await;
         Ok(Vouched::of(&decided, session::answers(&decided, 1)?.remove(0)))
@@ -125,7 +125,7 @@ impl Quorum {
         let epoch = circle.committee().epoch;
         check_next(&circle.committee().roster, &next).map_err(|reason| Error::Denied { reason })?;
         let decided = self.order_alone(Operation::Endorse { epoch, roster: next }, true).await?;
-        let Response::Endorsed { count, needed } = session::response(&decided)? else {
+        let PbftResponse::Endorsed { count, needed } = session::response(&decided)? else {
             return Err(astray());
         };
         if count >= needed {
@@ -152,7 +152,7 @@ impl Quorum {
         self.0.patience
     }
 
-    pub(crate) async fn call_alone(&self, call: &Call) -> Result<Decided, Error> {
+    pub(crate) async fn call_alone(&self, call: &PbftCall) -> Result<Decided, Error> {
         self.order_alone(Operation::Commands(vec![encode(call)?]), call.is_write()).await
     }
 
@@ -197,7 +197,7 @@ impl Drop for Shared {
     }
 }
 
-fn encode(call: &Call) -> Result<Bytes, Error> {
+fn encode(call: &PbftCall) -> Result<Bytes, Error> {
     let bytes = encode_to_vec(call);
     let (len, max) = (bytes.len(), session::call_bytes_max());
     if len > max { Err(Error::TooLarge { len, max }) } else { Ok(bytes.into()) }

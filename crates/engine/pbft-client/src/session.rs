@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::{Bytes, Time, decode_all};
-use synod_byzantine::{Answer, Failure, Response};
+use synod_byzantine::{CallResult, PbftCallError, PbftResponse};
 use synod_crypto::ed25519::SigningKey;
 use synod_pbft::{Operation, Request};
 use synod_store::Error;
@@ -51,7 +51,7 @@ pub(crate) struct CallJob {
     /// Whether it may share a request with other calls.
     pub(crate) is_sociable: bool,
     pub(crate) deadline: Instant,
-    pub(crate) answer: oneshot::Sender<Result<Vouched<Answer>, Error>>,
+    pub(crate) answer: oneshot::Sender<Result<Vouched<CallResult>, Error>>,
 }
 
 pub(crate) struct Session {
@@ -72,17 +72,17 @@ pub(crate) fn call_bytes_max() -> usize {
 }
 
 /// The answers to a request of `count` calls.
-pub(crate) fn answers(decided: &Decided, count: usize) -> Result<Vec<Answer>, Error> {
+pub(crate) fn answers(decided: &Decided, count: usize) -> Result<Vec<CallResult>, Error> {
     match response(decided)? {
-        Response::Answers(answers) if answers.len() == count => Ok(answers),
+        PbftResponse::Results(answers) if answers.len() == count => Ok(answers),
         _ => Err(astray()),
     }
 }
 
 /// What the members have agreed on, unless that is a refusal.
-pub(crate) fn response(decided: &Decided) -> Result<Response, Error> {
+pub(crate) fn response(decided: &Decided) -> Result<PbftResponse, Error> {
     match decode_all(&decided.agreed.result).map_err(|_| astray())? {
-        Response::Refused(refusal) => Err(Error::Denied { reason: refusal.to_string() }),
+        PbftResponse::Rejected(refusal) => Err(Error::Denied { reason: refusal.to_string() }),
         response => Ok(response),
     }
 }
@@ -189,9 +189,9 @@ impl Session {
         };
         let (vouched, had_company) = (Vouched::of(decided, ()), calls.len() > 1);
         for (job, answer) in calls.into_iter().zip(answers) {
-            if had_company && matches!(answer, Answer::Failed(Failure::TooLong)) {
+            if had_company && matches!(answer, CallResult::Failed(PbftCallError::TooLong)) {
                 self.front.push_back(Job::Call(CallJob { is_sociable: false, ..job }));
-            } else if matches!(answer, Answer::Failed(Failure::Busy))
+            } else if matches!(answer, CallResult::Failed(PbftCallError::Busy))
                 && Instant::now() < job.deadline
             {
                 self.front.push_back(Job::Call(job));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_byzantine::{Answer, Call, Failure, LeaseTime, Response};
+use synod_byzantine::{CallResult, LeaseTime, PbftCall, PbftCallError, PbftResponse};
 use synod_keyspace::{Command, OPS_MAX, Origin, Outcome};
 use synod_store::{
     AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, LeaseId, LeaseStatus,
@@ -15,24 +15,27 @@ use crate::watching;
 
 /// What the port calls a failure that the members have agreed on.
 #[must_use]
-pub fn error_of(failure: Failure) -> Error {
+pub fn error_of(failure: PbftCallError) -> Error {
     let what = match failure {
-        Failure::Busy => return Error::Busy,
-        Failure::ReadOnly => return Error::Denied { reason: failure.to_string() },
-        Failure::Refused(refusal) => return Error::Refused(refusal),
-        Failure::Malformed => "this call: the members run an earlier release".into(),
-        Failure::TooLong => {
-            format!("answers above {} bytes; ask for less at a time", Response::BYTES_MAX).into()
+        PbftCallError::Busy => return Error::Busy,
+        PbftCallError::ReadOnly => return Error::Denied { reason: failure.to_string() },
+        PbftCallError::Rejected(refusal) => return Error::Refused(refusal),
+        PbftCallError::Malformed => "this call: the members run an earlier release".into(),
+        PbftCallError::TooLong => {
+            format!("answers above {} bytes; ask for less at a time", PbftResponse::BYTES_MAX)
+                .into()
         }
-        Failure::Unsupported => "streams, or commands that only members give: it runs PBFT".into(),
+        PbftCallError::Unsupported => {
+            "streams, or commands that only members give: it runs PBFT".into()
+        }
     };
     Error::Unsupported { what }
 }
 
 impl Quorum {
-    pub(crate) async fn answer(&self, call: Call) -> Result<Answer, Error> {
+    pub(crate) async fn answer(&self, call: PbftCall) -> Result<CallResult, Error> {
         match self.call(call).await?.value {
-            Answer::Failed(failure) => Err(error_of(failure)),
+            CallResult::Failed(failure) => Err(error_of(failure)),
             answer => Ok(answer),
         }
     }
@@ -41,8 +44,9 @@ impl Quorum {
         self.apply_once(Origin::default(), command)
     }
 
-    async fn lease(&self, call: Call) -> Result<LeaseStatus, Error> {
-        let Answer::Lease(LeaseTime { lease, ttl_ms, remaining_ms }) = self.answer(call).await?
+    async fn lease(&self, call: PbftCall) -> Result<LeaseStatus, Error> {
+        let CallResult::Lease(LeaseTime { lease, ttl_ms, remaining_ms }) =
+            self.answer(call).await?
         else {
             return Err(astray());
         };
@@ -97,7 +101,7 @@ impl Store for Quorum {
         request: RangeRequest,
         _: Consistency,
     ) -> BoxFuture<'_, Result<RangeResponse, Error>> {
-        expect!(self.answer(Call::Range(request)), Answer::Range(response) => response)
+        expect!(self.answer(PbftCall::Range(request)), CallResult::Range(response) => response)
     }
 
     fn watch(&self, request: WatchRequest) -> BoxFuture<'_, Result<Watch, Error>> {
@@ -105,7 +109,7 @@ impl Store for Quorum {
     }
 
     fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<Stats, Error>> {
-        expect!(self.answer(Call::Stats(keyspace)), Answer::Stats(stats) => stats)
+        expect!(self.answer(PbftCall::Stats(keyspace)), CallResult::Stats(stats) => stats)
     }
 
     fn compact(
@@ -128,11 +132,11 @@ impl Store for Quorum {
     }
 
     fn lease_keep_alive(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
-        Box::pin(self.lease(Call::LeaseKeepAlive(id)))
+        Box::pin(self.lease(PbftCall::LeaseKeepAlive(id)))
     }
 
     fn lease_keys(&self, id: LeaseId) -> BoxFuture<'_, Result<Vec<AttachedKey>, Error>> {
-        expect!(self.answer(Call::LeaseKeys(id)), Answer::LeaseKeys(keys) => keys)
+        expect!(self.answer(PbftCall::LeaseKeys(id)), CallResult::LeaseKeys(keys) => keys)
     }
 
     fn lease_revoke(&self, id: LeaseId) -> BoxFuture<'_, Result<(), Error>> {
@@ -140,11 +144,11 @@ impl Store for Quorum {
     }
 
     fn lease_status(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
-        Box::pin(self.lease(Call::LeaseStatus(id)))
+        Box::pin(self.lease(PbftCall::LeaseStatus(id)))
     }
 
     fn leases(&self) -> BoxFuture<'_, Result<Vec<LeaseId>, Error>> {
-        expect!(self.answer(Call::Leases), Answer::Leases(leases) => leases)
+        expect!(self.answer(PbftCall::Leases), CallResult::Leases(leases) => leases)
     }
 
     fn apply_once(
@@ -152,6 +156,6 @@ impl Store for Quorum {
         origin: Origin,
         command: Command,
     ) -> BoxFuture<'_, Result<Outcome, Error>> {
-        expect!(self.answer(Call::Apply { origin, command }), Answer::Applied(outcome) => outcome)
+        expect!(self.answer(PbftCall::Apply { origin, command }), CallResult::Applied(outcome) => outcome)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::Revision;
-use synod_byzantine::{Answer, Call};
+use synod_byzantine::{CallResult, PbftCall};
 use synod_store::{Error, Event, Watch, WatchBatch, WatchRequest};
 use synod_task::TaskKind;
 use tokio::sync::mpsc;
@@ -80,8 +80,10 @@ async fn read(quorum: &Quorum, request: &WatchRequest) -> Result<Page, Error> {
     loop {
         let WatchRequest { keyspace, range, from } = request.clone();
         let skip = u32::try_from(events.len()).unwrap_or(u32::MAX);
-        let call = Call::Events { keyspace, range, from, skip };
-        let Answer::Events { events: more, revision, is_all } = quorum.answer(call).await? else {
+        let call = PbftCall::Events { keyspace, range, from, skip };
+        let CallResult::Events { events: more, revision, is_caught_up: is_all } =
+            quorum.answer(call).await?
+        else {
             return Err(astray());
         };
         events.extend(more.into_iter().map(Arc::new));

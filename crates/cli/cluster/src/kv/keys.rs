@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use synod_byzantine::{Answer, Call, Failure as CallFailure};
+use synod_byzantine::{CallResult, PbftCall, PbftCallError as CallFailure};
 use synod_keyspace::{Command, Origin, Outcome};
 use synod_pbft_client::{Quorum, error_of};
 use synod_store::{
@@ -100,13 +100,13 @@ impl Keys {
         skip: u32,
     ) -> Result<(Changes, Vouchers), StoreError> {
         match self
-            .call(Call::Events { keyspace: self.keyspace, range: range.clone(), from, skip })
+            .call(PbftCall::Events { keyspace: self.keyspace, range: range.clone(), from, skip })
             .await?
         {
-            (Answer::Events { events, revision, is_all }, vouchers) => {
+            (CallResult::Events { events, revision, is_caught_up: is_all }, vouchers) => {
                 Ok((Changes { events, revision, is_all }, vouchers))
             }
-            (Answer::Failed(failure), _) => Err(error_of(failure)),
+            (CallResult::Failed(failure), _) => Err(error_of(failure)),
             _ => Err(StoreError::Stopped { reason: astray().to_string() }),
         }
     }
@@ -115,12 +115,12 @@ impl Keys {
     async fn page(&self, request: &mut RangeRequest) -> Result<(RangeResponse, Vouchers)> {
         loop {
             match self
-                .call(Call::Range(request.clone()))
+                .call(PbftCall::Range(request.clone()))
                 .await
                 .map_err(|error| store_failure(&error))?
             {
-                (Answer::Range(page), vouchers) => return Ok((page, vouchers)),
-                (Answer::Failed(CallFailure::TooLong), _) if request.limit > Some(1) => {
+                (CallResult::Range(page), vouchers) => return Ok((page, vouchers)),
+                (CallResult::Failed(CallFailure::TooLong), _) if request.limit > Some(1) => {
                     request.limit = request.limit.map(|limit| limit.div_ceil(4));
                 }
                 (other, _) => return Err(unwanted(other)),
@@ -129,15 +129,17 @@ impl Keys {
     }
 
     async fn write(&self, op: Op) -> Result<(TxnResponse, Vouchers)> {
-        let call =
-            Call::Apply { origin: Origin::default(), command: Command::Txn(Txn::new(vec![op])) };
+        let call = PbftCall::Apply {
+            origin: Origin::default(),
+            command: Command::Txn(Txn::new(vec![op])),
+        };
         match self.call(call).await.map_err(|error| store_failure(&error))? {
-            (Answer::Applied(Outcome::Txn(response)), vouchers) => Ok((response, vouchers)),
+            (CallResult::Applied(Outcome::Txn(response)), vouchers) => Ok((response, vouchers)),
             (other, _) => Err(unwanted(other)),
         }
     }
 
-    async fn call(&self, call: Call) -> Result<(Answer, Vouchers), StoreError> {
+    async fn call(&self, call: PbftCall) -> Result<(CallResult, Vouchers), StoreError> {
         let (answer, mut vouchers) =
             Vouchers::split(self.quorum.call_and_hear_all(call, LINGER).await?);
         vouchers.suspect(self.quorum.liars());
@@ -145,9 +147,9 @@ impl Keys {
     }
 }
 
-fn unwanted(answer: Answer) -> anyhow::Error {
+fn unwanted(answer: CallResult) -> anyhow::Error {
     match answer {
-        Answer::Failed(failure) => store_failure(&error_of(failure)).into(),
+        CallResult::Failed(failure) => store_failure(&error_of(failure)).into(),
         _ => astray(),
     }
 }

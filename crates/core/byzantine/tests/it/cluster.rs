@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use synod_base::{Bytes, KeyspaceId, MemberId, Time, decode_all, encode_to_vec};
-use synod_byzantine::{Answer, Call, Input, OpenError, Options, Output, Party, Replica, Response};
+use synod_byzantine::{
+    CallResult, PbftCall, PbftCredentials, PbftOpenError, PbftReplica, PbftReplicaInput,
+    PbftReplicaOptions, PbftReplicaOutput, PbftResponse,
+};
 use synod_keyspace::{Command, KeyRange, Op, Origin, Put, RangeRequest, Txn};
 use synod_machine::{DiskJob, Image, Output as OfMachine, ReadError, Token};
 use synod_pbft::{
@@ -16,26 +19,26 @@ use synod_wal::{FileName, ModelDisk};
 /// The keyspace that a PBFT store is born with, after Synod's own.
 pub(crate) const KEYS: KeyspaceId = KeyspaceId::new(2);
 
-pub(crate) const WRITER: Key = Key(100);
-pub(crate) const READER: Key = Key(101);
+pub(crate) const WRITER: XorKey = XorKey(100);
+pub(crate) const READER: XorKey = XorKey(101);
 
 /// Signs by hashing. Nobody here forges.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Key(pub(crate) u8);
+pub(crate) struct XorKey(pub(crate) u8);
 
-impl Verifier for Key {
+impl Verifier for XorKey {
     fn verify(&self, claim: &Claim) -> bool {
         Self(claim.key.0[0]).sign(&claim.hash) == claim.signature
     }
 }
 
-impl Signer for Key {
+impl Signer for XorKey {
     fn public_key(&self) -> PublicKey {
         PublicKey([self.0; 32])
     }
 
     fn sign(&self, hash: &Hash) -> Signature {
-        Signature(std::array::from_fn(|at| hash.0[at % 32] ^ self.0))
+        Signature(std::array::from_fn(|index| hash.0[index % 32] ^ self.0))
     }
 }
 
@@ -48,24 +51,24 @@ pub(crate) fn roster(numbers: impl IntoIterator<Item = u8>) -> Roster {
     let member = |number| Member {
         id: id(number),
         name: format!("n{number}"),
-        key: Key(number).public_key(),
+        key: XorKey(number).public_key(),
         peer_address: String::new(),
         client_address: String::new(),
         operator: String::new(),
     };
-    let client = |(key, access): (Key, _)| Client {
+    let client = |(key, access): (XorKey, _)| Client {
         name: format!("c{}", key.0),
         key: key.public_key(),
         access,
     };
-    let clients = [(WRITER, Access::Write), (READER, Access::Read), (Key(1), Access::Write)];
+    let clients = [(WRITER, Access::Write), (READER, Access::Read), (XorKey(1), Access::Write)];
     let members = numbers.into_iter().map(member).collect();
     Roster::new("test".into(), members, clients.map(client).into()).expect("it is a roster")
 }
 
 /// Small sizes, so that a short run crosses checkpoints, segments, snapshots and chunks.
-pub(crate) fn options() -> Options {
-    let mut options = Options::default();
+pub(crate) fn options() -> PbftReplicaOptions {
+    let mut options = PbftReplicaOptions::default();
     options.machine.segment_bytes = 8192;
     options.machine.snapshot_after_bytes = 8192;
     options.machine.snapshot_chunk_bytes = 300;
@@ -76,12 +79,12 @@ pub(crate) fn options() -> Options {
     options
 }
 
-pub(crate) fn put(key: &str, value: &str) -> Call {
+pub(crate) fn put(key: &str, value: &str) -> PbftCall {
     apply(Command::Txn(Txn::new(vec![Op::Put(Put::new(KEYS, key, value))])))
 }
 
-pub(crate) fn apply(command: Command) -> Call {
-    Call::Apply { origin: Origin::default(), command }
+pub(crate) fn apply(command: Command) -> PbftCall {
+    PbftCall::Apply { origin: Origin::default(), command }
 }
 
 pub(crate) fn range(key: &str) -> RangeRequest {
@@ -102,30 +105,30 @@ impl Image for DiskImage<'_> {
 }
 
 #[expect(clippy::large_enum_variant, reason = "nearly all work is an input")]
-enum Work {
-    Input(Input),
+enum QueuedWork {
+    Input(PbftReplicaInput),
     Job(DiskJob),
 }
 
 /// Changes or drops what one member sends to another.
-type Wire = Box<dyn FnMut(MemberId, MemberId, Message) -> Option<Message>>;
+type MessageFilter = Box<dyn FnMut(MemberId, MemberId, Message) -> Option<Message>>;
 
-pub(crate) struct Cluster {
+pub(crate) struct ReplicaCluster {
     pub(crate) now: Time,
-    pub(crate) options: Options,
+    pub(crate) options: PbftReplicaOptions,
     pub(crate) epochs: Epochs,
-    pub(crate) running: BTreeMap<MemberId, Replica>,
+    pub(crate) running: BTreeMap<MemberId, PbftReplica>,
     pub(crate) disks: BTreeMap<MemberId, ModelDisk>,
-    pub(crate) wire: Wire,
-    work: VecDeque<(MemberId, Work)>,
-    pub(crate) signed: BTreeMap<Token, Option<Result<Reply, Refusal>>>,
-    pub(crate) answers: BTreeMap<Token, Result<synod_machine::Answer, synod_machine::Error>>,
-    count: u64,
+    pub(crate) filter: MessageFilter,
+    work: VecDeque<(MemberId, QueuedWork)>,
+    pub(crate) signed_replies: BTreeMap<Token, Option<Result<Reply, Refusal>>>,
+    pub(crate) local_results: BTreeMap<Token, Result<synod_machine::Answer, synod_machine::Error>>,
+    last_token: u64,
     /// How far all wall clocks are ahead.
-    ahead: Duration,
+    clock_offset: Duration,
 }
 
-impl Cluster {
+impl ReplicaCluster {
     pub(crate) fn new() -> Self {
         let mut cluster = Self {
             now: Time::ZERO + Duration::from_secs(1000),
@@ -133,24 +136,25 @@ impl Cluster {
             epochs: Epochs::new(roster(1..=4)),
             running: BTreeMap::new(),
             disks: BTreeMap::new(),
-            wire: Box::new(|_, _, message| Some(message)),
+            filter: Box::new(|_, _, message| Some(message)),
             work: VecDeque::new(),
-            signed: BTreeMap::new(),
-            answers: BTreeMap::new(),
-            count: 0,
-            ahead: Duration::ZERO,
+            signed_replies: BTreeMap::new(),
+            local_results: BTreeMap::new(),
+            last_token: 0,
+            clock_offset: Duration::ZERO,
         };
         (1..=4).for_each(|number| cluster.start(number).expect("an empty directory opens"));
         cluster
     }
 
-    pub(crate) fn start(&mut self, number: u8) -> Result<(), OpenError> {
+    pub(crate) fn start(&mut self, number: u8) -> Result<(), PbftOpenError> {
         let seed = self.token().get();
-        let party = Party { epochs: self.epochs.clone(), signer: Box::new(Key(number)) };
+        let party =
+            PbftCredentials { epochs: self.epochs.clone(), signer: Box::new(XorKey(number)) };
         let image = DiskImage(self.disks.entry(id(number)).or_default());
-        let replica = Replica::open((self.now, self.now), self.options, party, seed, &image)?;
+        let replica = PbftReplica::open((self.now, self.now), self.options, party, seed, &image)?;
         self.running.insert(id(number), replica);
-        self.work.push_back((id(number), Work::Input(Input::Timeout)));
+        self.work.push_back((id(number), QueuedWork::Input(PbftReplicaInput::Timeout)));
         Ok(())
     }
 
@@ -162,25 +166,33 @@ impl Cluster {
     }
 
     pub(crate) fn set_clocks(&mut self, ahead: Duration) {
-        self.ahead = ahead;
-        (1..=4).for_each(|number| self.give(number, Input::Clock { wall: self.now + ahead }));
+        self.clock_offset = ahead;
+        (1..=4).for_each(|number| {
+            self.enqueue(number, PbftReplicaInput::Clock { wall: self.now + ahead })
+        });
     }
 
     pub(crate) fn token(&mut self) -> Token {
-        self.count += 1;
-        Token::new(self.count)
+        self.last_token += 1;
+        Token::new(self.last_token)
     }
 
-    pub(crate) fn give(&mut self, number: u8, input: Input) {
-        self.work.push_back((id(number), Work::Input(input)));
+    pub(crate) fn enqueue(&mut self, number: u8, input: PbftReplicaInput) {
+        self.work.push_back((id(number), QueuedWork::Input(input)));
     }
 
-    pub(crate) fn request(&mut self, key: Key, operation: Operation) -> Request {
+    pub(crate) fn request(&mut self, key: XorKey, operation: Operation) -> Request {
         let session = self.token().get();
-        Request::sign(&key, self.epochs.first().cluster, session, self.now + self.ahead, operation)
+        Request::sign(
+            &key,
+            self.epochs.first().cluster,
+            session,
+            self.now + self.clock_offset,
+            operation,
+        )
     }
 
-    pub(crate) fn request_of(&mut self, key: Key, calls: &[Call]) -> Request {
+    pub(crate) fn request_with_calls(&mut self, key: XorKey, calls: &[PbftCall]) -> Request {
         let calls = calls.iter().map(|call| Bytes::from(encode_to_vec(call)));
         self.request(key, Operation::Commands(calls.collect()))
     }
@@ -188,39 +200,39 @@ impl Cluster {
     /// Sends a request to all members that run.
     pub(crate) fn send(&mut self, request: &Request) {
         for member in self.running.keys().copied().collect::<Vec<_>>() {
-            let input = Input::Order { token: self.token(), request: request.clone() };
-            self.work.push_back((member, Work::Input(input)));
+            let input = PbftReplicaInput::Order { token: self.token(), request: request.clone() };
+            self.work.push_back((member, QueuedWork::Input(input)));
         }
     }
 
     /// What f + 1 members have signed for a request, if they have.
-    pub(crate) fn agreed(&self, request: &Request) -> Option<Response> {
+    pub(crate) fn agreed(&self, request: &Request) -> Option<PbftResponse> {
         let mut replies = Replies::new(request.digest());
-        let signed = self.signed.values().flatten().flatten();
+        let signed = self.signed_replies.values().flatten().flatten();
         let agreed =
             signed.filter_map(|it| replies.add(&WRITER, self.epochs.current(), it)).last()?;
         assert_eq!(agreed.dissenters, [], "honest members sign the same");
         Some(decode_all(&agreed.result).expect("members sign responses"))
     }
 
-    pub(crate) fn order(&mut self, request: &Request) -> Response {
-        self.signed.clear();
+    pub(crate) fn order(&mut self, request: &Request) -> PbftResponse {
+        self.signed_replies.clear();
         self.send(request);
         self.run_until("a result", |cluster| cluster.agreed(request).is_some());
         self.agreed(request).expect("it was waited for")
     }
 
-    pub(crate) fn call(&mut self, key: Key, call: Call) -> Answer {
-        let request = self.request_of(key, &[call]);
+    pub(crate) fn call(&mut self, key: XorKey, call: PbftCall) -> CallResult {
+        let request = self.request_with_calls(key, &[call]);
         match self.order(&request) {
-            Response::Answers(mut answers) => answers.remove(0),
+            PbftResponse::Results(mut results) => results.remove(0),
             other => panic!("{other:?}"),
         }
     }
 
     pub(crate) fn get(&mut self, key: &str) -> Option<String> {
-        match self.call(READER, Call::Range(range(key))) {
-            Answer::Range(found) => found.kvs.first().map(|kv| kv.value.to_text_lossy()),
+        match self.call(READER, PbftCall::Range(range(key))) {
+            CallResult::Range(found) => found.kvs.first().map(|kv| kv.value.to_text_lossy()),
             other => panic!("{other:?}"),
         }
     }
@@ -244,7 +256,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn pass(&mut self, time: Duration) {
+    pub(crate) fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         self.run_until("the time", |cluster| cluster.now >= end);
     }
@@ -252,16 +264,20 @@ impl Cluster {
     /// Runs until all members have one state.
     pub(crate) fn converge(&mut self) {
         self.run_until("one state", |cluster| {
-            let state = |it: &Replica| (it.pbft().status().executed, it.keyspaces().digest());
+            let state = |it: &PbftReplica| (it.pbft().status().executed, it.keyspaces().digest());
             let states: Vec<_> = cluster.running.values().map(state).collect();
             states.windows(2).all(|pair| pair[0] == pair[1])
         });
     }
 
     fn tick(&mut self) {
-        let timeouts = self.running.values().filter_map(Replica::next_timeout);
+        let timeouts = self.running.values().filter_map(PbftReplica::next_timeout);
         self.now = self.now.max(timeouts.min().expect("a member runs"));
-        self.work.extend(self.running.keys().map(|member| (*member, Work::Input(Input::Timeout))));
+        self.work.extend(
+            self.running
+                .keys()
+                .map(|member| (*member, QueuedWork::Input(PbftReplicaInput::Timeout))),
+        );
     }
 
     /// Takes up to so many steps.
@@ -271,39 +287,50 @@ impl Cluster {
             let Some(replica) = self.running.get_mut(&member) else { continue };
             let disk = self.disks.get_mut(&member).expect("it has a disk");
             let input = match work {
-                Work::Input(input) => input,
-                Work::Job(DiskJob { lane, ticket, ops }) => {
+                QueuedWork::Input(input) => input,
+                QueuedWork::Job(DiskJob { lane, ticket, ops }) => {
                     ops.iter().for_each(|op| disk.execute(op));
-                    Input::DiskDone { lane, ticket }
+                    PbftReplicaInput::DiskDone { lane, ticket }
                 }
             };
             for output in replica.step(self.now, input) {
-                self.carry_out(member, output);
+                self.handle_output(member, output);
             }
         }
     }
 
-    fn carry_out(&mut self, member: MemberId, output: Output) {
+    fn handle_output(&mut self, member: MemberId, output: PbftReplicaOutput) {
         match output {
-            Output::Machine(OfMachine::Disk(job)) => self.work.push_back((member, Work::Job(job))),
-            Output::Machine(OfMachine::DiskRead { ticket, file, offset, len }) => {
+            PbftReplicaOutput::Machine(OfMachine::Disk(job)) => {
+                self.work.push_back((member, QueuedWork::Job(job)))
+            }
+            PbftReplicaOutput::Machine(OfMachine::DiskRead { ticket, file, offset, len }) => {
                 let bytes = self.disks[&member].read(file, offset, len).map(Bytes::from);
-                self.work.push_back((member, Work::Input(Input::DiskRead { ticket, bytes })));
+                self.work.push_back((
+                    member,
+                    QueuedWork::Input(PbftReplicaInput::DiskRead { ticket, bytes }),
+                ));
             }
-            Output::Machine(OfMachine::Halt { reason }) => panic!("{member} halts: {reason}"),
-            Output::Machine(OfMachine::Reply { token, result }) => {
-                self.answers.insert(token, result);
+            PbftReplicaOutput::Machine(OfMachine::Halt { reason }) => {
+                panic!("{member} halts: {reason}")
             }
-            Output::Machine(OfMachine::Send { to, message, .. }) => {
+            PbftReplicaOutput::Machine(OfMachine::Reply { token, result }) => {
+                self.local_results.insert(token, result);
+            }
+            PbftReplicaOutput::Machine(OfMachine::Send { to, message, .. }) => {
                 let sent = decode_all(&encode_to_vec(&message)).expect("it reads back");
-                let input = |message| Work::Input(Input::Receive { from: member, message });
-                self.work.extend((self.wire)(member, to, sent).map(|it| (to, input(it))));
+                let input = |message| {
+                    QueuedWork::Input(PbftReplicaInput::Receive { from: member, message })
+                };
+                self.work.extend((self.filter)(member, to, sent).map(|it| (to, input(it))));
             }
-            Output::Event(event @ synod_pbft::Event::Equivocated { .. }) => panic!("{event:?}"),
-            Output::Signed { token, result } => {
-                self.signed.insert(token, result);
+            PbftReplicaOutput::Event(event @ synod_pbft::Event::Equivocated { .. }) => {
+                panic!("{event:?}")
             }
-            Output::Event(_) | Output::Machine(_) => {}
+            PbftReplicaOutput::Signed { token, result } => {
+                self.signed_replies.insert(token, result);
+            }
+            PbftReplicaOutput::Event(_) | PbftReplicaOutput::Machine(_) => {}
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Power cuts, and directories that a member must not start from.
 
 use synod_base::Xoshiro256;
-use synod_byzantine::OpenError;
+use synod_byzantine::PbftOpenError;
 use synod_pbft::Epochs;
 use synod_wal::FileName;
 
-use crate::cluster::{Cluster, WRITER, id, put, roster};
+use crate::cluster::{ReplicaCluster, WRITER, id, put, roster};
 
-fn segments(cluster: &Cluster, number: u8) -> Vec<FileName> {
+fn segments(cluster: &ReplicaCluster, number: u8) -> Vec<FileName> {
     let mut files = cluster.disks[&id(number)].files();
     files.retain(|file| matches!(file, FileName::Segment { .. }));
     files.sort();
@@ -15,20 +15,20 @@ fn segments(cluster: &Cluster, number: u8) -> Vec<FileName> {
 }
 
 #[test]
-fn power_cuts_at_any_step_lose_no_result_and_make_no_member_a_liar() {
+fn power_loss_causes_no_data_loss_or_equivocation() {
     for seed in 0..12 {
-        let (mut cluster, mut dice) = (Cluster::new(), Xoshiro256::new(seed));
+        let (mut cluster, mut rng) = (ReplicaCluster::new(), Xoshiro256::new(seed));
         let mut agreed = Vec::new();
         for round in 0..40 {
             let key = format!("k{round}");
-            let request = cluster.request_of(WRITER, &[put(&key, &"v".repeat(200))]);
-            cluster.signed.clear();
+            let request = cluster.request_with_calls(WRITER, &[put(&key, &"v".repeat(200))]);
+            cluster.signed_replies.clear();
             cluster.send(&request);
-            cluster.run((dice.next_u64() % 90) as usize);
+            cluster.run((rng.next_u64() % 90) as usize);
             agreed.extend(cluster.agreed(&request).map(|_| key));
-            let victims = dice.next_u64();
+            let victims = rng.next_u64();
             for number in (1..=4).filter(|number| victims >> number & 1 == 1) {
-                cluster.crash(number, || dice.next_u64() % 2 == 0);
+                cluster.crash(number, || rng.next_u64() % 2 == 0);
                 cluster.start(number).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             }
             cluster.call(WRITER, put("last", &round.to_string()));
@@ -42,8 +42,8 @@ fn power_cuts_at_any_step_lose_no_result_and_make_no_member_a_liar() {
 }
 
 #[test]
-fn the_journal_is_let_go_behind_the_snapshots() {
-    let mut cluster = Cluster::new();
+fn compacts_journal_after_snapshots() {
+    let mut cluster = ReplicaCluster::new();
     cluster.write_many("a");
     let count = segments(&cluster, 1).len();
     (0..3).for_each(|_| cluster.write_many("a"));
@@ -56,8 +56,8 @@ fn the_journal_is_let_go_behind_the_snapshots() {
 }
 
 #[test]
-fn a_member_that_has_lost_any_segment_of_its_journal_does_not_start() {
-    let mut cluster = Cluster::new();
+fn fails_to_start_with_missing_segment() {
+    let mut cluster = ReplicaCluster::new();
     cluster.write_many("a");
     cluster.crash(2, || true);
     let (disk, segments) = (cluster.disks[&id(2)].clone(), segments(&cluster, 2));
@@ -72,8 +72,8 @@ fn a_member_that_has_lost_any_segment_of_its_journal_does_not_start() {
 }
 
 #[test]
-fn a_primary_that_is_started_on_an_empty_disk_does_not_contradict_itself() {
-    let mut cluster = Cluster::new();
+fn wiped_primary_does_not_equivocate() {
+    let mut cluster = ReplicaCluster::new();
     cluster.call(WRITER, put("a", "1"));
     cluster.crash(1, || true);
     cluster.disks.remove(&id(1));
@@ -84,13 +84,13 @@ fn a_primary_that_is_started_on_an_empty_disk_does_not_contradict_itself() {
 }
 
 #[test]
-fn a_directory_opens_only_for_its_member_and_its_cluster() {
-    let mut cluster = Cluster::new();
+fn rejects_directory_of_other_member_or_cluster() {
+    let mut cluster = ReplicaCluster::new();
     cluster.call(WRITER, put("a", "1"));
     cluster.crash(2, || true);
-    assert_eq!(cluster.start(9), Err(OpenError::Stranger));
+    assert_eq!(cluster.start(9), Err(PbftOpenError::UnknownKey));
     cluster.disks.insert(id(3), cluster.disks[&id(2)].clone());
-    assert_eq!(cluster.start(3), Err(OpenError::OtherMember));
+    assert_eq!(cluster.start(3), Err(PbftOpenError::OtherMember));
     cluster.epochs = Epochs::new(roster(1..=5));
-    assert_eq!(cluster.start(2), Err(OpenError::OtherCluster));
+    assert_eq!(cluster.start(2), Err(PbftOpenError::OtherCluster));
 }

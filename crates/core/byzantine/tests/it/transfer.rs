@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use synod_base::{Bytes, MemberId};
-use synod_byzantine::Response;
+use synod_byzantine::PbftResponse;
 use synod_pbft::{Epoch, Message, Offer, Operation};
 use synod_wal::FileName;
 
-use crate::cluster::{Cluster, Key, WRITER, id, put, roster};
+use crate::cluster::{ReplicaCluster, WRITER, XorKey, id, put, roster};
 
 /// Notes which members send chunks of a snapshot.
-fn watch_chunks(cluster: &mut Cluster) -> Rc<RefCell<BTreeSet<MemberId>>> {
+fn watch_chunks(cluster: &mut ReplicaCluster) -> Rc<RefCell<BTreeSet<MemberId>>> {
     let sources = Rc::new(RefCell::new(BTreeSet::new()));
     let seen = Rc::clone(&sources);
-    cluster.wire = Box::new(move |from, _, message| {
+    cluster.filter = Box::new(move |from, _, message| {
         if matches!(message, Message::Chunk { bytes: Some(_), .. }) {
             seen.borrow_mut().insert(from);
         }
@@ -25,8 +25,8 @@ fn watch_chunks(cluster: &mut Cluster) -> Rc<RefCell<BTreeSet<MemberId>>> {
 }
 
 #[test]
-fn a_member_that_was_away_fetches_a_snapshot_though_members_cut_their_files_differently() {
-    let mut cluster = Cluster::new();
+fn fetches_snapshot_despite_different_framing() {
+    let mut cluster = ReplicaCluster::new();
     cluster.run(usize::MAX);
     for number in 1..=4 {
         cluster.crash(number, || true);
@@ -50,19 +50,19 @@ fn a_member_that_was_away_fetches_a_snapshot_though_members_cut_their_files_diff
 }
 
 #[test]
-fn a_well_formed_snapshot_of_another_state_is_not_believed() {
+fn rejects_snapshot_of_different_state() {
     // Two clusters with one roster do the same, but for the values.
     let run = |prefix: &str| {
-        let mut cluster = Cluster::new();
+        let mut cluster = ReplicaCluster::new();
         cluster.run(usize::MAX);
         cluster.crash(4, || true);
         cluster.write_many(prefix);
         cluster
     };
     let (mut other, sent) = (run("x"), Rc::new(RefCell::new(Vec::new())));
-    let noted = Rc::clone(&sent);
-    other.wire = Box::new(move |from, _, message| {
-        noted.borrow_mut().push((from, message.clone()));
+    let recorder = Rc::clone(&sent);
+    other.filter = Box::new(move |from, _, message| {
+        recorder.borrow_mut().push((from, message.clone()));
         Some(message)
     });
     other.start(4).expect("it opens");
@@ -72,17 +72,17 @@ fn a_well_formed_snapshot_of_another_state_is_not_believed() {
     let is_chunk = |(_, message): &&(MemberId, Message)| matches!(message, Message::Chunk { .. });
     let liar = sent.borrow().iter().find(is_chunk).expect("a snapshot was fetched").0;
     let mut cluster = run("k");
-    let lies = Rc::new(RefCell::new(0));
-    let told = Rc::clone(&lies);
-    cluster.wire = Box::new(move |from, _, mut message| {
-        for (_, theirs) in sent.borrow().iter().filter(|(by, _)| from == liar && *by == liar) {
-            *told.borrow_mut() += usize::from(swap_file(&mut message, theirs));
+    let forged_chunks = Rc::new(RefCell::new(0));
+    let counter = Rc::clone(&forged_chunks);
+    cluster.filter = Box::new(move |from, _, mut message| {
+        for (_, foreign) in sent.borrow().iter().filter(|(by, _)| from == liar && *by == liar) {
+            *counter.borrow_mut() += usize::from(swap_file(&mut message, foreign));
         }
         Some(message)
     });
     cluster.start(4).expect("it opens");
     cluster.converge();
-    assert!(*lies.borrow() > 1, "the liar's file was fetched");
+    assert!(*forged_chunks.borrow() > 1, "the liar's file was fetched");
     // Had the file been kept, the member would start from it.
     let (own, honest) = (&cluster.disks[&id(4)], &cluster.disks[&liar]);
     for file in own.files().into_iter().filter(|file| matches!(file, FileName::Snapshot(_))) {
@@ -91,17 +91,18 @@ fn a_well_formed_snapshot_of_another_state_is_not_believed() {
 }
 
 /// Puts the file of `theirs` into a message about the same place. Answers whether that was a chunk.
-fn swap_file(message: &mut Message, theirs: &Message) -> bool {
-    match (message, theirs) {
+fn swap_file(message: &mut Message, foreign: &Message) -> bool {
+    match (message, foreign) {
         (Message::Offer(Offer { snapshot, .. }), Message::Offer(Offer { snapshot: other, .. }))
             if snapshot.sequence == other.sequence =>
         {
             (snapshot.file, snapshot.len) = (Bytes::clone(&other.file), other.len);
             false
         }
-        (Message::Chunk { offset, bytes, .. }, Message::Chunk { offset: at, bytes: other, .. })
-            if offset == at =>
-        {
+        (
+            Message::Chunk { offset, bytes, .. },
+            Message::Chunk { offset: other_offset, bytes: other, .. },
+        ) if offset == other_offset => {
             bytes.clone_from(other);
             true
         }
@@ -110,13 +111,16 @@ fn swap_file(message: &mut Message, theirs: &Message) -> bool {
 }
 
 #[test]
-fn a_member_that_a_quorum_has_added_gets_the_state_and_votes() {
-    let mut cluster = Cluster::new();
+fn added_member_fetches_state_and_votes() {
+    let mut cluster = ReplicaCluster::new();
     cluster.write_many("k");
     for number in 1..=3 {
         let endorse = Operation::Endorse { epoch: Epoch::ZERO, roster: roster(1..=5) };
-        let request = cluster.request(Key(number), endorse);
-        assert_eq!(cluster.order(&request), Response::Endorsed { count: number.into(), needed: 3 });
+        let request = cluster.request(XorKey(number), endorse);
+        assert_eq!(
+            cluster.order(&request),
+            PbftResponse::Endorsed { count: number.into(), needed: 3 }
+        );
     }
     cluster.call(WRITER, put("a", "1"));
     cluster.epochs = cluster.running[&id(1)].pbft().epochs().clone();

@@ -7,7 +7,9 @@ use std::collections::HashMap;
 use std::mem;
 
 use synod_base::{GroupId, MemberId, Term, Time};
-use synod_byzantine::{Call, Input as Told, Output as Wanted, Replica};
+use synod_byzantine::{
+    PbftCall, PbftReplica, PbftReplicaInput as Told, PbftReplicaOutput as Wanted,
+};
 use synod_machine::{Consistency, Error, Query, Token, WatchRequest};
 use synod_net::{Frame, Handle};
 use synod_pbft::{Event, Message, Refusal, Reply, Roster};
@@ -20,7 +22,7 @@ use crate::core_thread::pbft_request::ToParty;
 use crate::key_reuse::TrackingSigner;
 
 pub(crate) struct Driver {
-    replica: Replica,
+    replica: PbftReplica,
     signer: TrackingSigner,
     peers: Handle,
     group: GroupId,
@@ -33,7 +35,7 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(
-        replica: Replica,
+        replica: PbftReplica,
         signer: TrackingSigner,
         peers: Handle,
         group: GroupId,
@@ -44,16 +46,16 @@ impl Driver {
         driver
     }
 
-    pub(crate) fn replica(&self) -> &Replica {
+    pub(crate) fn replica(&self) -> &PbftReplica {
         &self.replica
     }
 
     pub(crate) fn take(&mut self, now: Time, input: Input) {
         if let Input::Timeout = input {
-            self.replica.take(now, Told::Clock { wall: wall_clock() });
+            self.replica.handle(now, Told::Clock { wall: wall_clock() });
         }
         match translate(input) {
-            Ok(told) => self.replica.take(now, told),
+            Ok(told) => self.replica.handle(now, told),
             Err(token) => self.refusals.extend(token.map(|token| {
                 let reason = "a PBFT store has no streams, backups or leader".into();
                 Output::Reply { token, result: Err(Error::Denied { reason }) }
@@ -67,7 +69,7 @@ impl Driver {
                 self.last_order += 1;
                 let token = Token::new(self.last_order);
                 self.orders.insert(token, (answer, place));
-                self.replica.take(now, Told::Order { token, request });
+                self.replica.handle(now, Told::Order { token, request });
             }
             ToParty::Overview(answer, _place) => {
                 let pbft = self.replica.pbft();
@@ -76,7 +78,7 @@ impl Driver {
             ToParty::Receive(from, messages, _share) => {
                 for message in messages {
                     self.check_key_reuse(&message);
-                    self.replica.take(now, Told::Receive { from, message });
+                    self.replica.handle(now, Told::Receive { from, message });
                 }
             }
             ToParty::Status(answer, _place) => drop(answer.send(Ok(self.status()))),
@@ -194,15 +196,17 @@ fn translate(input: Input) -> Result<Told, Option<Token>> {
         Input::DiskFailed { reason } => Told::DiskFailed { reason },
         Input::DiskRead { ticket, bytes } => Told::DiskRead { ticket, bytes },
         Input::LeaseKeepAlive { token, lease } => {
-            Told::Call { token, call: Call::LeaseKeepAlive(lease) }
+            Told::Call { token, call: PbftCall::LeaseKeepAlive(lease) }
         }
         Input::LeaseKeys { token, lease } => newest(token, Query::LeaseKeys(lease)),
         Input::LeaseList { token } => newest(token, Query::LeaseList),
-        Input::LeaseStatus { token, lease } => Told::Call { token, call: Call::LeaseStatus(lease) },
+        Input::LeaseStatus { token, lease } => {
+            Told::Call { token, call: PbftCall::LeaseStatus(lease) }
+        }
         Input::LogFull => Told::LogFull,
         Input::Propose { token, request } => Told::Call {
             token,
-            call: Call::Apply { origin: request.origin, command: request.command },
+            call: PbftCall::Apply { origin: request.origin, command: request.command },
         },
         Input::Read { token, request, consistency } => {
             Told::Query { token, query: Query::Range(request), consistency }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use synod_byzantine::{Party, Replica};
+use synod_byzantine::{PbftCredentials, PbftReplica};
 use synod_crypto::MemberIdentity;
 use synod_crypto::ed25519::SigningKey;
 use synod_net::{Security, Transport};
@@ -42,7 +42,7 @@ pub struct PartyOptions {
     /// Where it serves the etcd API, for that API's list of members.
     pub client_urls: Vec<String>,
     /// Bounds and times; the same on all members.
-    pub replica: synod_byzantine::Options,
+    pub replica: synod_byzantine::PbftReplicaOptions,
     /// Where watches run as tasks.
     pub tasks: Tasks,
 }
@@ -66,7 +66,7 @@ impl PartyOptions {
         epochs: Epochs,
         listen_peer: SocketAddr,
     ) -> Self {
-        let (replica, tasks) = (synod_byzantine::Options::default(), Tasks::new());
+        let (replica, tasks) = (synod_byzantine::PbftReplicaOptions::default(), Tasks::new());
         let (data_dir, client_urls) = (data_dir.into(), Vec::new());
         Self { data_dir, key, epochs, listen_peer, client_urls, replica, tasks }
     }
@@ -90,9 +90,10 @@ impl PartyMember {
         let (clock, group) = (Clock::new(), replica.machine.group);
         let seed = random_seed().map_err(OpenError::System)?;
         let signer = TrackingSigner::new(key.clone());
-        let party = Party { epochs, signer: Box::new(signer.clone()) };
-        let replica = Replica::open((clock.now(), wall_clock()), replica, party, seed, &directory)
-            .map_err(|source| OpenError::Party { path: data_dir.clone(), source })?;
+        let party = PbftCredentials { epochs, signer: Box::new(signer.clone()) };
+        let replica =
+            PbftReplica::open((clock.now(), wall_clock()), replica, party, seed, &directory)
+                .map_err(|source| OpenError::Party { path: data_dir.clone(), source })?;
         warn_of(replica.recovery_report());
         if !replica.recovery_report().is_new {
             signer.stop_tracking();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_base::{Bytes, KeyspaceId, decode_all};
-use synod_byzantine::{Answer, Call, Response};
+use synod_byzantine::{CallResult, PbftCall, PbftResponse};
 use synod_crypto::Ed25519;
 use synod_pbft::{Committee, Epoch, Epochs, Handover, Operation, Reply, Request, Verifier};
 use synod_store::{Error, KeyRange, RangeRequest, RangeResponse};
@@ -33,11 +33,11 @@ pub(super) async fn get(
     keyspace: KeyspaceId,
     key: Bytes,
 ) -> Result<(Proof, Verified), Error> {
-    let call = Call::Range(RangeRequest::new(keyspace, KeyRange::Key(key)));
+    let call = PbftCall::Range(RangeRequest::new(keyspace, KeyRange::Key(key)));
     let deadline = Instant::now() + quorum.patience();
     loop {
         let mut decided = quorum.call_alone(&call).await?;
-        if let Answer::Failed(failure) = answers(&decided, 1)?.remove(0) {
+        if let CallResult::Failed(failure) = answers(&decided, 1)?.remove(0) {
             return Err(error_of(failure));
         }
         decided.hear(LINGER, Check::All).await;
@@ -132,14 +132,14 @@ impl Proof {
 fn read_key(request: &Request) -> Option<(KeyspaceId, Bytes)> {
     let Operation::Commands(calls) = request.operation() else { return None };
     let [call] = &calls[..] else { return None };
-    let Call::Range(read) = decode_all(call).ok()? else { return None };
+    let PbftCall::Range(read) = decode_all(call).ok()? else { return None };
     let KeyRange::Key(key) = &read.range else { return None };
     let is_plain = read == RangeRequest::new(read.keyspace, read.range.clone());
     is_plain.then(|| (read.keyspace, key.clone()))
 }
 
 fn read_answer(result: &[u8]) -> Option<RangeResponse> {
-    let Response::Answers(answers) = decode_all(result).ok()? else { return None };
-    let Ok([Answer::Range(read)]) = <[Answer; 1]>::try_from(answers) else { return None };
+    let PbftResponse::Results(answers) = decode_all(result).ok()? else { return None };
+    let Ok([CallResult::Range(read)]) = <[CallResult; 1]>::try_from(answers) else { return None };
     Some(read)
 }

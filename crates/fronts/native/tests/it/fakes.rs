@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use synod_base::{Bytes, Time, decode_all, encode_to_vec};
-use synod_byzantine::{Answer, Call, Failure, Response};
+use synod_byzantine::{CallResult, PbftCall, PbftCallError, PbftResponse};
 use synod_keyspace::{Command, Outcome};
 use synod_party::Party;
 use synod_pbft::{Epochs, Evidence, Hash, Operation, Overview, Refusal, Reply, Request, Sequence};
@@ -111,28 +111,32 @@ impl Book {
             let Operation::Commands(calls) = request.operation() else { panic!("{request:?}") };
             let mut answers = Vec::new();
             for call in calls {
-                let room = Response::BYTES_MAX.saturating_sub(encode_to_vec(&answers).len());
+                let room = PbftResponse::BYTES_MAX.saturating_sub(encode_to_vec(&answers).len());
                 answers.push(self.answer(decode_all(call).unwrap(), room).await);
             }
             let sequence = Sequence::new(results.len() as u64 + 1);
-            let result = encode_to_vec(&Response::Answers(answers)).into();
+            let result = encode_to_vec(&PbftResponse::Results(answers)).into();
             results.insert(request.digest(), (sequence, result));
             self.requests.lock().unwrap().push(request.clone());
         }
         results[&request.digest()].clone()
     }
 
-    async fn answer(&self, call: Call, room: usize) -> Answer {
+    async fn answer(&self, call: PbftCall, room: usize) -> CallResult {
         match call {
-            Call::Apply { command: Command::Txn(txn), .. } => {
-                Answer::Applied(Outcome::Txn(self.store.txn(txn).await.unwrap()))
+            PbftCall::Apply { command: Command::Txn(txn), .. } => {
+                CallResult::Applied(Outcome::Txn(self.store.txn(txn).await.unwrap()))
             }
-            Call::Range(request) => {
+            PbftCall::Range(request) => {
                 let read = self.store.range(request, Consistency::Linearizable).await.unwrap();
                 let fits = encode_to_vec(&read).len() <= room;
-                if fits { Answer::Range(read) } else { Answer::Failed(Failure::TooLong) }
+                if fits {
+                    CallResult::Range(read)
+                } else {
+                    CallResult::Failed(PbftCallError::TooLong)
+                }
             }
-            _ => Answer::Failed(Failure::Unsupported),
+            _ => CallResult::Failed(PbftCallError::Unsupported),
         }
     }
 }
@@ -187,7 +191,7 @@ impl Party for Fake {
                 return Ok(Err(refusal));
             }
             let (digest, truth) = (request.digest(), self.book.execute(&request).await);
-            let lie = Response::Answers(vec![Answer::Failed(Failure::ReadOnly)]);
+            let lie = PbftResponse::Results(vec![CallResult::Failed(PbftCallError::ReadOnly)]);
             let lie = (truth.0, encode_to_vec(&lie).into());
             Ok(Ok(match manner {
                 Manner::Lying => self.sign(self.seed, digest, lie),

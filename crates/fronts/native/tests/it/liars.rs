@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use synod_base::decode_all;
-use synod_byzantine::{Answer, Call};
+use synod_byzantine::{CallResult, PbftCall};
 use synod_pbft::{Epochs, Refusal};
 use synod_pbft_client::Quorum;
 use synod_remote::dial::dial;
@@ -30,8 +30,8 @@ async fn a_liar_is_outvoted_and_named() {
     let fakes = Fakes::start([Lying, Honest, Honest, Honest]).await;
     let client = fakes.client().await;
     client.txn(put("key", "value")).await.unwrap();
-    let read = client.call_and_hear_all(Call::Range(range("key")), LONG).await.unwrap();
-    assert!(matches!(read.value, Answer::Range(read) if *read.kvs[0].value == *b"value"));
+    let read = client.call_and_hear_all(PbftCall::Range(range("key")), LONG).await.unwrap();
+    assert!(matches!(read.value, CallResult::Range(read) if *read.kvs[0].value == *b"value"));
     assert_eq!(read.vouchers, ["m2", "m3", "m4"]);
     assert_eq!(read.dissenters, ["m1"]);
     assert_eq!(client.liars(), ["m1"]);

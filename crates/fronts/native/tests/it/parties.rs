@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::encode_to_vec;
-use synod_byzantine::Call;
+use synod_byzantine::PbftCall;
 use synod_member::party::{PartyMember, PartyOptions};
 use synod_pbft::{Epoch, Epochs, Member, Reply, Signer};
 use synod_pbft_client::receipt::{self, Receipt};
@@ -129,7 +129,7 @@ async fn a_key_does_only_what_the_roster_allows() {
 async fn the_longest_call_that_the_client_takes_fits_a_batch() {
     let parties = Parties::start().await;
     let client = parties.client(WRITER).await;
-    let read = |len| Call::Range(RangeRequest::new(SYNOD, KeyRange::key(vec![b'k'; len])));
+    let read = |len| PbftCall::Range(RangeRequest::new(SYNOD, KeyRange::key(vec![b'k'; len])));
     let Err(Error::TooLarge { max, .. }) = client.call(read(2 << 20)).await else { panic!() };
     client.call(read(max - encode_to_vec(&read(0)).len())).await.unwrap();
 }
@@ -153,9 +153,9 @@ async fn a_false_hint_neither_wakes_a_watch_nor_stalls_it() {
         client.txn(put("key", value)).await.unwrap();
         assert_eq!(watch.next().await.unwrap().events[0].kv.value.to_text_lossy(), value);
     }
-    let before = client.call(Call::Leases).await.unwrap().sequence;
+    let before = client.call(PbftCall::Leases).await.unwrap().sequence;
     assert!(tokio::time::timeout(Duration::from_millis(300), watch.next()).await.is_err());
-    assert_eq!(client.call(Call::Leases).await.unwrap().sequence, before.next());
+    assert_eq!(client.call(PbftCall::Leases).await.unwrap().sequence, before.next());
 }
 
 #[tokio::test(flavor = "multi_thread")]

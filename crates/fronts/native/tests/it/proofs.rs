@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use synod_base::{Decode, Encode, decode_all, encode_to_vec};
-use synod_byzantine::Call;
+use synod_byzantine::PbftCall;
 use synod_crypto::ed25519::to_hex;
 use synod_native::Front;
 use synod_party::Party;
@@ -106,7 +106,7 @@ async fn a_receipt_needs_f_plus_one_members_of_this_cluster_on_a_plain_read() {
 
     // Honest members sign this read too, and its answer has no key.
     let count = RangeRequest { count_only: true, ..RangeRequest::new(SYNOD, KeyRange::key("key")) };
-    client.call(Call::Range(count)).await.unwrap();
+    client.call(PbftCall::Range(count)).await.unwrap();
     let request = fakes.book.requests.lock().unwrap().pop().unwrap();
     let mut replies = Vec::new();
     for party in &fakes.parties[..2] {

@@ -14,67 +14,75 @@ use synod_keyspace::Applied;
 use synod_machine::{Answer as Replied, Error, LeaseStatus, Machine, Query, Token};
 use synod_pbft::{Hash, Message, Operation, Pbft, Refusal, Request};
 
-use crate::call::{Answer, Call, Failure, LeaseTime, Response};
-use crate::options::Options;
+use crate::call::{CallResult, LeaseTime, PbftCall, PbftCallError, PbftResponse};
+use crate::options::PbftReplicaOptions;
 
 /// Room in a request for what is not its calls.
 const ENVELOPE_BYTES: usize = 256;
 
 #[derive(Debug)]
-pub(crate) struct Own {
+pub(crate) struct LocalClient {
     session: u64,
     /// The timestamp of the last request.
     timestamp: Time,
-    queue: VecDeque<Asked>,
+    queue: VecDeque<LocalWaiter>,
     queued_bytes: usize,
     /// Whether to send a request even if nobody waits.
-    is_wanted: bool,
-    sent: Option<Sent>,
+    needs_time_advance: bool,
+    in_flight: Option<SentRequest>,
     /// When the last request was executed, and at which agreed time.
-    met: Option<(Time, Time)>,
+    last_executed: Option<(Time, Time)>,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct LocalWaiter {
     token: Token,
-    what: What,
+    operation: LocalOperation,
     since: Time,
 }
 
 #[derive(Debug)]
-enum What {
+enum LocalOperation {
     Call { bytes: Bytes, is_write: bool },
     Query(Query),
 }
 
 #[derive(Debug)]
-struct Sent {
+struct SentRequest {
     request: Request,
-    asked: Vec<Asked>,
+    waiters: Vec<LocalWaiter>,
     since: Time,
     /// The protocol has taken it, and has sent it to the others.
-    is_taken: bool,
+    is_accepted: bool,
 }
 
-impl Own {
+impl LocalClient {
     /// `session` must be another one at each start.
     pub(crate) fn new(session: u64) -> Self {
         let (queue, timestamp) = (VecDeque::new(), Time::ZERO);
-        Self { session, timestamp, queue, queued_bytes: 0, is_wanted: false, sent: None, met: None }
+        Self {
+            session,
+            timestamp,
+            queue,
+            queued_bytes: 0,
+            needs_time_advance: false,
+            in_flight: None,
+            last_executed: None,
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.queue.is_empty() && self.sent.as_ref().is_none_or(|sent| sent.asked.is_empty())
+        self.queue.is_empty() && self.in_flight.as_ref().is_none_or(|sent| sent.waiters.is_empty())
     }
 
     /// # Errors
     /// When the call is too long for a request, or too much waits.
     pub(crate) fn on_call(
         &mut self,
-        options: &Options,
+        options: &PbftReplicaOptions,
         now: Time,
         token: Token,
-        call: &Call,
+        call: &PbftCall,
     ) -> Result<(), Error> {
         let bytes = Bytes::from(encode_to_vec(call));
         let (len, max) = (bytes.len(), options.pbft.batch_bytes_max - ENVELOPE_BYTES);
@@ -85,35 +93,41 @@ impl Own {
             return Err(Error::Busy);
         }
         self.queued_bytes += len;
-        let what = What::Call { bytes, is_write: call.is_write() };
-        self.queue.push_back(Asked { token, what, since: now });
+        let operation = LocalOperation::Call { bytes, is_write: call.is_write() };
+        self.queue.push_back(LocalWaiter { token, operation, since: now });
         Ok(())
     }
 
     pub(crate) fn on_query(&mut self, now: Time, token: Token, query: Query) {
-        self.queue.push_back(Asked { token, what: What::Query(query), since: now });
+        self.queue.push_back(LocalWaiter {
+            token,
+            operation: LocalOperation::Query(query),
+            since: now,
+        });
     }
 
     /// The agreed time must reach `time`, and only a batch moves it. A member whose clock is ahead would ask
     /// again and again, so it also goes by the agreed time that its last request has met.
-    pub(crate) fn want_time(&mut self, now: Time, time: Time) {
-        let may_be_due = self.met.is_none_or(|(at, agreed)| agreed + now.since(at) >= time);
-        self.is_wanted = may_be_due && self.sent.is_none();
+    pub(crate) fn advance_time_to(&mut self, now: Time, time: Time) {
+        let may_be_due = self
+            .last_executed
+            .is_none_or(|(executed_at, agreed)| agreed + now.since(executed_at) >= time);
+        self.needs_time_advance = may_be_due && self.in_flight.is_none();
     }
 
     /// The next request, if there is something to ask and none is under way.
     pub(crate) fn next_request(
         &mut self,
-        options: &Options,
+        options: &PbftReplicaOptions,
         now: Time,
         pbft: &Pbft,
     ) -> Option<Request> {
-        if self.sent.is_some() || (self.queue.is_empty() && !self.is_wanted) {
+        if self.in_flight.is_some() || (self.queue.is_empty() && !self.needs_time_advance) {
             return None;
         }
-        let (mut asked, mut calls, mut size) = (Vec::new(), Vec::new(), ENVELOPE_BYTES);
+        let (mut waiters, mut calls, mut size) = (Vec::new(), Vec::new(), ENVELOPE_BYTES);
         while let Some(next) = self.queue.front() {
-            if let What::Call { bytes, .. } = &next.what {
+            if let LocalOperation::Call { bytes, .. } = &next.operation {
                 size += bytes.len() + size_of::<u32>();
                 if size > options.pbft.batch_bytes_max && !calls.is_empty() {
                     break;
@@ -121,7 +135,7 @@ impl Own {
                 self.queued_bytes -= bytes.len();
                 calls.push(bytes.clone());
             }
-            asked.extend(self.queue.pop_front());
+            waiters.extend(self.queue.pop_front());
         }
         // After the clock was set back by much, the old session's timestamps would never be reached.
         if self.timestamp > pbft.wall() + options.pbft.clock_skew_max {
@@ -131,14 +145,15 @@ impl Own {
         let (cluster, operation) = (pbft.epochs().first().cluster, Operation::Commands(calls));
         let request =
             Request::sign(pbft.signer(), cluster, self.session, self.timestamp, operation);
-        self.is_wanted = false;
-        self.sent = Some(Sent { request: request.clone(), asked, since: now, is_taken: false });
+        self.needs_time_advance = false;
+        self.in_flight =
+            Some(SentRequest { request: request.clone(), waiters, since: now, is_accepted: false });
         Some(request)
     }
 
     /// The protocol has been flushed, and has refused what it does not take.
     pub(crate) fn on_flushed(&mut self) {
-        self.sent.iter_mut().for_each(|sent| sent.is_taken = true);
+        self.in_flight.iter_mut().for_each(|sent| sent.is_accepted = true);
     }
 
     /// A request was executed. If it is this member's, those who wait for it are answered.
@@ -147,94 +162,101 @@ impl Own {
         (now, agreed): (Time, Time),
         machine: &mut Machine<Message>,
         request: Hash,
-        response: Response,
+        response: PbftResponse,
     ) {
-        let Some(sent) = self.sent.take_if(|sent| sent.request.digest() == request) else { return };
-        self.met = Some((now, agreed));
-        let Response::Answers(answers) = response else { return };
-        let mut answers = answers.into_iter();
-        for Asked { token, what, .. } in sent.asked {
-            match what {
-                What::Call { .. } => {
-                    machine.reply(token, replied(answers.next().expect("each call has an answer")));
+        let Some(sent) = self.in_flight.take_if(|sent| sent.request.digest() == request) else {
+            return;
+        };
+        self.last_executed = Some((now, agreed));
+        let PbftResponse::Results(results) = response else { return };
+        let mut results = results.into_iter();
+        for LocalWaiter { token, operation, .. } in sent.waiters {
+            match operation {
+                LocalOperation::Call { .. } => {
+                    machine.reply(
+                        token,
+                        to_machine_result(results.next().expect("each call has an answer")),
+                    );
                 }
-                What::Query(query) => machine.serve(now, token, query),
+                LocalOperation::Query(query) => machine.serve(now, token, query),
             }
         }
     }
 
     /// This member has not taken a request, and so has not passed it on.
-    pub(crate) fn on_refused(
+    pub(crate) fn on_rejected(
         &mut self,
         machine: &mut Machine<Message>,
         request: &Request,
-        why: Refusal,
+        reason: Refusal,
     ) {
         // Later refusals are of copies that somebody has sent, and say nothing of the outcome.
-        let is_own = |sent: &mut Sent| !sent.is_taken && sent.request == *request;
-        let sent = self.sent.take_if(is_own);
-        for asked in sent.into_iter().flat_map(|sent| sent.asked) {
-            let error = match why {
-                Refusal::Stranger => Error::Denied { reason: RETIRED.into() },
+        let is_own = |sent: &mut SentRequest| !sent.is_accepted && sent.request == *request;
+        let sent = self.in_flight.take_if(is_own);
+        for waiter in sent.into_iter().flat_map(|sent| sent.waiters) {
+            let error = match reason {
+                Refusal::Stranger => Error::Denied { reason: KEY_REMOVED.into() },
                 _ => Error::Busy,
             };
-            machine.reply(asked.token, Err(error));
+            machine.reply(waiter.token, Err(error));
         }
     }
 
     /// Gives up on what has waited so long. `unsent` is what those hear for whom nothing was done.
-    pub(crate) fn give_up(
+    pub(crate) fn expire(
         &mut self,
         now: Time,
         machine: &mut Machine<Message>,
-        after: Duration,
+        timeout: Duration,
         unsent: &Error,
     ) {
-        let is_overdue = |since: Time| now.since(since) >= after;
-        let sent = self.sent.take_if(|sent| is_overdue(sent.since));
-        for asked in sent.into_iter().flat_map(|sent| sent.asked) {
-            let error = match asked.what {
-                What::Call { is_write: true, .. } => {
+        let is_overdue = |since: Time| now.since(since) >= timeout;
+        let sent = self.in_flight.take_if(|sent| is_overdue(sent.since));
+        for waiter in sent.into_iter().flat_map(|sent| sent.waiters) {
+            let error = match waiter.operation {
+                LocalOperation::Call { is_write: true, .. } => {
                     Error::Unknown { reason: "this member did not see it executed in time".into() }
                 }
-                What::Call { .. } | What::Query(_) => unsent.clone(),
+                LocalOperation::Call { .. } | LocalOperation::Query(_) => unsent.clone(),
             };
-            machine.reply(asked.token, Err(error));
+            machine.reply(waiter.token, Err(error));
         }
-        while self.queue.front().is_some_and(|asked| is_overdue(asked.since))
-            && let Some(asked) = self.queue.pop_front()
+        while self.queue.front().is_some_and(|waiter| is_overdue(waiter.since))
+            && let Some(waiter) = self.queue.pop_front()
         {
-            if let What::Call { bytes, .. } = &asked.what {
+            if let LocalOperation::Call { bytes, .. } = &waiter.operation {
                 self.queued_bytes -= bytes.len();
             }
-            machine.reply(asked.token, Err(unsent.clone()));
+            machine.reply(waiter.token, Err(unsent.clone()));
         }
     }
 }
 
-const RETIRED: &str = "the roster no longer lists this member's key";
+const KEY_REMOVED: &str = "the roster no longer lists this member's key";
 
 /// An answer in the words that fronts know from Raft.
-fn replied(answer: Answer) -> Result<Replied, Error> {
-    match answer {
-        Answer::Applied(outcome) => Ok(Replied::Applied(Applied { outcome, ..Applied::default() })),
-        Answer::Lease(LeaseTime { lease, ttl_ms, remaining_ms }) => {
+fn to_machine_result(result: CallResult) -> Result<Replied, Error> {
+    match result {
+        CallResult::Applied(outcome) => {
+            Ok(Replied::Applied(Applied { outcome, ..Applied::default() }))
+        }
+        CallResult::Lease(LeaseTime { lease, ttl_ms, remaining_ms }) => {
             let (ttl, remaining) =
                 (Duration::from_millis(ttl_ms), Duration::from_millis(remaining_ms));
             Ok(Replied::Lease(LeaseStatus { lease, ttl, remaining }))
         }
-        Answer::Failed(Failure::Refused(error)) => Err(Error::Refused(error)),
-        Answer::Failed(Failure::ReadOnly) => Err(Error::Denied {
+        CallResult::Failed(PbftCallError::Rejected(error)) => Err(Error::Refused(error)),
+        CallResult::Failed(PbftCallError::ReadOnly) => Err(Error::Denied {
             reason: "this member may only read: the roster does not list its key as a client's"
                 .into(),
         }),
         // The calls before it in the request had long answers. Nothing was done.
-        Answer::Failed(Failure::Busy | Failure::TooLong) => Err(Error::Busy),
-        Answer::Failed(failure) => Err(Error::Denied { reason: failure.to_string() }),
-        Answer::LeaseKeys(keys) => Ok(Replied::LeaseKeys(keys)),
-        Answer::Leases(leases) => Ok(Replied::Leases(leases)),
-        Answer::Range(range) => Ok(Replied::Range(range)),
-        Answer::Events { .. } | Answer::Stats(_) => {
+        CallResult::Failed(PbftCallError::Busy | PbftCallError::TooLong) => Err(Error::Busy),
+        CallResult::Failed(failure) => Err(Error::Denied { reason: failure.to_string() }),
+        CallResult::LeaseKeys(keys) => Ok(Replied::LeaseKeys(keys)),
+        CallResult::Leases(leases) => Ok(Replied::Leases(leases)),
+        CallResult::Range(range) => Ok(Replied::Range(range)),
+        CallResult::Events { .. } | CallResult::Stats(_) => {
             Err(Error::Denied { reason: "a member's own fronts read its state directly".into() })
         }
     }

@@ -6,12 +6,12 @@
 use synod_base::fields;
 use synod_pbft::Ledger;
 
-use crate::leases::Deadlines;
+use crate::leases::LeaseDeadlines;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Annex {
+pub(crate) struct PbftMetadata {
     pub(crate) ledger: Ledger,
-    pub(crate) deadlines: Deadlines,
+    pub(crate) deadlines: LeaseDeadlines,
 }
 
-fields!(Annex { ledger, deadlines });
+fields!(PbftMetadata { ledger, deadlines });
