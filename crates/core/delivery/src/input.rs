@@ -5,35 +5,35 @@ use std::time::Duration;
 use synod_base::{Bytes, Position};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Input {
+pub enum DeliveryInput {
     /// An operator skipped a failing record. Unlike after `Skipped`, an attempt in flight is not waited for.
     Abandoned(Position),
     /// The subscriber answered, or could not be asked.
-    Answered {
+    AttemptEnded {
         /// What was sent.
-        sent: Sent,
-        answer: Answer,
+        sent: DeliveryAttempt,
+        outcome: AttemptOutcome,
     },
     /// The subscriber has a record after all whose last attempt counted as failed.
-    Finished(Position),
-    /// Records that were [`wanted`](crate::Delivery::wanted), in their order.
+    LateAck(Position),
+    /// Records that were [`wanted`](crate::Delivery::next_read), in their order.
     Read {
         /// Those that the subscription is about.
-        arrivals: Vec<Arrival>,
+        records: Vec<MatchedRecord>,
         /// The last position that was looked at.
         to: Position,
     },
     /// Records that some keys [lacked](crate::Delivery::lacked), in their order.
-    ReadAgain {
+    BacklogRead {
         /// Where was looked for them.
         after: Position,
         /// Those that the subscription is about.
-        arrivals: Vec<Arrival>,
+        records: Vec<MatchedRecord>,
         /// The last position that was looked at.
         to: Position,
     },
     /// Others serve the subscriber now, as a new version does: what has failed need not wait any more.
-    Renewed,
+    SubscriberChanged,
     /// Somebody wants a record to be tried again that was refused or given up.
     Retried(Position),
     /// Somebody has seen to a record, and the next one of its key follows.
@@ -44,7 +44,7 @@ pub enum Input {
 
 /// A record that the subscription is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Arrival {
+pub struct MatchedRecord {
     pub position: Position,
     /// Its key. Those without one are delivered one at a time.
     pub key: Option<Bytes>,
@@ -52,23 +52,23 @@ pub struct Arrival {
 
 /// An attempt to deliver a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct DeliveryAttempt {
     pub position: Position,
     /// Counts the attempts since the driver began, from 1.
     pub attempt: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum AttemptOutcome {
     /// It failed, and may succeed later.
     Failed {
         /// How long the subscriber wants to be left alone.
         retry_after: Option<Duration>,
     },
     /// None came in time. The subscriber may still be at it, so from now on it gets fewer at once.
-    Late,
+    TimedOut,
     /// The subscriber will never take it.
-    Refused,
+    Rejected,
     /// The subscriber has it.
-    Taken,
+    Accepted,
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use synod_base::{Bytes, Position};
 
-use crate::Behind;
+use crate::KeyBacklog;
 
 /// The records of one key, or those without one. Each waits for the one before it.
 pub(crate) type Lane = Option<Bytes>;
@@ -13,72 +13,72 @@ pub(crate) type Lane = Option<Bytes>;
 /// when it is their turn.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lanes {
-    known: BTreeMap<Lane, VecDeque<Position>>,
-    behind: BTreeMap<Bytes, Behind>,
+    queues: BTreeMap<Lane, VecDeque<Position>>,
+    backlogs: BTreeMap<Bytes, KeyBacklog>,
     /// The keys behind of which no record is known, by the position where they go on.
-    hungry: BTreeSet<(Position, Bytes)>,
+    starved: BTreeSet<(Position, Bytes)>,
 }
 
 impl Lanes {
-    pub(crate) fn new(behind: BTreeMap<Bytes, Behind>) -> Self {
-        let hungry = behind.iter().map(|(key, behind)| (behind.from, key.clone())).collect();
-        Self { known: BTreeMap::new(), behind, hungry }
+    pub(crate) fn new(backlog: BTreeMap<Bytes, KeyBacklog>) -> Self {
+        let starved = backlog.iter().map(|(key, backlog)| (backlog.from, key.clone())).collect();
+        Self { queues: BTreeMap::new(), backlogs: backlog, starved }
     }
 
     pub(crate) fn first(&self, lane: &Lane) -> Option<Position> {
-        self.known.get(lane)?.front().copied()
+        self.queues.get(lane)?.front().copied()
     }
 
     /// The keys of which more records wait than are known.
-    pub(crate) fn behind(&self) -> &BTreeMap<Bytes, Behind> {
-        &self.behind
+    pub(crate) fn backlogs(&self) -> &BTreeMap<Bytes, KeyBacklog> {
+        &self.backlogs
     }
 
     /// Where the first key goes on of which no record is known.
-    pub(crate) fn hungry(&self) -> Option<Position> {
-        self.hungry.first().map(|(from, _)| *from)
+    pub(crate) fn first_starved(&self) -> Option<Position> {
+        self.starved.first().map(|(from, _)| *from)
     }
 
     /// Whether a record that was not read before is to be known. Of a key with `known_max` of them it is not.
-    pub(crate) fn takes(&mut self, lane: &Lane, position: Position, known_max: usize) -> bool {
+    pub(crate) fn admit(&mut self, lane: &Lane, position: Position, max_tracked: usize) -> bool {
         let Some(key) = lane else { return true };
-        if let Some(behind) = self.behind.get_mut(key) {
-            behind.count += 1;
+        if let Some(backlog) = self.backlogs.get_mut(key) {
+            backlog.count += 1;
             return false;
         }
-        let is_full = self.known.get(lane).is_some_and(|known| known.len() >= known_max);
+        let is_full = self.queues.get(lane).is_some_and(|queue| queue.len() >= max_tracked);
         if is_full {
-            self.behind.insert(key.clone(), Behind { from: position, count: 1 });
+            self.backlogs.insert(key.clone(), KeyBacklog { from: position, count: 1 });
         }
         !is_full
     }
 
     /// Adds a record in the order of positions, but never before the first one when that is `busy`.
-    pub(crate) fn insert(&mut self, lane: &Lane, position: Position, busy: bool) {
+    pub(crate) fn insert(&mut self, lane: &Lane, position: Position, head_in_flight: bool) {
         if let Some(key) = lane
-            && let Some(behind) = self.behind.get(key)
+            && let Some(backlog) = self.backlogs.get(key)
         {
-            self.hungry.remove(&(behind.from, key.clone()));
+            self.starved.remove(&(backlog.from, key.clone()));
         }
-        let known = self.known.entry(lane.clone()).or_default();
+        let queue = self.queues.entry(lane.clone()).or_default();
         let is_later = |other: &Position| *other > position;
-        let place = match known.back() {
-            Some(last) if is_later(last) => known.iter().position(is_later).unwrap_or_default(),
-            _ => known.len(),
+        let index = match queue.back() {
+            Some(last) if is_later(last) => queue.iter().position(is_later).unwrap_or_default(),
+            _ => queue.len(),
         };
-        known.insert(place.max(usize::from(busy && !known.is_empty())), position);
+        queue.insert(index.max(usize::from(head_in_flight && !queue.is_empty())), position);
     }
 
     pub(crate) fn remove(&mut self, lane: &Lane, position: Position) {
-        let known = self.known.get_mut(lane).expect("each record has its lane");
-        let place = known.iter().position(|other| *other == position);
-        known.remove(place.expect("each record is in its lane"));
-        if known.is_empty() {
-            self.known.remove(lane);
+        let queue = self.queues.get_mut(lane).expect("each record has its lane");
+        let index = queue.iter().position(|other| *other == position);
+        queue.remove(index.expect("each record is in its lane"));
+        if queue.is_empty() {
+            self.queues.remove(lane);
             if let Some(key) = lane
-                && let Some(behind) = self.behind.get(key)
+                && let Some(backlog) = self.backlogs.get(key)
             {
-                self.hungry.insert((behind.from, key.clone()));
+                self.starved.insert((backlog.from, key.clone()));
             }
         }
     }
@@ -91,52 +91,52 @@ impl Lanes {
         records: impl IntoIterator<Item = (Position, Lane)>,
         to: Position,
         read: Position,
-        known_max: usize,
+        max_tracked: usize,
     ) -> Vec<(Position, Lane)> {
         let to = to.min(read);
-        let (mut taken, mut full) = (Vec::new(), BTreeSet::new());
+        let (mut admitted, mut full) = (Vec::new(), BTreeSet::new());
         for (position, lane) in records {
             let Some(key) = &lane else { continue };
-            let Some(behind) = self.behind.get_mut(key) else { continue };
+            let Some(backlog) = self.backlogs.get_mut(key) else { continue };
             // What lies before its place is known, or finished. One whose place is further back is not served by this page.
-            let is_next = behind.from > after && position >= behind.from && position <= to;
+            let is_next = backlog.from > after && position >= backlog.from && position <= to;
             if !is_next || full.contains(key) {
                 continue;
             }
-            if self.known.get(&lane).is_some_and(|known| known.len() >= known_max) {
-                Self::go_on(&mut self.hungry, key, behind, position);
+            if self.queues.get(&lane).is_some_and(|queue| queue.len() >= max_tracked) {
+                Self::advance_backlog(&mut self.starved, key, backlog, position);
                 full.insert(key.clone());
                 continue;
             }
-            behind.count = behind.count.saturating_sub(1);
+            backlog.count = backlog.count.saturating_sub(1);
             self.insert(&lane, position, false);
-            taken.push((position, lane));
+            admitted.push((position, lane));
         }
-        for (key, behind) in &mut self.behind {
-            if behind.from > after && behind.from <= to && !full.contains(key) {
-                Self::go_on(&mut self.hungry, key, behind, to.next());
+        for (key, backlog) in &mut self.backlogs {
+            if backlog.from > after && backlog.from <= to && !full.contains(key) {
+                Self::advance_backlog(&mut self.starved, key, backlog, to.next());
             }
         }
-        let hungry = &mut self.hungry;
-        self.behind.retain(|key, behind| {
-            let stays = behind.from <= read;
-            if !stays {
-                hungry.remove(&(behind.from, key.clone()));
+        let starved = &mut self.starved;
+        self.backlogs.retain(|key, backlog| {
+            let keep = backlog.from <= read;
+            if !keep {
+                starved.remove(&(backlog.from, key.clone()));
             }
-            stays
+            keep
         });
-        taken
+        admitted
     }
 
-    fn go_on(
-        hungry: &mut BTreeSet<(Position, Bytes)>,
+    fn advance_backlog(
+        starved: &mut BTreeSet<(Position, Bytes)>,
         key: &Bytes,
-        behind: &mut Behind,
+        backlog: &mut KeyBacklog,
         from: Position,
     ) {
-        if hungry.remove(&(behind.from, key.clone())) {
-            hungry.insert((from, key.clone()));
+        if starved.remove(&(backlog.from, key.clone())) {
+            starved.insert((from, key.clone()));
         }
-        behind.from = from;
+        backlog.from = from;
     }
 }

@@ -6,9 +6,9 @@ use synod_base::Backoff;
 
 /// How a subscriber is treated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Policy {
+pub struct DeliveryPolicy {
     /// The most records on their way at once.
-    pub side_by_side: usize,
+    pub concurrency: usize,
     /// The first pause after a failure. It doubles with each further one.
     pub backoff_min: Duration,
     pub backoff_max: Duration,
@@ -17,37 +17,37 @@ pub struct Policy {
     /// What becomes of the key then.
     pub on_dead: OnDead,
     /// The most unfinished records that are known one by one. Of a key of which many wait, a hundredth of them.
-    pub known_max: usize,
+    pub max_tracked: usize,
 }
 
 /// What becomes of a key whose record was refused or given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDead {
     /// The next record follows.
-    GoOn,
+    Continue,
     /// It waits until somebody decides about the record.
     Hold,
 }
 
-impl Default for Policy {
+impl Default for DeliveryPolicy {
     fn default() -> Self {
         Self {
-            side_by_side: 16,
+            concurrency: 16,
             backoff_min: Duration::from_secs(1),
             backoff_max: Duration::from_secs(60),
             give_up: Duration::from_secs(24 * 3600),
-            on_dead: OnDead::GoOn,
-            known_max: 10_000,
+            on_dead: OnDead::Continue,
+            max_tracked: 10_000,
         }
     }
 }
 
-impl Policy {
+impl DeliveryPolicy {
     /// The pause after so many failures in a row; longer where the subscriber asked for that.
-    pub(crate) fn pause_ms(&self, failures: u32, asked: Option<Duration>) -> u64 {
+    pub(crate) fn backoff_ms(&self, failures: u32, retry_after: Option<Duration>) -> u64 {
         let backoff = Backoff::new(self.backoff_min, self.backoff_max);
-        let pause = backoff.delay(failures.saturating_sub(1));
-        millis(pause.max(asked.unwrap_or_default().min(self.give_up)))
+        let delay = backoff.delay(failures.saturating_sub(1));
+        millis(delay.max(retry_after.unwrap_or_default().min(self.give_up)))
     }
 }
 
@@ -60,11 +60,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_and_heed_what_the_subscriber_asks_for() {
-        let policy = Policy::default();
-        let pauses = [1, 2, 3, 6, 7, 99].map(|failures| policy.pause_ms(failures, None) / 1000);
-        assert_eq!(pauses, [1, 2, 4, 32, 60, 60]);
-        let asked = |secs| policy.pause_ms(1, Some(Duration::from_secs(secs))) / 1000;
-        assert_eq!([0, 300, u64::MAX].map(asked), [1, 300, 24 * 3600]);
+    fn backoff_doubles_and_honors_retry_after() {
+        let policy = DeliveryPolicy::default();
+        let delays = [1, 2, 3, 6, 7, 99].map(|failures| policy.backoff_ms(failures, None) / 1000);
+        assert_eq!(delays, [1, 2, 4, 32, 60, 60]);
+        let retry_after = |secs| policy.backoff_ms(1, Some(Duration::from_secs(secs))) / 1000;
+        assert_eq!([0, 300, u64::MAX].map(retry_after), [1, 300, 24 * 3600]);
     }
 }

@@ -23,14 +23,14 @@ pub(crate) fn key_of(event: &Event, attribute: &str) -> Bytes {
 
 /// The attribute that has the keys. While some keys have events that are yet to be read again, it stays what it was.
 pub(crate) fn attribute(checkpoint: &Checkpoint, spec: &Subscription) -> Option<String> {
-    let Some(key) = checkpoint.behind.keys().next() else { return spec.key.clone() };
+    let Some(key) = checkpoint.backlogs.keys().next() else { return spec.key.clone() };
     let name = key.split(|byte| matches!(byte, b'=' | b'#')).next().unwrap_or_default();
     Some(String::from_utf8_lossy(name).into_owned())
 }
 
 #[cfg(test)]
 mod tests {
-    use synod_delivery::Behind;
+    use synod_delivery::KeyBacklog;
     use synod_store::Position;
 
     use super::*;
@@ -44,8 +44,9 @@ mod tests {
         for (subject, expect) in [("7", "subject=7"), (&long, "subject#")] {
             let key = key_of(&event(subject), "subject");
             assert!(key.starts_with(expect.as_bytes()) && key.len() < 30, "{key:?}");
-            let behind = Behind { from: Position::new(1), count: 1 };
-            let checkpoint = Checkpoint { behind: [(key, behind)].into(), ..Checkpoint::default() };
+            let behind = KeyBacklog { from: Position::new(1), count: 1 };
+            let checkpoint =
+                Checkpoint { backlogs: [(key, behind)].into(), ..Checkpoint::default() };
             let spec = synod_manifest::parse(
                 "app = 'a'\n[service.a]\nrun = 'x'\n[subscription.a]\non = '*'\nkey = 'id'\n",
                 std::path::Path::new("/app.toml"),

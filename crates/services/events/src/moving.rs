@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_controller::list;
-use synod_delivery::{Checkpoint, Open};
+use synod_delivery::{Checkpoint, OpenRecord};
 use synod_keyspace::Error as Refused;
 use synod_spec::Subscription;
 use synod_store::{
@@ -86,7 +86,7 @@ impl Subscriptions {
             let mut moved = Moved { position: done.get(), ..Moved::default() };
             if goal == Goal::End {
                 moved.passed = count_tried(&checkpoint);
-                (checkpoint.open, checkpoint.behind) = Default::default();
+                (checkpoint.open, checkpoint.backlogs) = Default::default();
             } else if attribute(&checkpoint, spec).is_none() {
                 let open = std::mem::take(&mut checkpoint.open);
                 moved.dead = open.len() as u64;
@@ -110,7 +110,7 @@ impl Subscriptions {
         keyspace: KeyspaceId,
         name: &str,
         position: Position,
-        open: &Open,
+        open: &OpenRecord,
     ) -> Result<Op, SubscriptionError> {
         let live = self.live(app).await.into_iter().find(|line| line.name == name);
         let failure = live.and_then(|line| line.failure);
@@ -187,5 +187,5 @@ impl Subscriptions {
 /// How many events are tried, or wait for such ones.
 fn count_tried(checkpoint: &Checkpoint) -> u64 {
     let open = checkpoint.open.values().filter(|open| !open.is_held);
-    open.count() as u64 + checkpoint.behind.values().map(|behind| behind.count).sum::<u64>()
+    open.count() as u64 + checkpoint.backlogs.values().map(|behind| behind.count).sum::<u64>()
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_delivery::Answer;
+use synod_delivery::AttemptOutcome;
 use synod_spec::Subscription;
 use synod_store::BoxFuture;
 
@@ -51,20 +51,20 @@ pub enum Reply {
 
 impl Reply {
     /// What it means for the event; `None` when nobody was asked.
-    pub(crate) fn answer(&self) -> Option<Answer> {
+    pub(crate) fn answer(&self) -> Option<AttemptOutcome> {
         match self {
             Self::Absent { .. } => None,
             // There is nothing left to deliver.
-            Self::Gone | Self::Answered { status: 200..=299, .. } => Some(Answer::Taken),
+            Self::Gone | Self::Answered { status: 200..=299, .. } => Some(AttemptOutcome::Accepted),
             // The service understood the event, or never will.
             Self::Answered { status: 400 | 410 | 413 | 414 | 415 | 422 | 431, .. } => {
-                Some(Answer::Refused)
+                Some(AttemptOutcome::Rejected)
             }
             Self::Answered { retry_after, .. } => {
-                Some(Answer::Failed { retry_after: *retry_after })
+                Some(AttemptOutcome::Failed { retry_after: *retry_after })
             }
-            Self::Broken { .. } => Some(Answer::Failed { retry_after: None }),
-            Self::Late { .. } => Some(Answer::Late),
+            Self::Broken { .. } => Some(AttemptOutcome::Failed { retry_after: None }),
+            Self::Late { .. } => Some(AttemptOutcome::TimedOut),
         }
     }
 
@@ -90,19 +90,19 @@ mod tests {
         let retry_after = Some(Duration::from_secs(9));
         let answer = |status| Reply::Answered { status, retry_after, text: String::new() }.answer();
         for (status, expect) in [
-            (200, Answer::Taken),
-            (204, Answer::Taken),
-            (302, Answer::Failed { retry_after }),
-            (400, Answer::Refused),
-            (404, Answer::Failed { retry_after }),
-            (410, Answer::Refused),
-            (413, Answer::Refused),
-            (415, Answer::Refused),
-            (422, Answer::Refused),
-            (431, Answer::Refused),
-            (429, Answer::Failed { retry_after }),
-            (500, Answer::Failed { retry_after }),
-            (503, Answer::Failed { retry_after }),
+            (200, AttemptOutcome::Accepted),
+            (204, AttemptOutcome::Accepted),
+            (302, AttemptOutcome::Failed { retry_after }),
+            (400, AttemptOutcome::Rejected),
+            (404, AttemptOutcome::Failed { retry_after }),
+            (410, AttemptOutcome::Rejected),
+            (413, AttemptOutcome::Rejected),
+            (415, AttemptOutcome::Rejected),
+            (422, AttemptOutcome::Rejected),
+            (431, AttemptOutcome::Rejected),
+            (429, AttemptOutcome::Failed { retry_after }),
+            (500, AttemptOutcome::Failed { retry_after }),
+            (503, AttemptOutcome::Failed { retry_after }),
         ] {
             assert_eq!(answer(status), Some(expect), "{status}");
         }

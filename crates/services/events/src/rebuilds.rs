@@ -281,7 +281,7 @@ impl Rebuilds {
                 let mut known = Checkpoint::default();
                 for own in names.iter().filter_map(|own| present(own)) {
                     known.open.extend(own.open);
-                    known.behind.extend(own.behind);
+                    known.backlogs.extend(own.backlogs);
                 }
                 let pause = Pause { directory, since: Instant::now(), known, is_settled: false };
                 self.pauses.insert(service.to_owned(), pause);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use synod_controller::{StoreBackoff, list};
-use synod_delivery::Timetable;
+use synod_delivery::CronSchedule;
 use synod_spec::{App, Overlap, Schedule};
 use synod_store::{
     Append, Check, Compare, Consistency, DeleteRange, Error, KeyRange, KeyspaceId, Op, Ordering,
@@ -84,7 +84,7 @@ async fn turn(
     (first_ms, now_ms): (u64, u64),
 ) -> Result<Option<u64>, Error> {
     let Schedule { name, cron, zone, event, overlap } = schedule;
-    let timetable = match Timetable::new(cron, zone) {
+    let timetable = match CronSchedule::new(cron, zone) {
         Ok(timetable) => timetable,
         Err(error) => {
             tracing::error!(app = app.name, schedule = name, %error, "it brings no events");

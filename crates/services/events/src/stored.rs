@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_base::Bytes;
 use synod_controller::{Corrupt, FIRST, decode, encode};
-use synod_delivery::{Behind, Checkpoint, Lent, Open, Removed};
+use synod_delivery::{Checkpoint, DeliveryLease, KeyBacklog, OpenRecord, RemovedRange};
 use synod_store::{Appended, Error, KeyRange, KeyValue, Op, Position, Store, Txn, TxnResponse};
 
 use crate::Keyspaces;
@@ -120,19 +120,20 @@ pub(crate) async fn commit_checkpoint(store: &dyn Store, txn: Txn) -> Result<Txn
 }
 
 pub(crate) fn write_checkpoint(checkpoint: &Checkpoint) -> Vec<u8> {
-    let Checkpoint { done, open, behind, moves, copies, removed } = checkpoint;
+    let Checkpoint { done, open, backlogs: behind, moves, copies, removed } = checkpoint;
     let open = open.iter().map(|(position, open)| {
-        let Open { since_ms, is_held: held, lent } = open;
-        let by = lent.as_ref().map_or_else(Vec::new, |lent| lent.by.to_vec());
+        let OpenRecord { since_ms, is_held: held, lease: lent } = open;
+        let by = lent.as_ref().map_or_else(Vec::new, |lent| lent.holders.to_vec());
         let lent = lent.as_ref().map(|lent| (lent.since_ms, lent.until_ms));
         (position.get(), OpenForm { since_ms: *since_ms, held: *held, lent, by })
     });
-    let behind = behind.iter().map(|(key, Behind { from, count })| {
+    let behind = behind.iter().map(|(key, KeyBacklog { from, count })| {
         (String::from_utf8_lossy(key).into_owned(), (from.get(), *count))
     });
     let (open, behind) = (open.collect(), behind.collect());
     let copies = copies.iter().map(|position| position.get()).collect();
-    let removed = removed.map(|Removed { first, last, at_ms }| (first.get(), last.get(), at_ms));
+    let removed =
+        removed.map(|RemovedRange { first, last, at_ms }| (first.get(), last.get(), at_ms));
     write(&CheckpointForm { done: done.get(), open, behind, moves: *moves, copies, removed })
 }
 
@@ -140,19 +141,23 @@ pub(crate) fn read_checkpoint(kv: &KeyValue) -> Result<Checkpoint, Corrupt> {
     let CheckpointForm { done, open, behind, moves, copies, removed } = read(kv)?;
     let open = open.into_iter().map(|(position, form)| {
         let OpenForm { since_ms, held, lent, by } = form;
-        let lent = lent.map(|(since_ms, until_ms)| Lent { since_ms, until_ms, by: by.into() });
-        (Position::new(position), Open { since_ms, is_held: held, lent })
+        let lent = lent.map(|(since_ms, until_ms)| DeliveryLease {
+            since_ms,
+            until_ms,
+            holders: by.into(),
+        });
+        (Position::new(position), OpenRecord { since_ms, is_held: held, lease: lent })
     });
     let behind = behind.into_iter().map(|(key, (from, count))| {
-        (Bytes::from(key), Behind { from: Position::new(from), count })
+        (Bytes::from(key), KeyBacklog { from: Position::new(from), count })
     });
     let (open, behind) = (open.collect(), behind.collect());
     let copies = copies.into_iter().map(Position::new).collect();
     let removed = removed.map(|(first, last, at_ms)| {
         let [first, last] = [first, last].map(Position::new);
-        Removed { first, last, at_ms }
+        RemovedRange { first, last, at_ms }
     });
-    Ok(Checkpoint { done: Position::new(done), open, behind, moves, copies, removed })
+    Ok(Checkpoint { done: Position::new(done), open, backlogs: behind, moves, copies, removed })
 }
 
 pub(crate) fn write(value: &impl Serialize) -> Vec<u8> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_controller::{Corrupt, list};
-use synod_delivery::{Checkpoint, Removed};
+use synod_delivery::{Checkpoint, RemovedRange};
 use synod_keyspace::Error as Refused;
 use synod_spec::{App, Subscription};
 use synod_store::{
@@ -98,8 +98,8 @@ pub struct RemovedEvents {
     pub at_ms: u64,
 }
 
-impl From<Removed> for RemovedEvents {
-    fn from(Removed { first, last, at_ms }: Removed) -> Self {
+impl From<RemovedRange> for RemovedEvents {
+    fn from(RemovedRange { first, last, at_ms }: RemovedRange) -> Self {
         Self { first: first.get(), last: last.get(), at_ms }
     }
 }
@@ -257,7 +257,7 @@ impl Subscriptions {
                 };
                 // A blocked subscription reads nothing, so it has not noticed the gap itself.
                 if let Some((read, oldest)) = read.zip(oldest) {
-                    checkpoint.note_removed((self.now_ms)(), read, oldest);
+                    checkpoint.record_removed((self.now_ms)(), read, oldest);
                 }
                 let dead = self.count_dead(keyspace, &spec.name).await?;
                 let after = read.unwrap_or(checkpoint.done).get();
@@ -424,7 +424,7 @@ impl Subscriptions {
         let key = subscription(name);
         let check = Check::ModRevision(Ordering::Equal, version);
         compares.push(Compare { keyspace, range: KeyRange::key(&*key), check });
-        let needless = checkpoint.take_needless_copies(COPIES_MAX).into_iter();
+        let needless = checkpoint.take_unused_copies(COPIES_MAX).into_iter();
         let needless = needless.map(|position| KeyRange::key(copy(name, position)));
         ops.extend(needless.map(|copy| Op::Delete(DeleteRange::new(keyspace, copy))));
         ops.push(Op::Put(Put::new(keyspace, key, write_checkpoint(&checkpoint))));
@@ -467,7 +467,7 @@ fn status(
     dead: u64,
 ) -> SubscriptionStatus {
     let stored = || {
-        let behind = checkpoint.behind.values().map(|behind| behind.count);
+        let behind = checkpoint.backlogs.values().map(|behind| behind.count);
         checkpoint.open.len() as u64 + behind.sum::<u64>()
     };
     let open = line.map_or_else(stored, |line| line.open);

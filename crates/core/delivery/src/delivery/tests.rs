@@ -8,93 +8,104 @@ use super::*;
 
 const KEYS: [Option<&str>; 4] = [None, Some("a"), Some("b"), Some("c")];
 
-fn policy(on_dead: OnDead) -> Policy {
+fn policy(on_dead: OnDead) -> DeliveryPolicy {
     let [backoff_min, backoff_max, give_up] = [10, 40, 100].map(Duration::from_millis);
-    Policy { side_by_side: 3, backoff_min, backoff_max, give_up, on_dead, known_max: 1000 }
+    DeliveryPolicy { concurrency: 3, backoff_min, backoff_max, give_up, on_dead, max_tracked: 1000 }
 }
 
-fn read(arrivals: Vec<Arrival>) -> Input {
-    let to = arrivals.last().expect("some").position;
-    Input::Read { arrivals, to }
+fn read(records: Vec<MatchedRecord>) -> DeliveryInput {
+    let to = records.last().expect("some").position;
+    DeliveryInput::Read { records, to }
 }
 
-fn arrival(position: u64, key: Option<&str>) -> Arrival {
-    Arrival { position: Position::new(position), key: key.map(Bytes::from) }
+fn record(position: u64, key: Option<&str>) -> MatchedRecord {
+    MatchedRecord { position: Position::new(position), key: key.map(Bytes::from) }
 }
 
-fn sent(outputs: &Outputs) -> Vec<(u64, u32)> {
+fn sent(outputs: &DeliveryOutputs) -> Vec<(u64, u32)> {
     outputs.send.iter().map(|sent| (sent.position.get(), sent.attempt)).collect()
 }
 
-fn answer(position: u64, attempt: u32, answer: Answer) -> Input {
-    Input::Answered { sent: Sent { position: Position::new(position), attempt }, answer }
+fn outcome(position: u64, attempt: u32, result: AttemptOutcome) -> DeliveryInput {
+    DeliveryInput::AttemptEnded {
+        sent: DeliveryAttempt { position: Position::new(position), attempt },
+        outcome: result,
+    }
 }
 
-const FAILED: Answer = Answer::Failed { retry_after: None };
+const FAILED: AttemptOutcome = AttemptOutcome::Failed { retry_after: None };
 
 #[test]
-fn a_key_waits_for_its_record_and_the_others_do_not() {
-    let mut delivery = Delivery::new(policy(OnDead::GoOn), Checkpoint::default());
+fn failure_blocks_only_its_key() {
+    let mut delivery = Delivery::new(policy(OnDead::Continue), Checkpoint::default());
     let keys = [Some("a"), Some("a"), Some("b"), None, None];
-    let arrivals = keys.iter().zip(1..).map(|(key, position)| arrival(position, *key)).collect();
-    let read = Input::Read { arrivals, to: Position::new(9) };
+    let records = keys.iter().zip(1..).map(|(key, position)| record(position, *key)).collect();
+    let read = DeliveryInput::Read { records, to: Position::new(9) };
     assert_eq!(sent(&delivery.step(0, read)), [(1, 1), (3, 1), (4, 1)]);
-    assert_eq!(sent(&delivery.step(0, answer(1, 1, FAILED))), []);
-    assert_eq!(sent(&delivery.step(0, answer(4, 1, Answer::Taken))), [(5, 1)]);
+    assert_eq!(sent(&delivery.step(0, outcome(1, 1, FAILED))), []);
+    assert_eq!(sent(&delivery.step(0, outcome(4, 1, AttemptOutcome::Accepted))), [(5, 1)]);
     assert_eq!(delivery.next_timeout(), Some(10));
-    assert_eq!(sent(&delivery.step(10, Input::Timeout)), [(1, 2)]);
-    assert_eq!(sent(&delivery.step(10, answer(1, 1, Answer::Taken))), [], "an old attempt");
+    assert_eq!(sent(&delivery.step(10, DeliveryInput::Timeout)), [(1, 2)]);
+    assert_eq!(
+        sent(&delivery.step(10, outcome(1, 1, AttemptOutcome::Accepted))),
+        [],
+        "an old attempt"
+    );
     let Checkpoint { done, open, .. } = delivery.checkpoint();
-    let open: Vec<_> = open.into_iter().map(|(at, open)| (at.get(), open.since_ms)).collect();
+    let open: Vec<_> =
+        open.into_iter().map(|(position, open)| (position.get(), open.since_ms)).collect();
     assert_eq!((done.get(), open), (4, vec![(1, Some(0)), (2, None), (3, None)]));
-    assert_eq!(sent(&delivery.step(10, answer(1, 2, Answer::Taken))), [(2, 1)]);
+    assert_eq!(sent(&delivery.step(10, outcome(1, 2, AttemptOutcome::Accepted))), [(2, 1)]);
 }
 
 #[test]
-fn a_subscriber_that_is_too_slow_gets_fewer_at_once() {
-    let mut delivery = Delivery::new(policy(OnDead::GoOn), Checkpoint::default());
+fn timeouts_shrink_window() {
+    let mut delivery = Delivery::new(policy(OnDead::Continue), Checkpoint::default());
     let keys = ["a", "b", "c", "d", "e", "f"].map(Some);
-    let arrivals = keys.iter().zip(1..).map(|(key, position)| arrival(position, *key)).collect();
-    let read = Input::Read { arrivals, to: Position::new(6) };
+    let records = keys.iter().zip(1..).map(|(key, position)| record(position, *key)).collect();
+    let read = DeliveryInput::Read { records, to: Position::new(6) };
     assert_eq!(sent(&delivery.step(0, read)), [(1, 1), (2, 1), (3, 1)]);
-    assert_eq!(sent(&delivery.step(0, answer(1, 1, Answer::Late))), []);
-    assert_eq!(sent(&delivery.step(0, answer(2, 1, Answer::Late))), []);
-    assert_eq!(sent(&delivery.step(0, answer(3, 1, Answer::Taken))), [(4, 1), (5, 1)]);
+    assert_eq!(sent(&delivery.step(0, outcome(1, 1, AttemptOutcome::TimedOut))), []);
+    assert_eq!(sent(&delivery.step(0, outcome(2, 1, AttemptOutcome::TimedOut))), []);
+    assert_eq!(sent(&delivery.step(0, outcome(3, 1, AttemptOutcome::Accepted))), [(4, 1), (5, 1)]);
     // One that was late is done after all.
-    assert!(delivery.waits_again(Position::new(2)) && !delivery.waits_again(Position::new(6)));
-    delivery.step(0, Input::Finished(Position::new(2)));
-    assert_eq!(sent(&delivery.step(0, answer(4, 1, Answer::Taken))), [(6, 1)]);
-    assert_eq!(sent(&delivery.step(10, Input::Timeout)), [(1, 2)]);
+    assert!(
+        delivery.is_awaiting_retry(Position::new(2))
+            && !delivery.is_awaiting_retry(Position::new(6))
+    );
+    delivery.step(0, DeliveryInput::LateAck(Position::new(2)));
+    assert_eq!(sent(&delivery.step(0, outcome(4, 1, AttemptOutcome::Accepted))), [(6, 1)]);
+    assert_eq!(sent(&delivery.step(10, DeliveryInput::Timeout)), [(1, 2)]);
     assert_eq!(delivery.count_open(), 3);
 }
 
 #[test]
-fn what_is_given_up_is_dead_and_may_hold_its_key() {
-    for on_dead in [OnDead::GoOn, OnDead::Hold] {
+fn given_up_record_follows_on_dead_policy() {
+    for on_dead in [OnDead::Continue, OnDead::Hold] {
         let mut delivery = Delivery::new(policy(on_dead), Checkpoint::default());
-        let arrivals = vec![arrival(1, Some("a")), arrival(2, Some("a"))];
-        delivery.step(0, Input::Read { arrivals, to: Position::new(2) });
-        delivery.step(0, answer(1, 1, FAILED));
-        delivery.step(99, Input::Timeout);
-        delivery.step(99, answer(1, 2, FAILED));
-        delivery.step(200, Input::Timeout);
-        let outputs = delivery.step(200, answer(1, 3, FAILED));
-        assert_eq!(outputs.dead, [Dead { position: Position::new(1), since_ms: Some(0) }]);
-        if on_dead == OnDead::GoOn {
+        let records = vec![record(1, Some("a")), record(2, Some("a"))];
+        delivery.step(0, DeliveryInput::Read { records, to: Position::new(2) });
+        delivery.step(0, outcome(1, 1, FAILED));
+        delivery.step(99, DeliveryInput::Timeout);
+        delivery.step(99, outcome(1, 2, FAILED));
+        delivery.step(200, DeliveryInput::Timeout);
+        let outputs = delivery.step(200, outcome(1, 3, FAILED));
+        assert_eq!(outputs.dead, [DeadRecord { position: Position::new(1), since_ms: Some(0) }]);
+        if on_dead == OnDead::Continue {
             assert_eq!(sent(&outputs), [(2, 1)]);
             continue;
         }
         assert_eq!(sent(&outputs), []);
         // Also the next driver holds it, until somebody decides.
         let (first, held) = (Position::new(1), delivery.checkpoint());
-        let goes_on_with = |checkpoint: Checkpoint| {
+        let resume_from = |checkpoint: Checkpoint| {
             let mut next = Delivery::new(policy(on_dead), checkpoint);
             let read = |position| {
-                let arrivals = vec![arrival(position, Some("a"))];
-                Input::Read { arrivals, to: Position::new(position) }
+                let records = vec![record(position, Some("a"))];
+                DeliveryInput::Read { records, to: Position::new(position) }
             };
             let mut first_sent = Vec::new();
-            if next.wanted() == Wanted::At(vec![first]) {
+            if next.next_read() == NextRead::At(vec![first]) {
                 first_sent = sent(&next.step(200, read(1)));
             }
             first_sent.extend(sent(&next.step(200, read(2))));
@@ -103,90 +114,90 @@ fn what_is_given_up_is_dead_and_may_hold_its_key() {
         let (mut retried, mut skipped) = (held.clone(), held.clone());
         retried.retry(first);
         skipped.skip(first);
-        assert_eq!(goes_on_with(held), []);
-        assert_eq!(goes_on_with(retried), [(1, 1)]);
-        assert_eq!(goes_on_with(skipped), [(2, 1)]);
+        assert_eq!(resume_from(held), []);
+        assert_eq!(resume_from(retried), [(1, 1)]);
+        assert_eq!(resume_from(skipped), [(2, 1)]);
     }
 }
 
 #[test]
-fn a_clock_that_was_ahead_has_nothing_tried_for_longer() {
+fn future_failure_time_does_not_extend_retries() {
     let first = Position::new(1);
-    let open = Open { since_ms: Some(1_000_000), ..Open::default() };
+    let open = OpenRecord { since_ms: Some(1_000_000), ..OpenRecord::default() };
     let checkpoint =
         Checkpoint { done: first, open: [(first, open)].into(), ..Checkpoint::default() };
-    let mut delivery = Delivery::new(policy(OnDead::GoOn), checkpoint);
-    delivery.step(0, read(vec![arrival(1, Some("a"))]));
-    delivery.step(0, answer(1, 1, FAILED));
-    delivery.step(100, Input::Timeout);
-    let dead = [Dead { position: first, since_ms: Some(0) }];
-    assert_eq!(delivery.step(100, answer(1, 2, FAILED)).dead, dead);
+    let mut delivery = Delivery::new(policy(OnDead::Continue), checkpoint);
+    delivery.step(0, read(vec![record(1, Some("a"))]));
+    delivery.step(0, outcome(1, 1, FAILED));
+    delivery.step(100, DeliveryInput::Timeout);
+    let dead = [DeadRecord { position: first, since_ms: Some(0) }];
+    assert_eq!(delivery.step(100, outcome(1, 2, FAILED)).dead, dead);
 }
 
 #[test]
-fn a_decision_changes_nothing_but_its_own_record() {
+fn retry_and_skip_affect_only_their_record() {
     let mut delivery = Delivery::new(policy(OnDead::Hold), Checkpoint::default());
     let keys = [Some("slow"), Some("a"), Some("a"), Some("b"), Some("b"), Some("c")];
-    let arrivals = keys.iter().zip(1..).map(|(key, position)| arrival(position, *key)).collect();
-    assert_eq!(sent(&delivery.step(0, read(arrivals))), [(1, 1), (2, 1), (4, 1)]);
-    assert_eq!(sent(&delivery.step(0, answer(2, 1, Answer::Refused))), [(6, 1)]);
-    assert_eq!(sent(&delivery.step(0, answer(4, 1, Answer::Refused))), []);
-    delivery.step(0, answer(6, 1, Answer::Taken));
-    let decide = |delivery: &mut Delivery, input: fn(Position) -> Input, position| {
+    let records = keys.iter().zip(1..).map(|(key, position)| record(position, *key)).collect();
+    assert_eq!(sent(&delivery.step(0, read(records))), [(1, 1), (2, 1), (4, 1)]);
+    assert_eq!(sent(&delivery.step(0, outcome(2, 1, AttemptOutcome::Rejected))), [(6, 1)]);
+    assert_eq!(sent(&delivery.step(0, outcome(4, 1, AttemptOutcome::Rejected))), []);
+    delivery.step(0, outcome(6, 1, AttemptOutcome::Accepted));
+    let decide = |delivery: &mut Delivery, input: fn(Position) -> DeliveryInput, position| {
         sent(&delivery.step(0, input(Position::new(position))))
     };
     // The first one is on its way all the time.
-    assert_eq!(decide(&mut delivery, Input::Skipped, 2), [(3, 1)]);
-    assert_eq!(decide(&mut delivery, Input::Retried, 4), [(4, 2)]);
-    delivery.step(0, answer(4, 2, Answer::Taken));
-    delivery.step(0, answer(3, 1, FAILED));
+    assert_eq!(decide(&mut delivery, DeliveryInput::Skipped, 2), [(3, 1)]);
+    assert_eq!(decide(&mut delivery, DeliveryInput::Retried, 4), [(4, 2)]);
+    delivery.step(0, outcome(4, 2, AttemptOutcome::Accepted));
+    delivery.step(0, outcome(3, 1, FAILED));
     // One that nobody knows any more is read again, and then comes first.
-    assert_eq!(decide(&mut delivery, Input::Retried, 2), []);
-    assert_eq!(delivery.wanted(), Wanted::At(vec![Position::new(2)]));
-    assert_eq!(sent(&delivery.step(0, read(vec![arrival(2, Some("a"))]))), [(2, 1)]);
-    assert_eq!(decide(&mut delivery, Input::Retried, 1), [], "it is tried as it is");
-    delivery.step(0, answer(5, 1, Answer::Taken));
-    delivery.step(0, answer(2, 1, Answer::Taken));
-    assert_eq!(sent(&delivery.step(10, Input::Timeout)), [(3, 2)]);
+    assert_eq!(decide(&mut delivery, DeliveryInput::Retried, 2), []);
+    assert_eq!(delivery.next_read(), NextRead::At(vec![Position::new(2)]));
+    assert_eq!(sent(&delivery.step(0, read(vec![record(2, Some("a"))]))), [(2, 1)]);
+    assert_eq!(decide(&mut delivery, DeliveryInput::Retried, 1), [], "it is tried as it is");
+    delivery.step(0, outcome(5, 1, AttemptOutcome::Accepted));
+    delivery.step(0, outcome(2, 1, AttemptOutcome::Accepted));
+    assert_eq!(sent(&delivery.step(10, DeliveryInput::Timeout)), [(3, 2)]);
 }
 
 #[test]
-fn what_is_held_stays_so_when_an_older_one_is_tried_again() {
-    let mut delivery = Delivery::new(policy(OnDead::GoOn), Checkpoint::default());
-    let arrivals = (1..=3).map(|position| arrival(position, Some("a"))).collect();
-    delivery.step(0, read(arrivals));
-    delivery.step(0, answer(1, 1, Answer::Refused));
-    delivery.treat(policy(OnDead::Hold));
-    delivery.step(0, answer(2, 1, Answer::Refused));
-    delivery.step(0, Input::Retried(Position::new(1)));
-    assert_eq!(sent(&delivery.step(0, read(vec![arrival(1, Some("a"))]))), [(1, 1)]);
-    assert_eq!(sent(&delivery.step(0, answer(1, 1, Answer::Taken))), []);
-    assert_eq!(sent(&delivery.step(0, Input::Skipped(Position::new(2)))), [(3, 1)]);
+fn retrying_older_record_keeps_newer_one_held() {
+    let mut delivery = Delivery::new(policy(OnDead::Continue), Checkpoint::default());
+    let records = (1..=3).map(|position| record(position, Some("a"))).collect();
+    delivery.step(0, read(records));
+    delivery.step(0, outcome(1, 1, AttemptOutcome::Rejected));
+    delivery.set_policy(policy(OnDead::Hold));
+    delivery.step(0, outcome(2, 1, AttemptOutcome::Rejected));
+    delivery.step(0, DeliveryInput::Retried(Position::new(1)));
+    assert_eq!(sent(&delivery.step(0, read(vec![record(1, Some("a"))]))), [(1, 1)]);
+    assert_eq!(sent(&delivery.step(0, outcome(1, 1, AttemptOutcome::Accepted))), []);
+    assert_eq!(sent(&delivery.step(0, DeliveryInput::Skipped(Position::new(2)))), [(3, 1)]);
 }
 
 #[test]
-fn a_new_version_of_the_subscriber_gets_at_once_what_the_old_one_failed_at() {
-    let mut delivery = Delivery::new(policy(OnDead::GoOn), Checkpoint::default());
-    delivery.step(0, read(vec![arrival(1, Some("a")), arrival(2, Some("b"))]));
+fn subscriber_change_resets_backoff() {
+    let mut delivery = Delivery::new(policy(OnDead::Continue), Checkpoint::default());
+    delivery.step(0, read(vec![record(1, Some("a")), record(2, Some("b"))]));
     let retry_after = Some(Duration::from_millis(90));
-    delivery.step(0, answer(1, 1, Answer::Failed { retry_after }));
+    delivery.step(0, outcome(1, 1, AttemptOutcome::Failed { retry_after }));
     assert_eq!(delivery.next_timeout(), Some(90));
-    assert_eq!(sent(&delivery.step(1, Input::Renewed)), [(1, 2)]);
-    delivery.step(1, answer(1, 2, FAILED));
+    assert_eq!(sent(&delivery.step(1, DeliveryInput::SubscriberChanged)), [(1, 2)]);
+    delivery.step(1, outcome(1, 2, FAILED));
     assert_eq!(delivery.next_timeout(), Some(11), "pauses begin anew");
 }
 
 #[test]
-fn a_key_that_is_stuck_holds_up_no_other_however_much_waits_for_it() {
-    let stuck = |position| arrival(position, Some("stuck"));
+fn large_backlog_does_not_block_other_keys() {
+    let stuck = |position| record(position, Some("stuck"));
     let mut delivery = Delivery::new(policy(OnDead::Hold), Checkpoint::default());
     delivery.step(0, read(vec![stuck(1)]));
-    delivery.step(0, answer(1, 1, Answer::Refused));
+    delivery.step(0, outcome(1, 1, AttemptOutcome::Rejected));
     delivery.step(0, read((2..=3000).map(stuck).collect()));
-    assert_eq!(delivery.wanted(), Wanted::After(Position::new(3000)));
-    assert_eq!(sent(&delivery.step(0, read(vec![arrival(3001, Some("fine"))]))), [(3001, 1)]);
-    delivery.step(0, answer(3001, 1, Answer::Taken));
-    assert_eq!((delivery.count_open(), delivery.lacked()), (3000, None));
+    assert_eq!(delivery.next_read(), NextRead::After(Position::new(3000)));
+    assert_eq!(sent(&delivery.step(0, read(vec![record(3001, Some("fine"))]))), [(3001, 1)]);
+    delivery.step(0, outcome(3001, 1, AttemptOutcome::Accepted));
+    assert_eq!((delivery.count_open(), delivery.next_backlog_read()), (3000, None));
     let checkpoint = delivery.checkpoint();
     assert_eq!((checkpoint.done.get(), checkpoint.open.len()), (3001, 10), "it stays small");
 
@@ -194,172 +205,176 @@ fn a_key_that_is_stuck_holds_up_no_other_however_much_waits_for_it() {
     let mut next = Delivery::new(policy(OnDead::Hold), checkpoint);
     next.step(0, read((1..=10).map(stuck).collect()));
     for mut delivery in [delivery, next] {
-        let mut told = sent(&delivery.step(0, Input::Skipped(Position::new(1))));
-        let mut nth = 0;
-        while let Some((position, attempt)) = told.get(nth).copied() {
-            nth += 1;
-            told.extend(sent(&delivery.step(0, answer(position, attempt, Answer::Taken))));
-            if let Some(after) = delivery.lacked() {
+        let mut delivered = sent(&delivery.step(0, DeliveryInput::Skipped(Position::new(1))));
+        let mut index = 0;
+        while let Some((position, attempt)) = delivered.get(index).copied() {
+            index += 1;
+            delivered.extend(sent(
+                &delivery.step(0, outcome(position, attempt, AttemptOutcome::Accepted)),
+            ));
+            if let Some(after) = delivery.next_backlog_read() {
                 let to = Position::new((after.get() + 100).min(3001));
-                let arrivals = (after.get() + 1..=to.get().min(3000)).map(stuck).collect();
-                told.extend(sent(&delivery.step(0, Input::ReadAgain { after, arrivals, to })));
+                let records = (after.get() + 1..=to.get().min(3000)).map(stuck).collect();
+                delivered.extend(sent(
+                    &delivery.step(0, DeliveryInput::BacklogRead { after, records, to }),
+                ));
             }
         }
-        assert!(told.into_iter().eq((2..=3000).map(|position| (position, 1))));
+        assert!(delivered.into_iter().eq((2..=3000).map(|position| (position, 1))));
         let done = Position::new(3001);
         assert_eq!(delivery.checkpoint(), Checkpoint { done, ..Checkpoint::default() });
     }
 }
 
 #[test]
-fn the_next_driver_knows_of_what_was_on_its_way() {
-    let mut delivery = Delivery::new(policy(OnDead::GoOn), Checkpoint::default());
-    delivery.step(0, read(vec![arrival(1, Some("a")), arrival(2, Some("b"))]));
+fn checkpoint_includes_in_flight_records_on_stop() {
+    let mut delivery = Delivery::new(policy(OnDead::Continue), Checkpoint::default());
+    delivery.step(0, read(vec![record(1, Some("a")), record(2, Some("b"))]));
     assert_eq!(delivery.checkpoint(), Checkpoint::default());
-    delivery.leave();
-    let open = [1, 2].map(|position| (Position::new(position), Open::default())).into();
+    delivery.prepare_stop();
+    let open = [1, 2].map(|position| (Position::new(position), OpenRecord::default())).into();
     let done = Position::new(2);
     assert_eq!(delivery.checkpoint(), Checkpoint { done, open, ..Checkpoint::default() });
 }
 
 /// What a driver does, at random.
 #[derive(Clone, Debug)]
-enum Step {
-    Answer(Index, Answer),
+enum DriverAction {
+    Respond(Index, AttemptOutcome),
     Crash,
     Read(usize),
     Save,
     Wait(u64),
 }
 
-fn step() -> impl Strategy<Value = Step> {
-    let answer = prop_oneof![6 => Just(Answer::Taken), 2 => Just(FAILED), 1 => Just(Answer::Late), 1 => Just(Answer::Refused)];
+fn any_action() -> impl Strategy<Value = DriverAction> {
+    let result = prop_oneof![6 => Just(AttemptOutcome::Accepted), 2 => Just(FAILED), 1 => Just(AttemptOutcome::TimedOut), 1 => Just(AttemptOutcome::Rejected)];
     prop_oneof![
-        8 => (any::<Index>(), answer).prop_map(|(which, answer)| Step::Answer(which, answer)),
-        1 => Just(Step::Crash),
-        3 => (1_usize..6).prop_map(Step::Read),
-        2 => Just(Step::Save),
-        3 => (1_u64..30).prop_map(Step::Wait),
+        8 => (any::<Index>(), result).prop_map(|(index, result)| DriverAction::Respond(index, result)),
+        1 => Just(DriverAction::Crash),
+        3 => (1_usize..6).prop_map(DriverAction::Read),
+        2 => Just(DriverAction::Save),
+        3 => (1_u64..30).prop_map(DriverAction::Wait),
     ]
 }
 
 /// A driver over a log of keys, and what it has seen.
-struct Run {
+struct TestDriver {
     log: Vec<Option<&'static str>>,
     delivery: Delivery,
     now_ms: u64,
-    on_their_way: Vec<Sent>,
+    in_flight: Vec<DeliveryAttempt>,
     /// Taken, refused or given up, as far as the present driver can know.
     finished: BTreeSet<Position>,
     saved: (Checkpoint, BTreeSet<Position>),
 }
 
-impl Run {
-    fn arrival(&self, position: Position) -> Arrival {
-        let nth = usize::try_from(position.get()).expect("small") - 1;
-        arrival(position.get(), self.log[nth])
+impl TestDriver {
+    fn record(&self, position: Position) -> MatchedRecord {
+        let index = usize::try_from(position.get()).expect("small") - 1;
+        record(position.get(), self.log[index])
     }
 
     fn read(&mut self, count: usize) -> Result<(), TestCaseError> {
-        if let Some(after) = self.delivery.lacked() {
+        if let Some(after) = self.delivery.next_backlog_read() {
             let to = (after.get() + count as u64).min(self.log.len() as u64);
             let positions = (after.get() + 1..=to).map(Position::new);
-            let arrivals = positions.map(|position| self.arrival(position)).collect();
-            self.step(Input::ReadAgain { after, arrivals, to: Position::new(to) })?;
+            let records = positions.map(|position| self.record(position)).collect();
+            self.step(DeliveryInput::BacklogRead { after, records, to: Position::new(to) })?;
         }
-        let (positions, to) = match self.delivery.wanted() {
-            Wanted::After(after) => {
+        let (positions, to) = match self.delivery.next_read() {
+            NextRead::After(after) => {
                 let to = (after.get() + count as u64).min(self.log.len() as u64);
                 ((after.get() + 1..=to).map(Position::new).collect(), Position::new(to))
             }
-            Wanted::At(mut positions) => {
+            NextRead::At(mut positions) => {
                 positions.truncate(count);
                 let to = *positions.last().expect("never empty");
                 (positions, to)
             }
-            Wanted::Nothing => return Ok(()),
+            NextRead::Nothing => return Ok(()),
         };
-        let arrivals = positions.into_iter().map(|position| self.arrival(position)).collect();
-        self.step(Input::Read { arrivals, to })
+        let records = positions.into_iter().map(|position| self.record(position)).collect();
+        self.step(DeliveryInput::Read { records, to })
     }
 
-    fn step(&mut self, input: Input) -> Result<(), TestCaseError> {
+    fn step(&mut self, input: DeliveryInput) -> Result<(), TestCaseError> {
         let outputs = self.delivery.step(self.now_ms, input);
         self.finished.extend(outputs.dead.iter().map(|dead| dead.position));
         for sent in outputs.send {
-            let key = self.arrival(sent.position).key;
-            let is_same = |other: &Sent| self.arrival(other.position).key == key;
-            prop_assert!(!self.on_their_way.iter().any(is_same), "two of one key at once");
+            let key = self.record(sent.position).key;
+            let is_same = |other: &DeliveryAttempt| self.record(other.position).key == key;
+            prop_assert!(!self.in_flight.iter().any(is_same), "two of one key at once");
             for position in (1..sent.position.get()).map(Position::new) {
-                let is_before = self.arrival(position).key == key;
+                let is_before = self.record(position).key == key;
                 prop_assert!(
                     !is_before || self.finished.contains(&position),
                     "{position} is left out"
                 );
             }
             prop_assert!(!self.saved.1.contains(&sent.position), "it was finished and saved");
-            self.on_their_way.push(sent);
+            self.in_flight.push(sent);
         }
-        prop_assert!(self.on_their_way.len() <= 3);
+        prop_assert!(self.in_flight.len() <= 3);
         Ok(())
     }
 
-    fn answer(&mut self, which: usize, answer: Answer) -> Result<(), TestCaseError> {
-        let sent = self.on_their_way.swap_remove(which);
-        if answer == Answer::Taken {
+    fn respond(&mut self, index: usize, result: AttemptOutcome) -> Result<(), TestCaseError> {
+        let sent = self.in_flight.swap_remove(index);
+        if result == AttemptOutcome::Accepted {
             self.finished.insert(sent.position);
         }
-        self.step(Input::Answered { sent, answer })
+        self.step(DeliveryInput::AttemptEnded { sent, outcome: result })
     }
 }
 
 proptest! {
     #[test]
-    fn nothing_is_left_out_or_out_of_order_whenever_the_driver_dies(
+    fn delivers_everything_in_order_despite_crashes(
         log in prop::collection::vec(prop::sample::select(&KEYS[..]), 1..30),
-        steps in prop::collection::vec(step(), 0..200),
+        steps in prop::collection::vec(any_action(), 0..200),
         // So that one, two or all records of a key are known.
-        known_max in prop::sample::select(&[8, 200, 10_000][..]),
+        max_tracked in prop::sample::select(&[8, 200, 10_000][..]),
     ) {
-        let policy = Policy { known_max, ..policy(OnDead::GoOn) };
+        let policy = DeliveryPolicy { max_tracked, ..policy(OnDead::Continue) };
         let delivery = Delivery::new(policy, Checkpoint::default());
-        let (on_their_way, finished, saved) = Default::default();
-        let mut run = Run { log, delivery, now_ms: 0, on_their_way, finished, saved };
+        let (in_flight, finished, saved) = Default::default();
+        let mut driver = TestDriver { log, delivery, now_ms: 0, in_flight, finished, saved };
         for step in steps {
             match step {
-                Step::Answer(which, answer) if !run.on_their_way.is_empty() => {
-                    run.answer(which.index(run.on_their_way.len()), answer)?;
+                DriverAction::Respond(index, result) if !driver.in_flight.is_empty() => {
+                    driver.respond(index.index(driver.in_flight.len()), result)?;
                 }
-                Step::Answer(..) => {}
-                Step::Crash => {
-                    let (checkpoint, finished) = run.saved.clone();
-                    run.delivery = Delivery::new(policy, checkpoint);
-                    run.finished = finished;
-                    run.on_their_way.clear();
+                DriverAction::Respond(..) => {}
+                DriverAction::Crash => {
+                    let (checkpoint, finished) = driver.saved.clone();
+                    driver.delivery = Delivery::new(policy, checkpoint);
+                    driver.finished = finished;
+                    driver.in_flight.clear();
                 }
-                Step::Read(count) => run.read(count)?,
-                Step::Save => run.saved = (run.delivery.checkpoint(), run.finished.clone()),
-                Step::Wait(ms) => {
-                    run.now_ms += ms;
-                    run.step(Input::Timeout)?;
+                DriverAction::Read(count) => driver.read(count)?,
+                DriverAction::Save => driver.saved = (driver.delivery.checkpoint(), driver.finished.clone()),
+                DriverAction::Wait(ms) => {
+                    driver.now_ms += ms;
+                    driver.step(DeliveryInput::Timeout)?;
                 }
             }
         }
-        let state = |run: &Run| {
-            let Run { finished, delivery, .. } = run;
-            (finished.len(), delivery.open.len(), delivery.read, delivery.lacked())
+        let state = |driver: &TestDriver| {
+            let TestDriver { finished, delivery, .. } = driver;
+            (finished.len(), delivery.open.len(), delivery.read_position, delivery.next_backlog_read())
         };
-        while run.finished.len() < run.log.len() || run.delivery.count_open() > 0 || run.delivery.is_behind() {
-            let before = state(&run);
-            run.read(100)?;
-            run.now_ms = run.delivery.next_timeout().unwrap_or(run.now_ms).max(run.now_ms);
-            run.step(Input::Timeout)?;
-            while !run.on_their_way.is_empty() {
-                run.answer(0, Answer::Taken)?;
+        while driver.finished.len() < driver.log.len() || driver.delivery.count_open() > 0 || driver.delivery.has_backlog() {
+            let before = state(&driver);
+            driver.read(100)?;
+            driver.now_ms = driver.delivery.next_timeout().unwrap_or(driver.now_ms).max(driver.now_ms);
+            driver.step(DeliveryInput::Timeout)?;
+            while !driver.in_flight.is_empty() {
+                driver.respond(0, AttemptOutcome::Accepted)?;
             }
-            prop_assert_ne!(before, state(&run), "it goes on");
+            prop_assert_ne!(before, state(&driver), "it goes on");
         }
-        let done = Position::new(run.log.len() as u64);
-        prop_assert_eq!(run.delivery.checkpoint(), Checkpoint { done, ..Checkpoint::default() });
+        let done = Position::new(driver.log.len() as u64);
+        prop_assert_eq!(driver.delivery.checkpoint(), Checkpoint { done, ..Checkpoint::default() });
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use synod_base::Backoff;
-use synod_delivery::Sent;
+use synod_delivery::DeliveryAttempt;
 use synod_store::Position;
 
 const BACKOFF: Backoff = Backoff::from_millis(50, 1_000);
@@ -13,7 +13,7 @@ const BACKOFF: Backoff = Backoff::from_millis(50, 1_000);
 /// it arrives.
 #[derive(Debug, Default)]
 pub(super) struct Away {
-    waiting: BTreeMap<Position, Sent>,
+    waiting: BTreeMap<Position, DeliveryAttempt>,
     pause: Duration,
     /// When to ask next; `None` while one does.
     asks_ms: Option<u64>,
@@ -22,7 +22,7 @@ pub(super) struct Away {
 
 impl Away {
     /// Nobody was there to take an event.
-    pub(super) fn on_absent(&mut self, now_ms: u64, sent: Sent, reason: String) {
+    pub(super) fn on_absent(&mut self, now_ms: u64, sent: DeliveryAttempt, reason: String) {
         self.waiting.insert(sent.position, sent);
         self.reason = Some(reason);
         self.pause = BACKOFF.after(self.pause);
@@ -31,12 +31,12 @@ impl Away {
     }
 
     /// Somebody is there: all that waited can go.
-    pub(super) fn on_present(&mut self) -> impl Iterator<Item = Sent> + use<> {
+    pub(super) fn on_present(&mut self) -> impl Iterator<Item = DeliveryAttempt> + use<> {
         std::mem::take(self).waiting.into_values()
     }
 
     /// Keeps an event that can't go now. Says whether it does.
-    pub(super) fn holds(&mut self, sent: Sent) -> bool {
+    pub(super) fn holds(&mut self, sent: DeliveryAttempt) -> bool {
         if self.reason.is_some() {
             self.waiting.insert(sent.position, sent);
         }
@@ -44,7 +44,7 @@ impl Away {
     }
 
     /// The event that asks now, if it is time.
-    pub(super) fn ask(&mut self, now_ms: u64) -> Option<Sent> {
+    pub(super) fn ask(&mut self, now_ms: u64) -> Option<DeliveryAttempt> {
         self.asks_ms.take_if(|asks_ms| *asks_ms <= now_ms)?;
         self.waiting.pop_first().map(|(_, sent)| sent)
     }

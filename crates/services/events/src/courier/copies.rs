@@ -38,7 +38,7 @@ impl Copies {
         let give_up_ms = u64::try_from(spec.give_up.as_millis()).unwrap_or(u64::MAX);
         let ends_ms = now_ms.saturating_add(give_up_ms);
         let begun = checkpoint.open.iter().filter(|(position, open)| {
-            let is_begun = open.since_ms.is_some() || open.lent.is_some();
+            let is_begun = open.since_ms.is_some() || open.lease.is_some();
             is_begun && !open.is_held && !checkpoint.copies.contains(position)
         });
         let letters = begun.map(|(position, _)| (*position, desk.letters.get(*position)));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use synod_controller::StoreBackoff;
-use synod_delivery::Sent;
+use synod_delivery::DeliveryAttempt;
 use synod_keyspace::Error as Refused;
 use synod_spec::{App, Retention, Subscription};
 use synod_store::{
@@ -60,7 +60,7 @@ pub(crate) struct Page {
 pub(crate) enum Done {
     Answered {
         name: Arc<str>,
-        sent: Sent,
+        sent: DeliveryAttempt,
         reply: Reply,
     },
     Begun,
@@ -68,7 +68,7 @@ pub(crate) enum Done {
         name: Arc<str>,
         gone: Vec<Position>,
         /// The attempts that did not fit into the response.
-        excess: Vec<Sent>,
+        excess: Vec<DeliveryAttempt>,
     },
     /// Some of a page may have been removed before.
     Read {
@@ -170,7 +170,12 @@ impl Desk {
     }
 
     /// Brings an event to its service.
-    pub(super) fn post(&self, subscription: &Arc<Subscription>, name: &Arc<str>, sent: Sent) {
+    pub(super) fn post(
+        &self,
+        subscription: &Arc<Subscription>,
+        name: &Arc<str>,
+        sent: DeliveryAttempt,
+    ) {
         let letter = self.letters.get(sent.position);
         let (store, keyspace) = (Arc::clone(&self.store), self.keyspace);
         let (post, app) = (Arc::clone(&self.post), Arc::clone(&self.app));
@@ -193,14 +198,16 @@ impl Desk {
     }
 
     /// Gives events to somebody who pulls them.
-    pub(super) fn hand_out(&self, name: &Arc<str>, pull: Pull, sent: Vec<Sent>) {
+    pub(super) fn hand_out(&self, name: &Arc<str>, pull: Pull, sent: Vec<DeliveryAttempt>) {
         let letters = sent.iter().map(|sent| (*sent, self.letters.get(sent.position)));
         let letters: Vec<_> = letters.collect();
         let (store, keyspace, name) = (Arc::clone(&self.store), self.keyspace, Arc::clone(name));
         self.work.push(Box::pin(async move {
             let (mut pulled, mut gone) = (Vec::new(), Vec::new());
             let (mut bytes, mut excess) = (0, Vec::new());
-            for (index, (Sent { position, attempt }, letter)) in letters.into_iter().enumerate() {
+            for (index, (DeliveryAttempt { position, attempt }, letter)) in
+                letters.into_iter().enumerate()
+            {
                 let letter = match letter {
                     None => fetch(&*store, keyspace, position).await,
                     letter => Ok(letter),

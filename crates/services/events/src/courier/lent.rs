@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_delivery::{Checkpoint, Lent, Sent};
+use synod_delivery::{Checkpoint, DeliveryAttempt, DeliveryLease};
 use synod_store::Position;
 
 /// Events that a service had when the daemon before this one ended.
 #[derive(Debug, Default)]
 pub(super) struct Borrowed {
-    lent: BTreeMap<Position, Lent>,
+    lent: BTreeMap<Position, DeliveryLease>,
     /// Those whose turn has come again.
-    waiting: BTreeMap<Position, Sent>,
+    waiting: BTreeMap<Position, DeliveryAttempt>,
 }
 
 /// What others were at work on when the daemon before this one ended. Its clock may have been ahead: nobody has an event
@@ -20,31 +20,31 @@ pub(super) fn lent(
     checkpoint: &Checkpoint,
     now_ms: u64,
     timeout_ms: u64,
-) -> impl Iterator<Item = (Position, Lent)> {
+) -> impl Iterator<Item = (Position, DeliveryLease)> {
     let lent = checkpoint
         .open
         .iter()
-        .filter_map(|(position, open)| Some((*position, open.lent.as_ref()?)));
+        .filter_map(|(position, open)| Some((*position, open.lease.as_ref()?)));
     lent.map(move |(position, lent)| {
         let since_ms = lent.since_ms.min(now_ms);
         let until_ms = lent.until_ms.min(now_ms.saturating_add(timeout_ms));
-        (position, Lent { since_ms, until_ms, by: lent.by.clone() })
+        (position, DeliveryLease { since_ms, until_ms, holders: lent.holders.clone() })
     })
 }
 
 /// Keeps the remaining time of a lease when the clock jumps forward.
-pub(super) fn postpone(lent: &mut Lent, ahead_ms: u64) {
+pub(super) fn postpone(lent: &mut DeliveryLease, ahead_ms: u64) {
     lent.since_ms = lent.since_ms.saturating_add(ahead_ms);
     lent.until_ms = lent.until_ms.saturating_add(ahead_ms);
 }
 
 impl Borrowed {
-    pub(super) fn new(lent: impl Iterator<Item = (Position, Lent)>) -> Self {
+    pub(super) fn new(lent: impl Iterator<Item = (Position, DeliveryLease)>) -> Self {
         Self { lent: lent.collect(), waiting: BTreeMap::new() }
     }
 
     /// Keeps an event that the service may be at work on. Says whether it does.
-    pub(super) fn holds(&mut self, now_ms: u64, sent: Sent) -> bool {
+    pub(super) fn holds(&mut self, now_ms: u64, sent: DeliveryAttempt) -> bool {
         let is_at_work = self.lent.get(&sent.position).is_some_and(|lent| lent.until_ms > now_ms);
         if is_at_work {
             self.waiting.insert(sent.position, sent);
@@ -59,7 +59,7 @@ impl Borrowed {
     }
 
     /// An event that is to be sent again now.
-    pub(super) fn over(&mut self, now_ms: u64) -> Option<Sent> {
+    pub(super) fn over(&mut self, now_ms: u64) -> Option<DeliveryAttempt> {
         let is_over = |position: &&Position| self.lent[position].until_ms <= now_ms;
         let position = *self.waiting.keys().find(is_over)?;
         self.lent.remove(&position);
@@ -75,7 +75,7 @@ impl Borrowed {
     /// Only these instances are there.
     pub(super) fn on_present(&mut self, present: &BTreeSet<String>) {
         for lent in self.lent.values_mut() {
-            if !lent.by.iter().any(|one| present.contains(one)) {
+            if !lent.holders.iter().any(|one| present.contains(one)) {
                 lent.until_ms = 0;
             }
         }
@@ -87,7 +87,7 @@ impl Borrowed {
     }
 
     /// What the next daemon has to know, if this one ends.
-    pub(super) fn lent(&self) -> impl Iterator<Item = (Position, &Lent)> {
+    pub(super) fn lent(&self) -> impl Iterator<Item = (Position, &DeliveryLease)> {
         self.lent.iter().map(|(position, lent)| (*position, lent))
     }
 
@@ -99,22 +99,23 @@ impl Borrowed {
 
 #[cfg(test)]
 mod tests {
-    use synod_delivery::Open;
+    use synod_delivery::OpenRecord;
 
     use super::*;
 
     fn checkpoint(lent: &[(u64, u64, u64)]) -> Checkpoint {
         let open = lent.iter().map(|(position, since_ms, until_ms)| {
             let by = ["old".to_owned()].into();
-            let lent = Some(Lent { since_ms: *since_ms, until_ms: *until_ms, by });
-            (Position::new(*position), Open { lent, ..Open::default() })
+            let lent =
+                Some(DeliveryLease { since_ms: *since_ms, until_ms: *until_ms, holders: by });
+            (Position::new(*position), OpenRecord { lease: lent, ..OpenRecord::default() })
         });
         Checkpoint { open: open.collect(), ..Checkpoint::default() }
     }
 
     #[test]
     fn what_somebody_may_be_at_work_on_is_sent_again_when_its_time_is_over_or_they_are_gone() {
-        let sent = |position| Sent { position: Position::new(position), attempt: 1 };
+        let sent = |position| DeliveryAttempt { position: Position::new(position), attempt: 1 };
         let mut borrowed = Borrowed::new(lent(&checkpoint(&[(1, 5, 10), (2, 5, 90)]), 6, 90));
         assert!(
             borrowed.holds(6, sent(1)) && borrowed.holds(6, sent(2)) && !borrowed.holds(6, sent(3))

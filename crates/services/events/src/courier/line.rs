@@ -7,7 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_delivery::{
-    Answer, Arrival, Checkpoint, Delivery, Input, Lent, OnDead, Outputs, Policy, Sent, Wanted,
+    AttemptOutcome, Checkpoint, Delivery, DeliveryAttempt, DeliveryInput, DeliveryLease,
+    DeliveryOutputs, DeliveryPolicy, MatchedRecord, NextRead, OnDead,
 };
 use synod_spec::Subscription;
 use synod_store::{Position, RecordsResponse, Revision};
@@ -87,7 +88,7 @@ pub(super) struct Line {
     delivery: Delivery,
     saving: Saving,
     /// Attempts that no answer has come for, and who may have them.
-    on_their_way: BTreeMap<Position, (Sent, Lent)>,
+    on_their_way: BTreeMap<Position, (DeliveryAttempt, DeliveryLease)>,
     away: Away,
     borrowed: Borrowed,
     pulls: Pulls,
@@ -151,7 +152,7 @@ impl Line {
                 self.away.ask_now();
                 self.is_renewed = true;
             }
-            self.delivery.treat(policy(spec));
+            self.delivery.set_policy(policy(spec));
             self.spec = Arc::new(spec.clone());
         }
         let staff = scene.staff_of(spec);
@@ -180,14 +181,14 @@ impl Line {
     /// Sends nothing new any more. Those who have events may go on with them.
     pub(super) fn leave(&mut self, goes_on: bool) {
         self.pauses = true;
-        self.delivery.leave();
+        self.delivery.prepare_stop();
         let lent = self.lent().filter(|_| goes_on);
         let lent = lent.map(|(position, lent)| (position, lent.clone())).collect();
-        self.saving.on_leave(self.delivery.read(), lent);
+        self.saving.on_leave(self.delivery.read_position(), lent);
     }
 
     /// What others are at work on.
-    fn lent(&self) -> impl Iterator<Item = (Position, &Lent)> {
+    fn lent(&self) -> impl Iterator<Item = (Position, &DeliveryLease)> {
         let posted = self.on_their_way.iter().map(|(position, (_, lent))| (*position, lent));
         posted.chain(self.borrowed.lent()).chain(self.pulls.lent())
     }
@@ -216,10 +217,10 @@ impl Line {
         }
         self.delivery.set_suspended(self.saving.is_backlogged());
         if std::mem::take(&mut self.is_renewed) {
-            self.step(now_ms, Input::Renewed, desk);
+            self.step(now_ms, DeliveryInput::SubscriberChanged, desk);
         }
         if self.delivery.next_timeout().is_some_and(|at_ms| at_ms <= now_ms) {
-            self.step(now_ms, Input::Timeout, desk);
+            self.step(now_ms, DeliveryInput::Timeout, desk);
         }
         if let Some(sent) = self.away.ask(now_ms) {
             self.post(now_ms, sent, desk);
@@ -228,7 +229,13 @@ impl Line {
             self.send(now_ms, sent, desk);
         }
         while let Some((sent, reason)) = self.pulls.expired(now_ms) {
-            self.on_answer(now_ms, sent, Answer::Failed { retry_after: None }, reason, desk);
+            self.on_answer(
+                now_ms,
+                sent,
+                AttemptOutcome::Failed { retry_after: None },
+                reason,
+                desk,
+            );
         }
         while let Some((pull, sent)) = self.pulls.serve(now_ms, millis(self.spec.timeout)) {
             desk.hand_out(&self.name, pull, sent);
@@ -252,7 +259,7 @@ impl Line {
         };
         for decision in decisions {
             match decision {
-                Input::Skipped(position) if self.delivery.has_failed(position) => {
+                DeliveryInput::Skipped(position) if self.delivery.has_failed(position) => {
                     self.abandon(now_ms, position, desk);
                 }
                 decision => self.step(now_ms, decision, desk),
@@ -274,14 +281,14 @@ impl Line {
                 self.post(now_ms, sent, desk);
             }
         }
-        self.step(now_ms, Input::Abandoned(position), desk);
+        self.step(now_ms, DeliveryInput::Abandoned(position), desk);
     }
 
     /// Goes on from what the manifest and the store say now, if it has to and nothing is on its way.
     pub(super) fn begin_anew(&mut self) {
         let is_moved = self.saving.is_moved(&self.stored);
         // Told here, and not only in the turn that follows: nothing may come that would bring another one.
-        self.pauses |= is_moved || (self.key != self.spec.key && !self.delivery.is_behind());
+        self.pauses |= is_moved || (self.key != self.spec.key && !self.delivery.has_backlog());
         let is_busy = !self.on_their_way.is_empty() || self.saving.is_writing();
         if !self.pauses || self.retires || is_busy {
             return;
@@ -303,15 +310,15 @@ impl Line {
 
     /// Asks for the events that are wanted. Says when to ask again.
     fn read(&mut self, now_ms: u64, desk: &mut Desk) -> Option<u64> {
-        let wanted = match self.delivery.wanted() {
-            Wanted::After(after) => Some(Page { after, waits: true }),
-            Wanted::At(positions) => {
+        let wanted = match self.delivery.next_read() {
+            NextRead::After(after) => Some(Page { after, waits: true }),
+            NextRead::At(positions) => {
                 let after = Position::new(positions.first()?.get() - 1);
                 Some(Page { after, waits: false })
             }
-            Wanted::Nothing => None,
+            NextRead::Nothing => None,
         };
-        let lacked = self.delivery.lacked().map(|after| Page { after, waits: false });
+        let lacked = self.delivery.next_backlog_read().map(|after| Page { after, waits: false });
         let mut rests_until_ms = None;
         for (reading, page) in [(&mut self.reading, wanted), (&mut self.reading_again, lacked)] {
             let Some(page) = page.filter(|page| *reading != Some(*page)) else { continue };
@@ -344,7 +351,7 @@ impl Line {
             }
             let Some(letter) = desk.letters.open(record) else { continue };
             let key = self.key.as_ref().map(|attribute| key_of(&letter.event, attribute));
-            arrivals.push(Arrival { position: record.position, key });
+            arrivals.push(MatchedRecord { position: record.position, key });
         }
         // Also when what was wanted is not kept any more.
         let to = if page.waits { found.next } else { found.next.max(page.after.next()) };
@@ -353,10 +360,10 @@ impl Line {
         }
         if is_again {
             let (after, arrivals) = (page.after, arrivals.clone());
-            self.step(now_ms, Input::ReadAgain { after, arrivals, to }, desk);
+            self.step(now_ms, DeliveryInput::BacklogRead { after, records: arrivals, to }, desk);
         }
         if is_next {
-            self.step(now_ms, Input::Read { arrivals, to }, desk);
+            self.step(now_ms, DeliveryInput::Read { records: arrivals, to }, desk);
         }
     }
 
@@ -364,15 +371,16 @@ impl Line {
     fn missing(
         &self,
         page: Page,
-        arrivals: &[Arrival],
+        arrivals: &[MatchedRecord],
         to: Position,
     ) -> Option<(Position, Position)> {
-        let Wanted::At(positions) = self.delivery.wanted() else {
+        let NextRead::At(positions) = self.delivery.next_read() else {
             return Some((page.after.next(), to));
         };
         let is_there = |one: &Position| arrivals.iter().any(|other| other.position == *one);
         // The page also passes the events that the subscription had not read yet.
-        let unread = (self.delivery.read() < to).then(|| [self.delivery.read().next(), to]);
+        let unread = (self.delivery.read_position() < to)
+            .then(|| [self.delivery.read_position().next(), to]);
         let open = positions.into_iter().filter(|one| *one <= to && !is_there(one));
         let mut missing = open.chain(unread.into_iter().flatten());
         let first = missing.next()?;
@@ -413,9 +421,11 @@ impl Line {
                 Acked::Now(sent) => self.on_ack(now_ms, sent, ack, desk),
                 Acked::Soon => {}
                 // Nobody has had it since its lease ended.
-                Acked::Another if ack == Ack::Taken && self.delivery.waits_again(position) => {
+                Acked::Another
+                    if ack == Ack::Taken && self.delivery.is_awaiting_retry(position) =>
+                {
                     self.saving.on_progress(position);
-                    self.step(now_ms, Input::Finished(position), desk);
+                    self.step(now_ms, DeliveryInput::LateAck(position), desk);
                 }
                 Acked::Another => late.push(position),
             }
@@ -423,11 +433,11 @@ impl Line {
         let _ = acks.answer.send(late);
     }
 
-    fn on_ack(&mut self, now_ms: u64, sent: Sent, ack: Ack, desk: &mut Desk) {
+    fn on_ack(&mut self, now_ms: u64, sent: DeliveryAttempt, ack: Ack, desk: &mut Desk) {
         let (answer, reason) = match ack {
-            Ack::Failed => (Answer::Failed { retry_after: None }, "failed"),
-            Ack::Refused => (Answer::Refused, "refused"),
-            Ack::Taken => (Answer::Taken, ""),
+            Ack::Failed => (AttemptOutcome::Failed { retry_after: None }, "failed"),
+            Ack::Refused => (AttemptOutcome::Rejected, "refused"),
+            Ack::Taken => (AttemptOutcome::Accepted, ""),
         };
         self.on_answer(now_ms, sent, answer, reason.to_owned(), desk);
     }
@@ -437,12 +447,12 @@ impl Line {
         for position in gone {
             let Some(sent) = self.pulls.let_go(position) else { continue };
             self.on_removed(now_ms, position, position);
-            self.on_answer(now_ms, sent, Answer::Taken, String::new(), desk);
+            self.on_answer(now_ms, sent, AttemptOutcome::Accepted, String::new(), desk);
         }
     }
 
     /// Offers the events again that did not fit into the response to a pull.
-    pub(super) fn on_excess(&mut self, now_ms: u64, excess: Vec<Sent>, desk: &Desk) {
+    pub(super) fn on_excess(&mut self, now_ms: u64, excess: Vec<DeliveryAttempt>, desk: &Desk) {
         for sent in excess {
             let Some(sent) = self.pulls.cancel(sent).filter(|_| !self.pauses) else { continue };
             if self.spec.to.is_some() {
@@ -454,8 +464,14 @@ impl Line {
     }
 
     /// A service answered, or could not.
-    pub(super) fn on_reply(&mut self, now_ms: u64, sent: Sent, reply: &Reply, desk: &mut Desk) {
-        let is_it = |(known, _): &(Sent, Lent)| *known == sent;
+    pub(super) fn on_reply(
+        &mut self,
+        now_ms: u64,
+        sent: DeliveryAttempt,
+        reply: &Reply,
+        desk: &mut Desk,
+    ) {
+        let is_it = |(known, _): &(DeliveryAttempt, DeliveryLease)| *known == sent;
         if !self.on_their_way.get(&sent.position).is_some_and(is_it) {
             return;
         }
@@ -476,29 +492,31 @@ impl Line {
     fn on_answer(
         &mut self,
         now_ms: u64,
-        sent: Sent,
-        answer: Answer,
+        sent: DeliveryAttempt,
+        answer: AttemptOutcome,
         reason: String,
         desk: &mut Desk,
     ) {
-        let Sent { position, attempt } = sent;
+        let DeliveryAttempt { position, attempt } = sent;
         self.saving.on_progress(position);
-        if answer != Answer::Taken {
+        if answer != AttemptOutcome::Accepted {
             tracing::debug!(subscription = &*self.name, %position, attempt, reason, "not taken");
             let failure = Failure { position: position.get(), reason, attempt, at_ms: now_ms };
             Arc::make_mut(&mut self.failures).insert(position, failure.clone());
             self.failure = Some(failure);
         }
-        self.step(now_ms, Input::Answered { sent, answer }, desk);
+        self.step(now_ms, DeliveryInput::AttemptEnded { sent, outcome: answer }, desk);
     }
 
-    fn step(&mut self, now_ms: u64, input: Input, desk: &mut Desk) {
+    fn step(&mut self, now_ms: u64, input: DeliveryInput, desk: &mut Desk) {
         let may_finish = match input {
-            Input::Abandoned(at) | Input::Finished(at) | Input::Skipped(at) => Some(at),
-            Input::Answered { sent, .. } => Some(sent.position),
+            DeliveryInput::Abandoned(at)
+            | DeliveryInput::LateAck(at)
+            | DeliveryInput::Skipped(at) => Some(at),
+            DeliveryInput::AttemptEnded { sent, .. } => Some(sent.position),
             _ => None,
         };
-        let Outputs { send, dead } = self.delivery.step(now_ms, input);
+        let DeliveryOutputs { send, dead } = self.delivery.step(now_ms, input);
         if let Some(position) = may_finish
             && self.failures.contains_key(&position)
             && !self.delivery.is_open(position)
@@ -541,15 +559,16 @@ impl Line {
         }
     }
 
-    fn send(&mut self, now_ms: u64, sent: Sent, desk: &Desk) {
+    fn send(&mut self, now_ms: u64, sent: DeliveryAttempt, desk: &Desk) {
         if !self.away.holds(sent) {
             self.post(now_ms, sent, desk);
         }
     }
 
-    fn post(&mut self, now_ms: u64, sent: Sent, desk: &Desk) {
+    fn post(&mut self, now_ms: u64, sent: DeliveryAttempt, desk: &Desk) {
         let until_ms = now_ms.saturating_add(millis(self.spec.timeout));
-        let lent = Lent { since_ms: now_ms, until_ms, by: Arc::clone(&self.staff.running) };
+        let lent =
+            DeliveryLease { since_ms: now_ms, until_ms, holders: Arc::clone(&self.staff.running) };
         self.on_their_way.insert(sent.position, (sent, lent));
         desk.post(&self.spec, &self.name, sent);
     }
@@ -560,7 +579,7 @@ impl Line {
             name: self.name.to_string(),
             on: self.spec.on.clone(),
             checkpoint: Checkpoint { removed, ..self.delivery.checkpoint() },
-            read: self.delivery.read(),
+            read: self.delivery.read_position(),
             open: self.delivery.count_open(),
             waits: self.waits(),
             failure: self.failure.clone(),
@@ -593,8 +612,8 @@ impl Line {
     }
 }
 
-fn at_work((position, lent): (Position, &Lent)) -> AtWork {
-    let Lent { since_ms, until_ms, by } = lent;
+fn at_work((position, lent): (Position, &DeliveryLease)) -> AtWork {
+    let DeliveryLease { since_ms, until_ms, holders: by } = lent;
     let (position, by) = (position.get(), by.to_vec());
     AtWork { position, by, since_ms: *since_ms, until_ms: *until_ms }
 }
@@ -603,17 +622,17 @@ fn full() -> String {
     "events of so many keys wait for others that no further ones are looked at".to_owned()
 }
 
-fn policy(spec: &Subscription) -> Policy {
-    Policy {
-        side_by_side: usize::try_from(spec.side_by_side).unwrap_or(usize::MAX),
+fn policy(spec: &Subscription) -> DeliveryPolicy {
+    DeliveryPolicy {
+        concurrency: usize::try_from(spec.side_by_side).unwrap_or(usize::MAX),
         backoff_min: spec.backoff_min,
         backoff_max: spec.backoff_max,
         give_up: spec.give_up,
         on_dead: match spec.on_dead {
-            synod_spec::OnDead::GoOn => OnDead::GoOn,
+            synod_spec::OnDead::GoOn => OnDead::Continue,
             synod_spec::OnDead::Hold => OnDead::Hold,
         },
-        ..Policy::default()
+        ..DeliveryPolicy::default()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use synod_delivery::{Lent, Sent};
+use synod_delivery::{DeliveryAttempt, DeliveryLease};
 use synod_store::Position;
 use tokio::sync::oneshot;
 
@@ -56,7 +56,7 @@ pub enum Ack {
 /// What is there to be pulled, and who has what.
 #[derive(Debug, Default)]
 pub(super) struct Pulls {
-    ready: BTreeMap<Position, Sent>,
+    ready: BTreeMap<Position, DeliveryAttempt>,
     leased: BTreeMap<Position, Lease>,
     /// Those who wait, and until when.
     pullers: VecDeque<(Pull, u64)>,
@@ -68,8 +68,8 @@ pub(super) struct Pulls {
 #[derive(Debug)]
 struct Lease {
     /// The attempt. None while the subscription, which began anew, has not come to the event again.
-    sent: Option<Sent>,
-    lent: Lent,
+    sent: Option<DeliveryAttempt>,
+    lent: DeliveryLease,
     /// Whether the instance that has it has been seen. News of one that is new may be late.
     was_present: bool,
     /// What became of it meanwhile.
@@ -82,14 +82,14 @@ pub(super) enum Acked {
     /// An event of which somebody else may be in charge.
     Another,
     /// An attempt.
-    Now(Sent),
+    Now(DeliveryAttempt),
     /// One that the subscription has yet to come to again.
     Soon,
 }
 
 impl Pulls {
     /// Who has an event keeps it, also when the daemon is another one by now.
-    pub(super) fn new(lent: impl Iterator<Item = (Position, Lent)>) -> Self {
+    pub(super) fn new(lent: impl Iterator<Item = (Position, DeliveryLease)>) -> Self {
         let lease = |lent| Lease { sent: None, lent, was_present: true, ack: None };
         let leased = lent.map(|(position, lent)| (position, lease(lent)));
         Self { leased: leased.collect(), ..Self::default() }
@@ -99,7 +99,7 @@ impl Pulls {
     pub(super) fn on_present(&mut self, present: &Arc<BTreeSet<String>>) {
         self.present = Arc::clone(present);
         for Lease { lent, was_present, .. } in self.leased.values_mut() {
-            let Some(by) = lent.by.first() else { continue };
+            let Some(by) = lent.holders.first() else { continue };
             if present.contains(by) {
                 *was_present = true;
             } else if *was_present {
@@ -109,7 +109,7 @@ impl Pulls {
     }
 
     /// What the next daemon has to know, if this one ends.
-    pub(super) fn lent(&self) -> impl Iterator<Item = (Position, &Lent)> {
+    pub(super) fn lent(&self) -> impl Iterator<Item = (Position, &DeliveryLease)> {
         self.leased.iter().map(|(position, lease)| (*position, &lease.lent))
     }
 
@@ -124,7 +124,7 @@ impl Pulls {
     }
 
     /// An event may be pulled. If somebody has it already, it stays theirs; answers what became of it, if they have said so.
-    pub(super) fn on_ready(&mut self, sent: Sent) -> Option<Ack> {
+    pub(super) fn on_ready(&mut self, sent: DeliveryAttempt) -> Option<Ack> {
         let Some(lease) = self.leased.get_mut(&sent.position) else {
             self.ready.insert(sent.position, sent);
             return None;
@@ -147,7 +147,8 @@ impl Pulls {
     /// Somebody says what became of an event. Only that it is done counts from one who has it no more.
     pub(super) fn on_ack(&mut self, position: Position, ack: Ack, by: Option<&str>) -> Acked {
         if let Some(lease) = self.leased.get_mut(&position) {
-            let is_anothers = by.is_some_and(|by| lease.lent.by.iter().any(|owner| owner != by));
+            let is_anothers =
+                by.is_some_and(|by| lease.lent.holders.iter().any(|owner| owner != by));
             if is_anothers && ack != Ack::Taken {
                 return Acked::Another;
             }
@@ -170,12 +171,12 @@ impl Pulls {
     }
 
     /// Ends a lease.
-    pub(super) fn let_go(&mut self, position: Position) -> Option<Sent> {
+    pub(super) fn let_go(&mut self, position: Position) -> Option<DeliveryAttempt> {
         self.leased.remove(&position)?.sent
     }
 
     /// Cancels the lease of an attempt that did not fit into its response. Returns the attempt to offer again.
-    pub(super) fn cancel(&mut self, sent: Sent) -> Option<Sent> {
+    pub(super) fn cancel(&mut self, sent: DeliveryAttempt) -> Option<DeliveryAttempt> {
         let current = self.leased.get(&sent.position)?.sent;
         if current.is_none_or(|current| current == sent) {
             self.let_go(sent.position)
@@ -191,13 +192,13 @@ impl Pulls {
     }
 
     /// An event whose lease has ended, and why.
-    pub(super) fn expired(&mut self, now_ms: u64) -> Option<(Sent, String)> {
+    pub(super) fn expired(&mut self, now_ms: u64) -> Option<(DeliveryAttempt, String)> {
         loop {
             // Also of an event that was acknowledged, and to which the subscription has not come again by then.
             let has_ended = |lease: &Lease| lease.lent.until_ms <= now_ms;
             let expired = self.leased.iter().find(|(_, lease)| has_ended(lease));
             let (&position, Lease { lent, .. }) = expired?;
-            let reason = match lent.by.first().filter(|_| lent.until_ms == 0) {
+            let reason = match lent.holders.first().filter(|_| lent.until_ms == 0) {
                 Some(by) => format!("was pulled by {by}, which has ended"),
                 None => "was pulled and not acknowledged in time".to_owned(),
             };
@@ -209,7 +210,11 @@ impl Pulls {
     }
 
     /// The next one who gets events, and which. Those who have waited long enough get none.
-    pub(super) fn serve(&mut self, now_ms: u64, lease_ms: u64) -> Option<(Pull, Vec<Sent>)> {
+    pub(super) fn serve(
+        &mut self,
+        now_ms: u64,
+        lease_ms: u64,
+    ) -> Option<(Pull, Vec<DeliveryAttempt>)> {
         self.pullers.retain(|(pull, _)| !pull.answer.is_closed());
         if self.ready.is_empty() {
             let is_over = self.pullers.iter().position(|(_, ends_ms)| *ends_ms <= now_ms)?;
@@ -223,7 +228,7 @@ impl Pulls {
             && let Some((position, next)) = self.ready.pop_first()
         {
             let until_ms = now_ms.saturating_add(lease_ms);
-            let lent = Lent { since_ms: now_ms, until_ms, by: Arc::clone(&by) };
+            let lent = DeliveryLease { since_ms: now_ms, until_ms, holders: Arc::clone(&by) };
             let lease = Lease { sent: Some(next), lent, was_present, ack: None };
             self.leased.insert(position, lease);
             sent.push(next);

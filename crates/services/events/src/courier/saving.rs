@@ -8,7 +8,9 @@ mod commit;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use synod_delivery::{Checkpoint, Delivery, Input, Lent, Open, Removed};
+use synod_delivery::{
+    Checkpoint, Delivery, DeliveryInput, DeliveryLease, OpenRecord, RemovedRange,
+};
 use synod_spec::Subscription;
 use synod_store::{Error, Position, Revision};
 
@@ -54,8 +56,8 @@ pub(super) struct Saving {
     /// A write that is not urgent also waits until this time. See [`interval_ms`].
     throttled_until_ms: u64,
     /// What others are at work on while nobody is here to hear of it.
-    lent: BTreeMap<Position, Lent>,
-    removed: Option<Removed>,
+    lent: BTreeMap<Position, DeliveryLease>,
+    removed: Option<RemovedRange>,
     /// Why the last write failed, if it did.
     trouble: Option<String>,
 }
@@ -74,7 +76,7 @@ impl Draft {
 
     /// The event is not finished: should nobody be here to store its letter, it is tried again.
     fn mark(&self, checkpoint: &mut Checkpoint) {
-        let open = Open { since_ms: self.dead.since_ms, ..Open::default() };
+        let open = OpenRecord { since_ms: self.dead.since_ms, ..OpenRecord::default() };
         checkpoint.open.insert(Position::new(self.dead.position), open);
     }
 }
@@ -102,7 +104,7 @@ impl Saving {
     }
 
     /// What others have decided who wrote `stored`; `None` when they have moved the position.
-    pub(super) fn follow(&mut self, stored: &Stored) -> Option<Vec<Input>> {
+    pub(super) fn follow(&mut self, stored: &Stored) -> Option<Vec<DeliveryInput>> {
         if stored.checkpoint.moves != self.base.moves {
             return None;
         }
@@ -130,12 +132,12 @@ impl Saving {
 
     /// Events from `first` to `last` were removed before they were delivered.
     pub(super) fn on_removed(&mut self, now_ms: u64, first: Position, last: Position) {
-        let removed = Removed { first, last, at_ms: now_ms };
-        self.removed = Some(self.removed.map_or(removed, |before| before.and(removed)));
+        let removed = RemovedRange { first, last, at_ms: now_ms };
+        self.removed = Some(self.removed.map_or(removed, |before| before.merge(removed)));
         self.is_due = true;
     }
 
-    pub(super) fn removed(&self) -> Option<Removed> {
+    pub(super) fn removed(&self) -> Option<RemovedRange> {
         self.removed
     }
 
@@ -194,7 +196,7 @@ impl Saving {
         delivery: &Delivery,
         desk: &Desk,
     ) -> Option<u64> {
-        let looked = delivery.read();
+        let looked = delivery.read_position();
         let has_passed = self.has_passed(now_ms, looked);
         if self.is_writing || self.is_overtaken {
             return None;
@@ -213,7 +215,7 @@ impl Saving {
         // Those that are not stored yet are not finished: should nobody be there to store them, they are tried again.
         self.dead.iter().skip(letters.len()).for_each(|draft| draft.mark(&mut checkpoint));
         for (position, open) in &mut checkpoint.open {
-            open.lent = self.lent.get(position).cloned();
+            open.lease = self.lent.get(position).cloned();
         }
         let copies = Copies::wanted(now_ms, &checkpoint, spec, desk);
         (self.is_due, self.looked, self.passes_since_ms) = (copies.are_more, looked, None);
@@ -245,7 +247,7 @@ impl Saving {
     }
 
     /// Nothing more is sent. What was passed over is stored, too: the next manifest may be about it.
-    pub(super) fn on_leave(&mut self, looked: Position, lent: BTreeMap<Position, Lent>) {
+    pub(super) fn on_leave(&mut self, looked: Position, lent: BTreeMap<Position, DeliveryLease>) {
         self.is_due |= looked > self.looked || !lent.is_empty();
         self.lent = lent;
     }

@@ -59,7 +59,7 @@ impl Subscriptions {
         checkpoint: &Checkpoint,
         types: &Types,
     ) -> Result<Option<Waiting>, Error> {
-        let Checkpoint { done, open, behind, .. } = checkpoint;
+        let Checkpoint { done, open, backlogs: behind, .. } = checkpoint;
         let count = open.len() as u64 + behind.values().map(|one| one.count).sum::<u64>();
         let is_wanted = |one: &Appended| types.contain(&one.record.kind);
         let more = self.count_matching(keyspace, *done, END, is_wanted).await?;
@@ -94,7 +94,7 @@ impl Subscriptions {
                 && !checkpoint.open.contains_key(&one.position)
                 && !checkpoint.is_finished(one.position, key().as_ref())
         };
-        let behind = checkpoint.behind.values().map(|one| one.from.get().saturating_sub(1));
+        let behind = checkpoint.backlogs.values().map(|one| one.from.get().saturating_sub(1));
         let after = Position::new(behind.fold(checkpoint.done.get(), u64::min));
         Ok(self.count_matching(keyspace, after, END, is_excluded).await?.non_empty())
     }

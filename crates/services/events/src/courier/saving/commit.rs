@@ -87,7 +87,7 @@ impl Commit {
         mut ops: Vec<Op>,
     ) -> Result<Option<Revision>, Error> {
         let (keyspace, name) = (self.keyspace, &*self.name);
-        let needless = checkpoint.take_needless_copies(NEEDLESS_MAX).into_iter();
+        let needless = checkpoint.take_unused_copies(NEEDLESS_MAX).into_iter();
         ops.extend(needless.map(|position| {
             Op::Delete(DeleteRange::new(keyspace, KeyRange::key(copy(name, position))))
         }));

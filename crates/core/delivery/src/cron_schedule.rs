@@ -11,14 +11,14 @@ const WINDOWS_MS: [u64; 4] = [60_000, 3_600_000, 24 * 3_600_000, 32 * 24 * 3_600
 
 /// The times of a cron expression in a time zone.
 #[derive(Clone, Debug)]
-pub struct Timetable {
+pub struct CronSchedule {
     cron: Cron,
     zone: TimeZone,
 }
 
 /// There is no such timetable.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum BadTimetable {
+pub enum CronScheduleError {
     /// The expression means nothing.
     #[error("{0:?} is no cron expression")]
     Cron(String),
@@ -27,18 +27,18 @@ pub enum BadTimetable {
     Zone(String),
 }
 
-impl Timetable {
+impl CronSchedule {
     /// Reads a cron expression and the IANA name of a time zone.
     ///
     /// # Errors
     /// When one of them means nothing.
-    pub fn new(cron: &str, zone: &str) -> Result<Self, BadTimetable> {
+    pub fn new(cron: &str, zone: &str) -> Result<Self, CronScheduleError> {
         // Also several fixed times a day have one event each when clocks change.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let parsed = parser.parse(cron).map_err(|_| BadTimetable::Cron(cron.to_owned()))?;
+        let parsed = parser.parse(cron).map_err(|_| CronScheduleError::Cron(cron.to_owned()))?;
         // The system's rules may be newer; ours are always there.
-        let known = TimeZone::get(zone).or_else(|_| TimeZoneDatabase::bundled().get(zone));
-        let zone = known.map_err(|_| BadTimetable::Zone(zone.to_owned()))?;
+        let lookup = TimeZone::get(zone).or_else(|_| TimeZoneDatabase::bundled().get(zone));
+        let zone = lookup.map_err(|_| CronScheduleError::Zone(zone.to_owned()))?;
         Ok(Self { cron: parsed, zone })
     }
 
@@ -76,26 +76,26 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_that_comes_twice_or_never_brings_one_event() {
-        let daily = Timetable::new("30 2 * * *", "Europe/Berlin").unwrap();
+    fn fires_once_across_dst_changes() {
+        let daily = CronSchedule::new("30 2 * * *", "Europe/Berlin").unwrap();
         let next = |after| daily.next(ms(after));
         assert_eq!(next("2026-07-01T00:00:00Z"), Some(ms("2026-07-01T00:30:00Z")));
         // There is no 02:30 on that day, and two of them on the other.
         assert_eq!(next("2026-03-29T00:00:00Z"), Some(ms("2026-03-29T01:00:00Z")));
         assert_eq!(next("2026-10-25T00:00:00Z"), Some(ms("2026-10-25T00:30:00Z")));
         assert_eq!(next("2026-10-25T00:30:00Z"), Some(ms("2026-10-26T01:30:00Z")));
-        let twice = Timetable::new("30 2,14 * * *", "Europe/Berlin").unwrap();
+        let twice = CronSchedule::new("30 2,14 * * *", "Europe/Berlin").unwrap();
         let next = |after| twice.next(ms(after));
         assert_eq!(next("2026-03-29T00:00:00Z"), Some(ms("2026-03-29T01:00:00Z")));
         assert_eq!(next("2026-10-25T00:30:00Z"), Some(ms("2026-10-25T13:30:00Z")));
     }
 
     #[test]
-    fn the_last_missed_times_are_found_however_long_ago() {
-        let check = |cron, since, count_max, expect: &[&str]| {
-            let timetable = Timetable::new(cron, "UTC").unwrap();
-            let due = timetable.due(ms(since), ms("2026-12-24T12:00:00Z"), count_max);
-            assert_eq!(due, expect.iter().map(|time| ms(time)).collect::<Vec<_>>(), "{cron}");
+    fn finds_latest_missed_times() {
+        let check = |cron, since, count_max, expected: &[&str]| {
+            let schedule = CronSchedule::new(cron, "UTC").unwrap();
+            let due = schedule.due(ms(since), ms("2026-12-24T12:00:00Z"), count_max);
+            assert_eq!(due, expected.iter().map(|time| ms(time)).collect::<Vec<_>>(), "{cron}");
         };
         check("* * * * * *", "2000-01-01T00:00:00Z", 1, &["2026-12-24T12:00:00Z"]);
         check(
@@ -110,9 +110,9 @@ mod tests {
     }
 
     #[test]
-    fn what_means_nothing_is_refused() {
-        let refused = |cron, zone| Timetable::new(cron, zone).unwrap_err().to_string();
-        assert_eq!(refused("soon", "UTC"), "\"soon\" is no cron expression");
-        assert_eq!(refused("@daily", "Mars"), "there is no time zone \"Mars\"");
+    fn rejects_invalid_expression_and_zone() {
+        let error = |cron, zone| CronSchedule::new(cron, zone).unwrap_err().to_string();
+        assert_eq!(error("soon", "UTC"), "\"soon\" is no cron expression");
+        assert_eq!(error("@daily", "Mars"), "there is no time zone \"Mars\"");
     }
 }
