@@ -22,7 +22,7 @@ struct ReasonJson<'a> {
 }
 
 pub(crate) fn told(cause: &Cause) -> CauseJson<'_> {
-    let Cause { app, service, rule, wrong, why, remedy } = cause;
+    let Cause { app, service, rule, problem: wrong, reasons: why, remedy } = cause;
     let why = why.iter().map(|Reason { text, at_ms, command }| ReasonJson {
         text,
         at_ms: *at_ms,

@@ -94,8 +94,8 @@ fn show(terminal: &Terminal, output: Output, causes: &[Cause], what: &str) -> Re
 
 /// What is wrong, then why, each with the command that shows more, then what to do.
 fn lines(cause: &Cause, terminal: &Terminal) -> Vec<String> {
-    let mut lines = vec![terminal.paint(Tone::Strong, &printable(&cause.wrong, false))];
-    for Reason { text, at_ms, command } in &cause.why {
+    let mut lines = vec![terminal.paint(Tone::Strong, &printable(&cause.problem, false))];
+    for Reason { text, at_ms, command } in &cause.reasons {
         let at = at_ms.map(|at_ms| format!("{} ", moment_ms(at_ms))).unwrap_or_default();
         let command = command.as_ref().map(|command| format!("  $ {command}")).unwrap_or_default();
         let command = terminal.paint(Tone::Faint, &printable(&command, false));

@@ -12,9 +12,9 @@ pub struct Cause {
     /// The name of the rule, for programs.
     pub rule: &'static str,
     /// What is wrong, in a sentence.
-    pub wrong: String,
+    pub problem: String,
     /// Why, nearest first.
-    pub why: Vec<Reason>,
+    pub reasons: Vec<Reason>,
     /// What to do.
     pub remedy: String,
 }
@@ -36,13 +36,13 @@ impl Reason {
     }
 
     /// A line that a service printed. What matters of a long one is told already.
-    pub(crate) fn printed(service: &str, line: &str, command: String) -> Self {
-        Self::new(format!("{service} printed: {}", shortened(line)), command)
+    pub(crate) fn from_output(service: &str, line: &str, command: String) -> Self {
+        Self::new(format!("{service} printed: {}", shorten(line)), command)
     }
 }
 
 /// The beginning of a text, in one line.
-pub(crate) fn shortened(text: &str) -> String {
+pub(crate) fn shorten(text: &str) -> String {
     let line = text.trim().lines().map(str::trim).collect::<Vec<_>>().join(" ");
     synod_text::truncate(&line, QUOTE_CHARS_MAX)
 }

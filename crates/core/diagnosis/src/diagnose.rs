@@ -2,84 +2,97 @@
 
 use std::cmp::Reverse;
 
-use crate::blame::Blame;
-use crate::finding::Finding;
-use crate::latency::slowest;
+use crate::latency::diagnose_latency;
+use crate::request_failure::RequestFailure;
+use crate::root_cause::RootCause;
 use crate::rules::DISK_FULL;
-use crate::serving::troubles;
-use crate::trace::Tree;
-use crate::walk::blamed;
-use crate::{Cause, Disk, Facts, Reason, Service, Trace};
+use crate::serving::recent_problems;
+use crate::trace::SpanTree;
+use crate::walk::find_root_cause;
+use crate::{Cause, DiskFacts, Reason, RequestTrace, ServiceFacts, SystemFacts};
 
 /// What is wrong with the services, or with the one that was asked about by app and name; the most likely first.
 #[must_use]
-pub fn causes(facts: &Facts, asked: Option<(&str, &str)>) -> Vec<Cause> {
-    let is_meant = |service: &&Service| asked.is_none_or(|asked| asked == service.name());
-    let mut found: Vec<Blame<'_>> = Vec::new();
-    for service in facts.services.iter().filter(is_meant) {
-        let own = blamed(facts, service, asked.is_some());
-        for blame in troubles(facts, service).into_iter().chain(own) {
-            match found.iter_mut().find(|other| other.is_same(&blame)) {
-                Some(other) => other.join(blame),
-                None => found.push(blame),
+pub fn diagnose_services(facts: &SystemFacts, selected: Option<(&str, &str)>) -> Vec<Cause> {
+    let is_selected =
+        |service: &&ServiceFacts| selected.is_none_or(|selected| selected == service.name());
+    let mut found: Vec<RootCause<'_>> = Vec::new();
+    for service in facts.services.iter().filter(is_selected) {
+        let direct = find_root_cause(facts, service, selected.is_some());
+        for root_cause in recent_problems(facts, service).into_iter().chain(direct) {
+            match found.iter_mut().find(|other| other.is_same(&root_cause)) {
+                Some(other) => other.merge(root_cause),
+                None => found.push(root_cause),
             }
         }
     }
-    found.sort_by_key(|blame| {
-        let is_well = blame.service.is_well();
+    found.sort_by_key(|root_cause| {
+        let is_healthy = root_cause.service.is_healthy();
         (
-            is_well,
-            is_well && !blame.is_felt,
-            Reverse(blame.led.len() + blame.same.len()),
-            blame.place(),
+            is_healthy,
+            is_healthy && !root_cause.has_impact,
+            Reverse(root_cause.affected.len() + root_cause.also_seen_in.len()),
+            root_cause.rule_rank(),
         )
     });
-    let is_told = found.iter().any(|blame| blame.rule == DISK_FULL);
-    let is_asked = |disk: &Disk| {
-        asked.is_none_or(|(app, name)| disk.services.contains(&format!("{app}/{name}")))
+    let disk_is_reported = found.iter().any(|root_cause| root_cause.rule == DISK_FULL);
+    let is_relevant = |disk: &DiskFacts| {
+        selected.is_none_or(|(app, name)| disk.services.contains(&format!("{app}/{name}")))
     };
-    let full = facts.disks.iter().filter(|disk| !is_told && disk.is_full() && is_asked(disk));
-    let mut causes: Vec<_> = full.map(Disk::cause).collect();
-    causes.extend(found.iter().map(|blame| blame.cause(facts, asked)));
-    causes
-        .extend(facts.services.iter().filter(is_meant).filter_map(|service| slow(facts, service)));
-    if asked.is_none() {
-        causes.extend(facts.rejected.iter().map(rejected));
+    let full =
+        facts.disks.iter().filter(|disk| !disk_is_reported && disk.is_full() && is_relevant(disk));
+    let mut causes: Vec<_> = full.map(DiskFacts::cause).collect();
+    causes.extend(found.iter().map(|root_cause| root_cause.to_cause(facts, selected)));
+    causes.extend(
+        facts
+            .services
+            .iter()
+            .filter(is_selected)
+            .filter_map(|service| slow_request_cause(facts, service)),
+    );
+    if selected.is_none() {
+        causes.extend(facts.rejected.iter().map(rejected_config_cause));
     }
     causes
 }
 
 /// Who is to blame for how a request went: what made it fail, else what took the most time. Nothing without spans.
 #[must_use]
-pub fn of_trace(trace: &Trace, facts: &Facts) -> Option<Cause> {
-    let tree = Tree::new(trace);
-    let Some(failed) = tree.failed() else { return slowest(&tree, facts) };
-    let Finding { app, service, rule, what, remedy, mut why, missed } =
-        Finding::new(&tree, failed, facts);
+pub fn diagnose_trace(trace: &RequestTrace, facts: &SystemFacts) -> Option<Cause> {
+    let tree = SpanTree::new(trace);
+    let Some(failed) = tree.failed_root() else { return diagnose_latency(&tree, facts) };
+    let RequestFailure { app, service, rule, description, remedy, mut reasons, unreachable } =
+        RequestFailure::new(&tree, failed, facts);
     let failed = format!("{} failed in {app}/{service}", trace.id);
-    let behind = missed.and_then(|missed| causes(facts, Some(missed.name())).into_iter().next());
-    if let Some(behind) = behind {
-        why.extend(behind.why);
-        return Some(Cause { wrong: format!("{failed}, because {}", behind.wrong), why, ..behind });
+    let upstream = unreachable.and_then(|unreachable| {
+        diagnose_services(facts, Some(unreachable.name())).into_iter().next()
+    });
+    if let Some(upstream) = upstream {
+        reasons.extend(upstream.reasons);
+        return Some(Cause {
+            problem: format!("{failed}, because {}", upstream.problem),
+            reasons,
+            ..upstream
+        });
     }
     let [app, service] = [app, service].map(|name| Some(name.to_owned()));
-    Some(Cause { app, service, rule, wrong: format!("{failed}: {what}"), why, remedy })
+    Some(Cause { app, service, rule, problem: format!("{failed}: {description}"), reasons, remedy })
 }
 
 /// Where the time went of the last request that it answered slowly.
-fn slow(facts: &Facts, service: &Service) -> Option<Cause> {
-    let cause = of_trace(service.slow.as_ref()?, facts)?;
+fn slow_request_cause(facts: &SystemFacts, service: &ServiceFacts) -> Option<Cause> {
+    let cause = diagnose_trace(service.slow_request.as_ref()?, facts)?;
     let (app, name) = service.name();
-    Some(Cause { wrong: format!("{app}/{name} has answered slowly: {}", cause.wrong), ..cause })
+    Some(Cause { problem: format!("{app}/{name} has answered slowly: {}", cause.problem), ..cause })
 }
 
-fn rejected((object, reason): &(String, String)) -> Cause {
+fn rejected_config_cause((object, reason): &(String, String)) -> Cause {
     Cause {
         app: None,
         service: None,
         rule: "rejected",
-        wrong: format!("the gateway does not apply {object}"),
-        why: vec![Reason::new(reason.clone(), "synod ps")],
+        problem: format!("the gateway does not apply {object}"),
+        reasons: vec![Reason::new(reason.clone(), "synod ps")],
         remedy: "correct it in the manifest, and call `synod up`".into(),
     }
 }

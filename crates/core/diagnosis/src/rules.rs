@@ -6,11 +6,11 @@
 //! in `testdata/printed.txt`.
 
 /// Something that may be wrong.
-pub(crate) struct Rule {
+pub(crate) struct OutputRule {
     /// A name for programs, which stays.
     pub(crate) name: &'static str,
     /// Programs, what they print, and what that means.
-    pub(crate) says: &'static [(&'static str, &'static str, &'static str)],
+    pub(crate) patterns: &'static [(&'static str, &'static str, &'static str)],
     /// What to do.
     pub(crate) remedy: &'static str,
 }
@@ -21,20 +21,20 @@ pub(crate) const CRASHED: &str = "crashed";
 pub(crate) const FAILED: &str = "failed";
 
 pub(crate) const DISK_FULL: &str = "disk-full";
-pub(crate) const NOBODY_LISTENS: &str = "nobody-listens";
+pub(crate) const CONNECTION_FAILED: &str = "nobody-listens";
 pub(crate) const PORT_TAKEN: &str = "port-taken";
 pub(crate) const OUT_OF_MEMORY: &str = "out-of-memory";
 pub(crate) const SLOW_QUERY: &str = "slow-query";
 
-pub(crate) const RULES: &[Rule] = &[
-    Rule {
+pub(crate) const RULES: &[OutputRule] = &[
+    OutputRule {
         name: DISK_FULL,
-        says: &[("the system", "no space left on device", "the disk is full")],
+        patterns: &[("the system", "no space left on device", "the disk is full")],
         remedy: "make room on the disk, or give the service a directory on another one",
     },
-    Rule {
+    OutputRule {
         name: "password-refused",
-        says: &[
+        patterns: &[
             (
                 "PostgreSQL",
                 "password authentication failed for user \"{}\"",
@@ -69,9 +69,9 @@ pub(crate) const RULES: &[Rule] = &[
         remedy: "give the service the password that the server knows, in `env` or `env_file` of the manifest, and call \
                  `synod up`",
     },
-    Rule {
+    OutputRule {
         name: "certificate-expired",
-        says: &[(
+        patterns: &[(
             "OpenSSL, in Node.js, Python and curl",
             "certificate has expired",
             "the certificate of the server that it calls has expired",
@@ -79,9 +79,9 @@ pub(crate) const RULES: &[Rule] = &[
         remedy: "renew that certificate and restart its server; `openssl x509 -noout -enddate -in FILE` tells until \
                  when one is good",
     },
-    Rule {
+    OutputRule {
         name: "endless-redirect",
-        says: &[
+        patterns: &[
             ("requests", "Exceeded {} redirects", "the server that it calls redirects without end"),
             (
                 "fetch in Node.js",
@@ -96,9 +96,9 @@ pub(crate) const RULES: &[Rule] = &[
         ],
         remedy: "`synod why URL` with the URL that it calls shows the circle",
     },
-    Rule {
+    OutputRule {
         name: OUT_OF_MEMORY,
-        says: &[
+        patterns: &[
             (
                 "Node.js",
                 "JavaScript heap out of memory",
@@ -114,9 +114,9 @@ pub(crate) const RULES: &[Rule] = &[
         remedy: "let it have more, by `--max-old-space-size` of Node.js, `-Xmx` of Java or `ulimit -v`; if it never has \
                  enough, it keeps what it should let go",
     },
-    Rule {
+    OutputRule {
         name: PORT_TAKEN,
-        says: &[
+        patterns: &[
             ("Node.js", "EADDRINUSE: address already in use {}", "{} is taken"),
             ("Flask", "Port {} is in use by another program", "port {} is taken"),
             (
@@ -141,28 +141,36 @@ pub(crate) const RULES: &[Rule] = &[
         remedy: "have it listen on `$PORT`, or `${instance.port}` in `run`, which nobody else gets; or end what listens \
                  there",
     },
-    Rule {
+    OutputRule {
         name: "too-many-connections",
-        says: &[(
+        patterns: &[(
             "PostgreSQL",
             "sorry, too many clients already",
             "PostgreSQL has as many connections as it takes",
         )],
         remedy: "have services share connections in a pool, or raise `max_connections` of the server",
     },
-    Rule {
+    OutputRule {
         name: "database-missing",
-        says: &[("PostgreSQL", "database \"{}\" does not exist", "the database {} does not exist")],
+        patterns: &[(
+            "PostgreSQL",
+            "database \"{}\" does not exist",
+            "the database {} does not exist",
+        )],
         remedy: "make it with `synod exec SERVICE -- createdb NAME`, best in a task that the service needs",
     },
-    Rule {
+    OutputRule {
         name: "table-missing",
-        says: &[("PostgreSQL", "relation \"{}\" does not exist", "the table {} does not exist")],
+        patterns: &[(
+            "PostgreSQL",
+            "relation \"{}\" does not exist",
+            "the table {} does not exist",
+        )],
         remedy: "run the migrations, best in a task that the service needs",
     },
-    Rule {
+    OutputRule {
         name: SLOW_QUERY,
-        says: &[
+        patterns: &[
             (
                 "PostgreSQL",
                 "canceling statement due to statement timeout",
@@ -177,18 +185,18 @@ pub(crate) const RULES: &[Rule] = &[
         remedy: "`EXPLAIN ANALYZE` shows where its time goes; most often an index is missing, or another transaction \
                  holds a lock",
     },
-    Rule {
+    OutputRule {
         name: "host-unknown",
-        says: &[
+        patterns: &[
             ("Node.js", "getaddrinfo ENOTFOUND {}", "there is no host {}"),
             ("curl", "Could not resolve host: {}", "there is no host {}"),
             ("requests", "Failed to resolve '{}'", "there is no host {}"),
         ],
         remedy: "correct the name; a service of the app is found by `${service.NAME.host}`",
     },
-    Rule {
-        name: NOBODY_LISTENS,
-        says: &[
+    OutputRule {
+        name: CONNECTION_FAILED,
+        patterns: &[
             ("Node.js", "connect ECONNREFUSED {}", "nobody listens at {}, which it calls"),
             (
                 "clients of PostgreSQL",
@@ -249,9 +257,9 @@ pub(crate) const RULES: &[Rule] = &[
         remedy: "start what should listen there; a service of the app is found by `${service.NAME.url}`, and waited for \
                  with `needs`",
     },
-    Rule {
+    OutputRule {
         name: "file-missing",
-        says: &[
+        patterns: &[
             ("Node.js", "ENOENT: no such file or directory, open '{}'", "the file {} is missing"),
             ("Python", "No such file or directory: '{}'", "the file {} is missing"),
             ("Redis", "can't open config file '{}'", "the file {} is missing"),
@@ -265,26 +273,26 @@ pub(crate) const RULES: &[Rule] = &[
         ],
         remedy: "put the file there or correct its path; a relative one begins at `dir` of the service",
     },
-    Rule {
+    OutputRule {
         name: "package-missing",
-        says: &[
+        patterns: &[
             ("Node.js", "Cannot find module '{}'", "the module {} is missing"),
             ("Python", "No module named '{}'", "the module {} is missing"),
             ("Java", "Could not find or load main class {}", "the class {} is missing"),
         ],
         remedy: "install what the service needs, best by its `build`, as in `build = \"npm install\"`; or correct the name",
     },
-    Rule {
+    OutputRule {
         name: "file-closed",
-        says: &[
+        patterns: &[
             ("Node.js", "EACCES: permission denied, open '{}'", "it may not open the file {}"),
             ("Python", "[Errno 13] Permission denied: '{}'", "it may not open the file {}"),
         ],
         remedy: "let the user whom the service runs as read the file, or run it as another `user`",
     },
-    Rule {
+    OutputRule {
         name: "too-many-files",
-        says: &[
+        patterns: &[
             (
                 "Node.js",
                 "EMFILE: too many open files",
@@ -299,22 +307,22 @@ pub(crate) const RULES: &[Rule] = &[
         remedy: "call `synod up` from a shell with a higher `ulimit -n`; if it never has enough, it does not close what \
                  it opens",
     },
-    Rule {
+    OutputRule {
         name: "port-of-root",
-        says: &[("Node.js", "listen EACCES: permission denied {}", "it may not listen on {}")],
+        patterns: &[("Node.js", "listen EACCES: permission denied {}", "it may not listen on {}")],
         remedy: "ports below 1024 are for root: have it listen on `$PORT`, and reach it through the gateway",
     },
-    Rule {
+    OutputRule {
         name: "program-missing",
-        says: &[
+        patterns: &[
             ("dash", "sh: 1: {}: not found", "the program {} is missing"),
             ("npm", "Missing script: \"{}\"", "package.json has no script {}"),
         ],
         remedy: "install it, best by `build` of the service, or correct `run`",
     },
-    Rule {
+    OutputRule {
         name: "setting-unknown",
-        says: &[
+        patterns: &[
             ("Redis", ">>> '{}'", "Redis does not take the setting {}"),
             (
                 "PostgreSQL",
@@ -330,27 +338,27 @@ pub(crate) const RULES: &[Rule] = &[
         ],
         remedy: "correct it in the file or in `run`, or install the release that knows it",
     },
-    Rule {
+    OutputRule {
         name: "directory-taken",
-        says: &[(
+        patterns: &[(
             "PostgreSQL",
             "lock file \"postmaster.pid\" already exists",
             "another PostgreSQL runs in its data directory",
         )],
         remedy: "end the other one, or give the service a directory of its own with `data`",
     },
-    Rule {
+    OutputRule {
         name: "data-missing",
-        says: &[(
+        patterns: &[(
             "PostgreSQL",
             "could not access directory \"{}\": No such file",
             "the data directory {} is missing",
         )],
         remedy: "have a task that the service needs make it with `initdb`",
     },
-    Rule {
+    OutputRule {
         name: "runs-as-root",
-        says: &[(
+        patterns: &[(
             "PostgreSQL",
             "\"root\" execution of the PostgreSQL server is not permitted",
             "PostgreSQL refuses to run as root",

@@ -2,27 +2,33 @@
 
 use synod_placement::ServiceState;
 
-use crate::blame::Blame;
-use crate::finding::Finding;
-use crate::printed::{fatal, last_error};
-use crate::trace::Tree;
-use crate::walk::blamed;
-use crate::{Facts, Failing, Reason, Service};
+use crate::output::{fatal_match, last_error};
+use crate::request_failure::RequestFailure;
+use crate::root_cause::RootCause;
+use crate::trace::SpanTree;
+use crate::walk::find_root_cause;
+use crate::{FailedRequests, Reason, ServiceFacts, SystemFacts};
 
 /// Who is to blame for what has happened to it lately, by the last request that failed and by its last exit.
-pub(crate) fn troubles<'a>(facts: &'a Facts, service: &'a Service) -> Vec<Blame<'a>> {
-    if !service.is_well() || service.summary.state == ServiceState::Done {
+pub(crate) fn recent_problems<'a>(
+    facts: &'a SystemFacts,
+    service: &'a ServiceFacts,
+) -> Vec<RootCause<'a>> {
+    if !service.is_healthy() || service.summary.state == ServiceState::Done {
         return Vec::new();
     }
-    let found = failing(facts, service).into_iter().chain(crashed(service));
-    found.map(|blame| Blame { is_felt: true, ..blame }).collect()
+    let found = failed_request_cause(facts, service).into_iter().chain(crash_cause(service));
+    found.map(|root_cause| RootCause { has_impact: true, ..root_cause }).collect()
 }
 
-fn failing<'a>(facts: &'a Facts, service: &'a Service) -> Option<Blame<'a>> {
-    let Failing { counts, trace } = service.failing.as_ref()?;
-    let tree = Tree::new(trace);
+fn failed_request_cause<'a>(
+    facts: &'a SystemFacts,
+    service: &'a ServiceFacts,
+) -> Option<RootCause<'a>> {
+    let FailedRequests { counts, trace } = service.failed_requests.as_ref()?;
+    let tree = SpanTree::new(trace);
     let failed = tree.failed_in(service.name())?;
-    let finding = Finding::new(&tree, failed, facts);
+    let failure = RequestFailure::new(&tree, failed, facts);
     let name = service.name().1;
     let text = match counts {
         Some((failed, all)) => {
@@ -34,36 +40,41 @@ fn failing<'a>(facts: &'a Facts, service: &'a Service) -> Option<Blame<'a>> {
     };
     let at_ms = Some(trace.spans[failed].start_us / 1000);
     let counted = Reason { at_ms, ..Reason::new(text, format!("synod why {}", trace.id)) };
-    let mut blame =
-        finding.missed.and_then(|missed| blamed(facts, missed, true)).unwrap_or_else(|| {
-            let Finding { app, service: name, rule, what, remedy, .. } = &finding;
+    let mut root_cause = failure
+        .unreachable
+        .and_then(|unreachable| find_root_cause(facts, unreachable, true))
+        .unwrap_or_else(|| {
+            let RequestFailure { app, service: name, rule, description, remedy, .. } = &failure;
             match facts.service((app, name)) {
-                Some(other) => Blame::new(other, rule, what, remedy),
-                None => Blame::new(service, rule, format!("in {app}/{name}: {what}"), remedy),
+                Some(other) => RootCause::new(other, rule, description, remedy),
+                None => {
+                    RootCause::new(service, rule, format!("in {app}/{name}: {description}"), remedy)
+                }
             }
         });
-    blame.why.splice(..0, finding.why);
-    if blame.service.name() == service.name() {
-        blame.why.insert(0, counted);
+    root_cause.reasons.splice(..0, failure.reasons);
+    if root_cause.service.name() == service.name() {
+        root_cause.reasons.insert(0, counted);
     } else {
-        blame.led.push((service, counted));
+        root_cause.affected.push((service, counted));
     }
-    Some(blame)
+    Some(root_cause)
 }
 
-fn crashed(service: &Service) -> Option<Blame<'_>> {
-    let mut lately = service.crashes.iter().filter(|crash| crash.at_ms >= service.lately_ms);
-    let crash = lately.next_back()?;
-    let line =
-        fatal(&service.failed).map(|known| known.line).or_else(|| last_error(&service.failed));
-    let (rule, what, remedy) = crash.told(line);
-    let mut blame = Blame::new(service, rule, what, &remedy);
-    blame.why.extend(line.map(|line| service.quoted(line)));
+fn crash_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
+    let mut recent = service.crashes.iter().filter(|crash| crash.at_ms >= service.recent_since_ms);
+    let crash = recent.next_back()?;
+    let line = fatal_match(&service.failure_output)
+        .map(|known| known.line)
+        .or_else(|| last_error(&service.failure_output));
+    let (rule, description, remedy) = crash.explain(line);
+    let mut root_cause = RootCause::new(service, rule, description, &remedy);
+    root_cause.reasons.extend(line.map(|line| service.quote_line(line)));
     let mut ended = crash.reason(service);
-    ended.text.push_str(&match lately.count() {
+    ended.text.push_str(&match recent.count() {
         0 => ", and was started again".to_owned(),
         more => format!(", and was started again; {} such ends in ten minutes", more + 1),
     });
-    blame.why.push(ended);
-    Some(blame)
+    root_cause.reasons.push(ended);
+    Some(root_cause)
 }

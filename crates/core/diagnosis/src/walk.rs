@@ -2,154 +2,174 @@
 
 use synod_placement::{Accepted, Exit, ExitCause, unmet};
 
-use crate::blame::Blame;
-use crate::printed::{Meaning, fatal, last_error, meaning, telling};
-use crate::rules::{NOBODY_LISTENS, OUT_OF_MEMORY};
-use crate::{Facts, Reason, Service};
+use crate::output::{RuleMatch, fatal_match, last_error, last_match, most_relevant_line};
+use crate::root_cause::RootCause;
+use crate::rules::{CONNECTION_FAILED, OUT_OF_MEMORY};
+use crate::{Reason, ServiceFacts, SystemFacts};
 
 /// Finds the cause of an unhealthy service. A stopped service counts only if `is_missed`.
-pub(crate) fn blamed<'a>(
-    facts: &'a Facts,
-    service: &'a Service,
-    is_missed: bool,
-) -> Option<Blame<'a>> {
-    Walk { facts, seen: Vec::new() }.go(service, is_missed)
+pub(crate) fn find_root_cause<'a>(
+    facts: &'a SystemFacts,
+    service: &'a ServiceFacts,
+    is_required: bool,
+) -> Option<RootCause<'a>> {
+    DependencyWalk { facts, seen: Vec::new() }.visit(service, is_required)
 }
 
 /// The way from one service to the others that it depends on.
-struct Walk<'a> {
-    facts: &'a Facts,
+struct DependencyWalk<'a> {
+    facts: &'a SystemFacts,
     /// Where it came by: two services may call each other.
     seen: Vec<(&'a str, &'a str)>,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> DependencyWalk<'a> {
     /// Who is to blame that the service is not well; nobody if it is well. One that was stopped is only to blame
     /// if somebody misses it.
-    fn go(&mut self, service: &'a Service, is_missed: bool) -> Option<Blame<'a>> {
+    fn visit(&mut self, service: &'a ServiceFacts, is_required: bool) -> Option<RootCause<'a>> {
         if self.seen.contains(&service.name()) {
             return None;
         }
         self.seen.push(service.name());
         if service.is_stopped() {
-            let stopped =
-                Blame::new(service, "stopped", "somebody has stopped it", "`synod up` starts it");
-            return is_missed.then_some(stopped);
+            let stopped = RootCause::new(
+                service,
+                "stopped",
+                "somebody has stopped it",
+                "`synod up` starts it",
+            );
+            return is_required.then_some(stopped);
         }
-        if let Some(blame) = self.needed(service).or_else(|| self.called(service)) {
-            return Some(blame);
+        if let Some(root_cause) = self.visit_needs(service).or_else(|| self.visit_callees(service))
+        {
+            return Some(root_cause);
         }
-        let mut blame = own(service)?;
-        if let Some(other) = self.facts.at(&blame.what).filter(|_| blame.rule == NOBODY_LISTENS) {
-            (blame.what, blame.remedy) = (self.facts.named(&blame.what), other.ask_again());
+        let mut root_cause = local_cause(service)?;
+        if let Some(other) = self
+            .facts
+            .service_mentioned_in(&root_cause.description)
+            .filter(|_| root_cause.rule == CONNECTION_FAILED)
+        {
+            (root_cause.description, root_cause.remedy) =
+                (self.facts.with_service_name(&root_cause.description), other.retry_remedy());
         }
-        Some(blame)
+        Some(root_cause)
     }
 
     /// Who is to blame for what the service waits for.
-    fn needed(&mut self, service: &'a Service) -> Option<Blame<'a>> {
-        let needs = service.needs.iter().filter(|_| !service.is_well());
+    fn visit_needs(&mut self, service: &'a ServiceFacts) -> Option<RootCause<'a>> {
+        let needs = service.needs.iter().filter(|_| !service.is_healthy());
         for need in needs {
             let name = (service.name().0, need.service.as_str());
             let other = self.facts.services.iter().find(|other| other.name() == name);
-            let why = other.and_then(|other| unmet(need, Some(&other.summary), Accepted::Any));
-            if let (Some(other), Some(why)) = (other, why)
-                && let Some(mut blame) = self.go(other, true)
+            let reason = other.and_then(|other| unmet(need, Some(&other.summary), Accepted::Any));
+            if let (Some(other), Some(reason)) = (other, reason)
+                && let Some(mut root_cause) = self.visit(other, true)
             {
                 let (app, name) = service.name();
-                let why = Reason::new(format!("{name} waits: {why}"), format!("synod ps {app}"));
-                blame.led.push((service, why));
-                return Some(blame);
+                let reason =
+                    Reason::new(format!("{name} waits: {reason}"), format!("synod ps {app}"));
+                root_cause.affected.push((service, reason));
+                return Some(root_cause);
             }
         }
         None
     }
 
     /// Who is to blame that the service can't reach another one.
-    fn called(&mut self, service: &'a Service) -> Option<Blame<'a>> {
-        let known = meaning(service.printed()).map(|known| known.line);
+    fn visit_callees(&mut self, service: &'a ServiceFacts) -> Option<RootCause<'a>> {
+        let known = last_match(service.relevant_output()).map(|known| known.line);
         // One that goes on prints more than one error.
-        let last = last_error(service.printed()).filter(|_| service.is_well() || known.is_none());
+        let last = last_error(service.relevant_output())
+            .filter(|_| service.is_healthy() || known.is_none());
         let (line, other) = last.into_iter().chain(known).find_map(|line| {
-            Some((line, self.facts.missed(service, line, |other| !other.is_well())?))
+            Some((
+                line,
+                self.facts.unreachable_service(service, line, |other| !other.is_healthy())?,
+            ))
         })?;
-        let mut blame = self.go(other, true)?;
-        blame.led.push((service, service.quoted(line)));
-        Some(blame)
+        let mut root_cause = self.visit(other, true)?;
+        root_cause.affected.push((service, service.quote_line(line)));
+        Some(root_cause)
     }
 }
 
 /// What the service itself is to blame for.
-fn own(service: &Service) -> Option<Blame<'_>> {
-    let more = format!("synod ps {}", service.name().0);
+fn local_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
+    let command = format!("synod ps {}", service.name().0);
     let failure = service.last_failure();
-    let complaint = service.complaint();
-    let mut blame = match failure.map(|exit| &exit.cause) {
-        Some(ExitCause::StartFailed(reason)) => not_started(service, reason),
-        Some(ExitCause::OutOfMemory) => Blame::new(
+    let probe_error = service.probe_error();
+    let mut root_cause = match failure.map(|exit| &exit.cause) {
+        Some(ExitCause::StartFailed(reason)) => start_failure(service, reason),
+        Some(ExitCause::OutOfMemory) => RootCause::new(
             service,
             OUT_OF_MEMORY,
             "the system killed it for want of memory",
             "have it, or what runs beside it, take less memory, or give the machine more",
         ),
         cause => {
-            match cause.map_or_else(|| meaning(service.printed()), |_| fatal(service.printed())) {
-                Some(Meaning { rule, text, line }) => {
-                    let mut blame = Blame::new(service, rule.name, text, rule.remedy);
-                    blame.why.push(service.quoted(line));
-                    blame
+            match cause.map_or_else(
+                || last_match(service.relevant_output()),
+                |_| fatal_match(service.relevant_output()),
+            ) {
+                Some(RuleMatch { rule, text, line }) => {
+                    let mut root_cause = RootCause::new(service, rule.name, text, rule.remedy);
+                    root_cause.reasons.push(service.quote_line(line));
+                    root_cause
                 }
                 None => {
-                    let mut blame = unknown(service, cause, complaint)?;
+                    let mut root_cause = unrecognized_cause(service, cause, probe_error)?;
                     // It went on after that, and it may have played a part.
-                    blame
-                        .why
-                        .extend(meaning(service.printed()).map(|known| service.quoted(known.line)));
-                    blame
+                    root_cause.reasons.extend(
+                        last_match(service.relevant_output())
+                            .map(|known| service.quote_line(known.line)),
+                    );
+                    root_cause
                 }
             }
         }
     };
-    blame.why.extend(failure.map(|exit| ended(service, exit)));
-    let complaint = complaint.filter(|complaint| blame.what != **complaint);
-    let complaint = complaint.map(|text| Reason::new(text, more));
-    blame.why.extend(complaint);
-    Some(blame)
+    root_cause.reasons.extend(failure.map(|exit| exit_reason(service, exit)));
+    let probe_error = probe_error.filter(|probe_error| root_cause.description != **probe_error);
+    let probe_error = probe_error.map(|text| Reason::new(text, command));
+    root_cause.reasons.extend(probe_error);
+    Some(root_cause)
 }
 
 /// The agent says why, and mostly also what to do.
-fn not_started<'a>(service: &'a Service, reason: &str) -> Blame<'a> {
-    let (what, remedy) =
+fn start_failure<'a>(service: &'a ServiceFacts, reason: &str) -> RootCause<'a> {
+    let (description, remedy) =
         reason.split_once("; ").unwrap_or((reason, "correct that, and call `synod up`"));
-    Blame::new(service, "not-started", what, remedy)
+    RootCause::new(service, "not-started", description, remedy)
 }
 
 /// No rule knows it, so its own words have to do.
-fn unknown<'a>(
-    service: &'a Service,
+fn unrecognized_cause<'a>(
+    service: &'a ServiceFacts,
     cause: Option<&ExitCause>,
-    complaint: Option<&str>,
-) -> Option<Blame<'a>> {
-    let told = telling(service.printed());
+    probe_error: Option<&str>,
+) -> Option<RootCause<'a>> {
+    let line = most_relevant_line(service.relevant_output());
     if let Some(cause) = cause {
-        let what = told.map_or_else(|| format!("it {cause}, and printed nothing"), str::to_owned);
+        let description =
+            line.map_or_else(|| format!("it {cause}, and printed nothing"), str::to_owned);
         let remedy = "mend that, or take the last change back, and call `synod up`, which tries again at once";
-        return Some(Blame::new(service, "failed", what, remedy));
+        return Some(RootCause::new(service, "failed", description, remedy));
     }
-    if !service.is_known && !service.is_well() {
+    if !service.is_from_daemon && !service.is_healthy() {
         let remedy = "`synod daemon start` takes the app up again, and then more is known";
-        return Some(Blame::new(service, "failed", told?, remedy));
+        return Some(RootCause::new(service, "failed", line?, remedy));
     }
-    if let (Some(port), Some(_)) = (service.other_ports.first(), complaint) {
-        let what = format!("it listens on port {port}, which is not its own");
+    if let (Some(port), Some(_)) = (service.unexpected_ports.first(), probe_error) {
+        let description = format!("it listens on port {port}, which is not its own");
         let remedy = "have it listen on `$PORT`, or `${instance.port}` in `run`; or give it that number in `ports`";
-        return Some(Blame::new(service, "other-port", what, remedy));
+        return Some(RootCause::new(service, "other-port", description, remedy));
     }
     let remedy = "mend what the check asks for, or correct `health` in the manifest";
-    Some(Blame::new(service, "not-ready", complaint?, remedy))
+    Some(RootCause::new(service, "not-ready", probe_error?, remedy))
 }
 
-fn ended(service: &Service, exit: &Exit) -> Reason {
+fn exit_reason(service: &ServiceFacts, exit: &Exit) -> Reason {
     let cause = match &exit.cause {
         ExitCause::StartFailed(_) => "could not be started".to_owned(),
         cause => cause.to_string(),

@@ -26,7 +26,7 @@ fn search(console: &Console, subject: String, trace: Option<TraceId>, standing: 
     console.searches.get_or_start(subject, standing, async move {
         let mut found = (asked.parts.why)(trace).await;
         for cause in found.iter_mut().flatten().filter(|_| trace.is_none()) {
-            cause.why.extend(last_error(&asked, cause).await);
+            cause.reasons.extend(last_error(&asked, cause).await);
         }
         found
     })
@@ -64,7 +64,7 @@ async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
             last = Some(line);
         }
     }
-    let mut said = cause.why.iter().map(|reason| &reason.text).chain([&cause.wrong]);
+    let mut said = cause.reasons.iter().map(|reason| &reason.text).chain([&cause.problem]);
     let last = last.filter(|last| !said.any(|text| text.contains(last.text.trim())))?;
     Some(Reason {
         text: format!("its last error: {}", truncate(&last.text, 300)),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use synod_diagnosis::Disk;
+use synod_diagnosis::DiskFacts;
 use synod_spec::{Segment, Service};
 
 /// Where a service of an app writes most, and its name as `app/service`.
@@ -18,14 +18,14 @@ pub fn written(app: &str, service: &Service) -> (PathBuf, String) {
 }
 
 /// The disks behind the directories that services write to.
-pub fn behind(writes: Vec<(PathBuf, String)>) -> Vec<Disk> {
-    let mut disks: BTreeMap<u64, Disk> = BTreeMap::new();
+pub fn behind(writes: Vec<(PathBuf, String)>) -> Vec<DiskFacts> {
+    let mut disks: BTreeMap<u64, DiskFacts> = BTreeMap::new();
     for (path, service) in writes {
         // A directory that is not there yet will be on its parent's disk.
         let Some(path) = path.ancestors().find(|path| path.exists()) else { continue };
         let Ok(device) = path.metadata().map(|found| found.dev()) else { continue };
         let Some(room) = synod_sys::file::room(path) else { continue };
-        let disk = disks.entry(device).or_insert_with(|| Disk {
+        let disk = disks.entry(device).or_insert_with(|| DiskFacts {
             path: mounted(path, device).display().to_string(),
             free: room.free,
             size: room.size,

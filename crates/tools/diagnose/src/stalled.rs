@@ -38,7 +38,7 @@ pub async fn stalled(client: &Client, app: &str) -> Vec<String> {
 }
 
 /// Formats a finding as one line: the diagnosis, the first piece of evidence and the remedy.
-pub fn summary(Cause { wrong, why, remedy, .. }: &Cause) -> String {
+pub fn summary(Cause { problem: wrong, reasons: why, remedy, .. }: &Cause) -> String {
     let evidence = why.first().map(|reason| format!(" ({})", reason.text)).unwrap_or_default();
     printable(&format!("{wrong}{evidence}: {remedy}"), false)
 }

@@ -9,7 +9,7 @@ mod trace;
 
 use anyhow::Result;
 use synod_client::Client;
-use synod_diagnosis::{Cause, Reason, SLOW_MS, causes, of_answer};
+use synod_diagnosis::{Cause, Reason, SLOW_MS, diagnose_response, diagnose_services};
 use synod_jobs::AppStatus;
 use synod_logs::LogReader;
 
@@ -21,7 +21,7 @@ pub use trace::of_trace;
 pub async fn of_all(client: &Client, reader: &LogReader, apps: &[AppStatus]) -> Result<Vec<Cause>> {
     let mut facts = facts::of_apps(client, reader, apps).await?;
     failing::add(client, reader, &mut facts, None).await?;
-    let mut found = causes(&facts, None);
+    let mut found = diagnose_services(&facts, None);
     for status in apps {
         found.extend(stalled::causes(client, &status.app, None).await);
     }
@@ -44,8 +44,8 @@ pub fn no_daemon(error: Option<anyhow::Error>) -> Cause {
         app: None,
         service: None,
         rule: "no-daemon",
-        wrong: "no daemon runs, so nobody restarts what ends, and what waits is not known".into(),
-        why: vec![why],
+        problem: "no daemon runs, so nobody restarts what ends, and what waits is not known".into(),
+        reasons: vec![why],
         remedy: "`synod daemon start` takes everything up again".into(),
     }
 }
@@ -58,12 +58,12 @@ pub async fn of_url(client: &Client, reader: &LogReader, url: &str) -> Result<Ve
     let app = answer.service.as_deref().and_then(|name| name.split_once('/'));
     let apps = apps.into_iter().filter(|status| app.is_some_and(|(app, _)| app == status.app));
     let facts = facts::of_apps(client, reader, &apps.collect::<Vec<_>>()).await?;
-    let mut found = of_answer(&answer, &facts);
+    let mut found = diagnose_response(&answer, &facts);
     // Services send their spans some seconds later.
     if let Some(first) =
         found.first_mut().filter(|_| answer.status >= 500 || answer.took_ms >= SLOW_MS)
     {
-        first.why.push(of_its_trace(&trace));
+        first.reasons.push(of_its_trace(&trace));
     }
     Ok(found)
 }
@@ -78,7 +78,7 @@ pub async fn of_app(
     let apps = client.apps(Some(app)).await?;
     let mut facts = facts::of_apps(client, reader, &apps).await?;
     failing::add(client, reader, &mut facts, service).await?;
-    let mut found = causes(&facts, service.map(|service| (app, service)));
+    let mut found = diagnose_services(&facts, service.map(|service| (app, service)));
     found.extend(stalled::causes(client, app, service).await);
     Ok(found)
 }

@@ -3,58 +3,67 @@
 use std::collections::BTreeMap;
 use std::iter::successors;
 
-use super::{Span, Trace};
+use super::{RequestSpan, RequestTrace};
 use crate::Reason;
 
 /// The spans of a trace by their index. No span is a part of itself, however far around.
-pub(crate) struct Tree<'a> {
-    pub(crate) trace: &'a Trace,
+pub(crate) struct SpanTree<'a> {
+    pub(crate) trace: &'a RequestTrace,
     parents: Vec<Option<usize>>,
-    parts: Vec<Vec<usize>>,
+    children: Vec<Vec<usize>>,
 }
 
-impl<'a> Tree<'a> {
-    pub(crate) fn new(trace: &'a Trace) -> Self {
+impl<'a> SpanTree<'a> {
+    pub(crate) fn new(trace: &'a RequestTrace) -> Self {
         let spans = &trace.spans;
         let ids: BTreeMap<&str, usize> =
-            spans.iter().enumerate().map(|(at, span)| (span.id.as_str(), at)).collect();
-        let mut tree =
-            Self { trace, parents: vec![None; spans.len()], parts: vec![Vec::new(); spans.len()] };
-        for (at, span) in spans.iter().enumerate() {
+            spans.iter().enumerate().map(|(index, span)| (span.id.as_str(), index)).collect();
+        let mut tree = Self {
+            trace,
+            parents: vec![None; spans.len()],
+            children: vec![Vec::new(); spans.len()],
+        };
+        for (index, span) in spans.iter().enumerate() {
             let Some(parent) = &span.parent else { continue };
-            let parent = ids.get(parent.as_str()).copied().or_else(|| around(span, spans));
-            if let Some(parent) = parent.filter(|parent| tree.up(*parent).all(|one| one != at)) {
-                tree.parents[at] = Some(parent);
-                tree.parts[parent].push(at);
+            let parent = ids.get(parent.as_str()).copied().or_else(|| guess_parent(span, spans));
+            if let Some(parent) =
+                parent.filter(|parent| tree.ancestors(*parent).all(|ancestor| ancestor != index))
+            {
+                tree.parents[index] = Some(parent);
+                tree.children[parent].push(index);
             }
         }
         tree
     }
 
-    pub(crate) fn span(&self, at: usize) -> &'a Span {
-        &self.trace.spans[at]
+    pub(crate) fn span(&self, index: usize) -> &'a RequestSpan {
+        &self.trace.spans[index]
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = usize> + use<> {
+    pub(crate) fn indices(&self) -> impl Iterator<Item = usize> + use<> {
         0..self.parents.len()
     }
 
-    pub(crate) fn parts(&self, at: usize) -> &[usize] {
-        &self.parts[at]
+    pub(crate) fn children(&self, index: usize) -> &[usize] {
+        &self.children[index]
     }
 
     /// The span, and those that it is a part of.
-    pub(crate) fn up(&self, at: usize) -> impl Iterator<Item = usize> {
-        successors(Some(at), |at| self.parents[*at])
+    pub(crate) fn ancestors(&self, index: usize) -> impl Iterator<Item = usize> {
+        successors(Some(index), |index| self.parents[*index])
     }
 
     /// The parts of a span, and the parts of those that are `is_open`, and so on.
-    pub(crate) fn below(&self, at: usize, is_open: impl Fn(&Span) -> bool) -> Vec<usize> {
-        let mut found = self.parts[at].clone();
+    pub(crate) fn descendants(
+        &self,
+        index: usize,
+        should_descend: impl Fn(&RequestSpan) -> bool,
+    ) -> Vec<usize> {
+        let mut found = self.children[index].clone();
         let mut next = 0;
-        while let Some(&part) = found.get(next) {
-            if is_open(self.span(part)) {
-                found.extend(&self.parts[part]);
+        while let Some(&child) = found.get(next) {
+            if should_descend(self.span(child)) {
+                found.extend(&self.children[child]);
             }
             next += 1;
         }
@@ -63,44 +72,46 @@ impl<'a> Tree<'a> {
 
     /// The span with which it all began.
     pub(crate) fn root(&self) -> Option<usize> {
-        let roots = self.all().filter(|at| self.parents[*at].is_none());
-        roots.min_by_key(|at| self.span(*at).start_us)
+        let roots = self.indices().filter(|index| self.parents[*index].is_none());
+        roots.min_by_key(|index| self.span(*index).start_us)
     }
 
     /// The outermost span of the request, if that failed. The gateway and an SDK may each have one.
-    pub(crate) fn failed(&self) -> Option<usize> {
-        let is_outermost = |at: &usize| {
-            let span = self.span(*at);
-            let is_same = |one: &Span| one.is_request() && one.owner() == span.owner();
-            self.parents[*at].is_none() || self.up(*at).all(|one| is_same(self.span(one)))
+    pub(crate) fn failed_root(&self) -> Option<usize> {
+        let is_outermost = |index: &usize| {
+            let span = self.span(*index);
+            let is_same =
+                |ancestor: &RequestSpan| ancestor.is_request() && ancestor.owner() == span.owner();
+            self.parents[*index].is_none()
+                || self.ancestors(*index).all(|ancestor| is_same(self.span(ancestor)))
         };
-        let failed = self.all().filter(|at| self.span(*at).is_error).filter(is_outermost);
-        failed.min_by_key(|at| self.span(*at).start_us)
+        let failed = self.indices().filter(|index| self.span(*index).is_error).filter(is_outermost);
+        failed.min_by_key(|index| self.span(*index).start_us)
     }
 
     /// The first request to this service that failed.
     pub(crate) fn failed_in(&self, service: (&str, &str)) -> Option<usize> {
-        let failed = self.all().filter(|at| {
-            let span = self.span(*at);
+        let failed = self.indices().filter(|index| {
+            let span = self.span(*index);
             span.is_error && span.owner() == service && (span.is_request() || span.parent.is_none())
         });
-        failed.min_by_key(|at| self.span(*at).start_us)
+        failed.min_by_key(|index| self.span(*index).start_us)
     }
 
     /// Has the first of these reasons name the command that shows the whole trace.
-    pub(crate) fn shown(&self, mut why: Vec<Reason>) -> Vec<Reason> {
-        if let Some(first) = why.iter_mut().find(|reason| reason.command.is_none()) {
+    pub(crate) fn with_trace_command(&self, mut reasons: Vec<Reason>) -> Vec<Reason> {
+        if let Some(first) = reasons.iter_mut().find(|reason| reason.command.is_none()) {
             first.command = Some(format!("synod trace show {}", self.trace.id));
         }
-        why
+        reasons
     }
 }
 
 /// For a span whose parent was not sampled or has not come yet: what another service had begun last, and not ended.
-fn around(span: &Span, spans: &[Span]) -> Option<usize> {
+fn guess_parent(span: &RequestSpan, spans: &[RequestSpan]) -> Option<usize> {
     let open = spans.iter().enumerate().filter(|(_, other)| {
         let is_open = other.start_us < span.start_us && span.start_us < other.end_us();
         is_open && other.owner() != span.owner() && other.parent != span.parent
     });
-    open.max_by_key(|(_, other)| other.start_us).map(|(at, _)| at)
+    open.max_by_key(|(_, other)| other.start_us).map(|(index, _)| index)
 }

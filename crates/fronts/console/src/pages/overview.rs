@@ -120,14 +120,14 @@ impl Problem {
         };
         let link = match service {
             _ if cause.rule.starts_with("subscription-") => {
-                let command = cause.why.first().and_then(|reason| reason.command.as_deref());
+                let command = cause.reasons.first().and_then(|reason| reason.command.as_deref());
                 command.and_then(|command| page_of(command, of_app.clone())).map(|(link, _)| link)
             }
             Some(service) => Some(of_app.clone().at("/service").with("name", service)),
             None => (cause.rule == "saga-stuck").then(|| of_app.clone().at("/sagas")),
         };
         let own = service.filter(|_| app == frame.app);
-        let mut why: Vec<Step> = cause.why.into_iter().map(step).collect();
+        let mut why: Vec<Step> = cause.reasons.into_iter().map(step).collect();
         let mut linked = None;
         for step in why.iter_mut().filter(|step| step.more.is_some()) {
             if linked.replace(step.more.clone()).is_some_and(|before| before == step.more) {
@@ -135,7 +135,7 @@ impl Problem {
             }
         }
         Self {
-            wrong: plain(&cause.wrong),
+            wrong: plain(&cause.problem),
             link,
             why,
             remedy: Prose(plain(&cause.remedy)),

@@ -123,8 +123,8 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
         frame.is_live |= causes.is_err();
         for mut cause in causes.unwrap_or_default() {
             // The waterfall shows the way there.
-            cause.why.clear();
-            cause.wrong = cause.wrong.replacen(&id.to_string(), "This request", 1);
+            cause.reasons.clear();
+            cause.problem = cause.problem.replacen(&id.to_string(), "This request", 1);
             problems.push(Problem::new(cause, &frame, &[]));
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use synod_diagnose::disks;
-use synod_diagnosis::Disk;
+use synod_diagnosis::DiskFacts;
 use synod_events::Keyspaces;
 use synod_jobs::Jobs;
 use synod_proxy::View;
@@ -84,7 +84,7 @@ impl Watched {
         }
         // A disk that is reached by the network may take its time.
         let disks = tokio::task::spawn_blocking(|| disks::behind(writes)).await?;
-        let alarm = |disk: Disk| {
+        let alarm = |disk: DiskFacts| {
             let [free, size] = [disk.free, disk.size].map(|bytes| bytes >> 20);
             let who = disk.services.join(", ");
             let text = format!("has {free} MiB free of {size}, and is written by {who}");
@@ -94,7 +94,7 @@ impl Watched {
     }
 }
 
-fn is_nearly_full(disk: &Disk) -> bool {
+fn is_nearly_full(disk: &DiskFacts) -> bool {
     disk.free < FREE_BYTES && disk.free < disk.size / 10
 }
 
@@ -137,7 +137,7 @@ mod tests {
     fn a_small_disk_may_be_small() {
         let disk = |free: u64, size: u64| {
             let (path, services) = ("/srv".to_owned(), Vec::new());
-            Disk { path, free: free << 20, size: size << 20, services }
+            DiskFacts { path, free: free << 20, size: size << 20, services }
         };
         assert!(is_nearly_full(&disk(300, 9000)));
         assert!(!is_nearly_full(&disk(600, 9000)));

@@ -17,8 +17,8 @@ pub fn full(data_dir: &DataDir) -> Option<Cause> {
         app: None,
         service: None,
         rule: "disk-full",
-        wrong: format!("the disk of the data directory {path} is full"),
-        why: vec![Reason { text, at_ms: None, command: Some(format!("df -h {path}")) }],
+        problem: format!("the disk of the data directory {path} is full"),
+        reasons: vec![Reason { text, at_ms: None, command: Some(format!("df -h {path}")) }],
         remedy: "free disk space; writes fail while the log cannot grow".into(),
     })
 }

@@ -21,8 +21,8 @@ pub(super) fn cause(app: &str, quota: Quota) -> Option<Cause> {
         app: Some(app.to_owned()),
         service: None,
         rule: "quota-full",
-        wrong: format!("the quota of {app} is full, so {effect}"),
-        why: vec![Reason {
+        problem: format!("the quota of {app} is full, so {effect}"),
+        reasons: vec![Reason {
             text,
             at_ms: None,
             command: Some(format!("synod saga --app {app} ls")),
@@ -40,7 +40,7 @@ mod tests {
     fn only_a_full_quota_is_reported() {
         let quota = Quota { used_bytes: 239 << 20, is_full: true, are_saga_starts_paused: true };
         let found = cause("shop", quota).unwrap();
-        assert_eq!(found.wrong, "the quota of shop is full, so events wait to start their sagas");
+        assert_eq!(found.problem, "the quota of shop is full, so events wait to start their sagas");
         assert_eq!(cause("shop", Quota::default()), None);
     }
 }

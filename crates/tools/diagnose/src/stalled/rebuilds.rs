@@ -15,8 +15,8 @@ fn cause(app: &str, Projection { service, rebuild, .. }: Projection) -> Option<C
     Some(Cause {
         app: Some(app.to_owned()),
         rule: "rebuild-waiting",
-        wrong: format!("the rebuild of {app}/{service} is waiting"),
-        why: vec![Reason {
+        problem: format!("the rebuild of {app}/{service} is waiting"),
+        reasons: vec![Reason {
             text,
             at_ms: None,
             command: Some(format!("synod logs {app}/{service}")),
@@ -39,7 +39,7 @@ mod tests {
             let status =
                 json!({"service": "view", "position": 9, "directory": "a", "rebuild": rebuild});
             let found = cause("shop", serde_json::from_value(status).unwrap());
-            assert_eq!(found.as_ref().map(|cause| &*cause.why[0].text), reason);
+            assert_eq!(found.as_ref().map(|cause| &*cause.reasons[0].text), reason);
         }
     }
 }

@@ -47,8 +47,8 @@ fn cause(app: &str, sagas: &[View], is_partial: bool) -> Option<Cause> {
         app: Some(app.to_owned()),
         service: None,
         rule: "saga-stuck",
-        wrong: format!("{app} has {count} {state}"),
-        why: sagas.iter().take(NAMED_MAX).map(reason).collect(),
+        problem: format!("{app} has {count} {state}"),
+        reasons: sagas.iter().take(NAMED_MAX).map(reason).collect(),
         remedy: remedy.into(),
     })
 }

@@ -38,8 +38,8 @@ fn blockage(status: &SubscriptionStatus, app: &str) -> Option<Cause> {
         app: Some(app.to_owned()),
         service: service_of(status).map(str::to_owned),
         rule: "subscription-blocked",
-        wrong: format!("subscription {app}/{name} is blocked, and {pending} pending"),
-        why: vec![evidence],
+        problem: format!("subscription {app}/{name} is blocked, and {pending} pending"),
+        reasons: vec![evidence],
         remedy: remedy.unwrap_or_else(|| "deliveries resume once the cause is resolved".into()),
     })
 }
@@ -69,8 +69,8 @@ fn dead_letters(status: &SubscriptionStatus, app: &str) -> Option<Cause> {
         app: Some(app.to_owned()),
         service: None,
         rule: "subscription-dead-letters",
-        wrong: format!("subscription {app}/{name} has {letters}"),
-        why: vec![evidence(status, app, "dead", text, None)],
+        problem: format!("subscription {app}/{name} has {letters}"),
+        reasons: vec![evidence(status, app, "dead", text, None)],
         remedy: format!(
             "fix the consumer and run `synod subscription dead {name} --retry all`, or discard with `--skip all`"
         ),
@@ -85,8 +85,8 @@ fn lost_events(status: &SubscriptionStatus, app: &str) -> Option<Cause> {
         app: Some(app.to_owned()),
         service: None,
         rule: "subscription-lost-events",
-        wrong: format!("subscription {app}/{name} lost events to retention"),
-        why: vec![evidence(status, app, "show", text, Some(*at_ms))],
+        problem: format!("subscription {app}/{name} lost events to retention"),
+        reasons: vec![evidence(status, app, "show", text, Some(*at_ms))],
         remedy: format!(
             "raise the limits in `[events]`; `synod event replay {name} --from {next}` redelivers from there \
              and clears this warning"

@@ -10,7 +10,7 @@ use synod_api::{LogRecordParams, ServiceUrls};
 use synod_client::Client;
 use synod_client::manifest::applied;
 use synod_datadir::DataDir;
-use synod_diagnosis::{Cause, Facts, Service, causes, taken_port};
+use synod_diagnosis::{Cause, ServiceFacts, SystemFacts, diagnose_services, taken_port};
 use synod_jobs::{AppStatus, ServiceStatus};
 use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind};
@@ -33,10 +33,10 @@ pub(super) async fn of_apps(
     client: &Client,
     reader: &LogReader,
     apps: &[AppStatus],
-) -> Result<Facts> {
+) -> Result<SystemFacts> {
     let health = client.show_health().await?;
     let rejected = health.rejected.into_iter().map(|one| (one.object, one.reason)).collect();
-    let mut facts = Facts { rejected, ..Facts::default() };
+    let mut facts = SystemFacts { rejected, ..SystemFacts::default() };
     let mut writes: Vec<(PathBuf, String)> = Vec::new();
     for app in apps {
         let past = Past::of(client, &app.app).await;
@@ -98,7 +98,7 @@ fn of_service(
     status: &ServiceStatus,
     addresses: &ServiceUrls,
     lines: &[LogLine],
-) -> Result<Service> {
+) -> Result<ServiceFacts> {
     let stable = addresses.get(&status.name).into_iter().flat_map(BTreeMap::values);
     let stable = stable.map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest));
     let mut addresses: Vec<String> = stable.map(str::to_owned).collect();
@@ -124,9 +124,9 @@ fn of_service(
     });
     let port = taken_port(&failed).or_else(|| taken_port(&lately));
     let instances = status.instances.iter();
-    Ok(Service {
+    Ok(ServiceFacts {
         summary: status.summary.clone(),
-        is_known: true,
+        is_from_daemon: true,
         needs: status.needs.clone(),
         calls: Vec::new(),
         failing_since_ms: None,
@@ -134,15 +134,15 @@ fn of_service(
             .map(|report| (report.instance.clone(), report.status.clone()))
             .collect(),
         addresses,
-        other_ports: others.flatten().collect(),
-        failed,
-        lately,
+        unexpected_ports: others.flatten().collect(),
+        failure_output: failed,
+        recent_output: lately,
         port_holder: port.and_then(holder),
-        lately_ms: since_us / 1000,
+        recent_since_ms: since_us / 1000,
         crashes: Vec::new(),
         stops: Vec::new(),
-        failing: None,
-        slow: None,
+        failed_requests: None,
+        slow_request: None,
     })
 }
 
@@ -152,7 +152,7 @@ pub async fn without_daemon(data_dir: &DataDir, what: Option<&str>) -> Result<Ve
     let reader = LogReader::new(dir);
     let running = offline::running(dir)?;
     let there = offline::apps(dir)?;
-    let mut facts = Facts::default();
+    let mut facts = SystemFacts::default();
     for (app, services) in reader.services()? {
         for service in services {
             let is_asked = what.is_some_and(|what| {
@@ -169,7 +169,7 @@ pub async fn without_daemon(data_dir: &DataDir, what: Option<&str>) -> Result<Ve
             let printed = last_run(&lines, |id| own.contains(id) == is_running);
             let (failed, lately) =
                 if is_running { (Vec::new(), printed) } else { (printed, Vec::new()) };
-            facts.services.push(Service {
+            facts.services.push(ServiceFacts {
                 summary: JobSummary {
                     app: app.clone(),
                     service,
@@ -180,21 +180,21 @@ pub async fn without_daemon(data_dir: &DataDir, what: Option<&str>) -> Result<Ve
                     ready: 0,
                     reason: None,
                 },
-                is_known: false,
+                is_from_daemon: false,
                 needs: Vec::new(),
                 calls: Vec::new(),
                 failing_since_ms: None,
                 instances: Vec::new(),
                 addresses: Vec::new(),
-                other_ports: Vec::new(),
-                failed,
-                lately,
+                unexpected_ports: Vec::new(),
+                failure_output: failed,
+                recent_output: lately,
                 port_holder: None,
-                lately_ms: 0,
+                recent_since_ms: 0,
                 crashes: Vec::new(),
                 stops: Vec::new(),
-                failing: None,
-                slow: None,
+                failed_requests: None,
+                slow_request: None,
             });
         }
     }
@@ -204,7 +204,7 @@ pub async fn without_daemon(data_dir: &DataDir, what: Option<&str>) -> Result<Ve
         );
         return Err(Failure::new(FailureKind::Unreachable, message).into());
     }
-    Ok(causes(&facts, None))
+    Ok(diagnose_services(&facts, None))
 }
 
 /// The lines that a query finds.

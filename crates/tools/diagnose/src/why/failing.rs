@@ -3,7 +3,7 @@
 use anyhow::Result;
 use synod_api::{MetricParams, ServiceUsage, TraceParams, UsageParams};
 use synod_client::Client;
-use synod_diagnosis::{Facts, Failing, SLOW_MS, Service, Trace};
+use synod_diagnosis::{FailedRequests, RequestTrace, SLOW_MS, ServiceFacts, SystemFacts};
 use synod_logs::LogReader;
 use synod_proxy::is_failure;
 use synod_telemetry::Series;
@@ -21,7 +21,7 @@ const STATUSES: [u16; 4] = [500, 502, 503, 504];
 pub(super) async fn add(
     client: &Client,
     reader: &LogReader,
-    facts: &mut Facts,
+    facts: &mut SystemFacts,
     only: Option<&str>,
 ) -> Result<()> {
     let usage = client.show_usage(&UsageParams { app: None }).await;
@@ -43,17 +43,22 @@ pub(super) async fn add(
                 min_us: Some(SLOW_MS * 1000),
                 ..Default::default()
             };
-            facts.services[at].slow = last(client, service, slow, Trace::is_slow_in).await;
+            facts.services[at].slow_request =
+                last(client, service, slow, RequestTrace::is_slow_in).await;
         }
         let Some(mut trace) = failed else { continue };
         add_printed(reader, &mut trace, facts).await?;
-        facts.services[at].failing = Some(Failing { counts, trace });
+        facts.services[at].failed_requests = Some(FailedRequests { counts, trace });
     }
     Ok(())
 }
 
 /// The last request that the service has failed, if that was lately.
-async fn last_failed(client: &Client, service: &Service, is_counted: bool) -> Option<Trace> {
+async fn last_failed(
+    client: &Client,
+    service: &ServiceFacts,
+    is_counted: bool,
+) -> Option<RequestTrace> {
     let mut attributes = vec![None];
     if is_counted {
         attributes
@@ -61,7 +66,7 @@ async fn last_failed(client: &Client, service: &Service, is_counted: bool) -> Op
     }
     for attribute in attributes {
         let search = TraceParams { status: Some("error".into()), attribute, ..Default::default() };
-        if let Some(trace) = last(client, service, search, Trace::has_failed_in).await {
+        if let Some(trace) = last(client, service, search, RequestTrace::has_failed_in).await {
             return Some(trace);
         }
     }
@@ -71,12 +76,12 @@ async fn last_failed(client: &Client, service: &Service, is_counted: bool) -> Op
 /// Of the newest traces that a search finds of the service, the first that is meant.
 async fn last(
     client: &Client,
-    service: &Service,
+    service: &ServiceFacts,
     search: TraceParams,
-    is_meant: fn(&Trace, &str, &str) -> bool,
-) -> Option<Trace> {
+    is_meant: fn(&RequestTrace, &str, &str) -> bool,
+) -> Option<RequestTrace> {
     let (app, name) = (&service.summary.app, &service.summary.service);
-    let since_us = service.lately_ms * 1000;
+    let since_us = service.recent_since_ms * 1000;
     let params = TraceParams {
         app: Some(app.clone()),
         service: Some(name.clone()),

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use synod_api::LogRecordParams;
 use synod_client::Client;
 use synod_correlate::printable;
-use synod_diagnosis::{Thrown, is_known};
+use synod_diagnosis::{SpanException, matches_rule};
 use synod_logs::{Level, LogLine, Stream};
 use synod_telemetry::Log;
 
@@ -52,15 +52,15 @@ pub(super) fn of_trace(app: &str, trace: &str) -> LogRecordParams {
 /// What a record says, with its exception.
 pub(super) fn of_record(log: &Log) -> String {
     match thrown(&log.attributes).filter(|thrown| !log.text.contains(&thrown.message)) {
-        Some(Thrown { kind, message, .. }) => format!("{}: {kind}: {message}", log.text),
+        Some(SpanException { kind, message, .. }) => format!("{}: {kind}: {message}", log.text),
         None => log.text.clone(),
     }
 }
 
-pub(super) fn thrown(attributes: &Map<String, Value>) -> Option<Thrown> {
+pub(super) fn thrown(attributes: &Map<String, Value>) -> Option<SpanException> {
     let [kind, message, stack] = ["exception.type", "exception.message", "exception.stacktrace"]
         .map(|name| attributes.get(name).and_then(Value::as_str).unwrap_or_default().to_owned());
-    (!kind.is_empty() || !message.is_empty()).then_some(Thrown { kind, message, stack })
+    (!kind.is_empty() || !message.is_empty()).then_some(SpanException { kind, message, stack })
 }
 
 /// A line without colours. Of a structured one the message, and the error that stands in its fields.
@@ -82,7 +82,7 @@ fn error_in(line: &LogLine) -> Option<String> {
         let kind = error.get("type").and_then(Value::as_str).unwrap_or("Error");
         (!line.text.contains(message)).then(|| format!("{kind}: {message}"))
     });
-    if is_known(&line.text) || named.as_deref().is_some_and(is_known) {
+    if matches_rule(&line.text) || named.as_deref().is_some_and(matches_rule) {
         return named;
     }
     line.fields.values().find_map(known_in).map(str::to_owned).or(named)
@@ -92,7 +92,7 @@ fn known_in(value: &Value) -> Option<&str> {
     match value {
         Value::Array(values) => values.iter().find_map(known_in),
         Value::Object(fields) => fields.values().find_map(known_in),
-        Value::String(text) => text.lines().rfind(|line| is_known(line)),
+        Value::String(text) => text.lines().rfind(|line| matches_rule(line)),
         Value::Bool(_) | Value::Null | Value::Number(_) => None,
     }
 }

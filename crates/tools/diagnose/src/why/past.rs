@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use synod_api::TimelineParams;
 use synod_client::Client;
-use synod_diagnosis::{Change, Crash, Service};
+use synod_diagnosis::{InstanceCrash, ServiceFacts, TimelineChange};
 use synod_logs::LogLine;
 use synod_placement::{Phase, ServiceState};
 use synod_telemetry::Event;
@@ -37,26 +37,23 @@ impl Past {
         }
     }
 
-    pub(super) fn changes(&self) -> impl Iterator<Item = Change> {
-        self.deployed.iter().cloned().map(|Event { at_us, app, service, text, .. }| Change {
-            at_ms: at_us / 1000,
-            app,
-            service,
-            text,
+    pub(super) fn changes(&self) -> impl Iterator<Item = TimelineChange> {
+        self.deployed.iter().cloned().map(|Event { at_us, app, service, text, .. }| {
+            TimelineChange { at_ms: at_us / 1000, app, service, text }
         })
     }
 
     /// Adds it to what is known of a service that has printed these lines.
-    pub(super) fn tell(&self, service: &mut Service, lines: &[LogLine]) -> Result<()> {
+    pub(super) fn tell(&self, service: &mut ServiceFacts, lines: &[LogLine]) -> Result<()> {
         service.failing_since_ms = failing_since_ms(service, &self.exited);
         service.crashes = crashes(service, &self.exited);
         service.stops = stops(service, &self.stopped, &self.ready)?;
         let changes = self.deployed.iter().chain(&self.restarted).chain(&self.stopped);
         let changes = changes.filter(|event| event.is_about(&service.summary.service));
         let changed_ms = changes.map(|event| event.at_us / 1000).max().unwrap_or_default();
-        service.lately_ms = service.lately_ms.max(changed_ms);
+        service.recent_since_ms = service.recent_since_ms.max(changed_ms);
         if has_ended_silently(service, lines, changed_ms) {
-            service.failed.clear();
+            service.failure_output.clear();
         }
         Ok(())
     }
@@ -66,7 +63,7 @@ impl Past {
 ///
 /// An exit does not name its instance, so it is told by the time: the lines are older than the version that failed, or
 /// another failure in their slot lies between.
-fn has_ended_silently(service: &Service, lines: &[LogLine], changed_ms: u64) -> bool {
+fn has_ended_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64) -> bool {
     let is_running = |id: &str| {
         let mut statuses = service.instances.iter().filter_map(|(_, status)| status.as_ref());
         statuses.any(|status| status.id == id && status.phase == Phase::Running)
@@ -80,7 +77,8 @@ fn has_ended_silently(service: &Service, lines: &[LogLine], changed_ms: u64) -> 
     let is_first = service.instances.iter().all(|(instance, _)| instance.restarts < 2);
     let is_older = printed_ms + if is_first { LATE_MS } else { 0 } < changed_ms;
     let slot = format!("{}/{} ", line.service, line.slot);
-    let is_between = |crash: &Crash| crash.at_ms >= printed_ms && crash.text.starts_with(&slot);
+    let is_between =
+        |crash: &InstanceCrash| crash.at_ms >= printed_ms && crash.text.starts_with(&slot);
     is_older && changed_ms < last.at_ms
         || last.text.starts_with(&slot) && before.iter().any(is_between)
 }
@@ -97,7 +95,7 @@ pub(super) async fn timeline(client: &Client, app: &str, kind: &str) -> Vec<Even
 }
 
 /// When the first of the failures was that the service has had in a row.
-fn failing_since_ms(service: &Service, exits: &[Event]) -> Option<u64> {
+fn failing_since_ms(service: &ServiceFacts, exits: &[Event]) -> Option<u64> {
     let failures = service.instances.iter().map(|(instance, status)| {
         let exit = status.as_ref().and_then(|status| status.exit.as_ref());
         instance.failures as usize + usize::from(exit.is_some_and(|exit| exit.failure))
@@ -109,16 +107,16 @@ fn failing_since_ms(service: &Service, exits: &[Event]) -> Option<u64> {
 }
 
 /// The ends that were failures. The timeline has the last one a second late, so the instances are asked, too.
-fn crashes(service: &Service, exits: &[Event]) -> Vec<Crash> {
+fn crashes(service: &ServiceFacts, exits: &[Event]) -> Vec<InstanceCrash> {
     let name = &service.summary.service;
     let told = exits
         .iter()
         .filter(|exit| exit.is_about(name) && !exit.text.contains("ended as it should"));
-    let told = told.map(|exit| Crash { at_ms: exit.at_us / 1000, text: exit.text.clone() });
+    let told = told.map(|exit| InstanceCrash { at_ms: exit.at_us / 1000, text: exit.text.clone() });
     let last = service.instances.iter().flat_map(|(instance, status)| {
         let own = status.as_ref().and_then(|status| status.exit.as_ref());
         let exits = own.into_iter().chain(&instance.previous).filter(|exit| exit.failure);
-        exits.map(move |exit| Crash {
+        exits.map(move |exit| InstanceCrash {
             at_ms: exit.at_ms,
             text: format!("{name}/{} {}", instance.slot, exit.cause),
         })
@@ -127,7 +125,7 @@ fn crashes(service: &Service, exits: &[Event]) -> Vec<Crash> {
 }
 
 /// From each stop until an instance was ready again.
-fn stops(service: &Service, stopped: &[Event], ready: &[Event]) -> Result<Vec<Range<u64>>> {
+fn stops(service: &ServiceFacts, stopped: &[Event], ready: &[Event]) -> Result<Vec<Range<u64>>> {
     let times = |events: &[Event]| -> Vec<u64> {
         let own = events.iter().filter(|event| event.is_about(&service.summary.service));
         own.map(|event| event.at_us / 1000).collect()

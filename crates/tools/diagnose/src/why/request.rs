@@ -9,7 +9,7 @@ use http::{Request, Uri};
 use serde::Deserialize;
 use synod_api::LogRecordParams;
 use synod_client::Client;
-use synod_diagnosis::Answer;
+use synod_diagnosis::GatewayResponse;
 use synod_http_client::{RequestBody, read_body, send_once};
 use synod_jobs::AppStatus;
 use synod_logs::{LogFilter, LogLine, LogQuery, LogReader};
@@ -50,10 +50,10 @@ pub(super) async fn ask(
     apps: &[AppStatus],
     url: &str,
     trace: &str,
-) -> Result<Answer> {
+) -> Result<GatewayResponse> {
     let gateway_port = client.show_health().await?.info.gateway_port;
     let begun_us = ago_us(Duration::ZERO)?;
-    let mut answer = Answer { url: url.to_owned(), ..Answer::default() };
+    let mut answer = GatewayResponse { url: url.to_owned(), ..GatewayResponse::default() };
     let mut next = checked(url, gateway_port)?;
     loop {
         let begun = Instant::now();
@@ -89,21 +89,21 @@ pub(super) async fn ask(
             follow: true,
             ..LogQuery::new(app)
         };
-        answer.printed = printed(reader, query).await?;
+        answer.output = printed(reader, query).await?;
         // Where services log the trace, these lines are about no other request, whoever printed them.
         let filter = LogFilter { trace: Some(trace.to_owned()), ..LogFilter::default() };
         let since_ms = Some(begun_us / 1000);
         let named = read(reader, LogQuery { since_ms, filter, ..LogQuery::new(app) }).await?;
-        answer.printed.extend(named.iter().map(text));
+        answer.output.extend(named.iter().map(text));
         let query = LogQuery { since_ms, tail: Some(OTHERS_MAX), ..LogQuery::new(app) };
         let others = read(reader, query).await?.into_iter().filter(|line| line.service != service);
-        answer.others = others.map(|line| (line.service.clone(), text(&line))).collect();
+        answer.other_output = others.map(|line| (line.service.clone(), text(&line))).collect();
         if answer.status >= 500 && answer.cause.is_none() && !answer.has_error() {
             for line in logged_about(client, app, service, trace).await {
                 if line.service == service {
-                    answer.printed.push(text(&line));
+                    answer.output.push(text(&line));
                 } else {
-                    answer.others.push((line.service.clone(), text(&line)));
+                    answer.other_output.push((line.service.clone(), text(&line)));
                 }
             }
         }

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use synod_client::Client;
-use synod_diagnosis::{Cause, Facts, Line, Reason, Role, Span, Trace, explained};
+use synod_diagnosis::{
+    Cause, Reason, RequestSpan, RequestTrace, SpanRole, SystemFacts, TraceLogLine, explain_line,
+};
 use synod_logs::{Level, LogFilter, LogLine, LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind};
 use synod_telemetry::Span as TracedSpan;
@@ -26,7 +28,7 @@ pub async fn of_trace(client: &Client, reader: &LogReader, id: &str) -> Result<V
         apps.retain(|app| names.contains(&app.app));
         let facts = facts::of_apps(client, reader, &apps).await?;
         add_printed(reader, &mut trace, &facts).await?;
-        if let Some(cause) = synod_diagnosis::of_trace(&trace, &facts) {
+        if let Some(cause) = synod_diagnosis::diagnose_trace(&trace, &facts) {
             return Ok(vec![cause]);
         }
     }
@@ -34,18 +36,18 @@ pub async fn of_trace(client: &Client, reader: &LogReader, id: &str) -> Result<V
 }
 
 /// Its spans and what SDKs logged in it, if the daemon has any.
-pub(super) async fn fetch(client: &Client, id: &str) -> Option<Trace> {
+pub(super) async fn fetch(client: &Client, id: &str) -> Option<RequestTrace> {
     let details = client.show_trace(id).await.ok()?;
     let (spans, logs) = (details.trace.spans, details.logs);
-    let lines = logs.into_iter().map(|log| Line {
+    let lines = logs.into_iter().map(|log| TraceLogLine {
         text: of_record(&log),
         app: log.app,
         service: log.service,
         at_us: log.at_us,
         is_error: log.severity >= SEVERITY_ERROR,
-        is_named: true,
+        has_trace_id: true,
     });
-    Some(Trace {
+    Some(RequestTrace {
         id: id.to_owned(),
         spans: spans.into_iter().map(span).collect(),
         lines: lines.collect(),
@@ -55,8 +57,8 @@ pub(super) async fn fetch(client: &Client, id: &str) -> Option<Trace> {
 /// Adds what services printed while something failed in them, or while a call of them failed.
 pub(super) async fn add_printed(
     reader: &LogReader,
-    trace: &mut Trace,
-    facts: &Facts,
+    trace: &mut RequestTrace,
+    facts: &SystemFacts,
 ) -> Result<()> {
     // Names become paths, so only those count that have a log.
     let known = reader.services()?;
@@ -80,13 +82,13 @@ pub(super) async fn add_printed(
         for _ in 0..MEANWHILE_MAX {
             let line = lines.next().await.context("the logs cannot be read")?;
             let Some(line) = line.filter(|line| line.at_us <= end_us) else { break };
-            trace.lines.push(Line {
+            trace.lines.push(TraceLogLine {
                 app: app.to_owned(),
                 service: service.to_owned(),
                 at_us: line.at_us,
                 text: text(&line),
                 is_error: line.level >= Some(Level::Error),
-                is_named: line.printed.as_ref().unwrap_or(&line.text).contains(&trace.id),
+                has_trace_id: line.printed.as_ref().unwrap_or(&line.text).contains(&trace.id),
             });
         }
     }
@@ -95,7 +97,7 @@ pub(super) async fn add_printed(
 }
 
 /// A span as the rules want it. SDKs name attributes by old and by new conventions.
-fn span(span: TracedSpan) -> Span {
+fn span(span: TracedSpan) -> RequestSpan {
     let first = |names: &[&str]| {
         names.iter().find_map(|name| span.attributes.get(*name)).map(|value| match value {
             Value::String(text) => text.clone(),
@@ -103,10 +105,10 @@ fn span(span: TracedSpan) -> Span {
         })
     };
     let role = match &*span.kind {
-        _ if span.attributes.contains_key("synod.cause") => Role::StandsIn,
-        "consumer" | "server" => Role::Answers,
-        "client" | "producer" => Role::Calls,
-        _ => Role::Internal,
+        _ if span.attributes.contains_key("synod.cause") => SpanRole::Gateway,
+        "consumer" | "server" => SpanRole::Server,
+        "client" | "producer" => SpanRole::Client,
+        _ => SpanRole::Internal,
     };
     let url = first(&["url.full", "http.url"]);
     let peer =
@@ -115,7 +117,7 @@ fn span(span: TracedSpan) -> Span {
     let address = peer.map(|(host, port)| format!("{host}:{port}")).or_else(authority);
     let subject = first(&["db.query.text", "db.statement"]).or(url);
     let status = first(&["http.response.status_code", "http.status_code"]);
-    Span {
+    RequestSpan {
         id: span.span_id.to_string(),
         parent: span.parent_id.map(|parent| parent.to_string()),
         app: span.app,
@@ -127,9 +129,9 @@ fn span(span: TracedSpan) -> Span {
         is_error: span.is_error,
         message: span.status_message,
         status: status.and_then(|status| status.parse().ok()),
-        subject: subject.filter(|_| role == Role::Calls),
-        address: address.filter(|_| role == Role::Calls),
-        thrown: span.events.iter().rev().find_map(|event| thrown(&event.attributes)),
+        subject: subject.filter(|_| role == SpanRole::Client),
+        address: address.filter(|_| role == SpanRole::Client),
+        exception: span.events.iter().rev().find_map(|event| thrown(&event.attributes)),
     }
 }
 
@@ -162,12 +164,12 @@ async fn by_lines(client: &Client, reader: &LogReader, trace: &str) -> Result<Ve
             app: Some(first.clone()),
             service: None,
             rule: "no-error",
-            wrong: format!("nothing that was printed about {trace} is an error"),
-            why: vec![why],
+            problem: format!("nothing that was printed about {trace} is an error"),
+            reasons: vec![why],
             remedy: "read what was printed about it".into(),
         }]);
     };
-    let (rule, meaning, remedy) = explained(&text(bad));
+    let (rule, meaning, remedy) = explain_line(&text(bad));
     let why = lines.iter().filter(|(_, line)| is_bad(line)).map(|(app, line)| Reason {
         text: format!("{app}/{} printed: {}", line.service, text(line)),
         at_ms: Some(line.at_us / 1000),
@@ -177,8 +179,8 @@ async fn by_lines(client: &Client, reader: &LogReader, trace: &str) -> Result<Ve
         app: Some(app.clone()),
         service: Some(bad.service.clone()),
         rule,
-        wrong: format!("{trace} failed in {app}/{}: {meaning}", bad.service),
-        why: why.take(10).collect(),
+        problem: format!("{trace} failed in {app}/{}: {meaning}", bad.service),
+        reasons: why.take(10).collect(),
         remedy: remedy.to_owned(),
     }])
 }

@@ -3,19 +3,19 @@
 use synod_placement::{Exit, InstanceStatus, ServiceState};
 
 use crate::rules::{DISK_FULL, remedy};
-use crate::{Cause, Disk, Reason, Service};
+use crate::{Cause, DiskFacts, Reason, ServiceFacts};
 
 /// How much later than its effect an exit or a stop may be noticed.
 pub(crate) const LAG_MS: u64 = 2000;
 
-impl Service {
+impl ServiceFacts {
     /// The app and the service.
     pub(crate) fn name(&self) -> (&str, &str) {
         (&self.summary.app, &self.summary.service)
     }
 
     /// Whether all is as it should be. While a new version fails, the one before it may well serve.
-    pub(crate) fn is_well(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         let fails = || self.instances.iter().any(|(instance, _)| instance.failures > 0);
         match self.summary.state {
             ServiceState::Done | ServiceState::Ready | ServiceState::Running => true,
@@ -25,20 +25,20 @@ impl Service {
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
-        self.is_known
+        self.is_from_daemon
             && matches!(self.summary.state, ServiceState::Stopped | ServiceState::Stopping)
     }
 
     /// Whether it was stopped at that time, or failed as it still does.
     pub(crate) fn was_down(&self, at_ms: u64) -> bool {
         let noticed_ms = at_ms.saturating_add(LAG_MS);
-        let is_failing = !self.is_well() && !self.is_stopped();
+        let is_failing = !self.is_healthy() && !self.is_stopped();
         self.stops.iter().any(|stop| stop.start <= noticed_ms && at_ms < stop.end)
             || is_failing && self.failing_since_ms.is_none_or(|since_ms| since_ms <= noticed_ms)
     }
 
     /// What to do about a call that did not reach it, when nothing of now explains that.
-    pub(crate) fn ask_again(&self) -> String {
+    pub(crate) fn retry_remedy(&self) -> String {
         let (app, name) = self.name();
         format!(
             "try again: `synod ps {app}` shows how {name} stands now, and `synod logs {app}/{name}` what it did then"
@@ -50,51 +50,55 @@ impl Service {
         let exits = self.instances.iter().flat_map(|(instance, status)| {
             [status.as_ref().and_then(|status| status.exit.as_ref()), instance.previous.as_ref()]
         });
-        let failures = exits.flatten().filter(|exit| exit.failure && !self.is_well());
+        let failures = exits.flatten().filter(|exit| exit.failure && !self.is_healthy());
         failures.max_by_key(|exit| exit.at_ms)
     }
 
     /// What a probe of an instance that runs has against it.
-    pub(crate) fn complaint(&self) -> Option<&str> {
+    pub(crate) fn probe_error(&self) -> Option<&str> {
         let running = self.instances.iter().filter_map(|(_, status)| status.as_ref());
         let mut unready = running.filter(|status| !status.ready && status.exit.is_none());
         let reason = unready.find_map(|status| status.reason.as_deref())?;
         let roles = ["ready: ", "start: ", "live: "];
-        roles.iter().find_map(|role| reason.strip_prefix(role)).filter(|_| !self.is_well())
+        roles.iter().find_map(|role| reason.strip_prefix(role)).filter(|_| !self.is_healthy())
     }
 
     /// What it printed that tells how it stands: before it failed, or else lately.
-    pub(crate) fn printed(&self) -> &[String] {
-        let has_ended = self.last_failure().is_some() || !self.is_known;
-        if has_ended && !self.failed.is_empty() { &self.failed } else { &self.lately }
+    pub(crate) fn relevant_output(&self) -> &[String] {
+        let has_ended = self.last_failure().is_some() || !self.is_from_daemon;
+        if has_ended && !self.failure_output.is_empty() {
+            &self.failure_output
+        } else {
+            &self.recent_output
+        }
     }
 
     /// What it printed, as a reason.
-    pub(crate) fn quoted(&self, line: &str) -> Reason {
+    pub(crate) fn quote_line(&self, line: &str) -> Reason {
         let (app, name) = self.name();
-        Reason::printed(name, line, format!("synod logs {app}/{name} --tail 50"))
+        Reason::from_output(name, line, format!("synod logs {app}/{name} --tail 50"))
     }
 
     /// Whether one of its addresses stands in the line.
-    pub(crate) fn is_named(&self, line: &str) -> bool {
+    pub(crate) fn is_mentioned_in(&self, line: &str) -> bool {
         let mut addresses = self.addresses.iter().filter_map(|address| address.rsplit_once(':'));
         addresses.any(|(host, port)| {
-            let mut numbers = line.split(|one: char| !one.is_ascii_digit());
+            let mut numbers = line.split(|c: char| !c.is_ascii_digit());
             line.contains(host) && numbers.any(|number| number == port)
         })
     }
 
     /// The instance that takes requests although the service is not well.
-    pub(crate) fn serving(&self) -> Option<&str> {
+    pub(crate) fn serving_instance(&self) -> Option<&str> {
         let is_ready = |status: &Option<InstanceStatus>| status.as_ref().is_some_and(|s| s.ready);
         let ready = self.instances.iter().find(|(_, status)| is_ready(status));
-        ready.filter(|_| !self.is_well()).map(|(instance, _)| &*instance.id)
+        ready.filter(|_| !self.is_healthy()).map(|(instance, _)| &*instance.id)
     }
 
     /// How the sentence about it goes on.
-    pub(crate) fn verb(&self) -> &'static str {
+    pub(crate) fn status_phrase(&self) -> &'static str {
         match self.summary.state {
-            _ if !self.is_known && !self.is_well() => "does not run",
+            _ if !self.is_from_daemon && !self.is_healthy() => "does not run",
             ServiceState::Degraded => "fails in part",
             ServiceState::Failed => "fails",
             ServiceState::Pending => "is not started",
@@ -102,7 +106,7 @@ impl Service {
             ServiceState::Starting => "is not ready",
             ServiceState::Stopped | ServiceState::Stopping => "is stopped",
             ServiceState::Unready => "takes no requests",
-            ServiceState::Updating if !self.is_well() => "fails in its new version",
+            ServiceState::Updating if !self.is_healthy() => "fails in its new version",
             ServiceState::Done
             | ServiceState::Ready
             | ServiceState::Running
@@ -111,7 +115,7 @@ impl Service {
     }
 }
 
-impl Disk {
+impl DiskFacts {
     /// Whether hardly anything can be written there: less than a hundredth, and less than 64 MiB.
     pub(crate) fn is_full(&self) -> bool {
         self.free < self.size / 100 && self.free < 64 << 20
@@ -129,8 +133,8 @@ impl Disk {
             app: None,
             service: None,
             rule: DISK_FULL,
-            wrong: format!("the disk of {services} is full"),
-            why: vec![self.reason()],
+            problem: format!("the disk of {services} is full"),
+            reasons: vec![self.reason()],
             remedy: remedy(DISK_FULL),
         }
     }

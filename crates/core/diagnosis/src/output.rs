@@ -1,34 +1,34 @@
 //! Reading what a program printed: which rule its lines meet, and which of them says the most.
 
-use crate::rules::{FAILED, NOBODY_LISTENS, PORT_TAKEN, RULES, Rule};
+use crate::rules::{CONNECTION_FAILED, FAILED, OutputRule, PORT_TAKEN, RULES};
 
 /// What a line means.
-pub(crate) struct Meaning<'a> {
-    pub(crate) rule: &'static Rule,
+pub(crate) struct RuleMatch<'a> {
+    pub(crate) rule: &'static OutputRule,
     pub(crate) text: String,
     pub(crate) line: &'a str,
 }
 
 /// What the last line means that any rule knows.
-pub(crate) fn meaning(lines: &[String]) -> Option<Meaning<'_>> {
+pub(crate) fn last_match(lines: &[String]) -> Option<RuleMatch<'_>> {
     lines.iter().rev().find_map(|line| {
         RULES.iter().find_map(|rule| {
-            let text = rule.says.iter().find_map(|(_, pattern, text)| {
-                found(pattern, line).map(|found| filled(text, &found))
+            let text = rule.patterns.iter().find_map(|(_, pattern, text)| {
+                match_pattern(pattern, line).map(|found| fill_placeholders(text, &found))
             });
-            text.map(|text| Meaning { rule, text, line })
+            text.map(|text| RuleMatch { rule, text, line })
         })
     })
 }
 
 /// The same of a program that has ended, unless it went on after that line and ended of another exception.
-pub(crate) fn fatal(lines: &[String]) -> Option<Meaning<'_>> {
+pub(crate) fn fatal_match(lines: &[String]) -> Option<RuleMatch<'_>> {
     // How Python says that one exception has led to the next.
     const CHAINED: [&str; 2] =
         ["During handling of the above", "The above exception was the direct"];
-    let known = meaning(lines)?;
-    let at = lines.iter().rposition(|line| line == known.line)?;
-    let after = &lines[at + 1..];
+    let known = last_match(lines)?;
+    let index = lines.iter().rposition(|line| line == known.line)?;
+    let after = &lines[index + 1..];
     let is_chained = after.iter().any(|line| CHAINED.iter().any(|words| line.starts_with(words)));
     // A bare `Error` is most often the program's own word that it gives up.
     let is_exception = |line: &String| {
@@ -41,30 +41,30 @@ pub(crate) fn fatal(lines: &[String]) -> Option<Meaning<'_>> {
 
 /// What a single line means: the name of a rule, what is wrong, and what to do.
 #[must_use]
-pub fn explained(line: &str) -> (&'static str, String, &'static str) {
-    match meaning(&[line.to_owned()]) {
-        Some(Meaning { rule, text, .. }) => (rule.name, text, rule.remedy),
+pub fn explain_line(line: &str) -> (&'static str, String, &'static str) {
+    match last_match(&[line.to_owned()]) {
+        Some(RuleMatch { rule, text, .. }) => (rule.name, text, rule.remedy),
         None => (FAILED, line.to_owned(), "mend what the line names"),
     }
 }
 
 /// Whether a rule knows what the line means.
 #[must_use]
-pub fn is_known(line: &str) -> bool {
-    meaning(&[line.to_owned()]).is_some()
+pub fn matches_rule(line: &str) -> bool {
+    last_match(&[line.to_owned()]).is_some()
 }
 
 /// The port that a program wanted to listen on, and that it says is taken.
 #[must_use]
 pub fn taken_port(lines: &[String]) -> Option<u16> {
-    let Meaning { rule, text, .. } = meaning(lines)?;
+    let RuleMatch { rule, text, .. } = last_match(lines)?;
     let text = text.strip_suffix(" is taken").filter(|_| rule.name == PORT_TAKEN)?;
     text.rsplit([':', ' ']).next()?.parse().ok()
 }
 
 /// Of what a program printed before it ended, the line that most likely says why.
-pub(crate) fn telling(lines: &[String]) -> Option<&str> {
-    let last = || lines.iter().rfind(|line| is_own(line)).map(|line| line.trim_end());
+pub(crate) fn most_relevant_line(lines: &[String]) -> Option<&str> {
+    let last = || lines.iter().rfind(|line| is_top_level(line)).map(|line| line.trim_end());
     last_error(lines).or_else(last)
 }
 
@@ -76,46 +76,46 @@ pub(crate) fn last_error(lines: &[String]) -> Option<&str> {
 pub(crate) fn is_error(line: &str) -> bool {
     const WORDS: [&str; 8] =
         ["Error", "error:", "ERROR", "Exception", "FATAL", "fatal:", "panic", "CRITICAL"];
-    is_own(line) && WORDS.iter().any(|word| line.contains(word))
+    is_top_level(line) && WORDS.iter().any(|word| line.contains(word))
 }
 
 /// Lines that are indented belong to a trace.
-fn is_own(line: &str) -> bool {
+fn is_top_level(line: &str) -> bool {
     line.starts_with(|first: char| !first.is_whitespace() && first != '}')
 }
 
 /// Whether an error says that somebody could not be reached. Few words are needed, since it only counts while a
 /// service that is called is down.
-pub(crate) fn is_about_connection(line: &str) -> bool {
+pub(crate) fn is_connection_error(line: &str) -> bool {
     const WORDS: [&str; 7] =
         ["conn", "EPIPE", "broken pipe", "socket", "max retries", "bad gateway", "unavailable"];
-    match explained(line).0 {
-        FAILED => WORDS.iter().any(|word| find(line, word).is_some()),
-        rule => rule == NOBODY_LISTENS,
+    match explain_line(line).0 {
+        FAILED => WORDS.iter().any(|word| find_ignore_case(line, word).is_some()),
+        rule => rule == CONNECTION_FAILED,
     }
 }
 
 /// What the places of the pattern stand for in the line, if it is there.
-fn found<'a>(pattern: &str, line: &'a str) -> Option<Vec<&'a str>> {
+fn match_pattern<'a>(pattern: &str, line: &'a str) -> Option<Vec<&'a str>> {
     let (first, mut rest_of_pattern) = next_part(pattern);
-    let mut rest = &line[find(line, first)? + first.len()..];
-    let mut places = Vec::new();
-    while let Some((place, pattern)) = rest_of_pattern {
+    let mut rest = &line[find_ignore_case(line, first)? + first.len()..];
+    let mut captures = Vec::new();
+    while let Some((placeholder, pattern)) = rest_of_pattern {
         let (literal, after) = next_part(pattern);
-        let end = match (place, literal) {
-            (Place::Rest, _) => rest.len(),
-            (Place::Word, "") => rest.find(char::is_whitespace).unwrap_or(rest.len()),
-            (Place::Word, literal) => find(rest, literal)?,
+        let end = match (placeholder, literal) {
+            (Placeholder::Rest, _) => rest.len(),
+            (Placeholder::Word, "") => rest.find(char::is_whitespace).unwrap_or(rest.len()),
+            (Placeholder::Word, literal) => find_ignore_case(rest, literal)?,
         };
-        places.push(&rest[..end]);
+        captures.push(&rest[..end]);
         rest = &rest[(end + literal.len()).min(rest.len())..];
         rest_of_pattern = after;
     }
-    Some(places)
+    Some(captures)
 }
 
 #[derive(Clone, Copy)]
-enum Place {
+enum Placeholder {
     /// As far as what follows, or the next blank.
     Word,
     /// As far as the end of the line.
@@ -123,28 +123,29 @@ enum Place {
 }
 
 /// The text before the next place of a pattern, the place, and what follows it.
-fn next_part(pattern: &str) -> (&str, Option<(Place, &str)>) {
-    let places = [("{}", Place::Word), ("{..}", Place::Rest)];
-    let next = places.into_iter().filter_map(|(sign, place)| {
-        pattern.split_once(sign).map(|(before, after)| (before, Some((place, after))))
+fn next_part(pattern: &str) -> (&str, Option<(Placeholder, &str)>) {
+    let placeholders = [("{}", Placeholder::Word), ("{..}", Placeholder::Rest)];
+    let next = placeholders.into_iter().filter_map(|(marker, placeholder)| {
+        pattern.split_once(marker).map(|(before, after)| (before, Some((placeholder, after))))
     });
     next.min_by_key(|(before, _)| before.len()).unwrap_or((pattern, None))
 }
 
 /// Where the text is in the line, in either case of ASCII.
-fn find(line: &str, text: &str) -> Option<usize> {
+fn find_ignore_case(line: &str, text: &str) -> Option<usize> {
     let mut windows = line.as_bytes().windows(text.len().max(1));
-    let at = windows.position(|window| window.eq_ignore_ascii_case(text.as_bytes()));
-    if text.is_empty() { Some(0) } else { at }
+    let index = windows.position(|window| window.eq_ignore_ascii_case(text.as_bytes()));
+    if text.is_empty() { Some(0) } else { index }
 }
 
 /// The text with what was found in its places.
-fn filled(text: &str, found: &[&str]) -> String {
+fn fill_placeholders(text: &str, captures: &[&str]) -> String {
     let mut filled = String::new();
-    let mut found = found.iter();
+    let mut captures = captures.iter();
     for (number, part) in text.split("{}").enumerate() {
         if number > 0 {
-            filled.push_str(found.next().expect("a meaning has no more places than its patterns"));
+            filled
+                .push_str(captures.next().expect("a meaning has no more places than its patterns"));
         }
         filled.push_str(part);
     }

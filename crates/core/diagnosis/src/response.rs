@@ -1,0 +1,210 @@
+//! What is wrong with a request, from what the gateway answered to it.
+
+use crate::output::{explain_line, last_error, last_match, most_relevant_line};
+use crate::rules::{CONNECTION_FAILED, SLOW_QUERY};
+use crate::{
+    Cause, GatewayResponse, Reason, SLOW_MS, ServiceFacts, SystemFacts, diagnose_services,
+};
+
+/// What is wrong with a request; nothing if it was answered well.
+#[must_use]
+pub fn diagnose_response(response: &GatewayResponse, facts: &SystemFacts) -> Vec<Cause> {
+    let GatewayResponse { url, status, cause, detail, .. } = response;
+    if let Some(cause) = response.diagnose_redirects() {
+        return vec![cause];
+    }
+    let Some(cause) = cause else {
+        return match *status {
+            400.. => vec![response.diagnose_service_error(facts)],
+            _ if response.took_ms >= SLOW_MS => vec![response.diagnose_slow()],
+            _ => Vec::new(),
+        };
+    };
+    let detail = detail.as_deref().unwrap_or(cause);
+    let first = Reason::new(format!("the gateway says: {detail}"), format!("curl -i '{url}'"));
+    if cause == "no_route" {
+        let remedy = "write a URL that `synod ps` lists, or a `[route.NAME]` with this host and path, and `synod up`";
+        return vec![response.new_cause(
+            "no-route",
+            format!("{url} leads nowhere"),
+            vec![first],
+            remedy,
+        )];
+    }
+    let mut upstream: Vec<Cause> = match response.target() {
+        Some((app, _)) if cause == "timeout" => {
+            find_slow_query(response, app, facts).into_iter().collect()
+        }
+        Some(service) => diagnose_services(facts, Some(service)),
+        None => Vec::new(),
+    };
+    let Some(likely) = upstream.first_mut() else {
+        let remedy = "`synod logs` shows what the service did meanwhile; `timeout` of the route says how long it may \
+                      take";
+        let problem = format!("{url} gets {status}: {detail}");
+        return vec![response.new_cause("gateway", problem, vec![first], remedy)];
+    };
+    likely.problem = format!("{url} gets {status}: {}", likely.problem);
+    likely.reasons.insert(0, first);
+    upstream
+}
+
+/// The service of the app that says that a query took long.
+fn find_slow_query(response: &GatewayResponse, app: &str, facts: &SystemFacts) -> Option<Cause> {
+    let services = facts.services.iter().filter(|service| service.name().0 == app);
+    let lines = services
+        .flat_map(|service| service.recent_output.iter().rev().map(move |line| (service, line)));
+    let mut known = lines.map(|(service, line)| (service, line, explain_line(line)));
+    let (service, line, (rule, text, remedy)) =
+        known.find(|(.., (rule, ..))| *rule == SLOW_QUERY)?;
+    // Only a trace could tell whether it was for this request.
+    let problem = format!("it took too long, most likely because {text}");
+    let cause = response.new_cause(rule, problem, vec![service.quote_line(line)], remedy);
+    Some(Cause { service: Some(service.name().1.into()), ..cause })
+}
+
+impl GatewayResponse {
+    /// Whether the service has printed an error meanwhile.
+    #[must_use]
+    pub fn has_error(&self) -> bool {
+        last_match(&self.output).is_some() || last_error(&self.output).is_some()
+    }
+
+    /// The app and the service that answered, or should have.
+    fn target(&self) -> Option<(&str, &str)> {
+        self.service.as_deref()?.split_once('/')
+    }
+
+    fn new_cause(
+        &self,
+        rule: &'static str,
+        problem: String,
+        reasons: Vec<Reason>,
+        remedy: &str,
+    ) -> Cause {
+        let (app, service) = self.target().unzip();
+        let [app, service] = [app, service].map(|name| name.map(str::to_owned));
+        Cause { app, service, rule, problem, reasons, remedy: remedy.into() }
+    }
+
+    /// A redirect that leads back, or to what the gateway does not speak.
+    fn diagnose_redirects(&self) -> Option<Cause> {
+        let Self { url, redirects, .. } = self;
+        let (last, before) = redirects.split_last()?;
+        let host = |url: &str| url.split(['/', ':']).nth(3).map(str::to_owned);
+        let step = |to| Reason::new(format!("leads to {to}"), format!("curl -i '{to}'"));
+        let reasons = || redirects.iter().map(step).collect();
+        if last.starts_with("http:") && host(last) == host(url) && port(last) != port(url) {
+            let remedy = "have the service redirect to paths alone, as nginx does with `absolute_redirect off`, or to \
+                          what `x-forwarded-host` says";
+            let problem = format!("{url} redirects to port {}, past the gateway", port(last));
+            return Some(self.new_cause("redirect-past-gateway", problem, reasons(), remedy));
+        }
+        let (rule, problem) = if last == url || before.contains(last) {
+            ("endless-redirect", format!("{url} redirects without end"))
+        } else if last.starts_with("https:") && host(last) == host(url) {
+            (
+                "redirect-to-https",
+                format!("{url} redirects to https, which the gateway does not speak"),
+            )
+        } else {
+            return None;
+        };
+        let remedy = "have the service answer one of these itself; if a proxy before Synod speaks TLS, the service \
+                      has to trust its `x-forwarded-proto`";
+        Some(self.new_cause(rule, problem, reasons(), remedy))
+    }
+
+    /// A good answer that took long.
+    fn diagnose_slow(&self) -> Cause {
+        let Self { url, status, took_ms, output, other_output, .. } = self;
+        let problem = format!("{url} gets {status} after {took_ms} ms");
+        let lines = output.iter().chain(other_output.iter().map(|(_, line)| line));
+        match lines.map(|line| explain_line(line)).rfind(|(rule, ..)| *rule == SLOW_QUERY) {
+            Some((rule, text, remedy)) => {
+                self.new_cause(rule, format!("{problem}, and meanwhile {text}"), Vec::new(), remedy)
+            }
+            None => {
+                self.new_cause("slow", problem, Vec::new(), "its trace shows where the time went")
+            }
+        }
+    }
+
+    /// What a service itself has against a request.
+    fn diagnose_service_error(&self, facts: &SystemFacts) -> Cause {
+        let Self { url, status, service, output, .. } = self;
+        let service = service.as_deref().unwrap_or("the service");
+        let first =
+            Reason::new(format!("{service} itself answers {status}"), format!("curl -i '{url}'"));
+        // What it printed while it was asked is about this request.
+        let Some(line) = most_relevant_line(output).filter(|_| *status >= 500) else {
+            let remedy =
+                "look at what the service has against the request: the gateway has passed it on";
+            return self.new_cause("answered", format!("{url} gets {status}"), vec![first], remedy);
+        };
+        let line = last_match(output).map_or(line, |known| known.line);
+        let name = service.rsplit('/').next().unwrap_or(service);
+        let output = Reason::from_output(name, line, format!("synod logs {service} --tail 50"));
+        self.follow_calls(line, vec![first, output], facts)
+    }
+
+    /// Goes from the line that the service printed to those that it has called, as long as their addresses lead on.
+    fn follow_calls(&self, line: &str, mut reasons: Vec<Reason>, facts: &SystemFacts) -> Cause {
+        let prefix = format!("{} gets {}", self.url, self.status);
+        let mut chain: Vec<_> =
+            self.target().and_then(|name| facts.service(name)).into_iter().collect();
+        let mut line = line.to_owned();
+        while let Some(caller) = chain.last() {
+            let unreachable = facts.unreachable_service(caller, &line, |other| !other.is_healthy());
+            let upstream = unreachable.and_then(|unreachable| {
+                diagnose_services(facts, Some(unreachable.name())).into_iter().next()
+            });
+            if let Some(upstream) = upstream {
+                reasons.extend(upstream.reasons);
+                return Cause {
+                    problem: format!("{prefix}: {}", upstream.problem),
+                    reasons,
+                    ..upstream
+                };
+            }
+            let is_new =
+                |called: &&ServiceFacts| chain.iter().all(|item| item.name() != called.name());
+            let Some(called) = facts.service_mentioned_in(&line).filter(is_new) else { break };
+            let Some(error) = self.error_printed_by(called) else { break };
+            reasons.push(called.quote_line(&error));
+            line = error;
+            chain.push(called);
+        }
+        let (rule, text, remedy) = explain_line(&line);
+        let retry_hint = facts
+            .service_mentioned_in(&line)
+            .filter(|_| rule == CONNECTION_FAILED)
+            .map(ServiceFacts::retry_remedy);
+        let (text, remedy) =
+            (facts.with_service_name(&text), retry_hint.as_deref().unwrap_or(remedy));
+        let [_, .., last] = chain[..] else {
+            return self.new_cause(rule, format!("{prefix}: {text}"), reasons, remedy);
+        };
+        let (app, name) = last.name();
+        let cause = self.new_cause(
+            rule,
+            format!("{prefix}: it failed in {app}/{name}: {text}"),
+            reasons,
+            remedy,
+        );
+        Cause { service: Some(name.into()), ..cause }
+    }
+
+    /// The error that another service printed meanwhile.
+    fn error_printed_by(&self, service: &ServiceFacts) -> Option<String> {
+        let lines = self.other_output.iter().filter(|(name, _)| name == service.name().1);
+        let lines: Vec<_> = lines.map(|(_, line)| line.clone()).collect();
+        last_match(&lines).map(|known| known.line).or_else(|| last_error(&lines)).map(str::to_owned)
+    }
+}
+
+/// The port of a URL that begins with `http:`.
+fn port(url: &str) -> &str {
+    let authority = url.split('/').nth(2).unwrap_or_default();
+    authority.rsplit_once(':').map_or("80", |(_, port)| port)
+}

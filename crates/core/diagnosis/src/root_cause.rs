@@ -1,0 +1,158 @@
+//! Who is to blame for what, and who suffers from it.
+
+use crate::rules::{DISK_FULL, FAILED, PORT_TAKEN, RULES};
+use crate::{Cause, DiskFacts, Reason, ServiceFacts, SystemFacts};
+
+/// The service that is to blame, and for what.
+pub(crate) struct RootCause<'a> {
+    pub(crate) service: &'a ServiceFacts,
+    pub(crate) rule: &'static str,
+    pub(crate) description: String,
+    pub(crate) remedy: String,
+    pub(crate) reasons: Vec<Reason>,
+    /// The services that are not well because of this, and what keeps each.
+    pub(crate) affected: Vec<(&'a ServiceFacts, Reason)>,
+    /// Others of which the same is true.
+    pub(crate) also_seen_in: Vec<&'a ServiceFacts>,
+    /// Whether a request has failed of it or an instance has ended, where the service is ready all the same.
+    pub(crate) has_impact: bool,
+}
+
+impl<'a> RootCause<'a> {
+    pub(crate) fn new(
+        service: &'a ServiceFacts,
+        rule: &'static str,
+        description: impl Into<String>,
+        remedy: &str,
+    ) -> Self {
+        let (reasons, affected, also_seen_in) = Default::default();
+        Self {
+            service,
+            rule,
+            description: description.into(),
+            remedy: remedy.to_owned(),
+            reasons,
+            affected,
+            also_seen_in,
+            has_impact: false,
+        }
+    }
+
+    /// Whether both say the same.
+    pub(crate) fn is_same(&self, other: &RootCause<'_>) -> bool {
+        // One that is ready may have several troubles.
+        let is_alike = self.rule == other.rule
+            && (self.rule != FAILED || self.description == other.description);
+        let is_duplicate =
+            self.service.name() == other.service.name() && (is_alike || !self.service.is_healthy());
+        // What a program prints of its own may sound alike and mean something else.
+        let is_shared = self.rule_rank() < RULES.len() || self.rule == "not-started";
+        is_duplicate
+            || is_shared && self.rule == other.rule && self.description == other.description
+    }
+
+    pub(crate) fn merge(&mut self, other: RootCause<'a>) {
+        let known: Vec<_> = self.affected.iter().map(|(service, _)| service.name()).collect();
+        let more =
+            other.affected.into_iter().filter(|(service, _)| !known.contains(&service.name()));
+        let more: Vec<_> = more.collect();
+        self.affected.extend(more);
+        // What fails is worth more than what only tells of it.
+        let mut second = other.service;
+        if (!other.service.is_healthy(), other.has_impact)
+            > (!self.service.is_healthy(), self.has_impact)
+        {
+            second = self.service;
+            (self.service, self.reasons, self.has_impact) =
+                (other.service, other.reasons, other.has_impact);
+        }
+        self.also_seen_in.retain(|same| same.name() != second.name());
+        self.also_seen_in.push(second);
+        self.also_seen_in.retain(|same| same.name() != self.service.name());
+    }
+
+    /// Its rule's place in the table.
+    pub(crate) fn rule_rank(&self) -> usize {
+        RULES.iter().position(|rule| rule.name == self.rule).unwrap_or(RULES.len())
+    }
+
+    /// It as it is told to who asked about one service, or about all.
+    pub(crate) fn to_cause(&self, facts: &SystemFacts, selected: Option<(&str, &str)>) -> Cause {
+        let (app, name) = self.service.name();
+        let mut problem = match self.rule {
+            "stopped" if self.service.is_stopped() => format!("{app}/{name} is stopped"),
+            _ => format!("{app}/{name} {}: {}", self.service.status_phrase(), self.description),
+        };
+        let mut reasons = Vec::new();
+        if let Some(selected) = selected {
+            // The walk began at the service that was asked about, and came back from the one that is to blame.
+            for (service, reason) in self.affected.iter().rev() {
+                let (app, name) = service.name();
+                if service.name() == selected {
+                    problem =
+                        format!("{app}/{name} {}, because {problem}", service.status_phrase());
+                }
+                reasons.push(reason.clone());
+            }
+        }
+        reasons.extend(self.reasons.iter().cloned());
+        reasons.extend(self.machine_reasons(facts));
+        reasons.extend(self.impact_reasons(selected.is_none()));
+        reasons.extend(self.preceding_change(facts));
+        Cause {
+            app: Some(app.into()),
+            service: Some(name.into()),
+            rule: self.rule,
+            problem,
+            reasons,
+            remedy: self.remedy.clone(),
+        }
+    }
+
+    /// What the machine has to do with it.
+    fn machine_reasons(&self, facts: &SystemFacts) -> Vec<Reason> {
+        match (self.rule, &self.service.port_holder) {
+            (DISK_FULL, _) => {
+                facts.disks.iter().filter(|disk| disk.is_full()).map(DiskFacts::reason).collect()
+            }
+            (PORT_TAKEN, Some((pid, name))) => {
+                let text = format!("process {pid} ({name}) listens there");
+                vec![Reason::new(text, format!("ps -fp {pid}"))]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Which others have the same trouble, or suffer from this one, and what still works.
+    fn impact_reasons(&self, with_affected: bool) -> Vec<Reason> {
+        let names = |services: Vec<&ServiceFacts>| {
+            let names = services.into_iter().map(ServiceFacts::name);
+            names.map(|(app, name)| format!("{app}/{name}")).collect::<Vec<_>>().join(", ")
+        };
+        let mut texts = Vec::new();
+        texts.extend(self.service.serving_instance().map(|id| format!("{id} serves meanwhile")));
+        if !self.also_seen_in.is_empty() {
+            texts.push(format!("the same is true of {}", names(self.also_seen_in.clone())));
+        }
+        if with_affected && !self.affected.is_empty() {
+            let affected = self.affected.iter().map(|(service, _)| *service).collect();
+            texts.push(format!("because of it {} can't go on", names(affected)));
+        }
+        let command = format!("synod ps {}", self.service.name().0);
+        texts.into_iter().map(|text| Reason::new(text, &*command)).collect()
+    }
+
+    /// The last change before the service failed first.
+    fn preceding_change(&self, facts: &SystemFacts) -> Option<Reason> {
+        let (app, name) = self.service.name();
+        let ended_ms = self.service.last_failure().map(|exit| exit.at_ms);
+        let ended_ms = self.service.failing_since_ms.or(ended_ms).unwrap_or(u64::MAX);
+        let change = facts.changes.iter().rfind(|change| {
+            change.at_ms <= ended_ms
+                && change.app.as_ref().is_none_or(|scope| scope == app)
+                && change.service.as_ref().is_none_or(|scope| scope == name)
+        })?;
+        let text = format!("the change before it: {}", change.text);
+        Some(Reason { text, at_ms: Some(change.at_ms), command: None })
+    }
+}
