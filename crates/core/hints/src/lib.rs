@@ -4,20 +4,20 @@ mod background;
 mod protocol;
 mod root;
 mod saga_cycle;
-mod unread;
+mod unexpanded;
 
 use std::path::Path;
 
-use background::background;
-use protocol::protocol;
-use root::root;
-use saga_cycle::saga_cycle;
+use background::background_hint;
+use protocol::protocol_hint;
+use root::root_hint;
+use saga_cycle::saga_cycle_hint;
 use synod_shell::Command;
 use synod_spec::{App, Kind, Service, only_install};
-use unread::unread;
+use unexpanded::unexpanded_hints;
 
 /// Programs that keep files which only one process at a time may use.
-const OWNERS: [&str; 19] = [
+const STATEFUL_PROGRAMS: [&str; 19] = [
     "clickhouse-server",
     "cockroach",
     "couchdb",
@@ -44,25 +44,25 @@ const OWNERS: [&str; 19] = [
 /// `is_root` is whether services without a user of their own run as root. `text_at` reads a configuration file
 /// that a program is given, as far as there is one.
 #[must_use]
-pub fn hints(app: &App, is_root: bool, text_at: &dyn Fn(&Path) -> Option<String>) -> Vec<String> {
+pub fn hints(app: &App, is_root: bool, read_file: &dyn Fn(&Path) -> Option<String>) -> Vec<String> {
     let mut hints = Vec::new();
     for service in app.services.values() {
         let commands = service.commands();
-        hints.extend(lacks_data(service, &commands));
-        hints.extend(writes_elsewhere(service, &commands));
-        hints.extend(installs(service, &commands));
-        hints.extend(unread(app, service));
-        hints.extend(background(service, &commands, text_at));
-        hints.extend(waits_for_clients(service, &commands));
-        hints.extend(protocol(service));
-        hints.extend(is_root.then(|| root(service, &commands)).flatten());
+        hints.extend(missing_data_hint(service, &commands));
+        hints.extend(redis_dir_hint(service, &commands));
+        hints.extend(install_task_hint(service, &commands));
+        hints.extend(unexpanded_hints(app, service));
+        hints.extend(background_hint(service, &commands, read_file));
+        hints.extend(postgres_signal_hint(service, &commands));
+        hints.extend(protocol_hint(service));
+        hints.extend(is_root.then(|| root_hint(service, &commands)).flatten());
     }
-    hints.extend(app.sagas.values().filter_map(|saga| saga_cycle(app, saga)));
+    hints.extend(app.sagas.values().filter_map(|saga| saga_cycle_hint(app, saga)));
     hints
 }
 
-fn lacks_data(service: &Service, commands: &[Command]) -> Option<String> {
-    let (name, program) = (&service.name, owner(commands)?);
+fn missing_data_hint(service: &Service, commands: &[Command]) -> Option<String> {
+    let (name, program) = (&service.name, stateful_program(commands)?);
     (service.kind == Kind::Service && service.data.is_none()).then(|| {
         format!(
             "service {name} runs {program}, which keeps files: with `data = \"DIR\"` no two \
@@ -72,7 +72,7 @@ fn lacks_data(service: &Service, commands: &[Command]) -> Option<String> {
 }
 
 /// A task is done once, whatever becomes of the packages.
-fn installs(service: &Service, commands: &[Command]) -> Option<String> {
+fn install_task_hint(service: &Service, commands: &[Command]) -> Option<String> {
     (service.kind == Kind::Task && only_install(commands)).then(|| {
         format!(
             "task {} only installs packages, and does not run again when they are gone: as `build` of the services \
@@ -83,16 +83,17 @@ fn installs(service: &Service, commands: &[Command]) -> Option<String> {
 }
 
 /// Redis keeps its files where it runs, whatever the service owns.
-fn writes_elsewhere(service: &Service, commands: &[Command]) -> Option<String> {
+fn redis_dir_hint(service: &Service, commands: &[Command]) -> Option<String> {
     const REDIS: [&str; 3] = ["keydb-server", "redis-server", "valkey-server"];
     let data = service.data_dir(0)?;
-    let is_told = |command: &Command| {
+    let sets_dir = |command: &Command| {
         let has_file = command.words.get(1).is_some_and(|word| !word.starts_with('-'));
         has_file || command.value("--dir").is_some()
     };
     let command = commands.iter().find(|command| REDIS.contains(&command.program()))?;
-    let is_there = data == service.dir || commands.iter().any(|command| command.program() == "cd");
-    (!is_there && !is_told(command) && !keeps_nothing(command)).then(|| {
+    let may_run_in_data_dir =
+        data == service.dir || commands.iter().any(|command| command.program() == "cd");
+    (!may_run_in_data_dir && !sets_dir(command) && !disables_persistence(command)).then(|| {
         let (name, program) = (&service.name, command.program());
         let data = data.strip_prefix(&service.dir).unwrap_or(&data).display();
         format!(
@@ -103,11 +104,11 @@ fn writes_elsewhere(service: &Service, commands: &[Command]) -> Option<String> {
 }
 
 /// The signal that asks some programs to end only keeps new clients away.
-fn waits_for_clients(service: &Service, commands: &[Command]) -> Option<String> {
-    let is_meant = service.kind == Kind::Service
+fn postgres_signal_hint(service: &Service, commands: &[Command]) -> Option<String> {
+    let applies = service.kind == Kind::Service
         && service.stop.signal == "TERM"
-        && owner(commands) == Some("postgres");
-    is_meant.then(|| {
+        && stateful_program(commands) == Some("postgres");
+    applies.then(|| {
         format!(
             "service {} runs postgres, which after TERM waits for its clients to leave, and is killed \
              if they stay: with `stop.signal = \"INT\"` it ends at once, and well",
@@ -117,16 +118,17 @@ fn waits_for_clients(service: &Service, commands: &[Command]) -> Option<String> 
 }
 
 /// The program among the commands that keeps files, if there is one.
-fn owner(commands: &[Command]) -> Option<&'static str> {
-    let owner = |command: &Command| {
-        let owner = OWNERS.into_iter().find(|owner| *owner == command.program())?;
-        (!keeps_nothing(command)).then_some(owner)
+fn stateful_program(commands: &[Command]) -> Option<&'static str> {
+    let stateful = |command: &Command| {
+        let stateful =
+            STATEFUL_PROGRAMS.into_iter().find(|stateful| *stateful == command.program())?;
+        (!disables_persistence(command)).then_some(stateful)
     };
-    commands.iter().find_map(owner)
+    commands.iter().find_map(stateful)
 }
 
 /// Whether this is Redis, or one of its kin, told to write nothing.
-fn keeps_nothing(command: &Command) -> bool {
+fn disables_persistence(command: &Command) -> bool {
     command.value("--save") == Some("") && command.value("--appendonly") != Some("yes")
 }
 
@@ -137,23 +139,23 @@ mod tests {
     use super::*;
 
     /// The hints about a service with these lines, where no file can be read.
-    pub(crate) fn of(lines: &str) -> Vec<String> {
-        with_files(lines, &|_| None)
+    pub(crate) fn hints_for(lines: &str) -> Vec<String> {
+        hints_with_files(lines, &|_| None)
     }
 
-    pub(crate) fn with_files(
+    pub(crate) fn hints_with_files(
         lines: &str,
-        text_at: &dyn Fn(&Path) -> Option<String>,
+        read_file: &dyn Fn(&Path) -> Option<String>,
     ) -> Vec<String> {
         let text = format!("app = \"a\"\n[service.s]\n{lines}\n");
         let app = parse(&text, Path::new("/srv/app.toml"), &Options::default()).unwrap();
-        hints(&app, false, text_at)
+        hints(&app, false, read_file)
     }
 
     #[test]
-    fn programs_that_keep_files_are_known_also_behind_a_shell() {
+    fn detects_stateful_programs() {
         let check = |lines: &str, program: Option<&str>| {
-            let mut hints = of(lines);
+            let mut hints = hints_for(lines);
             hints.retain(|hint| hint.contains("keeps files"));
             assert_eq!(hints.len(), usize::from(program.is_some()), "{lines}: {hints:?}");
             assert!(hints.iter().all(|hint| hint.contains(program.unwrap())), "{hints:?}");
@@ -171,21 +173,21 @@ mod tests {
     }
 
     #[test]
-    fn packages_are_better_installed_by_a_build() {
+    fn warns_about_install_only_task() {
         for (lines, count) in [
             ("kind = 'task'\nrun = 'npm install'", 1),
             ("kind = 'task'\nrun = ['sh', '-c', 'cd web && npm ci']", 1),
             ("kind = 'task'\nrun = ['sh', '-c', 'npm ci && node migrate.js']", 0),
             ("run = 'node server.js'\nbuild = 'npm install'", 0),
         ] {
-            assert_eq!(of(lines).len(), count, "{lines}");
+            assert_eq!(hints_for(lines).len(), count, "{lines}");
         }
     }
 
     #[test]
-    fn redis_is_told_where_its_data_is() {
+    fn warns_about_redis_without_dir() {
         let check = |run: &str, expected: Option<&str>| {
-            let hints = of(&format!("data = 'files'\nrun = {run}"));
+            let hints = hints_for(&format!("data = 'files'\nrun = {run}"));
             assert_eq!(hints.len(), usize::from(expected.is_some()), "{run}: {hints:?}");
             assert!(hints.iter().all(|hint| hint.contains(expected.unwrap())), "{hints:?}");
         };
@@ -198,9 +200,9 @@ mod tests {
     }
 
     #[test]
-    fn postgres_is_better_asked_to_end_by_another_signal() {
+    fn suggests_sigint_for_postgres() {
         let check = |lines: &str, count: usize| {
-            assert_eq!(of(&format!("data = 'x'\n{lines}")).len(), count, "{lines}");
+            assert_eq!(hints_for(&format!("data = 'x'\n{lines}")).len(), count, "{lines}");
         };
         check("run = 'postgres -D x'", 1);
         check("run = 'postgres -D x'\nstop.signal = 'INT'", 0);

@@ -6,12 +6,13 @@ use synod_spec::{Port, Protocol, Service};
 const ALSO_HTTP: [&str; 2] = ["bolt", "clickhouse"];
 
 /// What to write for a service whose URL begins with `http://` and is of no use to its clients.
-pub(crate) fn protocol(service: &Service) -> Option<String> {
+pub(crate) fn protocol_hint(service: &Service) -> Option<String> {
     if service.ports.iter().any(|port| port.protocol == Protocol::Tcp) {
         return None;
     }
-    let spoken = |port: &Port| service.scheme_of(port).filter(|one| !ALSO_HTTP.contains(one));
-    let (port, scheme) = service.ports.iter().find_map(|port| Some((port, spoken(port)?)))?;
+    let tcp_scheme =
+        |port: &Port| service.scheme_of(port).filter(|scheme| !ALSO_HTTP.contains(scheme));
+    let (port, scheme) = service.ports.iter().find_map(|port| Some((port, tcp_scheme(port)?)))?;
     let (name, port_name) = (&service.name, &port.name);
     let number = port.number.map_or("\"auto\"".to_owned(), |number| number.to_string());
     Some(format!(
@@ -22,12 +23,12 @@ pub(crate) fn protocol(service: &Service) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::tests::of;
+    use crate::tests::hints_for;
 
     #[test]
-    fn a_port_of_a_database_is_better_called_tcp() {
+    fn suggests_tcp_for_database_ports() {
         let check = |lines: &str, expected: Option<&str>| {
-            let mut hints = of(lines);
+            let mut hints = hints_for(lines);
             hints.retain(|hint| hint.contains("speaks no http"));
             assert_eq!(hints.len(), usize::from(expected.is_some()), "{lines}: {hints:?}");
             assert!(hints.iter().all(|hint| hint.contains(expected.unwrap())), "{hints:?}");

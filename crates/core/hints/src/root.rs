@@ -8,13 +8,14 @@ const PROGRAMS: [(&str, &str); 3] =
     [("elasticsearch", "elasticsearch"), ("initdb", "postgres"), ("postgres", "postgres")];
 
 /// Programs that change the user themselves.
-const CHANGERS: [&str; 8] =
+const USER_SWITCHERS: [&str; 8] =
     ["chpst", "doas", "gosu", "runuser", "setpriv", "setuidgid", "su", "sudo"];
 
 /// What to write where the service runs such a program.
-pub(crate) fn root(service: &Service, commands: &[Command]) -> Option<String> {
-    let changes = |word: &str| word.split(['/', ' ']).any(|part| CHANGERS.contains(&part));
-    if service.user.is_some() || service.run_words().iter().any(|word| changes(word)) {
+pub(crate) fn root_hint(service: &Service, commands: &[Command]) -> Option<String> {
+    let switches_user =
+        |word: &str| word.split(['/', ' ']).any(|part| USER_SWITCHERS.contains(&part));
+    if service.user.is_some() || service.run_words().iter().any(|word| switches_user(word)) {
         return None;
     }
     let found = |command: &Command| PROGRAMS.iter().find(|(name, _)| *name == command.program());
@@ -35,7 +36,7 @@ mod tests {
     use crate::hints;
 
     #[test]
-    fn what_refuses_root_is_better_given_a_user() {
+    fn suggests_user_under_root() {
         let check = |lines: &str, expected: bool| {
             let text = format!("app = 'a'\n[service.s]\n{lines}\n");
             let app = parse(&text, Path::new("/app.toml"), &Options::default()).unwrap();

@@ -5,7 +5,7 @@ use synod_spec::{Action, App, Saga, SagaStep};
 const DONE: &str = "synod.saga.done";
 
 /// Warns if the end of every other saga starts `saga`, and `saga` starts another one.
-pub(crate) fn saga_cycle(app: &App, saga: &Saga) -> Option<String> {
+pub(crate) fn saga_cycle_hint(app: &App, saga: &Saga) -> Option<String> {
     saga.on.as_ref().filter(|on| *on == DONE)?;
     let name = &saga.name;
     let other = &app.sagas.values().find(|other| other.name != *name && starts(saga, other))?.name;
@@ -28,17 +28,17 @@ fn starts(saga: &Saga, other: &Saga) -> bool {
 #[cfg(test)]
 mod tests {
     use super::DONE;
-    use crate::tests::of;
+    use crate::tests::hints_for;
 
     #[test]
-    fn sagas_that_start_each_other_by_their_ends_are_valid_and_get_a_warning() {
+    fn warns_about_cycle_through_saga_done() {
         for (step, other_on, count) in [
             ("sleep = '1s'", DONE, 2),
             ("publish = 'ping'", "ping", 1),
             ("saga = 'b'", "ping", 1),
             ("publish = 'pong'", "ping", 0),
         ] {
-            let hints = of(&format!(
+            let hints = hints_for(&format!(
                 "run = 'x'\n[saga.a]\non = '{DONE}'\nsteps = [{{ name = 's', {step} }}]\n\
                  [saga.b]\non = '{other_on}'\nsteps = [{{ name = 's', sleep = '1s' }}]"
             ));

@@ -5,74 +5,78 @@ use synod_spec::{App, Service, Template};
 use synod_text::ConfusableChar;
 
 /// What the service is given as it stands, and most likely is not meant so.
-pub(crate) fn unread(app: &App, service: &Service) -> Vec<String> {
+pub(crate) fn unexpanded_hints(app: &App, service: &Service) -> Vec<String> {
     let name = &service.name;
     let words = service.run_words();
     let mut hints = Vec::new();
-    let odd = words.iter().find_map(|word| odd(word));
-    hints.extend(odd.map(|odd| {
-        let (shown, instead) = (odd.shown(), odd.instead);
-        format!("service {name} has {shown} in `run`, which no program takes for {instead}")
+    let confusable = words.iter().find_map(|word| find_confusable(word));
+    hints.extend(confusable.map(|confusable| {
+        let (rendered, replacement) = (confusable.shown(), confusable.instead);
+        format!("service {name} has {rendered} in `run`, which no program takes for {replacement}")
     }));
     if !has_shell(&words) {
-        let found = words.iter().find_map(|word| of_shells(word));
+        let found = words.iter().find_map(|word| find_shell_expansion(word));
         hints.extend(found.map(|found| {
-            let remedy = remedy(app, service, &found);
+            let remedy = suggest_replacement(app, service, &found);
             format!(
                 "service {name} is given {found} as it stands, for no shell reads `run`: {remedy}"
             )
         }));
     }
-    let own = service.env.iter().filter_map(|(key, value)| {
+    let env_hints = service.env.iter().filter_map(|(key, value)| {
         let found = value.segments.iter().find_map(|part| match part {
             synod_spec::Segment::Literal(text) => {
-                variable(text).filter(|name| is_given(service, name))
+                find_variable(text).filter(|name| is_known_variable(service, name))
             }
             _ => None,
         })?;
-        let remedy = reference(app, service, found).map(|reference| format!(": write {reference}"));
+        let remedy = equivalent_reference(app, service, found)
+            .map(|reference| format!(": write {reference}"));
         Some(format!(
             "service {name} is given ${found} as it stands in env.{key}, for no shell reads it{}",
             remedy.unwrap_or_default()
         ))
     });
-    hints.extend(own);
+    hints.extend(env_hints);
     hints
 }
 
 /// A character that was typed for another one. Many are good inside of text, but not where a word begins.
-fn odd(word: &str) -> Option<ConfusableChar> {
+fn find_confusable(word: &str) -> Option<ConfusableChar> {
     let first = word.chars().next().and_then(ConfusableChar::of);
     first.or_else(|| {
-        word.chars().filter_map(ConfusableChar::of).find(|odd| odd.instead == "nothing")
+        word.chars()
+            .filter_map(ConfusableChar::of)
+            .find(|confusable| confusable.instead == "nothing")
     })
 }
 
 /// The first part of the word that a shell would replace. A word with blanks is the script of someone who
 /// reads it.
-fn of_shells(word: &str) -> Option<String> {
+fn find_shell_expansion(word: &str) -> Option<String> {
     if word.contains(char::is_whitespace) {
         return None;
     }
     if word.starts_with("~/") {
         return Some("~".to_owned());
     }
-    if let Some(at) = word.find("$(") {
-        return Some(word[at..].to_owned());
+    if let Some(index) = word.find("$(") {
+        return Some(word[index..].to_owned());
     }
-    variable(word).map(|name| format!("${name}"))
+    find_variable(word).map(|name| format!("${name}"))
 }
 
 /// The first `$NAME` of the text. Names of one or two letters are rather of `awk` and the like.
-fn variable(text: &str) -> Option<&str> {
-    let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
+fn find_variable(text: &str) -> Option<&str> {
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let names = text.split('$').skip(1);
-    let mut names = names.map(|rest| &rest[..rest.find(|c| !is_part(c)).unwrap_or(rest.len())]);
+    let mut names =
+        names.map(|rest| &rest[..rest.find(|c| !is_name_char(c)).unwrap_or(rest.len())]);
     names.find(|name| name.len() > 2 && !name.starts_with(|c: char| c.is_ascii_digit()))
 }
 
 /// Whether the service has such a variable for certain.
-fn is_given(service: &Service, name: &str) -> bool {
+fn is_known_variable(service: &Service, name: &str) -> bool {
     ["HOME", "PATH", "PORT", "USER"].contains(&name)
         || name.starts_with("PORT_")
         || name.starts_with("SYNOD_")
@@ -81,31 +85,31 @@ fn is_given(service: &Service, name: &str) -> bool {
 }
 
 /// What to write instead of something that only a shell replaces.
-fn remedy(app: &App, service: &Service, found: &str) -> String {
+fn suggest_replacement(app: &App, service: &Service, found: &str) -> String {
     let shell = "run = [\"sh\", \"-c\", \"exec ...\"]";
     let name = if found == "~" { Some("HOME") } else { found.strip_prefix('$') };
-    match name.and_then(|name| reference(app, service, name)) {
+    match name.and_then(|name| equivalent_reference(app, service, name)) {
         Some(reference) => format!("write {reference}, or {shell}"),
         None => format!("write {shell}"),
     }
 }
 
 /// The reference that gives what the variable would.
-fn reference(app: &App, service: &Service, name: &str) -> Option<String> {
-    let named = |port: &&synod_spec::Port| {
+fn equivalent_reference(app: &App, service: &Service, name: &str) -> Option<String> {
+    let is_port_variable = |port: &&synod_spec::Port| {
         name.strip_prefix("PORT_").is_some_and(|own| own == variable_name(&port.name))
     };
     if name == "PORT" && !service.ports.is_empty() {
         return Some("${instance.port}".to_owned());
     }
-    if let Some(port) = service.ports.iter().find(named) {
+    if let Some(port) = service.ports.iter().find(is_port_variable) {
         return Some(format!("${{instance.port.{}}}", port.name));
     }
     let own = service.env.get(name).and_then(Template::as_literal);
     if let Some(value) = own.filter(|value| !value.contains('$')) {
         return Some(value.to_owned());
     }
-    let of_service =
+    let is_url_variable =
         |other: &&String| name.strip_suffix("_URL").is_some_and(|own| own == variable_name(other));
     match name {
         "SYNOD_APP" => Some("${app.name}".to_owned()),
@@ -113,7 +117,7 @@ fn reference(app: &App, service: &Service, name: &str) -> Option<String> {
         "SYNOD_SLOT" => Some("${instance.slot}".to_owned()),
         // These are of the instance, and those of `env` references of whoever calls `synod up`.
         _ if name.starts_with("PORT") || name.starts_with("SYNOD_") => None,
-        _ => Some(match app.services.keys().find(of_service) {
+        _ => Some(match app.services.keys().find(is_url_variable) {
             Some(other) => format!("${{service.{other}.url}}"),
             None => format!("${{env.{name}}}"),
         }),
@@ -126,13 +130,14 @@ fn variable_name(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::tests::of;
+    use crate::tests::hints_for;
 
     #[test]
-    fn what_no_shell_replaces_is_named_with_what_to_write() {
+    fn warns_about_unexpanded_shell_syntax() {
         let check = |run: &str, part: &str| {
             let hints =
-                of(&format!("ports = {{ http = 'auto', db = 'auto' }}\nrun = {run}")).join("\n");
+                hints_for(&format!("ports = {{ http = 'auto', db = 'auto' }}\nrun = {run}"))
+                    .join("\n");
             assert_eq!(hints.is_empty(), part.is_empty(), "{run}: {hints}");
             assert!(hints.contains(part), "{run}: {hints}");
         };
@@ -170,9 +175,9 @@ mod tests {
     }
 
     #[test]
-    fn what_an_editor_made_of_quotes_and_dashes_is_named() {
+    fn warns_about_confusable_characters() {
         let check = |run: &str, part: &str| {
-            let hints = of(&format!("run = {run}")).join("\n");
+            let hints = hints_for(&format!("run = {run}")).join("\n");
             assert_eq!(hints.is_empty(), part.is_empty(), "{run}: {hints}");
             assert!(hints.contains(part), "{run}: {hints}");
         };
