@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use synod_cli_session::Session;
 use synod_client::manifest::NAME;
-use synod_import::{Error, Import};
+use synod_import::{Error, ImportedManifest};
 use synod_manifest::Options;
 use synod_operation::{Failure, FailureKind};
 use synod_term::{Exit, Terminal, Tone};
@@ -80,7 +80,7 @@ pub fn run(session: &Session, args: &InitArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn import(args: &InitArgs) -> Result<Import> {
+fn import(args: &InitArgs) -> Result<ImportedManifest> {
     let directory = Directory::open(&args.dir)?;
     let from = args.from.as_deref().map(|file| directory.relative(file)).transpose()?;
     let imported = synod_import::import(&directory, &directory.name(), from.as_deref());
@@ -123,25 +123,25 @@ fn write(args: &InitArgs, files: &[(&str, &str)]) -> Result<()> {
     Ok(())
 }
 
-fn report(terminal: &Terminal, import: &Import) {
-    for (what, names) in [("services", &import.services), ("commented out", &import.left_out)] {
+fn report(terminal: &Terminal, import: &ImportedManifest) {
+    for (what, names) in [("services", &import.services), ("commented out", &import.disabled)] {
         if !names.is_empty() {
             terminal.say(&format!("{what}: {}", names.join(", ")));
         }
     }
-    if import.obstacles.is_empty() {
+    if import.issues.is_empty() {
         return;
     }
-    terminal.say(&format!("\nto do ({}):", import.obstacles.len()));
-    for obstacle in &import.obstacles {
+    terminal.say(&format!("\nto do ({}):", import.issues.len()));
+    for obstacle in &import.issues {
         let subject = terminal.paint(Tone::Strong, &format!("{}:", obstacle.subject));
-        terminal.say(&format!("  {subject} {}", obstacle.what));
+        terminal.say(&format!("  {subject} {}", obstacle.problem));
         terminal.say(&format!("      {}", terminal.paint(Tone::Faint, &obstacle.remedy)));
     }
     terminal.say("");
 }
 
-fn suggest_ignoring(terminal: &Terminal, dir: &Path, import: &Import) {
+fn suggest_ignoring(terminal: &Terminal, dir: &Path, import: &ImportedManifest) {
     let ignored = fs::read_to_string(dir.join(".gitignore")).unwrap_or_default();
     let secrets = dir.join(".env").is_file().then_some(".env");
     let wanted = import.generated.iter().map(String::as_str).chain(secrets);

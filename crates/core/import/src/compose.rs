@@ -18,55 +18,60 @@ mod variables;
 
 use std::collections::BTreeMap;
 
-use crate::draft::{Draft, Obstacle, Service, label};
+use crate::draft::{DraftService, ImportIssue, ManifestDraft, dns_label};
 use crate::project::Project;
-use crate::yaml::{Node, Value};
+use crate::yaml::{YamlNode, YamlValue};
 use crate::{Error, path};
 use container::Container;
-use variables::Variables;
+use variables::ComposeVariables;
 
 /// The file, and what is around it.
-struct Compose<'a> {
+struct ComposeFile<'a> {
     project: &'a dyn Project,
     file: &'a str,
-    top: &'a Node,
-    variables: Variables,
+    root: &'a YamlNode,
+    variables: ComposeVariables,
 }
 
 pub(crate) fn read(
     project: &dyn Project,
     file: &str,
     text: &str,
-    draft: &mut Draft,
+    draft: &mut ManifestDraft,
 ) -> Result<(), Error> {
     let malformed = |(line, message)| Error::Malformed { file: file.to_owned(), line, message };
-    let top = Node::parse(text).map_err(malformed)?;
-    let services = top.get("services").map(Node::entries).unwrap_or_default();
+    let root = YamlNode::parse(text).map_err(malformed)?;
+    let services = root.get("services").map(YamlNode::entries).unwrap_or_default();
     if services.is_empty() {
         let message = "has no `services`; if it uses `include`, name an included file".to_owned();
-        return Err(malformed((top.line, message)));
+        return Err(malformed((root.line, message)));
     }
-    let variables = Variables::of(project, path::parent(file));
-    let compose = Compose { project, file, top: &top, variables };
-    if let Some(name) = top.text_of("name") {
-        draft.app = label(&compose.variables.resolve(name));
+    let variables = ComposeVariables::load(project, path::parent(file));
+    let compose = ComposeFile { project, file, root: &root, variables };
+    if let Some(name) = root.get_text("name") {
+        draft.app = dns_label(&compose.variables.resolve(name));
     }
-    draft.obstacles = compose.other_files();
+    draft.issues = compose.unread_file_issues();
     let mut containers = Vec::new();
     for (name, node) in services {
-        containers.push(Container::read(&compose, name, extended(node, services, 0), draft)?);
+        containers.push(Container::read(
+            &compose,
+            name,
+            resolve_extends(node, services, 0),
+            draft,
+        )?);
     }
     choose_profiles(&compose, &mut draft.services);
     for container in &containers {
-        link(container, &containers, &mut draft.services);
+        add_needs(container, &containers, &mut draft.services);
     }
     hosts::replace(&compose, &containers, &mut draft.services);
-    draft.front = front(&containers, &draft.services);
+    draft.route_target = pick_route_target(&containers, &draft.services);
     Ok(())
 }
 
-impl Compose<'_> {
-    fn place(&self, node: &Node) -> String {
+impl ComposeFile<'_> {
+    fn location(&self, node: &YamlNode) -> String {
         format!("{}:{}", self.file, node.line)
     }
 
@@ -76,67 +81,68 @@ impl Compose<'_> {
     }
 
     /// What a service's env files set, and over that its `env`.
-    fn environment(&self, service: &Service) -> BTreeMap<String, String> {
+    fn environment(&self, service: &DraftService) -> BTreeMap<String, String> {
         let texts = service.env_files.iter().filter_map(|file| self.project.text(file));
-        texts.flat_map(|text| variables::of_file(&text)).chain(service.env.clone()).collect()
+        texts.flat_map(|text| variables::parse_file(&text)).chain(service.env.clone()).collect()
     }
 
     /// Compose reads these as well.
-    fn other_files(&self) -> Vec<Obstacle> {
-        let obstacle = |what: String, remedy: &str| Obstacle {
+    fn unread_file_issues(&self) -> Vec<ImportIssue> {
+        let issue = |name: String, remedy: &str| ImportIssue {
             subject: self.file.to_owned(),
-            what: format!("{what} is not read"),
+            problem: format!("{name} is not read"),
             remedy: remedy.to_owned(),
         };
         let stem = self.file.rsplit_once('.').map_or(self.file, |(stem, _)| stem);
         let overrides = ["yaml", "yml"].map(|extension| format!("{stem}.override.{extension}"));
         let overrides = overrides.into_iter().filter(|file| self.project.has(file));
         let included =
-            self.top.get("include").map(|node| format!("`include` ({})", self.place(node)));
+            self.root.get("include").map(|node| format!("`include` ({})", self.location(node)));
         let merge = "save the output of `docker compose config --no-interpolate`, and give that file to \
                      `synod init --force --from`";
         let dotenv =
             Some(self.path(".env")).filter(|file| file != ".env" && self.project.has(file));
         let link = "`synod up` reads the .env beside app.toml; move the file there, or link to it";
-        let others = overrides.chain(included).map(|what| obstacle(what, merge));
-        others.chain(dotenv.map(|file| obstacle(file, link))).collect()
+        let others = overrides.chain(included).map(|name| issue(name, merge));
+        others.chain(dotenv.map(|file| issue(file, link))).collect()
     }
 }
 
 /// A service with the keys of the one that it `extends`, where that is in the same file.
-fn extended(node: &Node, services: &[(String, Node)], depth: usize) -> Node {
+fn resolve_extends(node: &YamlNode, services: &[(String, YamlNode)], depth: usize) -> YamlNode {
     let base = node.get("extends").filter(|extends| extends.get("file").is_none());
-    let base = base.and_then(|extends| extends.text().or(extends.text_of("service")));
+    let base = base.and_then(|extends| extends.text().or(extends.get_text("service")));
     let base = services.iter().find(|(name, _)| Some(name.as_str()) == base);
     let Some((_, base)) = base.filter(|_| depth < services.len()) else { return node.clone() };
-    let mut entries = extended(base, services, depth + 1).entries().to_vec();
+    let mut entries = resolve_extends(base, services, depth + 1).entries().to_vec();
     for (key, own) in node.entries().iter().filter(|(key, _)| key != "extends") {
         let inherited = entries.iter().position(|(known, _)| known == key);
-        let inherited = inherited.map(|at| entries.remove(at).1);
-        let is_added = ["env_file", "environment", "expose", "ports", "volumes"].contains(&&**key);
-        let value = match inherited.filter(|_| is_added && !own.replaces) {
-            Some(inherited) => Value::List([inherited.items(), own.items()].concat()),
+        let inherited = inherited.map(|index| entries.remove(index).1);
+        let is_appended =
+            ["env_file", "environment", "expose", "ports", "volumes"].contains(&&**key);
+        let value = match inherited.filter(|_| is_appended && !own.replaces) {
+            Some(inherited) => YamlValue::List([inherited.items(), own.items()].concat()),
             None => own.value.clone(),
         };
-        entries.push((key.clone(), Node { value, ..own.clone() }));
+        entries.push((key.clone(), YamlNode { value, ..own.clone() }));
     }
-    Node { value: Value::Map(entries), ..*node }
+    YamlNode { value: YamlValue::Map(entries), ..*node }
 }
 
 /// The services of the profiles in `COMPOSE_PROFILES` always run. So do all where none would.
-fn choose_profiles(compose: &Compose, services: &mut [Service]) {
+fn choose_profiles(compose: &ComposeFile, services: &mut [DraftService]) {
     let chosen: Vec<String> = compose
         .variables
         .get("COMPOSE_PROFILES")
         .iter()
         .flat_map(|list| list.split(','))
-        .map(label)
+        .map(dns_label)
         .collect();
-    let runs = |service: &Service| {
+    let runs = |service: &DraftService| {
         service.profiles.is_empty()
             || service.profiles.iter().any(|profile| chosen.contains(profile))
     };
-    let none_runs = !services.iter().any(|service| runs(service) && !service.is_left_out);
+    let none_runs = !services.iter().any(|service| runs(service) && !service.is_disabled);
     for service in services.iter_mut().filter(|service| !service.profiles.is_empty()) {
         if none_runs || runs(service) {
             service.comment(format!(
@@ -151,11 +157,12 @@ fn choose_profiles(compose: &Compose, services: &mut [Service]) {
 }
 
 /// Turns `depends_on` into `needs`.
-fn link(container: &Container, containers: &[Container], services: &mut [Service]) {
+fn add_needs(container: &Container, containers: &[Container], services: &mut [DraftService]) {
     for (name, condition) in container.dependencies() {
         let Some(other) = containers.iter().find(|other| other.name == name) else {
-            let what = format!("it depends on `{name}`, which is not in the file");
-            services[container.index].obstacle(what, "add that service, and name it in `needs`");
+            let problem = format!("it depends on `{name}`, which is not in the file");
+            services[container.index]
+                .add_issue(problem, "add that service, and name it in `needs`");
             continue;
         };
         let needed = &mut services[other.index];
@@ -173,11 +180,11 @@ fn link(container: &Container, containers: &[Container], services: &mut [Service
 
 /// The first service that the compose file opens to the host. Behind a proxy that can't run, it is
 /// the service that the proxy depends on.
-fn front(containers: &[Container], services: &[Service]) -> Option<String> {
+fn pick_route_target(containers: &[Container], services: &[DraftService]) -> Option<String> {
     let published = || containers.iter().filter(|container| container.is_published);
-    let behind = published()
+    let backends = published()
         .flat_map(Container::dependencies)
         .filter_map(|(name, _)| containers.iter().find(|container| container.name == name));
-    let mut candidates = published().chain(behind).map(|container| &services[container.index]);
-    candidates.find(|service| service.can_be_front()).map(|service| service.name.clone())
+    let mut candidates = published().chain(backends).map(|container| &services[container.index]);
+    candidates.find(|service| service.is_routable()).map(|service| service.name.clone())
 }

@@ -1,11 +1,11 @@
 //! What a Dockerfile says about the program in its image.
 
-use crate::command::{Command, literal};
+use crate::command::{RunCommand, escape_references};
 use crate::path;
 
 /// One stage, with what it inherits from the stages that it is built on.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stage {
+pub(crate) struct DockerStage {
     name: String,
     /// The image that is not of this file.
     pub(crate) base: String,
@@ -16,25 +16,25 @@ pub(crate) struct Stage {
     pub(crate) steps: Vec<(usize, String)>,
     /// It takes files that an earlier stage made.
     pub(crate) copies_build: bool,
-    pub(crate) entrypoint: Option<Command>,
-    pub(crate) cmd: Option<Command>,
+    pub(crate) entrypoint: Option<RunCommand>,
+    pub(crate) cmd: Option<RunCommand>,
 }
 
 /// The stage `target`, or the last one.
-pub(crate) fn stage(text: &str, target: Option<&str>) -> Stage {
-    let mut stages: Vec<Stage> = Vec::new();
+pub(crate) fn parse_stage(text: &str, target: Option<&str>) -> DockerStage {
+    let mut stages: Vec<DockerStage> = Vec::new();
     for (line, instruction) in instructions(text) {
         let (word, rest) =
             instruction.split_once(char::is_whitespace).unwrap_or((&instruction, ""));
         let word = word.to_ascii_uppercase();
         if word == "FROM" {
-            stages.push(begin(without_flags(rest), &stages));
+            stages.push(start_stage(without_flags(rest), &stages));
         } else if let Some((stage, before)) = stages.split_last_mut() {
-            stage.add(line, &word, rest.trim(), before);
+            stage.apply_instruction(line, &word, rest.trim(), before);
         }
     }
     let wanted =
-        |stage: &Stage| target.is_none_or(|target| stage.name.eq_ignore_ascii_case(target));
+        |stage: &DockerStage| target.is_none_or(|target| stage.name.eq_ignore_ascii_case(target));
     stages.into_iter().rfind(wanted).unwrap_or_default()
 }
 
@@ -44,16 +44,16 @@ pub(crate) fn image_name(image: &str) -> &str {
     name.split(':').next().unwrap_or(name)
 }
 
-fn begin(from: &str, stages: &[Stage]) -> Stage {
+fn start_stage(from: &str, stages: &[DockerStage]) -> DockerStage {
     let words: Vec<&str> = from.split_whitespace().collect();
     let base = words.first().copied().unwrap_or_default();
     let parent = stages.iter().find(|stage| stage.name.eq_ignore_ascii_case(base)).cloned();
-    let parent = parent.unwrap_or_else(|| Stage::of_image(base.to_owned()));
-    Stage { name: words.get(2).copied().unwrap_or_default().to_owned(), ..parent }
+    let parent = parent.unwrap_or_else(|| DockerStage::from_image(base.to_owned()));
+    DockerStage { name: words.get(2).copied().unwrap_or_default().to_owned(), ..parent }
 }
 
-impl Stage {
-    pub(crate) fn of_image(base: String) -> Self {
+impl DockerStage {
+    pub(crate) fn from_image(base: String) -> Self {
         Self { base, ..Self::default() }
     }
 
@@ -71,12 +71,12 @@ impl Stage {
         self.steps.sort_by_key(|(line, _)| *line);
     }
 
-    fn add(&mut self, line: usize, instruction: &str, rest: &str, before: &[Self]) {
+    fn apply_instruction(&mut self, line: usize, instruction: &str, rest: &str, before: &[Self]) {
         match instruction {
             "COPY" => self.copy(rest, before),
-            "CMD" => self.cmd = command(rest),
-            "ENTRYPOINT" => self.entrypoint = command(rest),
-            "ENV" => self.env.extend(variables(rest)),
+            "CMD" => self.cmd = parse_command(rest),
+            "ENTRYPOINT" => self.entrypoint = parse_command(rest),
+            "ENV" => self.env.extend(parse_env(rest)),
             "EXPOSE" => {
                 let port = |word: &str| word.trim_end_matches("/tcp").parse::<u16>().ok();
                 self.exposed.extend(rest.split_whitespace().filter_map(port));
@@ -105,7 +105,7 @@ impl Stage {
 /// Each instruction on one line, with the number of its first one.
 fn instructions(text: &str) -> Vec<(usize, String)> {
     let mut instructions: Vec<(usize, String)> = Vec::new();
-    let (mut goes_on, mut heredoc) = (false, None::<String>);
+    let (mut continues, mut heredoc) = (false, None::<String>);
     for (index, line) in text.lines().map(str::trim).enumerate() {
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -113,8 +113,10 @@ fn instructions(text: &str) -> Vec<(usize, String)> {
         let piece = line.strip_suffix('\\').unwrap_or(line);
         match (instructions.last_mut(), &heredoc) {
             (_, Some(end)) if line == end => heredoc = None,
-            (Some((_, instruction)), Some(_)) if !goes_on => *instruction += &format!("; {piece}"),
-            (Some((_, instruction)), _) if goes_on => *instruction += &format!(" {piece}"),
+            (Some((_, instruction)), Some(_)) if !continues => {
+                *instruction += &format!("; {piece}")
+            }
+            (Some((_, instruction)), _) if continues => *instruction += &format!(" {piece}"),
             _ => {
                 let (start, end) = piece.split_once("<<").unzip();
                 heredoc = end
@@ -123,7 +125,7 @@ fn instructions(text: &str) -> Vec<(usize, String)> {
                 instructions.push((index + 1, start.unwrap_or(piece).to_owned()));
             }
         }
-        goes_on = line.ends_with('\\');
+        continues = line.ends_with('\\');
     }
     instructions
 }
@@ -135,15 +137,17 @@ fn without_flags(mut text: &str) -> &str {
     text.trim()
 }
 
-fn command(text: &str) -> Option<Command> {
+fn parse_command(text: &str) -> Option<RunCommand> {
     match serde_json::from_str::<Vec<String>>(text) {
-        Ok(words) => Command::of_words(words.iter().map(|word| literal(word)).collect()),
-        Err(_) => (!text.is_empty()).then(|| Command::of_line(text)),
+        Ok(words) => {
+            RunCommand::from_words(words.iter().map(|word| escape_references(word)).collect())
+        }
+        Err(_) => (!text.is_empty()).then(|| RunCommand::from_shell_line(text)),
     }
 }
 
 /// `NAME=value ...`, or `NAME value`.
-fn variables(text: &str) -> Vec<(String, String)> {
+fn parse_env(text: &str) -> Vec<(String, String)> {
     let words = shlex::split(text).unwrap_or_default();
     match &words[..] {
         [name, value @ ..] if !name.contains('=') => vec![(name.clone(), value.join(" "))],
@@ -178,17 +182,17 @@ CMD ["gunicorn", "app:app"]
 "#;
 
     #[test]
-    fn a_stage_inherits_from_the_one_that_it_is_built_on() {
-        let last = stage(TEXT, None);
+    fn stage_inherits_from_parent() {
+        let last = parse_stage(TEXT, None);
         assert_eq!((&*last.base, last.workdir.as_deref()), ("python:3.11", Some("/srv/app")));
         assert_eq!((last.env.len(), last.exposed), (2, vec![80]));
         assert_eq!(last.steps, [(6, "pip install flask".into()), (6, "flask --version".into())]);
-        assert_eq!(last.cmd, Some(Command::of("gunicorn app:app")));
+        assert_eq!(last.cmd, Some(RunCommand::from_plain("gunicorn app:app")));
     }
 
     #[test]
-    fn the_target_is_chosen_by_name() {
-        let dev = stage(TEXT, Some("dev"));
+    fn selects_target_by_name() {
+        let dev = parse_stage(TEXT, Some("dev"));
         assert_eq!(dev.env.last(), Some(&("C".into(), "three words".into())));
         assert!(dev.steps.contains(&(11, "apk add git".into())));
         assert_eq!(dev.cmd, None);

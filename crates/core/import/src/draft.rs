@@ -2,50 +2,50 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::Command;
+use crate::command::RunCommand;
 use crate::path;
 use crate::project::Project;
 
 /// Leaves room for a suffix within the 40 characters of a name.
 const NAME_LEN_MAX: usize = 32;
 
-pub(crate) struct Draft {
+pub(crate) struct ManifestDraft {
     pub(crate) app: String,
     pub(crate) source: String,
-    pub(crate) services: Vec<Service>,
+    pub(crate) services: Vec<DraftService>,
     /// Those that are about no one service.
-    pub(crate) obstacles: Vec<Obstacle>,
+    pub(crate) issues: Vec<ImportIssue>,
     /// The service that answers at the app's own address.
-    pub(crate) front: Option<String>,
+    pub(crate) route_target: Option<String>,
 }
 
 /// Something that could not be carried over.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Obstacle {
+pub struct ImportIssue {
     /// The service or file that it is about.
     pub subject: String,
     /// What is in the way, with its place.
-    pub what: String,
+    pub problem: String,
     pub remedy: String,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Service {
+pub(crate) struct DraftService {
     pub(crate) name: String,
     /// Why it is written as it is.
     pub(crate) comments: Vec<String>,
-    pub(crate) obstacles: Vec<Obstacle>,
+    pub(crate) issues: Vec<ImportIssue>,
     /// It can't run yet, and is written as a comment.
-    pub(crate) is_left_out: bool,
+    pub(crate) is_disabled: bool,
     pub(crate) profiles: Vec<String>,
     pub(crate) is_task: bool,
     pub(crate) dir: String,
     pub(crate) build: Option<String>,
-    pub(crate) run: Option<Command>,
+    pub(crate) run: Option<RunCommand>,
     pub(crate) data: Option<String>,
     pub(crate) user: Option<String>,
     pub(crate) instances: Option<u16>,
-    pub(crate) ports: Vec<Port>,
+    pub(crate) ports: Vec<DraftPort>,
     pub(crate) needs: Vec<String>,
     pub(crate) env: Vec<(String, String)>,
     pub(crate) env_files: Vec<String>,
@@ -57,63 +57,61 @@ pub(crate) struct Service {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Port {
+pub(crate) struct DraftPort {
     /// `None` is `"auto"`.
     pub(crate) fixed: Option<u16>,
     pub(crate) protocol: &'static str,
 }
 
-impl Port {
+impl DraftPort {
     pub(crate) const AUTO: Self = Self { fixed: None, protocol: "http" };
 }
 
-impl Draft {
+impl ManifestDraft {
     pub(crate) fn new(name: &str) -> Self {
-        let (source, services, obstacles) = Default::default();
-        Self { app: label(name), source, services, obstacles, front: None }
+        let (source, services, issues) = Default::default();
+        Self { app: dns_label(name), source, services, issues, route_target: None }
     }
 
     /// A service without anything yet, whose name is like `wanted` and not taken.
-    pub(crate) fn service(&self, wanted: &str, dir: &str) -> Service {
+    pub(crate) fn new_service(&self, wanted: &str, dir: &str) -> DraftService {
         let name = free_name(wanted, |name| self.services.iter().any(|other| other.name == name));
-        Service { name, dir: dir.to_owned(), ..Service::default() }
+        DraftService { name, dir: dir.to_owned(), ..DraftService::default() }
     }
 
     /// Settles what depends on all services: needs, the route, and the list of obstacles.
     pub(crate) fn finish(&mut self) {
-        self.drop_needs_of_the_absent();
-        let is_front = |service: &&Service| service.can_be_front();
-        let named = self
-            .services
-            .iter()
-            .filter(is_front)
-            .find(|service| self.front.as_ref().is_none_or(|front| *front == service.name));
-        self.front = named.map(|service| service.name.clone());
-        let of_services = self.services.iter().flat_map(|service| service.obstacles.clone());
-        self.obstacles = [self.obstacles.clone(), of_services.collect()].concat();
+        self.drop_unavailable_needs();
+        let is_routable = |service: &&DraftService| service.is_routable();
+        let named = self.services.iter().filter(is_routable).find(|service| {
+            self.route_target.as_ref().is_none_or(|target| *target == service.name)
+        });
+        self.route_target = named.map(|service| service.name.clone());
+        let service_issues = self.services.iter().flat_map(|service| service.issues.clone());
+        self.issues = [self.issues.clone(), service_issues.collect()].concat();
     }
 
-    pub(crate) fn names(&self, is_wanted: impl Fn(&Service) -> bool) -> Vec<String> {
+    pub(crate) fn names(&self, is_wanted: impl Fn(&DraftService) -> bool) -> Vec<String> {
         let wanted = self.services.iter().filter(|service| is_wanted(service));
         wanted.map(|service| service.name.clone()).collect()
     }
 
     /// A manifest may name only services that are there whenever the one that needs them is.
-    fn drop_needs_of_the_absent(&mut self) {
+    fn drop_unavailable_needs(&mut self) {
         let all = self.services.clone();
-        for service in self.services.iter_mut().filter(|service| !service.is_left_out) {
-            let (there, absent) = service.needs.iter().cloned().partition(|name| {
-                all.iter().any(|other| other.name == *name && other.is_there_for(service))
+        for service in self.services.iter_mut().filter(|service| !service.is_disabled) {
+            let (available, unavailable) = service.needs.iter().cloned().partition(|name| {
+                all.iter().any(|other| other.name == *name && other.is_available_to(service))
             });
-            service.needs = there;
-            for name in Vec::into_iter(absent) {
+            service.needs = available;
+            for name in Vec::into_iter(unavailable) {
                 service.comment(format!("Add \"{name}\" to `needs` once that service runs."));
             }
         }
     }
 
     pub(crate) fn generated(&self) -> Vec<String> {
-        let running = self.services.iter().filter(|service| !service.is_left_out);
+        let running = self.services.iter().filter(|service| !service.is_disabled);
         let made = running.flat_map(|service| {
             let data = service.data.as_ref().and_then(|data| data.split('/').next());
             data.into_iter().chain(service.generated)
@@ -122,35 +120,35 @@ impl Draft {
     }
 }
 
-impl Service {
+impl DraftService {
     pub(crate) fn comment(&mut self, comment: impl Into<String>) {
         self.comments.push(comment.into());
     }
 
-    pub(crate) fn obstacle(&mut self, what: impl Into<String>, remedy: impl Into<String>) {
-        let (subject, what, remedy) = (self.name.clone(), what.into(), remedy.into());
-        let obstacle = Obstacle { subject, what, remedy };
-        if !self.obstacles.contains(&obstacle) {
-            self.obstacles.push(obstacle);
+    pub(crate) fn add_issue(&mut self, problem: impl Into<String>, remedy: impl Into<String>) {
+        let (subject, problem, remedy) = (self.name.clone(), problem.into(), remedy.into());
+        let issue = ImportIssue { subject, problem, remedy };
+        if !self.issues.contains(&issue) {
+            self.issues.push(issue);
         }
     }
 
-    pub(crate) fn leave_out(&mut self, what: impl Into<String>, remedy: impl Into<String>) {
-        self.is_left_out = true;
-        self.obstacle(what, remedy);
+    pub(crate) fn disable(&mut self, problem: impl Into<String>, remedy: impl Into<String>) {
+        self.is_disabled = true;
+        self.add_issue(problem, remedy);
     }
 
     /// How `program` is called. Where it is missing, the service is left out.
     pub(crate) fn require(&mut self, project: &dyn Project, program: &str) -> String {
         project.program(program).unwrap_or_else(|| {
             let remedy = "install it, then uncomment the service, or run `synod init --force`";
-            self.leave_out(format!("`{program}` is not installed"), remedy);
+            self.disable(format!("`{program}` is not installed"), remedy);
             program.to_owned()
         })
     }
 
     /// As an env file, the `.env` of its directory replaces it when that changes.
-    pub(crate) fn take_dotenv(&mut self, project: &dyn Project) {
+    pub(crate) fn add_dotenv(&mut self, project: &dyn Project) {
         let file = path::join(&self.dir, ".env");
         self.env_files.extend(project.text(&file).map(|_| file));
     }
@@ -175,25 +173,25 @@ impl Service {
 
     /// Its command's words and its variables' values.
     pub(crate) fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
-        let words = self.run.iter_mut().flat_map(Command::texts_mut);
+        let words = self.run.iter_mut().flat_map(RunCommand::texts_mut);
         words.chain(self.env.iter_mut().map(|(_, value)| value))
     }
 
     /// Whether it is in the app whenever `other` is.
-    pub(crate) fn is_there_for(&self, other: &Self) -> bool {
+    pub(crate) fn is_available_to(&self, other: &Self) -> bool {
         let shares_profiles = !other.profiles.is_empty()
             && other.profiles.iter().all(|profile| self.profiles.contains(profile));
-        !self.is_left_out && (self.profiles.is_empty() || shares_profiles)
+        !self.is_disabled && (self.profiles.is_empty() || shares_profiles)
     }
 
-    pub(crate) fn can_be_front(&self) -> bool {
+    pub(crate) fn is_routable(&self) -> bool {
         let speaks_http = self.ports.first().is_some_and(|port| port.protocol == "http");
-        speaks_http && !self.is_left_out && self.profiles.is_empty()
+        speaks_http && !self.is_disabled && self.profiles.is_empty()
     }
 }
 
 /// The name of a manifest that is nearest to `text`: a DNS label.
-pub(crate) fn label(text: &str) -> String {
+pub(crate) fn dns_label(text: &str) -> String {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     let mut name = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
     if !name.starts_with(|first: char| first.is_ascii_lowercase()) {
@@ -204,7 +202,7 @@ pub(crate) fn label(text: &str) -> String {
 }
 
 pub(crate) fn free_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
-    let name = label(wanted);
+    let name = dns_label(wanted);
     let numbered = (2..).map(|number| format!("{name}-{number}"));
     let mut names = std::iter::once(name.clone()).chain(numbered);
     names.find(|name| !is_taken(name)).expect("numbers don't end")
@@ -215,14 +213,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_text_gives_a_name() {
+    fn converts_text_to_valid_names() {
         for (text, name) in [
             ("My_Shop.v2", "my-shop-v2"),
             ("@acme/api", "acme-api"),
             ("2048", "app-2048"),
             ("商店", "app"),
         ] {
-            assert_eq!(label(text), name);
+            assert_eq!(dns_label(text), name);
         }
         assert_eq!(free_name("web_", |name| ["web", "web-2"].contains(&name)), "web-3");
     }

@@ -1,7 +1,7 @@
 //! A first manifest from what a project has: a compose file, a Procfile, or its package files.
 //!
-//! Each source is read into a `Draft`, which is then written as commented TOML. What can't be
-//! carried over becomes an [`Obstacle`] with its remedy: nothing is dropped silently. Files and
+//! Each source is read into a `ManifestDraft`, which is then written as commented TOML. What can't be
+//! carried over becomes an [`ImportIssue`] with its remedy: nothing is dropped silently. Files and
 //! installed programs are seen through [`Project`], so nothing here touches the machine.
 //!
 //! The user's page is `docs/init.md`.
@@ -10,7 +10,7 @@ mod command;
 mod compose;
 mod dockerfile;
 mod draft;
-mod listening;
+mod listen_port;
 mod packages;
 mod path;
 mod procfile;
@@ -19,13 +19,13 @@ mod render;
 mod stack;
 mod yaml;
 
-pub use draft::Obstacle;
-pub use project::{Entry, Project};
+pub use draft::ImportIssue;
+pub use project::{Project, ProjectEntry};
 
-use draft::Draft;
+use draft::ManifestDraft;
 
 /// The files that list a project's services, in the order in which they are looked for.
-const LISTS: [&str; 6] = [
+const SERVICE_FILES: [&str; 6] = [
     "compose.yaml",
     "compose.yml",
     "docker-compose.yaml",
@@ -36,7 +36,7 @@ const LISTS: [&str; 6] = [
 
 /// A manifest, and what its user has yet to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Import {
+pub struct ImportedManifest {
     /// The text of `app.toml`, which belongs into the project's top directory.
     pub manifest: String,
     /// The files that it was made from.
@@ -44,9 +44,9 @@ pub struct Import {
     /// The services that the manifest runs.
     pub services: Vec<String>,
     /// The services that stand in it as comments, because an obstacle keeps them from running.
-    pub left_out: Vec<String>,
+    pub disabled: Vec<String>,
     /// What could not be carried over.
-    pub obstacles: Vec<Obstacle>,
+    pub issues: Vec<ImportIssue>,
     /// The directories that builds and services will make, which don't belong under version control.
     pub generated: Vec<String>,
 }
@@ -76,10 +76,14 @@ pub enum Error {
 ///
 /// # Errors
 /// When no source is found, or the source can't be read.
-pub fn import(project: &dyn Project, name: &str, from: Option<&str>) -> Result<Import, Error> {
-    let mut draft = Draft::new(name);
+pub fn import(
+    project: &dyn Project,
+    name: &str,
+    from: Option<&str>,
+) -> Result<ImportedManifest, Error> {
+    let mut draft = ManifestDraft::new(name);
     let from = from.map(|file| path::join(".", file));
-    let found = || LISTS.into_iter().find(|file| project.has(file)).map(str::to_owned);
+    let found = || SERVICE_FILES.into_iter().find(|file| project.has(file)).map(str::to_owned);
     match from.or_else(found) {
         Some(file) => read(project, &file, &mut draft)?,
         None => packages::read_all(project, &mut draft)?,
@@ -88,17 +92,17 @@ pub fn import(project: &dyn Project, name: &str, from: Option<&str>) -> Result<I
         return Err(Error::NothingFound);
     }
     draft.finish();
-    Ok(Import {
+    Ok(ImportedManifest {
         manifest: render::manifest(&draft),
-        services: draft.names(|service| !service.is_left_out),
-        left_out: draft.names(|service| service.is_left_out),
+        services: draft.names(|service| !service.is_disabled),
+        disabled: draft.names(|service| service.is_disabled),
         generated: draft.generated(),
         source: draft.source,
-        obstacles: draft.obstacles,
+        issues: draft.issues,
     })
 }
 
-fn read(project: &dyn Project, file: &str, draft: &mut Draft) -> Result<(), Error> {
+fn read(project: &dyn Project, file: &str, draft: &mut ManifestDraft) -> Result<(), Error> {
     let text = project.text(file).filter(|text| !text.contains(char::REPLACEMENT_CHARACTER));
     let text = text.ok_or_else(|| Error::Unreadable(file.to_owned()))?;
     let name = path::name(file);

@@ -1,20 +1,20 @@
 //! A project that lists no services: each program of its package files becomes one.
 
-use crate::draft::{Draft, Service};
-use crate::listening::Listening;
+use crate::draft::{DraftService, ManifestDraft};
+use crate::listen_port::ListenPort;
 use crate::project::Project;
-use crate::stack::{Program, Serves, Stack};
+use crate::stack::{DetectedProgram, LanguageStack, ServingMode};
 use crate::{Error, path};
 
 /// Reads the top directory. Where that has no program, it reads the directories below, as of a
 /// repository with `frontend/` and `services/api/`.
-pub(crate) fn read_all(project: &dyn Project, draft: &mut Draft) -> Result<(), Error> {
+pub(crate) fn read_all(project: &dyn Project, draft: &mut ManifestDraft) -> Result<(), Error> {
     let mut files = read(project, ".", draft)?;
     if files.is_empty() {
         for dir in project.directories(".") {
             let found = read(project, &dir, draft)?;
-            for below in project.directories(&dir).iter().filter(|_| found.is_empty()) {
-                files.extend(read(project, below, draft)?);
+            for subdir in project.directories(&dir).iter().filter(|_| found.is_empty()) {
+                files.extend(read(project, subdir, draft)?);
             }
             files.extend(found);
         }
@@ -27,22 +27,23 @@ pub(crate) fn read_all(project: &dyn Project, draft: &mut Draft) -> Result<(), E
 pub(crate) fn read(
     project: &dyn Project,
     dir: &str,
-    draft: &mut Draft,
+    draft: &mut ManifestDraft,
 ) -> Result<Vec<String>, Error> {
     let mut files = Vec::new();
-    for stack in Stack::all(project, dir)? {
+    for stack in LanguageStack::detect_all(project, dir)? {
         for program in &stack.programs {
             let listening = match program.serves {
-                Serves::OnPort => Listening::Variable,
-                _ => Listening::of(&project.sources(&program.sources)),
+                ServingMode::InstancePort => ListenPort::Variable,
+                _ => ListenPort::detect(&project.sources(&program.sources)),
             };
-            let has_port = program.serves != Serves::No || listening != Listening::Unknown;
-            let mut service = draft.service(name(program, has_port), dir);
-            stack.start(program, project, &mut service);
+            let has_port =
+                program.serves != ServingMode::NotDetected || listening != ListenPort::Unknown;
+            let mut service = draft.new_service(service_name(program, has_port), dir);
+            stack.configure(program, project, &mut service);
             if has_port {
-                listening.give_port(&mut service, &draft.services);
+                listening.assign(&mut service, &draft.services);
             }
-            service.take_dotenv(project);
+            service.add_dotenv(project);
             describe_ports(program, &mut service);
             draft.services.push(service);
         }
@@ -53,7 +54,7 @@ pub(crate) fn read(
     Ok(files)
 }
 
-fn name(program: &Program, has_port: bool) -> &str {
+fn service_name(program: &DetectedProgram, has_port: bool) -> &str {
     match (&program.name, &*program.sources) {
         (Some(name), _) => name,
         (None, ".") if has_port => "web",
@@ -62,9 +63,9 @@ fn name(program: &Program, has_port: bool) -> &str {
     }
 }
 
-fn describe_ports(program: &Program, service: &mut Service) {
+fn describe_ports(program: &DetectedProgram, service: &mut DraftService) {
     match service.ports.first_mut() {
-        Some(port) if program.serves == Serves::Grpc => port.protocol = "grpc",
+        Some(port) if program.serves == ServingMode::Grpc => port.protocol = "grpc",
         Some(_) => {}
         None => service.comment(
             "It seems to have no port. If it serves HTTP on $PORT, add ports.http = \"auto\"; if it \

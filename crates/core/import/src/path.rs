@@ -31,7 +31,7 @@ pub(crate) fn name(path: &str) -> &str {
 }
 
 /// The way from `dir` to `path`. It has a slash, so that a program is not looked for in `PATH`.
-pub(crate) fn from(dir: &str, path: &str) -> String {
+pub(crate) fn relative(dir: &str, path: &str) -> String {
     if path.starts_with('/') {
         return path.to_owned();
     }
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_joined_without_detours() {
+    fn join_normalizes() {
         for (dir, path, expected) in [
             (".", "./web/", "web"),
             ("docker", "..", "."),
@@ -59,9 +59,9 @@ mod tests {
     }
 
     #[test]
-    fn the_way_to_a_file_begins_with_a_dot() {
-        assert_eq!(from(".", "bin/run"), "./bin/run");
-        assert_eq!(from("web", "web"), ".");
-        assert_eq!(from("apps/web", "db/password"), "../../db/password");
+    fn relative_path_starts_with_dot() {
+        assert_eq!(relative(".", "bin/run"), "./bin/run");
+        assert_eq!(relative("web", "web"), ".");
+        assert_eq!(relative("apps/web", "db/password"), "../../db/password");
     }
 }

@@ -1,30 +1,30 @@
 //! A Procfile, as Heroku and foreman read it: `web` gets the requests, `release` runs first.
 
-use crate::command::Command;
-use crate::draft::{Draft, Port};
+use crate::command::RunCommand;
+use crate::draft::{DraftPort, ManifestDraft};
 use crate::project::Project;
-use crate::stack::Stack;
+use crate::stack::LanguageStack;
 use crate::{Error, path};
 
 pub(crate) fn read(
     project: &dyn Project,
     file: &str,
     text: &str,
-    draft: &mut Draft,
+    draft: &mut ManifestDraft,
 ) -> Result<(), Error> {
     let dir = path::parent(file);
-    let stacks = Stack::all(project, dir)?;
+    let stacks = LanguageStack::detect_all(project, dir)?;
     let processes = processes(file, text)?;
     let has_release = processes.iter().any(|(name, _)| *name == "release");
     for (name, line) in processes {
-        let mut service = draft.service(name, dir);
-        let run = Command::of_line(line);
-        if name == "web" || (run.names_port() && name != "release") {
-            service.ports.push(Port::AUTO);
+        let mut service = draft.new_service(name, dir);
+        let run = RunCommand::from_shell_line(line);
+        if name == "web" || (run.uses_instance_port() && name != "release") {
+            service.ports.push(DraftPort::AUTO);
         }
         service.run = Some(run);
-        Stack::equip(&stacks, project, &mut service);
-        service.take_dotenv(project);
+        LanguageStack::add_dependencies(&stacks, project, &mut service);
+        service.add_dotenv(project);
         match name {
             "release" => {
                 service.is_task = true;
@@ -35,7 +35,7 @@ pub(crate) fn read(
         }
         if name == "web" {
             service.comment("It must listen on the port in $PORT.");
-            draft.front = Some(service.name.clone());
+            draft.route_target = Some(service.name.clone());
         }
         draft.services.push(service);
     }

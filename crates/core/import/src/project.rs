@@ -3,7 +3,7 @@
 use crate::path;
 
 /// Directories that hold no source of the project's own, or none that runs in production.
-const FOREIGN: [&str; 13] = [
+const IGNORED_DIRS: [&str; 13] = [
     "__pycache__",
     "__tests__",
     "build",
@@ -19,7 +19,7 @@ const FOREIGN: [&str; 13] = [
     "venv",
 ];
 /// What programs and their settings are written in.
-const SOURCES: [&str; 22] = [
+const SOURCE_EXTENSIONS: [&str; 22] = [
     "cjs",
     "conf",
     "cs",
@@ -54,7 +54,7 @@ pub trait Project {
     fn text(&self, path: &str) -> Option<String>;
 
     /// What a directory holds, in any order; nothing when it is missing.
-    fn entries(&self, dir: &str) -> Vec<Entry>;
+    fn entries(&self, dir: &str) -> Vec<ProjectEntry>;
 
     /// How an installed program is called: by its name, or by its path where `PATH` lacks it.
     fn program(&self, name: &str) -> Option<String>;
@@ -64,7 +64,7 @@ pub trait Project {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Entry {
+pub struct ProjectEntry {
     /// Without its directory.
     pub name: String,
     /// Links count as what they lead to.
@@ -72,7 +72,7 @@ pub struct Entry {
 }
 
 /// A file of the project's own.
-pub(crate) struct Source {
+pub(crate) struct ProjectSource {
     pub(crate) path: String,
     pub(crate) text: String,
 }
@@ -93,12 +93,12 @@ impl dyn Project + '_ {
 
     /// The paths of the directories in `dir` that may hold sources, sorted.
     pub(crate) fn directories(&self, dir: &str) -> Vec<String> {
-        let own = self.own_entries(dir).into_iter().filter(|entry| entry.is_dir);
+        let own = self.searchable_entries(dir).into_iter().filter(|entry| entry.is_dir);
         own.map(|entry| path::join(dir, &entry.name)).collect()
     }
 
     /// The directories below `dir` that a pattern of a workspace names, such as `crates/*`.
-    pub(crate) fn matching(&self, dir: &str, pattern: &str) -> Vec<String> {
+    pub(crate) fn glob_dirs(&self, dir: &str, pattern: &str) -> Vec<String> {
         let step = |dirs: Vec<String>, part: &str| match part.split_once('*') {
             None => dirs.iter().map(|dir| path::join(dir, part)).collect(),
             // Any depth; three levels are enough for a workspace.
@@ -118,11 +118,11 @@ impl dyn Project + '_ {
     }
 
     /// The sources below `dir`, the shallow ones first.
-    pub(crate) fn sources(&self, dir: &str) -> Vec<Source> {
+    pub(crate) fn sources(&self, dir: &str) -> Vec<ProjectSource> {
         let (mut sources, mut seen, mut len) = (Vec::new(), 0, 0);
         let mut dirs = std::collections::VecDeque::from([dir.to_owned()]);
         while let Some(dir) = dirs.pop_front().filter(|_| seen < ENTRIES_MAX) {
-            for entry in self.own_entries(&dir) {
+            for entry in self.searchable_entries(&dir) {
                 seen += 1;
                 let path = path::join(&dir, &entry.name);
                 if entry.is_dir {
@@ -130,50 +130,51 @@ impl dyn Project + '_ {
                 } else if is_source(&entry.name) && len < SOURCES_LEN_MAX {
                     let text = self.text(&path).unwrap_or_default();
                     len += text.len();
-                    sources.push(Source { path, text });
+                    sources.push(ProjectSource { path, text });
                 }
             }
         }
         sources
     }
 
-    fn own_entries(&self, dir: &str) -> Vec<Entry> {
+    fn searchable_entries(&self, dir: &str) -> Vec<ProjectEntry> {
         let mut entries = self.entries(dir);
-        entries.retain(|entry| !entry.name.starts_with('.') && !FOREIGN.contains(&&*entry.name));
+        entries
+            .retain(|entry| !entry.name.starts_with('.') && !IGNORED_DIRS.contains(&&*entry.name));
         entries.sort();
         entries
     }
 }
 
-impl Source {
+impl ProjectSource {
     /// The lines that are neither comments nor minified code, each with its place, as `app.py:7`.
-    pub(crate) fn lines(&self) -> impl Iterator<Item = (Place<'_>, &str)> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = (LineLocation<'_>, &str)> {
         let is_code = |(_, line): &(usize, &str)| {
             let is_comment = ["#", "//", "/*", "*"].iter().any(|mark| line.starts_with(mark));
             !is_comment && line.len() <= 400
         };
         let lines = self.text.lines().map(str::trim).enumerate().filter(is_code);
-        lines.map(|(index, line)| (Place { path: &self.path, line: index + 1 }, line))
+        lines.map(|(index, line)| (LineLocation { path: &self.path, line: index + 1 }, line))
     }
 }
 
 /// A line of a file.
 #[derive(Clone, Copy)]
-pub(crate) struct Place<'a> {
+pub(crate) struct LineLocation<'a> {
     pub(crate) path: &'a str,
     pub(crate) line: usize,
 }
 
-impl std::fmt::Display for Place<'_> {
+impl std::fmt::Display for LineLocation<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}", self.path, self.line)
     }
 }
 
 fn is_source(name: &str) -> bool {
-    let is_other = ["compose", "lock", "app.toml", "test", ".spec.", ".min."];
+    let excluded = ["compose", "lock", "app.toml", "test", ".spec.", ".min."];
     let extension = name.rsplit('.').next().unwrap_or_default();
     // Express starts from `bin/www`.
-    (SOURCES.contains(&extension) || name == "www")
-        && !is_other.iter().any(|part| name.contains(part))
+    (SOURCE_EXTENSIONS.contains(&extension) || name == "www")
+        && !excluded.iter().any(|part| name.contains(part))
 }

@@ -2,54 +2,55 @@
 
 use std::fmt::Write;
 
-use crate::command::{Command, literal};
-use crate::draft::{Draft, Obstacle, Port, Service};
+use crate::command::{RunCommand, escape_references};
+use crate::draft::{DraftPort, DraftService, ImportIssue, ManifestDraft};
 
 const WIDTH: usize = 100;
 
-pub(crate) fn manifest(draft: &Draft) -> String {
+pub(crate) fn manifest(draft: &ManifestDraft) -> String {
     let intro = format!("Written by `synod init` from {}. `synod check` checks it.", draft.source);
     let mut text = comment(&intro, "");
     text += &format!("app = {}\n", string(&draft.app));
-    let general = draft.obstacles.iter().filter(|obstacle| {
-        draft.services.iter().all(|service| !service.obstacles.contains(obstacle))
-    });
-    text.extend(general.map(to_do));
+    let general = draft
+        .issues
+        .iter()
+        .filter(|issue| draft.services.iter().all(|service| !service.issues.contains(issue)));
+    text.extend(general.map(todo_comment));
     for service in &draft.services {
         text.push('\n');
         text.extend(service.comments.iter().map(|line| comment(line, "")));
-        text.extend(service.obstacles.iter().map(to_do));
-        let prefix = if service.is_left_out { "# " } else { "" };
+        text.extend(service.issues.iter().map(todo_comment));
+        let prefix = if service.is_disabled { "# " } else { "" };
         text.extend(tables(service).join("\n").lines().map(|line| format!("{prefix}{line}\n")));
     }
-    if let Some(front) = &draft.front {
+    if let Some(target) = &draft.route_target {
         let app = &draft.app;
         let routes = format!(
             "The gateway serves this at {app}.localhost, and each HTTP service at \
              SERVICE.{app}.localhost."
         );
-        text += &format!("\n{}[route.{front}]\nto = {}\n", comment(&routes, ""), string(front));
+        text += &format!("\n{}[route.{target}]\nto = {}\n", comment(&routes, ""), string(target));
     }
     text
 }
 
 /// The service's table, once for each of its profiles.
-fn tables(service: &Service) -> Vec<String> {
+fn tables(service: &DraftService) -> Vec<String> {
     let name = &service.name;
-    let mut heads: Vec<String> = service
+    let mut headers: Vec<String> = service
         .profiles
         .iter()
         .map(|profile| format!("[profile.{profile}.service.{name}]"))
         .collect();
-    if heads.is_empty() {
-        heads.push(format!("[service.{name}]"));
+    if headers.is_empty() {
+        headers.push(format!("[service.{name}]"));
     }
-    heads.into_iter().flat_map(|head| std::iter::once(head).chain(keys(service))).collect()
+    headers.into_iter().flat_map(|header| std::iter::once(header).chain(keys(service))).collect()
 }
 
-fn keys(service: &Service) -> Vec<String> {
+fn keys(service: &DraftService) -> Vec<String> {
     let text = |value: &Option<String>| value.as_deref().map(string);
-    let path = |path: &String| string(&literal(path));
+    let path = |path: &String| string(&escape_references(path));
     let keys = [
         ("kind", service.is_task.then(|| string("task"))),
         ("dir", (service.dir != ".").then(|| path(&service.dir))),
@@ -66,7 +67,8 @@ fn keys(service: &Service) -> Vec<String> {
     ];
     let mut lines: Vec<String> =
         keys.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}", value?))).collect();
-    let after_run = lines.iter().position(|line| line.starts_with("run")).map_or(0, |at| at + 1);
+    let after_run =
+        lines.iter().position(|line| line.starts_with("run")).map_or(0, |index| index + 1);
     lines.splice(after_run..after_run, service.ports.iter().enumerate().map(port));
     let variable =
         |(name, value): &(String, String)| format!("env.{} = {}", key(name), string(value));
@@ -74,8 +76,8 @@ fn keys(service: &Service) -> Vec<String> {
     lines
 }
 
-fn port((index, port): (usize, &Port)) -> String {
-    let Port { fixed, protocol } = port;
+fn port((index, port): (usize, &DraftPort)) -> String {
+    let DraftPort { fixed, protocol } = port;
     let name =
         if index == 0 { (*protocol).to_owned() } else { format!("{protocol}-{}", index + 1) };
     let number = fixed.map_or_else(|| string("auto"), |number| number.to_string());
@@ -85,24 +87,24 @@ fn port((index, port): (usize, &Port)) -> String {
     }
 }
 
-fn command(command: &Command) -> String {
+fn command(command: &RunCommand) -> String {
     let is_plain = |word: &String| {
         let word = word.replace("${", "").replace('}', "");
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
         !word.is_empty() && word.chars().all(is_plain)
     };
     match command {
-        Command::Shell(script) if is_for_lines(script) => {
+        RunCommand::Shell(script) if fits_multiline_literal(script) => {
             format!("[\"sh\", \"-c\", '''\n{script}''']")
         }
-        Command::Shell(script) => format!("[\"sh\", \"-c\", {}]", string(script)),
-        Command::Words(words) if words.iter().all(is_plain) => string(&words.join(" ")),
-        Command::Words(words) => list(words.iter().map(|word| string(word))).unwrap_or_default(),
+        RunCommand::Shell(script) => format!("[\"sh\", \"-c\", {}]", string(script)),
+        RunCommand::Words(words) if words.iter().all(is_plain) => string(&words.join(" ")),
+        RunCommand::Words(words) => list(words.iter().map(|word| string(word))).unwrap_or_default(),
     }
 }
 
 /// Whether a script of whole lines can stand in TOML as it is.
-fn is_for_lines(script: &str) -> bool {
+fn fits_multiline_literal(script: &str) -> bool {
     script.ends_with('\n')
         && !script.contains("'''")
         && !script.contains(|c: char| c.is_control() && c != '\n')
@@ -138,8 +140,8 @@ fn string(text: &str) -> String {
     quoted + "\""
 }
 
-fn to_do(obstacle: &Obstacle) -> String {
-    comment(&format!("TODO: {}; {}.", obstacle.what, obstacle.remedy), "  ")
+fn todo_comment(issue: &ImportIssue) -> String {
+    comment(&format!("TODO: {}; {}.", issue.problem, issue.remedy), "  ")
 }
 
 /// Comment lines, whatever the text holds. Those after the first are indented.

@@ -7,8 +7,8 @@ mod python;
 
 use toml_edit::{DocumentMut, Item, TomlError};
 
-use crate::command::Command;
-use crate::draft::Service;
+use crate::command::RunCommand;
+use crate::draft::DraftService;
 use crate::project::Project;
 use crate::{Error, path};
 
@@ -41,7 +41,7 @@ const NOT_PYTHON: [&str; 14] = [
 
 /// One language's part of a directory.
 #[derive(Clone, Debug)]
-pub(crate) struct Stack {
+pub(crate) struct LanguageStack {
     /// The package file's name.
     pub(crate) file: &'static str,
     /// The program that builds or installs.
@@ -49,13 +49,13 @@ pub(crate) struct Stack {
     /// The command that installs packages; compilers do that by themselves.
     install: Option<String>,
     generated: Option<&'static str>,
-    commands: Commands,
-    pub(crate) programs: Vec<Program>,
+    executables: ExecutableLocation,
+    pub(crate) programs: Vec<DetectedProgram>,
 }
 
 /// Where the commands are that the build provides.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Commands {
+enum ExecutableLocation {
     /// Where `bundle exec` finds them.
     Bundle,
     /// Where the compiler puts them.
@@ -68,36 +68,36 @@ enum Commands {
 
 /// Something that can be started.
 #[derive(Clone, Debug)]
-pub(crate) struct Program {
+pub(crate) struct DetectedProgram {
     pub(crate) name: Option<String>,
     /// The directory of its own sources.
     pub(crate) sources: String,
     /// What follows the installation of packages.
     pub(crate) build: Option<String>,
-    pub(crate) run: Command,
-    pub(crate) serves: Serves,
+    pub(crate) run: RunCommand,
+    pub(crate) serves: ServingMode,
     /// Why this command was chosen.
-    pub(crate) why: String,
+    pub(crate) reason: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Serves {
+pub(crate) enum ServingMode {
     /// gRPC, on a port that its sources choose.
     Grpc,
     /// HTTP, on a port that its sources choose.
     Http,
-    No,
+    NotDetected,
     /// HTTP on the instance's port, as its command or framework has it.
-    OnPort,
+    InstancePort,
 }
 
 pub(crate) fn is_package_file(name: &str) -> bool {
     PACKAGE_FILES.contains(&name)
 }
 
-impl Stack {
+impl LanguageStack {
     /// Node comes last: beside another language it is most often there for assets.
-    pub(crate) fn all(project: &dyn Project, dir: &str) -> Result<Vec<Self>, Error> {
+    pub(crate) fn detect_all(project: &dyn Project, dir: &str) -> Result<Vec<Self>, Error> {
         let stacks = [
             cargo::read(project, dir)?,
             python::read(project, dir)?,
@@ -110,66 +110,76 @@ impl Stack {
     }
 
     pub(crate) fn is_compiled(&self) -> bool {
-        self.commands == Commands::Compiled
+        self.executables == ExecutableLocation::Compiled
     }
 
     /// Makes `service` run one of this stack's programs.
-    pub(crate) fn start(&self, program: &Program, project: &dyn Project, service: &mut Service) {
-        service.comment(&program.why);
+    pub(crate) fn configure(
+        &self,
+        program: &DetectedProgram,
+        project: &dyn Project,
+        service: &mut DraftService,
+    ) {
+        service.comment(&program.reason);
         service.run = Some(program.run.clone());
-        Self::equip(std::slice::from_ref(self), project, service);
+        Self::add_dependencies(std::slice::from_ref(self), project, service);
         if let Some(build) = &program.build {
             self.add_step(build, project, service);
         }
     }
 
     /// Gives a service that has its command what the command needs: packages, and their programs.
-    pub(crate) fn equip(stacks: &[Self], project: &dyn Project, service: &mut Service) {
+    pub(crate) fn add_dependencies(
+        stacks: &[Self],
+        project: &dyn Project,
+        service: &mut DraftService,
+    ) {
         let mut is_found = false;
         // Node knows its packages by name, while Python takes any program for one of its own.
         for stack in stacks.iter().rev() {
             let Some(install) = &stack.install else { continue };
             stack.add_step(install, project, service);
-            is_found = is_found || service.run.as_mut().is_some_and(|run| stack.commands.find(run));
+            is_found =
+                is_found || service.run.as_mut().is_some_and(|run| stack.executables.rewrite(run));
         }
         if !is_found {
             require_program(project, service);
         }
     }
 
-    fn add_step(&self, step: &str, project: &dyn Project, service: &mut Service) {
+    fn add_step(&self, step: &str, project: &dyn Project, service: &mut DraftService) {
         service.require(project, self.tool);
         service.generated = self.generated.or(service.generated);
         service.add_build_step(step);
     }
 }
 
-impl Commands {
+impl ExecutableLocation {
     /// Points the command at the installed packages. Says whether it runs one of their programs.
-    fn find(&self, run: &mut Command) -> bool {
+    fn rewrite(&self, run: &mut RunCommand) -> bool {
         match (self, run) {
             (Self::Bundle | Self::Compiled, _) => false,
-            (Self::NodeModules(_), Command::Shell(script)) => {
+            (Self::NodeModules(_), RunCommand::Shell(script)) => {
                 script.insert_str(0, "PATH=$PWD/node_modules/.bin:$PATH; ");
                 false
             }
-            (Self::NodeModules(packages), Command::Words(words)) => {
+            (Self::NodeModules(packages), RunCommand::Words(words)) => {
                 let is_package = packages.contains(&words[0]);
                 if is_package {
                     words[0].insert_str(0, "node_modules/.bin/");
                 }
                 is_package
             }
-            (Self::Venv, Command::Shell(script)) => {
+            (Self::Venv, RunCommand::Shell(script)) => {
                 script.insert_str(0, ". .venv/bin/activate; ");
                 false
             }
-            (Self::Venv, Command::Words(words)) => find_in_venv(words),
+            (Self::Venv, RunCommand::Words(words)) => rewrite_for_venv(words),
         }
     }
 }
 
-fn find_in_venv(words: &mut Vec<String>) -> bool {
+fn rewrite_for_venv(words: &mut Vec<String>) -> bool {
     let program = words[0].as_str();
     if NOT_PYTHON.contains(&program) {
         return false;
@@ -185,8 +195,8 @@ fn find_in_venv(words: &mut Vec<String>) -> bool {
 }
 
 /// Leaves the service out if its program is to come from `PATH` and is not there.
-fn require_program(project: &dyn Project, service: &mut Service) {
-    let program = service.run.as_ref().and_then(Command::program).map(str::to_owned);
+fn require_program(project: &dyn Project, service: &mut DraftService) {
+    let program = service.run.as_ref().and_then(RunCommand::program).map(str::to_owned);
     let Some(program) = program.filter(|program| !program.contains(['/', '$'])) else { return };
     let found = service.require(project, &program);
     if let Some(run) = &mut service.run {
@@ -195,7 +205,7 @@ fn require_program(project: &dyn Project, service: &mut Service) {
 }
 
 /// A TOML file of `dir`, if it is there.
-fn toml(project: &dyn Project, dir: &str, name: &str) -> Result<Option<DocumentMut>, Error> {
+fn read_toml(project: &dyn Project, dir: &str, name: &str) -> Result<Option<DocumentMut>, Error> {
     let Some(text) = project.text_in(dir, name) else { return Ok(None) };
     text.parse().map(Some).map_err(|error: TomlError| {
         let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();

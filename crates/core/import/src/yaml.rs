@@ -12,53 +12,53 @@ const DEPTH_MAX: usize = 64;
 const NODES_MAX: usize = 200_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Node {
+pub(crate) struct YamlNode {
     /// Of its key, where it has one.
     pub(crate) line: usize,
-    pub(crate) value: Value,
+    pub(crate) value: YamlValue,
     /// It has the tag `!override` or `!reset`, so it is not merged with what it inherits.
     pub(crate) replaces: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Value {
-    List(Vec<Node>),
-    Map(Vec<(String, Node)>),
+pub(crate) enum YamlValue {
+    List(Vec<YamlNode>),
+    Map(Vec<(String, YamlNode)>),
     Null,
     Text(String),
 }
 
 /// The line and what is wrong there.
-pub(crate) type Error = (usize, String);
+pub(crate) type YamlError = (usize, String);
 
-impl Node {
+impl YamlNode {
     /// The first document of the text.
-    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
+    pub(crate) fn parse(text: &str) -> Result<Self, YamlError> {
         let events = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
-        let mut reader = Reader { events, anchors: BTreeMap::new(), nodes: 0 };
-        Ok(reader.node(0)?.unwrap_or(Self { line: 1, value: Value::Null, replaces: false }))
+        let mut reader = YamlReader { events, anchors: BTreeMap::new(), nodes: 0 };
+        Ok(reader.node(0)?.unwrap_or(Self { line: 1, value: YamlValue::Null, replaces: false }))
     }
 
     /// The value of a key, unless it is null.
     pub(crate) fn get(&self, key: &str) -> Option<&Self> {
         let found = self.entries().iter().find(|(known, _)| known == key);
-        found.map(|(_, node)| node).filter(|node| node.value != Value::Null)
+        found.map(|(_, node)| node).filter(|node| node.value != YamlValue::Null)
     }
 
     pub(crate) fn text(&self) -> Option<&str> {
         match &self.value {
-            Value::Text(text) => Some(text),
+            YamlValue::Text(text) => Some(text),
             _ => None,
         }
     }
 
-    pub(crate) fn text_of(&self, key: &str) -> Option<&str> {
+    pub(crate) fn get_text(&self, key: &str) -> Option<&str> {
         self.get(key)?.text()
     }
 
     pub(crate) fn entries(&self) -> &[(String, Self)] {
         match &self.value {
-            Value::Map(entries) => entries,
+            YamlValue::Map(entries) => entries,
             _ => &[],
         }
     }
@@ -66,41 +66,42 @@ impl Node {
     /// The items of a list; any other value is a list of one.
     pub(crate) fn items(&self) -> &[Self] {
         match &self.value {
-            Value::List(items) => items,
-            Value::Null => &[],
+            YamlValue::List(items) => items,
+            YamlValue::Null => &[],
             _ => std::slice::from_ref(self),
         }
     }
 
-    pub(crate) fn items_of(&self, key: &str) -> &[Self] {
+    pub(crate) fn get_items(&self, key: &str) -> &[Self] {
         self.get(key).map_or(&[], Self::items)
     }
 
     /// How many nodes it has, and how deep they go.
     fn size(&self) -> (usize, usize) {
         let children: Vec<&Self> = match &self.value {
-            Value::List(items) => items.iter().collect(),
+            YamlValue::List(items) => items.iter().collect(),
             _ => self.entries().iter().map(|(_, node)| node).collect(),
         };
-        let add = |(count, depth): (usize, usize), (more, below): (usize, usize)| {
-            (count + more, depth.max(below + 1))
+        let add = |(count, depth): (usize, usize),
+                   (subtree_count, subtree_depth): (usize, usize)| {
+            (count + subtree_count, depth.max(subtree_depth + 1))
         };
         children.into_iter().map(Self::size).fold((1, 0), add)
     }
 }
 
-struct Reader<'a> {
+struct YamlReader<'a> {
     events: Parser<'a, StrInput<'a>>,
-    anchors: BTreeMap<usize, Node>,
+    anchors: BTreeMap<usize, YamlNode>,
     nodes: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> YamlReader<'a> {
     /// The next node, or `None` at the end of a list, a map or the text.
-    fn node(&mut self, depth: usize) -> Result<Option<Node>, Error> {
+    fn node(&mut self, depth: usize) -> Result<Option<YamlNode>, YamlError> {
         let Some((event, span)) = self.event()? else { return Ok(None) };
         let line = span.start.line();
-        self.count(line, 1, depth)?;
+        self.check_limits(line, 1, depth)?;
         let replaces = match &event {
             Event::MappingStart(_, tag) | Event::Scalar(.., tag) | Event::SequenceStart(_, tag) => {
                 tag.as_ref().is_some_and(|tag| ["override", "reset"].contains(&&*tag.suffix))
@@ -114,14 +115,14 @@ impl<'a> Reader<'a> {
             Event::SequenceStart(anchor, _) => (self.list(depth)?, anchor),
             _ => return Ok(None),
         };
-        let node = Node { line, value, replaces };
+        let node = YamlNode { line, value, replaces };
         if anchor != 0 {
             self.anchors.insert(anchor, node.clone());
         }
         Ok(Some(node))
     }
 
-    fn event(&mut self) -> Result<Option<(Event<'a>, Span)>, Error> {
+    fn event(&mut self) -> Result<Option<(Event<'a>, Span)>, YamlError> {
         let is_start =
             |event: &Event| matches!(event, Event::StreamStart | Event::DocumentStart(_));
         let event =
@@ -129,7 +130,7 @@ impl<'a> Reader<'a> {
         event.transpose().map_err(|error| (error.marker().line(), error.info().to_owned()))
     }
 
-    fn count(&mut self, line: usize, nodes: usize, depth: usize) -> Result<(), Error> {
+    fn check_limits(&mut self, line: usize, nodes: usize, depth: usize) -> Result<(), YamlError> {
         self.nodes += nodes;
         if self.nodes > NODES_MAX || depth > DEPTH_MAX {
             return Err((line, "the document is too large, or nested too deeply".to_owned()));
@@ -137,28 +138,30 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn alias(&mut self, anchor: usize, line: usize, depth: usize) -> Result<Value, Error> {
+    fn alias(&mut self, anchor: usize, line: usize, depth: usize) -> Result<YamlValue, YamlError> {
         let node = self.anchors.get(&anchor).cloned();
         let node = node.ok_or_else(|| (line, "this alias is part of its own anchor".to_owned()))?;
-        let (nodes, below) = node.size();
-        self.count(line, nodes, depth + below)?;
+        let (nodes, subtree_depth) = node.size();
+        self.check_limits(line, nodes, depth + subtree_depth)?;
         Ok(node.value)
     }
 
-    fn list(&mut self, depth: usize) -> Result<Value, Error> {
+    fn list(&mut self, depth: usize) -> Result<YamlValue, YamlError> {
         let items = std::iter::from_fn(|| self.node(depth + 1).transpose());
-        items.collect::<Result<_, _>>().map(Value::List)
+        items.collect::<Result<_, _>>().map(YamlValue::List)
     }
 
-    fn map(&mut self, depth: usize) -> Result<Value, Error> {
-        let (mut entries, mut merged) = (Vec::<(String, Node)>::new(), Vec::new());
+    fn map(&mut self, depth: usize) -> Result<YamlValue, YamlError> {
+        let (mut entries, mut merged) = (Vec::<(String, YamlNode)>::new(), Vec::new());
         while let Some(key) = self.node(depth + 1)? {
             let value =
                 self.node(depth + 1)?.ok_or((key.line, "a key lacks its value".to_owned()))?;
-            let node = Node { line: key.line, ..value };
+            let node = YamlNode { line: key.line, ..value };
             match key.text() {
                 None => return Err((key.line, "a key must be text".to_owned())),
-                Some("<<") => merged.extend(node.items().iter().flat_map(Node::entries).cloned()),
+                Some("<<") => {
+                    merged.extend(node.items().iter().flat_map(YamlNode::entries).cloned())
+                }
                 Some(name) if entries.iter().any(|(known, _)| known == name) => {
                     return Err((key.line, format!("the key `{name}` comes twice; remove one")));
                 }
@@ -170,14 +173,14 @@ impl<'a> Reader<'a> {
                 entries.push((name, node));
             }
         }
-        Ok(Value::Map(entries))
+        Ok(YamlValue::Map(entries))
     }
 }
 
-fn scalar(text: &str, style: ScalarStyle) -> Value {
+fn scalar(text: &str, style: ScalarStyle) -> YamlValue {
     match text {
-        "" | "~" | "null" | "Null" | "NULL" if style == ScalarStyle::Plain => Value::Null,
-        text => Value::Text(text.to_owned()),
+        "" | "~" | "null" | "Null" | "NULL" if style == ScalarStyle::Plain => YamlValue::Null,
+        text => YamlValue::Text(text.to_owned()),
     }
 }
 
@@ -186,24 +189,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scalars_stay_as_they_were_written() {
-        let node = Node::parse("a: 1.10\nb: 0755\nc: no\nd: 22:22\ne:\nf: ''").unwrap();
-        let texts = ["a", "b", "c", "d", "e", "f"].map(|key| node.text_of(key));
+    fn scalars_stay_strings() {
+        let node = YamlNode::parse("a: 1.10\nb: 0755\nc: no\nd: 22:22\ne:\nf: ''").unwrap();
+        let texts = ["a", "b", "c", "d", "e", "f"].map(|key| node.get_text(key));
         assert_eq!(texts, [Some("1.10"), Some("0755"), Some("no"), Some("22:22"), None, Some("")]);
     }
 
     #[test]
-    fn own_keys_win_over_merged_ones_and_earlier_merges_over_later() {
+    fn merge_key_precedence() {
         let text = "a: &a {x: 1, y: 1}\nb: &b {y: 2, z: 2}\nc:\n  <<: [*a, *b]\n  x: 3";
-        let node = Node::parse(text).unwrap();
-        let texts = ["x", "y", "z"].map(|key| node.get("c").unwrap().text_of(key));
+        let node = YamlNode::parse(text).unwrap();
+        let texts = ["x", "y", "z"].map(|key| node.get("c").unwrap().get_text(key));
         assert_eq!(texts, [Some("3"), Some("1"), Some("2")]);
     }
 
     #[test]
-    fn aliases_cannot_fill_the_memory() {
+    fn limits_alias_expansion() {
         let level = |n: usize| format!("k{n}: &k{n} [{}]\n", format!("*k{}, ", n - 1).repeat(9));
         let text = "k0: &k0 x\n".to_owned() + &(1..30).map(level).collect::<String>();
-        assert!(Node::parse(&text).unwrap_err().1.contains("too large"));
+        assert!(YamlNode::parse(&text).unwrap_err().1.contains("too large"));
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use anyhow::Result;
-use synod_import::{Entry, Project};
+use synod_import::{Project, ProjectEntry};
 use synod_operation::{Failure, FailureKind};
 
 /// No file that describes a project is larger.
@@ -55,9 +55,9 @@ impl Project for Directory {
         )
     }
 
-    fn entries(&self, dir: &str) -> Vec<Entry> {
+    fn entries(&self, dir: &str) -> Vec<ProjectEntry> {
         let entry = |entry: fs::DirEntry| {
-            Some(Entry {
+            Some(ProjectEntry {
                 name: entry.file_name().into_string().ok()?,
                 is_dir: entry.path().is_dir(),
             })

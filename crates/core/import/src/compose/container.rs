@@ -1,17 +1,17 @@
 //! One service of a compose file, without regard to the others.
 
 use super::mounts::Mounts;
-use super::origin::Origin;
-use super::ports::Ports;
-use super::{Compose, health, image, keys, program, variables};
+use super::origin::ContainerOrigin;
+use super::ports::ContainerPorts;
+use super::{ComposeFile, health, image, keys, program, variables};
 use crate::Error;
-use crate::draft::{Draft, Service, label};
-use crate::yaml::{Node, Value};
+use crate::draft::{DraftService, ManifestDraft, dns_label};
+use crate::yaml::{YamlNode, YamlValue};
 
 /// A service as the compose file has it.
 pub(super) struct Container {
     pub(super) name: String,
-    pub(super) node: Node,
+    pub(super) node: YamlNode,
     /// Of its service in the draft.
     pub(super) index: usize,
     /// The port that it has in its container.
@@ -24,40 +24,43 @@ pub(super) struct Container {
 impl Container {
     /// Adds its service to the draft, and before that a task that prepares its data, if it needs one.
     pub(super) fn read(
-        compose: &Compose,
+        compose: &ComposeFile,
         name: &str,
-        node: Node,
-        draft: &mut Draft,
+        node: YamlNode,
+        draft: &mut ManifestDraft,
     ) -> Result<Self, Error> {
-        let mut service = draft.service(name, ".");
-        settings(compose, &node, &mut service);
-        let origin = Origin::of(compose, &node);
+        let mut service = draft.new_service(name, ".");
+        import_settings(compose, &node, &mut service);
+        let origin = ContainerOrigin::read(compose, &node);
         let mut mounts =
-            Mounts::of(compose, &node, origin.dir.as_deref(), origin.workdir.as_deref());
-        let ports = Ports::of(compose, &node, &origin.stage);
-        origin.give_env(&mut service);
-        environment(compose, &node, &mut service);
+            Mounts::read(compose, &node, origin.dir.as_deref(), origin.workdir.as_deref());
+        let ports = ContainerPorts::read(compose, &node, &origin.stage);
+        origin.import_env(&mut service);
+        import_environment(compose, &node, &mut service);
         report_variables(compose, &node, &mut service);
-        let (port, sources) = match image::Server::of(&origin.stage.base) {
+        let (port, sources) = match image::KnownServer::for_image(&origin.stage.base) {
             Some(server) => {
                 if let Some(file) = &origin.dockerfile {
-                    let what = format!("what {file} adds to the image is not carried over");
-                    service
-                        .obstacle(what, "install or configure the same for this machine's server");
+                    let problem = format!("what {file} adds to the image is not carried over");
+                    service.add_issue(
+                        problem,
+                        "install or configure the same for this machine's server",
+                    );
                 }
-                (Some(server.start(compose, &node, &mut mounts, &mut service, draft)), None)
+                (Some(server.configure(compose, &node, &mut mounts, &mut service, draft)), None)
             }
             None => {
-                let serves = program::start(compose, &node, &origin, &mut mounts, &mut service)?;
-                let port = ports.give(compose, &origin, serves, &mut service, &draft.services);
-                health::give(compose, &node, &mut service);
+                let serves =
+                    program::configure(compose, &node, &origin, &mut mounts, &mut service)?;
+                let port = ports.assign(compose, &origin, serves, &mut service, &draft.services);
+                health::import(compose, &node, &mut service);
                 (port, origin.dir.clone())
             }
         };
         if service.run.is_some() {
             mounts.report(&mut service);
         }
-        if node.text_of("restart") == Some("no") && service.ports.is_empty() {
+        if node.get_text("restart") == Some("no") && service.ports.is_empty() {
             service.is_task = true;
             service.comment("A task, since it has no port and is not restarted.");
         }
@@ -73,8 +76,8 @@ impl Container {
         let depends_on = self.node.get("depends_on");
         let with_conditions = depends_on.iter().flat_map(|node| node.entries());
         let with_conditions =
-            with_conditions.map(|(name, node)| (&**name, node.text_of("condition")));
-        let listed = ["depends_on", "links"].into_iter().flat_map(|key| self.node.items_of(key));
+            with_conditions.map(|(name, node)| (&**name, node.get_text("condition")));
+        let listed = ["depends_on", "links"].into_iter().flat_map(|key| self.node.get_items(key));
         let names = listed.filter_map(|node| node.text()?.split(':').next());
         with_conditions.chain(names.map(|name| (name, None))).collect()
     }
@@ -82,7 +85,7 @@ impl Container {
     /// The names that its `links` give to the container `other`.
     pub(super) fn aliases_of(&self, other: &str) -> impl Iterator<Item = &str> {
         let links =
-            self.node.items_of("links").iter().filter_map(|link| link.text()?.split_once(':'));
+            self.node.get_items("links").iter().filter_map(|link| link.text()?.split_once(':'));
         links
             .filter(move |(name, alias)| *name == other && !alias.is_empty())
             .map(|(_, alias)| alias)
@@ -91,51 +94,53 @@ impl Container {
     /// The host names by which other containers reach it.
     pub(super) fn hosts(&self) -> impl Iterator<Item = &str> {
         let own =
-            ["container_name", "hostname"].into_iter().filter_map(|key| self.node.text_of(key));
-        let networks = self.node.get("networks").map(Node::entries).unwrap_or_default();
-        let aliases = networks.iter().flat_map(|(_, network)| network.items_of("aliases"));
-        let all = [self.name.as_str()].into_iter().chain(own).chain(aliases.filter_map(Node::text));
+            ["container_name", "hostname"].into_iter().filter_map(|key| self.node.get_text(key));
+        let networks = self.node.get("networks").map(YamlNode::entries).unwrap_or_default();
+        let aliases = networks.iter().flat_map(|(_, network)| network.get_items("aliases"));
+        let all =
+            [self.name.as_str()].into_iter().chain(own).chain(aliases.filter_map(YamlNode::text));
         all.filter(|host| !host.is_empty() && *host != "localhost")
     }
 }
 
 /// The keys that mean the same in a manifest.
-fn settings(compose: &Compose, node: &Node, service: &mut Service) {
-    let resolved = |node: Option<&Node>| Some(compose.variables.resolve(node?.text()?));
+fn import_settings(compose: &ComposeFile, node: &YamlNode, service: &mut DraftService) {
+    let resolved = |node: Option<&YamlNode>| Some(compose.variables.resolve(node?.text()?));
     let replicas =
         node.get("deploy").and_then(|deploy| deploy.get("replicas")).or(node.get("scale"));
     match resolved(replicas).and_then(|count| count.parse::<u16>().ok()) {
-        Some(0) => service.leave_out("it has 0 replicas", "uncomment it when it is to run"),
+        Some(0) => service.disable("it has 0 replicas", "uncomment it when it is to run"),
         Some(count @ 2..=1000) => service.instances = Some(count),
         _ => {}
     }
-    service.profiles = node.items_of("profiles").iter().filter_map(Node::text).map(label).collect();
+    service.profiles =
+        node.get_items("profiles").iter().filter_map(YamlNode::text).map(dns_label).collect();
     service.profiles.sort();
     service.profiles.dedup();
     let signal = resolved(node.get("stop_signal"));
     service.stop_signal = signal.map(|signal| signal.trim_start_matches("SIG").to_owned());
     service.stop_grace = resolved(node.get("stop_grace_period"));
-    for file in node.items_of("env_file") {
-        let Some(path) = file.text().or(file.text_of("path")) else { continue };
+    for file in node.get_items("env_file") {
+        let Some(path) = file.text().or(file.get_text("path")) else { continue };
         let path = compose.path(path);
         if compose.project.has(&path) {
             service.env_files.push(path);
-        } else if file.text_of("required") != Some("false") {
-            let what = format!("its env file {path} does not exist");
-            service.obstacle(what, "create the file, and name it in `env_file`");
+        } else if file.get_text("required") != Some("false") {
+            let problem = format!("its env file {path} does not exist");
+            service.add_issue(problem, "create the file, and name it in `env_file`");
         }
     }
 }
 
-fn environment(compose: &Compose, node: &Node, service: &mut Service) {
+fn import_environment(compose: &ComposeFile, node: &YamlNode, service: &mut DraftService) {
     // What the Dockerfile says is only a default.
     for file in service.env_files.clone() {
-        let set = variables::of_file(&compose.project.text(&file).unwrap_or_default());
+        let set = variables::parse_file(&compose.project.text(&file).unwrap_or_default());
         service.env.retain(|(name, _)| !set.contains_key(name));
     }
-    for item in node.items_of("environment") {
+    for item in node.get_items("environment") {
         let pairs: Vec<(&str, Option<&str>)> = match &item.value {
-            Value::Text(text) => {
+            YamlValue::Text(text) => {
                 vec![text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)))]
             }
             _ => item.entries().iter().map(|(name, node)| (&**name, node.text())).collect(),
@@ -154,25 +159,25 @@ fn environment(compose: &Compose, node: &Node, service: &mut Service) {
 }
 
 /// Names the variables that a manifest fills in otherwise than compose.
-fn report_variables(compose: &Compose, node: &Node, service: &mut Service) {
+fn report_variables(compose: &ComposeFile, node: &YamlNode, service: &mut DraftService) {
     let items =
-        ["command", "entrypoint", "environment"].into_iter().flat_map(|key| node.items_of(key));
+        ["command", "entrypoint", "environment"].into_iter().flat_map(|key| node.get_items(key));
     let values = items.flat_map(|item| item.entries().iter().map(|(_, value)| value).chain([item]));
     for value in values {
-        for name in variables::choices(value.text().unwrap_or_default()) {
-            let what =
-                format!("a manifest can't choose a value by {name} ({})", compose.place(value));
-            service.obstacle(what, "it has the choice that .env makes today; check that");
+        for name in variables::unsupported_conditionals(value.text().unwrap_or_default()) {
+            let problem =
+                format!("a manifest can't choose a value by {name} ({})", compose.location(value));
+            service.add_issue(problem, "it has the choice that .env makes today; check that");
         }
     }
     // Compose splits a command after filling it in, while a reference is always one word.
-    let line = node.text_of("command").unwrap_or_default();
+    let line = node.get_text("command").unwrap_or_default();
     for word in shlex::split(line).unwrap_or_default().iter().filter(|word| !word.contains(' ')) {
         let value = compose.variables.resolve(word);
         if variables::has_any(word) && (value.is_empty() || value.contains(' ')) {
-            let what =
+            let problem =
                 format!("{word} in its command is exactly one argument, also with blanks or empty");
-            service.obstacle(what, "write the arguments out in `run`");
+            service.add_issue(problem, "write the arguments out in `run`");
         }
     }
 }

@@ -1,43 +1,46 @@
 //! `healthcheck` as `health.ready`. Its timings are not taken: Synod asks often until a service is ready.
 
-use super::{Compose, variables};
-use crate::command::{literal, pattern};
-use crate::draft::Service;
-use crate::yaml::Node;
+use super::{ComposeFile, variables};
+use crate::command::{escape_references, regex};
+use crate::draft::DraftService;
+use crate::yaml::YamlNode;
 
 /// An address of the container itself that a client of HTTP is given: its port and its path.
 const URL: &str = r#"(?:https?://|(?:curl|wget) .*?)(?:localhost|127\.0\.0\.1|0\.0\.0\.0)(?::([^/\s"']+))?(/[^\s"'\\)]*)?"#;
 
 /// The port that the check asks, and the check.
-pub(super) fn port(node: &Node) -> Option<(u16, &Node)> {
+pub(super) fn port(node: &YamlNode) -> Option<(u16, &YamlNode)> {
     let test = node.get("healthcheck")?.get("test")?;
-    let line = test.items().iter().filter_map(Node::text).collect::<Vec<_>>().join(" ");
-    Some((pattern(URL).captures(&line)?.get(1)?.as_str().parse().ok()?, test))
+    let line = test.items().iter().filter_map(YamlNode::text).collect::<Vec<_>>().join(" ");
+    Some((regex(URL).captures(&line)?.get(1)?.as_str().parse().ok()?, test))
 }
 
-pub(super) fn give(compose: &Compose, node: &Node, service: &mut Service) {
-    let check = node.get("healthcheck").filter(|check| check.text_of("disable") != Some("true"));
+pub(super) fn import(compose: &ComposeFile, node: &YamlNode, service: &mut DraftService) {
+    let check = node.get("healthcheck").filter(|check| check.get_text("disable") != Some("true"));
     let Some(test) = check.and_then(|check| check.get("test")) else { return };
-    let words: Vec<&str> = test.items().iter().filter_map(Node::text).collect();
+    let words: Vec<&str> = test.items().iter().filter_map(YamlNode::text).collect();
     let line = match &words[..] {
         [] | ["NONE", ..] => return,
         ["CMD", words @ ..] => shlex::try_join(words.iter().copied()).unwrap_or_default(),
         ["CMD-SHELL", words @ ..] | words => words.join(" "),
     };
     let path =
-        pattern(URL).captures(&line).map(|found| found.get(2).map_or("/", |path| path.as_str()));
+        regex(URL).captures(&line).map(|found| found.get(2).map_or("/", |path| path.as_str()));
     // Paths and ports are those of the container, and a variable may be a secret.
     let has_variable = words.iter().any(|word| variables::has_any(word));
-    let is_portable = !has_variable && !pattern(r"/|\d\d").is_match(&line);
+    let is_portable = !has_variable && !regex(r"/|\d\d").is_match(&line);
     match path.filter(|path| !path.contains('$') && !service.ports.is_empty()) {
         Some(path) => service.ready = Some(format!("http:{path}")),
         None if is_portable => {
-            service.ready = Some(format!("exec:{}", literal(&line.replace("$$", "$"))));
+            service.ready = Some(format!("exec:{}", escape_references(&line.replace("$$", "$"))));
         }
         None => {
-            let what =
-                format!("its health check `{line}` ({}) is not carried over", compose.place(test));
-            service.obstacle(what, "set `health.ready`, as \"http:/healthz\" or \"exec:COMMAND\"");
+            let problem = format!(
+                "its health check `{line}` ({}) is not carried over",
+                compose.location(test)
+            );
+            service
+                .add_issue(problem, "set `health.ready`, as \"http:/healthz\" or \"exec:COMMAND\"");
         }
     }
 }

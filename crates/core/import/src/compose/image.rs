@@ -1,13 +1,13 @@
 //! Images of databases and brokers, whose servers run as well when they are installed on the machine.
 
-use super::mounts::{DATA, Mounts};
-use super::{Compose, postgres, program};
-use crate::command::{Command, quoted};
+use super::mounts::{DATA_DIR, Mounts};
+use super::{ComposeFile, postgres, program};
+use crate::command::{RunCommand, shell_quote};
 use crate::dockerfile::image_name;
-use crate::draft::{Draft, Port, Service};
-use crate::yaml::Node;
+use crate::draft::{DraftPort, DraftService, ManifestDraft};
+use crate::yaml::YamlNode;
 
-pub(super) struct Server {
+pub(super) struct KnownServer {
     images: &'static [&'static str],
     program: &'static str,
     /// The port that it has in its container.
@@ -15,15 +15,15 @@ pub(super) struct Server {
     /// What follows the program, for a shell.
     arguments: &'static str,
     /// Gives the task that fills a new data directory its script.
-    prepare: Option<fn(&Compose, &mut Mounts, &mut Service) -> Service>,
+    prepare: Option<fn(&ComposeFile, &mut Mounts, &mut DraftService) -> DraftService>,
     ready: &'static str,
     /// Where it refuses to run as root.
     user: Option<&'static str>,
     /// The beginning of variables from which only the image's own scripts make accounts.
-    accounts: &'static [&'static str],
+    account_prefixes: &'static [&'static str],
 }
 
-const NONE: Server = Server {
+const DEFAULTS: KnownServer = KnownServer {
     images: &[],
     program: "",
     port: 0,
@@ -31,18 +31,18 @@ const NONE: Server = Server {
     prepare: None,
     ready: "",
     user: None,
-    accounts: &[],
+    account_prefixes: &[],
 };
-const REDIS: Server = Server {
+const REDIS: KnownServer = KnownServer {
     images: &["redis", "redis-stack", "redis-stack-server", "redismod"],
     program: "redis-server",
     port: 6379,
     arguments: r#"--bind 127.0.0.1 --port $PORT --dir "$SYNOD_DATA""#,
     ready: "log:Ready to accept connections",
-    accounts: &["REDIS_ARGS", "REDIS_PASSWORD", "VALKEY_PASSWORD"],
-    ..NONE
+    account_prefixes: &["REDIS_ARGS", "REDIS_PASSWORD", "VALKEY_PASSWORD"],
+    ..DEFAULTS
 };
-const MYSQL: Server = Server {
+const MYSQL: KnownServer = KnownServer {
     images: &["mariadb", "mysql"],
     program: "mariadbd",
     port: 3306,
@@ -50,13 +50,13 @@ const MYSQL: Server = Server {
     prepare: Some(prepare_mariadb),
     ready: "log:ready for connections",
     user: Some("mysql"),
-    accounts: &["MARIADB_", "MYSQL_"],
+    account_prefixes: &["MARIADB_", "MYSQL_"],
 };
-const SERVERS: [Server; 7] = [
+const SERVERS: [KnownServer; 7] = [
     MYSQL,
     REDIS,
-    Server { images: &["valkey"], program: "valkey-server", ..REDIS },
-    Server {
+    KnownServer { images: &["valkey"], program: "valkey-server", ..REDIS },
+    KnownServer {
         images: &["pgvector", "postgis", "postgres", "postgresql", "timescaledb"],
         program: "postgres",
         port: 5432,
@@ -64,54 +64,54 @@ const SERVERS: [Server; 7] = [
         prepare: Some(postgres::prepare),
         ready: "log:ready to accept connections",
         user: Some("postgres"),
-        accounts: &["POSTGRESQL_"],
+        account_prefixes: &["POSTGRESQL_"],
     },
-    Server {
+    KnownServer {
         images: &["mongo", "mongodb"],
         program: "mongod",
         port: 27017,
         arguments: r#"--dbpath "$SYNOD_DATA" --bind_ip 127.0.0.1 --port $PORT --nounixsocket"#,
-        accounts: &["MONGO_INITDB_ROOT_"],
-        ..NONE
+        account_prefixes: &["MONGO_INITDB_ROOT_"],
+        ..DEFAULTS
     },
-    Server {
+    KnownServer {
         images: &["memcached"],
         program: "memcached",
         port: 11211,
         arguments: "-l 127.0.0.1 -p $PORT",
         user: Some("nobody"),
-        ..NONE
+        ..DEFAULTS
     },
-    Server {
+    KnownServer {
         images: &["nats"],
         program: "nats-server",
         port: 4222,
         arguments: r#"--addr 127.0.0.1 --port $PORT --store_dir "$SYNOD_DATA""#,
-        ..NONE
+        ..DEFAULTS
     },
 ];
 
-impl Server {
-    pub(super) fn of(image: &str) -> Option<&'static Self> {
+impl KnownServer {
+    pub(super) fn for_image(image: &str) -> Option<&'static Self> {
         SERVERS.iter().find(|server| server.images.contains(&image_name(image)))
     }
 
     /// Makes the service run this server, and adds the task that prepares its data to the draft.
     /// Returns the port that it had in its container.
-    pub(super) fn start(
+    pub(super) fn configure(
         &self,
-        compose: &Compose,
-        node: &Node,
+        compose: &ComposeFile,
+        node: &YamlNode,
         mounts: &mut Mounts,
-        service: &mut Service,
-        draft: &mut Draft,
+        service: &mut DraftService,
+        draft: &mut ManifestDraft,
     ) -> u16 {
         let (project, name) = (compose.project, self.program);
         service.comment(format!("This machine's {name} takes the place of the image."));
         service.data =
-            self.arguments.contains("SYNOD_DATA").then(|| format!("{DATA}/{}", service.name));
+            self.arguments.contains("SYNOD_DATA").then(|| format!("{DATA_DIR}/{}", service.name));
         service.instances = None;
-        service.ports.push(Port { protocol: "tcp", ..Port::AUTO });
+        service.ports.push(DraftPort { protocol: "tcp", ..DraftPort::AUTO });
         service.ready = (!self.ready.is_empty()).then(|| self.ready.to_owned());
         if let Some(user) = self.user.filter(|_| project.is_root()) {
             service.user = Some(user.to_owned());
@@ -121,16 +121,17 @@ impl Server {
         let words = node.get("command").map(|command| program::words(compose, command));
         service.run = words
             .map(|words| words.into_iter().skip_while(|word| !word.starts_with('-')).collect())
-            .and_then(Command::of_words);
-        mounts.settle_volumes();
+            .and_then(RunCommand::from_words);
+        mounts.mark_volumes_handled();
         mounts.replace_paths(service);
         let mut options = service.run.take().map(|run| run.texts().to_vec()).unwrap_or_default();
         let port = take_port(&mut options).unwrap_or(self.port);
-        let script = format!("exec {} {}", quoted(&service.require(project, name)), self.arguments);
+        let script =
+            format!("exec {} {}", shell_quote(&service.require(project, name)), self.arguments);
         service.run = Some(self.command(script, options, service));
-        self.report(compose, node, service);
+        self.report_image_features(compose, node, service);
         if let Some(prepare) = self.prepare {
-            let task = preparation(prepare(compose, mounts, service), service, draft);
+            let task = init_task(prepare(compose, mounts, service), service, draft);
             service.needs.push(task.name.clone());
             draft.services.push(task);
         }
@@ -138,80 +139,95 @@ impl Server {
     }
 
     /// The options stay words of their own, whatever the environment fills into them.
-    fn command(&self, script: String, options: Vec<String>, service: &mut Service) -> Command {
+    fn command(
+        &self,
+        script: String,
+        options: Vec<String>,
+        service: &mut DraftService,
+    ) -> RunCommand {
         if options.is_empty() {
-            return Command::Shell(script);
+            return RunCommand::Shell(script);
         }
         if options[0] == "-c" && self.program != "postgres" {
-            let what = format!("its container runs a shell with `{}`", options.join(" "));
-            service.obstacle(what, "add the server's options to `run`");
-            return Command::Shell(script);
+            let problem = format!("its container runs a shell with `{}`", options.join(" "));
+            service.add_issue(problem, "add the server's options to `run`");
+            return RunCommand::Shell(script);
         }
         let shell = ["sh", "-c", &format!("{script} \"$@\""), "sh"].map(str::to_owned);
-        Command::Words(shell.into_iter().chain(options).collect())
+        RunCommand::Words(shell.into_iter().chain(options).collect())
     }
 
-    fn report(&self, compose: &Compose, node: &Node, service: &mut Service) {
-        let is_account = |name: &&str| self.accounts.iter().any(|start| name.starts_with(start));
+    fn report_image_features(
+        &self,
+        compose: &ComposeFile,
+        node: &YamlNode,
+        service: &mut DraftService,
+    ) {
+        let is_account =
+            |name: &&str| self.account_prefixes.iter().any(|start| name.starts_with(start));
         let environment = compose.environment(service);
         let names = environment.keys().map(String::as_str);
         let accounts = names.filter(is_account).collect::<Vec<_>>().join(", ");
         if !accounts.is_empty() {
-            let what = format!("only its image reads {accounts}");
+            let problem = format!("only its image reads {accounts}");
             let name = &service.name;
             let remedy = format!(
                 "set up the same by options in `run`, or once with a client (`synod exec {name} -- sh` has the \
                  port in $PORT). Until then any user of this machine can connect without a password"
             );
-            service.obstacle(what, remedy);
+            service.add_issue(problem, remedy);
         }
-        let image = compose.variables.resolve(node.text_of("image").unwrap_or_default());
+        let image = compose.variables.resolve(node.get_text("image").unwrap_or_default());
         let plain = ["mariadb", "mongodb", "postgres", "postgresql", "redis"];
         let is_plain = plain.contains(&image_name(&image))
             || self.images.len() == 1
             || image_name(&image) == "mongo";
         if !is_plain && !image.is_empty() {
-            let what = format!("the image {image} is not a plain {}", self.program);
-            service.obstacle(what, "if the app needs what the image adds, install that too");
+            let problem = format!("the image {image} is not a plain {}", self.program);
+            service.add_issue(problem, "if the app needs what the image adds, install that too");
         }
     }
 }
 
 /// Takes a port out of a server's options, where it would override that of the instance.
 fn take_port(options: &mut Vec<String>) -> Option<u16> {
-    let at = options.iter().position(|word| {
+    let index = options.iter().position(|word| {
         ["--port", "-P", "-p"].contains(&&**word) || word.starts_with("--port=")
     })?;
-    let option = options.remove(at);
+    let option = options.remove(index);
     let value = match option.split_once('=') {
         Some((_, value)) => value.to_owned(),
-        None => (at < options.len()).then(|| options.remove(at))?,
+        None => (index < options.len()).then(|| options.remove(index))?,
     };
     value.parse().ok()
 }
 
-fn prepare_mariadb(compose: &Compose, _: &mut Mounts, server: &mut Service) -> Service {
-    let install = quoted(&server.require(compose.project, "mariadb-install-db"));
+fn prepare_mariadb(
+    compose: &ComposeFile,
+    _: &mut Mounts,
+    server: &mut DraftService,
+) -> DraftService {
+    let install = shell_quote(&server.require(compose.project, "mariadb-install-db"));
     let script = format!(
         r#"test -e "$SYNOD_DATA/mysql" && exit
 {install} --no-defaults --datadir="$SYNOD_DATA" --auth-root-authentication-method=normal --skip-test-db
 "#
     );
-    Service { run: Some(Command::Shell(script)), ..Service::default() }
+    DraftService { run: Some(RunCommand::Shell(script)), ..DraftService::default() }
 }
 
 /// Completes the task that fills the data directory of `server`.
-fn preparation(task: Service, server: &Service, draft: &Draft) -> Service {
-    Service {
+fn init_task(task: DraftService, server: &DraftService, draft: &ManifestDraft) -> DraftService {
+    DraftService {
         comments: vec![format!("Fills the data directory of {} once.", server.name)],
         is_task: true,
-        is_left_out: server.is_left_out,
+        is_disabled: server.is_disabled,
         profiles: server.profiles.clone(),
         data: server.data.clone(),
         user: server.user.clone(),
         run: task.run,
         env: task.env,
         env_files: task.env_files,
-        ..draft.service(&format!("{}-init", server.name), ".")
+        ..draft.new_service(&format!("{}-init", server.name), ".")
     }
 }

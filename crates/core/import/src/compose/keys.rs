@@ -1,10 +1,10 @@
 //! Every key of a service is carried over, named as needless, or an obstacle.
 
-use super::Compose;
-use crate::draft::Service;
-use crate::yaml::Node;
+use super::ComposeFile;
+use crate::draft::DraftService;
+use crate::yaml::YamlNode;
 
-const CARRIED: [&str; 20] = [
+const IMPORTED: [&str; 20] = [
     "build",
     "command",
     "configs",
@@ -27,7 +27,7 @@ const CARRIED: [&str; 20] = [
     "working_dir",
 ];
 /// A process does without these, or Synod does the same unasked.
-const NEEDLESS: [&str; 15] = [
+const UNNECESSARY: [&str; 15] = [
     "container_name",
     "develop",
     "hostname",
@@ -45,37 +45,38 @@ const NEEDLESS: [&str; 15] = [
     "tty",
 ];
 
-pub(super) fn report(compose: &Compose, node: &Node, service: &mut Service) {
-    let deploy = node.get("deploy").map(Node::entries).unwrap_or_default();
+pub(super) fn report(compose: &ComposeFile, node: &YamlNode, service: &mut DraftService) {
+    let deploy = node.get("deploy").map(YamlNode::entries).unwrap_or_default();
     let keys = node.entries().iter().chain(deploy.iter().filter(|(key, _)| key != "replicas"));
-    let is_left = |(key, _): &&(String, Node)| !CARRIED.contains(&&**key) && !key.starts_with("x-");
-    let mut needless = Vec::new();
-    for (key, value) in keys.filter(is_left) {
-        if NEEDLESS.contains(&&**key) {
-            needless.push(key.as_str());
+    let is_unhandled =
+        |(key, _): &&(String, YamlNode)| !IMPORTED.contains(&&**key) && !key.starts_with("x-");
+    let mut unnecessary = Vec::new();
+    for (key, value) in keys.filter(is_unhandled) {
+        if UNNECESSARY.contains(&&**key) {
+            unnecessary.push(key.as_str());
         } else if key != "user" || service.user.is_none() {
-            service.obstacle(
-                format!("`{key}` ({}) is not carried over", compose.place(value)),
+            service.add_issue(
+                format!("`{key}` ({}) is not carried over", compose.location(value)),
                 remedy(key),
             );
         }
     }
     if let Some(arguments) = node.get("build").and_then(|build| build.get("args")) {
-        let what = format!("`build.args` ({}) is not carried over", compose.place(arguments));
-        service.obstacle(
-            what,
+        let problem = format!("`build.args` ({}) is not carried over", compose.location(arguments));
+        service.add_issue(
+            problem,
             "if the build needs them, put NAME=VALUE before its commands in `build`",
         );
     }
-    let is_udp = |port: &&Node| {
-        port.text().or(port.text_of("protocol")).is_some_and(|text| text.ends_with("udp"))
+    let is_udp = |port: &&YamlNode| {
+        port.text().or(port.get_text("protocol")).is_some_and(|text| text.ends_with("udp"))
     };
-    for port in node.items_of("ports").iter().filter(is_udp) {
-        let what = format!("its UDP port ({}) is not carried over", compose.place(port));
-        service.obstacle(what, "the program opens it on this machine by itself");
+    for port in node.get_items("ports").iter().filter(is_udp) {
+        let problem = format!("its UDP port ({}) is not carried over", compose.location(port));
+        service.add_issue(problem, "the program opens it on this machine by itself");
     }
-    if !needless.is_empty() {
-        service.comment(format!("Not needed here: {}.", needless.join(", ")));
+    if !unnecessary.is_empty() {
+        service.comment(format!("Not needed here: {}.", unnecessary.join(", ")));
     }
 }
 

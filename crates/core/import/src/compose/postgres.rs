@@ -4,23 +4,27 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use super::Compose;
-use super::mounts::{FIRST_SCRIPTS, Mounts};
-use crate::command::{Command, literal, quoted};
-use crate::draft::Service;
+use super::ComposeFile;
+use super::mounts::{INIT_SCRIPTS_DIR, Mounts};
+use crate::command::{RunCommand, escape_references, shell_quote};
+use crate::draft::DraftService;
 use crate::path;
 
 /// The task's command and variables.
-pub(super) fn prepare(compose: &Compose, mounts: &mut Mounts, server: &mut Service) -> Service {
+pub(super) fn prepare(
+    compose: &ComposeFile,
+    mounts: &mut Mounts,
+    server: &mut DraftService,
+) -> DraftService {
     server.stop_signal = Some("INT".to_owned());
     let [initdb, pg_ctl, createdb, psql] = ["initdb", "pg_ctl", "createdb", "psql"].map(|name| {
-        if server.is_left_out {
+        if server.is_disabled {
             name.to_owned()
         } else {
-            quoted(&server.require(compose.project, name))
+            shell_quote(&server.require(compose.project, name))
         }
     });
-    let names = literal("PGUSER=${POSTGRES_USER:-postgres} db=${POSTGRES_DB:-$PGUSER}");
+    let names = escape_references("PGUSER=${POSTGRES_USER:-postgres} db=${POSTGRES_DB:-$PGUSER}");
     let initdb = with_password(
         &compose.environment(server),
         &format!(r#"{initdb} -E UTF8 -U "$PGUSER" $POSTGRES_INITDB_ARGS"#),
@@ -44,31 +48,31 @@ test "$db" = postgres || {createdb} "$db"
         );
     }
     let (env, env_files) = (mem::take(&mut server.env), mem::take(&mut server.env_files));
-    Service { run: Some(Command::Shell(script)), env, env_files, ..Service::default() }
+    DraftService { run: Some(RunCommand::Shell(script)), env, env_files, ..DraftService::default() }
 }
 
 /// Only the task connects by a socket, which lies in a private directory.
 fn with_password(environment: &BTreeMap<String, String>, initdb: &str) -> String {
-    let asking = format!("{initdb} --auth-local=trust --auth-host=scram-sha-256 --pwfile");
+    let with_auth = format!("{initdb} --auth-local=trust --auth-host=scram-sha-256 --pwfile");
     let value = |name| environment.get(name).map(String::as_str);
     match value("POSTGRES_PASSWORD_FILE") {
         _ if value("POSTGRES_HOST_AUTH_METHOD") == Some("trust") => initdb.to_owned(),
-        Some(_) => format!(r#"{asking}="$POSTGRES_PASSWORD_FILE""#),
+        Some(_) => format!(r#"{with_auth}="$POSTGRES_PASSWORD_FILE""#),
         None if value("POSTGRES_PASSWORD").is_none() => initdb.to_owned(),
-        None => format!("printenv POSTGRES_PASSWORD | {asking}=/dev/stdin"),
+        None => format!("printenv POSTGRES_PASSWORD | {with_auth}=/dev/stdin"),
     }
 }
 
 /// The files for a shell. Mounts with other scripts among them are left to be reported.
-fn sql_files(compose: &Compose, mounts: &mut Mounts) -> String {
+fn sql_files(compose: &ComposeFile, mounts: &mut Mounts) -> String {
     let is_sql = |name: &str| name.ends_with(".sql");
     let has_only_sql = |dir: &str| {
         let entries = compose.project.entries(dir);
         !entries.is_empty() && entries.iter().all(|entry| is_sql(&entry.name))
     };
-    let sources = mounts.take(FIRST_SCRIPTS, |source| is_sql(source) || has_only_sql(source));
+    let sources = mounts.take(INIT_SCRIPTS_DIR, |source| is_sql(source) || has_only_sql(source));
     let word = |source: &String| {
-        quoted(&path::from(".", source)) + if is_sql(source) { "" } else { "/*.sql" }
+        shell_quote(&path::relative(".", source)) + if is_sql(source) { "" } else { "/*.sql" }
     };
     sources.iter().map(word).collect::<Vec<_>>().join(" ")
 }

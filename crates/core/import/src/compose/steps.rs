@@ -1,36 +1,37 @@
 //! The `RUN` steps of a Dockerfile: done by the stack's build, added to that, or reported.
 
-use super::origin::Origin;
-use crate::command::{literal, pattern};
-use crate::draft::Service;
+use super::origin::ContainerOrigin;
+use crate::command::{escape_references, regex};
+use crate::draft::DraftService;
 
 /// What only arranges the image.
-const ARRANGING: &str = "(add|user|group)(add|group|mod|user)|(apk|apt|apt-get) (update|clean)|ch(mod|own)|\
+const IMAGE_SETUP: &str = "(add|user|group)(add|group|mod|user)|(apk|apt|apt-get) (update|clean)|ch(mod|own)|\
     corepack|cp|echo|export|ln|mkdir|mv|rm|set|touch|(npm|yarn|poetry|bundle) (cache|config)|\
     python3? -m venv|pip3? install (--upgrade|-U) pip$";
 /// What the build of a stack does in its own way.
-const BUILDING: &str = "(bundle|pnpm|poetry|yarn) install|cargo (build|fetch|install --path)|go (build|mod)|\
+const COVERED_BY_BUILD: &str = "(bundle|pnpm|poetry|yarn) install|cargo (build|fetch|install --path)|go (build|mod)|\
     mvn|npm (ci|install|i)( --\\S+)*$|uv sync|yarn( --\\S+)*$|\
     (python3? -m )?pip3? install( --\\S+)* (-r (\\S*/)?requirements\\.txt|(-e )?\\.)( --\\S+)*$";
 const SCRIPTS: &str = "(npm|pnpm|yarn) run|(pnpm|yarn) build";
 
-pub(super) fn carry(origin: &Origin, service: &mut Service) {
+pub(super) fn import(origin: &ContainerOrigin, service: &mut DraftService) {
     let Some(file) = &origin.dockerfile else { return };
-    let [arranging, building, scripts] =
-        [ARRANGING, BUILDING, SCRIPTS].map(|starts| pattern(&format!("^({starts})( |$)")));
+    let [image_setup, covered_by_build, scripts] =
+        [IMAGE_SETUP, COVERED_BY_BUILD, SCRIPTS].map(|starts| regex(&format!("^({starts})( |$)")));
     for (line, step) in &origin.stage.steps {
         let is_done = service
             .build
             .as_ref()
-            .is_some_and(|build| build.contains(step) || building.is_match(step));
-        if step.is_empty() || is_done || arranging.is_match(step) && !step.contains("&&") {
+            .is_some_and(|build| build.contains(step) || covered_by_build.is_match(step));
+        if step.is_empty() || is_done || image_setup.is_match(step) && !step.contains("&&") {
             continue;
         }
         if scripts.is_match(step) {
-            service.add_build_step(&literal(step));
+            service.add_build_step(&escape_references(step));
         } else {
-            let what = format!("its image is prepared by `{step}` ({file}:{line})");
-            service.obstacle(what, "if it needs that, install the same here or add it to `build`");
+            let problem = format!("its image is prepared by `{step}` ({file}:{line})");
+            service
+                .add_issue(problem, "if it needs that, install the same here or add it to `build`");
         }
     }
 }

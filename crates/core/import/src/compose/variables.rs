@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use crate::command::literal;
+use crate::command::escape_references;
 use crate::project::Project;
 
 /// The variables of the `.env` beside the compose file.
-pub(super) struct Variables(BTreeMap<String, String>);
+pub(super) struct ComposeVariables(BTreeMap<String, String>);
 
-enum Piece<'a> {
+enum ComposePiece<'a> {
     Text(String),
-    Variable(&'a str, Form<'a>),
+    Variable(&'a str, VariableModifier<'a>),
 }
 
 #[derive(Clone, Copy)]
-enum Form<'a> {
+enum VariableModifier<'a> {
     /// `${NAME:+text}`
     Alternative(&'a str),
     /// `$NAME`, `${NAME:-text}`
@@ -23,9 +23,9 @@ enum Form<'a> {
     Required,
 }
 
-impl Variables {
-    pub(super) fn of(project: &dyn Project, dir: &str) -> Self {
-        Self(project.text_in(dir, ".env").map(|text| of_file(&text)).unwrap_or_default())
+impl ComposeVariables {
+    pub(super) fn load(project: &dyn Project, dir: &str) -> Self {
+        Self(project.text_in(dir, ".env").map(|text| parse_file(&text)).unwrap_or_default())
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
@@ -36,11 +36,10 @@ impl Variables {
     /// text that may hold a secret.
     pub(super) fn resolve(&self, text: &str) -> String {
         let value = |piece| match piece {
-            Piece::Text(text) => text,
-            Piece::Variable(name, form) => match (self.get(name), form) {
-                (Some(_), Form::Alternative(text)) | (None, Form::Default(text)) => {
-                    self.resolve(text)
-                }
+            ComposePiece::Text(text) => text,
+            ComposePiece::Variable(name, modifier) => match (self.get(name), modifier) {
+                (Some(_), VariableModifier::Alternative(text))
+                | (None, VariableModifier::Default(text)) => self.resolve(text),
                 (value, _) => value.unwrap_or_default().to_owned(),
             },
         };
@@ -52,8 +51,8 @@ impl Variables {
         let mut template = String::new();
         for piece in pieces(text) {
             let next = match piece {
-                Piece::Text(text) => literal(&text),
-                Piece::Variable(name, form) => self.reference(name, form),
+                ComposePiece::Text(text) => escape_references(&text),
+                ComposePiece::Variable(name, modifier) => self.reference(name, modifier),
             };
             // Dollars before a brace are written twice.
             if next.trim_start_matches('$').starts_with('{') {
@@ -65,12 +64,14 @@ impl Variables {
     }
 
     /// Of a choice that a manifest can't make, this is the side that `.env` chooses today.
-    fn reference(&self, name: &str, form: Form) -> String {
-        match (self.get(name), form) {
-            (None, Form::Alternative(_)) => String::new(),
-            (Some(_), Form::Alternative(text)) => self.template(text),
-            (None, Form::Default(text)) if !is_plain(text) => self.template(text),
-            (set, Form::Default(text)) if is_plain(text) && (set.is_none() || !text.is_empty()) => {
+    fn reference(&self, name: &str, modifier: VariableModifier) -> String {
+        match (self.get(name), modifier) {
+            (None, VariableModifier::Alternative(_)) => String::new(),
+            (Some(_), VariableModifier::Alternative(text)) => self.template(text),
+            (None, VariableModifier::Default(text)) if !is_plain(text) => self.template(text),
+            (set, VariableModifier::Default(text))
+                if is_plain(text) && (set.is_none() || !text.is_empty()) =>
+            {
                 format!("${{env.{name}:-{}}}", self.resolve(text))
             }
             _ => format!("${{env.{name}}}"),
@@ -83,10 +84,12 @@ pub(super) fn has_any(text: &str) -> bool {
 }
 
 /// The variables whose choice between two values a manifest can't make.
-pub(super) fn choices(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn unsupported_conditionals(text: &str) -> impl Iterator<Item = &str> {
     pieces(text).into_iter().filter_map(|piece| match piece {
-        Piece::Variable(name, Form::Alternative(_)) => Some(name),
-        Piece::Variable(name, Form::Default(text)) if !is_plain(text) => Some(name),
+        ComposePiece::Variable(name, VariableModifier::Alternative(_)) => Some(name),
+        ComposePiece::Variable(name, VariableModifier::Default(text)) if !is_plain(text) => {
+            Some(name)
+        }
         _ => None,
     })
 }
@@ -97,18 +100,18 @@ fn is_plain(default: &str) -> bool {
 }
 
 /// The variables of an env file. One that Synod can't read has none; `synod up` says why.
-pub(super) fn of_file(text: &str) -> BTreeMap<String, String> {
+pub(super) fn parse_file(text: &str) -> BTreeMap<String, String> {
     let earlier = |before: &BTreeMap<String, String>, name: &str| before.get(name).cloned();
     synod_manifest::parse_env_file(text, &earlier).unwrap_or_default()
 }
 
-fn pieces(mut text: &str) -> Vec<Piece<'_>> {
+fn pieces(mut text: &str) -> Vec<ComposePiece<'_>> {
     let (mut pieces, mut plain) = (Vec::new(), String::new());
     while let Some((before, after)) = text.split_once('$') {
         plain += before;
-        match variable(after) {
+        match parse_variable(after) {
             Some((variable, rest)) => {
-                pieces.extend([Piece::Text(std::mem::take(&mut plain)), variable]);
+                pieces.extend([ComposePiece::Text(std::mem::take(&mut plain)), variable]);
                 text = rest;
             }
             None => {
@@ -117,12 +120,12 @@ fn pieces(mut text: &str) -> Vec<Piece<'_>> {
             }
         }
     }
-    pieces.push(Piece::Text(plain + text));
+    pieces.push(ComposePiece::Text(plain + text));
     pieces
 }
 
 /// The variable that begins after a dollar, and what follows it.
-fn variable(text: &str) -> Option<(Piece<'_>, &str)> {
+fn parse_variable(text: &str) -> Option<(ComposePiece<'_>, &str)> {
     let inner = text.strip_prefix('{').unwrap_or(text);
     let rest = inner.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
     let name = &inner[..inner.len() - rest.len()];
@@ -130,28 +133,28 @@ fn variable(text: &str) -> Option<(Piece<'_>, &str)> {
         return None;
     }
     if !text.starts_with('{') {
-        return Some((Piece::Variable(name, Form::Default("")), rest));
+        return Some((ComposePiece::Variable(name, VariableModifier::Default("")), rest));
     }
     let end = closing_brace(rest)?;
     let operation = rest[..end].trim_start_matches(':');
-    let form = match operation.split_at_checked(1) {
-        Some(("+", text)) => Form::Alternative(text),
-        Some(("-", text)) => Form::Default(text),
-        Some(("?", _)) => Form::Required,
-        _ => Form::Default(""),
+    let modifier = match operation.split_at_checked(1) {
+        Some(("+", text)) => VariableModifier::Alternative(text),
+        Some(("-", text)) => VariableModifier::Default(text),
+        Some(("?", _)) => VariableModifier::Required,
+        _ => VariableModifier::Default(""),
     };
-    Some((Piece::Variable(name, form), &rest[end + 1..]))
+    Some((ComposePiece::Variable(name, modifier), &rest[end + 1..]))
 }
 
 fn closing_brace(text: &str) -> Option<usize> {
     /// Bounds the recursion through defaults within defaults.
     const DEPTH_MAX: usize = 16;
     let mut depth = 0;
-    for (at, c) in text.char_indices() {
+    for (index, c) in text.char_indices() {
         match c {
             '{' if depth == DEPTH_MAX => return None,
             '{' => depth += 1,
-            '}' if depth == 0 => return Some(at),
+            '}' if depth == 0 => return Some(index),
             '}' => depth -= 1,
             _ => {}
         }
@@ -165,7 +168,7 @@ mod tests {
 
     #[test]
     fn variables_become_references_or_values() {
-        let variables = Variables([("SET".to_owned(), "7".to_owned())].into());
+        let variables = ComposeVariables([("SET".to_owned(), "7".to_owned())].into());
         for (text, template, value) in [
             ("$SET/x", "${env.SET}/x", "7/x"),
             ("${UNSET}", "${env.UNSET:-}", ""),

@@ -2,8 +2,8 @@
 
 use toml_edit::{DocumentMut, Item};
 
-use super::{Commands, Program, Serves, Stack, item, toml};
-use crate::command::{Command, literal, quoted};
+use super::{DetectedProgram, ExecutableLocation, LanguageStack, ServingMode, item, read_toml};
+use crate::command::{RunCommand, escape_references, shell_quote};
 use crate::project::Project;
 use crate::{Error, path};
 
@@ -13,51 +13,51 @@ const FRAMEWORKS: [&str; 9] =
 /// Packages that only help to develop the others.
 const TOOLS: [&str; 3] = ["benches", "fuzz", "xtask"];
 
-pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<Stack>, Error> {
-    let Some(top) = toml(project, dir, FILE)? else { return Ok(None) };
-    let mut programs = programs(project, dir, &top);
-    for member in members(project, dir, &top).iter().filter(|member| *member != dir) {
-        if let Some(package) = toml(project, member, FILE)? {
+pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<LanguageStack>, Error> {
+    let Some(root) = read_toml(project, dir, FILE)? else { return Ok(None) };
+    let mut programs = programs(project, dir, &root);
+    for member in members(project, dir, &root).iter().filter(|member| *member != dir) {
+        if let Some(package) = read_toml(project, member, FILE)? {
             programs.extend(self::programs(project, member, &package));
         }
     }
-    Ok(Some(Stack {
+    Ok(Some(LanguageStack {
         file: FILE,
         tool: "cargo",
         install: None,
         generated: Some("target"),
-        commands: Commands::Compiled,
+        executables: ExecutableLocation::Compiled,
         programs,
     }))
 }
 
-fn members(project: &dyn Project, dir: &str, top: &DocumentMut) -> Vec<String> {
+fn members(project: &dyn Project, dir: &str, root: &DocumentMut) -> Vec<String> {
     let matching = |key: &str| -> Vec<String> {
-        let patterns = item(top, &["workspace", key]).and_then(Item::as_array);
+        let patterns = item(root, &["workspace", key]).and_then(Item::as_array);
         let patterns = patterns.into_iter().flatten().filter_map(|pattern| pattern.as_str());
-        patterns.flat_map(|pattern| project.matching(dir, pattern)).collect()
+        patterns.flat_map(|pattern| project.glob_dirs(dir, pattern)).collect()
     };
     let (mut members, excluded) = (matching("members"), matching("exclude"));
     members.retain(|member| !excluded.contains(member) && !TOOLS.contains(&path::name(member)));
     members
 }
 
-fn programs(project: &dyn Project, dir: &str, package: &DocumentMut) -> Vec<Program> {
+fn programs(project: &dyn Project, dir: &str, package: &DocumentMut) -> Vec<DetectedProgram> {
     let Some(name) = item(package, &["package", "name"]).and_then(Item::as_str) else {
         return Vec::new();
     };
     let uses = |name: &str| item(package, &["dependencies", name]).is_some();
     let serves = match (FRAMEWORKS.into_iter().any(uses), uses("tonic")) {
-        (true, _) => Serves::Http,
-        (false, true) => Serves::Grpc,
-        (false, false) => Serves::No,
+        (true, _) => ServingMode::Http,
+        (false, true) => ServingMode::Grpc,
+        (false, false) => ServingMode::NotDetected,
     };
-    let program = |binary: String| Program {
+    let program = |binary: String| DetectedProgram {
         sources: dir.to_owned(),
-        build: Some(format!("cargo build --release --target-dir target -p {}", quoted(name))),
-        run: Command::Words(vec![format!("target/release/{}", literal(&binary))]),
+        build: Some(format!("cargo build --release --target-dir target -p {}", shell_quote(name))),
+        run: RunCommand::Words(vec![format!("target/release/{}", escape_references(&binary))]),
         serves,
-        why: format!("A binary of {}.", path::join(dir, FILE)),
+        reason: format!("A binary of {}.", path::join(dir, FILE)),
         name: Some(binary),
     };
     binaries(project, dir, package, name).into_iter().map(program).collect()

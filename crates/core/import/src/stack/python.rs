@@ -5,46 +5,46 @@ use std::sync::LazyLock;
 use regex_lite::Regex;
 use toml_edit::{DocumentMut, Item};
 
-use super::{Commands, Program, Serves, Stack, item, toml};
-use crate::command::{Command, OWN_PORT, literal, pattern, quoted};
-use crate::project::{Project, Source};
+use super::{DetectedProgram, ExecutableLocation, LanguageStack, ServingMode, item, read_toml};
+use crate::command::{INSTANCE_PORT, RunCommand, escape_references, regex, shell_quote};
+use crate::project::{Project, ProjectSource};
 use crate::{Error, path};
 
 const PYPROJECT: &str = "pyproject.toml";
 const REQUIREMENTS: &str = "requirements.txt";
 
 static APPLICATION: LazyLock<Regex> = LazyLock::new(|| {
-    pattern(r"(?m)^(\w+)\s*(?::[^=\n]*)?=\s*(?:\w+\.)?(FastAPI|Flask|Litestar|Quart|Starlette)\(")
+    regex(r"(?m)^(\w+)\s*(?::[^=\n]*)?=\s*(?:\w+\.)?(FastAPI|Flask|Litestar|Quart|Starlette)\(")
 });
 
 /// A command, whether it serves, and why it was chosen.
-type Found = (Command, Serves, String);
+type PythonEntryPoint = (RunCommand, ServingMode, String);
 
-pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<Stack>, Error> {
-    let pyproject = toml(project, dir, PYPROJECT)?.filter(describes_package);
+pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<LanguageStack>, Error> {
+    let pyproject = read_toml(project, dir, PYPROJECT)?.filter(describes_package);
     let file = match pyproject {
         Some(_) => PYPROJECT,
         None if project.has_in(dir, REQUIREMENTS) => REQUIREMENTS,
         None => return Ok(None),
     };
     let (tool, install) = install(project, dir, pyproject.as_ref());
-    let program = |(run, serves, why): Found| {
+    let program = |(run, serves, reason): PythonEntryPoint| {
         let build = lacks_uvicorn(project, dir, &run).then(|| match tool {
             "uv" => "uv pip install uvicorn".to_owned(),
             _ => ".venv/bin/pip install uvicorn".to_owned(),
         });
-        Program { name: None, sources: dir.to_owned(), build, run, serves, why }
+        DetectedProgram { name: None, sources: dir.to_owned(), build, run, serves, reason }
     };
     let found = django(project, dir)
         .or_else(|| project.sources(dir).iter().find_map(|source| application(dir, source)))
         .or_else(|| script(pyproject.as_ref()?))
-        .or_else(|| main(project, dir));
-    Ok(Some(Stack {
+        .or_else(|| main_file(project, dir));
+    Ok(Some(LanguageStack {
         file,
         tool,
         install: Some(install),
         generated: Some(".venv"),
-        commands: Commands::Venv,
+        executables: ExecutableLocation::Venv,
         programs: found.map(program).into_iter().collect(),
     }))
 }
@@ -66,42 +66,49 @@ fn install(
     if is_locked_by("poetry") {
         return ("poetry", "python3 -m venv .venv && poetry install".to_owned());
     }
-    let what = match pyproject {
+    let arguments = match pyproject {
         Some(pyproject) if !project.has_in(dir, REQUIREMENTS) || script(pyproject).is_some() => {
-            packages(pyproject)
+            pip_arguments(pyproject)
         }
         _ => format!("-r {REQUIREMENTS}"),
     };
-    ("python3", format!("python3 -m venv .venv && .venv/bin/pip install {what}"))
+    ("python3", format!("python3 -m venv .venv && .venv/bin/pip install {arguments}"))
 }
 
 /// The arguments of `pip install`. An app that is no package to build has only its dependencies.
-fn packages(pyproject: &DocumentMut) -> String {
+fn pip_arguments(pyproject: &DocumentMut) -> String {
     let listed = item(pyproject, &["project", "dependencies"]).and_then(Item::as_array);
     let is_package = pyproject.contains_key("build-system") || script(pyproject).is_some();
     match listed.filter(|listed| !is_package && !listed.is_empty()) {
         None => "-e .".to_owned(),
-        Some(listed) => {
-            listed.iter().filter_map(|name| name.as_str()).map(quoted).collect::<Vec<_>>().join(" ")
-        }
+        Some(listed) => listed
+            .iter()
+            .filter_map(|name| name.as_str())
+            .map(shell_quote)
+            .collect::<Vec<_>>()
+            .join(" "),
     }
 }
 
-fn lacks_uvicorn(project: &dyn Project, dir: &str, run: &Command) -> bool {
+fn lacks_uvicorn(project: &dyn Project, dir: &str, run: &RunCommand) -> bool {
     let mut lists = [PYPROJECT, REQUIREMENTS].into_iter().filter_map(|f| project.text_in(dir, f));
-    let brings_it = |text: String| text.contains("uvicorn") || text.contains("[standard");
-    run.program() == Some("uvicorn") && !lists.any(brings_it)
+    let includes_uvicorn = |text: String| text.contains("uvicorn") || text.contains("[standard");
+    run.program() == Some("uvicorn") && !lists.any(includes_uvicorn)
 }
 
-fn django(project: &dyn Project, dir: &str) -> Option<Found> {
-    let run = Command::of(&format!("python manage.py runserver 127.0.0.1:{OWN_PORT}"));
-    let why = "Django's development server. In production run gunicorn or uvicorn.".to_owned();
-    project.has_in(dir, "manage.py").then_some((run, Serves::OnPort, why))
+fn django(project: &dyn Project, dir: &str) -> Option<PythonEntryPoint> {
+    let run =
+        RunCommand::from_plain(&format!("python manage.py runserver 127.0.0.1:{INSTANCE_PORT}"));
+    let reason = "Django's development server. In production run gunicorn or uvicorn.".to_owned();
+    project.has_in(dir, "manage.py").then_some((run, ServingMode::InstancePort, reason))
 }
 
 /// The server for a module that has an application of a web framework.
-fn application(dir: &str, Source { path, text }: &Source) -> Option<Found> {
-    let module = literal(&path::from(dir, path.strip_suffix(".py")?));
+fn application(
+    dir: &str,
+    ProjectSource { path, text }: &ProjectSource,
+) -> Option<PythonEntryPoint> {
+    let module = escape_references(&path::relative(dir, path.strip_suffix(".py")?));
     let module = module.trim_start_matches("./").trim_end_matches("/__init__");
     let (object, framework) = match APPLICATION.captures(text) {
         Some(found) => (format!(":{}", &found[1]), found.get(2)?.as_str()),
@@ -116,20 +123,24 @@ fn application(dir: &str, Source { path, text }: &Source) -> Option<Found> {
         (_, None) => format!("uvicorn {}", dotted(module)),
         (_, Some(module)) => format!("uvicorn --app-dir src {}", dotted(module)),
     };
-    let run = Command::of(&format!("{words} --port {OWN_PORT}"));
-    Some((run, Serves::OnPort, format!("{path} has a {framework} application.")))
+    let run = RunCommand::from_plain(&format!("{words} --port {INSTANCE_PORT}"));
+    Some((run, ServingMode::InstancePort, format!("{path} has a {framework} application.")))
 }
 
-fn script(pyproject: &DocumentMut) -> Option<Found> {
+fn script(pyproject: &DocumentMut) -> Option<PythonEntryPoint> {
     let scripts = item(pyproject, &["project", "scripts"]);
     let scripts = scripts.or(item(pyproject, &["tool", "poetry", "scripts"]))?;
     let (name, _) = scripts.as_table_like()?.iter().next()?;
-    let why = format!("The first script of {PYPROJECT}.");
-    Some((Command::Words(vec![literal(name)]), Serves::No, why))
+    let reason = format!("The first script of {PYPROJECT}.");
+    Some((RunCommand::Words(vec![escape_references(name)]), ServingMode::NotDetected, reason))
 }
 
-fn main(project: &dyn Project, dir: &str) -> Option<Found> {
+fn main_file(project: &dyn Project, dir: &str) -> Option<PythonEntryPoint> {
     let usual = ["main.py", "app.py", "server.py", "worker.py", "bot.py"];
     let file = usual.into_iter().find(|file| project.has_in(dir, file))?;
-    Some((Command::of(&format!("python {file}")), Serves::No, format!("Python runs {file}.")))
+    Some((
+        RunCommand::from_plain(&format!("python {file}")),
+        ServingMode::NotDetected,
+        format!("Python runs {file}."),
+    ))
 }

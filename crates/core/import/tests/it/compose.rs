@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use synod_import::Import;
+use synod_import::ImportedManifest;
 
 use crate::{check, problems, try_import};
 
@@ -13,14 +13,19 @@ CMD ["gunicorn", "app:app", "-b", "0.0.0.0:8000"]
 
 /// A project with the sources of a Python service in `web`.
 #[track_caller]
-fn check_with(compose: &str, more: &[(&str, &str)], lines: &str, obstacles: &[&str]) -> Import {
+fn check_with(
+    compose: &str,
+    more: &[(&str, &str)],
+    lines: &str,
+    issues: &[&str],
+) -> ImportedManifest {
     let web =
         [("compose.yaml", compose), ("web/Dockerfile", DOCKERFILE), ("web/requirements.txt", "")];
-    check(&[more, &web].concat(), lines, obstacles)
+    check(&[more, &web].concat(), lines, issues)
 }
 
 #[test]
-fn containers_find_each_other_by_references() {
+fn rewrites_container_names_to_references() {
     let compose = "
 services:
   web:
@@ -58,22 +63,22 @@ services:
 }
 
 #[test]
-fn a_host_name_in_the_sources_is_named_with_its_line() {
+fn reports_host_name_in_sources() {
     let compose = "services:\n  web: {build: web}\n  redis: {image: redis}";
     let source = ("web/app.py", "from redis import Redis\n\ncache = Redis(host='redis')");
     check_with(compose, &[source], "", &["host name redis in web/app.py:3 resolves only"]);
 }
 
 #[test]
-fn a_password_in_an_env_file_is_not_copied() {
+fn does_not_copy_password_from_env_file() {
     let compose = "services:\n  web: {build: web, env_file: web.env}\n  db: {image: postgres}";
     let file = ("web.env", "DB_HOST=db\nDB_URL=postgres://a:secret@db/a");
-    let obstacles = ["DB_URL in web.env names the host db", "reads the port from DB_PORT"];
-    check_with(compose, &[file], r#"env.DB_HOST = "${service.db.host}""#, &obstacles);
+    let issues = ["DB_URL in web.env names the host db", "reads the port from DB_PORT"];
+    check_with(compose, &[file], r#"env.DB_HOST = "${service.db.host}""#, &issues);
 }
 
 #[test]
-fn a_worker_that_shares_the_image_has_no_port_and_a_migration_is_a_task() {
+fn detects_workers_and_tasks() {
     let compose = "
 x-app: &app {build: web}
 services:
@@ -92,7 +97,7 @@ services:
 }
 
 #[test]
-fn paths_of_the_container_become_those_of_the_project() {
+fn rewrites_container_paths() {
     let compose = "
 services:
   web:
@@ -112,7 +117,7 @@ secrets: {key: {file: key.txt}}
 }
 
 #[test]
-fn what_cannot_run_is_named_and_no_longer_needed() {
+fn disables_unsupported_services() {
     let compose = "
 services:
   proxy: {image: nginx, ports: ['80:80'], depends_on: [web]}
@@ -125,7 +130,7 @@ services:
   search: {image: 'elasticsearch:8', expose: [9200]}
   mongo: {image: mongo}
 ";
-    let obstacles = [
+    let issues = [
         "compose.override.yml is not read",
         "proxy: it runs the image nginx (compose.yaml:3)",
         "web: `cap_add` (compose.yaml:9) is not carried over",
@@ -134,11 +139,11 @@ services:
         "mongo: `mongod` is not installed",
     ];
     let lines = "# [service.proxy]\n[service.web]\nhealth.ready = \"http:/up\"\n[route.web]";
-    check_with(compose, &[("compose.override.yml", "")], lines, &obstacles);
+    check_with(compose, &[("compose.override.yml", "")], lines, &issues);
 }
 
 #[test]
-fn what_an_earlier_stage_builds_is_built() {
+fn includes_steps_of_earlier_stages() {
     let dockerfile = "FROM node AS build\nRUN npm ci && npm run build\nFROM node\nCOPY --from=build /dist dist\nCMD node dist/main.js";
     let compose = ("compose.yaml", "services: {api: {build: .}}");
     let package = ("package.json", r#"{"dependencies": {"express": "4"}}"#);
@@ -151,7 +156,7 @@ fn what_an_earlier_stage_builds_is_built() {
 }
 
 #[test]
-fn no_value_of_dotenv_but_a_plain_address_reaches_the_manifest() {
+fn copies_only_plain_addresses_from_dotenv() {
     let compose = "
 services:
   web:
@@ -177,7 +182,7 @@ services:
         env.PLAIN = "redis://${service.db.host}:${service.db.port}/1"
         env.SIGNED = "${env.SIGNED}"
         run = ["sh", "-c", 'exec redis-server --bind 127.0.0.1 --port $PORT --dir "$SYNOD_DATA"']"#;
-    let obstacles = [
+    let issues = [
         "by UNSET",
         "by PASS",
         "health check",
@@ -185,12 +190,12 @@ services:
         "SIGNED in .env",
         "still names",
     ];
-    let manifest = check_with(compose, &files, lines, &obstacles).manifest;
+    let manifest = check_with(compose, &files, lines, &issues).manifest;
     assert!(!manifest.contains("hunter") && manifest.contains("${env.ELSEWHERE"), "{manifest}");
 }
 
 #[test]
-fn only_what_is_meant_is_replaced() {
+fn leaves_unrelated_values_unchanged() {
     let compose = "
 services:
   base: {build: web, environment: {OLD: 1}, command: [python, serve, --port, 8000, --timeout, 8000]}
@@ -216,7 +221,7 @@ services:
 }
 
 #[test]
-fn steps_and_keys_that_the_build_does_not_cover_are_named() {
+fn reports_unsupported_steps_and_keys() {
     let compose = "
 services:
   web: {build: {context: web, args: [A]}, working_dir: /app/src, ports: ['53:53/udp']}
@@ -224,7 +229,7 @@ services:
 ";
     let steps = "RUN pip install -r prod.txt\nRUN cd ui && npm run build\nRUN mkdir a && poetry run collect";
     let dockerfile = DOCKERFILE.to_owned() + steps;
-    let obstacles = [
+    let issues = [
         "`pip install -r prod.txt`",
         "`cd ui && npm run build`",
         "`poetry run collect`",
@@ -233,11 +238,11 @@ services:
         "UDP",
         "REDIS_PASSWORD",
     ];
-    check_with(compose, &[("web/Dockerfile", &dockerfile)], "", &obstacles);
+    check_with(compose, &[("web/Dockerfile", &dockerfile)], "", &issues);
 }
 
 #[test]
-fn the_first_scripts_of_postgres_run_with_the_new_database() {
+fn runs_postgres_init_scripts() {
     let compose = "services:\n  db:\n    image: postgres\n    volumes: ['./my sql:/docker-entrypoint-initdb.d']";
     let line =
         r#"for file in './my sql'/*.sql; do psql -X -v ON_ERROR_STOP=1 -f "$file" "$db"; done"#;
@@ -246,7 +251,7 @@ fn the_first_scripts_of_postgres_run_with_the_new_database() {
 }
 
 #[test]
-fn env_files_count_as_the_environment() {
+fn reads_variables_from_env_files() {
     let compose = "
 services:
   web:
@@ -273,7 +278,7 @@ services:
 }
 
 #[test]
-fn a_host_name_is_found_in_defaults_and_in_the_dotenv_that_a_program_loads() {
+fn finds_host_in_defaults_and_dotenv() {
     let compose = "services:\n  web: {build: web}\n  db: {image: redis}";
     let source = ("web/a.js", "require('dotenv')\nconst at = process.env.DB_HOST || 'db'");
     check_with(
@@ -285,13 +290,13 @@ fn a_host_name_is_found_in_defaults_and_in_the_dotenv_that_a_program_loads() {
 }
 
 #[test]
-fn a_health_check_tells_the_port() {
+fn infers_port_from_health_check() {
     let compose = "services:\n  web: {build: web, command: serve, healthcheck: {test: 'curl -f localhost:8001/up'}}";
     check_with(compose, &[], "ports.http = 8001\nhealth.ready = \"http:/up\"", &[]);
 }
 
 #[test]
-fn a_file_of_profiles_alone_gives_an_app() {
+fn enables_services_if_all_have_profiles() {
     let compose =
         "services:\n  a: {image: redis, profiles: [a]}\n  b: {image: redis, profiles: [b]}";
     check_with(
@@ -304,7 +309,7 @@ fn a_file_of_profiles_alone_gives_an_app() {
 }
 
 #[test]
-fn the_python_of_the_image_is_taken_or_missed() {
+fn uses_python_version_of_image() {
     let compose = "services:\n  web: {build: web}";
     let line = r#"build = "python3.12 -m venv .venv && .venv/bin/pip install -r requirements.txt""#;
     check_with(compose, &[], line, &[]);
@@ -314,7 +319,7 @@ fn the_python_of_the_image_is_taken_or_missed() {
 
 proptest! {
     #[test]
-    fn any_text_stays_text_in_a_good_manifest(
+    fn arbitrary_values_give_valid_manifest(
         name in "[a-zA-Z0-9_.]{1,50}",
         text in r#"(db|:|//|@|8000|\$|\{|\}|:-|[ "'\\#\n\t]|/app|\PC){0,12}"#,
     ) {
@@ -331,7 +336,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_is_a_reason_to_panic(text in r"(services:|\n|  |- |: |a|&x |\*x|<<|\[|\{|\}|build|extends|\PC){0,30}") {
+    fn arbitrary_input_never_panics(text in r"(services:|\n|  |- |: |a|&x |\*x|<<|\[|\{|\}|build|extends|\PC){0,30}") {
         for file in ["compose.yaml", "Procfile", "package.json", "Cargo.toml"] {
             let _ = try_import(&[(file, &text), ("Dockerfile", &text)]);
         }

@@ -6,22 +6,25 @@ mod packages;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use synod_import::{Entry, Error, Import, Project};
+use synod_import::{Error, ImportedManifest, Project, ProjectEntry};
 
 /// Each file with its text, on a machine that has all programs but `mongod`, `python3.7` and
 /// those named `missing-*`.
-struct Files<'a>(&'a [(&'a str, &'a str)]);
+struct MemoryProject<'a>(&'a [(&'a str, &'a str)]);
 
-impl Project for Files<'_> {
+impl Project for MemoryProject<'_> {
     fn text(&self, path: &str) -> Option<String> {
         self.0.iter().find(|(name, _)| *name == path).map(|(_, text)| (*text).to_owned())
     }
 
-    fn entries(&self, dir: &str) -> Vec<Entry> {
+    fn entries(&self, dir: &str) -> Vec<ProjectEntry> {
         let prefix = if dir == "." { String::new() } else { format!("{dir}/") };
         let entry = |(path, _): &(&str, &str)| {
             let rest = path.strip_prefix(&prefix)?;
-            Some(Entry { name: rest.split('/').next()?.to_owned(), is_dir: rest.contains('/') })
+            Some(ProjectEntry {
+                name: rest.split('/').next()?.to_owned(),
+                is_dir: rest.contains('/'),
+            })
         };
         self.0.iter().filter_map(entry).collect::<BTreeSet<_>>().into_iter().collect()
     }
@@ -36,12 +39,12 @@ impl Project for Files<'_> {
     }
 }
 
-fn try_import(files: &[(&str, &str)]) -> Result<Import, Error> {
-    synod_import::import(&Files(files), "My Shop", None)
+fn try_import(files: &[(&str, &str)]) -> Result<ImportedManifest, Error> {
+    synod_import::import(&MemoryProject(files), "My Shop", None)
 }
 
 /// What is wrong with the manifest, if it has a service.
-fn problems(import: &Import) -> Option<String> {
+fn problems(import: &ImportedManifest) -> Option<String> {
     let parsed =
         synod_manifest::parse(&import.manifest, Path::new("/app.toml"), &Default::default());
     let problems = parsed.err().filter(|_| !import.services.is_empty())?;
@@ -51,17 +54,21 @@ fn problems(import: &Import) -> Option<String> {
 /// Checks that the manifest is a good one with these lines in this order, and that there is one
 /// obstacle for each of these parts, in this order.
 #[track_caller]
-fn check(files: &[(&str, &str)], lines: &str, obstacles: &[&str]) -> Import {
+fn check(files: &[(&str, &str)], lines: &str, issues: &[&str]) -> ImportedManifest {
     let import = try_import(files).unwrap();
     assert_eq!(problems(&import), None);
     let mut written = import.manifest.lines();
     for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        assert!(written.any(|own| own == line), "no `{line}` at its place in\n{}", import.manifest);
+        assert!(
+            written.any(|actual| actual == line),
+            "no `{line}` at its place in\n{}",
+            import.manifest
+        );
     }
-    let found: Vec<String> = (import.obstacles.iter())
-        .map(|obstacle| format!("{}: {}; {}", obstacle.subject, obstacle.what, obstacle.remedy))
+    let found: Vec<String> = (import.issues.iter())
+        .map(|issue| format!("{}: {}; {}", issue.subject, issue.problem, issue.remedy))
         .collect();
-    let all_fit = found.iter().zip(obstacles).all(|(found, part)| found.contains(part));
-    assert!(all_fit && found.len() == obstacles.len(), "{found:#?}");
+    let all_fit = found.iter().zip(issues).all(|(found, part)| found.contains(part));
+    assert!(all_fit && found.len() == issues.len(), "{found:#?}");
     import
 }

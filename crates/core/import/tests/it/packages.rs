@@ -3,7 +3,7 @@ use synod_import::Error;
 use crate::{check, try_import};
 
 #[test]
-fn a_procfile_runs_in_its_virtual_environment_after_its_release() {
+fn imports_procfile_with_venv_and_release() {
     let procfile = "# heroku\r\nweb: gunicorn app:app -b :$PORT\r\nrelease: ./migrate.sh\r\nmail_worker: Q=mail celery\r\n";
     let import = check(
         &[("Procfile", procfile), ("requirements.txt", "gunicorn"), (".env", "A=1")],
@@ -25,17 +25,17 @@ fn a_procfile_runs_in_its_virtual_environment_after_its_release() {
 }
 
 #[test]
-fn a_service_whose_program_is_missing_is_a_comment() {
+fn comments_out_service_with_missing_program() {
     let import = check(
         &[("Procfile", "web: node server.js\ncache: missing-server")],
         "[service.web]\n# [service.cache]\n# run = \"missing-server\"",
         &["cache: `missing-server` is not installed"],
     );
-    assert_eq!((import.services, import.left_out), (vec!["web".into()], vec!["cache".into()]));
+    assert_eq!((import.services, import.disabled), (vec!["web".into()], vec!["cache".into()]));
 }
 
 #[test]
-fn a_package_is_started_by_its_script_and_its_own_package_manager() {
+fn uses_start_script_and_package_manager() {
     let package = r#"{"scripts": {"start": "node dist/main.js", "build": "tsc"}, "dependencies": {"express": "4"}}"#;
     check(
         &[
@@ -53,7 +53,7 @@ fn a_package_is_started_by_its_script_and_its_own_package_manager() {
 }
 
 #[test]
-fn the_apps_of_a_workspace_become_services_and_its_libraries_do_not() {
+fn imports_workspace_apps_but_not_libraries() {
     let import = check(
         &[
             ("package.json", r#"{"workspaces": ["apps/**", "!apps/old", "ui"]}"#),
@@ -69,7 +69,7 @@ fn the_apps_of_a_workspace_become_services_and_its_libraries_do_not() {
 }
 
 #[test]
-fn a_python_application_gets_the_server_of_its_framework() {
+fn picks_server_for_python_framework() {
     let pyproject = ("pyproject.toml", "[project]\nname = 'a'\ndependencies = ['fastapi>=0.1']");
     check(
         &[pyproject, ("src/shop/main.py", "api = FastAPI()")],
@@ -85,7 +85,7 @@ fn a_python_application_gets_the_server_of_its_framework() {
 }
 
 #[test]
-fn two_binaries_of_a_cargo_workspace_do_not_get_one_port() {
+fn reports_port_conflict_in_cargo_workspace() {
     let main = r#"TcpListener::bind("127.0.0.1:3000")"#;
     check(
         &[
@@ -104,7 +104,7 @@ fn two_binaries_of_a_cargo_workspace_do_not_get_one_port() {
 }
 
 #[test]
-fn each_binary_of_a_package_is_a_service_once() {
+fn imports_each_binary_once() {
     let package = "[package]\nname = 'p'\n[[bin]]\nname = 'renamed'\npath = 'src/bin/a.rs'";
     let files = ["src/main.rs", "src/bin/a.rs", "src/bin/b/main.rs"].map(|file| (file, ""));
     let import = check(&[&[("Cargo.toml", package)], &files[..]].concat(), "", &[]);
@@ -112,7 +112,7 @@ fn each_binary_of_a_package_is_a_service_once() {
 }
 
 #[test]
-fn a_repository_without_a_package_at_its_top_is_searched() {
+fn searches_subdirectories() {
     let files =
         [("services/api/go.mod", ""), ("services/api/main.go", "package main\nfunc main() {}")];
     check(
