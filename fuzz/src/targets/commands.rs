@@ -1,7 +1,7 @@
 //! Entries of the log: requests, and what they do to the state.
 
 use synod_base::{LogIndex, encode_to_vec};
-use synod_keyspace::{Config, FEATURE_LEVEL, Keyspaces, Request};
+use synod_keyspace::{CommandRequest, FEATURE_LEVEL, Keyspaces, KeyspacesConfig};
 
 use super::codec;
 use super::life::requests;
@@ -11,8 +11,8 @@ pub(crate) const TARGET: Target = Target {
     name: "commands",
     samples: || requests().map(|request| encode_to_vec(&request)).collect(),
     read: |bytes| {
-        let Some(request) = codec::read::<Request>(bytes) else { return };
-        let config = Config { feature_level: FEATURE_LEVEL, ..Config::default() };
+        let Some(request) = codec::read::<CommandRequest>(bytes) else { return };
+        let config = KeyspacesConfig { feature_level: FEATURE_LEVEL, ..KeyspacesConfig::default() };
         let mut state = Keyspaces::new(config);
         // A member checks this much before it proposes, and a log has nothing else.
         if state.check(&request.command).is_err() {

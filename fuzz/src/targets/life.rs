@@ -4,7 +4,9 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use synod_base::{ClusterId, GroupId, KeyspaceId, LeaseId, MemberId, Revision, Time};
-use synod_keyspace::{Command, KeyRange, Op, Origin, Put, RangeRequest, Request, Txn};
+use synod_keyspace::{
+    Command, CommandRequest, KeyRange, Op, Put, RangeRequest, RequestOrigin, Txn,
+};
 use synod_replica::{
     Consistency, FlightRecorder, Fresh, Identity, Image, Input, Membership, Options, Output,
     ReadError, Replica, Token,
@@ -76,8 +78,9 @@ pub(super) fn commands() -> Vec<Command> {
 }
 
 /// Requests as they stand in the log.
-pub(super) fn requests() -> impl Iterator<Item = Request> {
-    let request = |command| Request { origin: Origin::default(), time: Time::ZERO, command };
+pub(super) fn requests() -> impl Iterator<Item = CommandRequest> {
+    let request =
+        |command| CommandRequest { origin: RequestOrigin::default(), time: Time::ZERO, command };
     commands().into_iter().map(request)
 }
 

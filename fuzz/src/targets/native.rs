@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use synod_base::{ClusterId, KeyspaceId, LeaseId, MemberId, Revision, encode_to_vec};
-use synod_keyspace::{KeyRange, Outcome, RangeRequest};
-use synod_remote::wire::{Call, Hello, Origin, Reply, ToClient, ToMember, VERSION, Welcome};
+use synod_keyspace::{CommandOutcome, KeyRange, RangeRequest};
+use synod_remote::wire::{Call, Hello, Reply, RequestOrigin, ToClient, ToMember, VERSION, Welcome};
 use synod_store::{Consistency, MemberInfo, NewMember, WatchRequest};
 
 use super::codec;
@@ -51,14 +51,15 @@ fn calls() -> impl Iterator<Item = Call> {
         Call::UpdateMember(MemberId::new(7), peer_urls),
         Call::Invite(Duration::from_secs(7)),
     ];
-    let writes = commands().into_iter().map(|command| Call::Apply(Origin::default(), command));
+    let writes =
+        commands().into_iter().map(|command| Call::Apply(RequestOrigin::default(), command));
     writes.chain(others)
 }
 
 fn replies() -> impl Iterator<Item = Reply> {
     let member = MemberInfo { name: "n1".into(), ..MemberInfo::default() };
     [
-        Reply::Applied(Outcome::Compacted),
+        Reply::Applied(CommandOutcome::Compacted),
         Reply::Leases(vec![LeaseId::new(1), LeaseId::new(2)]),
         Reply::Members(vec![member.clone(), member]),
         Reply::Token("token".into()),

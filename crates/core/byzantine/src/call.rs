@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 
 use synod_base::{KeyspaceId, LeaseId, Revision, fields, variants};
 use synod_keyspace::{
-    AttachedKey, Command, Error, Event, KeyRange, Origin, Outcome, RangeRequest, RangeResponse,
-    Stats,
+    AttachedKey, Command, CommandOutcome, Error, Event, KeyRange, KeyspaceStats, RangeRequest,
+    RangeResponse, RequestOrigin,
 };
 use synod_pbft::Refusal;
 use thiserror::Error as ThisError;
@@ -16,7 +16,7 @@ use thiserror::Error as ThisError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PbftCall {
     Apply {
-        origin: Origin,
+        origin: RequestOrigin,
         command: Command,
     },
     /// The next events of a range, from a revision on or after the newest. `skip` of them came with earlier pages.
@@ -49,7 +49,7 @@ pub enum PbftResponse {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallResult {
-    Applied(Outcome),
+    Applied(CommandOutcome),
     /// Everything up to and including `revision` is in it, and perhaps a part of the next revision. `is_all`
     /// says that no more follow yet.
     Events {
@@ -62,7 +62,7 @@ pub enum CallResult {
     LeaseKeys(Vec<AttachedKey>),
     Leases(Vec<LeaseId>),
     Range(RangeResponse),
-    Stats(Stats),
+    Stats(KeyspaceStats),
 }
 
 /// A lease and what is left of it, by the agreed time.

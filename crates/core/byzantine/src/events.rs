@@ -36,7 +36,7 @@ pub(crate) fn read_page(
     }
     let (revision, is_caught_up) = match rest.get(events.len()) {
         Some(left_out) => (Revision::new(left_out.kv.mod_revision.get() - 1), false),
-        None => (poll.revision, poll.idle),
+        None => (poll.revision, poll.caught_up),
     };
     Ok((
         CallResult::Events { events, revision, is_caught_up },

@@ -7,7 +7,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use synod_base::{Bytes, LeaseId, LogIndex, LogPosition, Term, Time, decode_all};
-use synod_keyspace::{Command, Error, Expiry, Keyspaces, Origin, Outcome, Request, Stats};
+use synod_keyspace::{
+    Command, CommandOutcome, CommandRequest, Error, KeyspaceStats, Keyspaces, LeaseExpiry,
+    RequestOrigin,
+};
 use synod_machine::Machine;
 use synod_pbft::{Access, Execution, Message, Operation, Verdict};
 
@@ -126,7 +129,7 @@ impl BatchContext<'_> {
         let due: Vec<LeaseId> = self.deadlines.due(self.time).collect();
         for leases in due.chunks(EXPIRY_BATCH_MAX) {
             let leases = leases.iter().filter_map(|lease| self.keyspaces().lease(*lease));
-            let expired = leases.map(|it| Expiry { lease: it.id, generation: it.generation });
+            let expired = leases.map(|it| LeaseExpiry { lease: it.id, generation: it.generation });
             self.apply_internal(Command::LeaseExpire { expired: expired.collect() });
         }
         due.into_iter().for_each(|lease| self.deadlines.remove(lease));
@@ -187,7 +190,7 @@ impl BatchContext<'_> {
         if let PbftCall::Apply { command: Command::CreateKeyspace { name, .. }, .. } = &call
             && let Some(id) = self.keyspaces().keyspace_named(name)
         {
-            return Ok(CallResult::Applied(Outcome::Keyspace { id, created: false }));
+            return Ok(CallResult::Applied(CommandOutcome::Keyspace { id, created: false }));
         }
         if call.is_write() && access != Access::Write {
             return Err(PbftCallError::ReadOnly);
@@ -210,9 +213,9 @@ impl BatchContext<'_> {
             }
             PbftCall::Range(request) => keyspaces.range(&request).map(CallResult::Range),
             // What a member still holds of compacted history is its own affair.
-            PbftCall::Stats(keyspace) => {
-                keyspaces.stats(keyspace).map(|it| CallResult::Stats(Stats { held_bytes: 0, ..it }))
-            }
+            PbftCall::Stats(keyspace) => keyspaces
+                .stats(keyspace)
+                .map(|it| CallResult::Stats(KeyspaceStats { held_bytes: 0, ..it })),
         };
         usage.scanned += match &result {
             Ok(CallResult::LeaseKeys(keys)) => keys.len(),
@@ -224,27 +227,29 @@ impl BatchContext<'_> {
         result.map_err(PbftCallError::Rejected)
     }
 
-    fn apply(&mut self, origin: Origin, command: Command) -> Result<Outcome, Error> {
+    fn apply(&mut self, origin: RequestOrigin, command: Command) -> Result<CommandOutcome, Error> {
         let position = LogPosition::new(Term::ZERO, self.machine.applied().index.next());
-        let request = Request { origin, time: self.time, command };
+        let request = CommandRequest { origin, time: self.time, command };
         let applied = self.machine.apply(self.now, position, &request)?;
         match &applied.outcome {
-            _ if applied.repeated => {}
-            Outcome::LeaseGranted(lease) => self.deadlines.set(lease.id, self.time + lease.ttl),
-            Outcome::LeaseRevoked(lease) => self.deadlines.remove(*lease),
-            Outcome::Compacted
-            | Outcome::Keyspace { .. }
-            | Outcome::LeaseExpired(_)
-            | Outcome::Noop
-            | Outcome::SessionClosed(_)
-            | Outcome::SessionOpened(_)
-            | Outcome::Txn(_) => {}
+            _ if applied.duplicate => {}
+            CommandOutcome::LeaseGranted(lease) => {
+                self.deadlines.set(lease.id, self.time + lease.ttl)
+            }
+            CommandOutcome::LeaseRevoked(lease) => self.deadlines.remove(*lease),
+            CommandOutcome::Compacted
+            | CommandOutcome::Keyspace { .. }
+            | CommandOutcome::LeaseExpired(_)
+            | CommandOutcome::Noop
+            | CommandOutcome::SessionClosed(_)
+            | CommandOutcome::SessionOpened(_)
+            | CommandOutcome::Txn(_) => {}
         }
         Ok(applied.outcome)
     }
 
     fn apply_internal(&mut self, command: Command) {
-        self.apply(Origin::default(), command)
+        self.apply(RequestOrigin::default(), command)
             .expect("the keyspaces take what members ask of them");
     }
 

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use synod_base::{Bytes, Time, encode_to_vec};
-use synod_keyspace::Applied;
+use synod_keyspace::ApplyEffects;
 use synod_machine::{Answer as Replied, Error, LeaseStatus, Machine, Query, Token};
 use synod_pbft::{Hash, Message, Operation, Pbft, Refusal, Request};
 
@@ -238,7 +238,7 @@ const KEY_REMOVED: &str = "the roster no longer lists this member's key";
 fn to_machine_result(result: CallResult) -> Result<Replied, Error> {
     match result {
         CallResult::Applied(outcome) => {
-            Ok(Replied::Applied(Applied { outcome, ..Applied::default() }))
+            Ok(Replied::Applied(ApplyEffects { outcome, ..ApplyEffects::default() }))
         }
         CallResult::Lease(LeaseTime { lease, ttl_ms, remaining_ms }) => {
             let (ttl, remaining) =

@@ -6,8 +6,8 @@ use std::time::Duration;
 use divan::Bencher;
 use synod_base::{ClientId, KeyspaceId, LogIndex, Time};
 use synod_keyspace::{
-    Check, Command, Compare, Config, Held, HistoryBudget, KeyRange, Keyspaces, Op, Ordering,
-    Origin, Put, RangeRequest, Request, Restore, Txn,
+    Command, CommandRequest, Compare, CompareOp, HistoryBudget, HoldLimits, KeyCheck, KeyRange,
+    Keyspaces, KeyspacesConfig, KeyspacesRestorer, Op, Put, RangeRequest, RequestOrigin, Txn,
 };
 
 const SYNOD: KeyspaceId = KeyspaceId::new(1);
@@ -22,33 +22,33 @@ fn key(n: u64) -> String {
 }
 
 /// Adjacent numbers far apart, so that inserts go all over the tree.
-fn scattered(n: u64, of: u64) -> u64 {
-    n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % of
+fn scattered(n: u64, modulus: u64) -> u64 {
+    n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % modulus
 }
 
-fn request(command: Command) -> Request {
-    Request { origin: Origin::default(), time: Time::from_nanos(1), command }
+fn request(command: Command) -> CommandRequest {
+    CommandRequest { origin: RequestOrigin::default(), time: Time::from_nanos(1), command }
 }
 
-fn put(key: &str) -> Request {
+fn put(key: &str) -> CommandRequest {
     request(Command::Txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, VALUE.as_slice()))])))
 }
 
-struct Bench {
+struct KeyspaceBench {
     state: Keyspaces,
     index: u64,
 }
 
-impl Bench {
+impl KeyspaceBench {
     fn with_keys(keys: u64) -> Self {
-        let mut new = Self { state: Keyspaces::new(Config::default()), index: 0 };
+        let mut new = Self { state: Keyspaces::new(KeyspacesConfig::default()), index: 0 };
         for n in 0..keys {
             new.apply(&put(&key(n)));
         }
         new
     }
 
-    fn apply(&mut self, request: &Request) {
+    fn apply(&mut self, request: &CommandRequest) {
         self.index += 1;
         self.state.apply(LogIndex::new(self.index), request).expect("no limit is reached");
     }
@@ -56,17 +56,19 @@ impl Bench {
 
 #[divan::bench(args = [10_000, 1_000_000], sample_count = 5, sample_size = 1)]
 fn put_new(bencher: Bencher<'_, '_>, keys: u64) {
-    let requests: Vec<Request> = (0..keys).map(|n| put(&key(scattered(n, 1 << 40)))).collect();
+    let requests: Vec<CommandRequest> =
+        (0..keys).map(|n| put(&key(scattered(n, 1 << 40)))).collect();
     bencher
         .counter(divan::counter::ItemsCount::new(keys))
-        .with_inputs(|| Bench::with_keys(0))
+        .with_inputs(|| KeyspaceBench::with_keys(0))
         .bench_local_refs(|bench| requests.iter().for_each(|request| bench.apply(request)));
 }
 
 #[divan::bench(args = [10_000, 1_000_000], sample_count = 10, sample_size = 1)]
 fn put_over(bencher: Bencher<'_, '_>, keys: u64) {
-    let requests: Vec<Request> = (0..100_000).map(|n| put(&key(scattered(n, keys)))).collect();
-    let mut bench = Bench::with_keys(keys);
+    let requests: Vec<CommandRequest> =
+        (0..100_000).map(|n| put(&key(scattered(n, keys)))).collect();
+    let mut bench = KeyspaceBench::with_keys(keys);
     bencher
         .counter(divan::counter::ItemsCount::new(requests.len()))
         .bench_local(|| requests.iter().for_each(|request| bench.apply(request)));
@@ -76,33 +78,33 @@ fn put_over(bencher: Bencher<'_, '_>, keys: u64) {
 fn txn_compare_and_put(bencher: Bencher<'_, '_>, keys: u64) {
     let txn = |n: u64| {
         let key = key(scattered(n, keys));
-        let check = Check::Version(Ordering::Greater, 0);
+        let check = KeyCheck::Version(CompareOp::Greater, 0);
         let range = KeyRange::key(key.as_str());
         let put = Op::Put(Put::new(SYNOD, key, VALUE.as_slice()));
         let read = Op::Range(RangeRequest::new(SYNOD, range.clone()));
         let txn = Txn::new(vec![put, read]).when(Compare { keyspace: SYNOD, range, check });
         request(Command::Txn(txn))
     };
-    let requests: Vec<Request> = (0..100_000).map(txn).collect();
-    let mut bench = Bench::with_keys(keys);
+    let requests: Vec<CommandRequest> = (0..100_000).map(txn).collect();
+    let mut bench = KeyspaceBench::with_keys(keys);
     bencher
         .counter(divan::counter::ItemsCount::new(requests.len()))
         .bench_local(|| requests.iter().for_each(|request| bench.apply(request)));
 }
 
 #[divan::bench(args = [1, 100, 10_000])]
-fn range(bencher: Bencher<'_, '_>, wanted: u64) {
-    let bench = Bench::with_keys(100_000);
-    let span = KeyRange::Span(key(50_000).into(), key(50_000 + wanted).into());
+fn range(bencher: Bencher<'_, '_>, key_count: u64) {
+    let bench = KeyspaceBench::with_keys(100_000);
+    let span = KeyRange::Span(key(50_000).into(), key(50_000 + key_count).into());
     let request = RangeRequest::new(SYNOD, span);
     bencher.bench_local(|| bench.state.range(&request).expect("readable"));
 }
 
 #[divan::bench(args = [10_000, 1_000_000], sample_count = 3, sample_size = 1)]
 fn snapshot(bencher: Bencher<'_, '_>, keys: u64) {
-    let mut bench = Bench::with_keys(keys);
+    let mut bench = KeyspaceBench::with_keys(keys);
     bencher.bench_local(|| {
-        let mut cursor = bench.state.begin_snapshot();
+        let mut cursor = bench.state.start_snapshot();
         let mut bytes = 0;
         while let Some(chunk) = bench.state.next_chunk(&mut cursor, 1 << 16).expect("pinned") {
             bytes += chunk.len();
@@ -114,38 +116,42 @@ fn snapshot(bencher: Bencher<'_, '_>, keys: u64) {
 
 #[divan::bench(args = [10_000, 1_000_000], sample_count = 3, sample_size = 1)]
 fn restore(bencher: Bencher<'_, '_>, keys: u64) {
-    let mut bench = Bench::with_keys(keys);
-    let mut cursor = bench.state.begin_snapshot();
+    let mut bench = KeyspaceBench::with_keys(keys);
+    let mut cursor = bench.state.start_snapshot();
     let mut chunks = Vec::new();
     while let Some(chunk) = bench.state.next_chunk(&mut cursor, 1 << 20).expect("pinned") {
         chunks.push(chunk);
     }
     drop(bench);
     bencher.bench_local(|| {
-        let mut restore = Restore::new(Held::default());
+        let mut restore = KeyspacesRestorer::new(HoldLimits::default());
         chunks.iter().for_each(|chunk| restore.push(chunk).expect("whole"));
         restore.finish().expect("whole")
     });
 }
 
 /// Few keys, short values and a short history, as in simulated runs.
-struct Tiny {
-    bench: Bench,
-    requests: Vec<Request>,
+struct TinyBench {
+    bench: KeyspaceBench,
+    requests: Vec<CommandRequest>,
 }
 
-impl Tiny {
+impl TinyBench {
     /// With `client` zero, puts without a session.
     fn new(client: u64) -> Self {
         let age = Duration::from_secs(1);
         let history = HistoryBudget { bytes: 4096, age, revisions_min: 50 };
-        let state = Keyspaces::new(Config { history, ..Config::default() });
-        let mut bench = Bench { state, index: 0 };
+        let state = Keyspaces::new(KeyspacesConfig { history, ..KeyspacesConfig::default() });
+        let mut bench = KeyspaceBench { state, index: 0 };
         bench.apply(&request(Command::SessionOpen));
         let put = |n: u64| {
             let put = Put::new(SYNOD, format!("k{}", n % 20), format!("value {n}"));
-            Request {
-                origin: Origin { client: ClientId::new(client), sequence: n, signature: None },
+            CommandRequest {
+                origin: RequestOrigin {
+                    client: ClientId::new(client),
+                    sequence: n,
+                    signature: None,
+                },
                 time: Time::from_nanos(1_000_000 * n),
                 command: Command::Txn(Txn::new(vec![Op::Put(put)])),
             }
@@ -165,7 +171,7 @@ impl Tiny {
 
     fn snapshot(&mut self) -> Vec<Vec<u8>> {
         let state = &mut self.bench.state;
-        let mut cursor = state.begin_snapshot();
+        let mut cursor = state.start_snapshot();
         let mut chunks = Vec::new();
         while let Some(chunk) = state.next_chunk(&mut cursor, 1 << 16).expect("pinned") {
             chunks.push(chunk);
@@ -179,34 +185,34 @@ impl Tiny {
 fn tiny_apply(bencher: Bencher<'_, '_>) {
     bencher
         .counter(divan::counter::ItemsCount::new(500_usize))
-        .with_inputs(|| Tiny::new(0))
-        .bench_local_refs(Tiny::run);
+        .with_inputs(|| TinyBench::new(0))
+        .bench_local_refs(TinyBench::run);
 }
 
 #[divan::bench]
 fn tiny_apply_in_session(bencher: Bencher<'_, '_>) {
     bencher
         .counter(divan::counter::ItemsCount::new(500_usize))
-        .with_inputs(|| Tiny::new(1))
-        .bench_local_refs(Tiny::run);
+        .with_inputs(|| TinyBench::new(1))
+        .bench_local_refs(TinyBench::run);
 }
 
 #[divan::bench]
 fn tiny_digest(bencher: Bencher<'_, '_>) {
-    let tiny = Tiny::new(1);
+    let tiny = TinyBench::new(1);
     bencher.bench_local(|| tiny.bench.state.digest());
 }
 
 #[divan::bench]
 fn tiny_new(bencher: Bencher<'_, '_>) {
-    bencher.bench_local(|| Keyspaces::new(Config::default()));
+    bencher.bench_local(|| Keyspaces::new(KeyspacesConfig::default()));
 }
 
 #[divan::bench]
 fn tiny_new_and_first_put(bencher: Bencher<'_, '_>) {
     let put = put("k");
     bencher.bench_local(|| {
-        let mut state = Keyspaces::new(Config::default());
+        let mut state = Keyspaces::new(KeyspacesConfig::default());
         state.apply(LogIndex::new(1), &put).expect("accepted");
         state
     });
@@ -214,9 +220,9 @@ fn tiny_new_and_first_put(bencher: Bencher<'_, '_>) {
 
 #[divan::bench]
 fn tiny_restore(bencher: Bencher<'_, '_>) {
-    let chunks = Tiny::new(1).snapshot();
+    let chunks = TinyBench::new(1).snapshot();
     bencher.bench_local(|| {
-        let mut restore = Restore::new(Held::default());
+        let mut restore = KeyspacesRestorer::new(HoldLimits::default());
         chunks.iter().for_each(|chunk| restore.push(chunk).expect("whole"));
         restore.finish().expect("whole")
     });
@@ -224,6 +230,6 @@ fn tiny_restore(bencher: Bencher<'_, '_>) {
 
 #[divan::bench]
 fn tiny_snapshot(bencher: Bencher<'_, '_>) {
-    let mut tiny = Tiny::new(1);
+    let mut tiny = TinyBench::new(1);
     bencher.bench_local(|| tiny.snapshot());
 }

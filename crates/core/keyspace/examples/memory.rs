@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use synod_base::{KeyspaceId, LogIndex, Time};
 use synod_keyspace::{
-    Command, Config, Held, Keyspaces, Op, Origin, Put, Request, Restore, SnapshotCursor, Txn,
+    Command, CommandRequest, HoldLimits, Keyspaces, KeyspacesConfig, KeyspacesRestorer, Op, Put,
+    RequestOrigin, SnapshotCursor, Txn,
 };
 
 const KEYS: u64 = 1_000_000;
@@ -31,7 +32,7 @@ fn main() {
 }
 
 fn fill(path: &str) {
-    let (mut state, mut index) = (Keyspaces::new(Config::default()), 0);
+    let (mut state, mut index) = (Keyspaces::new(KeyspacesConfig::default()), 0);
     println!("empty: {} MB", resident_mb());
     let started = Instant::now();
     for n in 0..KEYS {
@@ -40,19 +41,19 @@ fn fill(path: &str) {
     let rate = KEYS as f64 / started.elapsed().as_secs_f64();
     println!("{KEYS} puts: {rate:.0} per second, {} MB", resident_mb());
     println!("{:?}", state.stats(KeyspaceId::new(1)).expect("born with it"));
-    let before = puts(&mut state, &mut index, 200_000, None);
+    let before = measure_puts(&mut state, &mut index, 200_000, None);
     println!(
         "puts before the snapshot: p50 {:?}, p99 {:?}, max {:?}",
         before.0, before.1, before.2
     );
-    let mut cursor = state.begin_snapshot();
-    let mut file = Snapshot::new(path.as_ref());
-    let during = puts(&mut state, &mut index, 200_000, Some((&mut cursor, &mut file)));
+    let mut cursor = state.start_snapshot();
+    let mut file = ChunkFile::new(path.as_ref());
+    let during = measure_puts(&mut state, &mut index, 200_000, Some((&mut cursor, &mut file)));
     println!(
         "puts during the snapshot: p50 {:?}, p99 {:?}, max {:?}",
         during.0, during.1, during.2
     );
-    file.rest(&mut state, &mut cursor);
+    file.write_remaining(&mut state, &mut cursor);
     println!("snapshot: {} bytes in {} chunks; {} MB", file.len, file.chunks, resident_mb());
 }
 
@@ -60,7 +61,7 @@ fn restore(path: &str) {
     use std::io::Read;
     let started = Instant::now();
     let mut file = std::io::BufReader::new(std::fs::File::open(path).expect("readable"));
-    let mut restore = Restore::new(Held::default());
+    let mut restore = KeyspacesRestorer::new(HoldLimits::default());
     let (mut len, mut chunk) = ([0; 8], Vec::new());
     while file.read_exact(&mut len).is_ok() {
         chunk.resize(usize::try_from(u64::from_le_bytes(len)).expect("short"), 0);
@@ -74,18 +75,18 @@ fn restore(path: &str) {
 
 /// Puts one by one, cutting a chunk after every tenth while a snapshot runs. Returns the median,
 /// the 99th percentile and the longest time of a put with the chunk that came before it.
-fn puts(
+fn measure_puts(
     state: &mut Keyspaces,
     index: &mut u64,
     count: u64,
-    mut snapshot: Option<(&mut SnapshotCursor, &mut Snapshot)>,
+    mut snapshot: Option<(&mut SnapshotCursor, &mut ChunkFile)>,
 ) -> (Duration, Duration, Duration) {
     let mut times = Vec::new();
     for n in 0..count {
         if let Some((cursor, file)) = &mut snapshot
             && n % 10 == 0
         {
-            file.step(state, cursor);
+            file.write_chunk(state, cursor);
         }
         let started = Instant::now();
         put(state, index, n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % KEYS);
@@ -100,23 +101,24 @@ fn put(state: &mut Keyspaces, index: &mut u64, n: u64) {
     let key = format!("/registry/pods/{n:09}");
     let put = Put::new(KeyspaceId::new(1), key, [b'v'; 256].as_slice());
     let command = Command::Txn(Txn::new(vec![Op::Put(put)]));
-    let request = Request { origin: Origin::default(), time: Time::from_nanos(1), command };
+    let request =
+        CommandRequest { origin: RequestOrigin::default(), time: Time::from_nanos(1), command };
     state.apply(LogIndex::new(*index), &request).expect("no limit is reached");
 }
 
 /// A snapshot on disk, each chunk behind its length.
-struct Snapshot {
+struct ChunkFile {
     file: std::fs::File,
     len: usize,
     chunks: usize,
 }
 
-impl Snapshot {
+impl ChunkFile {
     fn new(path: &std::path::Path) -> Self {
         Self { file: std::fs::File::create(path).expect("writable"), len: 0, chunks: 0 }
     }
 
-    fn step(&mut self, state: &mut Keyspaces, cursor: &mut SnapshotCursor) -> bool {
+    fn write_chunk(&mut self, state: &mut Keyspaces, cursor: &mut SnapshotCursor) -> bool {
         use std::io::Write;
         let Some(chunk) = state.next_chunk(cursor, CHUNK_LEN).expect("not overtaken") else {
             state.end_snapshot(cursor);
@@ -129,8 +131,8 @@ impl Snapshot {
         true
     }
 
-    fn rest(&mut self, state: &mut Keyspaces, cursor: &mut SnapshotCursor) {
-        while self.step(state, cursor) {}
+    fn write_remaining(&mut self, state: &mut Keyspaces, cursor: &mut SnapshotCursor) {
+        while self.write_chunk(state, cursor) {}
     }
 }
 

@@ -15,23 +15,23 @@ pub struct Append {
     pub keyspace: KeyspaceId,
     /// The stream's name. Its first record makes it.
     pub stream: Bytes,
-    /// What must hold, of the state before the transaction. Only [`Expect::New`] is looked at when every record is
+    /// What must hold, of the state before the transaction. Only [`AppendCondition::New`] is looked at when every record is
     /// there already.
-    pub expect: Expect,
+    pub expect: AppendCondition,
     /// What to append, in this order; nothing to expect something only.
-    pub records: Vec<Record>,
+    pub records: Vec<StreamRecord>,
 }
 
 impl Append {
     /// Appends `records` whatever the stream has.
-    pub fn new(keyspace: KeyspaceId, stream: impl Into<Bytes>, records: Vec<Record>) -> Self {
-        Self { keyspace, stream: stream.into(), expect: Expect::Any, records }
+    pub fn new(keyspace: KeyspaceId, stream: impl Into<Bytes>, records: Vec<StreamRecord>) -> Self {
+        Self { keyspace, stream: stream.into(), expect: AppendCondition::Any, records }
     }
 }
 
 /// What an append needs to hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Expect {
+pub enum AppendCondition {
     /// Nothing.
     Any,
     /// None of the records is there already, as far as that is remembered. So a request that is sent again is refused
@@ -43,7 +43,7 @@ pub enum Expect {
     /// caller had looked when it decided.
     Unmatched {
         /// Which records would change the decision.
-        query: Query,
+        query: RecordQuery,
         /// Where the caller stopped reading.
         after: Position,
     },
@@ -51,47 +51,47 @@ pub enum Expect {
 
 /// Describes records: those that one of its criteria fits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Query {
-    pub any: Vec<Criterion>,
+pub struct RecordQuery {
+    pub any: Vec<RecordCriterion>,
 }
 
 /// Fits records of one of the kinds that have all the tags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Criterion {
+pub struct RecordCriterion {
     /// The kinds; every kind when there is none.
     pub kinds: Vec<Bytes>,
     pub tags: Vec<Bytes>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Record {
+pub struct StreamRecord {
     /// What kind of thing, as `order.placed`.
     pub kind: Bytes,
     /// What it concerns, as `order:7`.
     pub tags: Vec<Bytes>,
     /// What makes it one of a kind. A second record with the same is acknowledged and not stored, as long as the first
     /// is among the newest million.
-    pub once: Option<Bytes>,
+    pub dedup_key: Option<Bytes>,
     /// The rest. The store never looks into it.
     pub body: Bytes,
 }
 
-impl Record {
+impl StreamRecord {
     /// Returns the record's stored size in `stream`, in bytes.
     pub(crate) fn weight(&self, stream: &[u8]) -> u64 {
         let tags: usize = self.tags.iter().map(|tag| 4 + tag.len()).sum();
-        let once = self.once.as_ref().map_or(0, |once| 4 + once.len());
-        let names = stream.len() + self.kind.len() + tags + once;
+        let dedup_key = self.dedup_key.as_ref().map_or(0, |dedup_key| 4 + dedup_key.len());
+        let names = stream.len() + self.kind.len() + tags + dedup_key;
         (RECORD_OVERHEAD + names + self.body.len()) as u64
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Pick {
+pub enum RecordSelector {
     /// All of the keyspace after a position, in their order.
     After(Position),
     /// The one at a position, the one before it in its stream, and so on.
-    Back(Position),
+    BackwardFrom(Position),
     /// The last one of a stream, and back from there.
     Last(Bytes),
     /// Those of a stream after a revision, in their order.
@@ -104,19 +104,19 @@ pub enum Pick {
 
 /// Where a stored record belongs, without what it says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AppendedHead {
+pub struct StoredRecordHeader {
     pub stream: NameHash,
     /// Its place in the stream, from 1.
     pub revision: Revision,
     /// Its place in the keyspace.
     pub position: Position,
     /// That of the stream's record before it; zero for none.
-    pub before: Position,
+    pub prev_position: Position,
     /// The agreed time.
     pub time: Time,
 }
 
-impl Appended {
+impl StoredRecord {
     /// Bytes that it has in its file.
     #[must_use]
     pub fn weight(&self) -> u64 {
@@ -125,15 +125,21 @@ impl Appended {
 
     /// Where it belongs.
     #[must_use]
-    pub fn head(&self) -> AppendedHead {
-        let Self { revision, position, before, time, .. } = *self;
-        AppendedHead { stream: NameHash::of(&self.stream), revision, position, before, time }
+    pub fn header(&self) -> StoredRecordHeader {
+        let Self { revision, position, prev_position, time, .. } = *self;
+        StoredRecordHeader {
+            stream: NameHash::new(&self.stream),
+            revision,
+            position,
+            prev_position,
+            time,
+        }
     }
 }
 
 /// A record that an entry stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct StoredRecord {
     pub keyspace: KeyspaceId,
     pub stream: Bytes,
     /// Its place in the stream, from 1.
@@ -141,8 +147,8 @@ pub struct Appended {
     /// Its place in the keyspace.
     pub position: Position,
     /// That of the stream's record before it; zero for none.
-    pub before: Position,
+    pub prev_position: Position,
     /// The agreed time.
     pub time: Time,
-    pub record: Record,
+    pub record: StreamRecord,
 }

@@ -3,7 +3,7 @@
 use synod_base::{Bytes, Revision};
 
 use crate::write_set::WriteSet;
-use crate::{Append, Command, DeleteRange, Error, Limits, Op, Txn};
+use crate::{Append, Command, DeleteRange, Error, Op, RequestLimits, Txn};
 
 /// How deep transactions may be nested. Part of the format: decoders refuse what goes deeper.
 pub const NESTING_MAX: usize = 16;
@@ -13,7 +13,7 @@ const TAGS_MAX: usize = 16;
 
 /// Nobody moves a keyspace on past this. Clients of etcd count revisions with a sign, and there must
 /// be room to go on.
-const PAST_MAX: Revision = Revision::new(1 << 62);
+const SKIP_TARGET_MAX: Revision = Revision::new(1 << 62);
 
 impl Command {
     /// Refuses what every state refuses: too many or too deeply nested operations, empty keys,
@@ -22,12 +22,12 @@ impl Command {
     ///
     /// # Errors
     /// What applying the command would answer.
-    pub fn check(&self, limits: &Limits) -> Result<(), Error> {
+    pub fn check(&self, limits: &RequestLimits) -> Result<(), Error> {
         match self {
             Self::LeaseRevokeIf { compares, .. } => {
                 compares.iter().try_for_each(|compare| compare.range.check())
             }
-            Self::SkipRevisions { past, .. } => check_past(*past),
+            Self::SkipRevisions { past, .. } => check_skip_target(*past),
             Self::Txn(txn) => check_txn(txn, limits),
             Self::Compact { .. }
             | Self::CreateKeyspace { .. }
@@ -45,18 +45,18 @@ impl Command {
     }
 }
 
-pub(crate) fn check_past(past: Revision) -> Result<(), Error> {
-    if past > PAST_MAX {
-        return Err(Error::FutureRevision { requested: past, newest: PAST_MAX });
+pub(crate) fn check_skip_target(past: Revision) -> Result<(), Error> {
+    if past > SKIP_TARGET_MAX {
+        return Err(Error::FutureRevision { requested: past, newest: SKIP_TARGET_MAX });
     }
     Ok(())
 }
 
-pub(crate) fn check_txn(txn: &Txn, limits: &Limits) -> Result<(), Error> {
+pub(crate) fn check_txn(txn: &Txn, limits: &RequestLimits) -> Result<(), Error> {
     check_shape(txn, limits.ops_max, limits.ops_max, NESTING_MAX)?;
     if needs_write_sets(txn) {
-        writes(&txn.then)?;
-        writes(&txn.otherwise)?;
+        collect_writes(&txn.then)?;
+        collect_writes(&txn.otherwise)?;
     }
     Ok(())
 }
@@ -67,7 +67,9 @@ fn check_shape(txn: &Txn, budget: usize, max: usize, levels: usize) -> Result<()
         return Err(Error::NestedTooDeep { max: NESTING_MAX });
     }
     let longest = txn.compares.len().max(txn.then.len()).max(txn.otherwise.len());
-    let Some(left) = budget.checked_sub(longest) else { return Err(Error::TooManyOps { max }) };
+    let Some(remaining) = budget.checked_sub(longest) else {
+        return Err(Error::TooManyOps { max });
+    };
     for compare in &txn.compares {
         compare.range.check()?;
     }
@@ -78,7 +80,7 @@ fn check_shape(txn: &Txn, budget: usize, max: usize, levels: usize) -> Result<()
             Op::Put(put) if put.key.is_empty() => return Err(Error::EmptyKey),
             Op::Put(_) => {}
             Op::Range(range) => range.range.check()?,
-            Op::Txn(nested) => check_shape(nested, left, max, levels - 1)?,
+            Op::Txn(nested) => check_shape(nested, remaining, max, levels - 1)?,
         }
     }
     Ok(())
@@ -107,7 +109,7 @@ fn needs_write_sets(txn: &Txn) -> bool {
 
 /// The writes of one branch, nested ones included. Puts with a suffix have no key yet; the plan
 /// checks them once they do.
-fn writes(ops: &[Op]) -> Result<WriteSet, Error> {
+fn collect_writes(ops: &[Op]) -> Result<WriteSet, Error> {
     let mut set = WriteSet::default();
     for op in ops {
         match op {
@@ -116,9 +118,9 @@ fn writes(ops: &[Op]) -> Result<WriteSet, Error> {
             Op::Put(put) if put.suffix.is_none() => set.put(put.keyspace, &put.key)?,
             Op::Put(_) | Op::Range(_) => {}
             Op::Txn(nested) => {
-                let mut either = writes(&nested.then)?;
-                either.either(writes(&nested.otherwise)?);
-                set.join(either)?;
+                let mut nested_writes = collect_writes(&nested.then)?;
+                nested_writes.merge_alternative(collect_writes(&nested.otherwise)?);
+                set.merge(nested_writes)?;
             }
         }
     }
@@ -126,7 +128,7 @@ fn writes(ops: &[Op]) -> Result<WriteSet, Error> {
 }
 
 /// `prefix` followed by `number` in `width` decimal digits.
-pub(crate) fn suffixed(prefix: &Bytes, number: u64, width: usize) -> Bytes {
+pub(crate) fn suffixed_key(prefix: &Bytes, number: u64, width: usize) -> Bytes {
     alloc::vec::Vec::from(&**prefix)
         .into_iter()
         .chain(alloc::format!("{number:0width$}").into_bytes())

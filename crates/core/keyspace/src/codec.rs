@@ -3,15 +3,15 @@
 //! Tags are fixed for good; a new variant takes a new one. Each type has golden bytes in its
 //! test.
 
-mod answer;
 mod append;
 mod command;
 mod config;
 mod kv;
 mod range;
+mod response;
 mod txn;
 
-pub(crate) use answer::{decode_answer, encode_answer};
+pub(crate) use response::{decode_result, encode_result};
 
 /// An enum of unit variants, each with its tag.
 macro_rules! unit_enum {
@@ -45,11 +45,11 @@ where
 {
     use alloc::string::String;
     let bytes = synod_base::encode_to_vec(value);
-    let found: String = bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect();
-    let wanted: String = hex.split_whitespace().collect();
-    assert_eq!(found, wanted, "the bytes of {value:?}");
+    let actual: String = bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect();
+    let expected: String = hex.split_whitespace().collect();
+    assert_eq!(actual, expected, "the bytes of {value:?}");
     assert_eq!(&synod_base::decode_all::<T>(&bytes).expect("canonical bytes decode"), value);
-    for cut in 0..bytes.len() {
-        assert!(synod_base::decode_all::<T>(&bytes[..cut]).is_err(), "cut at {cut} decodes");
+    for len in 0..bytes.len() {
+        assert!(synod_base::decode_all::<T>(&bytes[..len]).is_err(), "cut at {len} decodes");
     }
 }

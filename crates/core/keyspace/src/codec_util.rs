@@ -7,15 +7,15 @@ use synod_base::{Decode, DecodeError, Encode, Reader};
 
 /// Reads a list with `item`. Reserves no more than the input can hold, when an item takes at
 /// least `item_len_min` bytes.
-pub(crate) fn list<T>(
+pub(crate) fn decode_list<T>(
     input: &mut Reader<'_>,
     item_len_min: usize,
     mut item: impl FnMut(&mut Reader<'_>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
-    let at = input.clone();
+    let start = input.clone();
     let len = u32::decode(input)? as usize;
     if len > input.remaining() / item_len_min {
-        return Err(at.error("a list no longer than the input"));
+        return Err(start.error("a list no longer than the input"));
     }
     (0..len).map(|_| item(input)).collect()
 }
@@ -28,10 +28,10 @@ pub(crate) fn encode_duration(duration: Duration, out: &mut Vec<u8>) {
 
 pub(crate) fn decode_duration(input: &mut Reader<'_>) -> Result<Duration, DecodeError> {
     let secs = u64::decode(input)?;
-    let at = input.clone();
+    let start = input.clone();
     let nanos = u32::decode(input)?;
     if nanos >= 1_000_000_000 {
-        return Err(at.error("nanoseconds below one second"));
+        return Err(start.error("nanoseconds below one second"));
     }
     Ok(Duration::new(secs, nanos))
 }

@@ -6,13 +6,13 @@ use core::time::Duration;
 
 use synod_base::{Bytes, ClientId, KeyspaceId, LeaseId, Position, Revision, Time};
 
-use crate::{Compare, HistoryBudget, Retention, Txn};
+use crate::{Compare, HistoryBudget, RecordRetention, Txn};
 
 /// A command and who asked for it. These are the bytes of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
+pub struct CommandRequest {
     /// Who asked. Raft ignores it, PBFT checks it.
-    pub origin: Origin,
+    pub origin: RequestOrigin,
     /// Wall-clock time agreed by being in the entry, nanoseconds since the Unix epoch.
     pub time: Time,
     pub command: Command,
@@ -20,7 +20,7 @@ pub struct Request {
 
 /// Who asked for a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Origin {
+pub struct RequestOrigin {
     /// The client's session; zero for none, then the command is done as often as it is in the log.
     pub client: ClientId,
     /// The client's own counter: one number per command, the same when it is sent again. At most
@@ -48,7 +48,7 @@ pub enum Command {
         /// Live plus history bytes it may hold; zero for no limit.
         quota_bytes: u64,
     },
-    /// Lets a keyspace's oldest records go, as its [`Retention`] allows. Only a leader gives this command.
+    /// Lets a keyspace's oldest records go, as its [`RecordRetention`] allows. Only a leader gives this command.
     DropRecords {
         keyspace: KeyspaceId,
         /// The oldest record when that was decided; if it is another one by now nothing happens.
@@ -61,7 +61,7 @@ pub enum Command {
     /// Ends leases whose generation still holds; others in the batch are skipped.
     LeaseExpire {
         /// The leases with the generation that the leader saw expire.
-        expired: Vec<Expiry>,
+        expired: Vec<LeaseExpiry>,
     },
     /// Makes a lease.
     LeaseGrant {
@@ -104,7 +104,7 @@ pub enum Command {
         /// Bytes that its records may have; zero for no limit. When there is no more room, appends are refused.
         quota_bytes: Option<u64>,
         /// Which may go.
-        retention: Option<Retention>,
+        retention: Option<RecordRetention>,
     },
     /// Moves a keyspace on past a revision that was made elsewhere, and forgets its past: whoever
     /// saw the other store finds nothing here that it could take for what it knows. Does nothing
@@ -120,7 +120,7 @@ pub enum Command {
 
 /// A lease seen to expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Expiry {
+pub struct LeaseExpiry {
     pub lease: LeaseId,
     /// Its generation then. A re-granted id has another.
     pub generation: u64,

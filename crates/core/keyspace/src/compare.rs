@@ -3,7 +3,7 @@
 use core::cmp;
 
 use crate::keyspace::Keyspace;
-use crate::{Check, Compare, KeyRange, KeyValue, Ordering};
+use crate::{Compare, CompareOp, KeyCheck, KeyRange, KeyValue};
 
 impl Compare {
     /// Whether the condition holds in `keyspace`, which must be the one it names.
@@ -19,38 +19,38 @@ impl Compare {
     }
 }
 
-impl Check {
+impl KeyCheck {
     /// Whether the check holds of a key; a missing one counts as zeros and has no value.
     fn holds(&self, kv: Option<&KeyValue>) -> bool {
         match self {
             Self::Absent => kv.is_none(),
-            Self::CreateRevision(ordering, wanted) => {
-                ordering.holds(kv.map(|kv| kv.create_revision).unwrap_or_default().cmp(wanted))
+            Self::CreateRevision(ordering, expected) => {
+                ordering.holds(kv.map(|kv| kv.create_revision).unwrap_or_default().cmp(expected))
             }
-            Self::Lease(ordering, wanted) => {
+            Self::Lease(ordering, expected) => {
                 let lease = kv.and_then(|kv| kv.lease).map_or(0, synod_base::LeaseId::get);
-                ordering.holds(lease.cmp(wanted))
+                ordering.holds(lease.cmp(expected))
             }
-            Self::ModRevision(ordering, wanted) => {
-                ordering.holds(kv.map(|kv| kv.mod_revision).unwrap_or_default().cmp(wanted))
+            Self::ModRevision(ordering, expected) => {
+                ordering.holds(kv.map(|kv| kv.mod_revision).unwrap_or_default().cmp(expected))
             }
-            Self::Value(ordering, wanted) => {
-                kv.is_some_and(|kv| ordering.holds(kv.value.cmp(wanted)))
+            Self::Value(ordering, expected) => {
+                kv.is_some_and(|kv| ordering.holds(kv.value.cmp(expected)))
             }
-            Self::Version(ordering, wanted) => {
-                ordering.holds(kv.map_or(0, |kv| kv.version).cmp(wanted))
+            Self::Version(ordering, expected) => {
+                ordering.holds(kv.map_or(0, |kv| kv.version).cmp(expected))
             }
         }
     }
 }
 
-impl Ordering {
-    fn holds(self, found: cmp::Ordering) -> bool {
+impl CompareOp {
+    fn holds(self, actual: cmp::Ordering) -> bool {
         match self {
-            Self::Equal => found.is_eq(),
-            Self::Greater => found.is_gt(),
-            Self::Less => found.is_lt(),
-            Self::NotEqual => found.is_ne(),
+            Self::Equal => actual.is_eq(),
+            Self::Greater => actual.is_gt(),
+            Self::Less => actual.is_lt(),
+            Self::NotEqual => actual.is_ne(),
         }
     }
 }

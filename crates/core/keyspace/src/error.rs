@@ -67,7 +67,7 @@ pub enum Error {
     },
     /// Too much came after the position to tell whether a condition on it holds.
     #[error("too much came after position {position} to decide; read on from there and ask again")]
-    ReadOn {
+    PositionTooOld {
         /// The position that the condition named.
         position: Position,
     },
@@ -85,7 +85,7 @@ pub enum Error {
     },
     /// The records asked for are kept no longer.
     #[error("the records before position {oldest} are kept no longer; read on from there")]
-    RecordsGone { oldest: Position },
+    RecordsDropped { oldest: Position },
     /// A record that an append needs to be new is there already.
     #[error("the record is there already, at position {position}")]
     RecordExists {
@@ -103,7 +103,7 @@ pub enum Error {
         "request {sequence} of session {client} is done or too late and its answer forgotten; \
          read what it did"
     )]
-    ReplyForgotten {
+    ResponseEvicted {
         client: ClientId,
         /// The request's number.
         sequence: u64,
@@ -123,7 +123,7 @@ pub enum Error {
     /// The group holds as many keyspaces as it may.
     #[error("the group holds {max} keyspaces already")]
     TooManyKeyspaces { max: usize },
-    /// More operations than `Limits` allows.
+    /// More operations than `RequestLimits` allows.
     #[error("a transaction may hold {max} operations per list")]
     TooManyOps { max: usize },
     /// A record with too many tags.

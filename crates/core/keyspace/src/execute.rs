@@ -6,11 +6,11 @@ use synod_base::{Bytes, KeyspaceId, LogIndex, Time};
 
 use crate::check::check_txn;
 use crate::event::weight;
-use crate::keyspaces::counter_item;
-use crate::plan::Plan;
+use crate::keyspaces::counter_digest_item;
+use crate::plan::TxnPlan;
 use crate::{
-    Applied, DeleteRange, Error, Keyspaces, LeaseChange, Op, OpResponse, Outcome, Put, Txn,
-    TxnResponse, ValueChange,
+    ApplyEffects, CommandOutcome, DeleteRange, Error, Keyspaces, LeaseChange, Op, OpResponse, Put,
+    Txn, TxnResponse, ValueChange,
 };
 
 impl Keyspaces {
@@ -19,7 +19,7 @@ impl Keyspaces {
         index: LogIndex,
         now: Time,
         txn: &Txn,
-    ) -> Result<Applied, Error> {
+    ) -> Result<ApplyEffects, Error> {
         check_txn(txn, &self.config.limits)?;
         let mut plan = self.plan(txn)?;
         for (counter, next) in core::mem::take(&mut plan.counters) {
@@ -30,7 +30,12 @@ impl Keyspaces {
         let changed = self.commit(now);
         response.changed.clone_from(&changed);
         let appended = plan.appended;
-        Ok(Applied { outcome: Outcome::Txn(response), changed, appended, ..Applied::default() })
+        Ok(ApplyEffects {
+            outcome: CommandOutcome::Txn(response),
+            changed,
+            appended,
+            ..ApplyEffects::default()
+        })
     }
 
     /// Runs the branch decided. Nested answers leave `changed` to the outermost one, since all
@@ -39,10 +44,10 @@ impl Keyspaces {
         &mut self,
         index: LogIndex,
         txn: &Txn,
-        nth: &mut usize,
-        plan: &mut Plan,
+        txn_index: &mut usize,
+        plan: &mut TxnPlan,
     ) -> TxnResponse {
-        let succeeded = plan.succeeded.take(nth);
+        let succeeded = plan.succeeded.read_next(txn_index);
         let ops = txn.branch(succeeded);
         let mut responses = Vec::with_capacity(ops.len());
         for op in ops {
@@ -56,27 +61,27 @@ impl Keyspaces {
                 Op::Range(range) => {
                     OpResponse::Range(self.keyspace_mut(range.keyspace).range(range))
                 }
-                Op::Txn(nested) => OpResponse::Txn(self.execute(index, nested, nth, plan)),
+                Op::Txn(nested) => OpResponse::Txn(self.execute(index, nested, txn_index, plan)),
             });
         }
         TxnResponse { succeeded, changed: Vec::new(), responses }
     }
 
-    fn execute_put(&mut self, index: LogIndex, put: &Put, plan: &mut Plan) -> OpResponse {
+    fn execute_put(&mut self, index: LogIndex, put: &Put, plan: &mut TxnPlan) -> OpResponse {
         let key = match put.suffix {
-            Some(_) => plan.suffixed.pop_front().expect("one key per suffix"),
+            Some(_) => plan.suffixed_keys.pop_front().expect("one key per suffix"),
             None => put.key.clone(),
         };
         let keyspace = self.keyspace_mut(put.keyspace);
-        let keeps = put.value == ValueChange::Keep || put.lease == LeaseChange::Keep;
-        let kept = if keeps { keyspace.index.newest(&key) } else { None };
+        let needs_current = put.value == ValueChange::Keep || put.lease == LeaseChange::Keep;
+        let current = if needs_current { keyspace.index.newest(&key) } else { None };
         let value = match &put.value {
             ValueChange::Set(value) => value.clone(),
-            ValueChange::Keep => kept.expect("the plan checked the key").value.clone(),
+            ValueChange::Keep => current.expect("the plan checked the key").value.clone(),
         };
         let lease = match put.lease {
             LeaseChange::Clear => None,
-            LeaseChange::Keep => kept.expect("the plan checked the key").lease,
+            LeaseChange::Keep => current.expect("the plan checked the key").lease,
             LeaseChange::Set(attach) => Some(attach.lease),
         };
         let prev = keyspace.put(index, &key, value, lease);
@@ -111,9 +116,9 @@ impl Keyspaces {
     /// Sets the next number of a suffix counter.
     pub(crate) fn set_counter(&mut self, counter: &(KeyspaceId, Bytes), next: u64) {
         let (keyspace, prefix) = counter;
-        self.counters_digest.add(&counter_item(counter, next));
+        self.counters_digest.add(&counter_digest_item(counter, next));
         match self.counters.insert(counter.clone(), next) {
-            Some(old) => self.counters_digest.remove(&counter_item(counter, old)),
+            Some(old) => self.counters_digest.remove(&counter_digest_item(counter, old)),
             None => self.keyspace_mut(*keyspace).live_bytes += weight(prefix.len(), 0),
         }
     }

@@ -14,7 +14,7 @@ use synod_base::{Revision, Time};
 use crate::Event;
 
 /// A new keyspace is at revision 1 without events, so that no event lies below this.
-pub(crate) const FIRST_EVENT: Revision = Revision::new(2);
+pub(crate) const FIRST_EVENT_REVISION: Revision = Revision::new(2);
 
 /// Revisions per chunk. Small enough that a dropped chunk is a small pause for the allocator.
 const CHUNK_REVISIONS: u64 = 256;
@@ -25,29 +25,29 @@ const EVENT_OVERHEAD: u64 = 80;
 
 /// Events of dense revisions, oldest first.
 #[derive(Clone, Debug)]
-pub(crate) struct History {
-    chunks: VecDeque<Chunk>,
+pub(crate) struct EventHistory {
+    chunks: VecDeque<HistoryChunk>,
     /// The oldest revision whose events are all here.
     floor: Revision,
     /// The revision that the next push writes.
     next: Revision,
     /// Bytes of all events ever pushed. Only differences mean something.
-    total: u64,
+    total_bytes: u64,
     /// Events at the front that belong to revisions below the floor.
     leftover: usize,
 }
 
 /// The events of revisions with one quotient by [`CHUNK_REVISIONS`].
 #[derive(Clone, Debug, Default)]
-struct Chunk {
-    revisions: VecDeque<Record>,
+struct HistoryChunk {
+    revisions: VecDeque<RevisionEntry>,
     events: VecDeque<Arc<Event>>,
     /// Events already taken from the front.
-    taken: usize,
+    popped: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Record {
+struct RevisionEntry {
     /// The agreed time of the entry.
     time: Time,
     /// Bytes of all events before this revision.
@@ -56,10 +56,10 @@ struct Record {
     start: u32,
 }
 
-impl History {
+impl EventHistory {
     /// An empty history whose first revision will be `next`.
     pub(crate) fn new(next: Revision) -> Self {
-        Self { chunks: VecDeque::new(), floor: next, next, total: 0, leftover: 0 }
+        Self { chunks: VecDeque::new(), floor: next, next, total_bytes: 0, leftover: 0 }
     }
 
     /// What one event adds to the history's bytes: its own overhead and the version it superseded,
@@ -84,15 +84,15 @@ impl History {
                 if let Some(full) = full {
                     full.events.shrink_to_fit();
                 }
-                self.chunks.push_back(Chunk::sized(self.next));
+                self.chunks.push_back(HistoryChunk::starting_at(self.next));
                 self.chunks.back_mut().expect("just pushed")
             }
         };
-        let start = chunk.taken + chunk.events.len();
+        let start = chunk.popped + chunk.events.len();
         let start = u32::try_from(start).expect("a chunk holds less than 4 Gi events");
-        chunk.revisions.push_back(Record { time, total_before: self.total, start });
+        chunk.revisions.push_back(RevisionEntry { time, total_before: self.total_bytes, start });
         for event in events.drain(..) {
-            self.total += Self::cost(&event);
+            self.total_bytes += Self::cost(&event);
             chunk.events.push_back(event);
         }
         self.next = self.next.next();
@@ -110,7 +110,7 @@ impl History {
 
     /// Bytes of the events at and after `revision`.
     pub(crate) fn bytes_from(&self, revision: Revision) -> u64 {
-        self.total - self.total_before(revision)
+        self.total_bytes - self.total_before(revision)
     }
 
     /// Bytes of the events that are here although they are below `revision`.
@@ -120,7 +120,7 @@ impl History {
 
     /// When `revision` was written.
     pub(crate) fn time(&self, revision: Revision) -> Option<Time> {
-        self.locate(revision).map(|(chunk, at)| chunk.revisions[at].time)
+        self.locate(revision).map(|(chunk, offset)| chunk.revisions[offset].time)
     }
 
     /// The events of `revision`, in the order of the operations that made them. Empty outside
@@ -128,11 +128,11 @@ impl History {
     pub(crate) fn events(&self, revision: Revision) -> impl ExactSizeIterator<Item = &Arc<Event>> {
         static NONE: VecDeque<Arc<Event>> = VecDeque::new();
         match self.locate(revision) {
-            Some((chunk, at)) => {
-                let start = chunk.revisions[at].start as usize;
-                let end = chunk.revisions.get(at + 1).map(|record| record.start as usize);
-                let end = end.unwrap_or(chunk.taken + chunk.events.len());
-                chunk.events.range(start - chunk.taken..end - chunk.taken)
+            Some((chunk, offset)) => {
+                let start = chunk.revisions[offset].start as usize;
+                let end = chunk.revisions.get(offset + 1).map(|record| record.start as usize);
+                let end = end.unwrap_or(chunk.popped + chunk.events.len());
+                chunk.events.range(start - chunk.popped..end - chunk.popped)
             }
             None => NONE.range(..),
         }
@@ -153,7 +153,7 @@ impl History {
         }
         let chunk = self.chunks.front_mut().expect("leftover events are in the first chunk");
         let event = chunk.events.pop_front().expect("counted");
-        chunk.taken += 1;
+        chunk.popped += 1;
         self.leftover -= 1;
         if chunk.revisions.is_empty() && self.leftover == 0 {
             self.chunks.pop_front();
@@ -163,38 +163,38 @@ impl History {
 
     fn total_before(&self, revision: Revision) -> u64 {
         match self.locate(revision) {
-            Some((chunk, at)) => chunk.revisions[at].total_before,
+            Some((chunk, offset)) => chunk.revisions[offset].total_before,
             // Below the floor nothing is counted any more; ahead, everything is.
             None if revision < self.floor => self.total_before(self.floor),
-            None => self.total,
+            None => self.total_bytes,
         }
     }
 
-    fn locate(&self, revision: Revision) -> Option<(&Chunk, usize)> {
+    fn locate(&self, revision: Revision) -> Option<(&HistoryChunk, usize)> {
         if revision < self.floor || revision >= self.next {
             return None;
         }
         let chunk_of = |revision: Revision| revision.get() / CHUNK_REVISIONS;
         // A first chunk with nothing but leftovers ends below the floor.
         let first = if self.leftover > 0 { self.floor.get() - 1 } else { self.floor.get() };
-        let nth = chunk_of(revision) - first / CHUNK_REVISIONS;
-        let chunk = self.chunks.get(usize::try_from(nth).ok()?)?;
-        let begin = self.floor.get().max(chunk_of(revision) * CHUNK_REVISIONS);
-        let at = usize::try_from(revision.get() - begin).ok()?;
-        debug_assert!(at < chunk.revisions.len(), "revision {revision} is in its chunk");
-        Some((chunk, at))
+        let chunk_index = chunk_of(revision) - first / CHUNK_REVISIONS;
+        let chunk = self.chunks.get(usize::try_from(chunk_index).ok()?)?;
+        let chunk_start = self.floor.get().max(chunk_of(revision) * CHUNK_REVISIONS);
+        let offset = usize::try_from(revision.get() - chunk_start).ok()?;
+        debug_assert!(offset < chunk.revisions.len(), "revision {revision} is in its chunk");
+        Some((chunk, offset))
     }
 }
 
-impl Chunk {
+impl HistoryChunk {
     /// Room for what is left of the chunk that `revision` opens.
-    fn sized(revision: Revision) -> Self {
+    fn starting_at(revision: Revision) -> Self {
         let revisions = CHUNK_REVISIONS - revision.get() % CHUNK_REVISIONS;
-        let room = usize::try_from(revisions).expect("a chunk is small");
+        let capacity = usize::try_from(revisions).expect("a chunk is small");
         Self {
-            revisions: VecDeque::with_capacity(room),
-            events: VecDeque::with_capacity(room),
-            taken: 0,
+            revisions: VecDeque::with_capacity(capacity),
+            events: VecDeque::with_capacity(capacity),
+            popped: 0,
         }
     }
 }
@@ -221,26 +221,26 @@ mod tests {
     /// Events one by one off the front, over the borders of chunks and within a revision, while
     /// others are added: what is left is whole and in its place.
     #[test]
-    fn what_is_not_taken_stays_whole_and_in_its_place() {
-        let mut history = History::new(FIRST_EVENT);
-        let mut all: VecDeque<(u64, Vec<Arc<Event>>)> = VecDeque::new();
+    fn pop_leaves_remaining_revisions_intact() {
+        let mut history = EventHistory::new(FIRST_EVENT_REVISION);
+        let mut model: VecDeque<(u64, Vec<Arc<Event>>)> = VecDeque::new();
         let limit = Revision::new(u64::MAX);
         for revision in 2..4 * CHUNK_REVISIONS {
             // Many events at the ends of chunks, else one.
             let count = if revision % CHUNK_REVISIONS >= CHUNK_REVISIONS - 2 { 5 } else { 1 };
             let mut events: Vec<_> = (0..count).map(|nth| event(revision, nth)).collect();
-            all.push_back((revision, events.clone()));
+            model.push_back((revision, events.clone()));
             history.push(Time::from_nanos(revision), &mut events);
             // Once it is longer than a chunk, as many events go as come.
-            let takes = if revision > CHUNK_REVISIONS + 9 { count } else { 0 };
-            for _ in 0..takes {
-                let taken = history.pop_below(limit).expect("not empty");
-                let front = &mut all.front_mut().expect("not empty").1;
-                assert_eq!(taken, front.remove(0));
+            let pops = if revision > CHUNK_REVISIONS + 9 { count } else { 0 };
+            for _ in 0..pops {
+                let popped = history.pop_below(limit).expect("not empty");
+                let front = &mut model.front_mut().expect("not empty").1;
+                assert_eq!(popped, front.remove(0));
                 if front.is_empty() {
-                    all.pop_front();
+                    model.pop_front();
                 }
-                check(&history, &all);
+                assert_matches_model(&history, &model);
             }
         }
         while history.pop_below(limit).is_some() {}
@@ -248,10 +248,10 @@ mod tests {
         assert!(history.chunks.is_empty());
     }
 
-    fn check(history: &History, all: &VecDeque<(u64, Vec<Arc<Event>>)>) {
-        let whole = all.iter().filter(|(revision, _)| *revision >= history.floor().get());
+    fn assert_matches_model(history: &EventHistory, model: &VecDeque<(u64, Vec<Arc<Event>>)>) {
+        let complete = model.iter().filter(|(revision, _)| *revision >= history.floor().get());
         let mut bytes = 0;
-        for (revision, events) in whole {
+        for (revision, events) in complete {
             let revision = Revision::new(*revision);
             assert!(history.events(revision).eq(events.iter()), "revision {revision}");
             assert_eq!(history.time(revision), Some(Time::from_nanos(revision.get())));

@@ -15,13 +15,13 @@ use crate::{KeyRange, KeyValue};
 ///
 /// A key with one version costs one tree slot of 32 bytes; its bytes are shared with the version.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Index {
-    keys: BTreeMap<Bytes, Versions>,
+pub(crate) struct KeyIndex {
+    keys: BTreeMap<Bytes, KeyVersions>,
 }
 
-impl Index {
+impl KeyIndex {
     /// Builds the index from keys in ascending order, in densely filled nodes.
-    pub(crate) fn from_sorted(keys: Vec<(Bytes, Versions)>) -> Self {
+    pub(crate) fn from_sorted(keys: Vec<(Bytes, KeyVersions)>) -> Self {
         Self { keys: keys.into_iter().collect() }
     }
 
@@ -30,7 +30,7 @@ impl Index {
         self.keys.get(key).map(|versions| &versions.newest).filter(|kv| !kv.is_tombstone())
     }
 
-    pub(crate) fn versions(&self, key: &[u8]) -> Option<&Versions> {
+    pub(crate) fn versions(&self, key: &[u8]) -> Option<&KeyVersions> {
         self.keys.get(key)
     }
 
@@ -45,13 +45,13 @@ impl Index {
             btree_map::Entry::Occupied(mut entry) => {
                 let versions = entry.get_mut();
                 let kv = Arc::new(make(Some(&versions.newest)));
-                let before = Arc::clone(&versions.newest);
+                let prev = Arc::clone(&versions.newest);
                 versions.push(Arc::clone(&kv));
-                (kv, Some(before))
+                (kv, Some(prev))
             }
             btree_map::Entry::Vacant(entry) => {
                 let kv = Arc::new(make(None));
-                entry.insert(Versions::new(Arc::clone(&kv)));
+                entry.insert(KeyVersions::new(Arc::clone(&kv)));
                 (kv, None)
             }
         }
@@ -71,25 +71,25 @@ impl Index {
     pub(crate) fn range<'a>(
         &'a self,
         range: &'a KeyRange,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Versions)> {
-        self.rest_of(range, None)
+    ) -> impl Iterator<Item = (&'a Bytes, &'a KeyVersions)> {
+        self.range_after(range, None)
     }
 
     /// The keys of `range` after `after`, or all, with all their versions, in key order.
-    pub(crate) fn rest_of<'a>(
+    pub(crate) fn range_after<'a>(
         &'a self,
         range: &'a KeyRange,
         after: Option<&'a [u8]>,
-    ) -> btree_map::Range<'a, Bytes, Versions> {
+    ) -> btree_map::Range<'a, Bytes, KeyVersions> {
         let (from, to) = range.bounds();
         self.keys.range::<[u8], _>((after.map_or(from, Bound::Excluded), to))
     }
 
     /// The keys after `after`, or all, with all their versions, in key order.
-    pub(crate) fn after<'a>(
+    pub(crate) fn iter_after<'a>(
         &'a self,
         after: Option<&'a [u8]>,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Versions)> {
+    ) -> impl Iterator<Item = (&'a Bytes, &'a KeyVersions)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.keys.range::<[u8], _>((from, Bound::Unbounded))
     }
@@ -105,7 +105,7 @@ impl Index {
 
 /// The versions of one key, of ascending revisions. Never empty.
 #[derive(Clone, Debug)]
-pub(crate) struct Versions {
+pub(crate) struct KeyVersions {
     newest: Arc<KeyValue>,
     /// Boxed because most keys have one version. A deque because compaction takes from the front
     /// while writes add at the back.
@@ -113,7 +113,7 @@ pub(crate) struct Versions {
     older: Option<Box<VecDeque<Arc<KeyValue>>>>,
 }
 
-impl Versions {
+impl KeyVersions {
     pub(crate) fn new(kv: Arc<KeyValue>) -> Self {
         Self { newest: kv, older: None }
     }
@@ -134,8 +134,8 @@ impl Versions {
             return Some(&self.newest);
         }
         let older = self.older.as_deref()?;
-        let seen = older.partition_point(|kv| kv.mod_revision <= revision);
-        seen.checked_sub(1).map(|last| &older[last])
+        let visible = older.partition_point(|kv| kv.mod_revision <= revision);
+        visible.checked_sub(1).map(|last| &older[last])
     }
 
     /// All versions, oldest first.
@@ -145,17 +145,17 @@ impl Versions {
 
     /// Returns whether nothing is left.
     fn trim(&mut self, revision: Revision) -> bool {
-        let gone = |kv: &KeyValue| {
+        let is_obsolete = |kv: &KeyValue| {
             kv.mod_revision < revision || (kv.mod_revision == revision && kv.is_tombstone())
         };
         if let Some(older) = self.older.as_deref_mut() {
-            while older.front().is_some_and(|kv| gone(kv)) {
+            while older.front().is_some_and(|kv| is_obsolete(kv)) {
                 older.pop_front();
             }
             if older.is_empty() {
                 self.older = None;
             }
         }
-        self.older.is_none() && self.newest.mod_revision == revision && gone(&self.newest)
+        self.older.is_none() && self.newest.mod_revision == revision && is_obsolete(&self.newest)
     }
 }

@@ -6,17 +6,17 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, Digest, Encode, KeyspaceId, LeaseId, LogIndex, Revision, Time};
 
-use crate::history::{FIRST_EVENT, History};
-use crate::index::Index;
-use crate::streams::{Kept, Streams};
+use crate::history::{EventHistory, FIRST_EVENT_REVISION};
+use crate::index::KeyIndex;
+use crate::streams::{RetentionState, StreamTable};
 use crate::{Error, Event, HistoryBudget, KeyValue};
 
 /// The most revisions that one entry compacts by budget. It bounds the pause after an idle hour;
 /// the rest follows with the next entries.
-const BUDGET_STEP: usize = 4096;
+const AUTO_COMPACT_STEP: usize = 4096;
 
 /// The key that marks where revisions were skipped.
-const SKIPPED: &[u8; 14] = b"\0synod/skipped";
+const SKIP_MARKER_KEY: &[u8; 14] = b"\0synod/skipped";
 
 /// An ordered map of byte keys with dense revisions.
 #[derive(Clone, Debug)]
@@ -28,9 +28,9 @@ pub(crate) struct Keyspace {
     pub(crate) history_budget: Option<HistoryBudget>,
     pub(crate) revision: Revision,
     pub(crate) compaction: Revision,
-    pub(crate) index: Index,
-    pub(crate) history: History,
-    pub(crate) streams: Streams,
+    pub(crate) index: KeyIndex,
+    pub(crate) history: EventHistory,
+    pub(crate) streams: StreamTable,
     /// Live keys.
     pub(crate) keys: u64,
     /// Weight of the live keys and of the suffix counters.
@@ -38,14 +38,14 @@ pub(crate) struct Keyspace {
     /// Events of the revision being written.
     pub(crate) pending: Vec<Arc<Event>>,
     /// How many events the newest revision was written with.
-    pub(crate) added: usize,
+    pub(crate) last_event_count: usize,
     pub(crate) digest: Digest,
     scratch: Vec<u8>,
-    empty: Bytes,
+    tombstone_value: Bytes,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stats {
+pub struct KeyspaceStats {
     pub revision: Revision,
     /// The oldest readable revision.
     pub compaction: Revision,
@@ -71,7 +71,7 @@ impl Keyspace {
         name: String,
         quota_bytes: u64,
         revision: Revision,
-        history: History,
+        history: EventHistory,
     ) -> Self {
         Self {
             id,
@@ -80,21 +80,21 @@ impl Keyspace {
             history_budget: None,
             revision,
             compaction: Revision::ZERO,
-            index: Index::default(),
+            index: KeyIndex::default(),
             history,
-            streams: Streams::default(),
+            streams: StreamTable::default(),
             keys: 0,
             live_bytes: 0,
             pending: Vec::new(),
-            added: 0,
+            last_event_count: 0,
             digest: Digest::default(),
             scratch: Vec::new(),
-            empty: Bytes::default(),
+            tombstone_value: Bytes::default(),
         }
     }
 
-    pub(crate) fn stats(&self) -> Stats {
-        Stats {
+    pub(crate) fn stats(&self) -> KeyspaceStats {
+        KeyspaceStats {
             revision: self.revision,
             compaction: self.compaction,
             keys: self.keys,
@@ -117,7 +117,7 @@ impl Keyspace {
 
     /// Revisions whose events are readable.
     fn revisions(&self) -> u64 {
-        let oldest = self.compaction.max(FIRST_EVENT);
+        let oldest = self.compaction.max(FIRST_EVENT_REVISION);
         self.history.next().get().saturating_sub(oldest.get())
     }
 
@@ -134,7 +134,7 @@ impl Keyspace {
     }
 
     /// The revision being written, which readers in the same transaction see already.
-    pub(crate) fn writing(&self) -> Revision {
+    pub(crate) fn pending_revision(&self) -> Revision {
         self.revision.next()
     }
 
@@ -146,22 +146,22 @@ impl Keyspace {
         value: Bytes,
         lease: Option<LeaseId>,
     ) -> Option<Arc<KeyValue>> {
-        let revision = self.writing();
-        let (kv, before) = self.index.write(key, |before| {
-            let (key, create_revision, version) = match before {
-                Some(before) if !before.is_tombstone() => {
-                    (before.key.clone(), before.create_revision, before.version + 1)
+        let revision = self.pending_revision();
+        let (kv, newest) = self.index.write(key, |newest| {
+            let (key, create_revision, version) = match newest {
+                Some(newest) if !newest.is_tombstone() => {
+                    (newest.key.clone(), newest.create_revision, newest.version + 1)
                 }
                 Some(tombstone) => (tombstone.key.clone(), revision, 1),
                 None => (key.clone(), revision, 1),
             };
             KeyValue { key, value, create_revision, mod_revision: revision, version, lease }
         });
-        let prev = before.filter(|kv| !kv.is_tombstone());
+        let prev = newest.filter(|kv| !kv.is_tombstone());
         if let Some(prev) = &prev {
-            self.count_out(prev);
+            self.untrack_live(prev);
         }
-        self.count_in(&kv);
+        self.track_live(&kv);
         self.pending.push(Arc::new(Event { index, kv, prev: prev.clone() }));
         prev
     }
@@ -169,10 +169,10 @@ impl Keyspace {
     /// Deletes a live key and returns its last version.
     pub(crate) fn delete(&mut self, index: LogIndex, key: &Bytes) -> Option<Arc<KeyValue>> {
         self.index.newest(key)?;
-        let mod_revision = self.writing();
-        let value = self.empty.clone();
-        let (kv, prev) = self.index.write(key, |before| KeyValue {
-            key: before.map_or_else(|| key.clone(), |before| before.key.clone()),
+        let mod_revision = self.pending_revision();
+        let value = self.tombstone_value.clone();
+        let (kv, prev) = self.index.write(key, |newest| KeyValue {
+            key: newest.map_or_else(|| key.clone(), |newest| newest.key.clone()),
             value,
             create_revision: Revision::ZERO,
             mod_revision,
@@ -180,7 +180,7 @@ impl Keyspace {
             lease: None,
         });
         if let Some(prev) = &prev {
-            self.count_out(prev);
+            self.untrack_live(prev);
         }
         self.pending.push(Arc::new(Event { index, kv, prev: prev.clone() }));
         prev
@@ -191,50 +191,51 @@ impl Keyspace {
         if self.pending.is_empty() {
             return None;
         }
-        self.added = self.pending.len();
+        self.last_event_count = self.pending.len();
         self.history.push(time, &mut self.pending);
         self.revision = self.revision.next();
         Some(self.revision)
     }
 
     /// Compacts what is past its budget, or else the group's. Returns the new compaction revision if it rose.
-    pub(crate) fn keep_budget(
+    pub(crate) fn enforce_budget(
         &mut self,
-        groups: &HistoryBudget,
+        group_budget: &HistoryBudget,
         now: Time,
         feature_level: u32,
     ) -> Option<Revision> {
-        let budget = self.history_budget.unwrap_or(*groups);
-        let room = self.history_room(feature_level);
-        let bytes_max = budget.bytes.min(room);
-        let mut oldest = self.compaction.max(FIRST_EVENT);
-        let mut rose = false;
-        for _ in 0..BUDGET_STEP {
-            let kept = self.history.next().get().saturating_sub(oldest.get());
+        let budget = self.history_budget.unwrap_or(*group_budget);
+        let capacity = self.history_capacity(feature_level);
+        let bytes_max = budget.bytes.min(capacity);
+        let mut oldest = self.compaction.max(FIRST_EVENT_REVISION);
+        let mut advanced = false;
+        for _ in 0..AUTO_COMPACT_STEP {
+            let retained = self.history.next().get().saturating_sub(oldest.get());
             // The first release let the newest revisions take more.
-            let fills = feature_level >= 3 && self.history.bytes_from(oldest) > room;
-            if kept <= 1 || !fills && kept <= budget.revisions_min {
+            let over_capacity = feature_level >= 3 && self.history.bytes_from(oldest) > capacity;
+            if retained <= 1 || !over_capacity && retained <= budget.revisions_min {
                 break;
             }
-            let old = self.history.time(oldest).is_some_and(|time| now.since(time) > budget.age);
-            if !old && self.history.bytes_from(oldest) <= bytes_max {
+            let is_expired =
+                self.history.time(oldest).is_some_and(|time| now.since(time) > budget.age);
+            if !is_expired && self.history.bytes_from(oldest) <= bytes_max {
                 break;
             }
             oldest = oldest.next();
-            rose = true;
+            advanced = true;
         }
-        if rose {
+        if advanced {
             self.compaction = oldest;
         }
-        rose.then_some(oldest)
+        advanced.then_some(oldest)
     }
 
     /// Bytes of the quota that the history may take: half of it, and from the level on at which history makes room
     /// for keys, no more than these leave.
-    fn history_room(&self, feature_level: u32) -> u64 {
+    fn history_capacity(&self, feature_level: u32) -> u64 {
         match self.quota_bytes {
             0 => u64::MAX,
-            quota if Self::history_makes_room(feature_level) => {
+            quota if Self::history_is_reclaimable(feature_level) => {
                 quota.saturating_sub(self.live_bytes).min(quota / 2)
             }
             quota => quota / 2,
@@ -242,13 +243,13 @@ impl Keyspace {
     }
 
     /// Whether history goes when keys need its room. Members of earlier releases would keep it.
-    fn history_makes_room(feature_level: u32) -> bool {
+    fn history_is_reclaimable(feature_level: u32) -> bool {
         feature_level >= 4
     }
 
     /// Bytes that keys can't have.
     pub(crate) fn used_bytes(&self, feature_level: u32) -> u64 {
-        match Self::history_makes_room(feature_level) {
+        match Self::history_is_reclaimable(feature_level) {
             true => self.live_bytes,
             false => self.live_bytes + self.history_bytes(),
         }
@@ -256,11 +257,11 @@ impl Keyspace {
 
     /// Frees up to `room` events below the compaction revision and `hold`, and counts them out of
     /// it. Returns whether some are left.
-    pub(crate) fn trim(&mut self, hold: Option<Revision>, room: &mut usize) -> bool {
+    pub(crate) fn trim(&mut self, hold: Option<Revision>, budget: &mut usize) -> bool {
         let limit = hold.map_or(self.compaction, |hold| hold.min(self.compaction));
-        while *room > 0 {
+        while *budget > 0 {
             let Some(event) = self.history.pop_below(limit) else { return false };
-            *room -= 1;
+            *budget -= 1;
             // A created key superseded nothing: spare the search for it.
             if event.prev.is_some() || event.kv.is_tombstone() {
                 self.index.trim(&event.kv.key, event.kv.mod_revision);
@@ -272,35 +273,35 @@ impl Keyspace {
     /// Goes on `by` revisions later, without a past. Every revision has an event, so a key that
     /// nobody uses is written and deleted there.
     pub(crate) fn skip_revisions(&mut self, by: u64, index: LogIndex, time: Time) {
-        self.forget_past(self.history.next());
+        self.compact_and_trim(self.history.next());
         self.revision = Revision::new(self.revision.get().saturating_add(by));
-        self.history = History::new(self.revision.next());
-        let key = Bytes::from(SKIPPED);
+        self.history = EventHistory::new(self.revision.next());
+        let key = Bytes::from(SKIP_MARKER_KEY);
         self.put(index, &key, Bytes::default(), None);
         self.commit(time);
         self.delete(index, &key);
         self.commit(time);
-        self.forget_past(self.revision);
+        self.compact_and_trim(self.revision);
     }
 
-    fn forget_past(&mut self, compaction: Revision) {
+    fn compact_and_trim(&mut self, compaction: Revision) {
         self.compaction = compaction;
         while self.trim(None, &mut { usize::MAX }) {}
     }
 
     /// Counts a version that became live.
-    pub(crate) fn count_in(&mut self, kv: &KeyValue) {
+    pub(crate) fn track_live(&mut self, kv: &KeyValue) {
         self.keys += 1;
         self.live_bytes += kv.weight();
-        key_item(self.id, kv, &mut self.scratch);
+        key_digest_item(self.id, kv, &mut self.scratch);
         self.digest.add(&self.scratch);
     }
 
     /// Counts a version that no longer is.
-    pub(crate) fn count_out(&mut self, kv: &KeyValue) {
+    pub(crate) fn untrack_live(&mut self, kv: &KeyValue) {
         self.keys -= 1;
         self.live_bytes -= kv.weight();
-        key_item(self.id, kv, &mut self.scratch);
+        key_digest_item(self.id, kv, &mut self.scratch);
         self.digest.remove(&self.scratch);
     }
 
@@ -308,11 +309,11 @@ impl Keyspace {
     pub(crate) fn digest(&self) -> Digest {
         let mut digest = self.digest;
         digest.merge(self.streams.digest());
-        digest.add(&self.item());
+        digest.add(&self.digest_item());
         digest
     }
 
-    fn item(&self) -> Vec<u8> {
+    fn digest_item(&self) -> Vec<u8> {
         let mut item = alloc::vec![crate::digest::KEYSPACE];
         self.id.encode(&mut item);
         self.name.encode(&mut item);
@@ -325,27 +326,27 @@ impl Keyspace {
         if let Some(budget) = &self.history_budget {
             budget.encode(&mut item);
         }
-        if self.streams.kept != Kept::default() {
-            self.streams.kept.encode(&mut item);
+        if self.streams.retained != RetentionState::default() {
+            self.streams.retained.encode(&mut item);
         }
         self.streams.earlier_gaps.iter().for_each(|gap| gap.encode(&mut item));
         item
     }
 
     /// The digest computed anew from the index.
-    pub(crate) fn recomputed(&self) -> Digest {
-        let mut digest = self.streams.recomputed(self.id);
+    pub(crate) fn recomputed_digest(&self) -> Digest {
+        let mut digest = self.streams.recomputed_digest(self.id);
         let mut item = Vec::new();
         for kv in self.index.live(&crate::KeyRange::all()) {
-            key_item(self.id, kv, &mut item);
+            key_digest_item(self.id, kv, &mut item);
             digest.add(&item);
         }
-        digest.add(&self.item());
+        digest.add(&self.digest_item());
         digest
     }
 }
 
-fn key_item(keyspace: KeyspaceId, kv: &KeyValue, item: &mut Vec<u8>) {
+fn key_digest_item(keyspace: KeyspaceId, kv: &KeyValue, item: &mut Vec<u8>) {
     item.clear();
     item.push(crate::digest::KEY);
     keyspace.encode(item);

@@ -9,23 +9,24 @@ use synod_base::{
     Bytes, ClientId, Digest, Encode, KeyspaceId, LeaseId, LogIndex, Position, Revision, Time, mark,
 };
 
-use crate::check::check_past;
-use crate::codec::decode_answer;
-use crate::history::{FIRST_EVENT, History};
+use crate::check::check_skip_target;
+use crate::codec::decode_result;
+use crate::history::{EventHistory, FIRST_EVENT_REVISION};
 use crate::keyspace::Keyspace;
-use crate::lease::Leases;
-use crate::ledger::Ledger;
+use crate::lease::LeaseTable;
 use crate::name_hash::NameHash;
-use crate::pin::Pin;
-use crate::session::{Sessions, Standing};
-use crate::streams::{Head, STREAMS_MAX};
+use crate::pin::SnapshotPin;
+use crate::session::{DedupStatus, SessionTable};
+use crate::snapshot_map::SnapshotMap;
+use crate::streams::{STREAMS_MAX, StreamHead};
 use crate::{
-    Applied, AttachedKey, Command, Compare, Config, Error, Event, Expiry, Lease, OPS_MAX, OnExpiry,
-    Outcome, RangeRequest, RangeResponse, Request, Retention, Session, Stats,
+    ApplyEffects, AttachedKey, ClientSession, Command, CommandOutcome, CommandRequest, Compare,
+    Error, Event, KeyspaceStats, KeyspacesConfig, Lease, LeaseExpiry, OPS_MAX, OnExpiry,
+    RangeRequest, RangeResponse, RecordRetention,
 };
 
 /// The keyspace every group is born with.
-const SYNOD: &str = "synod";
+const SYSTEM_KEYSPACE_NAME: &str = "synod";
 const NAME_LEN_MAX: usize = 255;
 /// Events that each entry trims beside as many as it may have added.
 const TRIM_STEP: usize = 8;
@@ -33,47 +34,47 @@ const TRIM_STEP: usize = 8;
 /// A group's keyspaces with their leases: a value that entries change, deterministically.
 #[derive(Clone, Debug)]
 pub struct Keyspaces {
-    pub(crate) config: Config,
+    pub(crate) config: KeyspacesConfig,
     /// Keyspace `n` at place `n - 1`; keyspaces are never removed.
     pub(crate) keyspaces: Vec<Keyspace>,
-    pub(crate) leases: Leases,
+    pub(crate) leases: LeaseTable,
     /// The next number of each suffix counter, by keyspace and key beginning.
-    pub(crate) counters: Ledger<(KeyspaceId, Bytes), u64>,
+    pub(crate) counters: SnapshotMap<(KeyspaceId, Bytes), u64>,
     pub(crate) counters_digest: Digest,
-    pub(crate) sessions: Sessions,
+    pub(crate) sessions: SessionTable,
     pub(crate) applied: LogIndex,
     /// The newest time agreed in an entry. It never goes back, though leaders' clocks may.
     pub(crate) clock: Time,
-    pub(crate) pin: Option<Pin>,
+    pub(crate) pin: Option<SnapshotPin>,
     /// Pins made so far, so that an old cursor does not take a new pin for its own.
-    pub(crate) pins: u64,
+    pub(crate) pin_count: u64,
     /// The lowest revision that spared watchers still need, by place of the keyspace.
-    spared: Vec<Option<Revision>>,
+    history_holds: Vec<Option<Revision>>,
 }
 
 impl Keyspaces {
     /// The state before the first entry: keyspace 1, named `synod`, without quota, at revision 1.
     #[must_use]
-    pub fn new(config: Config) -> Self {
+    pub fn new(config: KeyspacesConfig) -> Self {
         let mut new = Self::empty(config);
-        new.add_keyspace(String::from(SYNOD), 0);
+        new.add_keyspace(String::from(SYSTEM_KEYSPACE_NAME), 0);
         new
     }
 
     /// Not even the first keyspace.
-    pub(crate) fn empty(config: Config) -> Self {
+    pub(crate) fn empty(config: KeyspacesConfig) -> Self {
         Self {
             config,
             keyspaces: Vec::new(),
-            leases: Leases::default(),
-            counters: Ledger::default(),
+            leases: LeaseTable::default(),
+            counters: SnapshotMap::default(),
             counters_digest: Digest::default(),
-            sessions: Sessions::default(),
+            sessions: SessionTable::default(),
             applied: LogIndex::ZERO,
             clock: Time::ZERO,
             pin: None,
-            pins: 0,
-            spared: Vec::new(),
+            pin_count: 0,
+            history_holds: Vec::new(),
         }
     }
 
@@ -101,12 +102,16 @@ impl Keyspaces {
     ///
     /// # Panics
     /// When `index` does not lie after the last one.
-    pub fn apply(&mut self, index: LogIndex, request: &Request) -> Result<Applied, Error> {
+    pub fn apply(
+        &mut self,
+        index: LogIndex,
+        request: &CommandRequest,
+    ) -> Result<ApplyEffects, Error> {
         assert!(index > self.applied, "entry {index} is applied already");
         self.applied = index;
         let now = self.clock.max(request.time);
         if request.origin.client == ClientId::new(0) {
-            return self.apply_new(index, now, &request.command);
+            return self.apply_command(index, now, &request.command);
         }
         self.apply_once(index, now, request)
     }
@@ -116,43 +121,47 @@ impl Keyspaces {
         &mut self,
         index: LogIndex,
         now: Time,
-        request: &Request,
-    ) -> Result<Applied, Error> {
+        request: &CommandRequest,
+    ) -> Result<ApplyEffects, Error> {
         let (client, sequence) = (request.origin.client, request.origin.sequence);
-        match self.sessions.standing((client, sequence), now, &self.config.sessions) {
-            Standing::Done(answer) => {
+        match self.sessions.dedup_status((client, sequence), now, &self.config.sessions) {
+            DedupStatus::Done(response) => {
                 mark!(KeyspaceReplyRepeated);
-                let answer = decode_answer(&answer).expect("answers were encoded here");
-                answer.map(|outcome| Applied { outcome, repeated: true, ..Applied::default() })
+                let response = decode_result(&response).expect("answers were encoded here");
+                response.map(|outcome| ApplyEffects {
+                    outcome,
+                    duplicate: true,
+                    ..ApplyEffects::default()
+                })
             }
-            Standing::Expired => {
+            DedupStatus::Expired => {
                 // Time may be what ended it: then it must not come back by an earlier one.
                 if self.sessions.close(client) {
                     self.set_clock(now);
                 }
                 Err(Error::SessionExpired { client })
             }
-            Standing::Forgotten => {
+            DedupStatus::Evicted => {
                 mark!(KeyspaceReplyForgotten);
-                Err(Error::ReplyForgotten { client, sequence })
+                Err(Error::ResponseEvicted { client, sequence })
             }
-            Standing::New => {
+            DedupStatus::New => {
                 self.sessions.touch(client, now);
-                let result = self.apply_new(index, now, &request.command);
+                let result = self.apply_command(index, now, &request.command);
                 let budget = &self.config.sessions;
-                self.sessions.remember(index, (client, sequence), &result, budget);
+                self.sessions.cache_result(index, (client, sequence), &result, budget);
                 self.set_clock(now);
                 result
             }
         }
     }
 
-    fn apply_new(
+    fn apply_command(
         &mut self,
         index: LogIndex,
         now: Time,
         command: &Command,
-    ) -> Result<Applied, Error> {
+    ) -> Result<ApplyEffects, Error> {
         self.check_level(command)?;
         let mut applied = match command {
             Command::Compact { keyspace, revision } => self.compact(*keyspace, *revision)?,
@@ -160,53 +169,62 @@ impl Keyspaces {
                 self.create_keyspace(name, *quota_bytes)?
             }
             Command::DropRecords { keyspace, from, below, bytes } => {
-                let streams = &mut self.keyspace_known(*keyspace)?.streams;
-                let is_due = streams.drop_before(*from, *below, *bytes);
-                let dropped = is_due.then_some((*keyspace, *below)).into_iter().collect();
-                Applied { dropped, ..Applied::default() }
+                let streams = &mut self.try_keyspace_mut(*keyspace)?.streams;
+                let did_drop = streams.drop_before(*from, *below, *bytes);
+                let dropped = did_drop.then_some((*keyspace, *below)).into_iter().collect();
+                ApplyEffects { dropped, ..ApplyEffects::default() }
             }
             Command::LeaseExpire { expired } => self.expire(index, now, expired),
             Command::LeaseGrant { id, ttl } => {
                 let lease = self.leases.grant(index, *id, *ttl, now)?;
-                Applied { outcome: Outcome::LeaseGranted(lease), ..Applied::default() }
+                ApplyEffects {
+                    outcome: CommandOutcome::LeaseGranted(lease),
+                    ..ApplyEffects::default()
+                }
             }
             Command::LeaseRevoke { id } => self.revoke(index, now, *id)?,
             Command::LeaseRevokeIf { id, keys, compares } => {
                 match self.may_revoke(*id, keys, compares)? {
                     true => self.revoke(index, now, *id)?,
-                    false => Applied::default(),
+                    false => ApplyEffects::default(),
                 }
             }
-            Command::Noop => Applied::default(),
+            Command::Noop => ApplyEffects::default(),
             Command::RaiseFeatures { level } => {
-                let Config { feature_level, limits, .. } = &mut self.config;
+                let KeyspacesConfig { feature_level, limits, .. } = &mut self.config;
                 *feature_level = (*feature_level).max(*level);
                 if *feature_level >= 2 {
                     limits.ops_max = limits.ops_max.max(OPS_MAX);
                 }
-                Applied::default()
+                ApplyEffects::default()
             }
             Command::SessionClose { client } => {
                 if !self.sessions.close(*client) {
                     return Err(Error::SessionExpired { client: *client });
                 }
-                Applied { outcome: Outcome::SessionClosed(*client), ..Applied::default() }
+                ApplyEffects {
+                    outcome: CommandOutcome::SessionClosed(*client),
+                    ..ApplyEffects::default()
+                }
             }
             Command::SessionOpen => {
                 let client = self.sessions.open(index, now, &self.config.sessions);
-                Applied { outcome: Outcome::SessionOpened(client), ..Applied::default() }
+                ApplyEffects {
+                    outcome: CommandOutcome::SessionOpened(client),
+                    ..ApplyEffects::default()
+                }
             }
             Command::SetBudgets { keyspace, quota_bytes, history } => {
-                let keyspace = self.keyspace_known(*keyspace)?;
+                let keyspace = self.try_keyspace_mut(*keyspace)?;
                 keyspace.quota_bytes = quota_bytes.unwrap_or(keyspace.quota_bytes);
                 keyspace.history_budget = history.or(keyspace.history_budget);
-                Applied::default()
+                ApplyEffects::default()
             }
             Command::SetRetention { keyspace, quota_bytes, retention } => {
-                let kept = &mut self.keyspace_known(*keyspace)?.streams.kept;
-                kept.quota_bytes = quota_bytes.unwrap_or(kept.quota_bytes);
-                kept.retention = retention.unwrap_or(kept.retention);
-                Applied::default()
+                let retained = &mut self.try_keyspace_mut(*keyspace)?.streams.retained;
+                retained.quota_bytes = quota_bytes.unwrap_or(retained.quota_bytes);
+                retained.retention = retention.unwrap_or(retained.retention);
+                ApplyEffects::default()
             }
             Command::SkipRevisions { keyspace, past } => {
                 self.skip_past(index, now, *keyspace, *past)?
@@ -214,9 +232,9 @@ impl Keyspaces {
             Command::Txn(txn) => self.apply_txn(index, now, txn)?,
         };
         self.set_clock(now);
-        let turn = self.turn(index);
-        self.keep_budgets(turn, &mut applied);
-        self.trim_step(turn, &applied);
+        let maintenance_slot = self.maintenance_slot(index);
+        self.enforce_budgets(maintenance_slot, &mut applied);
+        self.trim_step(maintenance_slot, &applied);
         Ok(applied)
     }
 
@@ -227,7 +245,7 @@ impl Keyspaces {
     }
 
     #[must_use]
-    pub fn config(&self) -> &Config {
+    pub fn config(&self) -> &KeyspacesConfig {
         &self.config
     }
 
@@ -281,7 +299,7 @@ impl Keyspaces {
     ///
     /// # Errors
     /// When the keyspace is unknown.
-    pub fn stats(&self, keyspace: KeyspaceId) -> Result<Stats, Error> {
+    pub fn stats(&self, keyspace: KeyspaceId) -> Result<KeyspaceStats, Error> {
         Ok(self.keyspace(keyspace)?.stats())
     }
 
@@ -298,16 +316,15 @@ impl Keyspaces {
     /// # Errors
     /// When the keyspace is unknown.
     pub fn oldest_record(&self, keyspace: KeyspaceId) -> Result<Position, Error> {
-        Ok(self.keyspace(keyspace)?.streams.kept.oldest)
+        Ok(self.keyspace(keyspace)?.streams.retained.oldest)
     }
 
     /// The keyspaces that need not keep all records, with what they keep at least, and the oldest record.
-    pub fn retentions(&self) -> impl Iterator<Item = (KeyspaceId, &Retention, Position)> {
-        let bounded = |keyspace: &&Keyspace| keyspace.streams.kept.retention.is_bounded();
-        self.keyspaces
-            .iter()
-            .filter(bounded)
-            .map(|Keyspace { id, streams, .. }| (*id, &streams.kept.retention, streams.kept.oldest))
+    pub fn retentions(&self) -> impl Iterator<Item = (KeyspaceId, &RecordRetention, Position)> {
+        let bounded = |keyspace: &&Keyspace| keyspace.streams.retained.retention.is_bounded();
+        self.keyspaces.iter().filter(bounded).map(|Keyspace { id, streams, .. }| {
+            (*id, &streams.retained.retention, streams.retained.oldest)
+        })
     }
 
     /// The revision of a stream's last record, and where that is. It keeps the revision when its records are gone, and
@@ -317,9 +334,9 @@ impl Keyspaces {
     /// When the keyspace is unknown.
     pub fn stream(&self, keyspace: KeyspaceId, name: &[u8]) -> Result<(Revision, Position), Error> {
         let streams = &self.keyspace(keyspace)?.streams;
-        let Head { revision, position } = streams.head(NameHash::of(name));
-        let is_there = position >= streams.kept.oldest;
-        Ok((revision, if is_there { position } else { Position::ZERO }))
+        let StreamHead { revision, position } = streams.head(NameHash::new(name));
+        let is_retained = position >= streams.retained.oldest;
+        Ok((revision, if is_retained { position } else { Position::ZERO }))
     }
 
     /// The agreed time at which a revision was written, as long as this member holds its events.
@@ -362,9 +379,12 @@ impl Keyspaces {
     }
 
     /// The open sessions, by client.
-    pub fn sessions(&self) -> impl Iterator<Item = Session> {
+    pub fn sessions(&self) -> impl Iterator<Item = ClientSession> {
         let sessions = self.sessions.table.iter();
-        sessions.map(|(client, memory)| Session { client: *client, used: memory.used })
+        sessions.map(|(client, session)| ClientSession {
+            client: *client,
+            last_used: session.last_used,
+        })
     }
 
     /// A digest of the whole state but its history: equal on all members at the same index, after
@@ -377,7 +397,7 @@ impl Keyspaces {
         for keyspace in &self.keyspaces {
             digest.merge(keyspace.digest());
         }
-        digest.add(&self.group_item());
+        digest.add(&self.group_digest_item());
         digest
     }
 
@@ -385,27 +405,31 @@ impl Keyspaces {
     /// must say. For audits and tests.
     #[must_use]
     pub fn recomputed_digest(&self) -> Digest {
-        let mut digest = self.leases.recomputed();
+        let mut digest = self.leases.recomputed_digest();
         for (counter, next) in self.counters.iter() {
-            digest.add(&counter_item(counter, *next));
+            digest.add(&counter_digest_item(counter, *next));
         }
-        digest.merge(self.sessions.recomputed());
+        digest.merge(self.sessions.recomputed_digest());
         for keyspace in &self.keyspaces {
-            digest.merge(keyspace.recomputed());
+            digest.merge(keyspace.recomputed_digest());
         }
-        digest.add(&self.group_item());
+        digest.add(&self.group_digest_item());
         digest
     }
 
     /// Keeps the events of `keyspace` from `revision` on for slow watchers and long reads, although
-    /// they may be compacted, within [`Held`](crate::Held); `None` keeps nothing. Local to this
+    /// they may be compacted, within [`HoldLimits`](crate::HoldLimits); `None` keeps nothing. Local to this
     /// member: who is spared, and for how long, is for its owner to decide.
     ///
     /// # Errors
     /// When the keyspace is unknown.
-    pub fn spare(&mut self, keyspace: KeyspaceId, revision: Option<Revision>) -> Result<(), Error> {
-        let at = self.place(keyspace)?;
-        self.spared[at] = revision;
+    pub fn hold_history(
+        &mut self,
+        keyspace: KeyspaceId,
+        revision: Option<Revision>,
+    ) -> Result<(), Error> {
+        let slot = self.slot(keyspace)?;
+        self.history_holds[slot] = revision;
         Ok(())
     }
 
@@ -429,7 +453,7 @@ impl Keyspaces {
     /// When the keyspace is unknown.
     pub fn put_initial(&mut self, id: KeyspaceId, key: &Bytes, value: Bytes) -> Result<(), Error> {
         let (index, time) = (self.applied, self.clock);
-        let keyspace = self.keyspace_known(id)?;
+        let keyspace = self.try_keyspace_mut(id)?;
         let lease = keyspace.index.newest(key).and_then(|kv| kv.lease);
         keyspace.put(index, key, value, lease);
         keyspace.commit(time);
@@ -439,56 +463,56 @@ impl Keyspaces {
     /// Frees up to `events_max` compacted events, in idle time. Returns whether more could be
     /// freed. Entries do a little of it as they apply.
     pub fn trim(&mut self, events_max: usize) -> bool {
-        let (mut room, mut more) = (events_max, false);
-        for at in 0..self.keyspaces.len() {
-            more |= self.trim_keyspace(at, &mut room);
+        let (mut budget, mut more) = (events_max, false);
+        for slot in 0..self.keyspaces.len() {
+            more |= self.trim_keyspace(slot, &mut budget);
         }
         more
     }
 
     pub(crate) fn keyspace(&self, id: KeyspaceId) -> Result<&Keyspace, Error> {
-        Ok(&self.keyspaces[self.place(id)?])
+        Ok(&self.keyspaces[self.slot(id)?])
     }
 
     pub(crate) fn keyspace_mut(&mut self, id: KeyspaceId) -> &mut Keyspace {
-        let at = self.place(id).expect("the plan checked that the keyspace exists");
-        &mut self.keyspaces[at]
+        let slot = self.slot(id).expect("the plan checked that the keyspace exists");
+        &mut self.keyspaces[slot]
     }
 
-    fn keyspace_known(&mut self, id: KeyspaceId) -> Result<&mut Keyspace, Error> {
-        let at = self.place(id)?;
-        Ok(&mut self.keyspaces[at])
+    fn try_keyspace_mut(&mut self, id: KeyspaceId) -> Result<&mut Keyspace, Error> {
+        let slot = self.slot(id)?;
+        Ok(&mut self.keyspaces[slot])
     }
 
-    fn place(&self, id: KeyspaceId) -> Result<usize, Error> {
-        let place = (id.get() as usize).checked_sub(1);
-        place.filter(|at| *at < self.keyspaces.len()).ok_or(Error::UnknownKeyspace(id))
+    fn slot(&self, id: KeyspaceId) -> Result<usize, Error> {
+        let slot = (id.get() as usize).checked_sub(1);
+        slot.filter(|slot| *slot < self.keyspaces.len()).ok_or(Error::UnknownKeyspace(id))
     }
 
-    fn create_keyspace(&mut self, name: &str, quota_bytes: u64) -> Result<Applied, Error> {
+    fn create_keyspace(&mut self, name: &str, quota_bytes: u64) -> Result<ApplyEffects, Error> {
         let outcome = match self.keyspace_named(name) {
-            Some(id) => Outcome::Keyspace { id, created: false },
+            Some(id) => CommandOutcome::Keyspace { id, created: false },
             None if name.is_empty() || name.len() > NAME_LEN_MAX => return Err(Error::InvalidName),
             None if self.keyspaces.len() >= self.config.limits.keyspaces_max => {
                 return Err(Error::TooManyKeyspaces { max: self.config.limits.keyspaces_max });
             }
             None => {
                 let id = self.add_keyspace(String::from(name), quota_bytes);
-                Outcome::Keyspace { id, created: true }
+                CommandOutcome::Keyspace { id, created: true }
             }
         };
-        Ok(Applied { outcome, ..Applied::default() })
+        Ok(ApplyEffects { outcome, ..ApplyEffects::default() })
     }
 
     fn add_keyspace(&mut self, name: String, quota_bytes: u64) -> KeyspaceId {
         let count = u32::try_from(self.keyspaces.len()).expect("limits keep keyspaces few");
         let id = KeyspaceId::new(count + 1);
         // A new keyspace is at revision 1, as in etcd, without an event.
-        let (revision, history) = (Revision::new(1), History::new(FIRST_EVENT));
+        let (revision, history) = (Revision::new(1), EventHistory::new(FIRST_EVENT_REVISION));
         let mut keyspace = Keyspace::new(id, name, quota_bytes, revision, history);
         // The cluster may have begun with a backup that was made before the keyspace first was.
-        let left_out = self.keyspaces.first().map(|first| first.streams.kept.left_out());
-        if let Some(by) = left_out.filter(|by| *by > 0) {
+        let gap_end = self.keyspaces.first().map(|first| first.streams.retained.gap_end());
+        if let Some(by) = gap_end.filter(|by| *by > 0) {
             keyspace.streams.skip_positions(id, by, self.config.feature_level);
         }
         self.push_keyspace(keyspace);
@@ -497,19 +521,23 @@ impl Keyspaces {
 
     pub(crate) fn push_keyspace(&mut self, keyspace: Keyspace) {
         self.keyspaces.push(keyspace);
-        self.spared.push(None);
+        self.history_holds.push(None);
     }
 
-    fn compact(&mut self, id: KeyspaceId, revision: Revision) -> Result<Applied, Error> {
-        let at = self.place(id)?;
-        let keyspace = &mut self.keyspaces[at];
+    fn compact(&mut self, id: KeyspaceId, revision: Revision) -> Result<ApplyEffects, Error> {
+        let slot = self.slot(id)?;
+        let keyspace = &mut self.keyspaces[slot];
         if revision <= keyspace.compaction {
             return Err(Error::Compacted { requested: revision, compacted: keyspace.compaction });
         }
         keyspace.check_readable(revision)?;
         keyspace.compaction = revision;
         let compacted = alloc::vec![(id, revision)];
-        Ok(Applied { outcome: Outcome::Compacted, compacted, ..Applied::default() })
+        Ok(ApplyEffects {
+            outcome: CommandOutcome::Compacted,
+            compacted,
+            ..ApplyEffects::default()
+        })
     }
 
     fn skip_past(
@@ -518,27 +546,36 @@ impl Keyspaces {
         now: Time,
         id: KeyspaceId,
         past: Revision,
-    ) -> Result<Applied, Error> {
-        check_past(past)?;
-        let at = self.place(id)?;
-        let by = past.get().saturating_sub(self.keyspaces[at].revision.get());
+    ) -> Result<ApplyEffects, Error> {
+        check_skip_target(past)?;
+        let slot = self.slot(id)?;
+        let by = past.get().saturating_sub(self.keyspaces[slot].revision.get());
         if by == 0 {
-            return Ok(Applied::default());
+            return Ok(ApplyEffects::default());
         }
         // It needs the past that goes.
         self.unpin();
-        let keyspace = &mut self.keyspaces[at];
+        let keyspace = &mut self.keyspaces[slot];
         keyspace.skip_revisions(by, index, now);
-        let news = alloc::vec![(id, keyspace.revision)];
-        let (changed, compacted) = (news.clone(), news);
-        Ok(Applied { outcome: Outcome::Compacted, changed, compacted, ..Applied::default() })
+        let revisions = alloc::vec![(id, keyspace.revision)];
+        let (changed, compacted) = (revisions.clone(), revisions);
+        Ok(ApplyEffects {
+            outcome: CommandOutcome::Compacted,
+            changed,
+            compacted,
+            ..ApplyEffects::default()
+        })
     }
 
-    fn revoke(&mut self, index: LogIndex, now: Time, id: LeaseId) -> Result<Applied, Error> {
+    fn revoke(&mut self, index: LogIndex, now: Time, id: LeaseId) -> Result<ApplyEffects, Error> {
         self.leases.get(id).ok_or(Error::LeaseNotFound(id))?;
-        self.end_lease(index, id);
+        self.remove_lease(index, id);
         let changed = self.commit(now);
-        Ok(Applied { outcome: Outcome::LeaseRevoked(id), changed, ..Applied::default() })
+        Ok(ApplyEffects {
+            outcome: CommandOutcome::LeaseRevoked(id),
+            changed,
+            ..ApplyEffects::default()
+        })
     }
 
     /// Whether a lease has no other keys than these, and the compares hold.
@@ -559,20 +596,24 @@ impl Keyspaces {
         Ok(attached.iter().all(|attached| keys.contains(&(attached.keyspace, &attached.key))))
     }
 
-    fn expire(&mut self, index: LogIndex, now: Time, expired: &[Expiry]) -> Applied {
-        let mut ended = Vec::new();
+    fn expire(&mut self, index: LogIndex, now: Time, expired: &[LeaseExpiry]) -> ApplyEffects {
+        let mut expired_ids = Vec::new();
         for expiry in expired {
             let lease = self.leases.get(expiry.lease);
             if lease.is_some_and(|lease| lease.generation == expiry.generation) {
-                self.end_lease(index, expiry.lease);
-                ended.push(expiry.lease);
+                self.remove_lease(index, expiry.lease);
+                expired_ids.push(expiry.lease);
             }
         }
         let changed = self.commit(now);
-        Applied { outcome: Outcome::LeaseExpired(ended), changed, ..Applied::default() }
+        ApplyEffects {
+            outcome: CommandOutcome::LeaseExpired(expired_ids),
+            changed,
+            ..ApplyEffects::default()
+        }
     }
 
-    fn end_lease(&mut self, index: LogIndex, id: LeaseId) {
+    fn remove_lease(&mut self, index: LogIndex, id: LeaseId) {
         for AttachedKey { keyspace, key, on_expiry } in self.leases.keys(id) {
             self.leases.detach(keyspace, &key, id);
             let keyspace = self.keyspace_mut(keyspace);
@@ -601,12 +642,12 @@ impl Keyspaces {
         changed
     }
 
-    fn keep_budgets(&mut self, turn: usize, applied: &mut Applied) {
-        let Applied { changed, compacted, .. } = applied;
-        let Config { history, feature_level, .. } = &self.config;
-        for at in due(turn, changed) {
-            let keyspace = &mut self.keyspaces[at];
-            if let Some(revision) = keyspace.keep_budget(history, self.clock, *feature_level) {
+    fn enforce_budgets(&mut self, maintenance_slot: usize, applied: &mut ApplyEffects) {
+        let ApplyEffects { changed, compacted, .. } = applied;
+        let KeyspacesConfig { history, feature_level, .. } = &self.config;
+        for slot in slots_to_maintain(maintenance_slot, changed) {
+            let keyspace = &mut self.keyspaces[slot];
+            if let Some(revision) = keyspace.enforce_budget(history, self.clock, *feature_level) {
                 mark!(KeyspaceBudgetCompacted);
                 compacted.retain(|(id, _)| *id != keyspace.id);
                 compacted.push((keyspace.id, revision));
@@ -616,33 +657,35 @@ impl Keyspaces {
 
     /// The place of the keyspace whose turn it is to be looked after, so that an idle keyspace's
     /// history ages away too.
-    fn turn(&self, index: LogIndex) -> usize {
-        let turn = index.get() % self.keyspaces.len() as u64;
-        usize::try_from(turn).expect("less than the number of keyspaces")
+    fn maintenance_slot(&self, index: LogIndex) -> usize {
+        let maintenance_slot = index.get() % self.keyspaces.len() as u64;
+        usize::try_from(maintenance_slot).expect("less than the number of keyspaces")
     }
 
-    fn trim_step(&mut self, turn: usize, applied: &Applied) {
-        if self.pin.is_some() && self.holds_too_much() {
+    fn trim_step(&mut self, maintenance_slot: usize, applied: &ApplyEffects) {
+        if self.pin.is_some() && self.exceeds_hold_limits() {
             mark!(KeyspaceSnapshotGivenUp);
             self.unpin();
         }
         let appended = applied.appended.first().map(|record| record.keyspace.get() as usize - 1);
-        for at in appended.into_iter().filter(|at| *at != turn).chain([turn]) {
-            let keyspace = &mut self.keyspaces[at];
+        for slot in
+            appended.into_iter().filter(|slot| *slot != maintenance_slot).chain([maintenance_slot])
+        {
+            let keyspace = &mut self.keyspaces[slot];
             keyspace.streams.sweep(keyspace.id, STREAMS_MAX);
         }
-        for at in due(turn, &applied.changed) {
-            let keyspace = &self.keyspaces[at];
+        for slot in slots_to_maintain(maintenance_slot, &applied.changed) {
+            let keyspace = &self.keyspaces[slot];
             let is_changed = applied.changed.iter().any(|(changed, _)| *changed == keyspace.id);
-            let added = if is_changed { keyspace.added } else { 0 };
-            self.trim_keyspace(at, &mut (TRIM_STEP + 2 * added));
+            let added = if is_changed { keyspace.last_event_count } else { 0 };
+            self.trim_keyspace(slot, &mut (TRIM_STEP + 2 * added));
         }
     }
 
-    fn holds_too_much(&self) -> bool {
-        let held = &self.config.held;
-        self.entries_kept() > held.entries_max
-            || self.keyspaces.iter().any(|keyspace| keyspace.held_bytes() > held.bytes_max)
+    fn exceeds_hold_limits(&self) -> bool {
+        let limits = &self.config.hold_limits;
+        self.preserved_len() > limits.entries_max
+            || self.keyspaces.iter().any(|keyspace| keyspace.held_bytes() > limits.bytes_max)
     }
 
     /// About how long a snapshot of the present state is.
@@ -659,35 +702,36 @@ impl Keyspaces {
     /// of it the snapshot is given up.
     #[must_use]
     pub fn held_thousandths(&self) -> u64 {
-        let held = &self.config.held;
+        let limits = &self.config.hold_limits;
         let thousandths = |part: u64, whole: u64| part.saturating_mul(1000) / whole.max(1);
         let bytes = self.keyspaces.iter().map(Keyspace::held_bytes).max().unwrap_or(0);
-        let entries = thousandths(self.entries_kept() as u64, held.entries_max as u64);
-        thousandths(bytes, held.bytes_max).max(entries)
+        let entries = thousandths(self.preserved_len() as u64, limits.entries_max as u64);
+        thousandths(bytes, limits.bytes_max).max(entries)
     }
 
     /// Old values of leases, counters, sessions and streams that are put aside for a snapshot.
-    fn entries_kept(&self) -> usize {
-        let leases = self.leases.table.kept() + self.leases.attachments.kept();
-        let streams: usize = self.keyspaces.iter().map(|keyspace| keyspace.streams.kept()).sum();
-        leases + self.counters.kept() + self.sessions.table.kept() + streams
+    fn preserved_len(&self) -> usize {
+        let leases = self.leases.table.preserved_len() + self.leases.attachments.preserved_len();
+        let streams: usize =
+            self.keyspaces.iter().map(|keyspace| keyspace.streams.preserved_len()).sum();
+        leases + self.counters.preserved_len() + self.sessions.table.preserved_len() + streams
     }
 
-    fn trim_keyspace(&mut self, at: usize, room: &mut usize) -> bool {
-        let keyspace = &mut self.keyspaces[at];
+    fn trim_keyspace(&mut self, slot: usize, budget: &mut usize) -> bool {
+        let keyspace = &mut self.keyspaces[slot];
         let pinned = self.pin.as_ref().and_then(|pin| pin.hold(keyspace.id));
-        let spared =
-            self.spared[at].filter(|_| keyspace.held_bytes() <= self.config.held.bytes_max);
-        let hold = match (pinned, spared) {
-            (Some(pinned), Some(spared)) => Some(pinned.min(spared)),
+        let reader_hold = self.history_holds[slot]
+            .filter(|_| keyspace.held_bytes() <= self.config.hold_limits.bytes_max);
+        let hold = match (pinned, reader_hold) {
+            (Some(pinned), Some(reader_hold)) => Some(pinned.min(reader_hold)),
             (one, other) => one.or(other),
         };
-        keyspace.trim(hold, room)
+        keyspace.trim(hold, budget)
     }
 
-    fn group_item(&self) -> Vec<u8> {
+    fn group_digest_item(&self) -> Vec<u8> {
         let mut item = alloc::vec![crate::digest::GROUP];
-        self.config.encode_agreed(&mut item);
+        self.config.encode_replicated(&mut item);
         self.clock.encode(&mut item);
         self.leases.generation.encode(&mut item);
         item
@@ -695,12 +739,15 @@ impl Keyspaces {
 }
 
 /// The places of the keyspaces that changed and of the one whose turn it is.
-fn due(turn: usize, changed: &[(KeyspaceId, Revision)]) -> impl Iterator<Item = usize> {
+fn slots_to_maintain(
+    maintenance_slot: usize,
+    changed: &[(KeyspaceId, Revision)],
+) -> impl Iterator<Item = usize> {
     let changed = changed.iter().map(|(id, _)| id.get() as usize - 1);
-    core::iter::once(turn).chain(changed.filter(move |at| *at != turn))
+    core::iter::once(maintenance_slot).chain(changed.filter(move |slot| *slot != maintenance_slot))
 }
 
-pub(crate) fn counter_item(counter: &(KeyspaceId, Bytes), next: u64) -> Vec<u8> {
+pub(crate) fn counter_digest_item(counter: &(KeyspaceId, Bytes), next: u64) -> Vec<u8> {
     let mut item = alloc::vec![crate::digest::COUNTER];
     counter.encode(&mut item);
     next.encode(&mut item);

@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, Digest, Encode, KeyspaceId, LeaseId, LogIndex, Time};
 
-use crate::ledger::Ledger;
-use crate::{Attach, Error, OnExpiry};
+use crate::snapshot_map::SnapshotMap;
+use crate::{Error, LeaseAttachment, OnExpiry};
 
 const TTL_MIN: Duration = Duration::from_secs(1);
 const TTL_MAX: Duration = Duration::from_secs(9_000_000_000);
@@ -36,16 +36,16 @@ pub(crate) type AttachmentKey = (LeaseId, KeyspaceId, Bytes);
 
 /// All leases of a group with their attachments.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Leases {
-    pub(crate) table: Ledger<LeaseId, Lease>,
-    pub(crate) attachments: Ledger<AttachmentKey, OnExpiry>,
+pub(crate) struct LeaseTable {
+    pub(crate) table: SnapshotMap<LeaseId, Lease>,
+    pub(crate) attachments: SnapshotMap<AttachmentKey, OnExpiry>,
     /// The newest generation given out.
     pub(crate) generation: u64,
     digest: Digest,
     scratch: Vec<u8>,
 }
 
-impl Leases {
+impl LeaseTable {
     pub(crate) fn get(&self, id: LeaseId) -> Option<&Lease> {
         self.table.get(&id)
     }
@@ -54,7 +54,7 @@ impl Leases {
     pub(crate) fn keys(&self, id: LeaseId) -> Vec<AttachedKey> {
         let from = (id, KeyspaceId::new(0), Bytes::default());
         self.attachments
-            .from(&from)
+            .iter_from(&from)
             .take_while(|((lease, ..), _)| *lease == id)
             .map(|((_, keyspace, key), on_expiry)| AttachedKey {
                 keyspace: *keyspace,
@@ -75,7 +75,7 @@ impl Leases {
         if !(TTL_MIN..=TTL_MAX).contains(&ttl) {
             return Err(Error::LeaseTtlOutOfRange);
         }
-        let id = if id == LeaseId::new(0) { self.free_id(index) } else { id };
+        let id = if id == LeaseId::new(0) { self.unused_id(index) } else { id };
         if self.table.get(&id).is_some() {
             return Err(Error::LeaseExists(id));
         }
@@ -87,7 +87,7 @@ impl Leases {
 
     /// Puts back a lease as it was.
     pub(crate) fn restore(&mut self, lease: Lease) {
-        lease_item(&lease, &mut self.scratch);
+        lease_digest_item(&lease, &mut self.scratch);
         self.digest.add(&self.scratch);
         self.table.insert(lease.id, lease);
     }
@@ -95,25 +95,25 @@ impl Leases {
     /// Removes a lease whose keys are detached already.
     pub(crate) fn remove(&mut self, id: LeaseId) {
         if let Some(lease) = self.table.remove(&id) {
-            lease_item(&lease, &mut self.scratch);
+            lease_digest_item(&lease, &mut self.scratch);
             self.digest.remove(&self.scratch);
         }
     }
 
-    pub(crate) fn attach(&mut self, keyspace: KeyspaceId, key: &Bytes, attach: Attach) {
-        let at = (attach.lease, keyspace, key.clone());
-        attachment_item(&at, attach.on_expiry, &mut self.scratch);
+    pub(crate) fn attach(&mut self, keyspace: KeyspaceId, key: &Bytes, attach: LeaseAttachment) {
+        let attachment = (attach.lease, keyspace, key.clone());
+        attachment_digest_item(&attachment, attach.on_expiry, &mut self.scratch);
         self.digest.add(&self.scratch);
-        if let Some(old) = self.attachments.insert(at.clone(), attach.on_expiry) {
-            attachment_item(&at, old, &mut self.scratch);
+        if let Some(old) = self.attachments.insert(attachment.clone(), attach.on_expiry) {
+            attachment_digest_item(&attachment, old, &mut self.scratch);
             self.digest.remove(&self.scratch);
         }
     }
 
     pub(crate) fn detach(&mut self, keyspace: KeyspaceId, key: &Bytes, lease: LeaseId) {
-        let at = (lease, keyspace, key.clone());
-        if let Some(old) = self.attachments.remove(&at) {
-            attachment_item(&at, old, &mut self.scratch);
+        let attachment = (lease, keyspace, key.clone());
+        if let Some(old) = self.attachments.remove(&attachment) {
+            attachment_digest_item(&attachment, old, &mut self.scratch);
             self.digest.remove(&self.scratch);
         }
     }
@@ -123,15 +123,15 @@ impl Leases {
     }
 
     /// The digest computed anew.
-    pub(crate) fn recomputed(&self) -> Digest {
+    pub(crate) fn recomputed_digest(&self) -> Digest {
         let mut digest = Digest::default();
         let mut item = Vec::new();
         for (_, lease) in self.table.iter() {
-            lease_item(lease, &mut item);
+            lease_digest_item(lease, &mut item);
             digest.add(&item);
         }
-        for (at, on_expiry) in self.attachments.iter() {
-            attachment_item(at, *on_expiry, &mut item);
+        for (attachment, on_expiry) in self.attachments.iter() {
+            attachment_digest_item(attachment, *on_expiry, &mut item);
             digest.add(&item);
         }
         digest
@@ -139,7 +139,7 @@ impl Leases {
 
     /// An id that is free, not zero, positive in signed arithmetic too (as etcd's clients want),
     /// and the same on every member.
-    fn free_id(&self, index: LogIndex) -> LeaseId {
+    fn unused_id(&self, index: LogIndex) -> LeaseId {
         // The finalizer of SplitMix64: a bijection, so ids of different entries differ.
         let mut mixed = index.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -155,17 +155,17 @@ impl Leases {
     }
 }
 
-fn lease_item(lease: &Lease, item: &mut Vec<u8>) {
+fn lease_digest_item(lease: &Lease, item: &mut Vec<u8>) {
     item.clear();
     item.push(crate::digest::LEASE);
     lease.encode(item);
 }
 
-fn attachment_item(at: &AttachmentKey, on_expiry: OnExpiry, item: &mut Vec<u8>) {
+fn attachment_digest_item(attachment: &AttachmentKey, on_expiry: OnExpiry, item: &mut Vec<u8>) {
     item.clear();
     item.push(crate::digest::ATTACHMENT);
-    at.0.encode(item);
-    at.1.encode(item);
-    at.2.encode(item);
+    attachment.0.encode(item);
+    attachment.1.encode(item);
+    attachment.2.encode(item);
     on_expiry.encode(item);
 }

@@ -4,9 +4,10 @@
 //! Every variant and field is named here, so that whoever adds one is made to say which level has it.
 
 use crate::{
-    Append, Attach, Check, Command, Compare, Criterion, DeleteRange, Expect, Expiry, HistoryBudget,
-    KeyRange, LeaseChange, OnExpiry, Op, Order, Put, Query, RangeRequest, Record, Retention,
-    RevisionFilter, Sort, SortTarget, Suffix, Txn, ValueChange,
+    Append, AppendCondition, Command, Compare, DeleteRange, HistoryBudget, KeyCheck, KeyRange,
+    KeySuffix, LeaseAttachment, LeaseChange, LeaseExpiry, OnExpiry, Op, Put, RangeRequest,
+    RangeSort, RecordCriterion, RecordQuery, RecordRetention, RevisionFilter, SortDirection,
+    SortTarget, StreamRecord, Txn, ValueChange,
 };
 
 impl Command {
@@ -24,17 +25,17 @@ impl Command {
             | Self::SessionClose { client: _ }
             | Self::SessionOpen => 1,
             Self::LeaseExpire { expired } => {
-                highest(expired, |Expiry { lease: _, generation: _ }| 1)
+                max_level(expired, |LeaseExpiry { lease: _, generation: _ }| 1)
             }
             Self::LeaseRevokeIf { id: _, keys: _, compares } => {
-                highest(compares, Compare::feature_level).max(3)
+                max_level(compares, Compare::feature_level).max(3)
             }
             Self::SetBudgets { keyspace: _, quota_bytes: _, history } => match history {
                 None | Some(HistoryBudget { bytes: _, age: _, revisions_min: _ }) => 2,
             },
             Self::DropRecords { keyspace: _, from: _, below: _, bytes: _ } => 4,
             Self::SetRetention { keyspace: _, quota_bytes: _, retention } => match retention {
-                None | Some(Retention { age: _, bytes: _, records: _ }) => 4,
+                None | Some(RecordRetention { age: _, bytes: _, records: _ }) => 4,
             },
             Self::SkipRevisions { keyspace: _, past: _ } => 2,
             Self::Txn(txn) => txn.feature_level(),
@@ -42,15 +43,15 @@ impl Command {
     }
 }
 
-fn highest<T>(parts: &[T], level: impl Fn(&T) -> u32) -> u32 {
+fn max_level<T>(parts: &[T], level: impl Fn(&T) -> u32) -> u32 {
     parts.iter().map(level).max().unwrap_or(1)
 }
 
 impl Txn {
     fn feature_level(&self) -> u32 {
         let Self { compares, then, otherwise } = self;
-        let ops = highest(then, Op::feature_level).max(highest(otherwise, Op::feature_level));
-        ops.max(highest(compares, Compare::feature_level))
+        let ops = max_level(then, Op::feature_level).max(max_level(otherwise, Op::feature_level));
+        ops.max(max_level(compares, Compare::feature_level))
     }
 }
 
@@ -58,12 +59,12 @@ impl Compare {
     fn feature_level(&self) -> u32 {
         let Self { keyspace: _, range, check } = self;
         let check = match check {
-            Check::Absent
-            | Check::CreateRevision(..)
-            | Check::Lease(..)
-            | Check::ModRevision(..)
-            | Check::Value(..)
-            | Check::Version(..) => 1,
+            KeyCheck::Absent
+            | KeyCheck::CreateRevision(..)
+            | KeyCheck::Lease(..)
+            | KeyCheck::ModRevision(..)
+            | KeyCheck::Value(..)
+            | KeyCheck::Version(..) => 1,
         };
         range.feature_level().max(check)
     }
@@ -87,12 +88,14 @@ impl Append {
     fn feature_level(&self) -> u32 {
         let Self { keyspace: _, stream: _, expect, records } = self;
         let expect = match expect {
-            Expect::Any | Expect::New | Expect::Revision(_) => 4,
-            Expect::Unmatched { query: Query { any }, after: _ } => {
-                highest(any, |Criterion { kinds: _, tags: _ }| 4)
+            AppendCondition::Any | AppendCondition::New | AppendCondition::Revision(_) => 4,
+            AppendCondition::Unmatched { query: RecordQuery { any }, after: _ } => {
+                max_level(any, |RecordCriterion { kinds: _, tags: _ }| 4)
             }
         };
-        highest(records, |Record { kind: _, tags: _, once: _, body: _ }| 4).max(expect).max(4)
+        max_level(records, |StreamRecord { kind: _, tags: _, dedup_key: _, body: _ }| 4)
+            .max(expect)
+            .max(4)
     }
 }
 
@@ -100,14 +103,14 @@ impl Put {
     fn feature_level(&self) -> u32 {
         let Self { keyspace: _, key: _, suffix, value, lease, return_prev: _ } = self;
         let suffix = match suffix {
-            None | Some(Suffix::Counter | Suffix::Revision) => 1,
+            None | Some(KeySuffix::Counter | KeySuffix::Revision) => 1,
         };
         let value = match value {
             ValueChange::Keep | ValueChange::Set(_) => 1,
         };
         let lease = match lease {
             LeaseChange::Clear | LeaseChange::Keep => 1,
-            LeaseChange::Set(Attach { lease: _, on_expiry }) => match on_expiry {
+            LeaseChange::Set(LeaseAttachment { lease: _, on_expiry }) => match on_expiry {
                 OnExpiry::Delete | OnExpiry::Detach => 1,
             },
         };
@@ -129,7 +132,10 @@ impl RangeRequest {
         } = self;
         let sort = match sort {
             None => 1,
-            Some(Sort { target, order: Order::Ascending | Order::Descending }) => match target {
+            Some(RangeSort {
+                target,
+                order: SortDirection::Ascending | SortDirection::Descending,
+            }) => match target {
                 SortTarget::CreateRevision
                 | SortTarget::Key
                 | SortTarget::ModRevision

@@ -6,11 +6,11 @@
 //! is checked in full before its first write, so that a refused one leaves no trace.
 //!
 //! Each keyspace has a *key index* (each key's versions) and a *history* (each revision's events)
-//! over the same shared versions. Readers of the past use the index, watchers are [`Cursor`]s over
+//! over the same shared versions. Readers of the past use the index, watchers are [`WatchCursor`]s over
 //! the history, snapshots use both. Compaction is an agreed revision; freeing what lies below it
 //! is each member's own affair, a few events with each entry.
 //!
-//! A request of a client's [`Session`] is done once, however often it is in the log, and answered
+//! A request of a client's [`ClientSession`] is done once, however often it is in the log, and answered
 //! each time as it was.
 //!
 //! Not here: who may do what, when a lease expires, and which watcher waits for whom. The replica
@@ -21,7 +21,6 @@
 extern crate alloc;
 
 mod append;
-mod applied;
 mod check;
 mod codec;
 mod codec_util;
@@ -29,6 +28,7 @@ mod command;
 mod compare;
 mod config;
 mod digest;
+mod effects;
 mod error;
 mod event;
 mod execute;
@@ -37,7 +37,6 @@ mod index;
 mod keyspace;
 mod keyspaces;
 mod lease;
-mod ledger;
 mod level;
 mod name_hash;
 mod pin;
@@ -47,33 +46,40 @@ mod retention_hold;
 mod scan;
 mod session;
 mod snapshot;
+mod snapshot_map;
 mod streams;
 mod txn;
 mod watch;
 mod watch_index;
 mod write_set;
 
-pub use append::{Append, Appended, AppendedHead, Criterion, Expect, Pick, Query, Record};
-pub use applied::{Applied, Outcome};
+pub use append::{
+    Append, AppendCondition, RecordCriterion, RecordQuery, RecordSelector, StoredRecord,
+    StoredRecordHeader, StreamRecord,
+};
 pub use check::NESTING_MAX;
-pub use command::{Command, Expiry, Origin, Request};
-pub use config::{Config, FEATURE_LEVEL, Held, HistoryBudget, Limits, OPS_MAX, SessionBudget};
+pub use command::{Command, CommandRequest, LeaseExpiry, RequestOrigin};
+pub use config::{
+    FEATURE_LEVEL, HistoryBudget, HoldLimits, KeyspacesConfig, OPS_MAX, RequestLimits,
+    SessionBudget,
+};
+pub use effects::{ApplyEffects, CommandOutcome};
 pub use error::Error;
 pub use event::{Event, EventKind, KeyValue};
-pub use keyspace::Stats;
+pub use keyspace::KeyspaceStats;
 pub use keyspaces::Keyspaces;
 pub use lease::{AttachedKey, Lease};
 pub use name_hash::NameHash;
 pub use range::{KeyRange, RevisionFilter};
-pub use range::{Order, RangeRequest, RangeResponse, Sort, SortTarget};
+pub use range::{RangeRequest, RangeResponse, RangeSort, SortDirection, SortTarget};
 pub use retention_hold::RETENTION_HOLDS;
-pub use scan::Scan;
-pub use session::{SESSION_WINDOW, Session};
-pub use snapshot::{Restore, RestoreError, SnapshotCursor, SnapshotLost};
-pub use streams::Retention;
+pub use scan::RangeScan;
+pub use session::{ClientSession, SESSION_WINDOW};
+pub use snapshot::{KeyspacesRestorer, RestoreError, SnapshotAbortedError, SnapshotCursor};
+pub use streams::RecordRetention;
 pub use txn::{
-    Attach, Check, Compare, DeleteRange, LeaseChange, OnExpiry, Op, OpResponse, Ordering, Put,
-    Suffix, Txn, TxnResponse, ValueChange,
+    Compare, CompareOp, DeleteRange, KeyCheck, KeySuffix, LeaseAttachment, LeaseChange, OnExpiry,
+    Op, OpResponse, Put, Txn, TxnResponse, ValueChange,
 };
-pub use watch::{Cursor, Poll, PollBudget};
+pub use watch::{PollBudget, WatchCursor, WatchPoll};
 pub use watch_index::WatchIndex;

@@ -14,7 +14,7 @@ pub struct NameHash(pub(crate) u128);
 impl NameHash {
     /// That of a name.
     #[must_use]
-    pub fn of(name: &[u8]) -> Self {
+    pub fn new(name: &[u8]) -> Self {
         use sha2::Digest as _;
         let hash = sha2::Sha256::digest(name);
         let (half, _) = hash.split_first_chunk().expect("SHA-256 has 32 bytes");

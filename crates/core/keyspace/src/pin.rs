@@ -6,12 +6,12 @@ use synod_base::{KeyspaceId, Revision};
 
 /// What the state keeps for a running snapshot.
 #[derive(Clone, Debug)]
-pub(crate) struct Pin {
+pub(crate) struct SnapshotPin {
     pub(crate) number: u64,
     pub(crate) holds: Vec<Revision>,
 }
 
-impl Pin {
+impl SnapshotPin {
     /// The revision of `keyspace` below which events may be freed; `None` when it is younger than
     /// the pin.
     pub(crate) fn hold(&self, keyspace: KeyspaceId) -> Option<Revision> {

@@ -9,42 +9,42 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, KeyspaceId, Time};
 
-use crate::check::suffixed;
+use crate::check::suffixed_key;
 use crate::event::weight;
-use crate::history::History;
+use crate::history::EventHistory;
 use crate::write_set::WriteSet;
-use crate::{Appended, Error, Keyspaces, LeaseChange, Op, Put, Suffix, Txn, ValueChange};
+use crate::{Error, KeySuffix, Keyspaces, LeaseChange, Op, Put, StoredRecord, Txn, ValueChange};
 
 const COUNTER_DIGITS: usize = 10;
 const REVISION_DIGITS: usize = 20;
 
 /// The decisions along a transaction's path, in the order of execution.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct TxnPlan {
     /// Whether the compares held, for each transaction on the path.
-    pub(crate) succeeded: Decisions,
+    pub(crate) succeeded: BranchDecisions,
     /// The keys of puts with a suffix.
-    pub(crate) suffixed: VecDeque<Bytes>,
+    pub(crate) suffixed_keys: VecDeque<Bytes>,
     /// The next numbers of the counters used.
     pub(crate) counters: BTreeMap<(KeyspaceId, Bytes), u64>,
     /// The agreed time, and the records that were stored by it.
     pub(crate) now: Time,
-    pub(crate) appended: Vec<Appended>,
+    pub(crate) appended: Vec<StoredRecord>,
     /// Bytes that puts may add, by keyspace.
     growth: BTreeMap<KeyspaceId, u64>,
     /// Bytes of records that appends may add.
-    records: BTreeMap<KeyspaceId, u64>,
+    record_growth: BTreeMap<KeyspaceId, u64>,
 }
 
 /// A list of booleans, whose first few take no allocation.
 #[derive(Debug, Default)]
-pub(crate) struct Decisions {
+pub(crate) struct BranchDecisions {
     len: usize,
     first: u64,
     rest: Vec<bool>,
 }
 
-impl Decisions {
+impl BranchDecisions {
     fn push(&mut self, decision: bool) {
         if self.len < u64::BITS as usize {
             self.first |= u64::from(decision) << self.len;
@@ -55,26 +55,26 @@ impl Decisions {
     }
 
     /// The decision at `nth`, which moves on to the next.
-    pub(crate) fn take(&self, nth: &mut usize) -> bool {
-        assert!(*nth < self.len, "each transaction on the path was decided");
-        let decision = match nth.checked_sub(u64::BITS as usize) {
+    pub(crate) fn read_next(&self, txn_index: &mut usize) -> bool {
+        assert!(*txn_index < self.len, "each transaction on the path was decided");
+        let decision = match txn_index.checked_sub(u64::BITS as usize) {
             Some(rest) => self.rest[rest],
-            None => self.first >> *nth & 1 == 1,
+            None => self.first >> *txn_index & 1 == 1,
         };
-        *nth += 1;
+        *txn_index += 1;
         decision
     }
 }
 
 impl Keyspaces {
     /// Decides and checks a transaction whose shape was checked.
-    pub(crate) fn plan(&self, txn: &Txn) -> Result<Plan, Error> {
+    pub(crate) fn plan(&self, txn: &Txn) -> Result<TxnPlan, Error> {
         self.check_keyspaces(txn)?;
-        let mut plan = Plan::default();
-        self.decide(txn, &mut plan);
+        let mut plan = TxnPlan::default();
+        self.choose_branches(txn, &mut plan);
         self.check_path(txn, &mut 0, &mut plan)?;
-        if !plan.suffixed.is_empty() {
-            let mut keys = plan.suffixed.iter();
+        if !plan.suffixed_keys.is_empty() {
+            let mut keys = plan.suffixed_keys.iter();
             path_writes(txn, &mut 0, &plan.succeeded, &mut keys, &mut WriteSet::default())?;
         }
         self.check_quotas(&plan)?;
@@ -98,40 +98,49 @@ impl Keyspaces {
         Ok(())
     }
 
-    fn decide(&self, txn: &Txn, plan: &mut Plan) {
+    fn choose_branches(&self, txn: &Txn, plan: &mut TxnPlan) {
         let succeeded = txn.compares.iter().all(|compare| {
             self.keyspace(compare.keyspace).is_ok_and(|keyspace| compare.holds(keyspace))
         });
         plan.succeeded.push(succeeded);
         for op in txn.branch(succeeded) {
             if let Op::Txn(nested) = op {
-                self.decide(nested, plan);
+                self.choose_branches(nested, plan);
             }
         }
     }
 
-    fn check_path(&self, txn: &Txn, nth: &mut usize, plan: &mut Plan) -> Result<(), Error> {
-        let succeeded = plan.succeeded.take(nth);
+    fn check_path(
+        &self,
+        txn: &Txn,
+        txn_index: &mut usize,
+        plan: &mut TxnPlan,
+    ) -> Result<(), Error> {
+        let succeeded = plan.succeeded.read_next(txn_index);
         for op in txn.branch(succeeded) {
             match op {
                 Op::Append(append) => {
-                    let planned = plan.records.entry(append.keyspace).or_default();
+                    let planned = plan.record_growth.entry(append.keyspace).or_default();
                     self.keyspace(append.keyspace)?.streams.check(append, planned)?;
                 }
                 Op::Delete(_) => {}
                 Op::Put(put) => self.check_put(put, plan)?,
                 Op::Range(range) => self.keyspace(range.keyspace)?.check_range(range)?,
-                Op::Txn(nested) => self.check_path(nested, nth, plan)?,
+                Op::Txn(nested) => self.check_path(nested, txn_index, plan)?,
             }
         }
         Ok(())
     }
 
-    fn check_put(&self, put: &Put, plan: &mut Plan) -> Result<(), Error> {
+    fn check_put(&self, put: &Put, plan: &mut TxnPlan) -> Result<(), Error> {
         let keyspace = self.keyspace(put.keyspace)?;
         let resolved = put.suffix.map(|suffix| match suffix {
-            Suffix::Counter => suffixed(&put.key, self.count(put, plan), COUNTER_DIGITS),
-            Suffix::Revision => suffixed(&put.key, keyspace.writing().get(), REVISION_DIGITS),
+            KeySuffix::Counter => {
+                suffixed_key(&put.key, self.next_counter_value(put, plan), COUNTER_DIGITS)
+            }
+            KeySuffix::Revision => {
+                suffixed_key(&put.key, keyspace.pending_revision().get(), REVISION_DIGITS)
+            }
         });
         let key = resolved.as_ref().unwrap_or(&put.key);
         if let LeaseChange::Set(attach) = put.lease {
@@ -145,31 +154,31 @@ impl Keyspaces {
             keyspace.index.newest(key).ok_or(Error::KeyNotFound)?;
         }
         if keyspace.quota_bytes > 0 {
-            let growth = weight(key.len(), value_len) + History::base_cost();
+            let growth = weight(key.len(), value_len) + EventHistory::base_cost();
             *plan.growth.entry(put.keyspace).or_default() += growth;
         }
-        plan.suffixed.extend(resolved);
+        plan.suffixed_keys.extend(resolved);
         Ok(())
     }
 
     /// Takes the next number of the counter that `put` uses.
-    fn count(&self, put: &Put, plan: &mut Plan) -> u64 {
+    fn next_counter_value(&self, put: &Put, plan: &mut TxnPlan) -> u64 {
         let counter = (put.keyspace, put.key.clone());
-        let kept = self.counters.get(&counter).copied();
-        if kept.is_none() {
+        let stored = self.counters.get(&counter).copied();
+        if stored.is_none() {
             // A new counter stays for good and counts as live bytes.
             let growth = weight(put.key.len(), 0);
             if !plan.counters.contains_key(&counter) {
                 *plan.growth.entry(put.keyspace).or_default() += growth;
             }
         }
-        let next = plan.counters.entry(counter).or_insert(kept.unwrap_or(0));
+        let next = plan.counters.entry(counter).or_insert(stored.unwrap_or(0));
         let number = *next;
         *next = number.checked_add(1).expect("a counter stays below u64::MAX");
         number
     }
 
-    fn check_quotas(&self, plan: &Plan) -> Result<(), Error> {
+    fn check_quotas(&self, plan: &TxnPlan) -> Result<(), Error> {
         for (id, growth) in &plan.growth {
             let keyspace = self.keyspace(*id)?;
             let used = keyspace.used_bytes(self.config.feature_level);
@@ -192,12 +201,12 @@ impl Txn {
 /// Collects the writes on the path with their resolved keys; refuses a key written twice.
 fn path_writes<'a>(
     txn: &Txn,
-    nth: &mut usize,
-    decisions: &Decisions,
+    txn_index: &mut usize,
+    decisions: &BranchDecisions,
     keys: &mut impl Iterator<Item = &'a Bytes>,
     set: &mut WriteSet,
 ) -> Result<(), Error> {
-    let succeeded = decisions.take(nth);
+    let succeeded = decisions.read_next(txn_index);
     for op in txn.branch(succeeded) {
         match op {
             Op::Delete(delete) => set.delete(delete.keyspace, &delete.range)?,
@@ -206,7 +215,7 @@ fn path_writes<'a>(
             }
             Op::Put(put) => set.put(put.keyspace, &put.key)?,
             Op::Append(_) | Op::Range(_) => {}
-            Op::Txn(nested) => path_writes(nested, nth, decisions, keys, set)?,
+            Op::Txn(nested) => path_writes(nested, txn_index, decisions, keys, set)?,
         }
     }
     Ok(())

@@ -74,7 +74,7 @@ pub struct RangeRequest {
     /// The most keys to return; `None` for all.
     pub limit: Option<usize>,
     /// The order of the result; `None` for key order.
-    pub sort: Option<Sort>,
+    pub sort: Option<RangeSort>,
     /// Return keys with empty values.
     pub keys_only: bool,
     pub count_only: bool,
@@ -101,9 +101,9 @@ impl RangeRequest {
 
 /// An order other than by ascending key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sort {
+pub struct RangeSort {
     pub target: SortTarget,
-    pub order: Order,
+    pub order: SortDirection,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ pub enum SortTarget {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum SortDirection {
     Ascending,
     Descending,
 }

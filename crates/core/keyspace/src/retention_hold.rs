@@ -1,4 +1,4 @@
-//! Keys that keep records beyond a keyspace's [`Retention`](crate::Retention).
+//! Keys that keep records beyond a keyspace's [`RecordRetention`](crate::RecordRetention).
 //!
 //! Only the leader reads them, when it proposes to drop records. They do not affect how entries apply.
 

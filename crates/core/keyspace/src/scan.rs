@@ -8,8 +8,8 @@ use synod_base::{Bytes, KeyspaceId, Revision};
 
 use crate::keyspace::Keyspace;
 use crate::{
-    Error, KeyRange, KeyValue, Keyspaces, Order, RangeRequest, RangeResponse, RevisionFilter, Sort,
-    SortTarget,
+    Error, KeyRange, KeyValue, Keyspaces, RangeRequest, RangeResponse, RangeSort, RevisionFilter,
+    SortDirection, SortTarget,
 };
 
 impl Keyspace {
@@ -21,31 +21,31 @@ impl Keyspace {
 
     /// Answers a request that was checked. Within a transaction, its own writes are seen.
     pub(crate) fn range(&self, request: &RangeRequest) -> RangeResponse {
-        let newest = if self.pending.is_empty() { self.revision } else { self.writing() };
-        let at = request.revision.unwrap_or(newest);
-        let mut found = Found::default();
+        let newest = if self.pending.is_empty() { self.revision } else { self.pending_revision() };
+        let read_revision = request.revision.unwrap_or(newest);
+        let mut collector = RangeCollector::default();
         for (_, versions) in self.index.range(&request.range) {
-            found.take(request, versions.at(at));
+            collector.push(request, versions.at(read_revision));
         }
-        found.answer(request, newest)
+        collector.into_response(request, newest)
     }
 }
 
 /// What was found of a range so far.
 #[derive(Clone, Debug, Default)]
-struct Found {
+struct RangeCollector {
     kvs: Vec<Arc<KeyValue>>,
     count: usize,
     /// The value of all keys where values are not wanted.
-    no_value: Option<Bytes>,
+    empty_value: Option<Bytes>,
 }
 
-impl Found {
+impl RangeCollector {
     /// The next key as the reader sees it.
-    fn take(&mut self, request: &RangeRequest, seen: Option<&Arc<KeyValue>>) {
-        let Some(kv) = seen.filter(|kv| !kv.is_tombstone()) else { return };
+    fn push(&mut self, request: &RangeRequest, visible: Option<&Arc<KeyValue>>) {
+        let Some(kv) = visible.filter(|kv| !kv.is_tombstone()) else { return };
         let limit = request.limit.unwrap_or(usize::MAX);
-        if !request.count_only && (self.count < limit || request.is_cut_late()) {
+        if !request.count_only && (self.count < limit || request.needs_all_keys()) {
             let kv = match request.keys_only && !request.is_sorted_by_value() {
                 true => self.without_value(kv),
                 false => Arc::clone(kv),
@@ -56,16 +56,16 @@ impl Found {
     }
 
     fn without_value(&mut self, kv: &KeyValue) -> Arc<KeyValue> {
-        let value = self.no_value.get_or_insert_default().clone();
+        let value = self.empty_value.get_or_insert_default().clone();
         Arc::new(KeyValue { value, ..kv.clone() })
     }
 
-    fn answer(mut self, request: &RangeRequest, revision: Revision) -> RangeResponse {
+    fn into_response(mut self, request: &RangeRequest, revision: Revision) -> RangeResponse {
         let (mut kvs, count) = (core::mem::take(&mut self.kvs), self.count);
         let limit = request.limit.unwrap_or(usize::MAX);
         let mut more = !request.count_only && count > limit;
-        if request.is_cut_late() && !request.count_only {
-            kvs.retain(|kv| request.filter.admits(kv));
+        if request.needs_all_keys() && !request.count_only {
+            kvs.retain(|kv| request.filter.matches(kv));
             if let Some(sort) = request.sort {
                 kvs.sort_by(|a, b| sort.compare(a, b));
             }
@@ -81,25 +81,25 @@ impl Found {
 
 /// A range that is read part by part, as it was when that began.
 #[derive(Clone, Debug)]
-pub struct Scan {
+pub struct RangeScan {
     request: RangeRequest,
     /// The state that is read.
-    at: Revision,
+    read_revision: Revision,
     /// The newest when it began.
     newest: Revision,
     /// The last key that was looked at.
     last: Option<Bytes>,
-    found: Found,
+    collector: RangeCollector,
     /// It had to begin again, for versions that it needed were gone.
-    is_second: bool,
+    restarted: bool,
 }
 
-impl Scan {
+impl RangeScan {
     /// The keyspace, and the first revision whose events must be [spared](Keyspaces::spare) until it is
     /// done: they hold the versions that it sees.
     #[must_use]
-    pub fn needs(&self) -> (KeyspaceId, Revision) {
-        (self.request.keyspace, self.at.next())
+    pub fn required_history(&self) -> (KeyspaceId, Revision) {
+        (self.request.keyspace, self.read_revision.next())
     }
 }
 
@@ -108,13 +108,13 @@ impl Keyspaces {
     ///
     /// # Errors
     /// As for [`range`](Self::range).
-    pub fn scan(&self, request: RangeRequest) -> Result<Scan, Error> {
+    pub fn scan(&self, request: RangeRequest) -> Result<RangeScan, Error> {
         let keyspace = self.keyspace(request.keyspace)?;
         keyspace.check_range(&request)?;
         let newest = keyspace.revision;
-        let at = request.revision.unwrap_or(newest);
-        let (last, found) = Default::default();
-        Ok(Scan { request, at, newest, last, found, is_second: false })
+        let read_revision = request.revision.unwrap_or(newest);
+        let (last, collector) = Default::default();
+        Ok(RangeScan { request, read_revision, newest, last, collector, restarted: false })
     }
 
     /// Looks at the next keys, `keys_max` at most. Returns `None` while there are more.
@@ -124,30 +124,30 @@ impl Keyspaces {
     ///
     /// # Errors
     /// When it was to be read at a revision that is gone.
-    pub fn read_on(
+    pub fn continue_scan(
         &self,
-        scan: &mut Scan,
+        scan: &mut RangeScan,
         keys_max: usize,
     ) -> Result<Option<RangeResponse>, Error> {
         let keyspace = self.keyspace(scan.request.keyspace)?;
-        if keyspace.history.floor() > scan.at.next() {
-            if scan.is_second {
+        if keyspace.history.floor() > scan.read_revision.next() {
+            if scan.restarted {
                 return self.range(&scan.request).map(Some);
             }
-            *scan = Scan { is_second: true, ..self.scan(scan.request.clone())? };
+            *scan = RangeScan { restarted: true, ..self.scan(scan.request.clone())? };
         }
-        let Scan { request, at, newest, last, found, .. } = scan;
+        let RangeScan { request, read_revision, newest, last, collector, .. } = scan;
         let after = last.take();
         let mut visited = 0;
-        for (key, versions) in keyspace.index.rest_of(&request.range, after.as_deref()) {
-            found.take(request, versions.at(*at));
+        for (key, versions) in keyspace.index.range_after(&request.range, after.as_deref()) {
+            collector.push(request, versions.at(*read_revision));
             visited += 1;
             if visited == keys_max {
                 *last = Some(key.clone());
                 return Ok(None);
             }
         }
-        Ok(Some(core::mem::take(found).answer(request, *newest)))
+        Ok(Some(core::mem::take(collector).into_response(request, *newest)))
     }
 }
 
@@ -157,8 +157,8 @@ impl RangeRequest {
     }
 
     /// Whether order and filters look at every key before the limit cuts.
-    fn is_cut_late(&self) -> bool {
-        self.sort.is_some() || !self.filter.is_open()
+    fn needs_all_keys(&self) -> bool {
+        self.sort.is_some() || !self.filter.is_unbounded()
     }
 }
 
@@ -173,11 +173,11 @@ impl KeyRange {
 }
 
 impl RevisionFilter {
-    fn is_open(&self) -> bool {
+    fn is_unbounded(&self) -> bool {
         *self == Self::default()
     }
 
-    fn admits(&self, kv: &KeyValue) -> bool {
+    fn matches(&self, kv: &KeyValue) -> bool {
         self.min_create.is_none_or(|min| kv.create_revision >= min)
             && self.max_create.is_none_or(|max| kv.create_revision <= max)
             && self.min_mod.is_none_or(|min| kv.mod_revision >= min)
@@ -185,7 +185,7 @@ impl RevisionFilter {
     }
 }
 
-impl Sort {
+impl RangeSort {
     fn compare(self, a: &KeyValue, b: &KeyValue) -> Ordering {
         let ascending = match self.target {
             SortTarget::CreateRevision => a.create_revision.cmp(&b.create_revision),
@@ -195,8 +195,8 @@ impl Sort {
             SortTarget::Version => a.version.cmp(&b.version),
         };
         match self.order {
-            Order::Ascending => ascending,
-            Order::Descending => ascending.reverse(),
+            SortDirection::Ascending => ascending,
+            SortDirection::Descending => ascending.reverse(),
         }
     }
 }

@@ -19,17 +19,17 @@ use synod_base::{
 };
 use thiserror::Error as ThisError;
 
-use crate::history::FIRST_EVENT;
+use crate::history::FIRST_EVENT_REVISION;
 use crate::keyspace::Keyspace;
 use crate::lease::AttachmentKey;
 use crate::name_hash::NameHash;
-use crate::pin::Pin;
-use crate::session::Memory;
-use crate::snapshot::record::Record;
-use crate::streams::{Gap, Kept};
-use crate::{Config, HistoryBudget, KeyValue, Keyspaces};
+use crate::pin::SnapshotPin;
+use crate::session::SessionEntry;
+use crate::snapshot::record::SnapshotRecord;
+use crate::streams::{PositionGap, RetentionState};
+use crate::{HistoryBudget, KeyValue, Keyspaces, KeyspacesConfig};
 
-pub use restore::{Restore, RestoreError};
+pub use restore::{KeyspacesRestorer, RestoreError};
 
 /// Version of the snapshot format, the first byte of each chunk.
 const VERSION: u8 = 2;
@@ -40,16 +40,16 @@ const VISITS_MAX: usize = 4096;
 /// has begun. Begin again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
 #[error("the snapshot was given up; begin another one")]
-pub struct SnapshotLost;
+pub struct SnapshotAbortedError;
 
 /// A running snapshot: what was pinned, and how far it was cut.
 #[derive(Clone, Debug)]
 pub struct SnapshotCursor {
     pin: u64,
-    header: Header,
+    header: GroupHeader,
     digest: Digest,
-    keyspaces: Vec<Meta>,
-    place: Place,
+    keyspaces: Vec<KeyspaceMeta>,
+    section: SnapshotSection,
 }
 
 impl SnapshotCursor {
@@ -68,16 +68,16 @@ impl SnapshotCursor {
 
 /// The group's own state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Header {
+struct GroupHeader {
     applied: LogIndex,
     clock: Time,
     lease_generation: u64,
-    config: Config,
+    config: KeyspacesConfig,
 }
 
 /// A keyspace's own state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Meta {
+struct KeyspaceMeta {
     id: KeyspaceId,
     name: String,
     quota_bytes: u64,
@@ -85,13 +85,13 @@ struct Meta {
     revision: Revision,
     compaction: Revision,
     /// The record before the newest ones of its streams, and the last one.
-    records: (Position, Position),
-    kept: Kept,
-    earlier_gaps: Vec<Gap>,
+    recent_span: (Position, Position),
+    retained: RetentionState,
+    earlier_gaps: Vec<PositionGap>,
 }
 
-impl Meta {
-    fn of(keyspace: &Keyspace) -> Self {
+impl KeyspaceMeta {
+    fn new(keyspace: &Keyspace) -> Self {
         Self {
             id: keyspace.id,
             name: keyspace.name.clone(),
@@ -99,21 +99,21 @@ impl Meta {
             history_budget: keyspace.history_budget,
             revision: keyspace.revision,
             compaction: keyspace.compaction,
-            records: keyspace.streams.recent.span(),
-            kept: keyspace.streams.kept,
+            recent_span: keyspace.streams.recent.span(),
+            retained: keyspace.streams.retained,
             earlier_gaps: keyspace.streams.earlier_gaps.clone(),
         }
     }
 
     /// The oldest revision with events.
-    fn first(&self) -> Revision {
-        self.compaction.max(FIRST_EVENT)
+    fn first_revision(&self) -> Revision {
+        self.compaction.max(FIRST_EVENT_REVISION)
     }
 }
 
 /// What comes next, in the order of the snapshot.
 #[derive(Clone, Debug)]
-enum Place {
+enum SnapshotSection {
     Header,
     Leases(Option<LeaseId>),
     Keyspace(usize),
@@ -122,7 +122,7 @@ enum Place {
     /// The last key, and the last version of it if others follow.
     Keys(usize, Option<Bytes>, Option<Revision>),
     /// The last of the newest records.
-    Outlines(usize, Position),
+    Summaries(usize, Position),
     /// The last stream.
     Streams(usize, Option<NameHash>),
     Attachments(Option<AttachmentKey>),
@@ -134,43 +134,49 @@ enum Place {
 }
 
 /// A chunk being filled.
-struct Chunk {
+struct ChunkBuilder {
     bytes: Vec<u8>,
     bytes_max: usize,
     visits: usize,
 }
 
-impl Chunk {
+impl ChunkBuilder {
     /// Never before the first record, so that each chunk makes progress.
     fn is_full(&self) -> bool {
         (self.bytes.len() > 1 && self.bytes.len() >= self.bytes_max) || self.visits >= VISITS_MAX
     }
 
-    fn add(&mut self, record: Record<'_>) {
+    fn add(&mut self, record: SnapshotRecord<'_>) {
         record.encode(&mut self.bytes);
     }
 }
 
 impl Keyspaces {
     /// Pins the present state for a snapshot. One runs at a time: an earlier one is lost.
-    pub fn begin_snapshot(&mut self) -> SnapshotCursor {
-        self.pins += 1;
-        let keyspaces: Vec<Meta> = self.keyspaces.iter().map(Meta::of).collect();
-        let holds = keyspaces.iter().map(Meta::first).collect();
-        self.pin = Some(Pin { number: self.pins, holds });
+    pub fn start_snapshot(&mut self) -> SnapshotCursor {
+        self.pin_count += 1;
+        let keyspaces: Vec<KeyspaceMeta> = self.keyspaces.iter().map(KeyspaceMeta::new).collect();
+        let holds = keyspaces.iter().map(KeyspaceMeta::first_revision).collect();
+        self.pin = Some(SnapshotPin { number: self.pin_count, holds });
         self.leases.table.pin();
         self.leases.attachments.pin();
         self.counters.pin();
         self.sessions.table.pin();
         self.keyspaces.iter_mut().for_each(|keyspace| keyspace.streams.pin());
-        let header = Header {
+        let header = GroupHeader {
             applied: self.applied,
             clock: self.clock,
             lease_generation: self.leases.generation,
             config: self.config,
         };
         let digest = self.digest();
-        SnapshotCursor { pin: self.pins, header, digest, keyspaces, place: Place::Header }
+        SnapshotCursor {
+            pin: self.pin_count,
+            header,
+            digest,
+            keyspaces,
+            section: SnapshotSection::Header,
+        }
     }
 
     /// The next chunk of the snapshot: about `bytes_max` bytes, more only by the last key or
@@ -182,19 +188,19 @@ impl Keyspaces {
         &self,
         cursor: &mut SnapshotCursor,
         bytes_max: usize,
-    ) -> Result<Option<Vec<u8>>, SnapshotLost> {
-        if matches!(cursor.place, Place::Done) {
+    ) -> Result<Option<Vec<u8>>, SnapshotAbortedError> {
+        if matches!(cursor.section, SnapshotSection::Done) {
             return Ok(None);
         }
         if self.pin.as_ref().is_none_or(|pin| pin.number != cursor.pin) {
-            return Err(SnapshotLost);
+            return Err(SnapshotAbortedError);
         }
-        let room = bytes_max.min(1 << 20);
-        let mut chunk = Chunk { bytes: Vec::with_capacity(room), bytes_max, visits: 0 };
+        let capacity = bytes_max.min(1 << 20);
+        let mut chunk = ChunkBuilder { bytes: Vec::with_capacity(capacity), bytes_max, visits: 0 };
         chunk.bytes.push(VERSION);
-        while !matches!(cursor.place, Place::Done) && !chunk.is_full() {
-            let place = core::mem::replace(&mut cursor.place, Place::Done);
-            cursor.place = self.fill(cursor, place, &mut chunk);
+        while !matches!(cursor.section, SnapshotSection::Done) && !chunk.is_full() {
+            let section = core::mem::replace(&mut cursor.section, SnapshotSection::Done);
+            cursor.section = self.fill(cursor, section, &mut chunk);
         }
         Ok(Some(chunk.bytes))
     }
@@ -215,208 +221,241 @@ impl Keyspaces {
         self.keyspaces.iter_mut().for_each(|keyspace| keyspace.streams.unpin());
     }
 
-    fn fill(&self, cursor: &SnapshotCursor, place: Place, chunk: &mut Chunk) -> Place {
-        match place {
-            Place::Header => {
-                chunk.add(Record::Header(&cursor.header));
-                Place::Leases(None)
+    fn fill(
+        &self,
+        cursor: &SnapshotCursor,
+        section: SnapshotSection,
+        chunk: &mut ChunkBuilder,
+    ) -> SnapshotSection {
+        match section {
+            SnapshotSection::Header => {
+                chunk.add(SnapshotRecord::Header(&cursor.header));
+                SnapshotSection::Leases(None)
             }
-            Place::Leases(after) => self.fill_leases(after, chunk),
-            Place::Keyspace(nth) => match cursor.keyspaces.get(nth) {
+            SnapshotSection::Leases(after) => self.fill_leases(after, chunk),
+            SnapshotSection::Keyspace(slot) => match cursor.keyspaces.get(slot) {
                 Some(meta) => {
-                    chunk.add(Record::Keyspace(meta));
+                    chunk.add(SnapshotRecord::Keyspace(meta));
                     if let Some(budget) = &meta.history_budget {
-                        chunk.add(Record::HistoryBudget(budget));
+                        chunk.add(SnapshotRecord::HistoryBudget(budget));
                     }
-                    if meta.kept != Kept::default() {
-                        chunk.add(Record::Kept(&meta.kept));
+                    if meta.retained != RetentionState::default() {
+                        chunk.add(SnapshotRecord::Retention(&meta.retained));
                     }
                     for gap in &meta.earlier_gaps {
-                        chunk.add(Record::EarlierGap(*gap));
+                        chunk.add(SnapshotRecord::EarlierGap(*gap));
                     }
-                    Place::Revisions(nth, meta.first(), None)
+                    SnapshotSection::Revisions(slot, meta.first_revision(), None)
                 }
-                None => Place::Attachments(None),
+                None => SnapshotSection::Attachments(None),
             },
-            Place::Revisions(nth, revision, event) => {
-                self.fill_revision(&cursor.keyspaces[nth], nth, revision, event, chunk)
+            SnapshotSection::Revisions(slot, revision, event) => {
+                self.fill_revision(&cursor.keyspaces[slot], slot, revision, event, chunk)
             }
-            Place::Keys(nth, key, version) => {
-                self.fill_keys(&cursor.keyspaces[nth], nth, key, version, chunk)
+            SnapshotSection::Keys(slot, key, version) => {
+                self.fill_keys(&cursor.keyspaces[slot], slot, key, version, chunk)
             }
-            Place::Outlines(nth, last) => {
-                self.fill_outlines(&cursor.keyspaces[nth], nth, last, chunk)
+            SnapshotSection::Summaries(slot, last) => {
+                self.fill_summaries(&cursor.keyspaces[slot], slot, last, chunk)
             }
-            Place::Streams(nth, after) => self.fill_streams(nth, after, chunk),
-            Place::Attachments(after) => self.fill_attachments(after.as_ref(), chunk),
-            Place::Counters(after) => self.fill_counters(after.as_ref(), chunk),
-            Place::Sessions(last) => self.fill_sessions(last, chunk),
-            Place::End => {
-                chunk.add(Record::End(cursor.digest));
-                Place::Done
+            SnapshotSection::Streams(slot, after) => self.fill_streams(slot, after, chunk),
+            SnapshotSection::Attachments(after) => self.fill_attachments(after.as_ref(), chunk),
+            SnapshotSection::Counters(after) => self.fill_counters(after.as_ref(), chunk),
+            SnapshotSection::Sessions(last) => self.fill_sessions(last, chunk),
+            SnapshotSection::End => {
+                chunk.add(SnapshotRecord::End(cursor.digest));
+                SnapshotSection::Done
             }
-            Place::Done => Place::Done,
+            SnapshotSection::Done => SnapshotSection::Done,
         }
     }
 
-    fn fill_leases(&self, after: Option<LeaseId>, chunk: &mut Chunk) -> Place {
-        for (_, lease) in self.leases.table.pinned(after.as_ref()) {
-            chunk.add(Record::Lease(lease));
+    fn fill_leases(&self, after: Option<LeaseId>, chunk: &mut ChunkBuilder) -> SnapshotSection {
+        for (_, lease) in self.leases.table.iter_pinned(after.as_ref()) {
+            chunk.add(SnapshotRecord::Lease(lease));
             chunk.visits += 1;
             if chunk.is_full() {
-                return Place::Leases(Some(lease.id));
+                return SnapshotSection::Leases(Some(lease.id));
             }
         }
-        Place::Keyspace(0)
+        SnapshotSection::Keyspace(0)
     }
 
-    fn fill_attachments(&self, after: Option<&AttachmentKey>, chunk: &mut Chunk) -> Place {
-        for (at, on_expiry) in self.leases.attachments.pinned(after) {
-            chunk.add(Record::Attachment(at, *on_expiry));
+    fn fill_attachments(
+        &self,
+        after: Option<&AttachmentKey>,
+        chunk: &mut ChunkBuilder,
+    ) -> SnapshotSection {
+        for (attachment, on_expiry) in self.leases.attachments.iter_pinned(after) {
+            chunk.add(SnapshotRecord::Attachment(attachment, *on_expiry));
             chunk.visits += 1;
             if chunk.is_full() {
-                return Place::Attachments(Some(at.clone()));
+                return SnapshotSection::Attachments(Some(attachment.clone()));
             }
         }
-        Place::Counters(None)
+        SnapshotSection::Counters(None)
     }
 
-    fn fill_counters(&self, after: Option<&(KeyspaceId, Bytes)>, chunk: &mut Chunk) -> Place {
-        for (counter, next) in self.counters.pinned(after) {
-            chunk.add(Record::Counter(counter, *next));
+    fn fill_counters(
+        &self,
+        after: Option<&(KeyspaceId, Bytes)>,
+        chunk: &mut ChunkBuilder,
+    ) -> SnapshotSection {
+        for (counter, next) in self.counters.iter_pinned(after) {
+            chunk.add(SnapshotRecord::Counter(counter, *next));
             chunk.visits += 1;
             if chunk.is_full() {
-                return Place::Counters(Some(counter.clone()));
+                return SnapshotSection::Counters(Some(counter.clone()));
             }
         }
-        Place::Sessions(None)
+        SnapshotSection::Sessions(None)
     }
 
-    fn fill_sessions(&self, last: Option<(ClientId, Option<u64>)>, chunk: &mut Chunk) -> Place {
+    fn fill_sessions(
+        &self,
+        last: Option<(ClientId, Option<u64>)>,
+        chunk: &mut ChunkBuilder,
+    ) -> SnapshotSection {
         let table = &self.sessions.table;
         if let Some((client, after)) = last
-            && let Some(memory) = table.pinned_at(&client)
-            && let Some(cut) = fill_replies(memory, after, chunk)
+            && let Some(session) = table.get_pinned(&client)
+            && let Some(last_written) = fill_replies(session, after, chunk)
         {
-            return Place::Sessions(Some((client, Some(cut))));
+            return SnapshotSection::Sessions(Some((client, Some(last_written))));
         }
-        for (client, memory) in table.pinned(last.as_ref().map(|(client, _)| client)) {
-            chunk.add(Record::Session(*client, memory.used));
+        for (client, session) in table.iter_pinned(last.as_ref().map(|(client, _)| client)) {
+            chunk.add(SnapshotRecord::Session(*client, session.last_used));
             chunk.visits += 1;
             if chunk.is_full() {
-                return Place::Sessions(Some((*client, None)));
+                return SnapshotSection::Sessions(Some((*client, None)));
             }
-            if let Some(cut) = fill_replies(memory, None, chunk) {
-                return Place::Sessions(Some((*client, Some(cut))));
+            if let Some(last_written) = fill_replies(session, None, chunk) {
+                return SnapshotSection::Sessions(Some((*client, Some(last_written))));
             }
         }
-        Place::End
+        SnapshotSection::End
     }
 
     /// Writes the row of one revision, or what is left of the keys of its events. A single event
     /// needs no key: its revision finds its version.
     fn fill_revision(
         &self,
-        meta: &Meta,
-        nth: usize,
+        meta: &KeyspaceMeta,
+        slot: usize,
         revision: Revision,
         event: Option<usize>,
-        chunk: &mut Chunk,
-    ) -> Place {
+        chunk: &mut ChunkBuilder,
+    ) -> SnapshotSection {
         if revision > meta.revision {
-            return Place::Keys(nth, None, None);
+            return SnapshotSection::Keys(slot, None, None);
         }
-        let history = &self.keyspaces[nth].history;
+        let history = &self.keyspaces[slot].history;
         let mut events = history.events(revision);
         let count = events.len();
         chunk.visits += 1;
         let Some(event) = event else {
             let first = events.next().expect("the pin holds every revision's events");
             let time = history.time(revision).expect("the pin holds the revision");
-            chunk.add(Record::Revision { index: first.index, time, count });
+            chunk.add(SnapshotRecord::Revision { index: first.index, time, count });
             return match count {
-                1 => Place::Revisions(nth, revision.next(), None),
-                _ => Place::Revisions(nth, revision, Some(0)),
+                1 => SnapshotSection::Revisions(slot, revision.next(), None),
+                _ => SnapshotSection::Revisions(slot, revision, Some(0)),
             };
         };
-        for (at, changed) in events.enumerate().skip(event) {
-            chunk.add(Record::Order(&changed.kv.key));
+        for (event_index, changed) in events.enumerate().skip(event) {
+            chunk.add(SnapshotRecord::EventKey(&changed.kv.key));
             chunk.visits += 1;
-            if chunk.is_full() && at + 1 < count {
-                return Place::Revisions(nth, revision, Some(at + 1));
+            if chunk.is_full() && event_index + 1 < count {
+                return SnapshotSection::Revisions(slot, revision, Some(event_index + 1));
             }
         }
-        Place::Revisions(nth, revision.next(), None)
+        SnapshotSection::Revisions(slot, revision.next(), None)
     }
 
     fn fill_keys(
         &self,
-        meta: &Meta,
-        nth: usize,
+        meta: &KeyspaceMeta,
+        slot: usize,
         last_key: Option<Bytes>,
         last_version: Option<Revision>,
-        chunk: &mut Chunk,
-    ) -> Place {
-        let index = &self.keyspaces[nth].index;
+        chunk: &mut ChunkBuilder,
+    ) -> SnapshotSection {
+        let index = &self.keyspaces[slot].index;
         if let (Some(key), Some(last)) = (&last_key, last_version)
             && let Some(versions) = index.versions(key)
         {
-            let cut = fill_versions(meta, versions.iter(), Some(last), chunk);
-            if cut.is_some() || chunk.is_full() {
-                return Place::Keys(nth, last_key, cut);
+            let last_written = fill_versions(meta, versions.iter(), Some(last), chunk);
+            if last_written.is_some() || chunk.is_full() {
+                return SnapshotSection::Keys(slot, last_key, last_written);
             }
         }
-        for (key, versions) in index.after(last_key.as_deref()) {
+        for (key, versions) in index.iter_after(last_key.as_deref()) {
             chunk.visits += 1;
-            if let Some(cut) = fill_versions(meta, versions.iter(), None, chunk) {
-                return Place::Keys(nth, Some(key.clone()), Some(cut));
+            if let Some(last_written) = fill_versions(meta, versions.iter(), None, chunk) {
+                return SnapshotSection::Keys(slot, Some(key.clone()), Some(last_written));
             }
             if chunk.is_full() {
-                return Place::Keys(nth, Some(key.clone()), None);
+                return SnapshotSection::Keys(slot, Some(key.clone()), None);
             }
         }
-        let (before, last) = meta.records;
+        let (before, last) = meta.recent_span;
         if last == Position::ZERO {
-            return Place::Keyspace(nth + 1);
+            return SnapshotSection::Keyspace(slot + 1);
         }
-        chunk.add(Record::Streams(before));
-        Place::Outlines(nth, before)
+        chunk.add(SnapshotRecord::Streams(before));
+        SnapshotSection::Summaries(slot, before)
     }
 
     /// Writes the newest records of streams after `last`. There are no new ones among them, since each has its
     /// place.
-    fn fill_outlines(&self, meta: &Meta, nth: usize, last: Position, chunk: &mut Chunk) -> Place {
-        let recent = &self.keyspaces[nth].streams.recent;
-        let outlines = recent.from(last.next());
-        for (position, outline) in outlines.take_while(|(position, _)| *position <= meta.records.1)
+    fn fill_summaries(
+        &self,
+        meta: &KeyspaceMeta,
+        slot: usize,
+        last: Position,
+        chunk: &mut ChunkBuilder,
+    ) -> SnapshotSection {
+        let recent = &self.keyspaces[slot].streams.recent;
+        let summaries = recent.iter_from(last.next());
+        for (position, summary) in
+            summaries.take_while(|(position, _)| *position <= meta.recent_span.1)
         {
-            chunk.add(Record::Outline(outline));
+            chunk.add(SnapshotRecord::Summary(summary));
             chunk.visits += 1;
             if chunk.is_full() {
-                return Place::Outlines(nth, position);
+                return SnapshotSection::Summaries(slot, position);
             }
         }
-        Place::Streams(nth, None)
+        SnapshotSection::Streams(slot, None)
     }
 
-    fn fill_streams(&self, nth: usize, after: Option<NameHash>, chunk: &mut Chunk) -> Place {
-        for (name, head) in self.keyspaces[nth].streams.heads.pinned(after.as_ref()) {
-            chunk.add(Record::Stream(*name, *head));
+    fn fill_streams(
+        &self,
+        slot: usize,
+        after: Option<NameHash>,
+        chunk: &mut ChunkBuilder,
+    ) -> SnapshotSection {
+        for (name, head) in self.keyspaces[slot].streams.heads.iter_pinned(after.as_ref()) {
+            chunk.add(SnapshotRecord::Stream(*name, *head));
             chunk.visits += 1;
             if chunk.is_full() {
-                return Place::Streams(nth, Some(*name));
+                return SnapshotSection::Streams(slot, Some(*name));
             }
         }
-        Place::Keyspace(nth + 1)
+        SnapshotSection::Keyspace(slot + 1)
     }
 }
 
 /// Writes the replies of one session after the number `after`. When the chunk fills up, returns the
 /// last number written.
-fn fill_replies(memory: &Memory, after: Option<u64>, chunk: &mut Chunk) -> Option<u64> {
-    let replies = memory.replies.iter();
+fn fill_replies(
+    session: &SessionEntry,
+    after: Option<u64>,
+    chunk: &mut ChunkBuilder,
+) -> Option<u64> {
+    let replies = session.replies.iter();
     for reply in replies.skip_while(|reply| Some(reply.sequence) <= after) {
-        chunk.add(Record::Reply(reply));
+        chunk.add(SnapshotRecord::Reply(reply));
         chunk.visits += 1;
         if chunk.is_full() {
             return Some(reply.sequence);
@@ -428,15 +467,15 @@ fn fill_replies(memory: &Memory, after: Option<u64>, chunk: &mut Chunk) -> Optio
 /// Writes the versions of one key that the snapshot contains, from the one after `last` on. When
 /// the chunk fills up before them all, returns the last one written.
 fn fill_versions<'a>(
-    meta: &Meta,
+    meta: &KeyspaceMeta,
     versions: impl Iterator<Item = &'a alloc::sync::Arc<KeyValue>>,
     last: Option<Revision>,
-    chunk: &mut Chunk,
+    chunk: &mut ChunkBuilder,
 ) -> Option<Revision> {
-    let first = meta.first();
+    let first = meta.first_revision();
     let mut versions = versions.take_while(|kv| kv.mod_revision <= meta.revision).peekable();
     // A key is named once, so that the records are the same wherever chunks end.
-    let mut named = last.is_some();
+    let mut key_written = last.is_some();
     while let Some(kv) = versions.next() {
         let next = versions.peek().map(|next| next.mod_revision);
         // Below the first event a key needs its newest version only, and no tombstone.
@@ -445,11 +484,11 @@ fn fill_versions<'a>(
         if done || (kv.mod_revision < first && superseded) {
             continue;
         }
-        if !named {
-            chunk.add(Record::Key(&kv.key));
-            named = true;
+        if !key_written {
+            chunk.add(SnapshotRecord::Key(&kv.key));
+            key_written = true;
         }
-        chunk.add(Record::Version(kv));
+        chunk.add(SnapshotRecord::Version(kv));
         if chunk.is_full() && next.is_some() {
             return Some(kv.mod_revision);
         }

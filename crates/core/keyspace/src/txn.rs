@@ -41,26 +41,26 @@ pub struct Compare {
     /// one key with all numbers zero, which satisfies no check of its value.
     pub range: KeyRange,
     /// What must hold of each.
-    pub check: Check,
+    pub check: KeyCheck,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Check {
+pub enum KeyCheck {
     /// The range holds no key.
     Absent,
-    CreateRevision(Ordering, Revision),
+    CreateRevision(CompareOp, Revision),
     /// The lease, 0 for none.
-    Lease(Ordering, u64),
+    Lease(CompareOp, u64),
     /// The last writing revision.
-    ModRevision(Ordering, Revision),
+    ModRevision(CompareOp, Revision),
     /// The value, bytewise.
-    Value(Ordering, Bytes),
-    Version(Ordering, u64),
+    Value(CompareOp, Bytes),
+    Version(CompareOp, u64),
 }
 
 /// How the key's number must stand to the given one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ordering {
+pub enum CompareOp {
     Equal,
     /// The key's is larger.
     Greater,
@@ -86,7 +86,7 @@ pub struct Put {
     /// The key, or with a suffix its beginning.
     pub key: Bytes,
     /// What is appended to the key at apply.
-    pub suffix: Option<Suffix>,
+    pub suffix: Option<KeySuffix>,
     pub value: ValueChange,
     pub lease: LeaseChange,
     /// Whether to return the version before.
@@ -109,14 +109,14 @@ impl Put {
     /// Attaches the key to `lease`; its expiry deletes the key.
     #[must_use]
     pub fn with_lease(mut self, lease: LeaseId) -> Self {
-        self.lease = LeaseChange::Set(Attach { lease, on_expiry: OnExpiry::Delete });
+        self.lease = LeaseChange::Set(LeaseAttachment { lease, on_expiry: OnExpiry::Delete });
         self
     }
 }
 
 /// What is appended to a key when the transaction applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Suffix {
+pub enum KeySuffix {
     /// Ten decimal digits of a counter that the keyspace keeps for this key beginning, from 0.
     Counter,
     /// Twenty decimal digits of the revision being written.
@@ -135,12 +135,12 @@ pub enum LeaseChange {
     Clear,
     /// The lease stays; the key must exist.
     Keep,
-    Set(Attach),
+    Set(LeaseAttachment),
 }
 
 /// An attachment of a key to a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Attach {
+pub struct LeaseAttachment {
     /// The lease, which must exist.
     pub lease: LeaseId,
     /// What its expiry does to the key.

@@ -13,7 +13,7 @@ const SCAN_MAX: usize = 10_000;
 
 /// A watcher's place in the history of a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cursor {
+pub struct WatchCursor {
     pub keyspace: KeyspaceId,
     pub range: KeyRange,
     /// The first revision it has not seen. It may lie ahead; nothing before it is delivered.
@@ -36,13 +36,13 @@ impl Default for PollBudget {
 
 /// The next events of a cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Poll {
+pub struct WatchPoll {
     /// The events of whole revisions, in order. It may be empty though the cursor moved.
     pub events: Vec<Arc<Event>>,
     /// Everything up to and including this revision was delivered.
     pub revision: Revision,
     /// Whether the cursor has seen everything there is: wait for a wake-up, else poll again.
-    pub idle: bool,
+    pub caught_up: bool,
 }
 
 impl Keyspaces {
@@ -55,14 +55,14 @@ impl Keyspaces {
         keyspace: KeyspaceId,
         range: KeyRange,
         from: Option<Revision>,
-    ) -> Result<Cursor, Error> {
+    ) -> Result<WatchCursor, Error> {
         let state = self.keyspace(keyspace)?;
         range.check()?;
         let next = from.unwrap_or(state.revision.next());
         if next < state.compaction {
             return Err(Error::Compacted { requested: next, compacted: state.compaction });
         }
-        Ok(Cursor { keyspace, range, next })
+        Ok(WatchCursor { keyspace, range, next })
     }
 
     /// The next events of `cursor`, which moves past them.
@@ -70,7 +70,7 @@ impl Keyspaces {
     /// # Errors
     /// `Compacted` when compaction overtook the cursor: events are lost to it. Then it does not
     /// move. While this member still holds compacted events, cursors read on.
-    pub fn poll(&self, cursor: &mut Cursor, budget: PollBudget) -> Result<Poll, Error> {
+    pub fn poll(&self, cursor: &mut WatchCursor, budget: PollBudget) -> Result<WatchPoll, Error> {
         let keyspace = self.keyspace(cursor.keyspace)?;
         let history = &keyspace.history;
         // The born revisions 0 and 1 have no events, so that starting there misses nothing.
@@ -99,8 +99,8 @@ impl Keyspaces {
             mark!(KeyspaceWatchBehind);
         }
         cursor.next = next;
-        let idle = next >= history.next();
-        let revision = if idle { keyspace.revision } else { Revision::new(next.get() - 1) };
-        Ok(Poll { events, revision, idle })
+        let caught_up = next >= history.next();
+        let revision = if caught_up { keyspace.revision } else { Revision::new(next.get() - 1) };
+        Ok(WatchPoll { events, revision, caught_up })
     }
 }

@@ -13,7 +13,7 @@ use crate::KeyRange;
 /// key, and one for each length of prefix in use. Other ranges are gone through one by one.
 #[derive(Clone, Debug, Default)]
 pub struct WatchIndex {
-    watchers: BTreeMap<u64, (KeyspaceId, Wanted)>,
+    watchers: BTreeMap<u64, (KeyspaceId, WatchTarget)>,
     keys: BTreeMap<(KeyspaceId, Bytes), BTreeSet<u64>>,
     prefixes: BTreeMap<(KeyspaceId, Bytes), BTreeSet<u64>>,
     /// How many distinct prefixes have each length.
@@ -22,7 +22,7 @@ pub struct WatchIndex {
 }
 
 #[derive(Clone, Debug)]
-enum Wanted {
+enum WatchTarget {
     Key(Bytes),
     Other,
     Prefix(Bytes),
@@ -47,22 +47,22 @@ impl WatchIndex {
     /// Adds `watcher`; one with the same number is replaced.
     pub fn add(&mut self, watcher: u64, keyspace: KeyspaceId, range: &KeyRange) {
         self.remove(watcher);
-        let wanted = match range {
-            KeyRange::Key(key) => Wanted::Key(key.clone()),
-            KeyRange::From(start) if start.is_empty() => Wanted::Prefix(start.clone()),
+        let target = match range {
+            KeyRange::Key(key) => WatchTarget::Key(key.clone()),
+            KeyRange::From(start) if start.is_empty() => WatchTarget::Prefix(start.clone()),
             KeyRange::Span(start, _) if *range == KeyRange::prefix(start.clone()) => {
-                Wanted::Prefix(start.clone())
+                WatchTarget::Prefix(start.clone())
             }
-            KeyRange::From(_) | KeyRange::Span(..) => Wanted::Other,
+            KeyRange::From(_) | KeyRange::Span(..) => WatchTarget::Other,
         };
-        match &wanted {
-            Wanted::Key(key) => {
+        match &target {
+            WatchTarget::Key(key) => {
                 self.keys.entry((keyspace, key.clone())).or_default().insert(watcher);
             }
-            Wanted::Other => {
+            WatchTarget::Other => {
                 self.others.entry(keyspace).or_default().insert(watcher, range.clone());
             }
-            Wanted::Prefix(prefix) => {
+            WatchTarget::Prefix(prefix) => {
                 let watchers = self.prefixes.entry((keyspace, prefix.clone())).or_default();
                 if watchers.is_empty() {
                     *self.prefix_lens.entry((keyspace, prefix.len())).or_default() += 1;
@@ -70,22 +70,22 @@ impl WatchIndex {
                 watchers.insert(watcher);
             }
         }
-        self.watchers.insert(watcher, (keyspace, wanted));
+        self.watchers.insert(watcher, (keyspace, target));
     }
 
     /// Removes `watcher`. Returns whether it was there.
     pub fn remove(&mut self, watcher: u64) -> bool {
-        let Some((keyspace, wanted)) = self.watchers.remove(&watcher) else { return false };
-        match wanted {
-            Wanted::Key(key) => {
+        let Some((keyspace, target)) = self.watchers.remove(&watcher) else { return false };
+        match target {
+            WatchTarget::Key(key) => {
                 remove_from(&mut self.keys, &(keyspace, key), watcher);
             }
-            Wanted::Other => {
+            WatchTarget::Other => {
                 if let Some(others) = self.others.get_mut(&keyspace) {
                     others.remove(&watcher);
                 }
             }
-            Wanted::Prefix(prefix) => {
+            WatchTarget::Prefix(prefix) => {
                 let len = (keyspace, prefix.len());
                 if remove_from(&mut self.prefixes, &(keyspace, prefix), watcher)
                     && let Some(prefixes) = self.prefix_lens.get_mut(&len)
@@ -108,7 +108,7 @@ impl WatchIndex {
             found.extend(watchers);
         }
         let lens = self.prefix_lens.range((keyspace, 0)..=(keyspace, key.len()));
-        for (_, len) in lens.map(|(at, _)| at) {
+        for (_, len) in lens.map(|(entry_key, _)| entry_key) {
             let prefix = (keyspace, Bytes::from(&key[..*len]));
             if let Some(watchers) = self.prefixes.get(&prefix) {
                 found.extend(watchers);
@@ -126,14 +126,14 @@ impl WatchIndex {
 /// Removes a watcher from its set. Returns whether the set was its last.
 fn remove_from(
     sets: &mut BTreeMap<(KeyspaceId, Bytes), BTreeSet<u64>>,
-    at: &(KeyspaceId, Bytes),
+    entry_key: &(KeyspaceId, Bytes),
     watcher: u64,
 ) -> bool {
-    let Some(set) = sets.get_mut(at) else { return false };
+    let Some(set) = sets.get_mut(entry_key) else { return false };
     set.remove(&watcher);
     let empty = set.is_empty();
     if empty {
-        sets.remove(at);
+        sets.remove(entry_key);
     }
     empty
 }

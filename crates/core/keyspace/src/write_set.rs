@@ -6,20 +6,20 @@ use synod_base::{Bytes, KeyspaceId};
 
 use crate::{Error, KeyRange};
 
-type Key = (KeyspaceId, Bytes);
+type QualifiedKey = (KeyspaceId, Bytes);
 
 /// The puts and deletions of operations that may run together. A put excludes every other write
 /// of its key; deletions may overlap, since the second finds nothing left.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteSet {
-    puts: BTreeSet<Key>,
+    puts: BTreeSet<QualifiedKey>,
     /// Disjoint deleted intervals: start to exclusive end, or to the last key.
-    deletes: BTreeMap<Key, Option<Bytes>>,
+    deletes: BTreeMap<QualifiedKey, Option<Bytes>>,
 }
 
 impl WriteSet {
     pub(crate) fn put(&mut self, keyspace: KeyspaceId, key: &Bytes) -> Result<(), Error> {
-        if self.deletes(keyspace, key) || !self.puts.insert((keyspace, key.clone())) {
+        if self.is_deleted(keyspace, key) || !self.puts.insert((keyspace, key.clone())) {
             return Err(Error::DuplicateKey);
         }
         Ok(())
@@ -28,12 +28,14 @@ impl WriteSet {
     pub(crate) fn delete(&mut self, keyspace: KeyspaceId, range: &KeyRange) -> Result<(), Error> {
         let (start, end) = match range {
             KeyRange::From(start) => (start.clone(), None),
-            KeyRange::Key(key) => (key.clone(), Some(after(key))),
+            KeyRange::Key(key) => (key.clone(), Some(successor(key))),
             KeyRange::Span(start, end) if end <= start => return Ok(()),
             KeyRange::Span(start, end) => (start.clone(), Some(end.clone())),
         };
         let first_put = self.puts.range((keyspace, start.clone())..).next();
-        if first_put.is_some_and(|(of, key)| *of == keyspace && before_end(key, end.as_ref())) {
+        if first_put.is_some_and(|(entry_keyspace, key)| {
+            *entry_keyspace == keyspace && before_end(key, end.as_ref())
+        }) {
             return Err(Error::DuplicateKey);
         }
         self.insert(keyspace, start, end);
@@ -41,9 +43,9 @@ impl WriteSet {
     }
 
     /// Adds the writes of operations that run together with those here.
-    pub(crate) fn join(&mut self, other: Self) -> Result<(), Error> {
+    pub(crate) fn merge(&mut self, other: Self) -> Result<(), Error> {
         for (keyspace, key) in &other.puts {
-            if self.deletes(*keyspace, key) || self.puts.contains(&(*keyspace, key.clone())) {
+            if self.is_deleted(*keyspace, key) || self.puts.contains(&(*keyspace, key.clone())) {
                 return Err(Error::DuplicateKey);
             }
         }
@@ -59,30 +61,32 @@ impl WriteSet {
     }
 
     /// Adds the writes of operations that never run together with those here.
-    pub(crate) fn either(&mut self, other: Self) {
+    pub(crate) fn merge_alternative(&mut self, other: Self) {
         self.puts.extend(other.puts);
         for ((keyspace, start), end) in other.deletes {
             self.insert(keyspace, start, end);
         }
     }
 
-    fn deletes(&self, keyspace: KeyspaceId, key: &Bytes) -> bool {
+    fn is_deleted(&self, keyspace: KeyspaceId, key: &Bytes) -> bool {
         let last = self.deletes.range(..=(keyspace, key.clone())).next_back();
-        last.is_some_and(|((of, _), end)| *of == keyspace && before_end(key, end.as_ref()))
+        last.is_some_and(|((entry_keyspace, _), end)| {
+            *entry_keyspace == keyspace && before_end(key, end.as_ref())
+        })
     }
 
     /// Adds an interval, swallowing those it touches.
     fn insert(&mut self, keyspace: KeyspaceId, mut start: Bytes, mut end: Option<Bytes>) {
         let touches = |from: &Bytes, to: Option<&Bytes>| to.is_none_or(|to| from <= to);
-        while let Some(((of, from), to)) = self
+        while let Some(((entry_keyspace, from), to)) = self
             .deletes
             .range(..=(keyspace, end.clone().unwrap_or_else(|| start.clone())))
             .next_back()
-            .map(|(at, to)| (at.clone(), to.clone()))
-            && of == keyspace
+            .map(|(entry_key, to)| (entry_key.clone(), to.clone()))
+            && entry_keyspace == keyspace
             && touches(&start, to.as_ref())
         {
-            self.deletes.remove(&(of, from.clone()));
+            self.deletes.remove(&(entry_keyspace, from.clone()));
             start = start.min(from);
             end = match (end, to) {
                 (Some(end), Some(to)) => Some(end.max(to)),
@@ -90,14 +94,14 @@ impl WriteSet {
             };
         }
         if end.is_none() {
-            let swallowed: alloc::vec::Vec<Key> = self
+            let covered: alloc::vec::Vec<QualifiedKey> = self
                 .deletes
                 .range((keyspace, start.clone())..)
-                .take_while(|((of, _), _)| *of == keyspace)
-                .map(|(at, _)| at.clone())
+                .take_while(|((entry_keyspace, _), _)| *entry_keyspace == keyspace)
+                .map(|(entry_key, _)| entry_key.clone())
                 .collect();
-            for at in swallowed {
-                self.deletes.remove(&at);
+            for entry_key in covered {
+                self.deletes.remove(&entry_key);
             }
         }
         self.deletes.insert((keyspace, start), end);
@@ -105,7 +109,7 @@ impl WriteSet {
 }
 
 /// The first key after `key`.
-fn after(key: &Bytes) -> Bytes {
+fn successor(key: &Bytes) -> Bytes {
     let mut next = key.to_vec();
     next.push(0);
     next.into()

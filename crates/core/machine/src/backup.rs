@@ -17,7 +17,7 @@ use synod_base::{
     ClusterId, Decode, Digest, GroupId, HardState, KeyspaceId, LogPosition, Membership, Reader,
     SnapshotMeta, Term, encode_to_vec,
 };
-use synod_keyspace::{Held, Keyspaces, SnapshotCursor, Stats};
+use synod_keyspace::{HoldLimits, KeyspaceStats, Keyspaces, SnapshotCursor};
 use synod_wal::{DiskOp, FRAME_HEADER_LEN, FileName, FrameKind, Record, Wal};
 use thiserror::Error as ThisError;
 
@@ -128,7 +128,7 @@ impl Backup {
     }
 
     /// Its keyspaces, and how full each is.
-    pub fn keyspaces(&self) -> impl Iterator<Item = (&str, Stats)> {
+    pub fn keyspaces(&self) -> impl Iterator<Item = (&str, KeyspaceStats)> {
         let stats = |id: KeyspaceId| self.keyspaces.stats(id).expect("a named one is there");
         self.keyspaces.names().map(move |(id, name)| (name, stats(id)))
     }
@@ -247,7 +247,7 @@ pub fn snapshot_records<E: ToString>(
 fn reader(read: &mut ReadPart<'_>) -> Result<(ClusterId, SnapshotReader), BackupError> {
     let (cluster, group, position) = named(&read(0, NAMED_BY)?)
         .ok_or(BackupError::Damaged { offset: 0, what: "no snapshot's header" })?;
-    Ok((cluster, SnapshotReader::new(cluster, group, position.index, Held::default())))
+    Ok((cluster, SnapshotReader::new(cluster, group, position.index, HoldLimits::default())))
 }
 
 /// Reads the next frame.
@@ -305,7 +305,7 @@ impl Writing {
         chunk_bytes: usize,
         log: Vec<DiskOp>,
     ) -> Self {
-        let cursor = keyspaces.begin_snapshot();
+        let cursor = keyspaces.start_snapshot();
         let frames = Frames::default();
         let log = Some(log);
         Self { keyspaces, cursor, header, records, frames, chunk_bytes, chunks: 0, log }

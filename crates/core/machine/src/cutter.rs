@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use synod_base::{ClusterId, LogIndex, LogPosition, Ticket, Time, encode_to_vec};
-use synod_keyspace::{SnapshotCursor, SnapshotLost};
+use synod_keyspace::{SnapshotAbortedError, SnapshotCursor};
 use synod_wal::{DiskOp, FileName, FrameKind};
 
 use crate::kept::{Kept, KeptSnapshots};
@@ -170,7 +170,7 @@ impl<M> Cut<'_, M> {
 
     /// With an annex, the snapshot is sealed.
     pub(crate) fn begin(&mut self, tokens: Vec<Token>, annex: Option<&[u8]>) {
-        let cursor = self.state.keyspaces.begin_snapshot();
+        let cursor = self.state.keyspaces.start_snapshot();
         let header = SnapshotHeader {
             cluster: self.cluster,
             group: self.options.group,
@@ -307,7 +307,7 @@ impl<M> Cut<'_, M> {
             }
             // The keyspaces let go of the pinned state rather than hold too much memory for it.
             // What has grown before the cut counts again: if it was due, the next begins at once.
-            Err(SnapshotLost) => {
+            Err(SnapshotAbortedError) => {
                 self.cutter.lost = self.cutter.lost.saturating_add(1);
                 self.cutter.grown = self.cutter.grown.saturating_add(cutting.grown_before);
                 self.trimmer.schedule(now, &mut self.state.keyspaces);

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use synod_base::{Bytes, LogIndex, LogPosition, MemberId, Membership, SnapshotMeta, Ticket, Time};
-use synod_keyspace::{Applied, Command, Error as Refusal, Keyspaces, Request};
+use synod_keyspace::{ApplyEffects, Command, CommandRequest, Error as Refusal, Keyspaces};
 use synod_wal::{DiskOp, FileName, Record, Wal};
 
 use crate::base::Base;
@@ -339,8 +339,8 @@ impl<M> Machine<M> {
         &mut self,
         now: Time,
         position: LogPosition,
-        request: &Request,
-    ) -> Result<Applied, Refusal> {
+        request: &CommandRequest,
+    ) -> Result<ApplyEffects, Refusal> {
         assert!(position.index == self.state.applied.index.next(), "entries are applied in order");
         if let Command::Compact { .. } = request.command {
             // Watchers are to lose nothing because it shares a batch with what it compacts.
@@ -596,7 +596,7 @@ impl<M> Machine<M> {
     }
 
     /// Passes what an entry did on to the records and the watches.
-    fn follow(&mut self, position: LogPosition, applied: &Applied) {
+    fn follow(&mut self, position: LogPosition, applied: &ApplyEffects) {
         let records = &mut self.state.records;
         records.append(&self.options, position, &applied.appended);
         for (keyspace, below) in &applied.dropped {

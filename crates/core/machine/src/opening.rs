@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use synod_base::{LogPosition, Membership, SnapshotMeta, Time};
-use synod_keyspace::{Keyspaces, Request};
+use synod_keyspace::{CommandRequest, Keyspaces};
 use synod_wal::{Entry, FileName, RecoverError, Recovered, Recovery};
 
 use crate::backup::Detached;
@@ -126,7 +126,7 @@ impl<'a, I: Image> Opening<'a, I> {
     }
 
     /// Applies a committed entry of `len` bytes, for which nobody waits.
-    pub fn apply(&mut self, position: LogPosition, request: &Request, len: usize) {
+    pub fn apply(&mut self, position: LogPosition, request: &CommandRequest, len: usize) {
         let state = &mut self.base.state;
         // A refusal is an answer that somebody was given.
         if let Ok(applied) = state.keyspaces.apply(position.index, request) {

@@ -1,7 +1,7 @@
 //! What a machine is made with.
 
 use synod_base::GroupId;
-use synod_keyspace::{Config, Held, HistoryBudget, PollBudget, SessionBudget};
+use synod_keyspace::{HistoryBudget, HoldLimits, KeyspacesConfig, PollBudget, SessionBudget};
 
 /// Bounds and sizes of a machine.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ pub struct Options {
     /// How much a group remembers of its clients. Agreed like `history`.
     pub sessions: SessionBudget,
     /// What compacted history this member may hold back for a snapshot, slow watchers and long reads.
-    pub held: Held,
+    pub held: HoldLimits,
     /// How much a watch is given at a time.
     pub poll: PollBudget,
 }
@@ -51,7 +51,7 @@ impl Default for Options {
             request_bytes_max: 8 << 20,
             history: HistoryBudget::default(),
             sessions: SessionBudget::default(),
-            held: Held::default(),
+            held: HoldLimits::default(),
             poll: PollBudget::default(),
         }
     }
@@ -60,8 +60,8 @@ impl Default for Options {
 impl Options {
     /// The keyspaces' bounds.
     #[must_use]
-    pub fn keyspaces(&self) -> Config {
+    pub fn keyspaces(&self) -> KeyspacesConfig {
         let Self { history, sessions, held, .. } = *self;
-        Config { history, sessions, held, ..Config::default() }
+        KeyspacesConfig { history, sessions, hold_limits: held, ..KeyspacesConfig::default() }
     }
 }

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use synod_base::{KeyspaceId, LeaseId, LogIndex, MemberId, Position, Revision, Ticket};
-use synod_keyspace::{Appended, Applied, AttachedKey, Event, RangeResponse};
+use synod_keyspace::{ApplyEffects, AttachedKey, Event, RangeResponse, StoredRecord};
 use synod_wal::{DiskOp, FileName};
 use thiserror::Error as ThisError;
 
@@ -123,7 +123,7 @@ pub enum Lane {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
     /// What a proposal did.
-    Applied(Applied),
+    Applied(ApplyEffects),
     Lease(LeaseStatus),
     /// The keys attached to a lease, by keyspace and key.
     LeaseKeys(Vec<AttachedKey>),
@@ -139,7 +139,7 @@ pub enum Answer {
     Range(RangeResponse),
     /// Records of streams.
     Records {
-        records: Vec<Arc<Appended>>,
+        records: Vec<Arc<StoredRecord>>,
         /// What to pick next in the same way: [`After`](synod_keyspace::Pick) it, or back from it. Zero when there
         /// is nothing further back. Of a stream that is read onwards, the position up to which it is known.
         next: Position,

@@ -3,7 +3,7 @@
 use core::fmt;
 
 use synod_base::{KeyspaceId, LeaseId, Revision};
-use synod_keyspace::{KeyRange, Pick, RangeRequest};
+use synod_keyspace::{KeyRange, RangeRequest, RecordSelector};
 
 /// A request that changes nothing. The machine serves it from whatever state it has, so the replica
 /// first sees to it that the state is fresh enough.
@@ -16,7 +16,7 @@ pub enum Query {
     /// Records of streams: about `bytes_max` of them, and at least one if there is any.
     Records {
         keyspace: KeyspaceId,
-        pick: Pick,
+        pick: RecordSelector,
         bytes_max: usize,
     },
     /// Starts a watch.

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use synod_base::{KeyspaceId, Position, Time};
-use synod_keyspace::{Command, Keyspaces, Retention};
+use synod_keyspace::{Command, Keyspaces, RecordRetention};
 use synod_wal::DiskOp;
 
 use crate::cutter::Cutter;
@@ -65,7 +65,7 @@ pub(crate) fn due_drops(now: Time, state: &State) -> Vec<Command> {
 fn spare(
     records: &Records,
     keyspace: KeyspaceId,
-    retention: &Retention,
+    retention: &RecordRetention,
     hold: Option<Position>,
     clock: Time,
 ) -> Option<(Position, u64)> {

@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 use core::mem;
 
 use synod_base::{KeyspaceId, Revision, Time};
-use synod_keyspace::{KeyRange, Keyspaces, RangeRequest, Scan};
+use synod_keyspace::{KeyRange, Keyspaces, RangeRequest, RangeScan};
 
 use crate::outbox::Outbox;
 use crate::output::{Answer, Error};
@@ -17,7 +17,7 @@ const KEYS_MAX: usize = 10_000;
 /// for a long one.
 #[derive(Debug, Default)]
 pub(crate) struct Scans {
-    scans: VecDeque<(Token, Scan)>,
+    scans: VecDeque<(Token, RangeScan)>,
     due: Time,
 }
 
@@ -38,7 +38,7 @@ impl Scans {
 
     /// Where each reads, and from which revision on it needs the history.
     pub(crate) fn needs(&self) -> impl Iterator<Item = (KeyspaceId, Revision)> {
-        self.scans.iter().map(|(_, scan)| scan.needs())
+        self.scans.iter().map(|(_, scan)| scan.required_history())
     }
 }
 
@@ -71,8 +71,8 @@ impl<M> Scanner<'_, M> {
         self.read_on(now, token, scan) || self.scans.is_empty()
     }
 
-    fn read_on(&mut self, now: Time, token: Token, mut scan: Scan) -> bool {
-        match self.keyspaces.read_on(&mut scan, KEYS_MAX) {
+    fn read_on(&mut self, now: Time, token: Token, mut scan: RangeScan) -> bool {
+        match self.keyspaces.continue_scan(&mut scan, KEYS_MAX) {
             Ok(Some(response)) => self.out.reply(token, Ok(Answer::Range(response))),
             Ok(None) => {
                 self.scans.scans.push_back((token, scan));

@@ -10,7 +10,7 @@ use synod_base::{
     ClusterId, Decode, DecodeError, Digest, Encode, GroupId, LogIndex, LogPosition, Membership,
     Reader, SnapshotMeta, checksum, decode_all, encode_to_vec,
 };
-use synod_keyspace::{Held, Keyspaces, Restore};
+use synod_keyspace::{HoldLimits, Keyspaces, KeyspacesRestorer};
 use synod_wal::{FileName, Flaw, FrameHead, FrameKind, FrameStream};
 
 use crate::records::{RecordFile, RecordFiles};
@@ -197,7 +197,7 @@ pub(crate) struct SnapshotReader {
     /// Whether the trailer was read.
     is_whole: bool,
     /// The state being rebuilt; `None` once it is whole, or when only the frames are checked.
-    restore: Option<Restore>,
+    restore: Option<KeyspacesRestorer>,
     keyspaces: Option<Keyspaces>,
     /// For a file from a member that may lie: the digest that its seal must have, and its chunks. They are not
     /// looked into before the seal has proven them.
@@ -205,7 +205,12 @@ pub(crate) struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    pub(crate) fn new(cluster: ClusterId, group: GroupId, index: LogIndex, held: Held) -> Self {
+    pub(crate) fn new(
+        cluster: ClusterId,
+        group: GroupId,
+        index: LogIndex,
+        held: HoldLimits,
+    ) -> Self {
         Self {
             cluster,
             group,
@@ -215,7 +220,7 @@ impl SnapshotReader {
             records: Vec::new(),
             chunks: 0,
             is_whole: false,
-            restore: Some(Restore::new(held)),
+            restore: Some(KeyspacesRestorer::new(held)),
             keyspaces: None,
             unproven: None,
         }

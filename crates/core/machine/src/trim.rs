@@ -8,7 +8,7 @@ use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use synod_base::{KeyspaceId, Revision, Time};
-use synod_keyspace::{Cursor, Keyspaces};
+use synod_keyspace::{Keyspaces, WatchCursor};
 
 use crate::scan::Scans;
 use crate::state::State;
@@ -71,7 +71,7 @@ impl Trimmer {
         keyspaces.append(&mut self.spared);
         for keyspace in keyspaces {
             let spared = readers.spared(now, state, keyspace);
-            state.keyspaces.spare(keyspace, spared).expect("a watched keyspace exists");
+            state.keyspaces.hold_history(keyspace, spared).expect("a watched keyspace exists");
             if spared.is_some() {
                 self.spared.insert(keyspace);
             }
@@ -101,7 +101,7 @@ impl Readers<'_> {
 
 /// How long ago the first revision was written that the cursor has not seen: by the agreed
 /// clock as far as that has come, and by the timers' since then.
-fn age(now: Time, state: &State, cursor: &Cursor) -> Option<Duration> {
+fn age(now: Time, state: &State, cursor: &WatchCursor) -> Option<Duration> {
     let written = state.keyspaces.time(cursor.keyspace, cursor.next)?;
     let idle = now.since(state.clock_moved);
     Some(state.keyspaces.clock().since(written).saturating_add(idle))

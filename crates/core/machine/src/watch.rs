@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use synod_base::{KeyspaceId, Revision, Time, mark};
-use synod_keyspace::{Cursor, Keyspaces, PollBudget, WatchIndex};
+use synod_keyspace::{Keyspaces, PollBudget, WatchCursor, WatchIndex};
 
 use crate::load::Reached;
 use crate::outbox::Outbox;
@@ -35,7 +35,7 @@ pub(crate) struct Watches {
 
 #[derive(Debug)]
 struct Watch {
-    cursor: Cursor,
+    cursor: WatchCursor,
     credit: u32,
     /// It has seen everything that concerns it. Its cursor rests until an event does.
     caught_up: bool,
@@ -60,7 +60,7 @@ impl Watches {
     }
 
     /// The cursors of those that have not seen everything.
-    pub(crate) fn behind(&self) -> impl Iterator<Item = &Cursor> {
+    pub(crate) fn behind(&self) -> impl Iterator<Item = &WatchCursor> {
         self.behind.iter().map(|id| &self.watches[id].cursor)
     }
 
@@ -131,12 +131,12 @@ impl<M> Feeder<'_, M> {
         while watch.credit > 0 && !watch.caught_up {
             match self.keyspaces.poll(&mut watch.cursor, self.budget) {
                 Ok(poll) => {
-                    watch.caught_up = poll.idle;
+                    watch.caught_up = poll.caught_up;
                     if !poll.events.is_empty() {
                         watch.credit -= 1;
                         let (events, revision) = (poll.events, poll.revision);
                         self.out.push(Output::WatchBatch { watch: id, events, revision });
-                    } else if !poll.idle {
+                    } else if !poll.caught_up {
                         self.watches.scanning.insert(id);
                         self.watches.scan_due = now;
                         break;

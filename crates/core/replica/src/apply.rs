@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use synod_base::{LogIndex, Time, decode_all, mark};
-use synod_keyspace::{Command, Keyspaces, Origin, Request};
+use synod_keyspace::{Command, CommandRequest, Keyspaces, RequestOrigin};
 use synod_machine::{Answer, Error};
 use synod_raft::{Entry, Payload};
 
@@ -108,7 +108,7 @@ impl Applier<'_> {
         let result = self.machine.apply(now, position, &request);
         self.checksums.on_applied(self.machine.keyspaces());
         if let Ok(applied) = &result
-            && !applied.repeated
+            && !applied.duplicate
         {
             self.leases.on_outcome(now, &applied.outcome);
         }
@@ -119,13 +119,17 @@ impl Applier<'_> {
     }
 }
 
-fn decode(index: LogIndex, bytes: &[u8]) -> Result<Request, String> {
+fn decode(index: LogIndex, bytes: &[u8]) -> Result<CommandRequest, String> {
     decode_all(bytes).map_err(|error| {
         format!("committed entry {index} can't be read ({error}); start the release that wrote it")
     })
 }
 
 /// What an entry without a command does to the state: its index is applied.
-pub(crate) fn nothing(keyspaces: &Keyspaces) -> Request {
-    Request { origin: Origin::default(), time: keyspaces.clock(), command: Command::Noop }
+pub(crate) fn nothing(keyspaces: &Keyspaces) -> CommandRequest {
+    CommandRequest {
+        origin: RequestOrigin::default(),
+        time: keyspaces.clock(),
+        command: Command::Noop,
+    }
 }

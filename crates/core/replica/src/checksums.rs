@@ -65,20 +65,20 @@ impl Checksums {
 
 #[cfg(test)]
 mod tests {
-    use synod_keyspace::{Command, Config, Request};
+    use synod_keyspace::{Command, CommandRequest, KeyspacesConfig};
 
     use super::*;
     use crate::apply::nothing;
 
     #[test]
     fn a_recording_covers_its_window_and_requested_indexes_only() {
-        let mut state = Keyspaces::new(Config::default());
+        let mut state = Keyspaces::new(KeyspacesConfig::default());
         let (mut active, mut idle) = (Checksums::start(&state), Checksums::default());
         assert_eq!(active.look_up(LogIndex::ZERO, &state), Checksum::Unavailable);
         assert_eq!(active.look_up(LogIndex::new(1500), &state), Checksum::Pending);
         let mut model = BTreeMap::new();
         for index in 1..=2000 {
-            let request = Request { command: Command::SessionOpen, ..nothing(&state) };
+            let request = CommandRequest { command: Command::SessionOpen, ..nothing(&state) };
             state.apply(LogIndex::new(index), &request).unwrap();
             active.on_applied(&state);
             idle.on_applied(&state);

@@ -3,7 +3,7 @@
 use alloc::string::String;
 
 use synod_base::{Bytes, KeyspaceId, LeaseId, MemberId, Revision, Ticket};
-use synod_keyspace::{KeyRange, Pick, RangeRequest, Request};
+use synod_keyspace::{CommandRequest, KeyRange, RangeRequest, RecordSelector};
 use synod_machine::{Consistency, Failure, Lane, Token, WatchId};
 use synod_raft::{MembershipChange, Message};
 
@@ -61,7 +61,7 @@ pub enum Input {
     /// never goes back.
     Propose {
         token: Token,
-        request: Request,
+        request: CommandRequest,
     },
     /// Read a range. Answered with [`Answer::Range`](crate::Answer).
     Read {
@@ -73,7 +73,7 @@ pub enum Input {
     ReadRecords {
         token: Token,
         keyspace: KeyspaceId,
-        pick: Pick,
+        pick: RecordSelector,
         /// About how many bytes of them. There is at least one record, if there is any.
         bytes_max: usize,
         consistency: Consistency,

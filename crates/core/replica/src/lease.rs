@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use synod_base::{LeaseId, Term, Time, mark};
-use synod_keyspace::{Expiry, Lease, Outcome};
+use synod_keyspace::{CommandOutcome, Lease, LeaseExpiry};
 use synod_machine::LeaseStatus;
 
 /// The most leases that one entry expires; the rest follows in the next.
@@ -67,9 +67,9 @@ impl LeaseTimers {
     }
 
     /// The end of these leases found no place in the log.
-    pub(crate) fn expire_later(&mut self, now: Time, expired: &[Expiry]) {
+    pub(crate) fn expire_later(&mut self, now: Time, expired: &[LeaseExpiry]) {
         mark!(ReplicaLeaseExpiryRefused);
-        for Expiry { lease, generation } in expired {
+        for LeaseExpiry { lease, generation } in expired {
             let Some(timer) = self.timers.get_mut(lease) else { continue };
             if timer.expiring && timer.generation == *generation {
                 timer.expiring = false;
@@ -114,7 +114,7 @@ impl LeaseTimers {
     }
 
     /// The leases that ran out, no more than one entry takes; each is answered once.
-    pub(crate) fn take_expired(&mut self, now: Time) -> Vec<Expiry> {
+    pub(crate) fn take_expired(&mut self, now: Time) -> Vec<LeaseExpiry> {
         let mut expired = Vec::new();
         while expired.len() < EXPIRY_BATCH_MAX
             && let Some((deadline, id)) = self.deadlines.first().copied()
@@ -123,26 +123,26 @@ impl LeaseTimers {
             self.deadlines.pop_first();
             let timer = self.timers.get_mut(&id).expect("a deadline has a timer");
             timer.expiring = true;
-            expired.push(Expiry { lease: id, generation: timer.generation });
+            expired.push(LeaseExpiry { lease: id, generation: timer.generation });
         }
         expired
     }
 
     /// Follows what an entry did to leases.
-    pub(crate) fn on_outcome(&mut self, now: Time, outcome: &Outcome) {
+    pub(crate) fn on_outcome(&mut self, now: Time, outcome: &CommandOutcome) {
         if !self.is_running() {
             return;
         }
         match outcome {
-            Outcome::LeaseExpired(ended) => ended.iter().for_each(|id| self.stop(*id)),
-            Outcome::LeaseGranted(lease) => self.start(now, lease),
-            Outcome::LeaseRevoked(id) => self.stop(*id),
-            Outcome::Compacted
-            | Outcome::Keyspace { .. }
-            | Outcome::Noop
-            | Outcome::SessionClosed(_)
-            | Outcome::SessionOpened(_)
-            | Outcome::Txn(_) => (),
+            CommandOutcome::LeaseExpired(ended) => ended.iter().for_each(|id| self.stop(*id)),
+            CommandOutcome::LeaseGranted(lease) => self.start(now, lease),
+            CommandOutcome::LeaseRevoked(id) => self.stop(*id),
+            CommandOutcome::Compacted
+            | CommandOutcome::Keyspace { .. }
+            | CommandOutcome::Noop
+            | CommandOutcome::SessionClosed(_)
+            | CommandOutcome::SessionOpened(_)
+            | CommandOutcome::Txn(_) => (),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What a replica is made with.
 
 use synod_base::GroupId;
-use synod_keyspace::{Held, HistoryBudget, PollBudget, SessionBudget};
+use synod_keyspace::{HistoryBudget, HoldLimits, PollBudget, SessionBudget};
 
 /// Bounds and sizes of a replica: those of its machine, and Raft's.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ pub struct Options {
     /// How much a group remembers of its clients. Agreed like `history`.
     pub sessions: SessionBudget,
     /// What compacted history this member may hold back for a snapshot, slow watchers and long reads.
-    pub held: Held,
+    pub held: HoldLimits,
     /// How much a watch is given at a time.
     pub poll: PollBudget,
     /// Bounds and times of the protocol.

@@ -12,7 +12,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use synod_base::{Bytes, Encode, LogIndex, Time, Xoshiro256};
-use synod_keyspace::{Command, Error as Refusal, Origin, Request};
+use synod_keyspace::{Command, CommandRequest, Error as Refusal, RequestOrigin};
 use synod_machine::{Error, Token};
 use synod_raft::Raft;
 
@@ -42,7 +42,7 @@ pub(crate) struct Proposals {
 pub(crate) struct Pending {
     /// Who waits for the answer.
     pub(crate) token: Token,
-    pub(crate) request: Request,
+    pub(crate) request: CommandRequest,
     bytes: usize,
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct Proposer<'a> {
 }
 
 impl Proposer<'_> {
-    pub(crate) fn on_propose(&mut self, now: Time, token: Token, request: Request) {
+    pub(crate) fn on_propose(&mut self, now: Time, token: Token, request: CommandRequest) {
         // Before anything is written: what is nested too deeply could not be read back.
         let result = match self.machine.keyspaces().check(&request.command) {
             // After a start the state may be from before the level rose.
@@ -118,7 +118,12 @@ impl Proposer<'_> {
         }
     }
 
-    fn propose(&mut self, now: Time, token: Token, mut request: Request) -> Result<(), Error> {
+    fn propose(
+        &mut self,
+        now: Time,
+        token: Token,
+        mut request: CommandRequest,
+    ) -> Result<(), Error> {
         let payload = self.encode(&mut request);
         let (len, max) = (payload.len(), self.machine.options().request_bytes_max);
         if len > max {
@@ -136,7 +141,8 @@ impl Proposer<'_> {
             self.machine.keyspaces().check(&command).is_ok(),
             "a leader asks for what all members know"
         );
-        let mut request = Request { origin: Origin::default(), time: Time::ZERO, command };
+        let mut request =
+            CommandRequest { origin: RequestOrigin::default(), time: Time::ZERO, command };
         let payload = self.encode(&mut request);
         let has_room = self.raft.has_room(payload.len());
         if has_room {
@@ -146,7 +152,7 @@ impl Proposer<'_> {
     }
 
     /// The bytes of a request, at a time not before any that is known.
-    fn encode(&mut self, request: &mut Request) -> Bytes {
+    fn encode(&mut self, request: &mut CommandRequest) -> Bytes {
         request.time = request.time.max(self.proposals.time).max(self.machine.keyspaces().clock());
         self.proposals.time = request.time;
         let scratch = &mut self.proposals.scratch;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_store::{
-    Check, Compare, DeleteRange, Error, EventKind, KeyRange, KeyValue, Op, Ordering, Put, SYNOD,
-    Store, Txn,
+    Compare, CompareOp, DeleteRange, Error, EventKind, KeyCheck, KeyRange, KeyValue, Op, Put,
+    SYNOD, Store, Txn,
 };
 
 use crate::{Epoch, Follow, Interrupt, StoreBackoff, renew};
@@ -111,7 +111,8 @@ impl Candidate {
     async fn take(&self, key: &str) -> Result<Option<Epoch>, Error> {
         let lease = self.store.lease_grant(None, self.lease_ttl).await?.id;
         let put = Put::new(SYNOD, key, &*self.holder).with_lease(lease);
-        let is_free = Compare { keyspace: SYNOD, range: KeyRange::key(key), check: Check::Absent };
+        let is_free =
+            Compare { keyspace: SYNOD, range: KeyRange::key(key), check: KeyCheck::Absent };
         let answer = self.store.txn(Txn::new(vec![Op::Put(put)]).when(is_free)).await?;
         let changed = answer.changed.iter().find(|(keyspace, _)| *keyspace == SYNOD);
         match changed {
@@ -129,7 +130,7 @@ impl Candidate {
     /// Ends an epoch that was read just now, unless it ended meanwhile.
     async fn depose(&self, kv: &KeyValue) -> Result<(), Error> {
         let range = KeyRange::Key(kv.key.clone());
-        let check = Check::CreateRevision(Ordering::Equal, kv.create_revision);
+        let check = KeyCheck::CreateRevision(CompareOp::Equal, kv.create_revision);
         let is_same = Compare { keyspace: SYNOD, range: range.clone(), check };
         let delete = Op::Delete(DeleteRange::new(SYNOD, range));
         self.store.txn(Txn::new(vec![delete]).when(is_same)).await.map(drop)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_store::{
-    Check, Compare, Error, KeyRange, LeaseId, Op, OpResponse, Ordering, RangeRequest, Revision,
+    Compare, CompareOp, Error, KeyCheck, KeyRange, LeaseId, Op, OpResponse, RangeRequest, Revision,
     SYNOD, Store, Txn,
 };
 
@@ -46,7 +46,7 @@ impl Epoch {
     ) -> Result<Revision, Interrupt> {
         let key = KeyRange::key(&*self.key);
         let otherwise = vec![Op::Range(RangeRequest::new(SYNOD, key.clone()))];
-        let check = Check::CreateRevision(Ordering::Equal, self.created);
+        let check = KeyCheck::CreateRevision(CompareOp::Equal, self.created);
         let is_ours = Compare { keyspace: SYNOD, range: key, check };
         let compares = [is_ours].into_iter().chain(compares).collect();
         let answer = self.store.txn(Txn { compares, then, otherwise }).await?;

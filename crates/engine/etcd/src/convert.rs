@@ -9,8 +9,8 @@ use synod_etcd_proto::etcdserverpb::{RangeRequest as Asked, RangeResponse as Fou
 use synod_etcd_proto::mvccpb;
 use synod_keyspace::Error as Refusal;
 use synod_store::{
-    Bytes, Event, KeyRange, KeyValue, KeyspaceId, Order, RangeRequest, RangeResponse, SYNOD, Sort,
-    SortTarget,
+    Bytes, Event, KeyRange, KeyValue, KeyspaceId, RangeRequest, RangeResponse, RangeSort, SYNOD,
+    SortDirection, SortTarget,
 };
 
 /// Where the keyspace lies among etcd's keys.
@@ -116,10 +116,10 @@ pub(crate) fn check_range(range: &KeyRange) -> Result<(), Refusal> {
     }
 }
 
-fn sort(sort: Sort) -> (SortOrder, Target) {
+fn sort(sort: RangeSort) -> (SortOrder, Target) {
     let order = match sort.order {
-        Order::Ascending => SortOrder::Ascend,
-        Order::Descending => SortOrder::Descend,
+        SortDirection::Ascending => SortOrder::Ascend,
+        SortDirection::Descending => SortOrder::Descend,
     };
     let target = match sort.target {
         SortTarget::CreateRevision => Target::Create,

@@ -7,10 +7,10 @@ use prost::Message;
 use synod_base::{LeaseId, Revision};
 use synod_dial::Endpoints;
 use synod_etcd_proto::{VERIFIED_HEADER, etcdserverpb as pb};
-use synod_keyspace::{Command, Error as Refusal, Limits};
+use synod_keyspace::{Command, Error as Refusal, RequestLimits};
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyRange, KeyspaceId, LeaseStatus,
-    OnExpiry, RangeRequest, RangeResponse, SYNOD, Stats, Store, Txn, TxnResponse, Watch,
+    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyRange, KeyspaceId, KeyspaceStats,
+    LeaseStatus, OnExpiry, RangeRequest, RangeResponse, SYNOD, Store, Txn, TxnResponse, Watch,
     WatchRequest,
 };
 use synod_task::{TaskKind, Tasks};
@@ -224,7 +224,7 @@ impl EtcdStore {
     }
 
     async fn apply(&self, txn: &Txn) -> Result<TxnResponse, Error> {
-        let limits = Limits { ops_max: OPS_MAX, ..Limits::default() };
+        let limits = RequestLimits { ops_max: OPS_MAX, ..RequestLimits::default() };
         Command::Txn(txn.clone()).check(&limits)?;
         let asked = txn::asked(&self.prefix, txn)?;
         let len = asked.encoded_len();
@@ -354,7 +354,7 @@ impl Store for EtcdStore {
         })
     }
 
-    fn stats(&self, _: KeyspaceId) -> BoxFuture<'_, Result<Stats, Error>> {
+    fn stats(&self, _: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
         Box::pin(async { unsupported("telling how full a keyspace is") })
     }
 

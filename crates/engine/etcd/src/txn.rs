@@ -6,7 +6,7 @@ use synod_etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, Targ
 use synod_etcd_proto::etcdserverpb::request_op::Request;
 use synod_etcd_proto::etcdserverpb::response_op::Response;
 use synod_store::{
-    Check, Compare, Error, LeaseChange, OnExpiry, Op, OpResponse, Ordering, Put, SYNOD, Txn,
+    Compare, CompareOp, Error, KeyCheck, LeaseChange, OnExpiry, Op, OpResponse, Put, SYNOD, Txn,
     TxnResponse, ValueChange,
 };
 
@@ -79,28 +79,30 @@ fn asked_compare(prefix: &Prefix, compare: &Compare) -> Result<pb::Compare, Erro
     let (key, range_end) = prefix.range(&compare.range);
     let (ordering, target, union) = match &compare.check {
         // A key that is there was created at some revision.
-        Check::Absent => (Ordering::Equal, CompareTarget::Create, TargetUnion::CreateRevision(0)),
-        Check::CreateRevision(ordering, revision) => {
+        KeyCheck::Absent => {
+            (CompareOp::Equal, CompareTarget::Create, TargetUnion::CreateRevision(0))
+        }
+        KeyCheck::CreateRevision(ordering, revision) => {
             (*ordering, CompareTarget::Create, TargetUnion::CreateRevision(signed(*revision)))
         }
-        Check::Lease(ordering, lease) => {
+        KeyCheck::Lease(ordering, lease) => {
             (*ordering, CompareTarget::Lease, TargetUnion::Lease(lease.cast_signed()))
         }
-        Check::ModRevision(ordering, revision) => {
+        KeyCheck::ModRevision(ordering, revision) => {
             (*ordering, CompareTarget::Mod, TargetUnion::ModRevision(signed(*revision)))
         }
-        Check::Value(ordering, value) => {
+        KeyCheck::Value(ordering, value) => {
             (*ordering, CompareTarget::Value, TargetUnion::Value(value.to_vec().into()))
         }
-        Check::Version(ordering, version) => {
+        KeyCheck::Version(ordering, version) => {
             (*ordering, CompareTarget::Version, TargetUnion::Version(version.cast_signed()))
         }
     };
     let result = match ordering {
-        Ordering::Equal => CompareResult::Equal,
-        Ordering::Greater => CompareResult::Greater,
-        Ordering::Less => CompareResult::Less,
-        Ordering::NotEqual => CompareResult::NotEqual,
+        CompareOp::Equal => CompareResult::Equal,
+        CompareOp::Greater => CompareResult::Greater,
+        CompareOp::Less => CompareResult::Less,
+        CompareOp::NotEqual => CompareResult::NotEqual,
     };
     Ok(pb::Compare {
         result: result.into(),

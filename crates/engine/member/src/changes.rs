@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use synod_raft::MembershipChange;
 use synod_replica::ChangeRefusal;
 use synod_store::{
-    ChangeError, Check, Compare, Consistency, Error, KeyRange, MemberId, MemberInfo, NewMember,
-    Ordering, Revision, SYNOD,
+    ChangeError, Compare, CompareOp, Consistency, Error, KeyCheck, KeyRange, MemberId, MemberInfo,
+    NewMember, Revision, SYNOD,
 };
 
 use crate::beginning::random_id;
@@ -134,7 +134,7 @@ impl Leader {
 /// Holds as long as a member's record is as it was at `revision`.
 pub(crate) fn unchanged(id: MemberId, revision: Revision) -> Compare {
     let range = KeyRange::key(roster::key(id).as_str());
-    let check = Check::ModRevision(Ordering::Less, revision.next());
+    let check = KeyCheck::ModRevision(CompareOp::Less, revision.next());
     Compare { keyspace: SYNOD, range, check }
 }
 

@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::time::Duration;
 
 use synod_base::Time;
-use synod_keyspace::Request;
+use synod_keyspace::CommandRequest;
 use synod_net::Notebook;
 use synod_replica::{Input, Lane, Output, Outputs};
 use synod_store::{RecordsRequest, WatchBatch};
@@ -195,7 +195,7 @@ impl CoreThread {
             Message::Command(origin, command, asked, answer, place) => {
                 let began = self.slow_writes.on_taken(self.clock.at(asked), now);
                 let token = self.waiters.add(Waiter::Applied(answer, began), place);
-                let request = Request { origin, time: wall, command };
+                let request = CommandRequest { origin, time: wall, command };
                 Input::Propose { token, request }
             }
             Message::Disk(report) => {

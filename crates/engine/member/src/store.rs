@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use synod_base::{KeyspaceId, LeaseId, LogIndex, Revision};
 use synod_keyspace::{
-    Applied, Command, Limits, Origin, Outcome, RangeRequest, RangeResponse, Txn, TxnResponse,
+    ApplyEffects, Command, CommandOutcome, RangeRequest, RangeResponse, RequestLimits,
+    RequestOrigin, Txn, TxnResponse,
 };
 use synod_replica::Consistency as Wanted;
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, LeaseStatus, Pick, RecordsRequest,
-    RecordsResponse, Stats, Store, Watch, WatchRequest,
+    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceStats, LeaseStatus,
+    RecordSelector, RecordsRequest, RecordsResponse, Store, Watch, WatchRequest,
 };
 use synod_task::TaskKind;
 use tokio::sync::mpsc;
@@ -94,11 +95,15 @@ impl MemberStore {
         }
     }
 
-    async fn apply(&self, command: Command) -> Result<Applied, Error> {
-        self.apply_of(Origin::default(), command).await
+    async fn apply(&self, command: Command) -> Result<ApplyEffects, Error> {
+        self.apply_of(RequestOrigin::default(), command).await
     }
 
-    async fn apply_of(&self, origin: Origin, command: Command) -> Result<Applied, Error> {
+    async fn apply_of(
+        &self,
+        origin: RequestOrigin,
+        command: Command,
+    ) -> Result<ApplyEffects, Error> {
         self.ask(|answer, place| Message::Command(origin, command, Instant::now(), answer, place))
             .await
     }
@@ -115,7 +120,7 @@ impl Store for MemberStore {
             sessions: true,
             keyspaces: true,
             detaching_leases: true,
-            max_ops: Limits::default().ops_max,
+            max_ops: RequestLimits::default().ops_max,
         }
     }
 
@@ -127,7 +132,7 @@ impl Store for MemberStore {
         Box::pin(async move {
             let command = Command::CreateKeyspace { name: name.to_owned(), quota_bytes };
             match self.apply(command).await?.outcome {
-                Outcome::Keyspace { id, .. } => Ok(id),
+                CommandOutcome::Keyspace { id, .. } => Ok(id),
                 _ => Err(other_outcome("a keyspace's creation")),
             }
         })
@@ -136,7 +141,7 @@ impl Store for MemberStore {
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<TxnResponse, Error>> {
         Box::pin(async move {
             match self.apply(Command::Txn(txn)).await?.outcome {
-                Outcome::Txn(response) => Ok(response),
+                CommandOutcome::Txn(response) => Ok(response),
                 _ => Err(other_outcome("a transaction")),
             }
         })
@@ -163,7 +168,7 @@ impl Store for MemberStore {
         })
     }
 
-    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<Stats, Error>> {
+    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
         Box::pin(self.ask(move |answer, place| Message::Stats(keyspace, answer, place)))
     }
 
@@ -186,7 +191,7 @@ impl Store for MemberStore {
         Box::pin(async move {
             let command = Command::LeaseGrant { id: id.unwrap_or_default(), ttl };
             match self.apply(command).await?.outcome {
-                Outcome::LeaseGranted(lease) => {
+                CommandOutcome::LeaseGranted(lease) => {
                     Ok(LeaseStatus { id: lease.id, ttl: lease.ttl, remaining: lease.ttl })
                 }
                 _ => Err(other_outcome("a lease's grant")),
@@ -226,7 +231,8 @@ impl Store for MemberStore {
         Box::pin(async move {
             let page = self.page(request.clone(), wanted).await?;
             // Positions may have been left out, and whoever waits for the next record is beyond them.
-            let is_beyond = matches!(request.pick, Pick::After(after) if page.next > after);
+            let is_beyond =
+                matches!(request.pick, RecordSelector::After(after) if page.next > after);
             if !page.records.is_empty() || is_beyond || request.wait.is_zero() {
                 return Ok(page);
             }
@@ -237,9 +243,9 @@ impl Store for MemberStore {
 
     fn apply_once(
         &self,
-        origin: Origin,
+        origin: RequestOrigin,
         command: Command,
-    ) -> BoxFuture<'_, Result<Outcome, Error>> {
+    ) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
         Box::pin(async move { Ok(self.apply_of(origin, command).await?.outcome) })
     }
 }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use synod_byzantine::{CallResult, LeaseTime, PbftCall, PbftCallError, PbftResponse};
-use synod_keyspace::{Command, OPS_MAX, Origin, Outcome};
+use synod_keyspace::{Command, CommandOutcome, OPS_MAX, RequestOrigin};
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, LeaseId, LeaseStatus,
-    RangeRequest, RangeResponse, Revision, Stats, Store, Txn, TxnResponse, Watch, WatchRequest,
+    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId,
+    LeaseStatus, RangeRequest, RangeResponse, Revision, Store, Txn, TxnResponse, Watch,
+    WatchRequest,
 };
 
 use crate::quorum::Quorum;
@@ -40,8 +41,8 @@ impl Quorum {
         }
     }
 
-    fn apply(&self, command: Command) -> BoxFuture<'_, Result<Outcome, Error>> {
-        self.apply_once(Origin::default(), command)
+    fn apply(&self, command: Command) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
+        self.apply_once(RequestOrigin::default(), command)
     }
 
     async fn lease(&self, call: PbftCall) -> Result<LeaseStatus, Error> {
@@ -89,11 +90,11 @@ impl Store for Quorum {
         quota_bytes: u64,
     ) -> BoxFuture<'a, Result<KeyspaceId, Error>> {
         let command = Command::CreateKeyspace { name: name.to_owned(), quota_bytes };
-        expect!(self.apply(command), Outcome::Keyspace { id, .. } => id)
+        expect!(self.apply(command), CommandOutcome::Keyspace { id, .. } => id)
     }
 
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<TxnResponse, Error>> {
-        expect!(self.apply(Command::Txn(txn)), Outcome::Txn(response) => response)
+        expect!(self.apply(Command::Txn(txn)), CommandOutcome::Txn(response) => response)
     }
 
     fn range(
@@ -108,7 +109,7 @@ impl Store for Quorum {
         Box::pin(watching::start(self, request))
     }
 
-    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<Stats, Error>> {
+    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
         expect!(self.answer(PbftCall::Stats(keyspace)), CallResult::Stats(stats) => stats)
     }
 
@@ -127,7 +128,7 @@ impl Store for Quorum {
     ) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
         expect!(
             self.apply(Command::LeaseGrant { id: id.unwrap_or_default(), ttl }),
-            Outcome::LeaseGranted(it) => LeaseStatus { id: it.id, ttl: it.ttl, remaining: it.ttl }
+            CommandOutcome::LeaseGranted(it) => LeaseStatus { id: it.id, ttl: it.ttl, remaining: it.ttl }
         )
     }
 
@@ -153,9 +154,9 @@ impl Store for Quorum {
 
     fn apply_once(
         &self,
-        origin: Origin,
+        origin: RequestOrigin,
         command: Command,
-    ) -> BoxFuture<'_, Result<Outcome, Error>> {
+    ) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
         expect!(self.answer(PbftCall::Apply { origin, command }), CallResult::Applied(outcome) => outcome)
     }
 }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use synod_base::Encode;
-use synod_keyspace::{Command, Error as Refusal, Origin, Outcome};
+use synod_keyspace::{Command, CommandOutcome, Error as Refusal, RequestOrigin};
 use synod_store::{ChangeError, Error};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
@@ -65,7 +65,7 @@ pub(crate) enum Body {
     Write {
         command: Vec<u8>,
         /// None until the client's own session has a number for it.
-        origin: Option<Origin>,
+        origin: Option<RequestOrigin>,
         /// Whether the origin is that of the client's own session.
         is_own: bool,
     },
@@ -292,7 +292,7 @@ impl Exchange {
         if !self.session.is_open() {
             if !self.waiting.is_empty() && !self.session.is_opening {
                 self.session.is_opening = true;
-                let open = Call::Apply(Origin::default(), Command::SessionOpen);
+                let open = Call::Apply(RequestOrigin::default(), Command::SessionOpen);
                 call(OPEN, out, |out| open.encode(out));
             }
             return;
@@ -327,7 +327,7 @@ impl Exchange {
     fn on_session(&mut self, answer: Answer, out: &mut Vec<u8>) -> Result<(), Useless> {
         self.session.is_opening = false;
         let error = match answer {
-            Ok(Reply::Applied(Outcome::SessionOpened(client))) => {
+            Ok(Reply::Applied(CommandOutcome::SessionOpened(client))) => {
                 self.session.open(client);
                 self.send_waiting(out);
                 return Ok(());
@@ -432,7 +432,7 @@ impl Exchange {
                 }
                 unknown("the session ended before the answer came")
             }
-            Error::Refused(Refusal::ReplyForgotten { .. }) if *is_own => {
+            Error::Refused(Refusal::ResponseEvicted { .. }) if *is_own => {
                 unknown("it was done, but its answer is forgotten")
             }
             Error::Busy | Error::Unreachable { .. } if !was_sent_before => error,

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use synod_base::{ClusterId, MemberId, encode_to_vec};
 use synod_dial::STEP_TIME_MAX;
-use synod_keyspace::{Command, Origin, Outcome};
+use synod_keyspace::{Command, CommandOutcome, RequestOrigin};
 use synod_store::{
     AttachedKey, BoxFuture, Capabilities, ChangeError, Cluster, Consistency, Error, KeyspaceId,
-    LeaseId, LeaseStatus, MemberInfo, MemberStatus, NewMember, RangeRequest, RangeResponse,
-    RecordsRequest, RecordsResponse, Revision, SnapshotStream, Stats, Store, Txn, TxnResponse,
-    Watch, WatchRequest, when_together,
+    KeyspaceStats, LeaseId, LeaseStatus, MemberInfo, MemberStatus, NewMember, RangeRequest,
+    RangeResponse, RecordsRequest, RecordsResponse, Revision, SnapshotStream, Store, Txn,
+    TxnResponse, Watch, WatchRequest, when_together,
 };
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -171,7 +171,11 @@ impl Remote {
         Err(Error::Unsupported { what: what.into() })
     }
 
-    async fn write(&self, origin: Option<Origin>, command: Command) -> Result<Outcome, Error> {
+    async fn write(
+        &self,
+        origin: Option<RequestOrigin>,
+        command: Command,
+    ) -> Result<CommandOutcome, Error> {
         if command.feature_level() >= STREAMS_LEVEL {
             self.check_streams()?;
         }
@@ -253,7 +257,7 @@ impl Store for Remote {
         Box::pin(async move {
             let command = Command::CreateKeyspace { name: name.to_owned(), quota_bytes };
             match self.write(None, command).await? {
-                Outcome::Keyspace { id, .. } => Ok(id),
+                CommandOutcome::Keyspace { id, .. } => Ok(id),
                 other => Err(astray(&Reply::Applied(other))),
             }
         })
@@ -262,7 +266,7 @@ impl Store for Remote {
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<TxnResponse, Error>> {
         Box::pin(async move {
             match self.write(None, Command::Txn(txn)).await? {
-                Outcome::Txn(response) => Ok(response),
+                CommandOutcome::Txn(response) => Ok(response),
                 other => Err(astray(&Reply::Applied(other))),
             }
         })
@@ -302,7 +306,7 @@ impl Store for Remote {
         })
     }
 
-    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<Stats, Error>> {
+    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
         Box::pin(async move { expect!(Stats, self.read(Call::Stats(keyspace)).await) })
     }
 
@@ -324,7 +328,7 @@ impl Store for Remote {
         Box::pin(async move {
             let command = Command::LeaseGrant { id: id.unwrap_or_default(), ttl };
             match self.write(None, command).await? {
-                Outcome::LeaseGranted(lease) => {
+                CommandOutcome::LeaseGranted(lease) => {
                     Ok(LeaseStatus { id: lease.id, ttl: lease.ttl, remaining: lease.ttl })
                 }
                 other => Err(astray(&Reply::Applied(other))),
@@ -355,10 +359,10 @@ impl Store for Remote {
     /// A command without a session of its own goes with this client's.
     fn apply_once(
         &self,
-        origin: Origin,
+        origin: RequestOrigin,
         command: Command,
-    ) -> BoxFuture<'_, Result<Outcome, Error>> {
-        let origin = Some(origin).filter(|origin| *origin != Origin::default());
+    ) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
+        let origin = Some(origin).filter(|origin| *origin != RequestOrigin::default());
         Box::pin(self.write(origin, command))
     }
 }

@@ -8,7 +8,7 @@
 //! and a snapshot go on after their answer, one part for each *credit* that the client gives, so that
 //! nobody has to keep what a slow reader does not take.
 //!
-//! Writes name a client session and a number of their own in their [`Origin`]. A client that has lost
+//! Writes name a client session and a number of their own in their [`RequestOrigin`]. A client that has lost
 //! an answer sends the same bytes again, to any member.
 //!
 //! A member of a PBFT store takes only the calls that [are for a party](Call::is_for_party), and says so
@@ -31,7 +31,7 @@ pub use outbox::Outbox;
 pub use reply::{Reply, ToClient};
 pub use standing::Standing;
 pub use statement::{SignedStatement, Statement};
-pub use synod_keyspace::Origin;
+pub use synod_keyspace::RequestOrigin;
 
 /// The longest frame that a member takes: more than any request may have.
 pub const REQUEST_BYTES_MAX: usize = 16 << 20;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use synod_base::{Decode, DecodeError, Encode, LeaseId, MemberId, Reader};
 
 use crate::{
-    Appended, Capabilities, ChangeError, Consistency, Error, LeaseStatus, MemberInfo, MemberStatus,
-    NewMember, Pick, RecordsRequest, RecordsResponse, WatchRequest,
+    Capabilities, ChangeError, Consistency, Error, LeaseStatus, MemberInfo, MemberStatus,
+    NewMember, RecordSelector, RecordsRequest, RecordsResponse, StoredRecord, WatchRequest,
 };
 
 impl Encode for Error {
@@ -226,10 +226,12 @@ impl Encode for RecordsRequest {
     fn encode(&self, out: &mut Vec<u8>) {
         self.keyspace.encode(out);
         match &self.pick {
-            Pick::After(position) => (0_u8, *position).encode(out),
-            Pick::Back(position) => (1_u8, *position).encode(out),
-            Pick::Last(stream) => (2_u8, stream.clone()).encode(out),
-            Pick::Stream { stream, after } => (3_u8, (stream.clone(), *after)).encode(out),
+            RecordSelector::After(position) => (0_u8, *position).encode(out),
+            RecordSelector::BackwardFrom(position) => (1_u8, *position).encode(out),
+            RecordSelector::Last(stream) => (2_u8, stream.clone()).encode(out),
+            RecordSelector::Stream { stream, after } => {
+                (3_u8, (stream.clone(), *after)).encode(out)
+            }
         }
         (self.bytes_max as u64).encode(out);
         encode_duration(self.wait, out);
@@ -241,10 +243,13 @@ impl Decode for RecordsRequest {
         let keyspace = Decode::decode(input)?;
         let at = input.clone();
         let pick = match u8::decode(input)? {
-            0 => Pick::After(Decode::decode(input)?),
-            1 => Pick::Back(Decode::decode(input)?),
-            2 => Pick::Last(Decode::decode(input)?),
-            3 => Pick::Stream { stream: Decode::decode(input)?, after: Decode::decode(input)? },
+            0 => RecordSelector::After(Decode::decode(input)?),
+            1 => RecordSelector::BackwardFrom(Decode::decode(input)?),
+            2 => RecordSelector::Last(Decode::decode(input)?),
+            3 => RecordSelector::Stream {
+                stream: Decode::decode(input)?,
+                after: Decode::decode(input)?,
+            },
             _ => return Err(at.error("what to pick (0 to 3)")),
         };
         Ok(Self { keyspace, pick, bytes_max: decode_size(input)?, wait: decode_duration(input)? })
@@ -260,7 +265,7 @@ impl Encode for RecordsResponse {
         for record in &self.records {
             record.keyspace.encode(out);
             let mut bytes = Vec::new();
-            Appended::encode(record, &mut bytes);
+            StoredRecord::encode(record, &mut bytes);
             bytes.encode(out);
         }
     }
@@ -275,7 +280,7 @@ impl Decode for RecordsResponse {
         for _ in 0..count {
             let keyspace = Decode::decode(input)?;
             let at = input.clone();
-            let record = Appended::decode(keyspace, input.byte_string()?);
+            let record = StoredRecord::decode(keyspace, input.byte_string()?);
             records.push(Arc::new(record.map_err(|error| at.error(error.expected))?));
         }
         Ok(Self { records, next, revision })

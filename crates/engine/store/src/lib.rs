@@ -27,10 +27,11 @@ pub use synod_base::{
     Bytes, ClusterId, Digest, KeyspaceId, LeaseId, LogIndex, MemberId, Position, Revision, Term,
 };
 pub use synod_keyspace::{
-    Append, Appended, Attach, AttachedKey, Check, Compare, Criterion, DeleteRange, Event,
-    EventKind, Expect, KeyRange, KeyValue, LeaseChange, OnExpiry, Op, OpResponse, Order, Ordering,
-    Pick, Put, Query, RangeRequest, RangeResponse, Record, RevisionFilter, Sort, SortTarget, Stats,
-    Suffix, Txn, TxnResponse, ValueChange,
+    Append, AppendCondition, AttachedKey, Compare, CompareOp, DeleteRange, Event, EventKind,
+    KeyCheck, KeyRange, KeySuffix, KeyValue, KeyspaceStats, LeaseAttachment, LeaseChange, OnExpiry,
+    Op, OpResponse, Put, RangeRequest, RangeResponse, RangeSort, RecordCriterion, RecordQuery,
+    RecordSelector, RevisionFilter, SortDirection, SortTarget, StoredRecord, StreamRecord, Txn,
+    TxnResponse, ValueChange,
 };
 pub use together::{gather, send_gathered, together, when_together};
 

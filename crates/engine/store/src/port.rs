@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_keyspace::{
-    Appended, AttachedKey, Command, Event, KeyRange, Origin, Outcome, Pick, RangeRequest,
-    RangeResponse, Stats, Txn, TxnResponse,
+    AttachedKey, Command, CommandOutcome, Event, KeyRange, KeyspaceStats, RangeRequest,
+    RangeResponse, RecordSelector, RequestOrigin, StoredRecord, Txn, TxnResponse,
 };
 use tokio::sync::mpsc;
 
@@ -44,7 +44,7 @@ pub trait Store: Send + Sync + 'static {
     fn watch(&self, request: WatchRequest) -> BoxFuture<'_, Result<Watch, Error>>;
 
     /// How full a keyspace is, as far as the body that is asked knows.
-    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<Stats, Error>>;
+    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>>;
 
     /// Drops the history below `revision`.
     fn compact(&self, keyspace: KeyspaceId, revision: Revision)
@@ -81,7 +81,11 @@ pub trait Store: Send + Sync + 'static {
     /// Does what `command` says for the client session that `origin` names: once, however often it
     /// is asked with the same origin, and answered each time as it was. For fronts whose clients
     /// ask again when an answer is lost.
-    fn apply_once(&self, _: Origin, _: Command) -> BoxFuture<'_, Result<Outcome, Error>> {
+    fn apply_once(
+        &self,
+        _: RequestOrigin,
+        _: Command,
+    ) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
         Box::pin(async { Err(Error::Unsupported { what: "client sessions".into() }) })
     }
 }
@@ -134,10 +138,10 @@ pub struct LeaseStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordsRequest {
     pub keyspace: KeyspaceId,
-    pub pick: Pick,
+    pub pick: RecordSelector,
     /// About how many bytes of them; there is at least one record, if there is any.
     pub bytes_max: usize,
-    /// How long to wait for one that comes [`After`](Pick::After) the position, when there is none yet. Where positions
+    /// How long to wait for one that comes [`After`](RecordSelector::After) the position, when there is none yet. Where positions
     /// were left out behind it, the answer says at once where to go on.
     pub wait: Duration,
 }
@@ -145,9 +149,9 @@ pub struct RecordsRequest {
 /// Some of the records asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordsResponse {
-    pub records: Vec<Arc<Appended>>,
-    /// Where to go on in the same way: [`After`](Pick::After) it, or [`Back`](Pick::Back) from it. Zero when there is
-    /// nothing further back. A [`Stream`](Pick::Stream) goes on after the revision of its last record, and this is the
+    pub records: Vec<Arc<StoredRecord>>,
+    /// Where to go on in the same way: [`After`](RecordSelector::After) it, or [`Back`](RecordSelector::BackwardFrom) from it. Zero when there is
+    /// nothing further back. A [`Stream`](RecordSelector::Stream) goes on after the revision of its last record, and this is the
     /// position up to which it is known: to its end, that is the keyspace's last.
     pub next: Position,
     /// The revision of the stream that was named, also when its records are kept no longer; zero when none was.

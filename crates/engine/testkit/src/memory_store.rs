@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use synod_base::{LogIndex, Time};
 use synod_keyspace::{
-    Applied, Command, Config, Cursor, Error as Refusal, Expiry, FEATURE_LEVEL, Keyspaces, Limits,
-    Origin, Outcome, PollBudget, Request,
+    ApplyEffects, Command, CommandOutcome, CommandRequest, Error as Refusal, FEATURE_LEVEL,
+    Keyspaces, KeyspacesConfig, LeaseExpiry, PollBudget, RequestLimits, RequestOrigin, WatchCursor,
 };
 use synod_store::{
-    Appended, AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, LeaseId,
-    LeaseStatus, Pick, Position, RangeRequest, RangeResponse, RecordsRequest, RecordsResponse,
-    Revision, Stats, Store, Txn, TxnResponse, Watch, WatchBatch, WatchRequest,
+    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId,
+    LeaseStatus, Position, RangeRequest, RangeResponse, RecordSelector, RecordsRequest,
+    RecordsResponse, Revision, Store, StoredRecord, Txn, TxnResponse, Watch, WatchBatch,
+    WatchRequest,
 };
 use synod_sys::clock::unix_time;
 use tokio::sync::{mpsc, watch};
@@ -41,7 +42,7 @@ struct Shared {
 struct State {
     keyspaces: Keyspaces,
     /// Those of each keyspace, from position 1.
-    records: BTreeMap<KeyspaceId, Vec<Arc<Appended>>>,
+    records: BTreeMap<KeyspaceId, Vec<Arc<StoredRecord>>>,
     /// When each lease expires, and which grant of its id it is.
     leases: BTreeMap<LeaseId, Timer>,
 }
@@ -56,7 +57,7 @@ struct Timer {
 impl Default for Shared {
     fn default() -> Self {
         // Nobody of an earlier release is here. The limits stay small, so that tests reach them.
-        let config = Config { feature_level: FEATURE_LEVEL, ..Config::default() };
+        let config = KeyspacesConfig { feature_level: FEATURE_LEVEL, ..KeyspacesConfig::default() };
         let keyspaces = Keyspaces::new(config);
         let state = State { keyspaces, records: BTreeMap::new(), leases: BTreeMap::new() };
         Self { state: Mutex::new(state), changed: watch::Sender::new(()) }
@@ -73,7 +74,7 @@ impl MemoryStore {
     /// Ends a lease as if its time were over, without waiting for it. Returns whether it lived.
     pub fn expire(&self, lease: LeaseId) -> bool {
         let generation = self.shared.state().leases.get(&lease).map(|timer| timer.generation);
-        generation.is_some_and(|generation| self.shared.expire(Expiry { lease, generation }))
+        generation.is_some_and(|generation| self.shared.expire(LeaseExpiry { lease, generation }))
     }
 }
 
@@ -82,11 +83,11 @@ impl Shared {
         self.state.lock().expect("the state machine does not panic")
     }
 
-    fn apply(&self, command: Command) -> Result<Applied, Refusal> {
-        self.apply_of(Origin::default(), command)
+    fn apply(&self, command: Command) -> Result<ApplyEffects, Refusal> {
+        self.apply_of(RequestOrigin::default(), command)
     }
 
-    fn apply_of(&self, origin: Origin, command: Command) -> Result<Applied, Refusal> {
+    fn apply_of(&self, origin: RequestOrigin, command: Command) -> Result<ApplyEffects, Refusal> {
         let mut state = self.state();
         let applied = state.apply(origin, command)?;
         drop(state);
@@ -99,22 +100,23 @@ impl Shared {
     }
 
     /// Has the lease expire that was granted, if one was.
-    fn expire_granted(self: &Arc<Self>, applied: &Applied) {
-        if let (false, Outcome::LeaseGranted(lease)) = (applied.repeated, &applied.outcome) {
-            let expiry = Expiry { lease: lease.id, generation: lease.generation };
+    fn expire_granted(self: &Arc<Self>, applied: &ApplyEffects) {
+        if let (false, CommandOutcome::LeaseGranted(lease)) = (applied.duplicate, &applied.outcome)
+        {
+            let expiry = LeaseExpiry { lease: lease.id, generation: lease.generation };
             tokio::spawn(expire_in_time(Arc::downgrade(self), expiry));
         }
     }
 
-    fn expire(&self, expiry: Expiry) -> bool {
+    fn expire(&self, expiry: LeaseExpiry) -> bool {
         let applied = self.apply(Command::LeaseExpire { expired: vec![expiry] });
-        matches!(applied, Ok(Applied { outcome: Outcome::LeaseExpired(ended), .. }) if !ended.is_empty())
+        matches!(applied, Ok(ApplyEffects { outcome: CommandOutcome::LeaseExpired(ended), .. }) if !ended.is_empty())
     }
 }
 
 impl State {
-    fn apply(&mut self, origin: Origin, command: Command) -> Result<Applied, Refusal> {
-        let request = Request { origin, time: wall_clock(), command };
+    fn apply(&mut self, origin: RequestOrigin, command: Command) -> Result<ApplyEffects, Refusal> {
+        let request = CommandRequest { origin, time: wall_clock(), command };
         let index: LogIndex = self.keyspaces.applied_index().next();
         let applied = self.keyspaces.apply(index, &request)?;
         for record in &applied.appended {
@@ -122,14 +124,14 @@ impl State {
         }
         match &applied.outcome {
             // What an earlier entry did may be undone by now.
-            _ if applied.repeated => {}
-            Outcome::LeaseExpired(ended) => self.leases.retain(|id, _| !ended.contains(id)),
-            Outcome::LeaseGranted(lease) => {
+            _ if applied.duplicate => {}
+            CommandOutcome::LeaseExpired(ended) => self.leases.retain(|id, _| !ended.contains(id)),
+            CommandOutcome::LeaseGranted(lease) => {
                 let (generation, ttl) = (lease.generation, lease.ttl);
                 let timer = Timer { generation, ttl, deadline: Instant::now() + ttl };
                 self.leases.insert(lease.id, timer);
             }
-            Outcome::LeaseRevoked(id) => {
+            CommandOutcome::LeaseRevoked(id) => {
                 self.leases.remove(id);
             }
             _ => {}
@@ -144,18 +146,18 @@ impl State {
         let at = |position: Position| usize::try_from(position.get()).unwrap_or(usize::MAX);
         let mut revision = Revision::ZERO;
         let mut from = match &request.pick {
-            Pick::After(after) => after.next(),
-            Pick::Back(from) if *from > newest => {
+            RecordSelector::After(after) => after.next(),
+            RecordSelector::BackwardFrom(from) if *from > newest => {
                 return Err(Refusal::FuturePosition { requested: *from, newest });
             }
-            Pick::Back(from) => *from,
-            Pick::Last(stream) => {
+            RecordSelector::BackwardFrom(from) => *from,
+            RecordSelector::Last(stream) => {
                 let last;
                 (revision, last) = self.keyspaces.stream(request.keyspace, stream)?;
                 last
             }
-            Pick::Stream { stream, after } => {
-                let is_wanted = |one: &&Arc<Appended>| {
+            RecordSelector::Stream { stream, after } => {
+                let is_wanted = |one: &&Arc<StoredRecord>| {
                     one.stream == *stream && one.revision > *after && one.position >= oldest
                 };
                 let mut wanted = all.iter().filter(is_wanted);
@@ -166,13 +168,13 @@ impl State {
                 return Ok(RecordsResponse { records, next, revision });
             }
         };
-        let is_back = !matches!(request.pick, Pick::After(_));
+        let is_back = !matches!(request.pick, RecordSelector::After(_));
         if from > Position::ZERO && from < oldest {
-            return Err(Refusal::RecordsGone { oldest });
+            return Err(Refusal::RecordsDropped { oldest });
         }
         let next = || {
             let record = all.get(at(from).checked_sub(1)?)?;
-            from = if is_back { record.before } else { from.next() };
+            from = if is_back { record.prev_position } else { from.next() };
             Some(Arc::clone(record))
         };
         let records = page(next, request.bytes_max);
@@ -188,7 +190,10 @@ impl State {
 }
 
 /// The next records, about as many bytes as wanted.
-fn page(mut next: impl FnMut() -> Option<Arc<Appended>>, bytes_max: usize) -> Vec<Arc<Appended>> {
+fn page(
+    mut next: impl FnMut() -> Option<Arc<StoredRecord>>,
+    bytes_max: usize,
+) -> Vec<Arc<StoredRecord>> {
     let (mut records, mut bytes) = (Vec::new(), 0);
     while bytes < bytes_max.max(1)
         && let Some(record) = next()
@@ -210,7 +215,7 @@ impl Store for MemoryStore {
             sessions: true,
             keyspaces: true,
             detaching_leases: true,
-            max_ops: Limits::default().ops_max,
+            max_ops: RequestLimits::default().ops_max,
         }
     }
 
@@ -222,7 +227,7 @@ impl Store for MemoryStore {
         Box::pin(async move {
             let create = Command::CreateKeyspace { name: name.into(), quota_bytes };
             match self.shared.apply(create)?.outcome {
-                Outcome::Keyspace { id, .. } => Ok(id),
+                CommandOutcome::Keyspace { id, .. } => Ok(id),
                 other => unreachable!("a keyspace command answers a keyspace, not {other:?}"),
             }
         })
@@ -231,7 +236,7 @@ impl Store for MemoryStore {
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<TxnResponse, Error>> {
         Box::pin(async move {
             match self.shared.apply(Command::Txn(txn))?.outcome {
-                Outcome::Txn(response) => Ok(response),
+                CommandOutcome::Txn(response) => Ok(response),
                 other => unreachable!("a transaction answers a transaction, not {other:?}"),
             }
         })
@@ -258,7 +263,7 @@ impl Store for MemoryStore {
         })
     }
 
-    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<Stats, Error>> {
+    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
         Box::pin(async move { Ok(self.shared.state().keyspaces.stats(keyspace)?) })
     }
 
@@ -283,7 +288,7 @@ impl Store for MemoryStore {
             let applied = self.shared.apply(Command::LeaseGrant { id, ttl })?;
             self.shared.expire_granted(&applied);
             match applied.outcome {
-                Outcome::LeaseGranted(lease) => {
+                CommandOutcome::LeaseGranted(lease) => {
                     Ok(LeaseStatus { id: lease.id, ttl, remaining: ttl })
                 }
                 other => unreachable!("a grant answers a lease, not {other:?}"),
@@ -343,9 +348,9 @@ impl Store for MemoryStore {
 
     fn apply_once(
         &self,
-        origin: Origin,
+        origin: RequestOrigin,
         command: Command,
-    ) -> BoxFuture<'_, Result<Outcome, Error>> {
+    ) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
         Box::pin(async move {
             let applied = self.shared.apply_of(origin, command)?;
             self.shared.expire_granted(&applied);
@@ -357,7 +362,7 @@ impl Store for MemoryStore {
 /// Moves events from the history to a watch until either end is gone.
 async fn feed(
     store: Weak<Shared>,
-    mut cursor: Cursor,
+    mut cursor: WatchCursor,
     mut changed: watch::Receiver<()>,
     batches: mpsc::Sender<Result<WatchBatch, Error>>,
 ) {
@@ -370,7 +375,7 @@ async fn feed(
         match poll {
             Err(refusal) => return place.send(Err(refusal.into())),
             Ok(poll) => {
-                let idle = poll.idle;
+                let idle = poll.caught_up;
                 if !poll.events.is_empty() {
                     place.send(Ok(WatchBatch { events: poll.events, revision: poll.revision }));
                 }
@@ -386,7 +391,7 @@ async fn feed(
 }
 
 /// Expires one grant of a lease once its deadline, which renewals move, has passed.
-async fn expire_in_time(store: Weak<Shared>, expiry: Expiry) {
+async fn expire_in_time(store: Weak<Shared>, expiry: LeaseExpiry) {
     loop {
         let Some(shared) = store.upgrade() else { return };
         let timer = shared.state().leases.get(&expiry.lease).copied();

@@ -51,13 +51,13 @@ impl Whose {
                     Refused::FuturePosition { newest, .. } => {
                         (ProblemKind::BadQuery, "position", newest.get())
                     }
-                    Refused::ReadOn { position } => {
+                    Refused::PositionTooOld { position } => {
                         (ProblemKind::ReadOn, "position", position.get())
                     }
                     Refused::RecordExists { position } | Refused::RecordMatches { position } => {
                         (ProblemKind::EventCame, "position", position.get())
                     }
-                    Refused::RecordsGone { oldest } => {
+                    Refused::RecordsDropped { oldest } => {
                         (ProblemKind::EventsGone, "oldest", oldest.get())
                     }
                     Refused::StreamRevision { found, .. } => {

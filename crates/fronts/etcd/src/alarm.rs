@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use synod_store::{KeyspaceId, Stats, Store};
+use synod_store::{KeyspaceId, KeyspaceStats, Store};
 
 use crate::Error;
 
@@ -42,6 +42,6 @@ impl Alarm {
 }
 
 /// Whether a sixteenth of the quota is free. History makes room when keys need it.
-fn has_room(stats: &Stats) -> bool {
+fn has_room(stats: &KeyspaceStats) -> bool {
     stats.quota_bytes == 0 || stats.live_bytes < stats.quota_bytes / 16 * 15
 }

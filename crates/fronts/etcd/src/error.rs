@@ -236,12 +236,12 @@ impl From<Refusal> for Error {
             Refusal::EmptyStreamName
             | Refusal::FuturePosition { .. }
             | Refusal::InvalidName
-            | Refusal::ReadOn { .. }
+            | Refusal::PositionTooOld { .. }
             | Refusal::RecordExists { .. }
             | Refusal::RecordMatches { .. }
             | Refusal::RecordsFull { .. }
-            | Refusal::RecordsGone { .. }
-            | Refusal::ReplyForgotten { .. }
+            | Refusal::RecordsDropped { .. }
+            | Refusal::ResponseEvicted { .. }
             | Refusal::SessionExpired { .. }
             | Refusal::StreamRevision { .. }
             | Refusal::TooManyKeyspaces { .. }

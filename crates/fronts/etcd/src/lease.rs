@@ -11,7 +11,7 @@ use synod_etcd_proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use synod_keyspace::{Command, Error as Refusal, Origin, Outcome};
+use synod_keyspace::{Command, CommandOutcome, Error as Refusal, RequestOrigin};
 use synod_store::{Error as StoreError, KeyRange, LeaseId};
 use tonic::Status;
 
@@ -72,8 +72,8 @@ async fn revoke(shared: &Shared, id: LeaseId) -> Result<(), Error> {
         let keys = keys.into_iter().map(|key| (shared.keyspace, key)).collect();
         let compares = vec![shared.auth.guard(&permit)];
         let revoke = Command::LeaseRevokeIf { id, keys, compares };
-        match shared.store.apply_once(Origin::default(), revoke).await {
-            Ok(Outcome::LeaseRevoked(_)) => return Ok(()),
+        match shared.store.apply_once(RequestOrigin::default(), revoke).await {
+            Ok(CommandOutcome::LeaseRevoked(_)) => return Ok(()),
             Ok(_) => {}
             // Some members still run a release that can only revoke without a condition.
             Err(StoreError::Refused(Refusal::FeatureLevel { .. })) => break,

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_keyspace::{Command, HistoryBudget, Origin};
+use synod_keyspace::{Command, HistoryBudget, RequestOrigin};
 use synod_store::{Error, KeyspaceId, Store};
 use tokio::time::sleep;
 
@@ -55,7 +55,7 @@ pub(crate) async fn set(
     let mut is_told = false;
     loop {
         let command = Command::SetBudgets { keyspace, quota_bytes, history };
-        match store.apply_once(Origin::default(), command).await {
+        match store.apply_once(RequestOrigin::default(), command).await {
             Ok(_) => return tracing::info!(?quota_bytes, ?history, "quota and history are set"),
             Err(Error::Stopped { .. }) => return,
             Err(error) if !is_told => {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use synod_store::{Check, Compare, DeleteRange, KeyRange, Op, Ordering, Put, Revision, Txn};
+use synod_store::{Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, Op, Put, Revision, Txn};
 
 use crate::control::{AccessControl, Permit};
 use crate::error::AdminError;
@@ -82,7 +82,7 @@ impl AccessControl {
             }
             Write::Put(key, value) => put(key, value),
         }));
-        let check = Check::ModRevision(Ordering::Equal, changed);
+        let check = KeyCheck::ModRevision(CompareOp::Equal, changed);
         Txn::new(ops).when(Compare { keyspace, range: KeyRange::key(key::CHANGES), check })
     }
 }

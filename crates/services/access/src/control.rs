@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use synod_keyspace::Error as KeyspaceError;
 use synod_store::{
-    Bytes, Check, Compare, Error as StoreError, KeyRange, KeyspaceId, Op, OpResponse, Revision,
+    Bytes, Compare, Error as StoreError, KeyCheck, KeyRange, KeyspaceId, Op, OpResponse, Revision,
     Store, Txn, TxnResponse,
 };
 use synod_task::Tasks;
@@ -245,7 +245,7 @@ impl AccessControl {
         Compare {
             keyspace: self.cache.keyspace,
             range: KeyRange::key(key::RIGHTS),
-            check: Check::ModRevision(synod_store::Ordering::Equal, permit.rights()),
+            check: KeyCheck::ModRevision(synod_store::CompareOp::Equal, permit.rights()),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Operations on the head of a queue. In an election, the value of its key describes the leader.
 
 use synod_store::{
-    Bytes, DeleteRange, KeyRange, LeaseId, Op, Order, Put, RangeResponse, Revision, Txn,
+    Bytes, DeleteRange, KeyRange, LeaseId, Op, Put, RangeResponse, Revision, SortDirection, Txn,
 };
 
 use crate::backend::{QueueBackend, WakeCondition};
@@ -9,7 +9,7 @@ use crate::keys::{by_creation, is_same, queue_range};
 
 /// Reads the first entry of the queue `name`. The response is empty if there is no leader.
 pub async fn leader<B: QueueBackend>(backend: &B, name: &[u8]) -> Result<RangeResponse, B::Error> {
-    backend.read(by_creation(backend.keyspace(), queue_range(name), Order::Ascending)).await
+    backend.read(by_creation(backend.keyspace(), queue_range(name), SortDirection::Ascending)).await
 }
 
 /// Sets the value of the entry that was created at `created`. Returns the revision of the write, or

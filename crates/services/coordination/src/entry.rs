@@ -5,8 +5,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use synod_store::{
-    BoxFuture, Bytes, Check, Compare, DeleteRange, KeyRange, LeaseId, Op, OpResponse, Order,
-    Ordering, Put, RangeRequest, RangeResponse, Revision, RevisionFilter, Txn, TxnResponse,
+    BoxFuture, Bytes, Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, LeaseId, Op, OpResponse,
+    Put, RangeRequest, RangeResponse, Revision, RevisionFilter, SortDirection, Txn, TxnResponse,
 };
 
 use crate::backend::{QueueBackend, WakeCondition};
@@ -76,10 +76,10 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
         let keyspace = backend.keyspace();
         let (key, queue) = (entry_key(name, lease), queue_range(name));
         let own = KeyRange::Key(key.clone());
-        let first = Op::Range(by_creation(keyspace, queue.clone(), Order::Ascending));
+        let first = Op::Range(by_creation(keyspace, queue.clone(), SortDirection::Ascending));
         let put = Op::Put(Put::new(keyspace, key.clone(), value).with_lease(lease));
         let txn = Txn {
-            compares: vec![Compare { keyspace, range: own.clone(), check: Check::Absent }],
+            compares: vec![Compare { keyspace, range: own.clone(), check: KeyCheck::Absent }],
             then: vec![put.clone(), first.clone()],
             otherwise: vec![Op::Range(RangeRequest::new(keyspace, own)), first],
         };
@@ -139,7 +139,7 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
     /// The last one that was earlier.
     async fn before(&self) -> Result<RangeResponse, B::Error> {
         let (keyspace, earlier) = (self.backend.keyspace(), Revision::new(self.created.get() - 1));
-        let mut request = by_creation(keyspace, self.queue.clone(), Order::Descending);
+        let mut request = by_creation(keyspace, self.queue.clone(), SortDirection::Descending);
         request.filter = RevisionFilter { max_create: Some(earlier), ..RevisionFilter::default() };
         self.backend.read(request).await
     }
@@ -219,7 +219,7 @@ impl<B: QueueBackend> Drop for PendingJoin<'_, B> {
 async fn give_up(backend: &impl QueueBackend, key: Bytes, taken: Revision) {
     let (keyspace, range) = (backend.keyspace(), KeyRange::Key(key));
     let delete = Op::Delete(DeleteRange::new(keyspace, range.clone()));
-    let check = Check::ModRevision(Ordering::Equal, taken);
+    let check = KeyCheck::ModRevision(CompareOp::Equal, taken);
     let txn = Txn::new(vec![delete]).when(Compare { keyspace, range, check });
     if let Err(error) = backend.store().txn(txn).await {
         tracing::debug!(%error, "a place in a queue is kept until its lease ends");

@@ -1,8 +1,8 @@
 //! The keys of a queue, and the queries on them.
 
 use synod_store::{
-    Bytes, Check, Compare, KeyRange, KeyspaceId, LeaseId, Order, Ordering, RangeRequest, Revision,
-    Sort, SortTarget,
+    Bytes, Compare, CompareOp, KeyCheck, KeyRange, KeyspaceId, LeaseId, RangeRequest, RangeSort,
+    Revision, SortDirection, SortTarget,
 };
 
 /// Returns the range that holds all entries of the queue `name`.
@@ -16,12 +16,16 @@ pub(crate) fn entry_key(name: &[u8], lease: LeaseId) -> Bytes {
 
 /// Whether a key is still the one that was created then.
 pub(crate) fn is_same(keyspace: KeyspaceId, key: Bytes, created: Revision) -> Compare {
-    let check = Check::CreateRevision(Ordering::Equal, created);
+    let check = KeyCheck::CreateRevision(CompareOp::Equal, created);
     Compare { keyspace, range: KeyRange::Key(key), check }
 }
 
 /// The first key of a range in the order of creation.
-pub(crate) fn by_creation(keyspace: KeyspaceId, range: KeyRange, order: Order) -> RangeRequest {
-    let sort = Some(Sort { target: SortTarget::CreateRevision, order });
+pub(crate) fn by_creation(
+    keyspace: KeyspaceId,
+    range: KeyRange,
+    order: SortDirection,
+) -> RangeRequest {
+    let sort = Some(RangeSort { target: SortTarget::CreateRevision, order });
     RangeRequest { sort, limit: Some(1), ..RangeRequest::new(keyspace, range) }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_store::{
-    Appended, Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest, Store,
+    Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest, Store, StoredRecord,
 };
 use tokio::time::Instant;
 
@@ -24,10 +24,10 @@ pub async fn answer_to(
     keyspace: KeyspaceId,
     position: Position,
     wait: Duration,
-) -> Result<Option<Arc<Appended>>, Error> {
+) -> Result<Option<Arc<StoredRecord>>, Error> {
     let (ends, mut after) = (Instant::now() + wait, position);
     let wanted = position.get().to_string();
-    let is_answer = |record: &Arc<Appended>| {
+    let is_answer = |record: &Arc<StoredRecord>| {
         let body = &record.record.body;
         // Most are not, and need not be read.
         let may_be = body.windows(ANSWERS.len()).any(|part| part == ANSWERS.as_bytes());
@@ -37,7 +37,7 @@ pub async fn answer_to(
     };
     loop {
         let left = ends.saturating_duration_since(Instant::now());
-        let (pick, bytes_max) = (Pick::After(after), PAGE_BYTES);
+        let (pick, bytes_max) = (RecordSelector::After(after), PAGE_BYTES);
         let request = RecordsRequest { keyspace, pick, bytes_max, wait: left };
         let found = store.records(request, Consistency::Linearizable).await?;
         if let Some(answer) = found.records.iter().find(|record| is_answer(record)) {

@@ -13,7 +13,7 @@ use synod_delivery::Checkpoint;
 use synod_keyspace::Error as Refused;
 use synod_spec::{App, StartAt};
 use synod_store::{
-    Check, Compare, Consistency, Error, KeyRange, KeyspaceId, Op, Pick, Position, Put,
+    Compare, Consistency, Error, KeyCheck, KeyRange, KeyspaceId, Op, Position, Put, RecordSelector,
     RecordsRequest, Store, Txn,
 };
 
@@ -36,7 +36,7 @@ pub(crate) async fn begin(store: &dyn Store, keyspace: KeyspaceId, app: &App) ->
     let writes = new.into_iter().map(|(key, from)| {
         let done = if from == StartAt::Now { last } else { start };
         let first = write_checkpoint(&Checkpoint { done, ..Checkpoint::default() });
-        let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: Check::Absent };
+        let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: KeyCheck::Absent };
         store.txn(Txn::new(vec![Op::Put(Put::new(keyspace, key, first))]).when(is_new))
     });
     try_join_all(writes).await.map(drop)
@@ -53,10 +53,10 @@ pub(crate) async fn oldest_left(
     store: &dyn Store,
     keyspace: KeyspaceId,
 ) -> Result<Option<Position>, Error> {
-    let pick = Pick::Back(FIRST);
+    let pick = RecordSelector::BackwardFrom(FIRST);
     let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
     match store.records(request, Consistency::Linearizable).await {
-        Err(Error::Refused(Refused::RecordsGone { oldest })) => Ok(Some(oldest)),
+        Err(Error::Refused(Refused::RecordsDropped { oldest })) => Ok(Some(oldest)),
         Err(Error::Refused(Refused::FuturePosition { .. })) | Ok(_) => Ok(None),
         Err(error) => Err(error),
     }
@@ -68,7 +68,7 @@ pub(crate) async fn oldest_left(
 /// When the store fails.
 pub async fn last_position(store: &dyn Store, keyspace: KeyspaceId) -> Result<Position, Error> {
     // The refusal of one that is yet to come names it.
-    let pick = Pick::Back(Position::new(u64::MAX));
+    let pick = RecordSelector::BackwardFrom(Position::new(u64::MAX));
     let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
     match store.records(request, Consistency::Linearizable).await {
         Err(Error::Refused(Refused::FuturePosition { newest, .. })) => Ok(newest),

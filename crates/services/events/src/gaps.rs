@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use synod_keyspace::Error as Refused;
-use synod_store::{Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest, Store};
+use synod_store::{
+    Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest, Store,
+};
 
 /// A restore skips at least this many positions by default. No keyspace retains as many records.
 const GAP_MIN: u64 = 1 << 40;
@@ -57,10 +59,10 @@ async fn first_after(
     mut after: u64,
 ) -> Result<Option<u64>, Error> {
     loop {
-        let pick = Pick::After(Position::new(after));
+        let pick = RecordSelector::After(Position::new(after));
         let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
         match store.records(request, Consistency::Linearizable).await {
-            Err(Error::Refused(Refused::RecordsGone { oldest })) => after = oldest.get() - 1,
+            Err(Error::Refused(Refused::RecordsDropped { oldest })) => after = oldest.get() - 1,
             page => return Ok(page?.records.first().map(|record| record.position.get())),
         }
     }

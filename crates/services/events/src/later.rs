@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_store::{
-    Bytes, Check, Compare, Consistency, DeleteRange, Error, KeyRange, KeyValue, KeyspaceId, Op,
+    Bytes, Compare, Consistency, DeleteRange, Error, KeyCheck, KeyRange, KeyValue, KeyspaceId, Op,
     OpResponse, Put, RangeRequest, Store, Txn,
 };
 
@@ -61,7 +61,7 @@ pub fn note(timer: &Put) -> Put {
 #[must_use]
 pub fn none_waits(keyspace: KeyspaceId, name: &[u8]) -> Compare {
     let range = KeyRange::Key([NAMES.as_bytes(), name].concat().into());
-    Compare { keyspace, range, check: Check::Absent }
+    Compare { keyspace, range, check: KeyCheck::Absent }
 }
 
 /// The event with this source and id that is to come, with its key.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use synod_keyspace::Error as Refused;
 use synod_store::{
-    Appended, Consistency, Error, KeyRange, KeyspaceId, Pick, Position, RangeRequest,
-    RecordsRequest, RecordsResponse, Revision, Store,
+    Consistency, Error, KeyRange, KeyspaceId, Position, RangeRequest, RecordSelector,
+    RecordsRequest, RecordsResponse, Revision, Store, StoredRecord,
 };
 
 use crate::event::Event;
@@ -22,12 +22,12 @@ const COPIES_MAX: usize = 16;
 /// An event and its record.
 #[derive(Debug)]
 pub(crate) struct Letter {
-    pub(crate) record: Arc<Appended>,
+    pub(crate) record: Arc<StoredRecord>,
     pub(crate) event: Arc<Event>,
 }
 
 impl Letter {
-    fn new(record: &Arc<Appended>) -> Option<Arc<Self>> {
+    fn new(record: &Arc<StoredRecord>) -> Option<Arc<Self>> {
         match Event::from_record(record) {
             Ok(event) => {
                 Some(Arc::new(Self { record: Arc::clone(record), event: Arc::new(event) }))
@@ -56,7 +56,7 @@ pub(crate) struct Letters {
 
 impl Letters {
     /// The event of a record; `None` when it is none.
-    pub(crate) fn open(&mut self, record: &Arc<Appended>) -> Option<Arc<Letter>> {
+    pub(crate) fn open(&mut self, record: &Arc<StoredRecord>) -> Option<Arc<Letter>> {
         if let Some(letter) = self.by_position.get(&record.position) {
             return Some(Arc::clone(letter));
         }
@@ -104,10 +104,10 @@ pub(crate) async fn fetch(
     keyspace: KeyspaceId,
     position: Position,
 ) -> Result<Option<Arc<Letter>>, Error> {
-    let pick = Pick::After(Position::new(position.get().saturating_sub(1)));
+    let pick = RecordSelector::After(Position::new(position.get().saturating_sub(1)));
     let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
     let found = match store.records(request, Consistency::Linearizable).await {
-        Err(Error::Refused(Refused::RecordsGone { .. })) => None,
+        Err(Error::Refused(Refused::RecordsDropped { .. })) => None,
         found => found?.records.into_iter().next(),
     };
     let record = found.filter(|record| record.position == position);
@@ -141,15 +141,15 @@ pub(crate) async fn fetch_copies(
 }
 
 /// The record that an event had, whose JSON says where it was.
-fn record_of(keyspace: KeyspaceId, json: &[u8]) -> Option<Arc<Appended>> {
+fn record_of(keyspace: KeyspaceId, json: &[u8]) -> Option<Arc<StoredRecord>> {
     let event = Event::from_json(json).ok()?;
     let number = |name| event.attribute(name)?.parse().ok();
-    Some(Arc::new(Appended {
+    Some(Arc::new(StoredRecord {
         keyspace,
         stream: event.stream().into(),
         revision: Revision::new(number("revision")?),
         position: Position::new(number("position")?),
-        before: Position::ZERO,
+        prev_position: Position::ZERO,
         time: Default::default(),
         record: event.to_record(),
     }))
@@ -167,12 +167,12 @@ mod tests {
             let (position, before) = (Position::new(nth), Position::ZERO);
             let (keyspace, stream, revision) = (KeyspaceId::new(9), "7".into(), Revision::new(nth));
             let (record, time) = (event.to_record(), Default::default());
-            letters.open(&Arc::new(Appended {
+            letters.open(&Arc::new(StoredRecord {
                 keyspace,
                 stream,
                 revision,
                 position,
-                before,
+                prev_position: before,
                 time,
                 record,
             }));

@@ -9,8 +9,8 @@ use synod_delivery::{Checkpoint, OpenRecord};
 use synod_keyspace::Error as Refused;
 use synod_spec::Subscription;
 use synod_store::{
-    Consistency, DeleteRange, Error as StoreError, KeyRange, KeyspaceId, Op, Pick, Position, Put,
-    RecordsRequest,
+    Consistency, DeleteRange, Error as StoreError, KeyRange, KeyspaceId, Op, Position, Put,
+    RecordSelector, RecordsRequest,
 };
 
 use crate::beginning::{last_position, start};
@@ -165,10 +165,10 @@ impl Subscriptions {
         let (mut before, mut after) = (0, last.get() + 1);
         while after - before > 1 {
             let middle = before + (after - before) / 2;
-            let pick = Pick::After(Position::new(middle - 1));
+            let pick = RecordSelector::After(Position::new(middle - 1));
             let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
             let found = match self.store.records(request, Consistency::Linearizable).await {
-                Err(StoreError::Refused(Refused::RecordsGone { oldest })) => {
+                Err(StoreError::Refused(Refused::RecordsDropped { oldest })) => {
                     before = before.max((oldest.get() - 1).min(after - 1));
                     continue;
                 }

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use synod_controller::StoreBackoff;
-use synod_keyspace::{Command, Origin, Retention};
+use synod_keyspace::{Command, RecordRetention, RequestOrigin};
 use synod_spec::App;
 use synod_store::{Error, KeyspaceId, Store};
 use tokio::sync::watch;
@@ -31,11 +31,11 @@ async fn tell(store: &dyn Store, keyspace: KeyspaceId, wanted: synod_spec::Reten
     let synod_spec::Retention { age, bytes, count } = wanted;
     // The store has zero for no bound.
     let bytes = bytes.unwrap_or_default();
-    let retention = Some(Retention { age, bytes, records: count.unwrap_or_default().into() });
+    let retention = Some(RecordRetention { age, bytes, records: count.unwrap_or_default().into() });
     let mut backoff = StoreBackoff::default();
     loop {
         let command = Command::SetRetention { keyspace, quota_bytes: None, retention };
-        match store.apply_once(Origin::default(), command).await {
+        match store.apply_once(RequestOrigin::default(), command).await {
             Ok(_) | Err(Error::Stopped { .. } | Error::Unsupported { .. }) => return,
             Err(error) => {
                 tracing::warn!(%error, "the store does not know yet which events it keeps");

@@ -11,8 +11,8 @@ use synod_controller::{StoreBackoff, list};
 use synod_delivery::CronSchedule;
 use synod_spec::{App, Overlap, Schedule};
 use synod_store::{
-    Append, Check, Compare, Consistency, DeleteRange, Error, KeyRange, KeyspaceId, Op, Ordering,
-    Pick, Put, RecordsRequest, Revision, Store, Txn,
+    Append, Compare, CompareOp, Consistency, DeleteRange, Error, KeyCheck, KeyRange, KeyspaceId,
+    Op, Put, RecordSelector, RecordsRequest, Revision, Store, Txn,
 };
 
 use crate::courier::{Clock, sleep_until};
@@ -138,7 +138,7 @@ async fn turn(
         ops.push(Op::Append(Append::new(keyspace, source, records)));
     }
     let version = known.map_or(Revision::ZERO, |kv| kv.mod_revision);
-    let check = Check::ModRevision(Ordering::Equal, version);
+    let check = KeyCheck::ModRevision(CompareOp::Equal, version);
     // When this fails, another daemon was faster, and the next turn sees what it wrote.
     let is_same = Compare { keyspace, range: KeyRange::key(key), check };
     store.txn(Txn::new(ops).when(is_same)).await?;
@@ -161,7 +161,7 @@ async fn is_last_finished(
     source: &str,
     kind: &str,
 ) -> Result<bool, Error> {
-    let pick = Pick::Last(source.into());
+    let pick = RecordSelector::Last(source.into());
     let wait = std::time::Duration::ZERO;
     let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait };
     let last = store.records(request, Consistency::Linearizable).await?;

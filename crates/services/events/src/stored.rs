@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use synod_base::Bytes;
 use synod_controller::{Corrupt, FIRST, decode, encode};
 use synod_delivery::{Checkpoint, DeliveryLease, KeyBacklog, OpenRecord, RemovedRange};
-use synod_store::{Appended, Error, KeyRange, KeyValue, Op, Position, Store, Txn, TxnResponse};
+use synod_store::{Error, KeyRange, KeyValue, Op, Position, Store, StoredRecord, Txn, TxnResponse};
 
 use crate::Keyspaces;
 
@@ -71,7 +71,7 @@ pub struct DeadLetter {
 
 impl DeadLetter {
     /// The event of a record as JSON; null when it is none.
-    pub(crate) fn event_of(appended: &Appended) -> Box<RawValue> {
+    pub(crate) fn event_of(appended: &StoredRecord) -> Box<RawValue> {
         let mut json = Vec::new();
         crate::event::json_of(appended, &mut json);
         serde_json::from_slice(&json).unwrap_or_else(|_| RawValue::NULL.to_owned())

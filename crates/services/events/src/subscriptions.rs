@@ -13,8 +13,9 @@ use synod_delivery::{Checkpoint, RemovedRange};
 use synod_keyspace::Error as Refused;
 use synod_spec::{App, Subscription};
 use synod_store::{
-    BoxFuture, Check, Compare, Consistency, DeleteRange, Error as StoreError, KeyRange, KeyspaceId,
-    Op, Ordering, Pick, Position, Put, RangeRequest, RecordsRequest, Revision, Store, Txn,
+    BoxFuture, Compare, CompareOp, Consistency, DeleteRange, Error as StoreError, KeyCheck,
+    KeyRange, KeyspaceId, Op, Position, Put, RangeRequest, RecordSelector, RecordsRequest,
+    Revision, Store, Txn,
 };
 use thiserror::Error;
 use tokio::sync::oneshot;
@@ -331,7 +332,7 @@ impl Subscriptions {
                 Decision::Retry => checkpoint.retry(position),
                 Decision::Skip => checkpoint.skip(position),
             }
-            let is_same = Check::ModRevision(Ordering::Equal, kv.mod_revision);
+            let is_same = KeyCheck::ModRevision(CompareOp::Equal, kv.mod_revision);
             let is_same = Compare { keyspace, range: letter.clone(), check: is_same };
             if self.change(keyspace, name, version, checkpoint, ops, vec![is_same]).await? {
                 return Ok(());
@@ -422,7 +423,7 @@ impl Subscriptions {
         mut compares: Vec<Compare>,
     ) -> Result<bool, StoreError> {
         let key = subscription(name);
-        let check = Check::ModRevision(Ordering::Equal, version);
+        let check = KeyCheck::ModRevision(CompareOp::Equal, version);
         compares.push(Compare { keyspace, range: KeyRange::key(&*key), check });
         let needless = checkpoint.take_unused_copies(COPIES_MAX).into_iter();
         let needless = needless.map(|position| KeyRange::key(copy(name, position)));
@@ -438,10 +439,10 @@ impl Subscriptions {
         keyspace: KeyspaceId,
         done: Position,
     ) -> Result<Position, StoreError> {
-        let (pick, wait) = (Pick::After(done), Duration::ZERO);
+        let (pick, wait) = (RecordSelector::After(done), Duration::ZERO);
         let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait };
         match self.store.records(request, Consistency::Linearizable).await {
-            Err(StoreError::Refused(Refused::RecordsGone { oldest })) => Ok(oldest),
+            Err(StoreError::Refused(Refused::RecordsDropped { oldest })) => Ok(oldest),
             found => Ok(found?.records.first().map_or(done.next(), |record| record.position)),
         }
     }

@@ -15,8 +15,8 @@ use jiff::fmt::temporal::Pieces;
 use synod_controller::{StoreBackoff, list};
 use synod_keyspace::Error as Refused;
 use synod_store::{
-    Append, Check, Compare, Consistency, DeleteRange, Error, Expect, KeyRange, KeyValue,
-    KeyspaceId, Op, Ordering, Put, RangeRequest, Store, Txn, WatchRequest,
+    Append, AppendCondition, Compare, CompareOp, Consistency, DeleteRange, Error, KeyCheck,
+    KeyRange, KeyValue, KeyspaceId, Op, Put, RangeRequest, Store, Txn, WatchRequest,
 };
 use tokio::time::timeout;
 
@@ -178,7 +178,7 @@ fn batch_len(timers: &[Arc<KeyValue>]) -> usize {
 /// published by another daemon.
 fn publication(keyspace: KeyspaceId, kv: &KeyValue, is_restored: bool) -> Txn {
     let range = KeyRange::Key(kv.key.clone());
-    let check = Check::ModRevision(Ordering::Equal, kv.mod_revision);
+    let check = KeyCheck::ModRevision(CompareOp::Equal, kv.mod_revision);
     let is_same = Compare { keyspace, range: range.clone(), check };
     let note = KeyRange::key(noted(&kv.key));
     let mut ops = vec![
@@ -190,7 +190,7 @@ fn publication(keyspace: KeyspaceId, kv: &KeyValue, is_restored: bool) -> Txn {
             let event = event.mark_restored(is_restored);
             let append = Append::new(keyspace, event.stream(), vec![event.to_record()]);
             // Another event may have come with its source and id at the moment when it was put off.
-            ops.push(Op::Append(Append { expect: Expect::New, ..append }));
+            ops.push(Op::Append(Append { expect: AppendCondition::New, ..append }));
         }
         Err(error) => tracing::error!(key = kv.key.to_text_lossy(), %error, "a timer has no event"),
     }

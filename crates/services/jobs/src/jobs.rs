@@ -8,7 +8,7 @@ use synod_keyspace::Error as Refusal;
 use synod_placement::{Directories, Job, JobState};
 use synod_spec::App;
 use synod_store::{
-    BoxFuture, Check, Compare, Consistency, Error as StoreError, KeyRange, Op, Ordering, Put,
+    BoxFuture, Compare, CompareOp, Consistency, Error as StoreError, KeyCheck, KeyRange, Op, Put,
     RangeRequest, Revision, SYNOD, Store, Txn,
 };
 
@@ -393,7 +393,7 @@ impl Change {
 
 /// That a key was last written at `revision`; zero means that it is not there.
 pub(crate) fn unchanged(key: String, revision: Revision) -> Compare {
-    let check = Check::ModRevision(Ordering::Equal, revision);
+    let check = KeyCheck::ModRevision(CompareOp::Equal, revision);
     Compare { keyspace: SYNOD, range: KeyRange::key(key), check }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use synod_placement::{InstanceStatus, Node};
 use synod_store::{
-    Check, Compare, Error as StoreError, KeyRange, LeaseId, Op, Ordering, Put, Revision, SYNOD,
+    Compare, CompareOp, Error as StoreError, KeyCheck, KeyRange, LeaseId, Op, Put, Revision, SYNOD,
     Store, Txn,
 };
 use thiserror::Error as ThisError;
@@ -77,7 +77,7 @@ fn write_if_there(update: &StatusUpdate) -> Result<Op, Corrupt> {
     let is_there = Compare {
         keyspace: SYNOD,
         range: KeyRange::key(keys::instance(app, &status.id)),
-        check: Check::CreateRevision(Ordering::Greater, Revision::ZERO),
+        check: KeyCheck::CreateRevision(CompareOp::Greater, Revision::ZERO),
     };
     Ok(Op::Txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, value))]).when(is_there)))
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use synod_controller::{Corrupt, Follow, Record, Records, list};
 use synod_store::{
-    BoxFuture, Check, Compare, DeleteRange, KeyRange, KeyValue, LeaseChange, LeaseId, Op, Ordering,
-    Put, Revision, SYNOD, Store, Txn, TxnResponse,
+    BoxFuture, Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, KeyValue, LeaseChange, LeaseId,
+    Op, Put, Revision, SYNOD, Store, Txn, TxnResponse,
 };
 
 use crate::keys::registration_path;
@@ -189,7 +189,7 @@ fn rewrite(kv: &KeyValue, registration: &Registration) -> Txn {
     let unchanged = Compare {
         keyspace: SYNOD,
         range: KeyRange::key(kv.key.clone()),
-        check: Check::ModRevision(Ordering::Equal, kv.mod_revision),
+        check: KeyCheck::ModRevision(CompareOp::Equal, kv.mod_revision),
     };
     Txn::new(vec![Op::Put(Put { lease: LeaseChange::Keep, ..put })]).when(unchanged)
 }

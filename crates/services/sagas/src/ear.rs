@@ -9,8 +9,8 @@ use synod_controller::StoreBackoff;
 use synod_events::Event;
 use synod_keyspace::Error as Refused;
 use synod_store::{
-    Appended, Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest, RecordsResponse,
-    Store,
+    Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest, RecordsResponse,
+    Store, StoredRecord,
 };
 
 use crate::id;
@@ -28,11 +28,11 @@ pub(crate) async fn read(
 ) -> RecordsResponse {
     let mut backoff = StoreBackoff::default();
     loop {
-        let (pick, bytes_max) = (Pick::After(after), PAGE_BYTES);
+        let (pick, bytes_max) = (RecordSelector::After(after), PAGE_BYTES);
         let request = RecordsRequest { keyspace, pick, bytes_max, wait: WAIT };
         match store.records(request, Consistency::Linearizable).await {
             Ok(found) => return found,
-            Err(Error::Refused(Refused::RecordsGone { oldest })) => {
+            Err(Error::Refused(Refused::RecordsDropped { oldest })) => {
                 after = Position::new(oldest.get() - 1);
             }
             Err(error) => {
@@ -83,7 +83,7 @@ impl Expected {
 
     /// The sagas that an event may be for: the one that its attribute `correlationid` names, and those that expect such an
     /// event of the same correlation or subject.
-    pub(crate) fn sagas(&self, record: &Appended) -> Vec<(String, Event)> {
+    pub(crate) fn sagas(&self, record: &StoredRecord) -> Vec<(String, Event)> {
         const ATTRIBUTE: &[u8] = b"correlationid";
         if !self.kinds.contains(&*record.record.kind) {
             return Vec::new();

@@ -10,8 +10,8 @@ use synod_controller::Corrupt;
 use synod_events::{Data, Event};
 use synod_saga::{Entry, Journal, Saga, Stage, State};
 use synod_store::{
-    Append, Consistency, Error, Expect, KeyspaceId, Op, Pick, Position, RecordsRequest, Revision,
-    Store,
+    Append, AppendCondition, Consistency, Error, KeyspaceId, Op, Position, RecordSelector,
+    RecordsRequest, Revision, Store,
 };
 
 use crate::definition::Definitions;
@@ -35,7 +35,7 @@ pub(crate) fn never(keyspace: KeyspaceId, id: &str) -> Op {
 /// Needs a saga to have ended so many times. One that is taken back ends twice.
 pub(crate) fn at(keyspace: KeyspaceId, id: &str, times: Revision) -> Op {
     let (stream, records) = (stream(id).into(), Vec::new());
-    Op::Append(Append { keyspace, stream, expect: Expect::Revision(times), records })
+    Op::Append(Append { keyspace, stream, expect: AppendCondition::Revision(times), records })
 }
 
 /// What the end of a saga is, or that it needs somebody.
@@ -190,7 +190,7 @@ pub(crate) async fn read(
     keyspace: KeyspaceId,
     id: &str,
 ) -> Result<Option<Ended>, Error> {
-    let (pick, wait) = (Pick::Last(stream(id).into()), Duration::ZERO);
+    let (pick, wait) = (RecordSelector::Last(stream(id).into()), Duration::ZERO);
     let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait };
     let found = store.records(request, Consistency::Linearizable).await?;
     let event = found.records.first().and_then(|record| Event::from_record(record).ok());

@@ -20,7 +20,8 @@ use synod_events::{Keyspaces, Resident};
 use synod_keyspace::Error as Refused;
 use synod_spec::{App, Retention};
 use synod_store::{
-    Consistency, Error, KeyspaceId, Op, Pick, Position, RecordsRequest, RecordsResponse, Store, Txn,
+    Consistency, Error, KeyspaceId, Op, Position, RecordSelector, RecordsRequest, RecordsResponse,
+    Store, Txn,
 };
 use synod_task::Tasks;
 use tokio::sync::watch;
@@ -124,10 +125,10 @@ impl Herald {
 
     async fn read(&self, mut after: u64, wait: Duration) -> Result<RecordsResponse, Error> {
         loop {
-            let (keyspace, pick) = (self.keyspace, Pick::After(Position::new(after)));
+            let (keyspace, pick) = (self.keyspace, RecordSelector::After(Position::new(after)));
             let request = RecordsRequest { keyspace, pick, bytes_max: PAGE_BYTES, wait };
             match self.store.records(request, Consistency::Linearizable).await {
-                Err(Error::Refused(Refused::RecordsGone { oldest })) => {
+                Err(Error::Refused(Refused::RecordsDropped { oldest })) => {
                     tracing::warn!(
                         app = self.name,
                         first = after + 1,

@@ -5,7 +5,9 @@
 use serde_json::value::RawValue;
 use synod_events::{Data, Event};
 use synod_spec::Action;
-use synod_store::{Check, Compare, DeleteRange, Error, KeyRange, KeyspaceId, Op, Put, Store, Txn};
+use synod_store::{
+    Compare, DeleteRange, Error, KeyCheck, KeyRange, KeyspaceId, Op, Put, Store, Txn,
+};
 
 use crate::id;
 use crate::record::{self, Record};
@@ -30,7 +32,7 @@ pub(crate) fn on_end(keyspace: KeyspaceId, id: &str, record: &Record, end: &Even
 pub(crate) fn put(keyspace: KeyspaceId, id: &str, view: &RawValue) -> Op {
     let root = std::iter::successors(Some(id), |id| id::parent(id)).last().unwrap_or(id);
     let range = KeyRange::key(record::key(root));
-    let mut txn = Txn::new(Vec::new()).when(Compare { keyspace, range, check: Check::Absent });
+    let mut txn = Txn::new(Vec::new()).when(Compare { keyspace, range, check: KeyCheck::Absent });
     txn.otherwise.push(Op::Put(Put::new(keyspace, key(id), view.get())));
     Op::Txn(txn)
 }

@@ -7,7 +7,7 @@ use synod_events::{Keyspaces, last_position};
 use synod_keyspace::Error as Refused;
 use synod_saga::{Input, Way};
 use synod_store::{
-    Check, Compare, Error as StoreError, KeyRange, KeyspaceId, Op, Position, Put, Store, Txn,
+    Compare, Error as StoreError, KeyCheck, KeyRange, KeyspaceId, Op, Position, Put, Store, Txn,
 };
 
 use crate::clock::Timestamp;
@@ -74,7 +74,7 @@ pub(crate) async fn begin_from(
     record: Record,
 ) -> Result<Found, SagaError> {
     let key = key(id);
-    let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: Check::Absent };
+    let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: KeyCheck::Absent };
     let ops = vec![ended::never(keyspace, id), Op::Put(Put::new(keyspace, key, record.write()))];
     let txn = Txn::new(ops).when(is_new);
     // A nested saga is part of work that was already admitted.

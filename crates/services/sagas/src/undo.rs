@@ -10,8 +10,8 @@ use synod_keyspace::Error as Refused;
 use synod_saga::{self as core, Input, Turn};
 use synod_spec::Saga;
 use synod_store::{
-    Check, Compare, Error as StoreError, KeyRange, KeyspaceId, Op, Ordering, Position, Put, Store,
-    Txn,
+    Compare, CompareOp, Error as StoreError, KeyCheck, KeyRange, KeyspaceId, Op, Position, Put,
+    Store, Txn,
 };
 
 use crate::clock::Timestamp;
@@ -37,7 +37,7 @@ pub(crate) async fn take_back(
             Some(kv) => {
                 let mut record = Record::read(kv, &mut Definitions::default())?;
                 Restore::read(store, keyspace).await?.apply(id, kv, &mut record);
-                (Check::ModRevision(Ordering::Equal, kv.mod_revision), record)
+                (KeyCheck::ModRevision(CompareOp::Equal, kv.mod_revision), record)
             }
             None => {
                 let Some(ended) = ended::read(store, keyspace, id).await? else {
@@ -47,7 +47,7 @@ pub(crate) async fn take_back(
                     return Ok(Found::Ended(ended));
                 }
                 ops.push(ended::at(keyspace, id, ended.times));
-                (Check::Absent, ended.record(id)?)
+                (KeyCheck::Absent, ended.record(id)?)
             }
         };
         record.rebase(now.timebase);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use synod_base::{MemberId, Position, Revision};
-use synod_keyspace::Appended;
+use synod_keyspace::StoredRecord;
 use synod_record::{Key, Recorded, Serial};
 use synod_replica::{DiskJob, Lane, Output};
 use synod_wal::{DiskOp, FileName, FrameKind, FrameStream};
@@ -91,7 +91,7 @@ pub(crate) fn written(
             let mut at = 0;
             while let Ok(frame) = stream.decode(&bytes[at..], offset + at as u64) {
                 let record = match frame.head.kind {
-                    FrameKind::Record => Appended::decode(keyspace, frame.payload).ok(),
+                    FrameKind::Record => StoredRecord::decode(keyspace, frame.payload).ok(),
                     _ => None,
                 };
                 let record = record.map(|appended| Recorded::of(&appended));

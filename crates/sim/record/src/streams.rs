@@ -1,7 +1,7 @@
 //! Streams: what clients append to them, and what readers see of a record.
 
 use synod_base::{Bytes, Position, Revision};
-use synod_keyspace::{Appended, Criterion, Query, Record};
+use synod_keyspace::{RecordCriterion, RecordQuery, StoredRecord, StreamRecord};
 
 use crate::{ClientId, Key, Serial, key_name, key_named, serial_in, value_of};
 
@@ -31,8 +31,9 @@ pub struct Recorded {
 impl Recorded {
     /// What a stored record says.
     #[must_use]
-    pub fn of(appended: &Appended) -> Self {
-        let Appended { stream, revision, position, before, record, .. } = appended;
+    pub fn of(appended: &StoredRecord) -> Self {
+        let StoredRecord { stream, revision, position, prev_position: before, record, .. } =
+            appended;
         let stream = key_named(stream).unwrap_or(Key::MAX);
         let (serial, nth) = written_in(stream, record).unwrap_or((Serial::MAX, 0));
         let (position, before) = (*position, *before);
@@ -53,24 +54,24 @@ pub fn record_of(
     (serial, nth): (Serial, u32),
     client: ClientId,
     is_once: bool,
-) -> Record {
+) -> StreamRecord {
     let mut body = value_of(serial, client).to_vec();
     body.extend(nth.to_le_bytes());
     body.resize(body.len() + PADDING * usize::try_from(serial % PADDINGS).unwrap_or(0), 0);
     let name = format!("{serial}/{nth}");
-    Record {
+    StreamRecord {
         kind: kind_name(serial % KINDS),
         tags: vec![key_name(stream).as_str().into()],
-        once: is_once.then(|| name.as_str().into()),
+        dedup_key: is_once.then(|| name.as_str().into()),
         body: body.into(),
     }
 }
 
 /// Describes the records of a stream that are of the same kind as those of an append.
 #[must_use]
-pub fn query_of(stream: Key, serial: Serial) -> Query {
+pub fn query_of(stream: Key, serial: Serial) -> RecordQuery {
     let (kinds, tags) = (vec![kind_name(serial % KINDS)], vec![key_name(stream).as_str().into()]);
-    Query { any: vec![Criterion { kinds, tags }] }
+    RecordQuery { any: vec![RecordCriterion { kinds, tags }] }
 }
 
 fn kind_name(kind: u64) -> Bytes {
@@ -78,12 +79,12 @@ fn kind_name(kind: u64) -> Bytes {
 }
 
 /// The append and the place in it that a record comes from, if that one was written just so.
-fn written_in(stream: Key, record: &Record) -> Option<(Serial, u32)> {
+fn written_in(stream: Key, record: &StreamRecord) -> Option<(Serial, u32)> {
     let (value, rest) = record.body.split_first_chunk::<12>()?;
     let serial = serial_in(value)?;
     let (client, nth) = (value.last_chunk::<4>()?, rest.first_chunk::<4>()?);
     let (client, nth) = (ClientId::from_le_bytes(*client), u32::from_le_bytes(*nth));
-    let written = record_of(stream, (serial, nth), client, record.once.is_some());
+    let written = record_of(stream, (serial, nth), client, record.dedup_key.is_some());
     (written == *record).then_some((serial, nth))
 }
 
@@ -96,12 +97,12 @@ mod tests {
     #[test]
     fn what_was_written_otherwise_is_nobodys() {
         let record = record_of(3, (5, 1), 2, true);
-        let mut appended = Appended {
+        let mut appended = StoredRecord {
             keyspace: KeyspaceId::new(1),
             stream: "k3".into(),
             revision: Revision::new(2),
             position: Position::new(9),
-            before: Position::new(4),
+            prev_position: Position::new(4),
             time: Time::ZERO,
             record,
         };

@@ -8,7 +8,8 @@ use synod_base::{
     LogIndex, LogPosition, MemberId, Time, Xoshiro256, checksum, decode_all, encode_to_vec,
 };
 use synod_keyspace::{
-    Command, HistoryBudget, KeyRange, Origin, PollBudget, RangeRequest, Request, SessionBudget,
+    Command, CommandRequest, HistoryBudget, KeyRange, PollBudget, RangeRequest, RequestOrigin,
+    SessionBudget,
 };
 use synod_raft::{Message, Role};
 use synod_record::{EndFile, EndMember, NodeId, Observation, Script, Successor};
@@ -321,9 +322,9 @@ impl Store {
             }
             Asking::KeepAlive { lease } => Input::LeaseKeepAlive { token: self.name(asker), lease },
             Asking::Propose { session, sequence, command } => {
-                let origin = Origin { client: session, sequence, signature: None };
+                let origin = RequestOrigin { client: session, sequence, signature: None };
                 let command = (*command).clone();
-                let request = Request { origin, time: wall, command };
+                let request = CommandRequest { origin, time: wall, command };
                 Input::Propose { token: self.name(asker), request }
             }
             Asking::Read { request, is_linearizable } => {
@@ -439,7 +440,7 @@ impl Store {
             self.upgrade.is_asked = true;
             let token = self.name(Asker::Upgrade);
             let command = Command::RaiseFeatures { level };
-            let request = Request { origin: Origin::default(), time: wall, command };
+            let request = CommandRequest { origin: RequestOrigin::default(), time: wall, command };
             self.take_input(scene, now, Input::Propose { token, request });
         }
     }

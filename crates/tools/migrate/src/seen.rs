@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use synod_store::{Bytes, Check, Compare, KeyRange, KeyValue, Ordering, Revision, SYNOD};
+use synod_store::{Bytes, Compare, CompareOp, KeyCheck, KeyRange, KeyValue, Revision, SYNOD};
 
 /// The revision that wrote each key, by the key's checksum. Those that are not here are not there.
 #[derive(Default)]
@@ -41,9 +41,9 @@ impl Seen {
     /// Holds if nobody else has written the key. `None` where that can't be told.
     pub(crate) fn condition(&self, key: &Bytes) -> Option<Compare> {
         let check = match self.0.borrow().get(&checksum(key)) {
-            None => Check::Absent,
+            None => KeyCheck::Absent,
             Some(&UNKNOWN) => return None,
-            Some(at) => Check::ModRevision(Ordering::Equal, *at),
+            Some(at) => KeyCheck::ModRevision(CompareOp::Equal, *at),
         };
         Some(Compare { keyspace: SYNOD, range: KeyRange::Key(key.clone()), check })
     }

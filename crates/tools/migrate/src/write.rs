@@ -4,8 +4,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use synod_keyspace::Error as Refusal;
 use synod_operation::{Failure, FailureKind};
 use synod_store::{
-    Attach, Bytes, Check, Compare, DeleteRange, Error, KeyRange, KeyValue, LeaseChange, LeaseId,
-    OnExpiry, Op, OpResponse, Ordering, Put, RangeRequest, SYNOD, Store, Txn, TxnResponse,
+    Bytes, Compare, CompareOp, DeleteRange, Error, KeyCheck, KeyRange, KeyValue, LeaseAttachment,
+    LeaseChange, LeaseId, OnExpiry, Op, OpResponse, Put, RangeRequest, SYNOD, Store, Txn,
+    TxnResponse,
 };
 
 use crate::Migration;
@@ -66,7 +67,8 @@ impl Change {
             Self::Put(KeyValue { key, value, lease, .. }) => {
                 let mut put = Put::new(SYNOD, key.clone(), value.clone());
                 if let Some(lease) = *lease {
-                    put.lease = LeaseChange::Set(Attach { lease, on_expiry: OnExpiry::Delete });
+                    put.lease =
+                        LeaseChange::Set(LeaseAttachment { lease, on_expiry: OnExpiry::Delete });
                 }
                 Op::Put(put)
             }
@@ -178,7 +180,7 @@ impl Step {
         match &self.condition {
             None => true,
             Some(Compare { check, .. }) => {
-                *check == Check::ModRevision(Ordering::Equal, there.mod_revision)
+                *check == KeyCheck::ModRevision(CompareOp::Equal, there.mod_revision)
             }
         }
     }

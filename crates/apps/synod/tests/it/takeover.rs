@@ -10,7 +10,7 @@ use std::process::Command;
 
 use serde_json::Value;
 use synod_remote::{Options, Remote};
-use synod_store::{Append, Error, Op, Record, SYNOD, Store, Txn};
+use synod_store::{Append, Error, Op, SYNOD, Store, StreamRecord, Txn};
 
 use crate::advice::follows;
 use crate::cluster::Load;
@@ -211,7 +211,7 @@ fn a_data_directory_of_the_first_release_opens_whole() {
 /// Appends a record through a member.
 async fn append(fleet: &Fleet, name: &str) -> Result<(), Error> {
     let store = Remote::connect(Options::new([fleet.native(name)])).await?;
-    let record = Record { kind: "said".into(), body: name.into(), ..Record::default() };
+    let record = StreamRecord { kind: "said".into(), body: name.into(), ..StreamRecord::default() };
     let append = Append::new(SYNOD, "talk", vec![record]);
     loop {
         match store.txn(Txn::new(vec![Op::Append(append.clone())])).await {

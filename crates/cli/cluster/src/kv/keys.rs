@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use synod_byzantine::{CallResult, PbftCall, PbftCallError as CallFailure};
-use synod_keyspace::{Command, Origin, Outcome};
+use synod_keyspace::{Command, CommandOutcome, RequestOrigin};
 use synod_pbft_client::{Quorum, error_of};
 use synod_store::{
     Bytes, DeleteRange, Error as StoreError, Event, KeyRange, KeyspaceId, Op, OpResponse, Put,
@@ -130,11 +130,13 @@ impl Keys {
 
     async fn write(&self, op: Op) -> Result<(TxnResponse, Vouchers)> {
         let call = PbftCall::Apply {
-            origin: Origin::default(),
+            origin: RequestOrigin::default(),
             command: Command::Txn(Txn::new(vec![op])),
         };
         match self.call(call).await.map_err(|error| store_failure(&error))? {
-            (CallResult::Applied(Outcome::Txn(response)), vouchers) => Ok((response, vouchers)),
+            (CallResult::Applied(CommandOutcome::Txn(response)), vouchers) => {
+                Ok((response, vouchers))
+            }
             (other, _) => Err(unwanted(other)),
         }
     }

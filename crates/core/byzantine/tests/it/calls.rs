@@ -6,7 +6,7 @@ use synod_base::{Bytes, Revision, decode_all, encode_to_vec};
 use synod_byzantine::{
     CallResult, KEYSPACE, PbftCall, PbftCallError, PbftReplicaInput, PbftResponse,
 };
-use synod_keyspace::{Command, DeleteRange, KeyRange, Op, Outcome, RangeRequest, Txn};
+use synod_keyspace::{Command, CommandOutcome, DeleteRange, KeyRange, Op, RangeRequest, Txn};
 use synod_machine::{Answer as Replied, Consistency, Error, Query};
 use synod_pbft::{Operation, Refusal, Request};
 
@@ -28,7 +28,7 @@ fn enforces_roster_access() {
     assert_eq!(cluster.call(READER, put("a", "1")), CallResult::Failed(PbftCallError::ReadOnly));
     assert_eq!(cluster.call(XorKey(2), put("a", "1")), CallResult::Failed(PbftCallError::ReadOnly));
     let create = |name: &str| apply(Command::CreateKeyspace { name: name.into(), quota_bytes: 0 });
-    let found = CallResult::Applied(Outcome::Keyspace { id: KEYS, created: false });
+    let found = CallResult::Applied(CommandOutcome::Keyspace { id: KEYS, created: false });
     assert_eq!(cluster.call(READER, create(KEYSPACE)), found);
     assert_eq!(cluster.call(READER, create("mine")), CallResult::Failed(PbftCallError::ReadOnly));
 

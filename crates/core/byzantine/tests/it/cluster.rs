@@ -8,7 +8,7 @@ use synod_byzantine::{
     CallResult, PbftCall, PbftCredentials, PbftOpenError, PbftReplica, PbftReplicaInput,
     PbftReplicaOptions, PbftReplicaOutput, PbftResponse,
 };
-use synod_keyspace::{Command, KeyRange, Op, Origin, Put, RangeRequest, Txn};
+use synod_keyspace::{Command, KeyRange, Op, Put, RangeRequest, RequestOrigin, Txn};
 use synod_machine::{DiskJob, Image, Output as OfMachine, ReadError, Token};
 use synod_pbft::{
     Access, Claim, Client, Epochs, Hash, Member, Message, Operation, PublicKey, Refusal, Replies,
@@ -84,7 +84,7 @@ pub(crate) fn put(key: &str, value: &str) -> PbftCall {
 }
 
 pub(crate) fn apply(command: Command) -> PbftCall {
-    PbftCall::Apply { origin: Origin::default(), command }
+    PbftCall::Apply { origin: RequestOrigin::default(), command }
 }
 
 pub(crate) fn range(key: &str) -> RangeRequest {

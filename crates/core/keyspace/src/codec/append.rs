@@ -6,8 +6,11 @@ use synod_base::{
     Bytes, Decode, DecodeError, Encode, KeyspaceId, Position, Reader, Revision, Time,
 };
 
-use crate::codec_util::list;
-use crate::{Append, Appended, AppendedHead, Criterion, Expect, NameHash, Query, Record};
+use crate::codec_util::decode_list;
+use crate::{
+    Append, AppendCondition, NameHash, RecordCriterion, RecordQuery, StoredRecord,
+    StoredRecordHeader, StreamRecord,
+};
 
 // The least bytes that an item of a list takes.
 const BYTES_LEN_MIN: usize = 4;
@@ -28,13 +31,13 @@ impl Decode for Append {
         Ok(Self {
             keyspace: KeyspaceId::decode(input)?,
             stream: Bytes::decode(input)?,
-            expect: Expect::decode(input)?,
-            records: list(input, RECORD_LEN_MIN, Record::decode)?,
+            expect: AppendCondition::decode(input)?,
+            records: decode_list(input, RECORD_LEN_MIN, StreamRecord::decode)?,
         })
     }
 }
 
-impl Encode for Expect {
+impl Encode for AppendCondition {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Any => out.push(0),
@@ -52,62 +55,62 @@ impl Encode for Expect {
     }
 }
 
-impl Decode for Expect {
+impl Decode for AppendCondition {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
             0 => Self::Any,
             1 => Self::Revision(Revision::decode(input)?),
             2 => {
-                let any = list(input, CRITERION_LEN_MIN, Criterion::decode)?;
-                Self::Unmatched { query: Query { any }, after: Position::decode(input)? }
+                let any = decode_list(input, CRITERION_LEN_MIN, RecordCriterion::decode)?;
+                Self::Unmatched { query: RecordQuery { any }, after: Position::decode(input)? }
             }
             3 => Self::New,
-            _ => return Err(at.error("an expectation's tag (0 to 3)")),
+            _ => return Err(start.error("an expectation's tag (0 to 3)")),
         })
     }
 }
 
-impl Encode for Criterion {
+impl Encode for RecordCriterion {
     fn encode(&self, out: &mut Vec<u8>) {
         self.kinds.encode(out);
         self.tags.encode(out);
     }
 }
 
-impl Decode for Criterion {
+impl Decode for RecordCriterion {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { kinds: names(input)?, tags: names(input)? })
+        Ok(Self { kinds: decode_names(input)?, tags: decode_names(input)? })
     }
 }
 
-impl Encode for Record {
+impl Encode for StreamRecord {
     fn encode(&self, out: &mut Vec<u8>) {
         self.kind.encode(out);
         self.tags.encode(out);
-        self.once.encode(out);
+        self.dedup_key.encode(out);
         self.body.encode(out);
     }
 }
 
-impl Decode for Record {
+impl Decode for StreamRecord {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             kind: Bytes::decode(input)?,
-            tags: names(input)?,
-            once: Option::decode(input)?,
+            tags: decode_names(input)?,
+            dedup_key: Option::decode(input)?,
             body: Bytes::decode(input)?,
         })
     }
 }
 
 /// The bytes of a record in the files of its keyspace, which say which one that is.
-impl Appended {
+impl StoredRecord {
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.position.encode(out);
         self.time.encode(out);
         self.revision.encode(out);
-        self.before.encode(out);
+        self.prev_position.encode(out);
         self.stream.encode(out);
         self.record.encode(out);
     }
@@ -123,15 +126,15 @@ impl Appended {
             position: Position::decode(&mut input)?,
             time: Time::decode(&mut input)?,
             revision: Revision::decode(&mut input)?,
-            before: Position::decode(&mut input)?,
+            prev_position: Position::decode(&mut input)?,
             stream: Bytes::decode(&mut input)?,
-            record: Record::decode(&mut input)?,
+            record: StreamRecord::decode(&mut input)?,
         };
         if input.remaining() > 0 { Err(input.error("the end of the record")) } else { Ok(appended) }
     }
 }
 
-impl AppendedHead {
+impl StoredRecordHeader {
     /// That of the record with these bytes.
     ///
     /// # Errors
@@ -142,14 +145,14 @@ impl AppendedHead {
             position: Position::decode(&mut input)?,
             time: Time::decode(&mut input)?,
             revision: Revision::decode(&mut input)?,
-            before: Position::decode(&mut input)?,
-            stream: NameHash::of(&Bytes::decode(&mut input)?),
+            prev_position: Position::decode(&mut input)?,
+            stream: NameHash::new(&Bytes::decode(&mut input)?),
         })
     }
 }
 
-fn names(input: &mut Reader<'_>) -> Result<Vec<Bytes>, DecodeError> {
-    list(input, BYTES_LEN_MIN, Bytes::decode)
+fn decode_names(input: &mut Reader<'_>) -> Result<Vec<Bytes>, DecodeError> {
+    decode_list(input, BYTES_LEN_MIN, Bytes::decode)
 }
 
 #[cfg(test)]
@@ -160,15 +163,15 @@ mod tests {
     use crate::codec::assert_golden;
 
     #[test]
-    fn records_have_fixed_bytes_in_files() {
-        let appended = Appended {
+    fn stored_record_encoding_is_stable() {
+        let appended = StoredRecord {
             keyspace: KeyspaceId::new(9),
             stream: "s".into(),
             revision: Revision::new(3),
             position: Position::new(1),
-            before: Position::new(4),
+            prev_position: Position::new(4),
             time: Time::from_nanos(2),
-            record: Record { kind: "k".into(), ..Record::default() },
+            record: StreamRecord { kind: "k".into(), ..StreamRecord::default() },
         };
         let mut bytes = Vec::new();
         appended.encode(&mut bytes);
@@ -176,21 +179,21 @@ mod tests {
         let rest = b"\x01\0\0\0s\x01\0\0\0k\0\0\0\0\0\0\0\0\0";
         assert_eq!(bytes, [&numbers[..], rest].concat());
         assert_eq!(appended.weight(), bytes.len() as u64);
-        assert_eq!(Appended::decode(appended.keyspace, &bytes), Ok(appended.clone()));
-        assert_eq!(AppendedHead::decode(&bytes), Ok(appended.head()));
+        assert_eq!(StoredRecord::decode(appended.keyspace, &bytes), Ok(appended.clone()));
+        assert_eq!(StoredRecordHeader::decode(&bytes), Ok(appended.header()));
         bytes.push(0);
-        assert!(Appended::decode(appended.keyspace, &bytes).is_err());
+        assert!(StoredRecord::decode(appended.keyspace, &bytes).is_err());
     }
 
     #[test]
-    fn appends_have_fixed_bytes() {
-        let record = Record {
+    fn append_encoding_is_stable() {
+        let record = StreamRecord {
             kind: "k".into(),
             tags: vec!["t".into()],
-            once: Some("o".into()),
+            dedup_key: Some("o".into()),
             body: "b".into(),
         };
-        let plain = Record { kind: "k".into(), ..Record::default() };
+        let plain = StreamRecord { kind: "k".into(), ..StreamRecord::default() };
         let mut append = Append::new(KeyspaceId::new(1), "s", vec![record, plain]);
         let records = "02000000 01000000 6b 01000000 01000000 74 01 01000000 6f 01000000 62 \
                        01000000 6b 00000000 00 00000000";
@@ -198,14 +201,14 @@ mod tests {
             assert_golden(append, &alloc::format!("01000000 01000000 73 {expect} {records}"));
         };
         check(&append, "00");
-        append.expect = Expect::Revision(Revision::new(5));
+        append.expect = AppendCondition::Revision(Revision::new(5));
         check(&append, "01 0500000000000000");
-        let criterion = Criterion { kinds: vec!["k".into()], tags: vec!["t".into()] };
-        let query = Query { any: vec![criterion] };
-        append.expect = Expect::Unmatched { query, after: Position::new(6) };
+        let criterion = RecordCriterion { kinds: vec!["k".into()], tags: vec!["t".into()] };
+        let query = RecordQuery { any: vec![criterion] };
+        append.expect = AppendCondition::Unmatched { query, after: Position::new(6) };
         let expect = "02 01000000 01000000 01000000 6b 01000000 01000000 74 0600000000000000";
         check(&append, expect);
-        append.expect = Expect::New;
+        append.expect = AppendCondition::New;
         check(&append, "03");
     }
 }

@@ -9,8 +9,8 @@ use synod_base::{
 };
 
 use crate::codec::txn::COMPARE_LEN_MIN;
-use crate::codec_util::{decode_duration, encode_duration, list};
-use crate::{Command, Compare, Expiry, Origin, Request, Txn};
+use crate::codec_util::{decode_duration, decode_list, encode_duration};
+use crate::{Command, CommandRequest, Compare, LeaseExpiry, RequestOrigin, Txn};
 
 /// Version of the request format, its first byte.
 const VERSION: u8 = 1;
@@ -18,7 +18,7 @@ const VERSION: u8 = 1;
 /// The least bytes that a key and its keyspace take.
 const ATTACHED_LEN_MIN: usize = 8;
 
-impl Encode for Request {
+impl Encode for CommandRequest {
     fn encode(&self, out: &mut Vec<u8>) {
         out.push(VERSION);
         self.origin.encode(out);
@@ -27,21 +27,21 @@ impl Encode for Request {
     }
 }
 
-impl Decode for Request {
+impl Decode for CommandRequest {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         if u8::decode(input)? != VERSION {
-            return Err(at.error("request format version 1"));
+            return Err(start.error("request format version 1"));
         }
         Ok(Self {
-            origin: Origin::decode(input)?,
+            origin: RequestOrigin::decode(input)?,
             time: Time::decode(input)?,
             command: Command::decode(input)?,
         })
     }
 }
 
-impl Encode for Origin {
+impl Encode for RequestOrigin {
     fn encode(&self, out: &mut Vec<u8>) {
         self.client.encode(out);
         self.sequence.encode(out);
@@ -49,7 +49,7 @@ impl Encode for Origin {
     }
 }
 
-impl Decode for Origin {
+impl Decode for RequestOrigin {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             client: ClientId::decode(input)?,
@@ -135,7 +135,7 @@ impl Encode for Command {
 
 impl Decode for Command {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
             0 => Self::Noop,
             1 => Self::Txn(Txn::decode(input)?),
@@ -149,7 +149,7 @@ impl Decode for Command {
             },
             4 => Self::LeaseGrant { id: LeaseId::decode(input)?, ttl: decode_duration(input)? },
             5 => Self::LeaseRevoke { id: LeaseId::decode(input)? },
-            6 => Self::LeaseExpire { expired: list(input, 16, Expiry::decode)? },
+            6 => Self::LeaseExpire { expired: decode_list(input, 16, LeaseExpiry::decode)? },
             7 => Self::SessionOpen,
             8 => Self::SessionClose { client: ClientId::decode(input)? },
             9 => Self::RaiseFeatures { level: u32::decode(input)? },
@@ -164,8 +164,8 @@ impl Decode for Command {
             },
             12 => Self::LeaseRevokeIf {
                 id: LeaseId::decode(input)?,
-                keys: list(input, ATTACHED_LEN_MIN, Decode::decode)?,
-                compares: list(input, COMPARE_LEN_MIN, Compare::decode)?,
+                keys: decode_list(input, ATTACHED_LEN_MIN, Decode::decode)?,
+                compares: decode_list(input, COMPARE_LEN_MIN, Compare::decode)?,
             },
             13 => Self::SetRetention {
                 keyspace: KeyspaceId::decode(input)?,
@@ -178,19 +178,19 @@ impl Decode for Command {
                 below: Position::decode(input)?,
                 bytes: u64::decode(input)?,
             },
-            _ => return Err(at.error("a command that this release knows (0 to 14)")),
+            _ => return Err(start.error("a command that this release knows (0 to 14)")),
         })
     }
 }
 
-impl Encode for Expiry {
+impl Encode for LeaseExpiry {
     fn encode(&self, out: &mut Vec<u8>) {
         self.lease.encode(out);
         self.generation.encode(out);
     }
 }
 
-impl Decode for Expiry {
+impl Decode for LeaseExpiry {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { lease: LeaseId::decode(input)?, generation: u64::decode(input)? })
     }
@@ -203,10 +203,10 @@ mod tests {
 
     use super::*;
     use crate::codec::assert_golden;
-    use crate::{HistoryBudget, Retention};
+    use crate::{HistoryBudget, RecordRetention};
 
     #[test]
-    fn commands_have_fixed_bytes() {
+    fn command_encoding_is_stable() {
         assert_golden(&Command::Noop, "00");
         let compact = Command::Compact { keyspace: KeyspaceId::new(1), revision: Revision::new(9) };
         assert_golden(&compact, "02 01000000 0900000000000000");
@@ -216,7 +216,7 @@ mod tests {
         let grant = Command::LeaseGrant { id: LeaseId::new(7), ttl };
         assert_golden(&grant, "04 0700000000000000 0500000000000000 01000000");
         assert_golden(&Command::LeaseRevoke { id: LeaseId::new(7) }, "05 0700000000000000");
-        let expired = vec![Expiry { lease: LeaseId::new(7), generation: 2 }];
+        let expired = vec![LeaseExpiry { lease: LeaseId::new(7), generation: 2 }];
         let expire = Command::LeaseExpire { expired };
         assert_golden(&expire, "06 01000000 0700000000000000 0200000000000000");
         assert_golden(&Command::SessionOpen, "07");
@@ -238,7 +238,7 @@ mod tests {
         let revoke = Command::LeaseRevokeIf { id: LeaseId::new(7), keys, compares: Vec::new() };
         assert_golden(&revoke, "0c 0700000000000000 01000000 01000000 01000000 6b 00000000");
         let keyspace = KeyspaceId::new(1);
-        let retention = Retention { age: Some(Duration::new(2, 3)), bytes: 4, records: 5 };
+        let retention = RecordRetention { age: Some(Duration::new(2, 3)), bytes: 4, records: 5 };
         let set =
             Command::SetRetention { keyspace, quota_bytes: Some(1), retention: Some(retention) };
         let hex = "0d 01000000 01 0100000000000000 01 01 0200000000000000 03000000 \
@@ -251,9 +251,9 @@ mod tests {
     }
 
     #[test]
-    fn requests_begin_with_their_version() {
-        let mut request = Request {
-            origin: Origin { client: ClientId::new(3), sequence: 4, signature: None },
+    fn request_starts_with_version() {
+        let mut request = CommandRequest {
+            origin: RequestOrigin { client: ClientId::new(3), sequence: 4, signature: None },
             time: Time::from_nanos(5),
             command: Command::Noop,
         };
@@ -264,11 +264,11 @@ mod tests {
         assert_golden(&request, signed);
         let mut bytes = synod_base::encode_to_vec(&request);
         bytes[0] = 2;
-        assert!(synod_base::decode_all::<Request>(&bytes).is_err());
+        assert!(synod_base::decode_all::<CommandRequest>(&bytes).is_err());
     }
 
     #[test]
-    fn durations_have_one_encoding() {
+    fn rejects_non_canonical_duration() {
         let mut bytes = Vec::new();
         0_u64.encode(&mut bytes);
         1_000_000_000_u32.encode(&mut bytes);

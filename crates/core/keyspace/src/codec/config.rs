@@ -5,30 +5,34 @@ use alloc::vec::Vec;
 use synod_base::{Decode, DecodeError, Encode, Reader};
 
 use crate::codec_util::{decode_duration, encode_duration};
-use crate::{Config, Held, HistoryBudget, Limits, SessionBudget};
+use crate::{HistoryBudget, HoldLimits, KeyspacesConfig, RequestLimits, SessionBudget};
 
-impl Config {
+impl KeyspacesConfig {
     /// What all members must agree on; `held` is each member's own.
-    pub(crate) fn encode_agreed(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode_replicated(&self, out: &mut Vec<u8>) {
         self.feature_level.encode(out);
         (self.limits.ops_max as u64).encode(out);
         (self.limits.keyspaces_max as u64).encode(out);
         self.history.encode(out);
         encode_duration(self.sessions.idle, out);
         (self.sessions.sessions_max as u64).encode(out);
-        self.sessions.answers_bytes_max.encode(out);
+        self.sessions.response_bytes_max.encode(out);
     }
 
-    pub(crate) fn decode_agreed(input: &mut Reader<'_>, held: Held) -> Result<Self, DecodeError> {
+    pub(crate) fn decode_replicated(
+        input: &mut Reader<'_>,
+        hold_limits: HoldLimits,
+    ) -> Result<Self, DecodeError> {
         let feature_level = u32::decode(input)?;
-        let limits = Limits { ops_max: size(input)?, keyspaces_max: size(input)? };
+        let limits =
+            RequestLimits { ops_max: decode_usize(input)?, keyspaces_max: decode_usize(input)? };
         let history = HistoryBudget::decode(input)?;
         let sessions = SessionBudget {
             idle: decode_duration(input)?,
-            sessions_max: size(input)?,
-            answers_bytes_max: u64::decode(input)?,
+            sessions_max: decode_usize(input)?,
+            response_bytes_max: u64::decode(input)?,
         };
-        Ok(Self { feature_level, limits, history, sessions, held })
+        Ok(Self { feature_level, limits, history, sessions, hold_limits })
     }
 }
 
@@ -51,7 +55,7 @@ impl Decode for HistoryBudget {
 }
 
 /// A count kept as 64 bits.
-pub(crate) fn size(input: &mut Reader<'_>) -> Result<usize, DecodeError> {
-    let at = input.clone();
-    usize::try_from(u64::decode(input)?).map_err(|_| at.error("a count that fits this machine"))
+pub(crate) fn decode_usize(input: &mut Reader<'_>) -> Result<usize, DecodeError> {
+    let start = input.clone();
+    usize::try_from(u64::decode(input)?).map_err(|_| start.error("a count that fits this machine"))
 }

@@ -101,7 +101,7 @@ mod tests {
     use crate::codec::assert_golden;
 
     #[test]
-    fn versions_events_and_leases_have_fixed_bytes() {
+    fn version_event_and_lease_encodings_are_stable() {
         let kv = KeyValue {
             key: "k".into(),
             value: "v".into(),
@@ -128,7 +128,7 @@ mod tests {
         assert_golden(&lease, hex);
     }
     #[test]
-    fn attached_keys_have_fixed_bytes() {
+    fn attached_key_encoding_is_stable() {
         let (keyspace, on_expiry) = (KeyspaceId::new(1), OnExpiry::Detach);
         let attached = AttachedKey { keyspace, key: "k".into(), on_expiry };
         assert_golden(&attached, "01000000 01000000 6b 01");

@@ -4,11 +4,11 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, Decode, DecodeError, Encode, KeyspaceId, Reader, Revision};
 
-use crate::codec::config::size;
+use crate::codec::config::decode_usize;
 use crate::codec::unit_enum;
-use crate::{KeyRange, Order, RangeRequest, RevisionFilter, Sort, SortTarget};
+use crate::{KeyRange, RangeRequest, RangeSort, RevisionFilter, SortDirection, SortTarget};
 
-unit_enum!(Order, "an order (0 or 1)", { Ascending = 0, Descending = 1 });
+unit_enum!(SortDirection, "an order (0 or 1)", { Ascending = 0, Descending = 1 });
 unit_enum!(SortTarget, "a sort target (0 to 4)", {
     Key = 0, Version = 1, CreateRevision = 2, ModRevision = 3, Value = 4,
 });
@@ -35,12 +35,12 @@ impl Encode for KeyRange {
 
 impl Decode for KeyRange {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
             0 => Self::Key(Bytes::decode(input)?),
             1 => Self::Span(Bytes::decode(input)?, Bytes::decode(input)?),
             2 => Self::From(Bytes::decode(input)?),
-            _ => return Err(at.error("a key range's tag (0 to 2)")),
+            _ => return Err(start.error("a key range's tag (0 to 2)")),
         })
     }
 }
@@ -64,7 +64,7 @@ impl Decode for RangeRequest {
             keyspace: KeyspaceId::decode(input)?,
             range: KeyRange::decode(input)?,
             revision: Option::decode(input)?,
-            limit: if bool::decode(input)? { Some(size(input)?) } else { None },
+            limit: if bool::decode(input)? { Some(decode_usize(input)?) } else { None },
             sort: Option::decode(input)?,
             keys_only: bool::decode(input)?,
             count_only: bool::decode(input)?,
@@ -73,16 +73,16 @@ impl Decode for RangeRequest {
     }
 }
 
-impl Encode for Sort {
+impl Encode for RangeSort {
     fn encode(&self, out: &mut Vec<u8>) {
         self.target.encode(out);
         self.order.encode(out);
     }
 }
 
-impl Decode for Sort {
+impl Decode for RangeSort {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { target: SortTarget::decode(input)?, order: Order::decode(input)? })
+        Ok(Self { target: SortTarget::decode(input)?, order: SortDirection::decode(input)? })
     }
 }
 
@@ -113,19 +113,20 @@ mod tests {
     use crate::codec::assert_golden;
 
     #[test]
-    fn ranges_have_fixed_bytes() {
+    fn key_range_encoding_is_stable() {
         assert_golden(&KeyRange::key("a"), "00 01000000 61");
         assert_golden(&KeyRange::prefix("a"), "01 01000000 61 01000000 62");
         assert_golden(&KeyRange::all(), "02 00000000");
     }
 
     #[test]
-    fn range_requests_have_fixed_bytes() {
+    fn range_request_encoding_is_stable() {
         let mut request = RangeRequest::new(KeyspaceId::new(1), KeyRange::key("a"));
         assert_golden(&request, "01000000 00 01000000 61 00 00 00 00 00 00 00 00 00");
         request.revision = Some(Revision::new(5));
         request.limit = Some(6);
-        request.sort = Some(Sort { target: SortTarget::Value, order: Order::Descending });
+        request.sort =
+            Some(RangeSort { target: SortTarget::Value, order: SortDirection::Descending });
         request.keys_only = true;
         request.filter.max_mod = Some(Revision::new(7));
         let hex = "01000000 00 01000000 61 01 0500000000000000 01 0600000000000000 \

@@ -6,10 +6,10 @@ use synod_base::{Bytes, Decode, DecodeError, Encode, KeyspaceId, LeaseId, Reader
 
 use crate::check::NESTING_MAX;
 use crate::codec::unit_enum;
-use crate::codec_util::list;
+use crate::codec_util::decode_list;
 use crate::{
-    Append, Attach, Check, Compare, DeleteRange, KeyRange, LeaseChange, OnExpiry, Op, Ordering,
-    Put, RangeRequest, Suffix, Txn, ValueChange,
+    Append, Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, KeySuffix, LeaseAttachment,
+    LeaseChange, OnExpiry, Op, Put, RangeRequest, Txn, ValueChange,
 };
 
 // The least bytes that an item of a list takes.
@@ -17,8 +17,8 @@ pub(crate) const COMPARE_LEN_MIN: usize = 10;
 const OP_LEN_MIN: usize = 11;
 
 unit_enum!(OnExpiry, "what a lease's end does (0 or 1)", { Delete = 0, Detach = 1 });
-unit_enum!(Ordering, "an ordering (0 to 3)", { Equal = 0, Greater = 1, Less = 2, NotEqual = 3 });
-unit_enum!(Suffix, "a suffix (0 or 1)", { Counter = 0, Revision = 1 });
+unit_enum!(CompareOp, "an ordering (0 to 3)", { Equal = 0, Greater = 1, Less = 2, NotEqual = 3 });
+unit_enum!(KeySuffix, "a suffix (0 or 1)", { Counter = 0, Revision = 1 });
 
 impl Encode for Txn {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -36,9 +36,9 @@ impl Decode for Txn {
 
 fn decode_txn(input: &mut Reader<'_>, levels: usize) -> Result<Txn, DecodeError> {
     Ok(Txn {
-        compares: list(input, COMPARE_LEN_MIN, Compare::decode)?,
-        then: list(input, OP_LEN_MIN, |input| decode_op(input, levels))?,
-        otherwise: list(input, OP_LEN_MIN, |input| decode_op(input, levels))?,
+        compares: decode_list(input, COMPARE_LEN_MIN, Compare::decode)?,
+        then: decode_list(input, OP_LEN_MIN, |input| decode_op(input, levels))?,
+        otherwise: decode_list(input, OP_LEN_MIN, |input| decode_op(input, levels))?,
     })
 }
 
@@ -71,15 +71,15 @@ impl Encode for Op {
 
 /// Reads an operation with `levels` of transactions from the outermost one down left.
 fn decode_op(input: &mut Reader<'_>, levels: usize) -> Result<Op, DecodeError> {
-    let at = input.clone();
+    let start = input.clone();
     Ok(match u8::decode(input)? {
         0 => Op::Range(RangeRequest::decode(input)?),
         1 => Op::Put(Put::decode(input)?),
         2 => Op::Delete(DeleteRange::decode(input)?),
         3 if levels > 1 => Op::Txn(decode_txn(input, levels - 1)?),
-        3 => return Err(at.error("no deeper nesting")),
+        3 => return Err(start.error("no deeper nesting")),
         4 => Op::Append(Append::decode(input)?),
-        _ => return Err(at.error("an operation's tag (0 to 4)")),
+        _ => return Err(start.error("an operation's tag (0 to 4)")),
     })
 }
 
@@ -96,12 +96,12 @@ impl Decode for Compare {
         Ok(Self {
             keyspace: KeyspaceId::decode(input)?,
             range: KeyRange::decode(input)?,
-            check: Check::decode(input)?,
+            check: KeyCheck::decode(input)?,
         })
     }
 }
 
-impl Encode for Check {
+impl Encode for KeyCheck {
     fn encode(&self, out: &mut Vec<u8>) {
         let (tag, ordering) = match self {
             Self::Version(ordering, _) => (0, Some(ordering)),
@@ -126,17 +126,17 @@ impl Encode for Check {
     }
 }
 
-impl Decode for Check {
+impl Decode for KeyCheck {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
-            0 => Self::Version(Ordering::decode(input)?, u64::decode(input)?),
-            1 => Self::CreateRevision(Ordering::decode(input)?, Revision::decode(input)?),
-            2 => Self::ModRevision(Ordering::decode(input)?, Revision::decode(input)?),
-            3 => Self::Value(Ordering::decode(input)?, Bytes::decode(input)?),
-            4 => Self::Lease(Ordering::decode(input)?, u64::decode(input)?),
+            0 => Self::Version(CompareOp::decode(input)?, u64::decode(input)?),
+            1 => Self::CreateRevision(CompareOp::decode(input)?, Revision::decode(input)?),
+            2 => Self::ModRevision(CompareOp::decode(input)?, Revision::decode(input)?),
+            3 => Self::Value(CompareOp::decode(input)?, Bytes::decode(input)?),
+            4 => Self::Lease(CompareOp::decode(input)?, u64::decode(input)?),
             5 => Self::Absent,
-            _ => return Err(at.error("a check's tag (0 to 5)")),
+            _ => return Err(start.error("a check's tag (0 to 5)")),
         })
     }
 }
@@ -180,24 +180,24 @@ impl Decode for Put {
 }
 
 fn decode_value(input: &mut Reader<'_>) -> Result<ValueChange, DecodeError> {
-    let at = input.clone();
+    let start = input.clone();
     Ok(match u8::decode(input)? {
         0 => ValueChange::Set(Bytes::decode(input)?),
         1 => ValueChange::Keep,
-        _ => return Err(at.error("a value change's tag (0 or 1)")),
+        _ => return Err(start.error("a value change's tag (0 or 1)")),
     })
 }
 
 fn decode_lease(input: &mut Reader<'_>) -> Result<LeaseChange, DecodeError> {
-    let at = input.clone();
+    let start = input.clone();
     Ok(match u8::decode(input)? {
         0 => LeaseChange::Clear,
         1 => LeaseChange::Keep,
-        2 => LeaseChange::Set(Attach {
+        2 => LeaseChange::Set(LeaseAttachment {
             lease: LeaseId::decode(input)?,
             on_expiry: OnExpiry::decode(input)?,
         }),
-        _ => return Err(at.error("a lease change's tag (0 to 2)")),
+        _ => return Err(start.error("a lease change's tag (0 to 2)")),
     })
 }
 
@@ -228,35 +228,38 @@ mod tests {
 
     const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
 
-    fn when(check: Check) -> Txn {
+    fn txn_with_check(check: KeyCheck) -> Txn {
         let range = KeyRange::key("k");
         Txn::default().when(Compare { keyspace: KEYSPACE, range, check })
     }
 
     #[test]
-    fn checks_have_fixed_bytes() {
-        let check = |check: Check, hex: &str| {
-            let around = alloc::format!("01000000 01000000 00010000006b {hex} 00000000 00000000");
-            assert_golden(&when(check), &around);
+    fn check_encoding_is_stable() {
+        let check = |check: KeyCheck, hex: &str| {
+            let txn_hex = alloc::format!("01000000 01000000 00010000006b {hex} 00000000 00000000");
+            assert_golden(&txn_with_check(check), &txn_hex);
         };
-        check(Check::Version(Ordering::Equal, 1), "00 00 0100000000000000");
-        check(Check::CreateRevision(Ordering::Greater, Revision::new(2)), "01 01 0200000000000000");
-        check(Check::ModRevision(Ordering::Less, Revision::new(3)), "02 02 0300000000000000");
-        check(Check::Value(Ordering::NotEqual, "v".into()), "03 03 01000000 76");
-        check(Check::Lease(Ordering::Equal, 4), "04 00 0400000000000000");
-        check(Check::Absent, "05");
+        check(KeyCheck::Version(CompareOp::Equal, 1), "00 00 0100000000000000");
+        check(
+            KeyCheck::CreateRevision(CompareOp::Greater, Revision::new(2)),
+            "01 01 0200000000000000",
+        );
+        check(KeyCheck::ModRevision(CompareOp::Less, Revision::new(3)), "02 02 0300000000000000");
+        check(KeyCheck::Value(CompareOp::NotEqual, "v".into()), "03 03 01000000 76");
+        check(KeyCheck::Lease(CompareOp::Equal, 4), "04 00 0400000000000000");
+        check(KeyCheck::Absent, "05");
     }
 
     #[test]
-    fn operations_have_fixed_bytes() {
+    fn op_encoding_is_stable() {
         let check = |op: Op, hex: &str| {
-            let around = alloc::format!("00000000 01000000 {hex} 00000000");
-            assert_golden(&Txn::new(vec![op]), &around);
+            let txn_hex = alloc::format!("00000000 01000000 {hex} 00000000");
+            assert_golden(&Txn::new(vec![op]), &txn_hex);
         };
         let mut put = Put::new(KEYSPACE, "k", "v");
         check(Op::Put(put.clone()), "01 01000000 01000000 6b 00 00 01000000 76 00 00");
         put = put.with_lease(LeaseId::new(5));
-        put.suffix = Some(Suffix::Revision);
+        put.suffix = Some(KeySuffix::Revision);
         put.return_prev = true;
         let hex = "01 01000000 01000000 6b 01 01 00 01000000 76 02 0500000000000000 00 01";
         check(Op::Put(put.clone()), hex);
@@ -273,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn nesting_beyond_the_limit_does_not_decode() {
+    fn rejects_excessive_nesting() {
         let nested =
             |levels: usize| (1..levels).fold(Txn::default(), |txn, _| Txn::new(vec![Op::Txn(txn)]));
         assert_golden_round_trip(&nested(NESTING_MAX));

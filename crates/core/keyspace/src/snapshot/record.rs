@@ -10,34 +10,34 @@ use synod_base::{
 
 use crate::lease::AttachmentKey;
 use crate::name_hash::NameHash;
-use crate::session::Reply;
-use crate::snapshot::{Header, Meta};
-use crate::streams::{Gap, Head, Kept, Outline};
-use crate::{Config, Held, HistoryBudget, KeyValue, Lease, OnExpiry};
+use crate::session::CachedReply;
+use crate::snapshot::{GroupHeader, KeyspaceMeta};
+use crate::streams::{PositionGap, RecordSummary, RetentionState, StreamHead};
+use crate::{HistoryBudget, HoldLimits, KeyValue, KeyspacesConfig, Lease, OnExpiry};
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Record<'a> {
+pub(super) enum SnapshotRecord<'a> {
     Attachment(&'a AttachmentKey, OnExpiry),
     Counter(&'a (KeyspaceId, Bytes), u64),
     /// The next older gap in the keyspace's positions. Needs feature level 5.
-    EarlierGap(Gap),
+    EarlierGap(PositionGap),
     End(Digest),
-    Header(&'a Header),
+    Header(&'a GroupHeader),
     /// The keyspace's own bounds on history, where it has any.
     HistoryBudget(&'a HistoryBudget),
     /// Begins the versions of a key, or goes on with them in a new chunk.
     Key(&'a Bytes),
     /// What the keyspace knows of the records that it keeps, where it has any.
-    Kept(&'a Kept),
+    Retention(&'a RetentionState),
     /// Begins a keyspace.
-    Keyspace(&'a Meta),
+    Keyspace(&'a KeyspaceMeta),
     Lease(&'a Lease),
     /// The next of the newest records of the keyspace's streams.
-    Outline(&'a Outline),
+    Summary(&'a RecordSummary),
     /// The key of the next event of the revision.
-    Order(&'a Bytes),
+    EventKey(&'a Bytes),
     /// A request that the session has had done.
-    Reply(&'a Reply),
+    Reply(&'a CachedReply),
     /// The next revision; with more than one event, its keys follow.
     Revision {
         index: LogIndex,
@@ -46,7 +46,7 @@ pub(super) enum Record<'a> {
     },
     Session(ClientId, Time),
     /// A stream of the keyspace.
-    Stream(NameHash, Head),
+    Stream(NameHash, StreamHead),
     /// Begins the keyspace's streams: the record before the newest ones that follow.
     Streams(Position),
     /// A version of the key, oldest first.
@@ -55,23 +55,23 @@ pub(super) enum Record<'a> {
 
 /// A record as it was read.
 #[derive(Debug)]
-pub(super) enum Found {
+pub(super) enum DecodedRecord {
     Attachment(AttachmentKey, OnExpiry),
     Counter((KeyspaceId, Bytes), u64),
-    EarlierGap(Gap),
+    EarlierGap(PositionGap),
     End(Digest),
-    Header(Header),
+    Header(GroupHeader),
     HistoryBudget(HistoryBudget),
-    Kept(Kept),
+    Retention(RetentionState),
     Key(Bytes),
-    Keyspace(Meta),
+    Keyspace(KeyspaceMeta),
     Lease(Lease),
-    Outline(Outline),
-    Order(Bytes),
-    Reply(Reply),
+    Summary(RecordSummary),
+    EventKey(Bytes),
+    Reply(CachedReply),
     Revision { index: LogIndex, time: Time, count: usize },
     Session(ClientId, Time),
-    Stream(NameHash, Head),
+    Stream(NameHash, StreamHead),
     Streams(Position),
     Tombstone { mod_revision: Revision },
     Version(VersionFields),
@@ -87,7 +87,7 @@ pub(super) struct VersionFields {
     pub(super) value: Bytes,
 }
 
-impl Record<'_> {
+impl SnapshotRecord<'_> {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Header(header) => {
@@ -95,7 +95,7 @@ impl Record<'_> {
                 header.applied.encode(out);
                 header.clock.encode(out);
                 header.lease_generation.encode(out);
-                header.config.encode_agreed(out);
+                header.config.encode_replicated(out);
             }
             Self::Lease(lease) => {
                 out.push(1);
@@ -115,7 +115,7 @@ impl Record<'_> {
                 time.encode(out);
                 u32::try_from(*count).expect("a revision has less than 4 Gi events").encode(out);
             }
-            Self::Order(key) => {
+            Self::EventKey(key) => {
                 out.push(4);
                 key.encode(out);
             }
@@ -151,16 +151,16 @@ impl Record<'_> {
                 out.push(10);
                 digest.encode(out);
             }
-            Self::Session(client, used) => {
+            Self::Session(client, last_used) => {
                 out.push(11);
                 client.encode(out);
-                used.encode(out);
+                last_used.encode(out);
             }
             Self::Reply(reply) => {
                 out.push(12);
                 reply.sequence.encode(out);
                 reply.index.encode(out);
-                reply.answer.encode(out);
+                reply.response.encode(out);
             }
             Self::HistoryBudget(budget) => {
                 out.push(13);
@@ -170,18 +170,18 @@ impl Record<'_> {
                 out.push(14);
                 before.encode(out);
             }
-            Self::Outline(outline) => {
+            Self::Summary(summary) => {
                 out.push(15);
-                outline.encode(out);
+                summary.encode(out);
             }
             Self::Stream(name, head) => {
                 out.push(16);
                 name.encode(out);
                 head.encode(out);
             }
-            Self::Kept(kept) => {
+            Self::Retention(retained) => {
                 out.push(17);
-                kept.encode(out);
+                retained.encode(out);
             }
             Self::EarlierGap(gap) => {
                 out.push(18);
@@ -191,26 +191,29 @@ impl Record<'_> {
     }
 }
 
-impl Found {
-    pub(super) fn decode(input: &mut Reader<'_>, held: Held) -> Result<Self, DecodeError> {
-        let at = input.clone();
+impl DecodedRecord {
+    pub(super) fn decode(
+        input: &mut Reader<'_>,
+        hold_limits: HoldLimits,
+    ) -> Result<Self, DecodeError> {
+        let attachment = input.clone();
         Ok(match u8::decode(input)? {
-            0 => Self::Header(Header {
+            0 => Self::Header(GroupHeader {
                 applied: LogIndex::decode(input)?,
                 clock: Time::decode(input)?,
                 lease_generation: u64::decode(input)?,
-                config: Config::decode_agreed(input, held)?,
+                config: KeyspacesConfig::decode_replicated(input, hold_limits)?,
             }),
             1 => Self::Lease(Lease::decode(input)?),
-            2 => Self::Keyspace(Meta {
+            2 => Self::Keyspace(KeyspaceMeta {
                 id: KeyspaceId::decode(input)?,
                 name: String::decode(input)?,
                 quota_bytes: u64::decode(input)?,
                 history_budget: None,
                 revision: Revision::decode(input)?,
                 compaction: Revision::decode(input)?,
-                records: (Position::ZERO, Position::ZERO),
-                kept: Kept::default(),
+                recent_span: (Position::ZERO, Position::ZERO),
+                retained: RetentionState::default(),
                 earlier_gaps: Vec::new(),
             }),
             3 => Self::Revision {
@@ -218,7 +221,7 @@ impl Found {
                 time: Time::decode(input)?,
                 count: u32::decode(input)? as usize,
             },
-            4 => Self::Order(Bytes::decode(input)?),
+            4 => Self::EventKey(Bytes::decode(input)?),
             5 => Self::Key(Bytes::decode(input)?),
             6 => Self::Tombstone { mod_revision: Revision::decode(input)? },
             7 => Self::Version(VersionFields {
@@ -229,25 +232,25 @@ impl Found {
                 value: Bytes::decode(input)?,
             }),
             8 => {
-                let at = Decode::decode(input)?;
-                let (lease, (keyspace, key)): (LeaseId, (KeyspaceId, Bytes)) = at;
+                let attachment = Decode::decode(input)?;
+                let (lease, (keyspace, key)): (LeaseId, (KeyspaceId, Bytes)) = attachment;
                 Self::Attachment((lease, keyspace, key), OnExpiry::decode(input)?)
             }
             9 => Self::Counter(Decode::decode(input)?, u64::decode(input)?),
             10 => Self::End(Digest::decode(input)?),
             11 => Self::Session(ClientId::decode(input)?, Time::decode(input)?),
-            12 => Self::Reply(Reply {
+            12 => Self::Reply(CachedReply {
                 sequence: u64::decode(input)?,
                 index: LogIndex::decode(input)?,
-                answer: Option::decode(input)?,
+                response: Option::decode(input)?,
             }),
             13 => Self::HistoryBudget(HistoryBudget::decode(input)?),
             14 => Self::Streams(Position::decode(input)?),
-            15 => Self::Outline(Outline::decode(input)?),
-            16 => Self::Stream(NameHash::decode(input)?, Head::decode(input)?),
-            17 => Self::Kept(Kept::decode(input)?),
-            18 => Self::EarlierGap(Gap::decode(input)?),
-            _ => return Err(at.error("a snapshot record's tag (0 to 18)")),
+            15 => Self::Summary(RecordSummary::decode(input)?),
+            16 => Self::Stream(NameHash::decode(input)?, StreamHead::decode(input)?),
+            17 => Self::Retention(RetentionState::decode(input)?),
+            18 => Self::EarlierGap(PositionGap::decode(input)?),
+            _ => return Err(attachment.error("a snapshot record's tag (0 to 18)")),
         })
     }
 }
@@ -256,47 +259,54 @@ impl Found {
 mod tests {
     use super::*;
 
-    fn assert_bytes(record: Record<'_>, hex: &str) -> Found {
+    fn assert_bytes(record: SnapshotRecord<'_>, hex: &str) -> DecodedRecord {
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
-        let found: String = bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect();
-        assert_eq!(found, hex.split_whitespace().collect::<String>(), "the bytes of {record:?}");
+        let actual: String = bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect();
+        assert_eq!(actual, hex.split_whitespace().collect::<String>(), "the bytes of {record:?}");
         let mut input = Reader::new(&bytes);
-        let found = Found::decode(&mut input, Held::default()).expect("canonical bytes decode");
+        let actual = DecodedRecord::decode(&mut input, HoldLimits::default())
+            .expect("canonical bytes decode");
         assert_eq!(input.remaining(), 0);
-        found
+        actual
     }
 
     #[test]
-    fn headers_have_fixed_bytes() {
-        let header = Header {
+    fn header_encoding_is_stable() {
+        let header = GroupHeader {
             applied: LogIndex::new(9),
             clock: Time::from_nanos(8),
             lease_generation: 7,
-            config: Config::default(),
+            config: KeyspacesConfig::default(),
         };
         let hex = "00 0900000000000000 0800000000000000 0700000000000000 \
                    01000000 9000000000000000 0010000000000000 \
                    0000000200000000 100e000000000000 00000000 1027000000000000 \
                    100e000000000000 00000000 1027000000000000 0000000400000000";
-        let found = assert_bytes(Record::Header(&header), hex);
-        assert!(matches!(found, Found::Header(found) if found == header), "not {header:?}");
+        let actual = assert_bytes(SnapshotRecord::Header(&header), hex);
+        assert!(
+            matches!(actual, DecodedRecord::Header(actual) if actual == header),
+            "not {header:?}"
+        );
     }
 
     #[test]
-    fn sessions_and_replies_have_fixed_bytes() {
-        let (client, used) = (ClientId::new(5), Time::from_nanos(6));
+    fn session_and_reply_encodings_are_stable() {
+        let (client, last_used) = (ClientId::new(5), Time::from_nanos(6));
         let hex = "0b 0500000000000000 0600000000000000";
-        let found = assert_bytes(Record::Session(client, used), hex);
-        assert!(matches!(found, Found::Session(c, u) if (c, u) == (client, used)));
+        let actual = assert_bytes(SnapshotRecord::Session(client, last_used), hex);
+        assert!(matches!(actual, DecodedRecord::Session(c, u) if (c, u) == (client, last_used)));
         let replies = [
             (Some(Bytes::from(&[0, 0])), "0c 0300000000000000 0400000000000000 01 02000000 0000"),
             (None, "0c 0300000000000000 0400000000000000 00"),
         ];
-        for (answer, hex) in replies {
-            let reply = Reply { sequence: 3, index: LogIndex::new(4), answer };
-            let found = assert_bytes(Record::Reply(&reply), hex);
-            assert!(matches!(found, Found::Reply(found) if found == reply), "not {reply:?}");
+        for (response, hex) in replies {
+            let reply = CachedReply { sequence: 3, index: LogIndex::new(4), response };
+            let actual = assert_bytes(SnapshotRecord::Reply(&reply), hex);
+            assert!(
+                matches!(actual, DecodedRecord::Reply(actual) if actual == reply),
+                "not {reply:?}"
+            );
         }
     }
 }

@@ -7,13 +7,13 @@ use alloc::vec::Vec;
 use synod_base::{Bytes, ClientId, Decode, DecodeError, Digest, LogIndex, Reader, Revision, Time};
 use thiserror::Error as ThisError;
 
-use crate::codec::decode_answer;
-use crate::history::History;
-use crate::index::{Index, Versions};
+use crate::codec::decode_result;
+use crate::history::EventHistory;
+use crate::index::{KeyIndex, KeyVersions};
 use crate::keyspace::Keyspace;
-use crate::snapshot::record::{Found, VersionFields};
-use crate::snapshot::{Header, Meta, VERSION};
-use crate::{Attach, Config, Event, Held, KeyValue, Keyspaces};
+use crate::snapshot::record::{DecodedRecord, VersionFields};
+use crate::snapshot::{GroupHeader, KeyspaceMeta, VERSION};
+use crate::{Event, HoldLimits, KeyValue, Keyspaces, KeyspacesConfig, LeaseAttachment};
 
 /// Why a snapshot could not be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
@@ -26,10 +26,10 @@ pub enum RestoreError {
     #[error("the snapshot is damaged: {0}; fetch it again")]
     Malformed(#[from] DecodeError),
     /// The state rebuilt is not the one that was pinned.
-    #[error("the snapshot's digest is {wanted}, that of the state in it {found}; fetch it again")]
-    WrongDigest {
+    #[error("the snapshot's digest is {expected}, that of the state in it {found}; fetch it again")]
+    DigestMismatch {
         /// As the snapshot states it.
-        wanted: Digest,
+        expected: Digest,
         /// Of the state rebuilt.
         found: Digest,
     },
@@ -37,23 +37,23 @@ pub enum RestoreError {
 
 /// A state being rebuilt.
 #[derive(Debug)]
-pub struct Restore {
-    held: Held,
-    header: Option<Header>,
+pub struct KeyspacesRestorer {
+    hold_limits: HoldLimits,
+    header: Option<GroupHeader>,
     state: Keyspaces,
-    draft: Option<Draft>,
+    builder: Option<KeyspaceBuilder>,
     /// The session whose replies come.
     session: Option<ClientId>,
     /// The digest that the last record states.
     end: Option<Digest>,
 }
 
-impl Restore {
+impl KeyspacesRestorer {
     /// A rebuild that awaits the first chunk. What all members agree on comes with the snapshot.
     #[must_use]
-    pub fn new(held: Held) -> Self {
-        let state = Keyspaces::empty(Config { held, ..Config::default() });
-        Self { held, header: None, state, draft: None, session: None, end: None }
+    pub fn new(hold_limits: HoldLimits) -> Self {
+        let state = Keyspaces::empty(KeyspacesConfig { hold_limits, ..KeyspacesConfig::default() });
+        Self { hold_limits, header: None, state, builder: None, session: None, end: None }
     }
 
     /// Takes the next chunk, in the order they were cut.
@@ -66,9 +66,9 @@ impl Restore {
             return Err(Reader::new(chunk).error("snapshot format version 2").into());
         }
         while input.remaining() > 0 {
-            let at = input.clone();
-            let found = Found::decode(&mut input, self.held)?;
-            self.take(found).map_err(|expected| at.error(expected))?;
+            let start = input.clone();
+            let record = DecodedRecord::decode(&mut input, self.hold_limits)?;
+            self.apply_record(record).map_err(|expected| start.error(expected))?;
         }
         Ok(())
     }
@@ -78,83 +78,94 @@ impl Restore {
     /// # Errors
     /// When chunks are missing or the digests differ.
     pub fn finish(self) -> Result<Keyspaces, RestoreError> {
-        let wanted = self.end.ok_or(RestoreError::Incomplete)?;
+        let expected = self.end.ok_or(RestoreError::Incomplete)?;
         let found = self.state.digest();
-        if wanted != found {
-            return Err(RestoreError::WrongDigest { wanted, found });
+        if expected != found {
+            return Err(RestoreError::DigestMismatch { expected, found });
         }
         Ok(self.state)
     }
 
     /// Takes one record, or says what was expected instead.
-    fn take(&mut self, found: Found) -> Result<(), &'static str> {
+    fn apply_record(&mut self, record: DecodedRecord) -> Result<(), &'static str> {
         if self.end.is_some() {
             return Err("the end");
         }
-        if self.header.is_some() == matches!(found, Found::Header(_)) {
+        if self.header.is_some() == matches!(record, DecodedRecord::Header(_)) {
             return Err("one header, first");
         }
-        match found {
-            Found::Header(header) => {
+        match record {
+            DecodedRecord::Header(header) => {
                 self.state.applied = header.applied;
                 self.state.clock = header.clock;
                 self.state.config = header.config;
                 self.state.leases.generation = header.lease_generation;
                 self.header = Some(header);
             }
-            Found::Lease(lease) => self.state.leases.restore(lease),
-            Found::Keyspace(meta) => {
+            DecodedRecord::Lease(lease) => self.state.leases.restore(lease),
+            DecodedRecord::Keyspace(meta) => {
                 self.finish_keyspace()?;
                 if meta.compaction > meta.revision || meta.revision >= Revision::new(u64::MAX) {
                     return Err("a compaction revision no newer than the keyspace");
                 }
-                self.draft = Some(Draft::new(meta));
+                self.builder = Some(KeyspaceBuilder::new(meta));
             }
-            Found::HistoryBudget(budget) => {
-                self.draft()?.keyspace.history_budget = Some(budget);
+            DecodedRecord::HistoryBudget(budget) => {
+                self.builder()?.keyspace.history_budget = Some(budget);
             }
-            Found::Kept(kept) => self.draft()?.keyspace.streams.kept = kept,
-            Found::EarlierGap(gap) => self.draft()?.keyspace.streams.earlier_gaps.push(gap),
-            Found::Revision { index, time, count } => self.draft()?.row(index, time, count)?,
-            Found::Order(key) => self.draft()?.order(key)?,
-            Found::Key(key) => self.draft()?.key(key)?,
-            Found::Streams(before) => self.draft()?.keyspace.streams.begin(before)?,
-            Found::Outline(outline) => {
-                let keyspace = &mut self.draft()?.keyspace;
-                keyspace.streams.push(keyspace.id, outline);
+            DecodedRecord::Retention(retained) => {
+                self.builder()?.keyspace.streams.retained = retained
             }
-            Found::Stream(name, head) => {
-                let keyspace = &mut self.draft()?.keyspace;
+            DecodedRecord::EarlierGap(gap) => {
+                self.builder()?.keyspace.streams.earlier_gaps.push(gap)
+            }
+            DecodedRecord::Revision { index, time, count } => {
+                self.builder()?.push_revision(index, time, count)?
+            }
+            DecodedRecord::EventKey(key) => self.builder()?.push_event_key(key)?,
+            DecodedRecord::Key(key) => self.builder()?.push_key(key)?,
+            DecodedRecord::Streams(before) => {
+                self.builder()?.keyspace.streams.start_restore(before)?
+            }
+            DecodedRecord::Summary(summary) => {
+                let keyspace = &mut self.builder()?.keyspace;
+                keyspace.streams.push(keyspace.id, summary);
+            }
+            DecodedRecord::Stream(name, head) => {
+                let keyspace = &mut self.builder()?.keyspace;
                 keyspace.streams.restore_head(keyspace.id, name, head)?;
             }
-            Found::Tombstone { mod_revision } => self.draft()?.tombstone(mod_revision)?,
-            Found::Version(fields) => self.draft()?.version(fields)?,
-            Found::Attachment((lease, keyspace, key), on_expiry) => {
+            DecodedRecord::Tombstone { mod_revision } => {
+                self.builder()?.push_tombstone(mod_revision)?
+            }
+            DecodedRecord::Version(fields) => self.builder()?.push_version(fields)?,
+            DecodedRecord::Attachment((lease, keyspace, key), on_expiry) => {
                 self.finish_keyspace()?;
                 // The key's bytes are shared with its version.
                 let known = self.state.keyspace(keyspace).map_err(|_| "a known keyspace")?;
                 let kv = known.index.newest(&key).ok_or("an attachment of a live key")?;
                 let key = kv.key.clone();
-                self.state.leases.attach(keyspace, &key, Attach { lease, on_expiry });
+                self.state.leases.attach(keyspace, &key, LeaseAttachment { lease, on_expiry });
             }
-            Found::Counter(counter, next) => {
+            DecodedRecord::Counter(counter, next) => {
                 self.finish_keyspace()?;
                 self.state.keyspace(counter.0).map_err(|_| "a known keyspace")?;
                 self.state.set_counter(&counter, next);
             }
-            Found::Session(client, used) => {
+            DecodedRecord::Session(client, last_used) => {
                 self.finish_keyspace()?;
-                if used > self.state.clock {
+                if last_used > self.state.clock {
                     return Err("a session that was used by the snapshot's time");
                 }
                 if self.session >= Some(client) {
                     return Err("sessions in the order of their ids");
                 }
                 self.session = Some(client);
-                self.state.sessions.restore(client, used);
+                self.state.sessions.restore(client, last_used);
             }
-            Found::Reply(reply) => {
-                if reply.answer.as_ref().is_some_and(|answer| decode_answer(answer).is_err()) {
+            DecodedRecord::Reply(reply) => {
+                if reply.response.as_ref().is_some_and(|response| decode_result(response).is_err())
+                {
                     return Err("an answer");
                 }
                 let client = self.session.ok_or("a session before its replies")?;
@@ -162,7 +173,7 @@ impl Restore {
                     return Err("a session's replies in order, within its window");
                 }
             }
-            Found::End(digest) => {
+            DecodedRecord::End(digest) => {
                 self.finish_keyspace()?;
                 self.end = Some(digest);
             }
@@ -170,50 +181,50 @@ impl Restore {
         Ok(())
     }
 
-    fn draft(&mut self) -> Result<&mut Draft, &'static str> {
-        self.draft.as_mut().ok_or("a keyspace before its parts")
+    fn builder(&mut self) -> Result<&mut KeyspaceBuilder, &'static str> {
+        self.builder.as_mut().ok_or("a keyspace before its parts")
     }
 
     fn finish_keyspace(&mut self) -> Result<(), &'static str> {
-        let Some(draft) = self.draft.take() else { return Ok(()) };
-        if draft.meta.id.get() as usize != self.state.keyspaces.len() + 1 {
+        let Some(builder) = self.builder.take() else { return Ok(()) };
+        if builder.meta.id.get() as usize != self.state.keyspaces.len() + 1 {
             return Err("keyspaces in the order of their ids");
         }
-        self.state.push_keyspace(draft.finish()?);
+        self.state.push_keyspace(builder.finish()?);
         Ok(())
     }
 }
 
 /// A keyspace being rebuilt.
 #[derive(Debug)]
-struct Draft {
-    meta: Meta,
+struct KeyspaceBuilder {
+    meta: KeyspaceMeta,
     /// Counts the live keys while their bytes are at hand.
     keyspace: Keyspace,
-    rows: Vec<Row>,
+    rows: Vec<RevisionRow>,
     /// Events by place, filled in as their versions come.
     events: Vec<Option<Arc<Event>>>,
     /// The places of keys in revisions with more than one event.
-    orders: BTreeMap<(Revision, Bytes), usize>,
+    event_indexes: BTreeMap<(Revision, Bytes), usize>,
     /// Keys that the last row still awaits.
-    awaited: usize,
-    keys: Vec<(Bytes, Versions)>,
+    missing_keys: usize,
+    keys: Vec<(Bytes, KeyVersions)>,
     /// The key whose versions come, when none has come yet.
-    key: Option<Bytes>,
+    pending_key: Option<Bytes>,
     tombstone_value: Bytes,
 }
 
 #[derive(Debug)]
-struct Row {
+struct RevisionRow {
     index: LogIndex,
     time: Time,
     start: usize,
     count: usize,
 }
 
-impl Draft {
-    fn new(meta: Meta) -> Self {
-        let history = History::new(meta.first());
+impl KeyspaceBuilder {
+    fn new(meta: KeyspaceMeta) -> Self {
+        let history = EventHistory::new(meta.first_revision());
         let mut keyspace =
             Keyspace::new(meta.id, meta.name.clone(), meta.quota_bytes, meta.revision, history);
         keyspace.compaction = meta.compaction;
@@ -222,52 +233,57 @@ impl Draft {
             keyspace,
             rows: Vec::new(),
             events: Vec::new(),
-            orders: BTreeMap::new(),
-            awaited: 0,
+            event_indexes: BTreeMap::new(),
+            missing_keys: 0,
             keys: Vec::new(),
-            key: None,
+            pending_key: None,
             tombstone_value: Bytes::default(),
         }
     }
 
-    fn row(&mut self, index: LogIndex, time: Time, count: usize) -> Result<(), &'static str> {
-        if self.awaited > 0 || count == 0 {
+    fn push_revision(
+        &mut self,
+        index: LogIndex,
+        time: Time,
+        count: usize,
+    ) -> Result<(), &'static str> {
+        if self.missing_keys > 0 || count == 0 {
             return Err("the keys of all events of a revision");
         }
-        if self.meta.first().get() + self.rows.len() as u64 > self.meta.revision.get() {
+        if self.meta.first_revision().get() + self.rows.len() as u64 > self.meta.revision.get() {
             return Err("no row after the keyspace's revision");
         }
         let start = self.events.len();
-        self.rows.push(Row { index, time, start, count });
+        self.rows.push(RevisionRow { index, time, start, count });
         match count {
             1 => self.events.push(None),
-            _ => self.awaited = count,
+            _ => self.missing_keys = count,
         }
         Ok(())
     }
 
-    fn order(&mut self, key: Bytes) -> Result<(), &'static str> {
-        self.awaited = self.awaited.checked_sub(1).ok_or("a revision before its keys")?;
-        let revision = self.meta.first().get() + self.rows.len() as u64 - 1;
-        self.orders.insert((Revision::new(revision), key), self.events.len());
+    fn push_event_key(&mut self, key: Bytes) -> Result<(), &'static str> {
+        self.missing_keys = self.missing_keys.checked_sub(1).ok_or("a revision before its keys")?;
+        let revision = self.meta.first_revision().get() + self.rows.len() as u64 - 1;
+        self.event_indexes.insert((Revision::new(revision), key), self.events.len());
         self.events.push(None);
         Ok(())
     }
 
-    fn key(&mut self, key: Bytes) -> Result<(), &'static str> {
+    fn push_key(&mut self, key: Bytes) -> Result<(), &'static str> {
         match self.keys.last() {
             // In release 0.1.0, a new chunk names the key again whose versions it goes on with.
             Some((last, _)) if *last == key => {}
             Some((last, _)) if *last > key => return Err("keys in ascending order"),
-            _ => self.key = Some(key),
+            _ => self.pending_key = Some(key),
         }
         Ok(())
     }
 
-    fn tombstone(&mut self, mod_revision: Revision) -> Result<(), &'static str> {
+    fn push_tombstone(&mut self, mod_revision: Revision) -> Result<(), &'static str> {
         let value = self.tombstone_value.clone();
         let create_revision = Revision::ZERO;
-        self.version(VersionFields {
+        self.push_version(VersionFields {
             create_revision,
             mod_revision,
             version: 0,
@@ -276,9 +292,9 @@ impl Draft {
         })
     }
 
-    fn version(&mut self, fields: VersionFields) -> Result<(), &'static str> {
+    fn push_version(&mut self, fields: VersionFields) -> Result<(), &'static str> {
         let VersionFields { create_revision, mod_revision, version, lease, value } = fields;
-        let new_key = self.key.take();
+        let new_key = self.pending_key.take();
         let key = match (&new_key, self.keys.last()) {
             (Some(key), _) => key.clone(),
             (None, Some((key, _))) => key.clone(),
@@ -287,7 +303,7 @@ impl Draft {
         let kv = Arc::new(KeyValue { key, value, create_revision, mod_revision, version, lease });
         let prev = match new_key {
             Some(key) => {
-                self.keys.push((key, Versions::new(Arc::clone(&kv))));
+                self.keys.push((key, KeyVersions::new(Arc::clone(&kv))));
                 None
             }
             None => {
@@ -302,29 +318,34 @@ impl Draft {
         };
         let prev = prev.filter(|prev| !prev.is_tombstone());
         if let Some(prev) = &prev {
-            self.keyspace.count_out(prev);
+            self.keyspace.untrack_live(prev);
         }
         if !kv.is_tombstone() {
-            self.keyspace.count_in(&kv);
+            self.keyspace.track_live(&kv);
         }
-        self.link(kv, prev)
+        self.link_event(kv, prev)
     }
 
     /// Makes the event that wrote `kv`, if the history still has it.
-    fn link(&mut self, kv: Arc<KeyValue>, prev: Option<Arc<KeyValue>>) -> Result<(), &'static str> {
-        let Some(nth) = kv.mod_revision.get().checked_sub(self.meta.first().get()) else {
+    fn link_event(
+        &mut self,
+        kv: Arc<KeyValue>,
+        prev: Option<Arc<KeyValue>>,
+    ) -> Result<(), &'static str> {
+        let Some(row_index) = kv.mod_revision.get().checked_sub(self.meta.first_revision().get())
+        else {
             return Ok(());
         };
-        let row = usize::try_from(nth).ok().and_then(|nth| self.rows.get(nth));
+        let row = usize::try_from(row_index).ok().and_then(|row_index| self.rows.get(row_index));
         let row = row.ok_or("a version no newer than the keyspace")?;
-        let place = match row.count {
+        let event_index = match row.count {
             1 => row.start,
             _ => {
-                let at = (kv.mod_revision, kv.key.clone());
-                *self.orders.get(&at).ok_or("a version that its revision names")?
+                let event_key = (kv.mod_revision, kv.key.clone());
+                *self.event_indexes.get(&event_key).ok_or("a version that its revision names")?
             }
         };
-        let slot = self.events.get_mut(place).ok_or("all keys of a revision")?;
+        let slot = self.events.get_mut(event_index).ok_or("all keys of a revision")?;
         if slot.is_some() {
             return Err("one version per event");
         }
@@ -346,7 +367,7 @@ impl Draft {
         if keyspace.history.next() != meta.revision.next() {
             return Err("a row for every revision");
         }
-        keyspace.index = Index::from_sorted(keys);
+        keyspace.index = KeyIndex::from_sorted(keys);
         Ok(keyspace)
     }
 }

@@ -10,10 +10,10 @@ use alloc::vec::Vec;
 
 use synod_base::{Decode, DecodeError, Encode, Position, Reader, checksum};
 
-use super::{ByHash, NameHash};
-use crate::codec_util::list;
-use crate::ledger::Ordered;
-use crate::{Criterion, Error, Query, Record};
+use super::{LinearHashMap, NameHash};
+use crate::codec_util::decode_list;
+use crate::snapshot_map::OrderedMap;
+use crate::{Error, RecordCriterion, RecordQuery, StreamRecord};
 
 /// How many records are the newest.
 pub(crate) const RECENT_MAX: usize = 1 << 20;
@@ -28,86 +28,86 @@ const TRIM_STEP: usize = 4;
 const HASH_LEN: usize = 8;
 
 /// Seeds, so that a kind is never taken for a tag.
-const KIND: u64 = 1;
-const TAG: u64 = 2;
+const KIND_SEED: u64 = 1;
+const TAG_SEED: u64 = 2;
 
 /// What is kept of a record.
 #[derive(Clone, Debug)]
-pub(crate) struct Outline {
+pub(crate) struct RecordSummary {
     /// Its kind and its tags, by their hashes.
-    pub(crate) labels: Box<[Label]>,
+    pub(crate) labels: Box<[RecordLabel]>,
     /// What makes it one of a kind.
-    pub(crate) once: Option<NameHash>,
+    pub(crate) dedup_key: Option<NameHash>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Label {
+pub(crate) struct RecordLabel {
     pub(crate) hash: u64,
     /// The newest record before that has it, too.
-    before: Position,
+    prev: Position,
 }
 
-impl Outline {
-    pub(crate) fn of(record: &Record, once: Option<NameHash>) -> Self {
-        let tags = record.tags.iter().map(|tag| checksum(TAG, tag));
-        let mut hashes: Vec<u64> = tags.chain([checksum(KIND, &record.kind)]).collect();
+impl RecordSummary {
+    pub(crate) fn from_record(record: &StreamRecord, dedup_key: Option<NameHash>) -> Self {
+        let tags = record.tags.iter().map(|tag| checksum(TAG_SEED, tag));
+        let mut hashes: Vec<u64> = tags.chain([checksum(KIND_SEED, &record.kind)]).collect();
         hashes.sort_unstable();
         hashes.dedup();
-        Self::new(hashes, once)
+        Self::new(hashes, dedup_key)
     }
 
     /// An outline with these labels, ascending.
-    pub(crate) fn new(hashes: Vec<u64>, once: Option<NameHash>) -> Self {
-        let label = |hash| Label { hash, before: Position::ZERO };
-        Self { labels: hashes.into_iter().map(label).collect(), once }
+    pub(crate) fn new(hashes: Vec<u64>, dedup_key: Option<NameHash>) -> Self {
+        let label = |hash| RecordLabel { hash, prev: Position::ZERO };
+        Self { labels: hashes.into_iter().map(label).collect(), dedup_key }
     }
 
     /// Its bytes in a snapshot: a tag, the labels with their count, and the name if there is one.
     fn snapshot_len(&self) -> u64 {
-        let name = self.once.map_or(0, |name| size_of_val(&name));
+        let name = self.dedup_key.map_or(0, |name| size_of_val(&name));
         (6 + HASH_LEN * self.labels.len() + name) as u64
     }
 
-    fn label(&self, hash: u64) -> Option<&Label> {
-        let nth = self.labels.binary_search_by_key(&hash, |label| label.hash).ok()?;
-        Some(&self.labels[nth])
+    fn label(&self, hash: u64) -> Option<&RecordLabel> {
+        let index = self.labels.binary_search_by_key(&hash, |label| label.hash).ok()?;
+        Some(&self.labels[index])
     }
 }
 
 /// The newest records.
 #[derive(Clone, Debug)]
-pub(crate) struct Recent {
+pub(crate) struct RecentRecords {
     max: usize,
     /// The newest record.
     last: Position,
     /// Without gap up to `last`. A snapshot may hold more than the newest.
-    outlines: VecDeque<Outline>,
+    summaries: VecDeque<RecordSummary>,
     /// What they take in a snapshot.
     bytes: u64,
-    /// The newest record with each label, by its [`key`].
-    labels: ByHash<Position>,
-    names: ByHash<Position>,
+    /// The newest record with each label, by its [`label_key`].
+    labels: LinearHashMap<Position>,
+    dedup_keys: LinearHashMap<Position>,
     /// The oldest record that a snapshot needs.
-    held: Option<Position>,
+    pinned: Option<Position>,
 }
 
-impl Default for Recent {
+impl Default for RecentRecords {
     fn default() -> Self {
         Self::new(Position::ZERO, RECENT_MAX)
     }
 }
 
-impl Recent {
+impl RecentRecords {
     /// Knows nothing of what came up to `last`.
     pub(crate) fn new(last: Position, max: usize) -> Self {
         Self {
             max,
             last,
-            outlines: VecDeque::new(),
+            summaries: VecDeque::new(),
             bytes: 0,
-            labels: ByHash::default(),
-            names: ByHash::default(),
-            held: None,
+            labels: LinearHashMap::default(),
+            dedup_keys: LinearHashMap::default(),
+            pinned: None,
         }
     }
 
@@ -127,102 +127,110 @@ impl Recent {
 
     /// The oldest record that counts as one of the newest; the next one when there is none.
     pub(crate) fn oldest(&self) -> Position {
-        let first = self.first();
+        let first = self.first_stored();
         let newest = self.last.get().saturating_sub(self.max as u64);
         first.max(Position::new(newest + 1))
     }
 
     /// The oldest record that is still here.
-    fn first(&self) -> Position {
-        Position::new(self.last.get() + 1 - self.outlines.len() as u64)
+    fn first_stored(&self) -> Position {
+        Position::new(self.last.get() + 1 - self.summaries.len() as u64)
     }
 
     /// The outlines from a position on that is still here.
-    pub(crate) fn from(&self, from: Position) -> impl Iterator<Item = (Position, &Outline)> {
-        let skipped = from.get().saturating_sub(self.first().get());
-        let skipped = usize::try_from(skipped).unwrap_or(usize::MAX).min(self.outlines.len());
-        let positions = (self.first().get() + skipped as u64..).map(Position::new);
-        positions.zip(self.outlines.range(skipped..))
+    pub(crate) fn iter_from(
+        &self,
+        from: Position,
+    ) -> impl Iterator<Item = (Position, &RecordSummary)> {
+        let skipped = from.get().saturating_sub(self.first_stored().get());
+        let skipped = usize::try_from(skipped).unwrap_or(usize::MAX).min(self.summaries.len());
+        let positions = (self.first_stored().get() + skipped as u64..).map(Position::new);
+        positions.zip(self.summaries.range(skipped..))
     }
 
     /// The record that has this name.
-    pub(crate) fn find(&self, once: NameHash) -> Option<Position> {
-        self.names.get(&once).copied().filter(|position| *position >= self.oldest())
+    pub(crate) fn find(&self, dedup_key: NameHash) -> Option<Position> {
+        self.dedup_keys.get(&dedup_key).copied().filter(|position| *position >= self.oldest())
     }
 
     /// The same records after `after`, as if each had come so many positions later.
-    pub(crate) fn moved(&self, after: Position, by: u64) -> Self {
+    pub(crate) fn shifted(&self, after: Position, by: u64) -> Self {
         let after = after.get().max(self.oldest().get() - 1);
-        let mut moved = Self::new(Position::new(after.saturating_add(by)), self.max);
-        for (_, outline) in self.from(Position::new(after + 1)) {
-            moved.push(outline.clone());
+        let mut shifted = Self::new(Position::new(after.saturating_add(by)), self.max);
+        for (_, summary) in self.iter_from(Position::new(after + 1)) {
+            shifted.push(summary.clone());
         }
-        moved
+        shifted
     }
 
     /// Adds an outline. Returns the one that is no longer among the newest.
-    pub(crate) fn push(&mut self, mut outline: Outline) -> Option<(Position, &Outline)> {
+    pub(crate) fn push(
+        &mut self,
+        mut summary: RecordSummary,
+    ) -> Option<(Position, &RecordSummary)> {
         let leaving = self.oldest();
         self.last = self.last.next();
         let last = self.last;
-        for label in &mut outline.labels {
-            label.before = self.labels.insert(key(label.hash), last).unwrap_or_default();
+        for label in &mut summary.labels {
+            label.prev = self.labels.insert(label_key(label.hash), last).unwrap_or_default();
         }
-        if let Some(once) = outline.once {
-            self.names.insert(once, last);
+        if let Some(dedup_key) = summary.dedup_key {
+            self.dedup_keys.insert(dedup_key, last);
         }
-        if self.outlines.len() == self.outlines.capacity() {
+        if self.summaries.len() == self.summaries.capacity() {
             // Doubled, it would stay half empty once there are as many as ever.
-            self.outlines.reserve_exact(self.outlines.len() / 8 + 8);
+            self.summaries.reserve_exact(self.summaries.len() / 8 + 8);
         }
-        self.bytes += outline.snapshot_len();
-        self.outlines.push_back(outline);
+        self.bytes += summary.snapshot_len();
+        self.summaries.push_back(summary);
         if leaving == self.oldest() {
             return None;
         }
-        self.from(leaving).next()
+        self.iter_from(leaving).next()
     }
 
     /// Frees a few outlines that nobody needs.
     pub(crate) fn trim(&mut self) {
-        let needed = self.held.map_or(self.oldest(), |held| held.min(self.oldest()));
+        let needed = self.pinned.map_or(self.oldest(), |pinned| pinned.min(self.oldest()));
         for _ in 0..TRIM_STEP {
-            let first = self.first();
+            let first = self.first_stored();
             if first >= needed {
                 return;
             }
-            let Some(outline) = self.outlines.pop_front() else { return };
-            self.bytes -= outline.snapshot_len();
-            for label in &outline.labels {
-                let key = key(label.hash);
+            let Some(summary) = self.summaries.pop_front() else { return };
+            self.bytes -= summary.snapshot_len();
+            for label in &summary.labels {
+                let key = label_key(label.hash);
                 if self.labels.get(&key) == Some(&first) {
                     self.labels.remove(&key);
                 }
             }
-            if let Some(once) = outline.once.filter(|once| self.names.get(once) == Some(&first)) {
-                self.names.remove(&once);
+            if let Some(dedup_key) =
+                summary.dedup_key.filter(|dedup_key| self.dedup_keys.get(dedup_key) == Some(&first))
+            {
+                self.dedup_keys.remove(&dedup_key);
             }
         }
     }
 
     pub(crate) fn pin(&mut self) {
-        self.held = Some(self.oldest());
+        self.pinned = Some(self.oldest());
     }
 
     pub(crate) fn unpin(&mut self) {
-        self.held = None;
+        self.pinned = None;
     }
 
     /// Outlines that are here for a snapshot alone.
-    pub(crate) fn kept(&self) -> usize {
-        let kept = self.oldest().get() - self.first().get();
-        usize::try_from(kept).unwrap_or(usize::MAX)
+    pub(crate) fn preserved_len(&self) -> usize {
+        let preserved = self.oldest().get() - self.first_stored().get();
+        usize::try_from(preserved).unwrap_or(usize::MAX)
     }
 
     /// The newest record after `after` that the query describes.
     pub(crate) fn newest_match(
         &self,
-        query: &Query,
+        query: &RecordQuery,
         after: Position,
     ) -> Result<Option<Position>, Error> {
         if after > self.last {
@@ -230,23 +238,24 @@ impl Recent {
         }
         let oldest = self.oldest();
         if after.next() < oldest {
-            return Err(Error::ReadOn { position: after });
+            return Err(Error::PositionTooOld { position: after });
         }
         let mut newest = None;
         for criterion in &query.any {
-            newest = newest.max(self.newest_fitting(criterion, after)?);
+            newest = newest.max(self.newest_criterion_match(criterion, after)?);
         }
         Ok(newest)
     }
 
-    fn newest_fitting(
+    fn newest_criterion_match(
         &self,
-        criterion: &Criterion,
+        criterion: &RecordCriterion,
         after: Position,
     ) -> Result<Option<Position>, Error> {
-        let kinds: Vec<u64> = criterion.kinds.iter().map(|kind| checksum(KIND, kind)).collect();
-        let tags: Vec<u64> = criterion.tags.iter().map(|tag| checksum(TAG, tag)).collect();
-        let newest = |label: &u64| self.labels.get(&key(*label)).copied().unwrap_or_default();
+        let kinds: Vec<u64> =
+            criterion.kinds.iter().map(|kind| checksum(KIND_SEED, kind)).collect();
+        let tags: Vec<u64> = criterion.tags.iter().map(|tag| checksum(TAG_SEED, tag)).collect();
+        let newest = |label: &u64| self.labels.get(&label_key(*label)).copied().unwrap_or_default();
         // Of several tags the one that was used longest ago has the most promising chain.
         let Some(rarest) = tags.iter().min_by_key(|tag| newest(tag)) else {
             let newest = match kinds.is_empty() {
@@ -260,42 +269,42 @@ impl Recent {
             if next <= after {
                 return Ok(None);
             }
-            let outline = self.outline(next);
-            let has = |hash: &u64| outline.label(*hash).is_some();
+            let summary = self.summary(next);
+            let has = |hash: &u64| summary.label(*hash).is_some();
             if tags.iter().all(has) && (kinds.is_empty() || kinds.iter().any(has)) {
                 return Ok(Some(next));
             }
-            next = outline.label(*rarest).expect("the chain is of this label").before;
+            next = summary.label(*rarest).expect("the chain is of this label").prev;
         }
-        Err(Error::ReadOn { position: after })
+        Err(Error::PositionTooOld { position: after })
     }
 
-    fn outline(&self, position: Position) -> &Outline {
-        let nth = position.get().checked_sub(self.first().get());
-        let nth = nth.and_then(|nth| usize::try_from(nth).ok());
-        &self.outlines[nth.expect("chains are followed among the newest only")]
+    fn summary(&self, position: Position) -> &RecordSummary {
+        let index = position.get().checked_sub(self.first_stored().get());
+        let index = index.and_then(|index| usize::try_from(index).ok());
+        &self.summaries[index.expect("chains are followed among the newest only")]
     }
 }
 
 /// Under which key a label is found. Its own hash a caller could choose, and so fill one bucket.
-fn key(label: u64) -> NameHash {
-    NameHash::of(&label.to_le_bytes())
+fn label_key(label: u64) -> NameHash {
+    NameHash::new(&label.to_le_bytes())
 }
 
-impl Encode for Outline {
+impl Encode for RecordSummary {
     fn encode(&self, out: &mut Vec<u8>) {
         u32::try_from(self.labels.len()).expect("a record has few tags").encode(out);
         self.labels.iter().for_each(|label| label.hash.encode(out));
-        self.once.encode(out);
+        self.dedup_key.encode(out);
     }
 }
 
-impl Decode for Outline {
+impl Decode for RecordSummary {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
-        let hashes = list(input, HASH_LEN, u64::decode)?;
+        let start = input.clone();
+        let hashes = decode_list(input, HASH_LEN, u64::decode)?;
         if !hashes.is_sorted_by(|one, next| one < next) {
-            return Err(at.error("a record's labels in ascending order"));
+            return Err(start.error("a record's labels in ascending order"));
         }
         Ok(Self::new(hashes, Option::decode(input)?))
     }
@@ -311,23 +320,24 @@ mod tests {
     use super::*;
 
     /// A record with its number among three tags, and its number as its name.
-    fn push(recent: &mut Recent, nth: u64) {
-        let tags = vec![Bytes::from(&*format!("tag:{}", nth % 3))];
-        let record = Record { kind: "k".into(), tags, ..Record::default() };
-        recent.push(Outline::of(&record, Some(NameHash(nth.into()))));
+    fn push(recent: &mut RecentRecords, index: u64) {
+        let tags = vec![Bytes::from(&*format!("tag:{}", index % 3))];
+        let record = StreamRecord { kind: "k".into(), tags, ..StreamRecord::default() };
+        recent.push(RecordSummary::from_record(&record, Some(NameHash(index.into()))));
         recent.trim();
     }
 
-    fn newest(recent: &Recent, tag: &str, after: u64) -> Result<Option<u64>, Error> {
-        let criterion = Criterion { kinds: vec!["k".into()], tags: vec![tag.into()] };
-        let found = recent.newest_match(&Query { any: vec![criterion] }, Position::new(after));
+    fn newest(recent: &RecentRecords, tag: &str, after: u64) -> Result<Option<u64>, Error> {
+        let criterion = RecordCriterion { kinds: vec!["k".into()], tags: vec![tag.into()] };
+        let found =
+            recent.newest_match(&RecordQuery { any: vec![criterion] }, Position::new(after));
         found.map(|found| found.map(Position::get))
     }
 
     #[test]
-    fn only_the_newest_records_can_be_asked_about() {
-        let mut recent = Recent::new(Position::ZERO, 10);
-        (1..=30).for_each(|nth| push(&mut recent, nth));
+    fn queries_see_only_the_window() {
+        let mut recent = RecentRecords::new(Position::ZERO, 10);
+        (1..=30).for_each(|index| push(&mut recent, index));
         assert_eq!(recent.oldest(), Position::new(21));
         assert_eq!(recent.find(NameHash(20)), None);
         assert_eq!(recent.find(NameHash(21)), Some(Position::new(21)));
@@ -335,34 +345,34 @@ mod tests {
         assert_eq!(newest(&recent, "tag:1", 28), Ok(None));
         assert_eq!(newest(&recent, "tag:9", 20), Ok(None));
         let position = Position::new(19);
-        assert_eq!(newest(&recent, "tag:1", 19), Err(Error::ReadOn { position }));
-        assert_eq!((recent.labels.len(), recent.names.len()), (4, 10), "the rest is freed");
+        assert_eq!(newest(&recent, "tag:1", 19), Err(Error::PositionTooOld { position }));
+        assert_eq!((recent.labels.len(), recent.dedup_keys.len()), (4, 10), "the rest is freed");
     }
 
     #[test]
-    fn what_a_snapshot_needs_stays_and_changes_no_answer() {
-        let mut recent = Recent::new(Position::ZERO, 10);
-        (1..=12).for_each(|nth| push(&mut recent, nth));
+    fn pin_preserves_summaries_without_affecting_queries() {
+        let mut recent = RecentRecords::new(Position::ZERO, 10);
+        (1..=12).for_each(|index| push(&mut recent, index));
         recent.pin();
-        (13..=20).for_each(|nth| push(&mut recent, nth));
-        let held = recent.from(Position::new(3)).next().map(|(position, _)| position.get());
-        assert_eq!(held, Some(3));
-        assert_eq!(recent.kept(), 8);
+        (13..=20).for_each(|index| push(&mut recent, index));
+        let pinned = recent.iter_from(Position::new(3)).next().map(|(position, _)| position.get());
+        assert_eq!(pinned, Some(3));
+        assert_eq!(recent.preserved_len(), 8);
         assert_eq!(recent.find(NameHash(10)), None);
         assert!(newest(&recent, "tag:1", 9).is_err());
         recent.unpin();
-        (21..=24).for_each(|nth| push(&mut recent, nth));
-        assert_eq!(recent.kept(), 0, "each record frees a few");
+        (21..=24).for_each(|index| push(&mut recent, index));
+        assert_eq!(recent.preserved_len(), 0, "each record frees a few");
     }
 
     #[test]
-    fn a_criterion_that_many_records_fit_half_is_given_up() {
-        let mut recent = Recent::new(Position::ZERO, 4 * VISITS_MAX);
-        (1..=4 * VISITS_MAX as u64).for_each(|nth| push(&mut recent, nth));
+    fn gives_up_after_too_many_partial_matches() {
+        let mut recent = RecentRecords::new(Position::ZERO, 4 * VISITS_MAX);
+        (1..=4 * VISITS_MAX as u64).for_each(|index| push(&mut recent, index));
         let tags = vec![Bytes::from("tag:0"), Bytes::from("tag:1")];
-        let query = Query { any: vec![Criterion { kinds: vec![], tags }] };
+        let query = RecordQuery { any: vec![RecordCriterion { kinds: vec![], tags }] };
         let position = Position::ZERO;
-        assert_eq!(recent.newest_match(&query, position), Err(Error::ReadOn { position }));
+        assert_eq!(recent.newest_match(&query, position), Err(Error::PositionTooOld { position }));
         let position = Position::new(2 * VISITS_MAX as u64);
         assert_eq!(recent.newest_match(&query, position), Ok(None));
     }

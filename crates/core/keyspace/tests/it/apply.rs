@@ -4,28 +4,29 @@ use std::time::Duration;
 
 use synod_base::{KeyspaceId, LeaseId, LogIndex, Position, Revision};
 use synod_keyspace::{
-    Append, Applied, Check, Command, Compare, Config, Criterion, DeleteRange, Error, Expect,
-    KeyRange, LeaseChange, Limits, OnExpiry, Op, OpResponse, Order, Ordering, Outcome, Put, Query,
-    RangeRequest, Record, Sort, SortTarget, Suffix, Txn, TxnResponse, ValueChange,
+    Append, AppendCondition, ApplyEffects, Command, CommandOutcome, Compare, CompareOp,
+    DeleteRange, Error, KeyCheck, KeyRange, KeySuffix, KeyspacesConfig, LeaseChange, OnExpiry, Op,
+    OpResponse, Put, RangeRequest, RangeSort, RecordCriterion, RecordQuery, RequestLimits,
+    SortDirection, SortTarget, StreamRecord, Txn, TxnResponse, ValueChange,
 };
 
-use crate::group::{Group, SYNOD, delete, get, leased, put, when};
-use crate::snapshot::{chunks, restore};
+use crate::group::{SYNOD, TestGroup, delete, get, leased_put, put, when};
+use crate::snapshot::{restore, snapshot_chunks};
 
 #[test]
-fn a_group_is_born_with_keyspace_synod_at_revision_1() {
-    let group = Group::new();
+fn new_group_has_system_keyspace_at_revision_1() {
+    let group = TestGroup::new();
     assert_eq!(group.state.keyspace_named("synod"), Some(SYNOD));
     assert_eq!(group.state.revision(SYNOD), Ok(Revision::new(1)));
     assert_eq!(group.value_at("k", Some(1)), Ok(None));
 }
 
 #[test]
-fn versions_count_from_creation_and_start_again_after_deletion() {
-    let mut group = Group::new();
+fn version_restarts_after_delete() {
+    let mut group = TestGroup::new();
     group.put("k", "a");
     group.put("k", "b");
-    let read = |group: &Group| {
+    let read = |group: &TestGroup| {
         let response = group.state.range(&RangeRequest::new(SYNOD, KeyRange::key("k")));
         let kv = response.expect("readable").kvs[0].clone();
         (kv.create_revision.get(), kv.mod_revision.get(), kv.version)
@@ -37,30 +38,30 @@ fn versions_count_from_creation_and_start_again_after_deletion() {
     assert_eq!(read(&group), (5, 5, 1));
     assert_eq!(group.value_at("k", Some(3)), Ok(Some("b".into())));
     assert_eq!(group.value_at("k", Some(4)), Ok(None));
-    let wanted = ["2+k=a<", "3+k=b<a", "4-k=<b", "5+k=c<"];
-    assert_eq!(group.watch(1).expect("readable"), wanted);
+    let expected = ["2+k=a<", "3+k=b<a", "4-k=<b", "5+k=c<"];
+    assert_eq!(group.watch(1).expect("readable"), expected);
 }
 
 #[test]
-fn deleting_nothing_does_not_advance_the_revision() {
-    let mut group = Group::new();
+fn empty_delete_keeps_revision() {
+    let mut group = TestGroup::new();
     let response = group.delete(KeyRange::all());
     assert_eq!(response.changed, []);
     assert_eq!(group.state.revision(SYNOD), Ok(Revision::new(1)));
 }
 
 #[test]
-fn a_missing_key_compares_as_zeros_and_has_no_value() {
-    let mut group = Group::new();
+fn missing_key_compares_as_zero_without_value() {
+    let mut group = TestGroup::new();
     let checks = [
-        (Check::Absent, true),
-        (Check::Version(Ordering::Equal, 0), true),
-        (Check::Version(Ordering::Greater, 0), false),
-        (Check::CreateRevision(Ordering::Less, Revision::new(1)), true),
-        (Check::ModRevision(Ordering::NotEqual, Revision::ZERO), false),
-        (Check::Lease(Ordering::Equal, 0), true),
-        (Check::Value(Ordering::Equal, "".into()), false),
-        (Check::Value(Ordering::NotEqual, "x".into()), false),
+        (KeyCheck::Absent, true),
+        (KeyCheck::Version(CompareOp::Equal, 0), true),
+        (KeyCheck::Version(CompareOp::Greater, 0), false),
+        (KeyCheck::CreateRevision(CompareOp::Less, Revision::new(1)), true),
+        (KeyCheck::ModRevision(CompareOp::NotEqual, Revision::ZERO), false),
+        (KeyCheck::Lease(CompareOp::Equal, 0), true),
+        (KeyCheck::Value(CompareOp::Equal, "".into()), false),
+        (KeyCheck::Value(CompareOp::NotEqual, "x".into()), false),
     ];
     for range in [KeyRange::key("k"), KeyRange::prefix("k")] {
         for (check, holds) in &checks {
@@ -71,22 +72,23 @@ fn a_missing_key_compares_as_zeros_and_has_no_value() {
 }
 
 #[test]
-fn a_range_compare_must_hold_of_every_key() {
-    let mut group = Group::new();
+fn range_compare_checks_every_key() {
+    let mut group = TestGroup::new();
     group.put("k/1", "a");
     group.put("k/2", "b");
-    let mut holds =
-        |check: Check| group.txn(when(KeyRange::prefix("k/"), check)).expect("accepted").succeeded;
-    assert!(holds(Check::Version(Ordering::Equal, 1)));
-    assert!(holds(Check::Value(Ordering::Less, "c".into())));
-    assert!(!holds(Check::Value(Ordering::Equal, "a".into())));
-    assert!(!holds(Check::Absent));
-    assert!(holds(Check::ModRevision(Ordering::Greater, Revision::new(1))));
+    let mut holds = |check: KeyCheck| {
+        group.txn(when(KeyRange::prefix("k/"), check)).expect("accepted").succeeded
+    };
+    assert!(holds(KeyCheck::Version(CompareOp::Equal, 1)));
+    assert!(holds(KeyCheck::Value(CompareOp::Less, "c".into())));
+    assert!(!holds(KeyCheck::Value(CompareOp::Equal, "a".into())));
+    assert!(!holds(KeyCheck::Absent));
+    assert!(holds(KeyCheck::ModRevision(CompareOp::Greater, Revision::new(1))));
 }
 
 #[test]
-fn a_transaction_reads_its_own_writes_and_the_pinned_past() {
-    let mut group = Group::new();
+fn txn_reads_own_writes_and_old_revisions() {
+    let mut group = TestGroup::new();
     group.put("k", "old");
     let past = RangeRequest {
         revision: Some(Revision::new(2)),
@@ -104,14 +106,14 @@ fn a_transaction_reads_its_own_writes_and_the_pinned_past() {
             _ => None,
         })
         .collect();
-    let wanted = [("old".into(), 2), ("new".into(), 3), ("old".into(), 3)];
-    assert_eq!(values, wanted);
+    let expected = [("old".into(), 2), ("new".into(), 3), ("old".into(), 3)];
+    assert_eq!(values, expected);
 }
 
 #[test]
-fn nested_compares_look_at_the_state_before_the_transaction() {
-    let mut group = Group::new();
-    let mut nested = when(KeyRange::key("a"), Check::Absent);
+fn nested_compares_see_state_before_txn() {
+    let mut group = TestGroup::new();
+    let mut nested = when(KeyRange::key("a"), KeyCheck::Absent);
     nested.then = vec![put("b", "a was absent")];
     nested.otherwise = vec![put("b", "a was there")];
     let response = group.txn(Txn::new(vec![put("a", "1"), Op::Txn(nested)])).expect("accepted");
@@ -120,11 +122,11 @@ fn nested_compares_look_at_the_state_before_the_transaction() {
 }
 
 #[test]
-fn a_key_is_written_once_per_transaction() {
+fn rejects_duplicate_writes() {
     let nested =
         |then: Vec<Op>, otherwise: Vec<Op>| Op::Txn(Txn { compares: Vec::new(), then, otherwise });
     let span = || KeyRange::Span("a".into(), "c".into());
-    let refused = [
+    let rejected = [
         vec![put("a", ""), put("a", "")],
         vec![put("a", ""), delete(KeyRange::key("a"))],
         vec![delete(KeyRange::key("a")), put("a", "")],
@@ -140,8 +142,8 @@ fn a_key_is_written_once_per_transaction() {
             put("c", ""),
         ],
     ];
-    for ops in refused {
-        let mut group = Group::new();
+    for ops in rejected {
+        let mut group = TestGroup::new();
         let on_branch_not_taken =
             Txn { compares: Vec::new(), then: Vec::new(), otherwise: ops.clone() };
         assert_eq!(group.txn(Txn::new(ops.clone())), Err(Error::DuplicateKey), "{ops:?}");
@@ -156,15 +158,15 @@ fn a_key_is_written_once_per_transaction() {
         vec![delete(KeyRange::key("a")), put("a\0", "")],
     ];
     for ops in accepted {
-        assert!(Group::new().txn(Txn::new(ops.clone())).is_ok(), "{ops:?}");
+        assert!(TestGroup::new().txn(Txn::new(ops.clone())).is_ok(), "{ops:?}");
     }
 }
 
 #[test]
-fn lists_and_nesting_are_bounded() {
-    let mut group = Group::with(Config {
-        limits: Limits { ops_max: 4, ..Limits::default() },
-        ..Config::default()
+fn limits_ops_and_nesting() {
+    let mut group = TestGroup::with_config(KeyspacesConfig {
+        limits: RequestLimits { ops_max: 4, ..RequestLimits::default() },
+        ..KeyspacesConfig::default()
     });
     let gets = |count: usize| vec![get("k"); count];
     assert!(group.txn(Txn::new(gets(4))).is_ok());
@@ -173,7 +175,7 @@ fn lists_and_nesting_are_bounded() {
     assert!(group.txn(around(gets(2))).is_ok());
     assert_eq!(group.txn(around(gets(3))), Err(Error::TooManyOps { max: 4 }));
 
-    let mut group = Group::new();
+    let mut group = TestGroup::new();
     let nested =
         |levels: usize| (1..levels).fold(Txn::default(), |txn, _| Txn::new(vec![Op::Txn(txn)]));
     let max = synod_keyspace::NESTING_MAX;
@@ -183,12 +185,12 @@ fn lists_and_nesting_are_bounded() {
 
 /// E12, etcd #21432: a transaction that failed at a later operation had done the earlier ones.
 #[test]
-fn a_refused_operation_undoes_the_whole_transaction() {
-    let mut group = Group::new();
+fn rejected_op_aborts_whole_txn() {
+    let mut group = TestGroup::new();
     group.put("k", "a");
     group.put("k", "b");
     group.compact(3).expect("accepted");
-    let at = |revision: u64| {
+    let read_at = |revision: u64| {
         let mut request = RangeRequest::new(SYNOD, KeyRange::key("k"));
         request.revision = Some(Revision::new(revision));
         Op::Range(request)
@@ -200,11 +202,11 @@ fn a_refused_operation_undoes_the_whole_transaction() {
     let (requested, compacted) = (Revision::new(2), Revision::new(3));
     let newest = compacted;
     let cases = [
-        (at(2), Error::Compacted { requested, compacted }),
-        (at(4), Error::FutureRevision { requested: Revision::new(4), newest }),
+        (read_at(2), Error::Compacted { requested, compacted }),
+        (read_at(4), Error::FutureRevision { requested: Revision::new(4), newest }),
         (Op::Put(keep), Error::KeyNotFound),
         (Op::Put(keep_lease), Error::KeyNotFound),
-        (leased("l", 9, OnExpiry::Delete), Error::LeaseNotFound(LeaseId::new(9))),
+        (leased_put("l", 9, OnExpiry::Delete), Error::LeaseNotFound(LeaseId::new(9))),
         (
             Op::Put(Put::new(KeyspaceId::new(7), "k", "")),
             Error::UnknownKeyspace(KeyspaceId::new(7)),
@@ -213,20 +215,20 @@ fn a_refused_operation_undoes_the_whole_transaction() {
         (get(""), Error::EmptyKey),
         (delete(KeyRange::key("")), Error::EmptyKey),
     ];
-    for (op, wanted) in cases {
+    for (op, expected) in cases {
         let txn = Txn::new(vec![put("first", "written"), Op::Txn(Txn::new(vec![op]))]);
-        assert_eq!(group.txn(txn), Err(wanted));
+        assert_eq!(group.txn(txn), Err(expected));
         assert_eq!(group.value("first"), None);
     }
     assert_eq!(group.state.revision(SYNOD), Ok(Revision::new(3)));
 }
 
 #[test]
-fn one_transaction_advances_each_keyspace_it_changes_by_one() {
-    let mut group = Group::new();
-    let other = group.keyspace("other", 0);
-    let idle = group.keyspace("idle", 0);
-    assert_eq!(group.keyspace("other", 9), other, "the name is taken already");
+fn txn_advances_each_changed_keyspace_once() {
+    let mut group = TestGroup::new();
+    let other = group.create_keyspace("other", 0);
+    let idle = group.create_keyspace("idle", 0);
+    assert_eq!(group.create_keyspace("other", 9), other, "the name is taken already");
     let puts = vec![
         put("a", "1"),
         Op::Put(Put::new(other, "a", "2")),
@@ -246,10 +248,10 @@ fn one_transaction_advances_each_keyspace_it_changes_by_one() {
 }
 
 #[test]
-fn keyspace_names_and_numbers_are_bounded() {
-    let mut group = Group::with(Config {
-        limits: Limits { keyspaces_max: 2, ..Limits::default() },
-        ..Config::default()
+fn limits_keyspace_names_and_count() {
+    let mut group = TestGroup::with_config(KeyspacesConfig {
+        limits: RequestLimits { keyspaces_max: 2, ..RequestLimits::default() },
+        ..KeyspacesConfig::default()
     });
     let create = |name: String| Command::CreateKeyspace { name, quota_bytes: 0 };
     assert_eq!(group.apply(create(String::new())), Err(Error::InvalidName));
@@ -259,9 +261,9 @@ fn keyspace_names_and_numbers_are_bounded() {
 }
 
 #[test]
-fn suffixes_come_from_the_revision_or_a_counter_that_never_repeats() {
-    let mut group = Group::new();
-    let suffixed = |suffix: Suffix| {
+fn suffixes_use_revision_or_unique_counter() {
+    let mut group = TestGroup::new();
+    let suffixed = |suffix: KeySuffix| {
         let mut put = Put::new(SYNOD, "q/", "v");
         put.suffix = Some(suffix);
         Op::Put(put)
@@ -273,28 +275,28 @@ fn suffixes_come_from_the_revision_or_a_counter_that_never_repeats() {
         };
         response.responses.iter().map(key).collect()
     };
-    let two = Txn::new(vec![suffixed(Suffix::Counter), suffixed(Suffix::Counter)]);
+    let two = Txn::new(vec![suffixed(KeySuffix::Counter), suffixed(KeySuffix::Counter)]);
     let first = keys(group.txn(two.clone()).expect("accepted"));
     assert_eq!(first, ["q/0000000000", "q/0000000001"]);
     group.delete(KeyRange::all());
     assert_eq!(keys(group.txn(two).expect("accepted")), ["q/0000000002", "q/0000000003"]);
-    let revision = Txn::new(vec![suffixed(Suffix::Revision)]);
+    let revision = Txn::new(vec![suffixed(KeySuffix::Revision)]);
     assert_eq!(keys(group.txn(revision).expect("accepted")), ["q/00000000000000000005"]);
 
     // Keys known only at apply are checked for duplicates too.
-    let revisions = Txn::new(vec![suffixed(Suffix::Revision), suffixed(Suffix::Revision)]);
+    let revisions = Txn::new(vec![suffixed(KeySuffix::Revision), suffixed(KeySuffix::Revision)]);
     assert_eq!(group.txn(revisions), Err(Error::DuplicateKey));
-    let taken = Txn::new(vec![put("q/0000000004", ""), suffixed(Suffix::Counter)]);
+    let taken = Txn::new(vec![put("q/0000000004", ""), suffixed(KeySuffix::Counter)]);
     assert_eq!(group.txn(taken), Err(Error::DuplicateKey));
-    let deleted = Txn::new(vec![delete(KeyRange::all()), suffixed(Suffix::Counter)]);
+    let deleted = Txn::new(vec![delete(KeyRange::all()), suffixed(KeySuffix::Counter)]);
     assert_eq!(group.txn(deleted), Err(Error::DuplicateKey));
-    let next = Txn::new(vec![suffixed(Suffix::Counter)]);
+    let next = Txn::new(vec![suffixed(KeySuffix::Counter)]);
     assert_eq!(keys(group.txn(next).expect("accepted")), ["q/0000000004"]);
 }
 
 #[test]
-fn ranges_limit_sort_filter_and_count_as_etcd_does() {
-    let mut group = Group::new();
+fn range_options_match_etcd() {
+    let mut group = TestGroup::new();
     for (key, value) in [("a", "3"), ("b", "1"), ("c", "2")] {
         group.put(key, value);
     }
@@ -306,19 +308,25 @@ fn ranges_limit_sort_filter_and_count_as_etcd_does() {
         let keys: String = response.kvs.iter().map(|kv| kv.key.to_text_lossy()).collect();
         (keys, response.more, response.count)
     };
-    let sort = |target, order| Some(Sort { target, order });
+    let sort = |target, order| Some(RangeSort { target, order });
     assert_eq!(read(&|_| {}), ("abc".into(), false, 3));
     assert_eq!(read(&|r| r.limit = Some(2)), ("ab".into(), true, 3));
     assert_eq!(read(&|r| r.limit = Some(3)), ("abc".into(), false, 3));
     assert_eq!(read(&|r| r.count_only = true), (String::new(), false, 3));
     assert_eq!(
-        read(&|r| (r.sort, r.limit) = (sort(SortTarget::Value, Order::Ascending), Some(2))),
+        read(&|r| (r.sort, r.limit) = (sort(SortTarget::Value, SortDirection::Ascending), Some(2))),
         ("bc".into(), true, 3)
     );
-    assert_eq!(read(&|r| r.sort = sort(SortTarget::Key, Order::Descending)).0, "cba");
-    assert_eq!(read(&|r| r.sort = sort(SortTarget::ModRevision, Order::Ascending)).0, "bca");
-    assert_eq!(read(&|r| r.sort = sort(SortTarget::CreateRevision, Order::Descending)).0, "cba");
-    assert_eq!(read(&|r| r.sort = sort(SortTarget::Version, Order::Descending)).0, "abc");
+    assert_eq!(read(&|r| r.sort = sort(SortTarget::Key, SortDirection::Descending)).0, "cba");
+    assert_eq!(
+        read(&|r| r.sort = sort(SortTarget::ModRevision, SortDirection::Ascending)).0,
+        "bca"
+    );
+    assert_eq!(
+        read(&|r| r.sort = sort(SortTarget::CreateRevision, SortDirection::Descending)).0,
+        "cba"
+    );
+    assert_eq!(read(&|r| r.sort = sort(SortTarget::Version, SortDirection::Descending)).0, "abc");
     assert_eq!(
         read(&|r| (r.filter.min_mod, r.limit) = (Some(Revision::new(4)), Some(2))),
         ("ac".into(), false, 3)
@@ -332,14 +340,14 @@ fn ranges_limit_sort_filter_and_count_as_etcd_does() {
 }
 
 #[test]
-fn each_of_many_nested_transactions_takes_its_own_branch() {
-    let mut group = Group::new();
+fn nested_txns_branch_independently() {
+    let mut group = TestGroup::new();
     for n in (0..100).step_by(3) {
         group.put(&format!("{n}"), "there");
     }
     let nested = |n: usize| {
         let key = format!("{n}");
-        let mut txn = when(KeyRange::key(key.as_str()), Check::Absent);
+        let mut txn = when(KeyRange::key(key.as_str()), KeyCheck::Absent);
         txn.then = vec![put(&key, "new")];
         txn.otherwise = vec![put(&key, "old")];
         Op::Txn(txn)
@@ -348,14 +356,14 @@ fn each_of_many_nested_transactions_takes_its_own_branch() {
     for (n, response) in response.responses.iter().enumerate() {
         let OpResponse::Txn(response) = response else { panic!("a nested answer") };
         assert_eq!(response.succeeded, n % 3 != 0, "transaction {n}");
-        let wanted = if n % 3 == 0 { "old" } else { "new" };
-        assert_eq!(group.value(&format!("{n}")).as_deref(), Some(wanted));
+        let expected = if n % 3 == 0 { "old" } else { "new" };
+        assert_eq!(group.value(&format!("{n}")).as_deref(), Some(expected));
     }
 }
 
 #[test]
-fn the_feature_level_rises_and_never_falls() {
-    let mut group = Group::new();
+fn feature_level_never_decreases() {
+    let mut group = TestGroup::new();
     assert_eq!(group.state.feature_level(), 1);
     let before = group.state.digest();
     for (level, expect) in [(3, 3), (2, 3), (3, 3)] {
@@ -366,8 +374,8 @@ fn the_feature_level_rises_and_never_falls() {
 }
 
 #[test]
-fn skipped_revisions_leave_the_newest_values_and_no_past() {
-    let mut group = Group::new();
+fn skip_keeps_values_and_drops_history() {
+    let mut group = TestGroup::new();
     group.put("k", "a");
     let newest = group.put("k", "b");
     group.state.skip_revisions(1000);
@@ -380,9 +388,10 @@ fn skipped_revisions_leave_the_newest_values_and_no_past() {
 }
 
 #[test]
-fn duplicates_keep_their_positions_across_restores_from_level_5_on() {
-    let append = |group: &mut Group, name: usize| {
-        let record = Record { once: Some(name.to_string().into()), ..Record::default() };
+fn dedup_survives_repeated_restores_from_level_5() {
+    let append = |group: &mut TestGroup, name: usize| {
+        let record =
+            StreamRecord { dedup_key: Some(name.to_string().into()), ..StreamRecord::default() };
         let txn = Txn::new(vec![Op::Append(Append::new(SYNOD, "s", vec![record]))]);
         match &group.txn(txn).expect("accepted").responses[..] {
             [OpResponse::Append { positions, .. }] => positions[0],
@@ -390,7 +399,7 @@ fn duplicates_keep_their_positions_across_restores_from_level_5_on() {
         }
     };
     for level in [4, 5] {
-        let (mut group, mut positions) = (Group::new(), Vec::new());
+        let (mut group, mut positions) = (TestGroup::new(), Vec::new());
         group.apply(Command::RaiseFeatures { level }).expect("accepted");
         for (records, skipped) in [(0, 50), (3, 1000), (0, 1), (2, 2), (4, 700)] {
             for _ in 0..records {
@@ -398,7 +407,7 @@ fn duplicates_keep_their_positions_across_restores_from_level_5_on() {
             }
             group.state.skip_revisions(skipped);
             assert_eq!(group.state.digest(), group.state.recomputed_digest());
-            group.state = restore(&chunks(&mut group.state, 100)).expect("whole");
+            group.state = restore(&snapshot_chunks(&mut group.state, 100)).expect("whole");
         }
         for (name, position) in positions.into_iter().enumerate() {
             let is_remembered = level == 5 || name >= 5;
@@ -408,22 +417,26 @@ fn duplicates_keep_their_positions_across_restores_from_level_5_on() {
 }
 
 #[test]
-fn an_initial_key_gets_a_new_revision_and_survives_a_snapshot() {
-    let mut group = Group::new();
+fn put_initial_survives_snapshot() {
+    let mut group = TestGroup::new();
     let before = group.put("k", "a");
     group.state.put_initial(SYNOD, &"k".into(), "b".into()).expect("the keyspace exists");
-    group.state = restore(&chunks(&mut group.state, 100)).expect("whole");
+    group.state = restore(&snapshot_chunks(&mut group.state, 100)).expect("whole");
     assert_eq!(group.state.revision(SYNOD), Ok(before.next()));
     assert_eq!(group.value("k").as_deref(), Some("b"));
 }
 
 /// Whoever remembers a position of the old cluster is told of everything new.
 #[test]
-fn skipped_positions_leave_the_records_and_what_is_remembered_of_them() {
-    let mut group = Group::new();
+fn skip_keeps_records_and_dedup_keys() {
+    let mut group = TestGroup::new();
     group.apply(Command::RaiseFeatures { level: 4 }).expect("accepted");
-    let append = |group: &mut Group, name: &str, expect| {
-        let record = Record { once: Some(name.into()), kind: name.into(), ..Record::default() };
+    let append = |group: &mut TestGroup, name: &str, expect| {
+        let record = StreamRecord {
+            dedup_key: Some(name.into()),
+            kind: name.into(),
+            ..StreamRecord::default()
+        };
         let append = Append { expect, ..Append::new(SYNOD, "s", vec![record]) };
         let response = group.txn(Txn::new(vec![Op::Append(append)]))?;
         match &response.responses[..] {
@@ -433,28 +446,33 @@ fn skipped_positions_leave_the_records_and_what_is_remembered_of_them() {
             other => panic!("an append answered with {other:?}"),
         }
     };
-    assert_eq!(append(&mut group, "a", Expect::Any), Ok((1, 1)));
-    assert_eq!(append(&mut group, "b", Expect::Any), Ok((2, 2)));
+    assert_eq!(append(&mut group, "a", AppendCondition::Any), Ok((1, 1)));
+    assert_eq!(append(&mut group, "b", AppendCondition::Any), Ok((2, 2)));
     for (name, expect) in [("c", (3, 1003)), ("d", (4, 2004))] {
         group.state.skip_revisions(1000);
         assert_eq!(group.state.digest(), group.state.recomputed_digest());
-        let chunks = chunks(&mut group.state, 100);
+        let chunks = snapshot_chunks(&mut group.state, 100);
         group.state = restore(&chunks).expect("whole");
-        assert_eq!(append(&mut group, name, Expect::Any), Ok(expect));
-        assert_eq!(append(&mut group, name, Expect::Any), Ok(expect), "it is known");
+        assert_eq!(append(&mut group, name, AppendCondition::Any), Ok(expect));
+        assert_eq!(append(&mut group, name, AppendCondition::Any), Ok(expect), "it is known");
     }
-    assert_eq!(append(&mut group, "c", Expect::Any), Ok((4, 1003)), "from before the last gap");
-    let query = Query { any: vec![Criterion::default()] };
-    let since = |after| Expect::Unmatched { query: query.clone(), after: Position::new(after) };
+    assert_eq!(
+        append(&mut group, "c", AppendCondition::Any),
+        Ok((4, 1003)),
+        "from before the last gap"
+    );
+    let query = RecordQuery { any: vec![RecordCriterion::default()] };
+    let since =
+        |after| AppendCondition::Unmatched { query: query.clone(), after: Position::new(after) };
     let position = Position::new(2004);
     assert_eq!(append(&mut group, "e", since(2003)), Err(Error::RecordMatches { position }));
     assert_eq!(append(&mut group, "e", since(2004)), Ok((5, 2005)));
     let position = Position::new(7);
-    assert_eq!(append(&mut group, "f", since(7)), Err(Error::ReadOn { position }));
+    assert_eq!(append(&mut group, "f", since(7)), Err(Error::PositionTooOld { position }));
     // The old cluster may have had it, and its readers remember positions there.
     let create = Command::CreateKeyspace { name: "younger than the backup".into(), quota_bytes: 0 };
     group.apply(create).expect("accepted");
-    let append = Append::new(KeyspaceId::new(2), "s", vec![Record::default()]);
+    let append = Append::new(KeyspaceId::new(2), "s", vec![StreamRecord::default()]);
     let done = group.txn(Txn::new(vec![Op::Append(append)])).expect("accepted");
     let positions = vec![Position::new(2004)];
     let expect = OpResponse::Append { revision: Revision::new(1), positions };
@@ -462,46 +480,47 @@ fn skipped_positions_leave_the_records_and_what_is_remembered_of_them() {
 }
 
 #[test]
-fn a_command_waits_for_the_level_that_brought_it() {
-    let mut group = Group::new();
+fn command_requires_its_feature_level() {
+    let mut group = TestGroup::new();
     let skip = || Command::SkipRevisions { keyspace: SYNOD, past: Revision::new(1000) };
-    let refused = Error::FeatureLevel { needed: 2, level: 1 };
-    assert_eq!(group.state.check(&skip()), Err(refused.clone()));
-    assert_eq!(group.apply(skip()), Err(refused));
+    let rejected = Error::FeatureLevel { needed: 2, level: 1 };
+    assert_eq!(group.state.check(&skip()), Err(rejected.clone()));
+    assert_eq!(group.apply(skip()), Err(rejected));
     group.apply(Command::RaiseFeatures { level: 2 }).expect("accepted");
     assert_eq!(group.state.check(&skip()), Ok(()));
     group.apply(skip()).expect("accepted");
 }
 
 #[test]
-fn a_lease_is_revoked_with_no_other_keys_than_were_named() {
-    let mut group = Group::new();
+fn conditional_revoke_checks_keys_and_compares() {
+    let mut group = TestGroup::new();
     group.apply(Command::RaiseFeatures { level: 3 }).expect("accepted");
     let id = LeaseId::new(7);
     group.apply(Command::LeaseGrant { id, ttl: Duration::from_secs(9) }).expect("accepted");
-    let attach = |key| Txn::new(vec![leased(key, 7, OnExpiry::Delete)]);
+    let attach = |key| Txn::new(vec![leased_put(key, 7, OnExpiry::Delete)]);
     group.txn(attach("a")).expect("accepted");
-    let mut revoke = |keys: &[&str], other: Check| {
+    let mut revoke = |keys: &[&str], other: KeyCheck| {
         let compare = Compare { keyspace: SYNOD, range: KeyRange::key("other"), check: other };
         let keys = keys.iter().map(|key| (SYNOD, (*key).into())).collect();
         group.apply(Command::LeaseRevokeIf { id, keys, compares: vec![compare] })
     };
-    let there = Check::Version(Ordering::Greater, 0);
-    for (keys, other) in [(&["b"][..], Check::Absent), (&[], Check::Absent), (&["a"], there)] {
-        assert_eq!(revoke(keys, other), Ok(Applied::default()));
+    let exists = KeyCheck::Version(CompareOp::Greater, 0);
+    for (keys, other) in [(&["b"][..], KeyCheck::Absent), (&[], KeyCheck::Absent), (&["a"], exists)]
+    {
+        assert_eq!(revoke(keys, other), Ok(ApplyEffects::default()));
     }
-    let revoked = revoke(&["a", "gone"], Check::Absent).expect("accepted");
-    assert_eq!(revoked.outcome, Outcome::LeaseRevoked(id));
-    assert_eq!(revoke(&["a"], Check::Absent), Err(Error::LeaseNotFound(id)));
+    let revoked = revoke(&["a", "gone"], KeyCheck::Absent).expect("accepted");
+    assert_eq!(revoked.outcome, CommandOutcome::LeaseRevoked(id));
+    assert_eq!(revoke(&["a"], KeyCheck::Absent), Err(Error::LeaseNotFound(id)));
     assert_eq!(group.value("a"), None);
 }
 
 #[test]
-fn a_keyspace_goes_on_past_revisions_that_were_made_elsewhere() {
-    let mut group = Group::new();
+fn skip_command_advances_past_revision() {
+    let mut group = TestGroup::new();
     group.apply(Command::RaiseFeatures { level: 2 }).expect("accepted");
     let seen = group.put("k", "v");
-    let other = group.keyspace("other", 0);
+    let other = group.create_keyspace("other", 0);
     let mut skip = |past: u64| {
         let past = Revision::new(past);
         let applied = group.apply(Command::SkipRevisions { keyspace: SYNOD, past });
@@ -513,7 +532,7 @@ fn a_keyspace_goes_on_past_revisions_that_were_made_elsewhere() {
     assert_eq!(applied.compacted, [(SYNOD, revision)]);
     // Said again, or where the keyspace has come further already.
     for past in [1000, 5] {
-        assert_eq!(skip(past), (Applied::default(), revision));
+        assert_eq!(skip(past), (ApplyEffects::default(), revision));
     }
     assert_eq!(group.value("k").as_deref(), Some("v"));
     for old in [seen.get(), 999, 1000] {
@@ -526,41 +545,44 @@ fn a_keyspace_goes_on_past_revisions_that_were_made_elsewhere() {
 
 /// One of `u64::MAX` ended every member that applied it, and again each time it started.
 #[test]
-fn whoever_skips_revisions_leaves_room_to_go_on() {
-    let mut group = Group::new();
+fn rejects_skip_without_headroom() {
+    let mut group = TestGroup::new();
     group.apply(Command::RaiseFeatures { level: 2 }).expect("accepted");
     let skip = |past| Command::SkipRevisions { keyspace: SYNOD, past: Revision::new(past) };
     let (requested, newest) = (Revision::new(u64::MAX), Revision::new(1 << 62));
-    let refused = Error::FutureRevision { requested, newest };
-    assert_eq!(group.state.check(&skip(u64::MAX)), Err(refused.clone()));
-    assert_eq!(group.apply(skip(u64::MAX)), Err(refused));
+    let rejected = Error::FutureRevision { requested, newest };
+    assert_eq!(group.state.check(&skip(u64::MAX)), Err(rejected.clone()));
+    assert_eq!(group.apply(skip(u64::MAX)), Err(rejected));
     group.apply(skip(1 << 62)).expect("accepted");
     group.put("k", "v");
 }
 
 /// The snapshot would need a past that is gone.
 #[test]
-fn skipping_gives_up_a_running_snapshot() {
-    let mut group = Group::new();
+fn skip_aborts_snapshot() {
+    let mut group = TestGroup::new();
     group.apply(Command::RaiseFeatures { level: 2 }).expect("accepted");
     group.put("k", "v");
-    let mut cursor = group.state.begin_snapshot();
+    let mut cursor = group.state.start_snapshot();
     let past = Revision::new(1000);
     group.apply(Command::SkipRevisions { keyspace: SYNOD, past }).expect("accepted");
     assert!(group.state.next_chunk(&mut cursor, 100).is_err());
-    let chunks = crate::snapshot::chunks(&mut group.state, 100);
+    let chunks = crate::snapshot::snapshot_chunks(&mut group.state, 100);
     let restored = crate::snapshot::restore(&chunks).expect("whole");
     assert_eq!(restored.digest(), group.state.digest());
 }
 
 #[test]
-fn a_request_that_is_sent_again_is_refused_with_all_that_it_does() {
-    let mut group = Group::new();
+fn duplicate_record_rejects_whole_txn() {
+    let mut group = TestGroup::new();
     group.apply(Command::RaiseFeatures { level: 4 }).expect("applied");
-    let record = |once: &str| Record { once: Some(once.into()), ..Record::default() };
+    let record = |dedup_key: &str| StreamRecord {
+        dedup_key: Some(dedup_key.into()),
+        ..StreamRecord::default()
+    };
     let request = |value: &str| {
         let records = vec![record("one"), record("two")];
-        let append = Append { expect: Expect::New, ..Append::new(SYNOD, "s", records) };
+        let append = Append { expect: AppendCondition::New, ..Append::new(SYNOD, "s", records) };
         Txn::new(vec![put("k", value), Op::Append(append)])
     };
     let other = Op::Append(Append::new(SYNOD, "s", vec![record("other")]));
@@ -572,8 +594,8 @@ fn a_request_that_is_sent_again_is_refused_with_all_that_it_does() {
 }
 
 #[test]
-fn a_keyspace_full_of_records_refuses_more_until_some_go() {
-    let mut group = Group::new();
+fn record_quota_rejects_appends_until_drop() {
+    let mut group = TestGroup::new();
     group.apply(Command::RaiseFeatures { level: 4 }).expect("applied");
     let create = Command::CreateKeyspace { name: "other".into(), quota_bytes: 0 };
     group.apply(create).expect("applied");
@@ -584,7 +606,7 @@ fn a_keyspace_full_of_records_refuses_more_until_some_go() {
     };
     group.apply(set(1000)).expect("applied");
     let append = |keyspace, stream: &str| {
-        let record = Record { body: vec![0; 400].into(), ..Record::default() };
+        let record = StreamRecord { body: vec![0; 400].into(), ..StreamRecord::default() };
         Txn::new(vec![Op::Append(Append::new(keyspace, stream, vec![record]))])
     };
     // Each has 450 bytes.
@@ -603,8 +625,8 @@ fn a_keyspace_full_of_records_refuses_more_until_some_go() {
     }
     assert_eq!(group.state.stream(SYNOD, b"a"), Ok((Revision::new(1), Position::ZERO)));
     group.txn(append(SYNOD, "a")).expect("there is room again");
-    let goes_on = Ok((Revision::new(2), Position::new(3)));
-    assert_eq!(group.state.stream(SYNOD, b"a"), goes_on, "no revision comes twice");
+    let expected = Ok((Revision::new(2), Position::new(3)));
+    assert_eq!(group.state.stream(SYNOD, b"a"), expected, "no revision comes twice");
     assert_eq!(
         group.txn(append(SYNOD, "b")).map(drop),
         Err(Error::RecordsFull { keyspace: SYNOD, used: 900, quota: 1000 })

@@ -2,15 +2,15 @@
 
 use proptest::prelude::*;
 use synod_base::{decode_all, encode_to_vec};
-use synod_keyspace::{Held, Request, Restore};
+use synod_keyspace::{CommandRequest, HoldLimits, KeyspacesRestorer};
 
 use crate::generate::request;
 
 proptest! {
     #[test]
-    fn requests_come_back_from_their_bytes(request in request()) {
+    fn request_round_trips(request in request()) {
         let bytes = encode_to_vec(&request);
-        prop_assert_eq!(decode_all::<Request>(&bytes), Ok(request));
+        prop_assert_eq!(decode_all::<CommandRequest>(&bytes), Ok(request));
     }
 
     /// Whatever decodes is canonical: it encodes to the same bytes.
@@ -23,24 +23,24 @@ proptest! {
     ) {
         let mut bytes = encode_to_vec(&request);
         *at.get_mut(&mut bytes) = byte;
-        if let Ok(other) = decode_all::<Request>(&bytes) {
+        if let Ok(other) = decode_all::<CommandRequest>(&bytes) {
             prop_assert_eq!(encode_to_vec(&other), bytes.clone());
         }
         bytes.truncate(cut.index(bytes.len()));
-        if let Ok(other) = decode_all::<Request>(&bytes) {
+        if let Ok(other) = decode_all::<CommandRequest>(&bytes) {
             prop_assert_eq!(encode_to_vec(&other), bytes);
         }
     }
 
     #[test]
     fn random_bytes_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        let _ = decode_all::<Request>(&bytes);
-        let mut restore = Restore::new(Held::default());
+        let _ = decode_all::<CommandRequest>(&bytes);
+        let mut restore = KeyspacesRestorer::new(HoldLimits::default());
         let _ = restore.push(&bytes);
         if let Some(version) = bytes.first_mut() {
             *version = 1;
         }
-        let _ = decode_all::<Request>(&bytes);
-        let _ = Restore::new(Held::default()).push(&bytes);
+        let _ = decode_all::<CommandRequest>(&bytes);
+        let _ = KeyspacesRestorer::new(HoldLimits::default()).push(&bytes);
     }
 }

@@ -8,9 +8,9 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use synod_base::{Bytes, ClientId, KeyspaceId, LeaseId, Position, Revision, Time};
 use synod_keyspace::{
-    Append, Attach, Check, Command, Compare, Criterion, DeleteRange, Expect, Expiry, KeyRange,
-    LeaseChange, OnExpiry, Op, Ordering, Origin, Put, Query, RangeRequest, Record, Request, Suffix,
-    Txn, ValueChange,
+    Append, AppendCondition, Command, CommandRequest, Compare, CompareOp, DeleteRange, KeyCheck,
+    KeyRange, KeySuffix, LeaseAttachment, LeaseChange, LeaseExpiry, OnExpiry, Op, Put,
+    RangeRequest, RecordCriterion, RecordQuery, RequestOrigin, StreamRecord, Txn, ValueChange,
 };
 
 /// Prefixes of each other, neighbours, the last byte, and (rarely) none.
@@ -49,18 +49,18 @@ fn revision() -> impl Strategy<Value = Revision> {
     (0_u64..60).prop_map(Revision::new)
 }
 
-fn ordering() -> impl Strategy<Value = Ordering> {
-    select(&[Ordering::Equal, Ordering::Greater, Ordering::Less, Ordering::NotEqual][..])
+fn ordering() -> impl Strategy<Value = CompareOp> {
+    select(&[CompareOp::Equal, CompareOp::Greater, CompareOp::Less, CompareOp::NotEqual][..])
 }
 
-fn check() -> impl Strategy<Value = Check> {
+fn check() -> impl Strategy<Value = KeyCheck> {
     prop_oneof![
-        Just(Check::Absent),
-        (ordering(), revision()).prop_map(|(o, n)| Check::CreateRevision(o, n)),
-        (ordering(), 0_u64..5).prop_map(|(o, n)| Check::Lease(o, n)),
-        (ordering(), revision()).prop_map(|(o, n)| Check::ModRevision(o, n)),
-        (ordering(), value()).prop_map(|(o, v)| Check::Value(o, v.into())),
-        (ordering(), 0_u64..4).prop_map(|(o, n)| Check::Version(o, n)),
+        Just(KeyCheck::Absent),
+        (ordering(), revision()).prop_map(|(o, n)| KeyCheck::CreateRevision(o, n)),
+        (ordering(), 0_u64..5).prop_map(|(o, n)| KeyCheck::Lease(o, n)),
+        (ordering(), revision()).prop_map(|(o, n)| KeyCheck::ModRevision(o, n)),
+        (ordering(), value()).prop_map(|(o, v)| KeyCheck::Value(o, v.into())),
+        (ordering(), 0_u64..4).prop_map(|(o, n)| KeyCheck::Version(o, n)),
     ]
 }
 
@@ -89,13 +89,14 @@ pub(crate) fn range_request() -> impl Strategy<Value = RangeRequest> {
 }
 
 fn put() -> impl Strategy<Value = Put> {
-    let suffix = select(&[Suffix::Counter, Suffix::Revision][..]);
+    let suffix = select(&[KeySuffix::Counter, KeySuffix::Revision][..]);
     let value = prop_oneof![
         8 => value().prop_map(|value| ValueChange::Set(value.into())),
         1 => Just(ValueChange::Keep),
     ];
     let on_expiry = select(&[OnExpiry::Delete, OnExpiry::Detach][..]);
-    let attach = (lease(), on_expiry).prop_map(|(lease, on_expiry)| Attach { lease, on_expiry });
+    let attach =
+        (lease(), on_expiry).prop_map(|(lease, on_expiry)| LeaseAttachment { lease, on_expiry });
     let lease = prop_oneof![
         8 => Just(LeaseChange::Clear),
         1 => Just(LeaseChange::Keep),
@@ -126,33 +127,30 @@ fn kind() -> impl Strategy<Value = Bytes> {
     select(&["placed", "paid"][..]).prop_map(Bytes::from)
 }
 
-fn record() -> impl Strategy<Value = Record> {
-    let once = option::of((0_u8..9).prop_map(|once| Bytes::from(&[once])));
-    (kind(), labels(TAGS), once, value()).prop_map(|(kind, tags, once, body)| Record {
-        kind,
-        tags,
-        once,
-        body: body.into(),
+fn record() -> impl Strategy<Value = StreamRecord> {
+    let dedup_key = option::of((0_u8..9).prop_map(|dedup_key| Bytes::from(&[dedup_key])));
+    (kind(), labels(TAGS), dedup_key, value()).prop_map(|(kind, tags, dedup_key, body)| {
+        StreamRecord { kind, tags, dedup_key, body: body.into() }
     })
 }
 
-fn expect() -> impl Strategy<Value = Expect> {
+fn append_condition() -> impl Strategy<Value = AppendCondition> {
     let criterion = (labels(&["placed", "paid"]), labels(TAGS))
-        .prop_map(|(kinds, tags)| Criterion { kinds, tags });
+        .prop_map(|(kinds, tags)| RecordCriterion { kinds, tags });
     let position = (0_u64..30).prop_map(Position::new);
     prop_oneof![
-        6 => Just(Expect::Any),
-        3 => Just(Expect::New),
-        4 => (0_u64..4).prop_map(|revision| Expect::Revision(Revision::new(revision))),
+        6 => Just(AppendCondition::Any),
+        3 => Just(AppendCondition::New),
+        4 => (0_u64..4).prop_map(|revision| AppendCondition::Revision(Revision::new(revision))),
         4 => (vec(criterion, 0..3), position)
-            .prop_map(|(any, after)| Expect::Unmatched { query: Query { any }, after }),
+            .prop_map(|(any, after)| AppendCondition::Unmatched { query: RecordQuery { any }, after }),
     ]
 }
 
 /// Boxed, because what is made of strategies is a large value on the stack.
 fn append() -> BoxedStrategy<Append> {
     let stream = select(&["s", "t", "u", "v"][..]).prop_map(Bytes::from);
-    (keyspace(), stream, expect(), vec(record(), 0..3))
+    (keyspace(), stream, append_condition(), vec(record(), 0..3))
         .prop_map(|(keyspace, stream, expect, records)| Append {
             keyspace,
             stream,
@@ -186,7 +184,8 @@ fn txn() -> impl Strategy<Value = Txn> {
 
 pub(crate) fn command() -> impl Strategy<Value = Command> {
     let one_put = put().prop_map(|put| Command::Txn(Txn::new(vec![Op::Put(put)])));
-    let expiry = (lease(), 1_u64..12).prop_map(|(lease, generation)| Expiry { lease, generation });
+    let expiry =
+        (lease(), 1_u64..12).prop_map(|(lease, generation)| LeaseExpiry { lease, generation });
     prop_oneof![
         20 => one_put,
         10 => append().prop_map(|append| Command::Txn(Txn::new(vec![Op::Append(append)]))),
@@ -200,15 +199,15 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-pub(crate) fn request() -> impl Strategy<Value = Request> {
+pub(crate) fn request() -> impl Strategy<Value = CommandRequest> {
     let command = prop_oneof![
         20 => command(),
         1 => Just(Command::SessionOpen),
         1 => any::<u64>().prop_map(|id| Command::SessionClose { client: ClientId::new(id) }),
     ];
     (any::<u64>(), any::<u64>(), option::of(value()), 0_u64..1 << 40, command).prop_map(
-        |(client, sequence, signature, time, command)| Request {
-            origin: Origin {
+        |(client, sequence, signature, time, command)| CommandRequest {
+            origin: RequestOrigin {
                 client: ClientId::new(client),
                 sequence,
                 signature: signature.map(Into::into),

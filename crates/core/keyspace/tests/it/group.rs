@@ -4,33 +4,33 @@ use std::time::Duration;
 
 use synod_base::{ClientId, KeyspaceId, LeaseId, LogIndex, Revision, Time};
 use synod_keyspace::{
-    Applied, Attach, Check, Command, Compare, Config, DeleteRange, Error, EventKind, KeyRange,
-    Keyspaces, LeaseChange, OnExpiry, Op, Origin, Outcome, PollBudget, Put, RangeRequest, Request,
-    Txn, TxnResponse,
+    ApplyEffects, Command, CommandOutcome, CommandRequest, Compare, DeleteRange, Error, EventKind,
+    KeyCheck, KeyRange, Keyspaces, KeyspacesConfig, LeaseAttachment, LeaseChange, OnExpiry, Op,
+    PollBudget, Put, RangeRequest, RequestOrigin, Txn, TxnResponse,
 };
 
 pub(crate) const SYNOD: KeyspaceId = KeyspaceId::new(1);
 
-pub(crate) struct Group {
+pub(crate) struct TestGroup {
     pub(crate) state: Keyspaces,
     pub(crate) index: u64,
     pub(crate) now: Time,
 }
 
-impl Group {
+impl TestGroup {
     pub(crate) fn new() -> Self {
-        Self::with(Config::default())
+        Self::with_config(KeyspacesConfig::default())
     }
 
-    pub(crate) fn with(config: Config) -> Self {
+    pub(crate) fn with_config(config: KeyspacesConfig) -> Self {
         Self { state: Keyspaces::new(config), index: 0, now: Time::from_nanos(1) }
     }
 
     /// Applies, and checks what must hold after every entry.
-    pub(crate) fn apply(&mut self, command: Command) -> Result<Applied, Error> {
+    pub(crate) fn apply(&mut self, command: Command) -> Result<ApplyEffects, Error> {
         self.index += 1;
         let before = self.state.digest();
-        let request = Request { origin: Origin::default(), time: self.now, command };
+        let request = CommandRequest { origin: RequestOrigin::default(), time: self.now, command };
         let result = self.state.apply(LogIndex::new(self.index), &request);
         assert_eq!(self.state.digest(), self.state.recomputed_digest());
         if result.is_err() {
@@ -40,30 +40,30 @@ impl Group {
     }
 
     /// Applies a request of a session.
-    pub(crate) fn ask(
+    pub(crate) fn apply_in_session(
         &mut self,
         client: ClientId,
         sequence: u64,
         command: Command,
-    ) -> Result<Applied, Error> {
+    ) -> Result<ApplyEffects, Error> {
         self.index += 1;
-        let origin = Origin { client, sequence, signature: None };
-        let request = Request { origin, time: self.now, command };
+        let origin = RequestOrigin { client, sequence, signature: None };
+        let request = CommandRequest { origin, time: self.now, command };
         let result = self.state.apply(LogIndex::new(self.index), &request);
         assert_eq!(self.state.digest(), self.state.recomputed_digest());
         result
     }
 
-    pub(crate) fn session(&mut self) -> ClientId {
+    pub(crate) fn open_session(&mut self) -> ClientId {
         match self.apply(Command::SessionOpen).expect("opened").outcome {
-            Outcome::SessionOpened(client) => client,
+            CommandOutcome::SessionOpened(client) => client,
             other => panic!("a session, not {other:?}"),
         }
     }
 
     pub(crate) fn txn(&mut self, txn: Txn) -> Result<TxnResponse, Error> {
         match self.apply(Command::Txn(txn))?.outcome {
-            Outcome::Txn(response) => Ok(response),
+            CommandOutcome::Txn(response) => Ok(response),
             other => panic!("a transaction's answer, not {other:?}"),
         }
     }
@@ -78,23 +78,23 @@ impl Group {
         self.txn(Txn::new(vec![delete])).expect("accepted")
     }
 
-    pub(crate) fn lease(&mut self, id: u64) -> u64 {
+    pub(crate) fn grant_lease(&mut self, id: u64) -> u64 {
         let command = Command::LeaseGrant { id: LeaseId::new(id), ttl: Duration::from_secs(5) };
         match self.apply(command).expect("granted").outcome {
-            Outcome::LeaseGranted(lease) => lease.generation,
+            CommandOutcome::LeaseGranted(lease) => lease.generation,
             other => panic!("a lease, not {other:?}"),
         }
     }
 
-    pub(crate) fn keyspace(&mut self, name: &str, quota_bytes: u64) -> KeyspaceId {
+    pub(crate) fn create_keyspace(&mut self, name: &str, quota_bytes: u64) -> KeyspaceId {
         let command = Command::CreateKeyspace { name: name.into(), quota_bytes };
         match self.apply(command).expect("accepted").outcome {
-            Outcome::Keyspace { id, .. } => id,
+            CommandOutcome::Keyspace { id, .. } => id,
             other => panic!("a keyspace, not {other:?}"),
         }
     }
 
-    pub(crate) fn compact(&mut self, revision: u64) -> Result<Applied, Error> {
+    pub(crate) fn compact(&mut self, revision: u64) -> Result<ApplyEffects, Error> {
         self.apply(Command::Compact { keyspace: SYNOD, revision: Revision::new(revision) })
     }
 
@@ -117,7 +117,7 @@ impl Group {
     pub(crate) fn watch(&self, from: u64) -> Result<Vec<String>, Error> {
         let mut cursor = self.state.watch(SYNOD, KeyRange::all(), Some(Revision::new(from)))?;
         let poll = self.state.poll(&mut cursor, PollBudget::default())?;
-        assert!(poll.idle);
+        assert!(poll.caught_up);
         let text = |event: &std::sync::Arc<synod_keyspace::Event>| {
             let (kv, kind) = (&event.kv, event.kind());
             let sign = if kind == EventKind::Put { '+' } else { '-' };
@@ -141,12 +141,12 @@ pub(crate) fn get(key: &str) -> Op {
     Op::Range(RangeRequest::new(SYNOD, KeyRange::key(key)))
 }
 
-pub(crate) fn when(range: KeyRange, check: Check) -> Txn {
+pub(crate) fn when(range: KeyRange, check: KeyCheck) -> Txn {
     Txn::default().when(Compare { keyspace: SYNOD, range, check })
 }
 
-pub(crate) fn leased(key: &str, lease: u64, on_expiry: OnExpiry) -> Op {
+pub(crate) fn leased_put(key: &str, lease: u64, on_expiry: OnExpiry) -> Op {
     let mut put = Put::new(SYNOD, key, "v");
-    put.lease = LeaseChange::Set(Attach { lease: LeaseId::new(lease), on_expiry });
+    put.lease = LeaseChange::Set(LeaseAttachment { lease: LeaseId::new(lease), on_expiry });
     Op::Put(put)
 }

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use synod_base::{KeyspaceId, Revision};
 use synod_keyspace::{
-    Check, Command, Config, DeleteRange, Error, Held, HistoryBudget, KeyRange, Op, Ordering,
-    PollBudget, Put, RangeRequest, Txn,
+    Command, CompareOp, DeleteRange, Error, HistoryBudget, HoldLimits, KeyCheck, KeyRange,
+    KeyspacesConfig, Op, PollBudget, Put, RangeRequest, Txn,
 };
 
-use crate::group::{Group, SYNOD, when};
-use crate::snapshot::{chunks, restore};
+use crate::group::{SYNOD, TestGroup, when};
+use crate::snapshot::{restore, snapshot_chunks};
 
 /// E10, etcd #18089 and #19179: a deletion was missing in watches from the compaction revision on.
 #[test]
 fn compaction_keeps_reads_and_events_at_its_revision() {
-    let mut group = Group::new();
+    let mut group = TestGroup::new();
     group.put("k", "a");
     group.put("k", "b");
     group.delete(KeyRange::key("k"));
@@ -35,10 +35,10 @@ fn compaction_keeps_reads_and_events_at_its_revision() {
 }
 
 #[test]
-fn the_history_budget_compacts_the_oldest() {
+fn history_budget_compacts_oldest() {
     let budget = |bytes, revisions_min| {
         let history = HistoryBudget { bytes, age: Duration::from_secs(60), revisions_min };
-        Group::with(Config { history, ..Config::default() })
+        TestGroup::with_config(KeyspacesConfig { history, ..KeyspacesConfig::default() })
     };
     // 80 bytes an event: ten fit.
     let mut group = budget(800, 3);
@@ -48,7 +48,7 @@ fn the_history_budget_compacts_the_oldest() {
     assert_eq!(stats.compaction, Revision::new(42));
     // Past their age, all but the least go, also when another keyspace changes.
     group.now = group.now + Duration::from_secs(61);
-    let other = group.keyspace("other", 0);
+    let other = group.create_keyspace("other", 0);
     for _ in 0..4 {
         group.txn(Txn::new(vec![Op::Put(Put::new(other, "k", "v"))])).expect("accepted");
     }
@@ -61,19 +61,21 @@ fn the_history_budget_compacts_the_oldest() {
 
 /// As a simulator starts a group: fifty revisions, or as many as a second writes.
 #[test]
-fn a_tiny_history_compacts_by_itself_and_a_snapshot_brings_its_bounds() {
+fn tiny_budget_compacts_and_survives_snapshot() {
     let age = Duration::from_secs(1);
     let history = HistoryBudget { bytes: 0, age, revisions_min: 50 };
-    let mut group = Group::with(Config { history, ..Config::default() });
+    let mut group =
+        TestGroup::with_config(KeyspacesConfig { history, ..KeyspacesConfig::default() });
     (0..60).for_each(|_| _ = group.put("k", "v"));
-    let compaction = |group: &Group| group.state.stats(SYNOD).expect("known").compaction.get();
+    let compaction = |group: &TestGroup| group.state.stats(SYNOD).expect("known").compaction.get();
     assert_eq!(compaction(&group), 12, "revisions 12 to 61 are kept");
-    let chunks = chunks(&mut group.state, 100);
+    let chunks = snapshot_chunks(&mut group.state, 100);
     group.state = restore(&chunks).expect("whole");
     (0..5).for_each(|_| _ = group.put("k", "v"));
     assert_eq!(compaction(&group), 17);
     let by_age = HistoryBudget { bytes: 1 << 20, age, revisions_min: 1 };
-    let mut group = Group::with(Config { history: by_age, ..Config::default() });
+    let mut group =
+        TestGroup::with_config(KeyspacesConfig { history: by_age, ..KeyspacesConfig::default() });
     for _ in 0..30 {
         group.now = group.now + Duration::from_millis(100);
         group.put("k", "v");
@@ -83,17 +85,17 @@ fn a_tiny_history_compacts_by_itself_and_a_snapshot_brings_its_bounds() {
 
 /// A snapshot brings them along, and what is not named stays.
 #[test]
-fn a_keyspace_can_be_given_bounds_of_its_own() {
-    let mut group = Group::new();
+fn keyspace_budget_overrides_group_budget() {
+    let mut group = TestGroup::new();
     group.apply(Command::RaiseFeatures { level: 2 }).expect("accepted");
     let set = |quota_bytes, history| Command::SetBudgets { keyspace: SYNOD, quota_bytes, history };
     let history = HistoryBudget { bytes: 0, age: Duration::ZERO, revisions_min: 3 };
     group.apply(set(None, Some(history))).expect("accepted");
-    let put = |group: &mut Group| (0..9).for_each(|_| _ = group.put("k", "v"));
+    let put = |group: &mut TestGroup| (0..9).for_each(|_| _ = group.put("k", "v"));
     put(&mut group);
     assert_eq!(group.state.stats(SYNOD).expect("known").revisions, 3);
     group.apply(set(Some(4_000), None)).expect("accepted");
-    let chunks = chunks(&mut group.state, 100);
+    let chunks = snapshot_chunks(&mut group.state, 100);
     let digest = group.state.digest();
     group.state = restore(&chunks).expect("whole");
     assert_eq!(group.state.digest(), digest);
@@ -108,9 +110,9 @@ fn a_keyspace_can_be_given_bounds_of_its_own() {
 
 /// Else a key that is written again and again fills the keyspace, and nothing but a compaction by hand helps.
 #[test]
-fn the_newest_revisions_leave_half_of_the_quota() {
+fn history_takes_at_most_half_of_quota() {
     let bytes_kept = |level| {
-        let mut group = Group::new();
+        let mut group = TestGroup::new();
         group.apply(Command::RaiseFeatures { level }).expect("accepted");
         let quota_bytes = Some(10_000);
         let set = Command::SetBudgets { keyspace: SYNOD, quota_bytes, history: None };
@@ -125,19 +127,20 @@ fn the_newest_revisions_leave_half_of_the_quota() {
 
 /// Long reads take several steps, and what is written and compacted between them is not seen.
 #[test]
-fn a_range_that_is_read_in_parts_is_as_it_was_when_that_began() {
+fn scan_reads_its_starting_revision() {
     let history = HistoryBudget { bytes: 0, age: Duration::ZERO, revisions_min: 1 };
-    let mut group = Group::with(Config { history, ..Config::default() });
+    let mut group =
+        TestGroup::with_config(KeyspacesConfig { history, ..KeyspacesConfig::default() });
     (0..100).for_each(|n| _ = group.put(&format!("{n:02}"), "old"));
     let mut request = RangeRequest::new(SYNOD, KeyRange::Span("10".into(), "90".into()));
     request.limit = Some(50);
     let whole = group.state.range(&request).expect("readable");
     let mut scan = group.state.scan(request.clone()).expect("readable");
-    let (keyspace, from) = scan.needs();
-    group.state.spare(keyspace, Some(from)).expect("known");
+    let (keyspace, from) = scan.required_history();
+    group.state.hold_history(keyspace, Some(from)).expect("known");
     let mut steps = 0;
     let read = loop {
-        if let Some(read) = group.state.read_on(&mut scan, 7).expect("it is spared") {
+        if let Some(read) = group.state.continue_scan(&mut scan, 7).expect("it is spared") {
             break read;
         }
         steps += 1;
@@ -151,36 +154,36 @@ fn a_range_that_is_read_in_parts_is_as_it_was_when_that_began() {
 
     // Without that the versions go, and it is read anew.
     let mut scan = group.state.scan(request.clone()).expect("readable");
-    group.state.spare(keyspace, None).expect("known");
-    assert_eq!(group.state.read_on(&mut scan, 7), Ok(None));
+    group.state.hold_history(keyspace, None).expect("known");
+    assert_eq!(group.state.continue_scan(&mut scan, 7), Ok(None));
     group.put("11", "newest");
     group.delete(KeyRange::key("12"));
     group.state.trim(1000);
-    assert_eq!(group.state.read_on(&mut scan, 7), Ok(None), "it begins again");
+    assert_eq!(group.state.continue_scan(&mut scan, 7), Ok(None), "it begins again");
     group.put("11", "later");
     group.put("11", "last");
     group.state.trim(1000);
-    let read = group.state.read_on(&mut scan, 7).expect("readable");
+    let read = group.state.continue_scan(&mut scan, 7).expect("readable");
     assert_eq!(read, Some(group.state.range(&request).expect("readable")));
 }
 
 /// E18, etcd #16659: a write was refused for want of room, and was done nevertheless. That nothing is
-/// done is what `Group` sees to after each refusal.
+/// done is what `TestGroup` sees to after each refusal.
 #[test]
-fn a_full_keyspace_refuses_puts_but_not_deletes_and_compaction() {
-    let mut group = Group::new();
-    let small = group.keyspace("small", 4_000);
+fn full_keyspace_allows_deletes_and_compaction() {
+    let mut group = TestGroup::new();
+    let small = group.create_keyspace("small", 4_000);
     let put =
         |n: usize| Txn::new(vec![Op::Put(Put::new(small, format!("{n}"), [0; 100].as_slice()))]);
-    let mut held = 0;
+    let mut stored = 0;
     let error = loop {
-        match group.txn(put(held)) {
-            Ok(_) => held += 1,
+        match group.txn(put(stored)) {
+            Ok(_) => stored += 1,
             Err(error) => break error,
         }
     };
     assert!(matches!(error, Error::QuotaExceeded { quota: 4_000, .. }), "{error}");
-    assert_eq!(held, 10, "each takes 1 + 100 + 192 bytes and 80 of history");
+    assert_eq!(stored, 10, "each takes 1 + 100 + 192 bytes and 80 of history");
     assert!(group.txn(Txn::new(vec![crate::group::put("k", "v")])).is_ok(), "others go on");
     let all = Op::Delete(DeleteRange::new(small, KeyRange::all()));
     group.txn(Txn::new(vec![all])).expect("deletions are always accepted");
@@ -196,18 +199,18 @@ fn a_full_keyspace_refuses_puts_but_not_deletes_and_compaction() {
 
 /// The error says to delete keys, so that has to help at once, and not when history has grown old.
 #[test]
-fn deleted_keys_make_room_for_others_at_once() {
-    let mut group = Group::new();
+fn deletes_free_quota_immediately() {
+    let mut group = TestGroup::new();
     group.apply(Command::RaiseFeatures { level: 4 }).expect("accepted");
-    let small = group.keyspace("small", 4_000);
-    let put = |group: &mut Group, key: usize| {
+    let small = group.create_keyspace("small", 4_000);
+    let put = |group: &mut TestGroup, key: usize| {
         let put = Put::new(small, format!("{key:02}"), [0; 1_000].as_slice());
         group.txn(Txn::new(vec![Op::Put(put)]))
     };
     (0..3).for_each(|key| _ = put(&mut group, key).expect("there is room"));
     for key in 3..50 {
-        let refused = put(&mut group, key);
-        assert!(matches!(refused, Err(Error::QuotaExceeded { quota: 4_000, .. })), "{refused:?}");
+        let rejected = put(&mut group, key);
+        assert!(matches!(rejected, Err(Error::QuotaExceeded { quota: 4_000, .. })), "{rejected:?}");
         let oldest = KeyRange::key(format!("{:02}", key - 3));
         let delete = Op::Delete(DeleteRange::new(small, oldest));
         group.txn(Txn::new(vec![delete])).expect("deletions are always accepted");
@@ -225,7 +228,7 @@ fn deleted_keys_make_room_for_others_at_once() {
 /// E12, etcd #18667 and #18799: whether a write transaction might read a compacted revision was
 /// decided by what each member happened to have left of it, and the members' states went apart.
 #[test]
-fn what_a_member_still_holds_does_not_decide_what_a_transaction_may_read() {
+fn held_history_does_not_affect_txn_reads() {
     let mut outcomes = Vec::new();
     let groups = two_members(SYNOD, |group| {
         let mut past = RangeRequest::new(SYNOD, KeyRange::key("k"));
@@ -241,12 +244,12 @@ fn what_a_member_still_holds_does_not_decide_what_a_transaction_may_read() {
 
 /// Has two members write and compact the same, of which the first holds all of it for a slow watcher.
 /// Then `ask` does something to each.
-fn two_members(keyspace: KeyspaceId, mut ask: impl FnMut(&mut Group)) -> [Group; 2] {
-    let mut groups = [Group::new(), Group::new()];
+fn two_members(keyspace: KeyspaceId, mut action: impl FnMut(&mut TestGroup)) -> [TestGroup; 2] {
+    let mut groups = [TestGroup::new(), TestGroup::new()];
     for group in &mut groups {
-        group.keyspace("small", 3_000);
+        group.create_keyspace("small", 3_000);
     }
-    groups[0].state.spare(keyspace, Some(Revision::new(2))).expect("known");
+    groups[0].state.hold_history(keyspace, Some(Revision::new(2))).expect("known");
     for group in &mut groups {
         let put = || Txn::new(vec![Op::Put(Put::new(keyspace, "k", "v"))]);
         (0..8).for_each(|_| _ = group.txn(put()).expect("there is room"));
@@ -254,15 +257,15 @@ fn two_members(keyspace: KeyspaceId, mut ask: impl FnMut(&mut Group)) -> [Group;
         group.apply(Command::Compact { keyspace, revision }).expect("accepted");
         group.state.trim(100);
     }
-    let held = |group: &Group| group.state.stats(keyspace).expect("known").held_bytes;
+    let held = |group: &TestGroup| group.state.stats(keyspace).expect("known").held_bytes;
     assert!(held(&groups[0]) > 0 && held(&groups[1]) == 0);
-    groups.iter_mut().for_each(&mut ask);
+    groups.iter_mut().for_each(&mut action);
     groups
 }
 
 /// E18: each member decided by its own disk whether there was room.
 #[test]
-fn what_a_member_still_holds_takes_no_room() {
+fn held_history_does_not_count_toward_quota() {
     let small = KeyspaceId::new(2);
     let groups = two_members(small, |group| {
         let put = Op::Put(Put::new(small, "other", [0; 1_000].as_slice()));
@@ -273,47 +276,47 @@ fn what_a_member_still_holds_takes_no_room() {
 
 /// E18, etcd #22139: what nested transactions wrote did not count.
 #[test]
-fn a_quota_goes_for_writes_wherever_they_are() {
-    let mut group = Group::new();
-    let small = group.keyspace("small", 4_000);
+fn quota_covers_nested_writes() {
+    let mut group = TestGroup::new();
+    let small = group.create_keyspace("small", 4_000);
     let put = Op::Put(Put::new(small, "k", [0; 4_000].as_slice()));
     let nested = Op::Txn(Txn::new(vec![put.clone()]));
-    let mut otherwise = when(KeyRange::key("none"), Check::Version(Ordering::Greater, 0));
+    let mut otherwise = when(KeyRange::key("none"), KeyCheck::Version(CompareOp::Greater, 0));
     otherwise.otherwise = vec![nested.clone()];
     for txn in [Txn::new(vec![put]), Txn::new(vec![nested]), otherwise] {
-        let refused = group.txn(txn);
-        assert!(matches!(refused, Err(Error::QuotaExceeded { .. })), "{refused:?}");
+        let rejected = group.txn(txn);
+        assert!(matches!(rejected, Err(Error::QuotaExceeded { .. })), "{rejected:?}");
     }
 }
 
 /// E5, etcd #20221: a watch from a revision to come was told what happened before.
 #[test]
-fn a_watch_from_the_future_sees_nothing_earlier() {
-    let mut group = Group::new();
+fn future_watch_skips_earlier_events() {
+    let mut group = TestGroup::new();
     let from = Some(Revision::new(4));
     let mut cursor = group.state.watch(SYNOD, KeyRange::all(), from).expect("accepted");
-    for wanted in [0, 0, 1, 1] {
+    for expected in [0, 0, 1, 1] {
         group.put("k", "v");
         let poll = group.state.poll(&mut cursor, PollBudget::default()).expect("readable");
-        assert_eq!(poll.events.len(), wanted);
-        assert!(poll.idle);
+        assert_eq!(poll.events.len(), expected);
+        assert!(poll.caught_up);
     }
 }
 
 #[test]
-fn a_watcher_overtaken_by_compaction_is_told_unless_it_is_spared() {
-    let mut group = Group::new();
+fn compaction_fails_watch_unless_history_is_held() {
+    let mut group = TestGroup::new();
     (0..10).for_each(|_| _ = group.put("k", "v"));
     let mut cursor = group.state.watch(SYNOD, KeyRange::all(), None).expect("accepted");
     let mut slow = cursor.clone();
     slow.next = Revision::new(3);
-    group.state.spare(SYNOD, Some(slow.next)).expect("known");
+    group.state.hold_history(SYNOD, Some(slow.next)).expect("known");
     group.compact(9).expect("accepted");
-    let poll = |cursor: &mut synod_keyspace::Cursor, group: &Group| {
+    let poll = |cursor: &mut synod_keyspace::WatchCursor, group: &TestGroup| {
         group.state.poll(cursor, PollBudget { events_max: 2, bytes_max: 1 << 20 })
     };
     assert_eq!(poll(&mut slow, &group).expect("spared").events.len(), 2);
-    group.state.spare(SYNOD, None).expect("known");
+    group.state.hold_history(SYNOD, None).expect("known");
     assert!(!group.state.trim(100), "nothing is left to free");
     let (requested, compacted) = (Revision::new(5), Revision::new(9));
     assert_eq!(poll(&mut slow, &group), Err(Error::Compacted { requested, compacted }));
@@ -322,11 +325,12 @@ fn a_watcher_overtaken_by_compaction_is_told_unless_it_is_spared() {
 }
 
 #[test]
-fn what_is_held_for_snapshots_and_watchers_is_bounded() {
-    let held = Held { bytes_max: 5_000, ..Held::default() };
-    let mut group = Group::with(Config { held, ..Config::default() });
-    group.state.spare(SYNOD, Some(Revision::new(2))).expect("known");
-    let mut cursor = group.state.begin_snapshot();
+fn held_history_is_bounded() {
+    let held = HoldLimits { bytes_max: 5_000, ..HoldLimits::default() };
+    let mut group =
+        TestGroup::with_config(KeyspacesConfig { hold_limits: held, ..KeyspacesConfig::default() });
+    group.state.hold_history(SYNOD, Some(Revision::new(2))).expect("known");
+    let mut cursor = group.state.start_snapshot();
     assert!(group.state.next_chunk(&mut cursor, 10).is_ok());
     for n in 0..100 {
         let newest = group.put("k", "v").get();

@@ -7,109 +7,115 @@ use std::collections::BTreeMap;
 
 use synod_base::{KeyspaceId, LeaseId, Revision};
 use synod_keyspace::{
-    Check, Command, Compare, Event, KeyRange, KeyValue, LeaseChange, Limits, OnExpiry, Op,
-    OpResponse, Ordering, Put, RangeRequest, RangeResponse, Suffix, Txn, TxnResponse, ValueChange,
+    Command, Compare, CompareOp, Event, KeyCheck, KeyRange, KeySuffix, KeyValue, LeaseChange,
+    OnExpiry, Op, OpResponse, Put, RangeRequest, RangeResponse, RequestLimits, Txn, TxnResponse,
+    ValueChange,
 };
 
-use crate::once::Once;
-use crate::streams::Stored;
+use crate::session_model::SessionModel;
+use crate::streams::ModelRecord;
 
-type Key = Vec<u8>;
-type Attached = Option<(u64, OnExpiry)>;
+type ModelKey = Vec<u8>;
+type ModelAttachment = Option<(u64, OnExpiry)>;
 
 /// A request was refused; why is checked elsewhere.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Refused;
+pub(crate) struct ModelError;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Version {
+pub(crate) struct ModelVersion {
     pub(crate) value: Vec<u8>,
     pub(crate) create: u64,
     pub(crate) modified: u64,
     pub(crate) version: u64,
-    pub(crate) lease: Attached,
+    pub(crate) lease: ModelAttachment,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Change {
+pub(crate) struct ModelEvent {
     pub(crate) revision: u64,
     pub(crate) index: u64,
-    pub(crate) key: Key,
+    pub(crate) key: ModelKey,
     /// `None` for a deletion.
-    pub(crate) now: Option<Version>,
-    pub(crate) before: Option<Version>,
+    pub(crate) after: Option<ModelVersion>,
+    pub(crate) before: Option<ModelVersion>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Space {
+pub(crate) struct ModelKeyspace {
     pub(crate) revision: u64,
     pub(crate) compaction: u64,
-    pub(crate) live: BTreeMap<Key, Version>,
-    pub(crate) log: Vec<Change>,
-    pub(crate) records: Vec<Stored>,
+    pub(crate) live: BTreeMap<ModelKey, ModelVersion>,
+    pub(crate) log: Vec<ModelEvent>,
+    pub(crate) records: Vec<ModelRecord>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Model {
-    pub(crate) spaces: Vec<Space>,
+pub(crate) struct GroupModel {
+    pub(crate) keyspaces: Vec<ModelKeyspace>,
     /// Generation by id.
     pub(crate) leases: BTreeMap<u64, u64>,
     generation: u64,
-    counters: BTreeMap<(u32, Key), u64>,
-    pub(crate) once: Once,
+    counters: BTreeMap<(u32, ModelKey), u64>,
+    pub(crate) sessions: SessionModel,
 }
 
 /// What the commands answer that need an answer.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Answer {
-    Nothing,
-    Ended(Vec<LeaseId>),
+pub(crate) enum ModelResponse {
+    Unchecked,
+    LeasesExpired(Vec<LeaseId>),
     Txn(TxnResponse),
 }
 
-impl Model {
+impl GroupModel {
     pub(crate) fn new(spaces: usize) -> Self {
         let (log, records) = Default::default();
-        let space = Space { revision: 1, compaction: 0, live: BTreeMap::new(), log, records };
+        let space =
+            ModelKeyspace { revision: 1, compaction: 0, live: BTreeMap::new(), log, records };
         let spaces = vec![space; spaces];
         Self {
-            spaces,
+            keyspaces: spaces,
             leases: BTreeMap::new(),
             generation: 0,
             counters: BTreeMap::new(),
-            once: Once::default(),
+            sessions: SessionModel::default(),
         }
     }
 
-    pub(crate) fn apply(&mut self, index: u64, command: &Command) -> Result<Answer, Refused> {
+    pub(crate) fn apply(
+        &mut self,
+        index: u64,
+        command: &Command,
+    ) -> Result<ModelResponse, ModelError> {
         let mut next = self.clone();
-        let answer = next.run(index, command)?;
+        let response = next.run(index, command)?;
         *self = next;
-        Ok(answer)
+        Ok(response)
     }
 
-    fn run(&mut self, index: u64, command: &Command) -> Result<Answer, Refused> {
+    fn run(&mut self, index: u64, command: &Command) -> Result<ModelResponse, ModelError> {
         match command {
             Command::Compact { keyspace, revision } => {
-                let space = self.space(*keyspace)?;
+                let space = self.keyspace_mut(*keyspace)?;
                 if revision.get() <= space.compaction || revision.get() > space.revision {
-                    return Err(Refused);
+                    return Err(ModelError);
                 }
                 space.compaction = revision.get();
-                Ok(Answer::Nothing)
+                Ok(ModelResponse::Unchecked)
             }
             Command::LeaseGrant { id, .. } => {
                 if self.leases.contains_key(&id.get()) {
-                    return Err(Refused);
+                    return Err(ModelError);
                 }
                 self.generation += 1;
                 self.leases.insert(id.get(), self.generation);
-                Ok(Answer::Nothing)
+                Ok(ModelResponse::Unchecked)
             }
             Command::LeaseRevoke { id } => {
-                self.leases.get(&id.get()).ok_or(Refused)?;
-                self.end(index, &[id.get()]);
-                Ok(Answer::Nothing)
+                self.leases.get(&id.get()).ok_or(ModelError)?;
+                self.remove_leases(index, &[id.get()]);
+                Ok(ModelResponse::Unchecked)
             }
             Command::LeaseExpire { expired } => {
                 let mut due = Vec::new();
@@ -119,19 +125,19 @@ impl Model {
                         due.push(id);
                     }
                 }
-                self.end(index, &due);
-                Ok(Answer::Ended(due.into_iter().map(LeaseId::new).collect()))
+                self.remove_leases(index, &due);
+                Ok(ModelResponse::LeasesExpired(due.into_iter().map(LeaseId::new).collect()))
             }
-            Command::Noop => Ok(Answer::Nothing),
-            Command::Txn(txn) => self.txn(index, txn).map(Answer::Txn),
+            Command::Noop => Ok(ModelResponse::Unchecked),
+            Command::Txn(txn) => self.txn(index, txn).map(ModelResponse::Txn),
             Command::SessionClose { client } => {
-                self.once.open.remove(&client.get()).ok_or(Refused)?;
-                Ok(Answer::Nothing)
+                self.sessions.open.remove(&client.get()).ok_or(ModelError)?;
+                Ok(ModelResponse::Unchecked)
             }
             Command::SessionOpen => {
                 // At entry n it is n ns.
-                self.once.open(index, index);
-                Ok(Answer::Nothing)
+                self.sessions.open(index, index);
+                Ok(ModelResponse::Unchecked)
             }
             Command::CreateKeyspace { .. }
             | Command::DropRecords { .. }
@@ -145,14 +151,14 @@ impl Model {
         }
     }
 
-    fn space(&mut self, id: KeyspaceId) -> Result<&mut Space, Refused> {
-        self.spaces.get_mut((id.get() as usize).wrapping_sub(1)).ok_or(Refused)
+    fn keyspace_mut(&mut self, id: KeyspaceId) -> Result<&mut ModelKeyspace, ModelError> {
+        self.keyspaces.get_mut((id.get() as usize).wrapping_sub(1)).ok_or(ModelError)
     }
 
-    fn end(&mut self, index: u64, ids: &[u64]) {
+    fn remove_leases(&mut self, index: u64, ids: &[u64]) {
         for id in ids {
             self.leases.remove(id);
-            for space in &mut self.spaces {
+            for space in &mut self.keyspaces {
                 for (key, version) in space.live.clone() {
                     match version.lease {
                         Some((lease, OnExpiry::Delete)) if lease == *id => {
@@ -166,11 +172,11 @@ impl Model {
                 }
             }
         }
-        self.spaces.iter_mut().for_each(Space::commit);
+        self.keyspaces.iter_mut().for_each(ModelKeyspace::commit);
     }
 
-    fn txn(&mut self, index: u64, txn: &Txn) -> Result<TxnResponse, Refused> {
-        check_sizes(txn, Limits::default().ops_max)?;
+    fn txn(&mut self, index: u64, txn: &Txn) -> Result<TxnResponse, ModelError> {
+        check_sizes(txn, RequestLimits::default().ops_max)?;
         for branch in [&txn.then, &txn.otherwise] {
             for key in put_keys(branch) {
                 check_single_write(branch, &key)?;
@@ -179,15 +185,15 @@ impl Model {
         let before = self.clone();
         let mut path = Vec::new();
         let mut response = self.branch(&before, index, txn, &mut path)?;
-        for (nth, write) in path.iter().enumerate() {
-            if path[..nth].iter().any(|other| write.conflicts(other)) {
-                return Err(Refused);
+        for (slot, write) in path.iter().enumerate() {
+            if path[..slot].iter().any(|other| write.conflicts(other)) {
+                return Err(ModelError);
             }
         }
-        self.spaces.iter_mut().for_each(Space::commit);
-        for (nth, space) in self.spaces.iter().enumerate() {
-            if space.revision > before.spaces[nth].revision {
-                let id = KeyspaceId::new(u32::try_from(nth).expect("few") + 1);
+        self.keyspaces.iter_mut().for_each(ModelKeyspace::commit);
+        for (slot, space) in self.keyspaces.iter().enumerate() {
+            if space.revision > before.keyspaces[slot].revision {
+                let id = KeyspaceId::new(u32::try_from(slot).expect("few") + 1);
                 response.changed.push((id, Revision::new(space.revision)));
             }
         }
@@ -199,37 +205,37 @@ impl Model {
         before: &Self,
         index: u64,
         txn: &Txn,
-        path: &mut Vec<Write>,
-    ) -> Result<TxnResponse, Refused> {
+        path: &mut Vec<ModelWrite>,
+    ) -> Result<TxnResponse, ModelError> {
         let mut before_mut = before.clone();
         for compare in &txn.compares {
             check_range(&compare.range)?;
-            self.space(compare.keyspace)?;
+            self.keyspace_mut(compare.keyspace)?;
         }
-        self.check_spaces(txn)?;
+        self.validate_branches(txn)?;
         let succeeded = txn.compares.iter().all(|compare| {
-            let space = before_mut.space(compare.keyspace).expect("checked");
+            let space = before_mut.keyspace_mut(compare.keyspace).expect("checked");
             holds(space, compare)
         });
         let mut responses = Vec::new();
         for op in if succeeded { &txn.then } else { &txn.otherwise } {
             responses.push(match op {
                 Op::Append(append) => {
-                    let before = &before.spaces[append.keyspace.get() as usize - 1];
-                    self.space(append.keyspace)?.append(before, append)?
+                    let before = &before.keyspaces[append.keyspace.get() as usize - 1];
+                    self.keyspace_mut(append.keyspace)?.append(before, append)?
                 }
                 Op::Delete(delete) => {
-                    path.push(Write::Delete(delete.keyspace, delete.range.clone()));
-                    let space = self.space(delete.keyspace)?;
+                    path.push(ModelWrite::Delete(delete.keyspace, delete.range.clone()));
+                    let space = self.keyspace_mut(delete.keyspace)?;
                     let live = space.live.clone();
-                    let gone = live.iter().filter(|(key, _)| delete.range.contains(key));
-                    let gone: Vec<_> = gone.collect();
-                    for (key, _) in &gone {
+                    let deleted = live.iter().filter(|(key, _)| delete.range.contains(key));
+                    let deleted: Vec<_> = deleted.collect();
+                    for (key, _) in &deleted {
                         space.write(index, key, None);
                     }
-                    let prev = gone.iter().map(|(key, version)| kv(key, version));
+                    let prev = deleted.iter().map(|(key, version)| kv(key, version));
                     let prev = prev.filter(|_| delete.return_prev).map(Into::into).collect();
-                    OpResponse::Delete { deleted: gone.len(), prev }
+                    OpResponse::Delete { deleted: deleted.len(), prev }
                 }
                 Op::Put(put) => self.put(before, index, put, path)?,
                 Op::Range(range) => OpResponse::Range(self.range(before, range)?),
@@ -240,35 +246,35 @@ impl Model {
     }
 
     /// Keyspaces and single keys must be there on every branch.
-    fn check_spaces(&mut self, txn: &Txn) -> Result<(), Refused> {
+    fn validate_branches(&mut self, txn: &Txn) -> Result<(), ModelError> {
         for op in txn.then.iter().chain(&txn.otherwise) {
             match op {
                 Op::Append(append) => {
-                    self.space(append.keyspace)?;
+                    self.keyspace_mut(append.keyspace)?;
                     if append.stream.is_empty() {
-                        return Err(Refused);
+                        return Err(ModelError);
                     }
                 }
                 Op::Delete(delete) => {
                     check_range(&delete.range)?;
-                    self.space(delete.keyspace)?;
+                    self.keyspace_mut(delete.keyspace)?;
                 }
                 Op::Put(put) => {
-                    self.space(put.keyspace)?;
+                    self.keyspace_mut(put.keyspace)?;
                     if put.key.is_empty() {
-                        return Err(Refused);
+                        return Err(ModelError);
                     }
                 }
                 Op::Range(range) => {
                     check_range(&range.range)?;
-                    self.space(range.keyspace)?;
+                    self.keyspace_mut(range.keyspace)?;
                 }
                 Op::Txn(nested) => {
                     for compare in &nested.compares {
                         check_range(&compare.range)?;
-                        self.space(compare.keyspace)?;
+                        self.keyspace_mut(compare.keyspace)?;
                     }
-                    self.check_spaces(nested)?;
+                    self.validate_branches(nested)?;
                 }
             }
         }
@@ -280,86 +286,90 @@ impl Model {
         before: &Self,
         index: u64,
         put: &Put,
-        path: &mut Vec<Write>,
-    ) -> Result<OpResponse, Refused> {
+        path: &mut Vec<ModelWrite>,
+    ) -> Result<OpResponse, ModelError> {
         let mut key = put.key.to_vec();
         match put.suffix {
-            Some(Suffix::Counter) => {
+            Some(KeySuffix::Counter) => {
                 let counter = (put.keyspace.get(), key.clone());
                 let next = self.counters.entry(counter).or_default();
                 key.extend(format!("{next:010}").bytes());
                 *next += 1;
             }
-            Some(Suffix::Revision) => {
-                let revision = before.spaces[put.keyspace.get() as usize - 1].revision + 1;
+            Some(KeySuffix::Revision) => {
+                let revision = before.keyspaces[put.keyspace.get() as usize - 1].revision + 1;
                 key.extend(format!("{revision:020}").bytes());
             }
             None => {}
         }
-        path.push(Write::Put(put.keyspace, key.clone()));
+        path.push(ModelWrite::Put(put.keyspace, key.clone()));
         let leases = self.leases.clone();
-        let space = self.space(put.keyspace)?;
+        let space = self.keyspace_mut(put.keyspace)?;
         let old = space.live.get(&key).cloned();
         let value = match &put.value {
             ValueChange::Set(value) => value.to_vec(),
-            ValueChange::Keep => old.clone().ok_or(Refused)?.value,
+            ValueChange::Keep => old.clone().ok_or(ModelError)?.value,
         };
         let lease = match put.lease {
             LeaseChange::Clear => None,
-            LeaseChange::Keep => old.clone().ok_or(Refused)?.lease,
+            LeaseChange::Keep => old.clone().ok_or(ModelError)?.lease,
             LeaseChange::Set(attach) if leases.contains_key(&attach.lease.get()) => {
                 Some((attach.lease.get(), attach.on_expiry))
             }
-            LeaseChange::Set(_) => return Err(Refused),
+            LeaseChange::Set(_) => return Err(ModelError),
         };
         space.write(index, &key, Some((value, lease)));
         let prev = old.filter(|_| put.return_prev).map(|old| kv(&key, &old).into());
         Ok(OpResponse::Put { key: key.into(), prev })
     }
 
-    fn range(&mut self, before: &Self, request: &RangeRequest) -> Result<RangeResponse, Refused> {
-        let newest = before.spaces[request.keyspace.get() as usize - 1].revision;
+    fn range(
+        &mut self,
+        before: &Self,
+        request: &RangeRequest,
+    ) -> Result<RangeResponse, ModelError> {
+        let newest = before.keyspaces[request.keyspace.get() as usize - 1].revision;
         if request.revision.is_some_and(|revision| revision.get() > newest) {
-            return Err(Refused);
+            return Err(ModelError);
         }
-        let space = self.space(request.keyspace)?;
+        let space = self.keyspace_mut(request.keyspace)?;
         space.range(request)
     }
 }
 
-impl Space {
-    fn written(&self) -> bool {
+impl ModelKeyspace {
+    fn has_pending_writes(&self) -> bool {
         self.log.last().is_some_and(|change| change.revision > self.revision)
     }
 
     fn commit(&mut self) {
-        if self.written() {
+        if self.has_pending_writes() {
             self.revision += 1;
         }
     }
 
-    fn write(&mut self, index: u64, key: &[u8], to: Option<(Vec<u8>, Attached)>) {
+    fn write(&mut self, index: u64, key: &[u8], to: Option<(Vec<u8>, ModelAttachment)>) {
         let revision = self.revision + 1;
         let before = self.live.get(key).cloned();
-        let now = to.map(|(value, lease)| Version {
+        let after = to.map(|(value, lease)| ModelVersion {
             value,
             create: before.as_ref().map_or(revision, |before| before.create),
             modified: revision,
             version: before.as_ref().map_or(1, |before| before.version + 1),
             lease,
         });
-        match &now {
+        match &after {
             Some(version) => self.live.insert(key.to_vec(), version.clone()),
             None => self.live.remove(key),
         };
-        self.log.push(Change { revision, index, key: key.to_vec(), now, before });
+        self.log.push(ModelEvent { revision, index, key: key.to_vec(), after, before });
     }
 
     /// The live keys at `revision`, found by playing the log.
-    pub(crate) fn at(&self, revision: u64) -> BTreeMap<Key, Version> {
+    pub(crate) fn live_at(&self, revision: u64) -> BTreeMap<ModelKey, ModelVersion> {
         let mut live = BTreeMap::new();
         for change in self.log.iter().filter(|change| change.revision <= revision) {
-            match &change.now {
+            match &change.after {
                 Some(version) => live.insert(change.key.clone(), version.clone()),
                 None => live.remove(&change.key),
             };
@@ -368,14 +378,15 @@ impl Space {
     }
 
     /// Only what generated requests ask for: no order, no filter.
-    pub(crate) fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Refused> {
+    pub(crate) fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ModelError> {
         check_range(&request.range)?;
-        let newest = if self.written() { self.revision + 1 } else { self.revision };
-        let at = request.revision.map_or(newest, Revision::get);
-        if request.revision.is_some() && (at < self.compaction || at > newest) {
-            return Err(Refused);
+        let newest = if self.has_pending_writes() { self.revision + 1 } else { self.revision };
+        let read_revision = request.revision.map_or(newest, Revision::get);
+        if request.revision.is_some() && (read_revision < self.compaction || read_revision > newest)
+        {
+            return Err(ModelError);
         }
-        let all = self.at(at);
+        let all = self.live_at(read_revision);
         let found: Vec<_> = all.iter().filter(|(key, _)| request.range.contains(key)).collect();
         let limit = request.limit.unwrap_or(usize::MAX);
         let kvs = found.iter().take(if request.count_only { 0 } else { limit });
@@ -389,14 +400,14 @@ impl Space {
 
     /// The changes of keys in `range` at revisions from `from` up to `to`, both included.
     pub(crate) fn changes(&self, range: &KeyRange, from: u64, to: u64) -> Vec<Event> {
-        let wanted = |change: &&Change| {
+        let is_match = |change: &&ModelEvent| {
             (from..=to).contains(&change.revision) && range.contains(&change.key)
         };
-        self.log.iter().filter(wanted).map(event).collect()
+        self.log.iter().filter(is_match).map(event).collect()
     }
 }
 
-pub(crate) fn kv(key: &[u8], version: &Version) -> KeyValue {
+pub(crate) fn kv(key: &[u8], version: &ModelVersion) -> KeyValue {
     KeyValue {
         key: key.into(),
         value: version.value.clone().into(),
@@ -407,8 +418,8 @@ pub(crate) fn kv(key: &[u8], version: &Version) -> KeyValue {
     }
 }
 
-fn event(change: &Change) -> Event {
-    let tombstone = Version {
+fn event(change: &ModelEvent) -> Event {
+    let tombstone = ModelVersion {
         value: Vec::new(),
         create: 0,
         modified: change.revision,
@@ -417,36 +428,40 @@ fn event(change: &Change) -> Event {
     };
     Event {
         index: synod_base::LogIndex::new(change.index),
-        kv: kv(&change.key, change.now.as_ref().unwrap_or(&tombstone)).into(),
+        kv: kv(&change.key, change.after.as_ref().unwrap_or(&tombstone)).into(),
         prev: change.before.as_ref().map(|before| kv(&change.key, before).into()),
     }
 }
 
 /// A write on a transaction's path.
 #[derive(Debug)]
-enum Write {
+enum ModelWrite {
     Delete(KeyspaceId, KeyRange),
-    Put(KeyspaceId, Key),
+    Put(KeyspaceId, ModelKey),
 }
 
-impl Write {
+impl ModelWrite {
     fn conflicts(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Delete(..), Self::Delete(..)) => false,
-            (Self::Delete(of, range), Self::Put(in_, key))
-            | (Self::Put(in_, key), Self::Delete(of, range)) => of == in_ && range.contains(key),
-            (Self::Put(of, key), Self::Put(in_, other)) => of == in_ && key == other,
+            (Self::Delete(keyspace, range), Self::Put(other_keyspace, key))
+            | (Self::Put(other_keyspace, key), Self::Delete(keyspace, range)) => {
+                keyspace == other_keyspace && range.contains(key)
+            }
+            (Self::Put(keyspace, key), Self::Put(other_keyspace, other)) => {
+                keyspace == other_keyspace && key == other
+            }
         }
     }
 }
 
-fn check_range(range: &KeyRange) -> Result<(), Refused> {
-    if *range == KeyRange::key("") { Err(Refused) } else { Ok(()) }
+fn check_range(range: &KeyRange) -> Result<(), ModelError> {
+    if *range == KeyRange::key("") { Err(ModelError) } else { Ok(()) }
 }
 
-fn check_sizes(txn: &Txn, left: usize) -> Result<(), Refused> {
+fn check_sizes(txn: &Txn, left: usize) -> Result<(), ModelError> {
     let longest = txn.compares.len().max(txn.then.len()).max(txn.otherwise.len());
-    let left = left.checked_sub(longest).ok_or(Refused)?;
+    let left = left.checked_sub(longest).ok_or(ModelError)?;
     for op in txn.then.iter().chain(&txn.otherwise) {
         if let Op::Txn(nested) = op {
             check_sizes(nested, left)?;
@@ -456,7 +471,7 @@ fn check_sizes(txn: &Txn, left: usize) -> Result<(), Refused> {
 }
 
 /// Every key that a put names, on any branch.
-fn put_keys(ops: &[Op]) -> Vec<(KeyspaceId, Key)> {
+fn put_keys(ops: &[Op]) -> Vec<(KeyspaceId, ModelKey)> {
     let mut keys = Vec::new();
     for op in ops {
         match op {
@@ -472,23 +487,28 @@ fn put_keys(ops: &[Op]) -> Vec<(KeyspaceId, Key)> {
 }
 
 /// Whether `ops` put and delete one key, by counting what each does to it.
-fn check_single_write(ops: &[Op], at: &(KeyspaceId, Key)) -> Result<(bool, bool), Refused> {
+fn check_single_write(
+    ops: &[Op],
+    key: &(KeyspaceId, ModelKey),
+) -> Result<(bool, bool), ModelError> {
     let (mut put, mut deleted) = (false, false);
     for op in ops {
         let (puts, deletes) = match op {
-            Op::Delete(delete) => (false, delete.keyspace == at.0 && delete.range.contains(&at.1)),
+            Op::Delete(delete) => {
+                (false, delete.keyspace == key.0 && delete.range.contains(&key.1))
+            }
             Op::Put(put) => {
-                (put.suffix.is_none() && put.keyspace == at.0 && *put.key == at.1[..], false)
+                (put.suffix.is_none() && put.keyspace == key.0 && *put.key == key.1[..], false)
             }
             Op::Append(_) | Op::Range(_) => (false, false),
             Op::Txn(nested) => {
-                let then = check_single_write(&nested.then, at)?;
-                let otherwise = check_single_write(&nested.otherwise, at)?;
+                let then = check_single_write(&nested.then, key)?;
+                let otherwise = check_single_write(&nested.otherwise, key)?;
                 (then.0 || otherwise.0, then.1 || otherwise.1)
             }
         };
         if puts && (put || deleted) || deletes && put {
-            return Err(Refused);
+            return Err(ModelError);
         }
         put |= puts;
         deleted |= deletes;
@@ -496,26 +516,26 @@ fn check_single_write(ops: &[Op], at: &(KeyspaceId, Key)) -> Result<(bool, bool)
     Ok((put, deleted))
 }
 
-fn holds(space: &Space, compare: &Compare) -> bool {
+fn holds(space: &ModelKeyspace, compare: &Compare) -> bool {
     let keys: Vec<_> = space.live.iter().filter(|(key, _)| compare.range.contains(key)).collect();
-    let zero = Version { value: Vec::new(), create: 0, modified: 0, version: 0, lease: None };
-    let check = |version: &Version, exists: bool| {
+    let zero = ModelVersion { value: Vec::new(), create: 0, modified: 0, version: 0, lease: None };
+    let check = |version: &ModelVersion, exists: bool| {
         let (ordering, found) = match &compare.check {
-            Check::Absent => return !exists,
-            Check::CreateRevision(ordering, n) => (ordering, version.create.cmp(&n.get())),
-            Check::Lease(ordering, n) => {
+            KeyCheck::Absent => return !exists,
+            KeyCheck::CreateRevision(ordering, n) => (ordering, version.create.cmp(&n.get())),
+            KeyCheck::Lease(ordering, n) => {
                 (ordering, version.lease.map_or(0, |(lease, _)| lease).cmp(n))
             }
-            Check::ModRevision(ordering, n) => (ordering, version.modified.cmp(&n.get())),
-            Check::Value(_, _) if !exists => return false,
-            Check::Value(ordering, value) => (ordering, version.value[..].cmp(value)),
-            Check::Version(ordering, n) => (ordering, version.version.cmp(n)),
+            KeyCheck::ModRevision(ordering, n) => (ordering, version.modified.cmp(&n.get())),
+            KeyCheck::Value(_, _) if !exists => return false,
+            KeyCheck::Value(ordering, value) => (ordering, version.value[..].cmp(value)),
+            KeyCheck::Version(ordering, n) => (ordering, version.version.cmp(n)),
         };
         match ordering {
-            Ordering::Equal => found.is_eq(),
-            Ordering::Greater => found.is_gt(),
-            Ordering::Less => found.is_lt(),
-            Ordering::NotEqual => found.is_ne(),
+            CompareOp::Equal => found.is_eq(),
+            CompareOp::Greater => found.is_gt(),
+            CompareOp::Less => found.is_lt(),
+            CompareOp::NotEqual => found.is_ne(),
         }
     };
     if keys.is_empty() {

@@ -6,28 +6,28 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use synod_base::{ClientId, KeyspaceId, LogIndex, Revision, Time, decode_all, encode_to_vec};
 use synod_keyspace::{
-    Applied, AttachedKey, Command, Config, Cursor, Error, Event, Held, HistoryBudget, KeyRange,
-    Keyspaces, Op, Origin, Outcome, PollBudget, Put, RangeRequest, Request, Restore, Session,
-    SessionBudget, SnapshotCursor, Txn,
+    ApplyEffects, AttachedKey, ClientSession, Command, CommandOutcome, CommandRequest, Error,
+    Event, HistoryBudget, HoldLimits, KeyRange, Keyspaces, KeyspacesConfig, KeyspacesRestorer, Op,
+    PollBudget, Put, RangeRequest, RequestOrigin, SessionBudget, SnapshotCursor, Txn, WatchCursor,
 };
 
 use crate::generate::{command, key_range, range_request};
-use crate::model::{Answer, Model};
-use crate::once::{self, Standing};
+use crate::model::{GroupModel, ModelResponse};
+use crate::session_model::{self, ModelDedupStatus};
 
-const SPACES: usize = 2;
+const KEYSPACE_COUNT: usize = 2;
 
 /// The feature level that has them.
-const STREAMS: u32 = 4;
+const STREAMS_FEATURE_LEVEL: u32 = 4;
 
 #[derive(Clone, Debug)]
-enum Step {
+enum ModelStep {
     Apply(Command),
     /// By one of the sessions, so far back from its newest number.
-    Ask(Index, u64, Command),
-    BeginSnapshot,
+    ApplyInSession(Index, u64, Command),
+    StartSnapshot,
     CloseSession(Index),
-    CutSnapshot(usize),
+    SnapshotChunk(usize),
     OpenSession,
     Poll(Index, usize),
     Read(RangeRequest),
@@ -35,67 +35,71 @@ enum Step {
     Watch(u32, KeyRange, Option<u64>),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = ModelStep> {
     prop_oneof![
-        20 => command().prop_map(Step::Apply),
-        20 => (any::<Index>(), sequence_back(), command())
-            .prop_map(|(which, back, command)| Step::Ask(which, back, command)),
-        1 => any::<Index>().prop_map(Step::CloseSession),
-        3 => Just(Step::OpenSession),
-        1 => Just(Step::BeginSnapshot),
-        10 => (0_usize..400).prop_map(Step::CutSnapshot),
-        6 => (any::<Index>(), 1_usize..6).prop_map(|(which, max)| Step::Poll(which, max)),
-        6 => range_request().prop_map(Step::Read),
-        1 => (0_usize..5).prop_map(Step::Trim),
+        20 => command().prop_map(ModelStep::Apply),
+        20 => (any::<Index>(), sequence_lag(), command())
+            .prop_map(|(choice, lag, command)| ModelStep::ApplyInSession(choice, lag, command)),
+        1 => any::<Index>().prop_map(ModelStep::CloseSession),
+        3 => Just(ModelStep::OpenSession),
+        1 => Just(ModelStep::StartSnapshot),
+        10 => (0_usize..400).prop_map(ModelStep::SnapshotChunk),
+        6 => (any::<Index>(), 1_usize..6).prop_map(|(choice, max)| ModelStep::Poll(choice, max)),
+        6 => range_request().prop_map(ModelStep::Read),
+        1 => (0_usize..5).prop_map(ModelStep::Trim),
         2 => (1_u32..=2, key_range(), prop::option::of(0_u64..60))
-            .prop_map(|(keyspace, range, from)| Step::Watch(keyspace, range, from)),
+            .prop_map(|(keyspace, range, from)| ModelStep::Watch(keyspace, range, from)),
     ]
 }
 
 /// Mostly the next one or one just done; rarely a jump ahead (a large number) or far back.
-fn sequence_back() -> impl Strategy<Value = u64> {
+fn sequence_lag() -> impl Strategy<Value = u64> {
     prop_oneof![10 => Just(0_u64), 10 => 1_u64..6, 2 => 60_u64..70, 1 => 1000_u64..1070]
 }
 
-fn config(budget: Option<u64>) -> Config {
-    let idle = Duration::from_nanos(once::IDLE);
-    let sessions_max = once::SESSIONS_MAX;
+fn config(budget: Option<u64>) -> KeyspacesConfig {
+    let idle = Duration::from_nanos(session_model::IDLE);
+    let sessions_max = session_model::SESSIONS_MAX;
     let sessions = SessionBudget { idle, sessions_max, ..SessionBudget::default() };
-    let default = Config { feature_level: STREAMS, sessions, ..Config::default() };
+    let default = KeyspacesConfig {
+        feature_level: STREAMS_FEATURE_LEVEL,
+        sessions,
+        ..KeyspacesConfig::default()
+    };
     let Some(bytes) = budget else { return default };
     let history = HistoryBudget { bytes, age: Duration::from_nanos(40), revisions_min: 4 };
-    Config { history, ..default }
+    KeyspacesConfig { history, ..default }
 }
 
 /// A running snapshot: its chunks so far, the model when it began, and the entries since.
-struct Running {
+struct SnapshotUnderTest {
     cursor: SnapshotCursor,
     chunks: Vec<Vec<u8>>,
-    model: Model,
-    tail: Vec<Request>,
+    model: GroupModel,
+    tail: Vec<CommandRequest>,
 }
 
-struct Run {
+struct ModelRun {
     state: Keyspaces,
-    model: Model,
+    model: GroupModel,
     index: u64,
-    watchers: Vec<Cursor>,
-    running: Option<Running>,
+    watchers: Vec<WatchCursor>,
+    snapshot: Option<SnapshotUnderTest>,
     /// Added to every revision asked for.
     shift: u64,
 }
 
-impl Run {
+impl ModelRun {
     /// A group that has applied `shift` puts, so that runs cross the borders of history chunks.
     fn new(budget: Option<u64>, shift: u64) -> Self {
         let mut state = Keyspaces::new(config(budget));
         let command = Command::CreateKeyspace { name: "other".into(), quota_bytes: 0 };
         let time = Time::ZERO;
-        let request = Request { origin: Origin::default(), time, command };
+        let request = CommandRequest { origin: RequestOrigin::default(), time, command };
         state.apply(LogIndex::new(1), &request).expect("a new name");
-        let model = Model::new(SPACES);
-        let (watchers, running) = (Vec::new(), None);
-        let mut run = Self { state, model, index: 1, watchers, running, shift };
+        let model = GroupModel::new(KEYSPACE_COUNT);
+        let (watchers, snapshot) = (Vec::new(), None);
+        let mut run = Self { state, model, index: 1, watchers, snapshot, shift };
         for _ in 0..shift {
             let put = Put::new(KeyspaceId::new(1), "a", "warm");
             run.apply(&Command::Txn(Txn::new(vec![Op::Put(put)]))).expect("as the model");
@@ -103,47 +107,47 @@ impl Run {
         run
     }
 
-    fn step(&mut self, step: Step) -> Result<(), TestCaseError> {
+    fn step(&mut self, step: ModelStep) -> Result<(), TestCaseError> {
         match step {
-            Step::Apply(mut command) => {
+            ModelStep::Apply(mut command) => {
                 shift_command(&mut command, self.shift);
                 self.apply(&command)?;
             }
-            Step::Ask(which, back, mut command) => {
+            ModelStep::ApplyInSession(choice, lag, mut command) => {
                 shift_command(&mut command, self.shift);
-                let opened = &self.model.once.opened;
+                let opened = &self.model.sessions.opened;
                 if !opened.is_empty() {
-                    let client = opened[which.index(opened.len())];
-                    self.ask(client, back, &command)?;
+                    let client = opened[choice.index(opened.len())];
+                    self.apply_in_session(client, lag, &command)?;
                 }
             }
-            Step::BeginSnapshot => {
-                let cursor = self.state.begin_snapshot();
+            ModelStep::StartSnapshot => {
+                let cursor = self.state.start_snapshot();
                 let model = self.model.clone();
                 let (chunks, tail) = (Vec::new(), Vec::new());
-                self.running = Some(Running { cursor, chunks, model, tail });
+                self.snapshot = Some(SnapshotUnderTest { cursor, chunks, model, tail });
             }
-            Step::CloseSession(which) => {
-                let opened = &self.model.once.opened;
+            ModelStep::CloseSession(choice) => {
+                let opened = &self.model.sessions.opened;
                 if !opened.is_empty() {
-                    let client = ClientId::new(opened[which.index(opened.len())]);
+                    let client = ClientId::new(opened[choice.index(opened.len())]);
                     self.apply(&Command::SessionClose { client })?;
                 }
             }
-            Step::OpenSession => self.apply(&Command::SessionOpen)?,
-            Step::CutSnapshot(bytes_max) => self.cut(bytes_max)?,
-            Step::Poll(which, events_max) => {
+            ModelStep::OpenSession => self.apply(&Command::SessionOpen)?,
+            ModelStep::SnapshotChunk(bytes_max) => self.next_snapshot_chunk(bytes_max)?,
+            ModelStep::Poll(choice, events_max) => {
                 if !self.watchers.is_empty() {
-                    let which = which.index(self.watchers.len());
-                    self.poll(which, events_max)?;
+                    let choice = choice.index(self.watchers.len());
+                    self.poll(choice, events_max)?;
                 }
             }
-            Step::Read(mut request) => {
+            ModelStep::Read(mut request) => {
                 shift_range(&mut request, self.shift);
                 self.read(&request)?;
             }
-            Step::Trim(events_max) => drop(self.state.trim(events_max)),
-            Step::Watch(keyspace, range, from) => {
+            ModelStep::Trim(events_max) => drop(self.state.trim(events_max)),
+            ModelStep::Watch(keyspace, range, from) => {
                 let from = from.map(|from| if keyspace == 1 { from + self.shift } else { from });
                 self.watch(keyspace, range, from)?;
             }
@@ -154,79 +158,84 @@ impl Run {
 
     fn apply(&mut self, command: &Command) -> Result<(), TestCaseError> {
         let before = self.state.digest();
-        let result = self.submit(Origin::default(), command);
+        let result = self.submit(RequestOrigin::default(), command);
         self.check(&result, command)?;
         match result {
-            Ok(_) => self.model.once.pass(self.index),
+            Ok(_) => self.model.sessions.advance_clock(self.index),
             Err(_) => prop_assert_eq!(self.state.digest(), before),
         }
         self.check_sessions()
     }
 
     /// A request of a session is done once, and answered again.
-    fn ask(&mut self, client: u64, back: u64, command: &Command) -> Result<(), TestCaseError> {
-        let done = self.model.once.open.get(&client).map(|(_, done)| done);
+    fn apply_in_session(
+        &mut self,
+        client: u64,
+        lag: u64,
+        command: &Command,
+    ) -> Result<(), TestCaseError> {
+        let done = self.model.sessions.open.get(&client).map(|(_, done)| done);
         let newest = done.and_then(|done| done.keys().next_back()).copied();
-        let sequence = match back {
-            1000.. => newest.unwrap_or(0) + back - 1000,
-            _ => newest.map_or(0, |newest| (newest + 1).saturating_sub(back)),
+        let sequence = match lag {
+            1000.. => newest.unwrap_or(0) + lag - 1000,
+            _ => newest.map_or(0, |newest| (newest + 1).saturating_sub(lag)),
         };
-        let standing = self.model.once.standing(client, sequence, self.index + 1);
+        let status = self.model.sessions.dedup_status(client, sequence, self.index + 1);
         let before = self.state.digest();
         let id = ClientId::new(client);
-        let origin = Origin { client: id, sequence, signature: None };
+        let origin = RequestOrigin { client: id, sequence, signature: None };
         let result = self.submit(origin, command);
-        match standing {
-            Standing::New => {
+        match status {
+            ModelDedupStatus::New => {
                 self.check(&result, command)?;
-                let answer = result.map(|applied| applied.outcome);
-                self.model.once.done(client, sequence, self.index, answer);
-                self.model.once.pass(self.index);
+                let response = result.map(|applied| applied.outcome);
+                self.model.sessions.record_result(client, sequence, self.index, response);
+                self.model.sessions.advance_clock(self.index);
                 return self.check_sessions();
             }
-            Standing::Done(Ok(outcome)) => {
-                let applied = Applied { outcome, repeated: true, ..Applied::default() };
+            ModelDedupStatus::Done(Ok(outcome)) => {
+                let applied = ApplyEffects { outcome, duplicate: true, ..ApplyEffects::default() };
                 prop_assert_eq!(result, Ok(applied));
             }
-            Standing::Done(Err(error)) => prop_assert_eq!(result, Err(error)),
-            Standing::Expired => {
+            ModelDedupStatus::Done(Err(error)) => prop_assert_eq!(result, Err(error)),
+            ModelDedupStatus::Expired => {
                 prop_assert_eq!(result, Err(Error::SessionExpired { client: id }));
-                if self.model.once.open.contains_key(&client) {
-                    self.model.once.pass(self.index);
+                if self.model.sessions.open.contains_key(&client) {
+                    self.model.sessions.advance_clock(self.index);
                     return self.check_sessions();
                 }
             }
-            Standing::Forgotten => {
-                let forgotten = Error::ReplyForgotten { client: id, sequence };
-                prop_assert_eq!(result, Err(forgotten));
+            ModelDedupStatus::Evicted => {
+                let evicted = Error::ResponseEvicted { client: id, sequence };
+                prop_assert_eq!(result, Err(evicted));
             }
         }
         prop_assert_eq!(self.state.digest(), before);
         Ok(())
     }
 
-    fn submit(&mut self, origin: Origin, command: &Command) -> Result<Applied, Error> {
+    fn submit(&mut self, origin: RequestOrigin, command: &Command) -> Result<ApplyEffects, Error> {
         self.index += 1;
         let time = Time::from_nanos(self.index);
-        let request = Request { origin, time, command: command.clone() };
+        let request = CommandRequest { origin, time, command: command.clone() };
         let request = decode_all(&encode_to_vec(&request)).expect("canonical bytes");
         let result = self.state.apply(LogIndex::new(self.index), &request);
-        if let Some(running) = &mut self.running {
-            running.tail.push(request);
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.tail.push(request);
         }
         result
     }
 
     fn check(
         &mut self,
-        result: &Result<Applied, Error>,
+        result: &Result<ApplyEffects, Error>,
         command: &Command,
     ) -> Result<(), TestCaseError> {
-        let wanted = self.model.apply(self.index, command);
-        match (result, &wanted) {
+        let expected = self.model.apply(self.index, command);
+        match (result, &expected) {
             (Err(_), Err(_)) => Ok(()),
-            (Ok(applied), Ok(answer)) => self.check_applied(applied, answer),
-            _ => Err(TestCaseError::fail(format!("{result:?}, but the model says {wanted:?}"))),
+            (Ok(applied), Ok(response)) => self.check_applied(applied, response),
+            _ => Err(TestCaseError::fail(format!("{result:?}, but the model says {expected:?}"))),
         }
     }
 
@@ -234,17 +243,23 @@ impl Run {
         check_sessions(&self.state, &self.model)
     }
 
-    fn check_applied(&mut self, applied: &Applied, answer: &Answer) -> Result<(), TestCaseError> {
-        match (&applied.outcome, answer) {
-            (Outcome::Txn(found), Answer::Txn(wanted)) => prop_assert_eq!(found, wanted),
-            (Outcome::LeaseExpired(found), Answer::Ended(wanted)) => {
-                prop_assert_eq!(found, wanted);
+    fn check_applied(
+        &mut self,
+        applied: &ApplyEffects,
+        response: &ModelResponse,
+    ) -> Result<(), TestCaseError> {
+        match (&applied.outcome, response) {
+            (CommandOutcome::Txn(actual), ModelResponse::Txn(expected)) => {
+                prop_assert_eq!(actual, expected)
             }
-            (_, Answer::Nothing) => {}
-            (found, wanted) => prop_assert!(false, "{found:?} instead of {wanted:?}"),
+            (CommandOutcome::LeaseExpired(actual), ModelResponse::LeasesExpired(expected)) => {
+                prop_assert_eq!(actual, expected);
+            }
+            (_, ModelResponse::Unchecked) => {}
+            (actual, expected) => prop_assert!(false, "{actual:?} instead of {expected:?}"),
         }
         for (keyspace, revision) in &applied.changed {
-            let space = &self.model.spaces[keyspace.get() as usize - 1];
+            let space = &self.model.keyspaces[keyspace.get() as usize - 1];
             prop_assert_eq!(space.revision, revision.get());
             let at = revision.get();
             let events: Vec<Event> =
@@ -252,22 +267,22 @@ impl Run {
             prop_assert_eq!(events, space.changes(&KeyRange::all(), at, at));
         }
         for appended in &applied.appended {
-            let space = &self.model.spaces[appended.keyspace.get() as usize - 1];
-            let nth = usize::try_from(appended.position.get()).expect("few") - 1;
+            let space = &self.model.keyspaces[appended.keyspace.get() as usize - 1];
+            let slot = usize::try_from(appended.position.get()).expect("few") - 1;
             prop_assert_eq!(
-                &space.records[nth],
+                &space.records[slot],
                 &(appended.stream.to_vec(), appended.record.clone())
             );
-            let earlier = space.records[..nth].iter().enumerate();
+            let earlier = space.records[..slot].iter().enumerate();
             let mut earlier = earlier.filter(|(_, (stream, _))| **stream == *appended.stream);
             prop_assert_eq!(appended.revision.get(), earlier.clone().count() as u64 + 1);
-            let before = earlier.next_back().map_or(0, |(nth, _)| nth as u64 + 1);
-            prop_assert_eq!(appended.before.get(), before);
+            let before = earlier.next_back().map_or(0, |(slot, _)| slot as u64 + 1);
+            prop_assert_eq!(appended.prev_position.get(), before);
             prop_assert_eq!(appended.time.as_nanos(), self.index);
         }
         // What the budget compacts is the state's to say; the model only checks the accounts.
         for (keyspace, revision) in &applied.compacted {
-            let space = &mut self.model.spaces[keyspace.get() as usize - 1];
+            let space = &mut self.model.keyspaces[keyspace.get() as usize - 1];
             prop_assert!(revision.get() >= space.compaction && revision.get() <= space.revision);
             space.compaction = revision.get();
         }
@@ -275,13 +290,13 @@ impl Run {
     }
 
     fn read(&self, request: &RangeRequest) -> Result<(), TestCaseError> {
-        let found = self.state.range(request);
-        match self.model.spaces.get(request.keyspace.get() as usize - 1) {
+        let actual = self.state.range(request);
+        match self.model.keyspaces.get(request.keyspace.get() as usize - 1) {
             Some(space) => match space.range(request) {
-                Ok(wanted) => prop_assert_eq!(found, Ok(wanted)),
-                Err(_) => prop_assert!(found.is_err(), "{found:?}"),
+                Ok(expected) => prop_assert_eq!(actual, Ok(expected)),
+                Err(_) => prop_assert!(actual.is_err(), "{actual:?}"),
             },
-            None => prop_assert_eq!(found, Err(Error::UnknownKeyspace(request.keyspace))),
+            None => prop_assert_eq!(actual, Err(Error::UnknownKeyspace(request.keyspace))),
         }
         Ok(())
     }
@@ -292,11 +307,11 @@ impl Run {
         range: KeyRange,
         from: Option<u64>,
     ) -> Result<(), TestCaseError> {
-        let space = &self.model.spaces[keyspace as usize - 1];
-        let refused =
+        let space = &self.model.keyspaces[keyspace as usize - 1];
+        let rejected =
             range == KeyRange::key("") || from.is_some_and(|from| from < space.compaction);
         let cursor = self.state.watch(KeyspaceId::new(keyspace), range, from.map(Revision::new));
-        prop_assert_eq!(cursor.is_err(), refused);
+        prop_assert_eq!(cursor.is_err(), rejected);
         if let Ok(cursor) = cursor {
             prop_assert_eq!(cursor.next.get(), from.unwrap_or(space.revision + 1));
             self.watchers.push(cursor);
@@ -305,26 +320,27 @@ impl Run {
     }
 
     /// A poll delivers each change since the cursor once, in order, in whole revisions.
-    fn poll(&mut self, which: usize, events_max: usize) -> Result<(), TestCaseError> {
-        let cursor = &mut self.watchers[which];
+    fn poll(&mut self, choice: usize, events_max: usize) -> Result<(), TestCaseError> {
+        let cursor = &mut self.watchers[choice];
         let from = cursor.next.get();
-        let space = &self.model.spaces[cursor.keyspace.get() as usize - 1];
+        let space = &self.model.keyspaces[cursor.keyspace.get() as usize - 1];
         let budget = PollBudget { events_max, bytes_max: 100 };
         match self.state.poll(cursor, budget) {
             Ok(poll) => {
                 let to = poll.revision.get();
-                let wanted = space.changes(&cursor.range, from, to);
-                let found: Vec<Event> = poll.events.iter().map(|event| (**event).clone()).collect();
-                prop_assert_eq!(found, wanted);
-                prop_assert_eq!(poll.idle, to == space.revision);
+                let expected = space.changes(&cursor.range, from, to);
+                let actual: Vec<Event> =
+                    poll.events.iter().map(|event| (**event).clone()).collect();
+                prop_assert_eq!(actual, expected);
+                prop_assert_eq!(poll.caught_up, to == space.revision);
                 prop_assert_eq!(cursor.next.get(), from.max(to + 1));
-                prop_assert!(to >= from || poll.idle, "a poll makes progress");
+                prop_assert!(to >= from || poll.caught_up, "a poll makes progress");
             }
             Err(error) => {
                 prop_assert!(matches!(error, Error::Compacted { .. }), "{}", error);
                 prop_assert!(from < space.compaction, "only who was overtaken is told so");
                 prop_assert_eq!(cursor.next.get(), from);
-                self.watchers.swap_remove(which);
+                self.watchers.swap_remove(choice);
             }
         }
         Ok(())
@@ -332,34 +348,35 @@ impl Run {
 
     /// Cuts a chunk. A finished snapshot must restore to the state it pinned, and reach the
     /// present one by the entries since; then the run goes on with the restored state.
-    fn cut(&mut self, bytes_max: usize) -> Result<(), TestCaseError> {
-        let Some(running) = &mut self.running else { return Ok(()) };
-        let chunk = self.state.next_chunk(&mut running.cursor, bytes_max).expect("nothing is lost");
+    fn next_snapshot_chunk(&mut self, bytes_max: usize) -> Result<(), TestCaseError> {
+        let Some(snapshot) = &mut self.snapshot else { return Ok(()) };
+        let chunk =
+            self.state.next_chunk(&mut snapshot.cursor, bytes_max).expect("nothing is lost");
         if let Some(chunk) = chunk {
             // The longest record here is the answer to a read.
             prop_assert!(chunk.len() <= bytes_max + 8000, "{} bytes", chunk.len());
-            running.chunks.push(chunk);
+            snapshot.chunks.push(chunk);
             return Ok(());
         }
-        let running = self.running.take().expect("checked");
-        self.state.end_snapshot(&running.cursor);
-        let mut restore = Restore::new(Held::default());
-        for chunk in &running.chunks {
+        let snapshot = self.snapshot.take().expect("checked");
+        self.state.end_snapshot(&snapshot.cursor);
+        let mut restore = KeyspacesRestorer::new(HoldLimits::default());
+        for chunk in &snapshot.chunks {
             restore.push(chunk).expect("whole");
         }
         let mut restored = restore.finish().expect("whole");
-        prop_assert_eq!(restored.digest(), running.cursor.digest());
+        prop_assert_eq!(restored.digest(), snapshot.cursor.digest());
         prop_assert_eq!(restored.digest(), restored.recomputed_digest());
-        prop_assert_eq!(restored.applied_index(), running.cursor.applied_index());
-        check_whole(&restored, &running.model)?;
+        prop_assert_eq!(restored.applied_index(), snapshot.cursor.applied_index());
+        check_full_state(&restored, &snapshot.model)?;
         let mut index = restored.applied_index();
-        for request in &running.tail {
+        for request in &snapshot.tail {
             index = index.next();
             let _ = restored.apply(index, request);
         }
         prop_assert_eq!(restored.digest(), self.state.digest());
         prop_assert_eq!(index.get(), self.index);
-        check_whole(&restored, &self.model)?;
+        check_full_state(&restored, &self.model)?;
         self.state = restored;
         // Watchers resume where they were; those behind the compaction are overtaken.
         Ok(())
@@ -393,21 +410,21 @@ fn shift_range(request: &mut RangeRequest, by: u64) {
     }
 }
 
-fn check_stats(state: &Keyspaces, model: &Model) -> Result<(), TestCaseError> {
-    for (nth, space) in model.spaces.iter().enumerate() {
-        let stats = state.stats(keyspace_id(nth)).expect("known");
+fn check_stats(state: &Keyspaces, model: &GroupModel) -> Result<(), TestCaseError> {
+    for (slot, space) in model.keyspaces.iter().enumerate() {
+        let stats = state.stats(keyspace_id(slot)).expect("known");
         prop_assert_eq!(stats.revision.get(), space.revision);
         prop_assert_eq!(stats.compaction.get(), space.compaction);
-        let position = state.position(keyspace_id(nth)).expect("known");
+        let position = state.position(keyspace_id(slot)).expect("known");
         prop_assert_eq!(position.get(), space.records.len() as u64);
         prop_assert_eq!(stats.keys, space.live.len() as u64);
         let kept: Vec<_> =
             space.log.iter().filter(|change| change.revision >= space.compaction).collect();
         let weight = |key: &[u8], value: &[u8]| (key.len() + value.len() + 192) as u64;
-        let cost = |change: &&crate::model::Change| {
+        let cost = |change: &&crate::model::ModelEvent| {
             let before =
                 change.before.as_ref().map_or(0, |before| weight(&change.key, &before.value));
-            80 + before + if change.now.is_none() { 192 } else { 0 }
+            80 + before + if change.after.is_none() { 192 } else { 0 }
         };
         prop_assert_eq!(stats.history_bytes, kept.iter().map(cost).sum::<u64>());
         let mut revisions: Vec<u64> = kept.iter().map(|change| change.revision).collect();
@@ -417,21 +434,21 @@ fn check_stats(state: &Keyspaces, model: &Model) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-fn check_sessions(state: &Keyspaces, model: &Model) -> Result<(), TestCaseError> {
-    let wanted = model.once.open.iter().map(|(client, (used, _))| Session {
+fn check_sessions(state: &Keyspaces, model: &GroupModel) -> Result<(), TestCaseError> {
+    let expected = model.sessions.open.iter().map(|(client, (used, _))| ClientSession {
         client: ClientId::new(*client),
-        used: Time::from_nanos(*used),
+        last_used: Time::from_nanos(*used),
     });
-    prop_assert!(state.sessions().eq(wanted), "{:?}", model.once);
+    prop_assert!(state.sessions().eq(expected), "{:?}", model.sessions);
     Ok(())
 }
 
 /// Compares all that can be read: every readable revision, all events, leases with their keys.
-fn check_whole(state: &Keyspaces, model: &Model) -> Result<(), TestCaseError> {
+fn check_full_state(state: &Keyspaces, model: &GroupModel) -> Result<(), TestCaseError> {
     check_stats(state, model)?;
     check_sessions(state, model)?;
-    for (nth, space) in model.spaces.iter().enumerate() {
-        let keyspace = keyspace_id(nth);
+    for (slot, space) in model.keyspaces.iter().enumerate() {
+        let keyspace = keyspace_id(slot);
         for revision in space.compaction..=space.revision {
             let mut request = RangeRequest::new(keyspace, KeyRange::all());
             request.revision = Some(Revision::new(revision));
@@ -440,47 +457,47 @@ fn check_whole(state: &Keyspaces, model: &Model) -> Result<(), TestCaseError> {
         let from = Some(Revision::new(space.compaction));
         let mut cursor = state.watch(keyspace, KeyRange::all(), from).expect("readable");
         let poll = state.poll(&mut cursor, PollBudget::default()).expect("readable");
-        let found: Vec<Event> = poll.events.iter().map(|event| (**event).clone()).collect();
-        let wanted = space.changes(&KeyRange::all(), space.compaction, space.revision);
-        prop_assert_eq!(found, wanted);
+        let actual: Vec<Event> = poll.events.iter().map(|event| (**event).clone()).collect();
+        let expected = space.changes(&KeyRange::all(), space.compaction, space.revision);
+        prop_assert_eq!(actual, expected);
     }
     let leases: Vec<_> = state.leases().map(|lease| (lease.id.get(), lease.generation)).collect();
     prop_assert_eq!(leases, model.leases.clone().into_iter().collect::<Vec<_>>());
     for lease in state.leases() {
-        let mut wanted = Vec::new();
-        for (nth, space) in model.spaces.iter().enumerate() {
+        let mut expected = Vec::new();
+        for (slot, space) in model.keyspaces.iter().enumerate() {
             for (key, version) in &space.live {
                 if let Some((id, on_expiry)) = version.lease
                     && id == lease.id.get()
                 {
-                    let (keyspace, key) = (keyspace_id(nth), key.clone().into());
-                    wanted.push(AttachedKey { keyspace, key, on_expiry });
+                    let (keyspace, key) = (keyspace_id(slot), key.clone().into());
+                    expected.push(AttachedKey { keyspace, key, on_expiry });
                 }
             }
         }
-        prop_assert_eq!(state.lease_keys(lease.id), Ok(wanted));
+        prop_assert_eq!(state.lease_keys(lease.id), Ok(expected));
     }
     Ok(())
 }
 
-fn keyspace_id(nth: usize) -> KeyspaceId {
-    KeyspaceId::new(u32::try_from(nth).expect("few") + 1)
+fn keyspace_id(slot: usize) -> KeyspaceId {
+    KeyspaceId::new(u32::try_from(slot).expect("few") + 1)
 }
 
 proptest! {
     #[test]
-    fn the_state_does_what_the_model_does(
+    fn state_matches_model(
         steps in prop::collection::vec(step(), 0..160),
         budget in prop::option::of(500_u64..3000),
         shift in prop_oneof![4 => Just(0), 1 => 200_u64..270],
     ) {
-        let mut run = Run::new(budget, shift);
+        let mut run = ModelRun::new(budget, shift);
         for step in steps {
             run.step(step)?;
         }
-        check_whole(&run.state, &run.model)?;
-        for which in (0..run.watchers.len()).rev() {
-            run.poll(which, 1000)?;
+        check_full_state(&run.state, &run.model)?;
+        for choice in (0..run.watchers.len()).rev() {
+            run.poll(choice, 1000)?;
         }
     }
 }

@@ -4,24 +4,24 @@ use std::time::Duration;
 
 use synod_base::{ClientId, LeaseId, Time};
 use synod_keyspace::{
-    Applied, Command, Config, Error, KeyRange, Op, OpResponse, Outcome, Put, RangeRequest,
-    SESSION_WINDOW, SessionBudget, Suffix, Txn,
+    ApplyEffects, Command, CommandOutcome, Error, KeyRange, KeySuffix, KeyspacesConfig, Op,
+    OpResponse, Put, RangeRequest, SESSION_WINDOW, SessionBudget, Txn,
 };
 
-use crate::group::{Group, SYNOD, put, when};
-use crate::snapshot::{chunks, restore};
+use crate::group::{SYNOD, TestGroup, put, when};
+use crate::snapshot::{restore, snapshot_chunks};
 
 /// A put whose every run leaves its own key.
-fn append() -> Command {
+fn counter_put() -> Command {
     let mut put = Put::new(SYNOD, "log/", "v");
-    put.suffix = Some(Suffix::Counter);
+    put.suffix = Some(KeySuffix::Counter);
     Command::Txn(Txn::new(vec![Op::Put(put)]))
 }
 
-/// The key that an [`append`] wrote.
-fn appended(applied: &Applied) -> String {
+/// The key that an [`counter_put`] wrote.
+fn written_key(applied: &ApplyEffects) -> String {
     match &applied.outcome {
-        Outcome::Txn(response) => match &response.responses[..] {
+        CommandOutcome::Txn(response) => match &response.responses[..] {
             [OpResponse::Put { key, .. }] => key.to_text_lossy(),
             other => panic!("a put, not {other:?}"),
         },
@@ -29,289 +29,320 @@ fn appended(applied: &Applied) -> String {
     }
 }
 
-fn count(group: &Group) -> usize {
+fn key_count(group: &TestGroup) -> usize {
     let request = RangeRequest::new(SYNOD, KeyRange::prefix("log/"));
     group.state.range(&request).expect("readable").count
 }
 
-fn with_sessions(sessions: SessionBudget) -> Group {
-    Group::with(Config { sessions, ..Config::default() })
+fn with_sessions(sessions: SessionBudget) -> TestGroup {
+    TestGroup::with_config(KeyspacesConfig { sessions, ..KeyspacesConfig::default() })
 }
 
-fn clients(group: &Group) -> Vec<ClientId> {
+fn clients(group: &TestGroup) -> Vec<ClientId> {
     group.state.sessions().map(|session| session.client).collect()
 }
 
 #[test]
-fn a_request_sent_again_is_answered_again_and_changes_nothing() {
-    let mut group = Group::new();
-    let client = group.session();
-    let first = group.ask(client, 1, append()).expect("accepted");
-    assert!(!first.repeated);
+fn duplicate_gets_cached_response() {
+    let mut group = TestGroup::new();
+    let client = group.open_session();
+    let first = group.apply_in_session(client, 1, counter_put()).expect("accepted");
+    assert!(!first.duplicate);
     assert_eq!(first.changed.len(), 1);
     let before = group.state.digest();
     group.now = group.now + Duration::from_secs(60);
     for _ in 0..3 {
-        let again = group.ask(client, 1, append()).expect("accepted");
-        assert!(again.repeated);
+        let again = group.apply_in_session(client, 1, counter_put()).expect("accepted");
+        assert!(again.duplicate);
         assert_eq!(again.outcome, first.outcome);
         assert_eq!((again.changed.len(), again.compacted.len()), (0, 0), "nobody is to be woken");
         assert_eq!(group.state.digest(), before);
         assert_eq!(group.state.applied_index().get(), group.index);
     }
-    assert_eq!(count(&group), 1);
-    assert_ne!(group.ask(client, 2, append()).expect("accepted").outcome, first.outcome);
-    assert_eq!(count(&group), 2);
+    assert_eq!(key_count(&group), 1);
+    assert_ne!(
+        group.apply_in_session(client, 2, counter_put()).expect("accepted").outcome,
+        first.outcome
+    );
+    assert_eq!(key_count(&group), 2);
 }
 
 #[test]
-fn each_session_counts_for_itself() {
-    let mut group = Group::new();
-    let (one, two) = (group.session(), group.session());
+fn sequence_numbers_are_per_session() {
+    let mut group = TestGroup::new();
+    let (one, two) = (group.open_session(), group.open_session());
     assert_ne!(one, two);
     assert_ne!(one, ClientId::new(0));
-    let first = group.ask(one, 1, append()).expect("accepted");
-    let second = group.ask(two, 1, append()).expect("accepted");
-    assert_ne!(appended(&first), appended(&second));
-    assert_eq!(group.ask(one, 1, append()).expect("accepted").outcome, first.outcome);
-    assert_eq!(group.ask(two, 1, append()).expect("accepted").outcome, second.outcome);
+    let first = group.apply_in_session(one, 1, counter_put()).expect("accepted");
+    let second = group.apply_in_session(two, 1, counter_put()).expect("accepted");
+    assert_ne!(written_key(&first), written_key(&second));
+    assert_eq!(
+        group.apply_in_session(one, 1, counter_put()).expect("accepted").outcome,
+        first.outcome
+    );
+    assert_eq!(
+        group.apply_in_session(two, 1, counter_put()).expect("accepted").outcome,
+        second.outcome
+    );
 }
 
 #[test]
-fn a_refusal_is_remembered_though_its_cause_is_gone() {
-    let mut group = Group::new();
-    let client = group.session();
+fn errors_are_cached() {
+    let mut group = TestGroup::new();
+    let client = group.open_session();
     let id = LeaseId::new(7);
     let missing = Err(Error::LeaseNotFound(id));
     let revoke = || Command::LeaseRevoke { id };
-    assert_eq!(group.ask(client, 1, revoke()), missing);
-    group.lease(7);
+    assert_eq!(group.apply_in_session(client, 1, revoke()), missing);
+    group.grant_lease(7);
     let before = group.state.digest();
-    assert_eq!(group.ask(client, 1, revoke()), missing);
+    assert_eq!(group.apply_in_session(client, 1, revoke()), missing);
     assert_eq!(group.state.digest(), before);
     assert!(group.state.lease(id).is_some());
-    assert!(group.ask(client, 2, revoke()).is_ok());
+    assert!(group.apply_in_session(client, 2, revoke()).is_ok());
 }
 
 #[test]
-fn a_compare_that_failed_fails_again() {
-    let mut group = Group::new();
-    let client = group.session();
-    let mut txn = when(KeyRange::key("k"), synod_keyspace::Check::Absent);
+fn failed_compare_is_not_reevaluated() {
+    let mut group = TestGroup::new();
+    let client = group.open_session();
+    let mut txn = when(KeyRange::key("k"), synod_keyspace::KeyCheck::Absent);
     txn.then = vec![put("k", "mine")];
     txn.otherwise = vec![put("lost", "1")];
     group.put("k", "theirs");
-    let first = group.ask(client, 1, Command::Txn(txn.clone())).expect("accepted");
+    let first = group.apply_in_session(client, 1, Command::Txn(txn.clone())).expect("accepted");
     group.delete(KeyRange::key("k"));
-    let again = group.ask(client, 1, Command::Txn(txn)).expect("accepted");
+    let again = group.apply_in_session(client, 1, Command::Txn(txn)).expect("accepted");
     assert_eq!(again.outcome, first.outcome);
     assert_eq!(group.value("k"), None);
 }
 
 #[test]
-fn requests_of_a_window_may_come_in_any_order() {
-    let mut group = Group::new();
-    let client = group.session();
+fn accepts_any_order_within_window() {
+    let mut group = TestGroup::new();
+    let client = group.open_session();
     let mut order: Vec<u64> = (1..=SESSION_WINDOW).collect();
     order.reverse();
     order.swap(3, 40);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for sequence in order.iter().copied() {
-        let applied = group.ask(client, sequence, append()).expect("accepted");
-        assert!(!applied.repeated, "request {sequence} is new");
-        answers.push((sequence, applied.outcome));
+        let applied = group.apply_in_session(client, sequence, counter_put()).expect("accepted");
+        assert!(!applied.duplicate, "request {sequence} is new");
+        responses.push((sequence, applied.outcome));
     }
-    for (sequence, outcome) in answers {
-        assert_eq!(group.ask(client, sequence, append()).expect("remembered").outcome, outcome);
+    for (sequence, outcome) in responses {
+        assert_eq!(
+            group.apply_in_session(client, sequence, counter_put()).expect("remembered").outcome,
+            outcome
+        );
     }
-    assert_eq!(count(&group), order.len());
+    assert_eq!(key_count(&group), order.len());
 }
 
 #[test]
-fn what_lies_behind_the_window_is_neither_done_nor_answered() {
-    let mut group = Group::new();
-    let client = group.session();
-    group.ask(client, 5, append()).expect("accepted");
-    group.ask(client, 4 + SESSION_WINDOW, append()).expect("accepted");
-    assert!(group.ask(client, 5, append()).expect("still in the window").repeated);
-    group.ask(client, 5 + SESSION_WINDOW, append()).expect("accepted");
+fn rejects_request_behind_window() {
+    let mut group = TestGroup::new();
+    let client = group.open_session();
+    group.apply_in_session(client, 5, counter_put()).expect("accepted");
+    group.apply_in_session(client, 4 + SESSION_WINDOW, counter_put()).expect("accepted");
+    assert!(
+        group.apply_in_session(client, 5, counter_put()).expect("still in the window").duplicate
+    );
+    group.apply_in_session(client, 5 + SESSION_WINDOW, counter_put()).expect("accepted");
     for sequence in [1, 4, 5] {
         let before = group.state.digest();
-        let forgotten = Err(Error::ReplyForgotten { client, sequence });
-        assert_eq!(group.ask(client, sequence, append()), forgotten);
+        let evicted = Err(Error::ResponseEvicted { client, sequence });
+        assert_eq!(group.apply_in_session(client, sequence, counter_put()), evicted);
         assert_eq!(group.state.digest(), before);
     }
-    assert!(!group.ask(client, 6, append()).expect("in the window").repeated);
-    assert_eq!(count(&group), 4);
+    assert!(!group.apply_in_session(client, 6, counter_put()).expect("in the window").duplicate);
+    assert_eq!(key_count(&group), 4);
 }
 
 #[test]
-fn a_long_answer_is_forgotten_but_not_that_the_request_was_done() {
-    let mut group = Group::new();
-    let client = group.session();
+fn long_response_is_not_cached_but_deduplicated() {
+    let mut group = TestGroup::new();
+    let client = group.open_session();
     let long = "v".repeat(16 << 10);
     group.put("long", &long);
     let mut put = Put::new(SYNOD, "long", "short");
     put.return_prev = true;
     let command = Command::Txn(Txn::new(vec![Op::Put(put)]));
-    group.ask(client, 1, command.clone()).expect("accepted");
+    group.apply_in_session(client, 1, command.clone()).expect("accepted");
     let revision = group.state.revision(SYNOD);
-    let forgotten = Err(Error::ReplyForgotten { client, sequence: 1 });
-    assert_eq!(group.ask(client, 1, command), forgotten);
+    let evicted = Err(Error::ResponseEvicted { client, sequence: 1 });
+    assert_eq!(group.apply_in_session(client, 1, command), evicted);
     assert_eq!(group.state.revision(SYNOD), revision);
 }
 
 #[test]
-fn the_oldest_answers_go_when_all_together_are_too_large() {
-    let sessions = SessionBudget { answers_bytes_max: 1_000, ..SessionBudget::default() };
+fn evicts_oldest_responses_over_budget() {
+    let sessions = SessionBudget { response_bytes_max: 1_000, ..SessionBudget::default() };
     let mut group = with_sessions(sessions);
-    let (one, two) = (group.session(), group.session());
+    let (one, two) = (group.open_session(), group.open_session());
     // 128 bytes each beside the bytes themselves, 43 for a put.
     for sequence in 1..=5 {
-        group.ask(one, sequence, append()).expect("accepted");
-        group.ask(two, sequence, append()).expect("accepted");
+        group.apply_in_session(one, sequence, counter_put()).expect("accepted");
+        group.apply_in_session(two, sequence, counter_put()).expect("accepted");
     }
-    let keys = count(&group);
+    let keys = key_count(&group);
     for sequence in 1..=5 {
         for client in [one, two] {
-            let again = group.ask(client, sequence, append());
+            let again = group.apply_in_session(client, sequence, counter_put());
             if sequence <= 2 || (sequence, client) == (3, one) {
-                assert_eq!(again, Err(Error::ReplyForgotten { client, sequence }));
+                assert_eq!(again, Err(Error::ResponseEvicted { client, sequence }));
             } else {
-                assert!(again.expect("remembered").repeated);
+                assert!(again.expect("remembered").duplicate);
             }
         }
     }
-    assert_eq!(count(&group), keys);
+    assert_eq!(key_count(&group), keys);
 }
 
 #[test]
-fn an_unknown_session_is_refused() {
-    let mut group = Group::new();
+fn rejects_unknown_session() {
+    let mut group = TestGroup::new();
     let client = ClientId::new(77);
     let before = group.state.digest();
-    assert_eq!(group.ask(client, 1, append()), Err(Error::SessionExpired { client }));
+    assert_eq!(
+        group.apply_in_session(client, 1, counter_put()),
+        Err(Error::SessionExpired { client })
+    );
     assert_eq!(group.state.digest(), before);
     let close = Command::SessionClose { client };
     assert_eq!(group.apply(close), Err(Error::SessionExpired { client }));
 }
 
 #[test]
-fn a_closed_session_is_over_with_all_it_remembered() {
-    let mut group = Group::new();
+fn close_drops_cached_responses() {
+    let mut group = TestGroup::new();
     let before = group.state.digest();
-    let client = group.session();
-    group.ask(client, 1, Command::Noop).expect("accepted");
+    let client = group.open_session();
+    group.apply_in_session(client, 1, Command::Noop).expect("accepted");
     let closed = group.apply(Command::SessionClose { client }).expect("accepted");
-    assert_eq!(closed.outcome, Outcome::SessionClosed(client));
+    assert_eq!(closed.outcome, CommandOutcome::SessionClosed(client));
     assert_ne!(before, group.state.digest(), "the clock went on");
     assert_eq!(clients(&group), []);
-    assert_eq!(group.ask(client, 1, Command::Noop), Err(Error::SessionExpired { client }));
+    assert_eq!(
+        group.apply_in_session(client, 1, Command::Noop),
+        Err(Error::SessionExpired { client })
+    );
     // A session may end itself.
-    let client = group.session();
+    let client = group.open_session();
     let close = Command::SessionClose { client };
-    assert!(group.ask(client, 1, close.clone()).is_ok());
-    assert_eq!(group.ask(client, 1, close), Err(Error::SessionExpired { client }));
+    assert!(group.apply_in_session(client, 1, close.clone()).is_ok());
+    assert_eq!(group.apply_in_session(client, 1, close), Err(Error::SessionExpired { client }));
 }
 
 #[test]
-fn a_session_ends_when_it_was_idle_for_too_long() {
+fn idle_session_expires() {
     let idle = Duration::from_secs(10);
     let mut group = with_sessions(SessionBudget { idle, ..SessionBudget::default() });
-    let (busy, lazy) = (group.session(), group.session());
+    let (busy, lazy) = (group.open_session(), group.open_session());
     for sequence in 1..=3 {
         group.now = group.now + Duration::from_secs(5);
-        group.ask(busy, sequence, append()).expect("in use");
+        group.apply_in_session(busy, sequence, counter_put()).expect("in use");
         assert_eq!(clients(&group).contains(&lazy), sequence < 3, "after {sequence} times 5 s");
     }
     let expired = Err(Error::SessionExpired { client: lazy });
-    assert_eq!(group.ask(lazy, 1, append()), expired);
+    assert_eq!(group.apply_in_session(lazy, 1, counter_put()), expired);
     // A late request is what tells the session's end, and an earlier clock does not undo it.
     let now = group.now;
     group.now = now + Duration::from_secs(11);
     let expired = Err(Error::SessionExpired { client: busy });
-    assert_eq!(group.ask(busy, 4, append()), expired);
+    assert_eq!(group.apply_in_session(busy, 4, counter_put()), expired);
     group.now = now;
-    assert_eq!(group.ask(busy, 4, append()), expired);
-    assert_eq!(count(&group), 3);
+    assert_eq!(group.apply_in_session(busy, 4, counter_put()), expired);
+    assert_eq!(key_count(&group), 3);
 }
 
 #[test]
-fn of_too_many_sessions_the_longest_idle_ends() {
+fn evicts_longest_idle_session() {
     let mut group = with_sessions(SessionBudget { sessions_max: 3, ..SessionBudget::default() });
-    let tick = |group: &mut Group| group.now = group.now + Duration::from_secs(1);
-    let first = group.session();
+    let tick = |group: &mut TestGroup| group.now = group.now + Duration::from_secs(1);
+    let first = group.open_session();
     tick(&mut group);
-    let second = group.session();
+    let second = group.open_session();
     tick(&mut group);
-    let third = group.session();
+    let third = group.open_session();
     tick(&mut group);
-    group.ask(first, 1, append()).expect("open");
-    let fourth = group.session();
+    group.apply_in_session(first, 1, counter_put()).expect("open");
+    let fourth = group.open_session();
     assert_eq!(clients(&group), [first, third, fourth]);
-    assert_eq!(group.ask(second, 1, append()), Err(Error::SessionExpired { client: second }));
-    assert!(group.ask(first, 1, append()).expect("remembered").repeated);
+    assert_eq!(
+        group.apply_in_session(second, 1, counter_put()),
+        Err(Error::SessionExpired { client: second })
+    );
+    assert!(group.apply_in_session(first, 1, counter_put()).expect("remembered").duplicate);
 }
 
 #[test]
-fn what_sessions_remember_survives_a_snapshot() {
-    let mut group = Group::new();
-    let client = group.session();
-    group.ask(client, 1, append()).expect("accepted");
-    let done = group.ask(client, 2, append()).expect("accepted");
+fn cached_responses_survive_snapshot() {
+    let mut group = TestGroup::new();
+    let client = group.open_session();
+    group.apply_in_session(client, 1, counter_put()).expect("accepted");
+    let done = group.apply_in_session(client, 2, counter_put()).expect("accepted");
     let missing = Command::LeaseRevoke { id: LeaseId::new(9) };
-    let refused = group.ask(client, 3, missing.clone());
-    assert!(refused.is_err());
-    group.ask(client, 1 + SESSION_WINDOW, append()).expect("accepted");
+    let rejected = group.apply_in_session(client, 3, missing.clone());
+    assert!(rejected.is_err());
+    group.apply_in_session(client, 1 + SESSION_WINDOW, counter_put()).expect("accepted");
     let used: Vec<_> = group.state.sessions().collect();
     for bytes_max in [1, 100, 1 << 20] {
-        let chunks = chunks(&mut group.state, bytes_max);
+        let chunks = snapshot_chunks(&mut group.state, bytes_max);
         let state = restore(&chunks).expect("whole");
         assert_eq!(state.digest(), group.state.digest());
         assert_eq!(state.digest(), state.recomputed_digest());
         assert_eq!(state.sessions().collect::<Vec<_>>(), used);
         group.state = state;
     }
-    let forgotten = Err(Error::ReplyForgotten { client, sequence: 1 });
-    assert_eq!(group.ask(client, 1, append()), forgotten);
-    assert_eq!(group.ask(client, 2, append()).expect("remembered").outcome, done.outcome);
-    group.lease(9);
-    assert_eq!(group.ask(client, 3, missing), refused);
-    assert!(group.ask(client, 1 + SESSION_WINDOW, append()).expect("remembered").repeated);
-    assert_eq!(count(&group), 3);
+    let evicted = Err(Error::ResponseEvicted { client, sequence: 1 });
+    assert_eq!(group.apply_in_session(client, 1, counter_put()), evicted);
+    assert_eq!(
+        group.apply_in_session(client, 2, counter_put()).expect("remembered").outcome,
+        done.outcome
+    );
+    group.grant_lease(9);
+    assert_eq!(group.apply_in_session(client, 3, missing), rejected);
+    assert!(
+        group
+            .apply_in_session(client, 1 + SESSION_WINDOW, counter_put())
+            .expect("remembered")
+            .duplicate
+    );
+    assert_eq!(key_count(&group), 3);
 }
 
 #[test]
-fn a_snapshot_holds_the_sessions_as_they_were_when_it_began() {
-    let mut group = Group::new();
-    let (client, other) = (group.session(), group.session());
-    group.ask(client, 1, append()).expect("accepted");
+fn snapshot_holds_sessions_as_of_its_start() {
+    let mut group = TestGroup::new();
+    let (client, other) = (group.open_session(), group.open_session());
+    group.apply_in_session(client, 1, counter_put()).expect("accepted");
     let digest = group.state.digest();
-    let mut cursor = group.state.begin_snapshot();
-    group.ask(client, 2, append()).expect("accepted");
-    group.ask(client, 1 + SESSION_WINDOW, append()).expect("accepted");
+    let mut cursor = group.state.start_snapshot();
+    group.apply_in_session(client, 2, counter_put()).expect("accepted");
+    group.apply_in_session(client, 1 + SESSION_WINDOW, counter_put()).expect("accepted");
     group.apply(Command::SessionClose { client: other }).expect("open");
-    group.session();
+    group.open_session();
     let mut chunks = Vec::new();
     while let Some(chunk) = group.state.next_chunk(&mut cursor, 20).expect("pinned") {
         chunks.push(chunk);
     }
-    let mut restored = Group { state: restore(&chunks).expect("whole"), ..group };
+    let mut restored = TestGroup { state: restore(&chunks).expect("whole"), ..group };
     assert_eq!(restored.state.digest(), digest);
     assert_eq!(clients(&restored), [client, other]);
-    assert!(restored.ask(client, 1, append()).expect("remembered").repeated);
-    assert!(!restored.ask(client, 2, append()).expect("not done yet").repeated);
+    assert!(restored.apply_in_session(client, 1, counter_put()).expect("remembered").duplicate);
+    assert!(!restored.apply_in_session(client, 2, counter_put()).expect("not done yet").duplicate);
 }
 
 #[test]
-fn an_older_time_does_not_shorten_a_session() {
+fn older_timestamp_does_not_shorten_session() {
     let idle = Duration::from_secs(10);
     let mut group = with_sessions(SessionBudget { idle, ..SessionBudget::default() });
     group.now = Time::ZERO + Duration::from_secs(100);
-    let client = group.session();
+    let client = group.open_session();
     // Another leader, whose clock is behind.
     group.now = Time::ZERO + Duration::from_secs(95);
-    group.ask(client, 1, append()).expect("open");
+    group.apply_in_session(client, 1, counter_put()).expect("open");
     group.now = Time::ZERO + Duration::from_secs(110);
-    group.ask(client, 2, append()).expect("used at 100 s by agreed time");
+    group.apply_in_session(client, 2, counter_put()).expect("used at 100 s by agreed time");
 }

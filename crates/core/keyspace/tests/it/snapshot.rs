@@ -3,36 +3,38 @@
 use proptest::prelude::*;
 use synod_base::{LeaseId, Revision};
 use synod_keyspace::{
-    Attach, Command, Held, Keyspaces, LeaseChange, OnExpiry, Op, Put, Restore, RestoreError,
-    SnapshotLost, Suffix, Txn,
+    Command, HoldLimits, KeySuffix, Keyspaces, KeyspacesRestorer, LeaseAttachment, LeaseChange,
+    OnExpiry, Op, Put, RestoreError, SnapshotAbortedError, Txn,
 };
 
-use crate::group::{Group, SYNOD, put};
+use crate::group::{SYNOD, TestGroup, put};
 
 /// A state with something of everything.
-fn group() -> Group {
-    let mut group = Group::new();
-    group.keyspace("other", 1 << 20);
-    group.lease(7);
+fn populated_group() -> TestGroup {
+    let mut group = TestGroup::new();
+    group.create_keyspace("other", 1 << 20);
+    group.grant_lease(7);
     let mut leased = Put::new(SYNOD, "q/", "v");
-    leased.suffix = Some(Suffix::Counter);
-    let attach = Attach { lease: LeaseId::new(7), on_expiry: OnExpiry::Detach };
+    leased.suffix = Some(KeySuffix::Counter);
+    let attach = LeaseAttachment { lease: LeaseId::new(7), on_expiry: OnExpiry::Detach };
     leased.lease = LeaseChange::Set(attach);
     for value in ["1", "2", "3"] {
         group.txn(Txn::new(vec![put("k", value), Op::Put(leased.clone())])).expect("accepted");
     }
-    let client = group.session();
+    let client = group.open_session();
     let command = || Command::Txn(Txn::new(vec![put("k", "4")]));
-    group.ask(client, 1, command()).expect("accepted");
-    group.ask(client, 2, Command::LeaseRevoke { id: LeaseId::new(9) }).expect_err("no lease");
+    group.apply_in_session(client, 1, command()).expect("accepted");
+    group
+        .apply_in_session(client, 2, Command::LeaseRevoke { id: LeaseId::new(9) })
+        .expect_err("no lease");
     group.delete(synod_keyspace::KeyRange::key("k"));
     let revision = Revision::new(3);
     group.apply(Command::Compact { keyspace: SYNOD, revision }).expect("accepted");
     group
 }
 
-pub(crate) fn chunks(state: &mut Keyspaces, bytes_max: usize) -> Vec<Vec<u8>> {
-    let mut cursor = state.begin_snapshot();
+pub(crate) fn snapshot_chunks(state: &mut Keyspaces, bytes_max: usize) -> Vec<Vec<u8>> {
+    let mut cursor = state.start_snapshot();
     let mut chunks = Vec::new();
     while let Some(chunk) = state.next_chunk(&mut cursor, bytes_max).expect("pinned") {
         chunks.push(chunk);
@@ -42,7 +44,7 @@ pub(crate) fn chunks(state: &mut Keyspaces, bytes_max: usize) -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn restore(chunks: &[Vec<u8>]) -> Result<Keyspaces, RestoreError> {
-    let mut restore = Restore::new(Held::default());
+    let mut restore = KeyspacesRestorer::new(HoldLimits::default());
     for chunk in chunks {
         restore.push(chunk)?;
     }
@@ -50,19 +52,19 @@ pub(crate) fn restore(chunks: &[Vec<u8>]) -> Result<Keyspaces, RestoreError> {
 }
 
 #[test]
-fn a_later_snapshot_takes_the_place_of_a_running_one() {
-    let mut group = group();
-    let mut earlier = group.state.begin_snapshot();
-    let mut later = group.state.begin_snapshot();
-    assert_eq!(group.state.next_chunk(&mut earlier, 100), Err(SnapshotLost));
+fn new_snapshot_aborts_previous() {
+    let mut group = populated_group();
+    let mut earlier = group.state.start_snapshot();
+    let mut later = group.state.start_snapshot();
+    assert_eq!(group.state.next_chunk(&mut earlier, 100), Err(SnapshotAbortedError));
     group.state.end_snapshot(&earlier);
     assert!(group.state.next_chunk(&mut later, 100).expect("still pinned").is_some());
 }
 
 #[test]
-fn a_snapshot_without_one_of_its_chunks_is_refused() {
-    let mut group = group();
-    let chunks = chunks(&mut group.state, 40);
+fn rejects_missing_chunk() {
+    let mut group = populated_group();
+    let chunks = snapshot_chunks(&mut group.state, 40);
     assert!(chunks.len() > 10);
     let whole = restore(&chunks).expect("whole");
     assert_eq!(whole.digest(), group.state.digest());
@@ -80,22 +82,22 @@ fn a_snapshot_without_one_of_its_chunks_is_refused() {
 /// E9, etcd #17780: after a crash in the middle of compaction the revision was that of the newest key
 /// left, and was used again.
 #[test]
-fn a_revision_of_which_nothing_is_left_is_not_used_again() {
-    let mut group = group();
+fn compacted_revision_is_not_reused() {
+    let mut group = populated_group();
     let newest = group.state.revision(SYNOD).expect("known");
     // It is that of a deletion: at first its event is left, and then nothing.
     for compaction in [newest.get() - 1, newest.get()] {
         group.compact(compaction).expect("accepted");
-        group.state = restore(&chunks(&mut group.state, 100)).expect("whole");
+        group.state = restore(&snapshot_chunks(&mut group.state, 100)).expect("whole");
         assert_eq!(group.state.revision(SYNOD), Ok(newest));
     }
     assert_eq!(group.put("k", "v"), newest.next());
 }
 
 #[test]
-fn a_snapshot_names_its_format() {
-    let mut group = group();
-    let chunks = chunks(&mut group.state, 1 << 20);
+fn rejects_unknown_format_version() {
+    let mut group = populated_group();
+    let chunks = snapshot_chunks(&mut group.state, 1 << 20);
     assert_eq!(chunks[0][..2], [2, 0], "format version 2, then the header");
     let mut other = chunks[0].clone();
     other[0] = 3;
@@ -106,13 +108,13 @@ fn a_snapshot_names_its_format() {
 proptest! {
     /// Bytes that were changed give an error, or the very state where they do not matter.
     #[test]
-    fn a_damaged_snapshot_never_panics(
+    fn corrupt_snapshot_never_panics(
         at in any::<prop::sample::Index>(),
         flip in 1_u8..,
         cut in prop::option::weighted(0.2, any::<prop::sample::Index>()),
     ) {
-        let mut group = group();
-        let mut chunk = chunks(&mut group.state, 1 << 20).remove(0);
+        let mut group = populated_group();
+        let mut chunk = snapshot_chunks(&mut group.state, 1 << 20).remove(0);
         let at = at.index(chunk.len());
         chunk[at] ^= flip;
         if let Some(cut) = cut {

@@ -1,27 +1,31 @@
 //! The streams of the model: a list of all records ever.
 
 use synod_base::{Position, Revision};
-use synod_keyspace::{Append, Criterion, Expect, OpResponse, Record};
+use synod_keyspace::{Append, AppendCondition, OpResponse, RecordCriterion, StreamRecord};
 
-use crate::model::{Refused, Space};
+use crate::model::{ModelError, ModelKeyspace};
 
 /// A record and its stream.
-pub(crate) type Stored = (Vec<u8>, Record);
+pub(crate) type ModelRecord = (Vec<u8>, StreamRecord);
 
-impl Space {
+impl ModelKeyspace {
     /// Appends to `self` what `before`, the state before the transaction, allows.
-    pub(crate) fn append(&mut self, before: &Self, append: &Append) -> Result<OpResponse, Refused> {
-        let was_there = |record: &Record| before.place(record).is_some();
-        if append.expect == Expect::New && append.records.iter().any(was_there) {
-            return Err(Refused);
+    pub(crate) fn append(
+        &mut self,
+        before: &Self,
+        append: &Append,
+    ) -> Result<OpResponse, ModelError> {
+        let is_duplicate = |record: &StreamRecord| before.find_duplicate(record).is_some();
+        if append.expect == AppendCondition::New && append.records.iter().any(is_duplicate) {
+            return Err(ModelError);
         }
-        let repeats = !append.records.is_empty() && append.records.iter().all(was_there);
-        if !repeats && !before.meets(append) {
-            return Err(Refused);
+        let all_duplicates = !append.records.is_empty() && append.records.iter().all(is_duplicate);
+        if !all_duplicates && !before.condition_holds(append) {
+            return Err(ModelError);
         }
         let mut positions = Vec::new();
         for record in &append.records {
-            let nth = self.place(record).unwrap_or_else(|| {
+            let nth = self.find_duplicate(record).unwrap_or_else(|| {
                 self.records.push((append.stream.to_vec(), record.clone()));
                 self.records.len()
             });
@@ -31,19 +35,24 @@ impl Space {
     }
 
     /// Where a record with the same name is.
-    fn place(&self, record: &Record) -> Option<usize> {
-        let once = record.once.as_ref()?;
-        let nth = self.records.iter().position(|(_, old)| old.once.as_ref() == Some(once))?;
+    fn find_duplicate(&self, record: &StreamRecord) -> Option<usize> {
+        let dedup_key = record.dedup_key.as_ref()?;
+        let nth =
+            self.records.iter().position(|(_, old)| old.dedup_key.as_ref() == Some(dedup_key))?;
         Some(nth + 1)
     }
 
-    fn meets(&self, append: &Append) -> bool {
+    fn condition_holds(&self, append: &Append) -> bool {
         match &append.expect {
-            Expect::Any | Expect::New => true,
-            Expect::Revision(revision) => self.stream_revision(&append.stream) == *revision,
-            Expect::Unmatched { query, after } => {
+            AppendCondition::Any | AppendCondition::New => true,
+            AppendCondition::Revision(revision) => {
+                self.stream_revision(&append.stream) == *revision
+            }
+            AppendCondition::Unmatched { query, after } => {
                 let after = usize::try_from(after.get()).expect("small");
-                let fits = |(_, record): &Stored| query.any.iter().any(|one| fits(one, record));
+                let fits = |(_, record): &ModelRecord| {
+                    query.any.iter().any(|one| matches_criterion(one, record))
+                };
                 after <= self.records.len() && !self.records[after..].iter().any(fits)
             }
         }
@@ -55,7 +64,7 @@ impl Space {
     }
 }
 
-fn fits(criterion: &Criterion, record: &Record) -> bool {
+fn matches_criterion(criterion: &RecordCriterion, record: &StreamRecord) -> bool {
     let is_kind = criterion.kinds.is_empty() || criterion.kinds.contains(&record.kind);
     is_kind && criterion.tags.iter().all(|tag| record.tags.contains(tag))
 }

@@ -48,7 +48,7 @@ impl Course {
         end: (Revision, Position),
         seen: Position,
     ) -> Self {
-        let (stream, is_from_start) = (NameHash::of(stream), after == Revision::ZERO);
+        let (stream, is_from_start) = (NameHash::new(stream), after == Revision::ZERO);
         let (next, run) = (after.next(), VecDeque::new());
         Self { stream, is_from_start, next, run, end, seen, met: None }
     }

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use synod_base::{Decode, DecodeError, Encode, KeyspaceId, Position, Reader, Time, checksum};
-use synod_keyspace::AppendedHead;
+use synod_keyspace::StoredRecordHeader;
 use synod_wal::{DiskOp, FileName, FrameKind, FrameStream};
 
 use super::index::Contents;
@@ -69,7 +69,7 @@ impl RecordFile {
     }
 
     /// A record of so many bytes was added.
-    pub(super) fn note(&mut self, head: &AppendedHead, weight: u64) {
+    pub(super) fn note(&mut self, head: &StoredRecordHeader, weight: u64) {
         self.last = head.position;
         self.weight += weight;
         self.newest = self.newest.max(head.time);
@@ -102,7 +102,7 @@ impl RecordFile {
         {
             let decoded = stream.decode(frame, self.len).map_err(|_| "no intact record")?;
             if decoded.head.kind == FrameKind::Record {
-                let head = AppendedHead::decode(decoded.payload).map_err(|_| "no record")?;
+                let head = StoredRecordHeader::decode(decoded.payload).map_err(|_| "no record")?;
                 contents.push(&head, self.len);
                 self.note(&head, decoded.payload.len() as u64);
             }

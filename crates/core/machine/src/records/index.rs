@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 
 use synod_base::{Decode, DecodeError, Encode, Position, Reader, Revision};
-use synod_keyspace::{AppendedHead, NameHash};
+use synod_keyspace::{NameHash, StoredRecordHeader};
 
 /// The place of one record in so many is noted. Reading one record means reading its neighbours, too.
 const PLACED_EVERY: u64 = 16;
@@ -59,8 +59,8 @@ pub(super) struct Root {
 pub(super) struct Leaf(pub(super) Vec<Entry>);
 
 impl Contents {
-    pub(super) fn push(&mut self, head: &AppendedHead, offset: u64) {
-        let AppendedHead { stream, revision, position, before, .. } = *head;
+    pub(super) fn push(&mut self, head: &StoredRecordHeader, offset: u64) {
+        let StoredRecordHeader { stream, revision, position, prev_position: before, .. } = *head;
         if (self.entries.len() as u64).is_multiple_of(PLACED_EVERY) {
             self.places.0.push(short(offset));
         }

@@ -6,7 +6,9 @@ use alloc::vec::Vec;
 use core::mem;
 
 use synod_base::{Bytes, Decode, KeyspaceId, Position, Revision, Ticket, decode_all, mark};
-use synod_keyspace::{Appended, AppendedHead, Error as Refusal, Keyspaces, Pick};
+use synod_keyspace::{
+    Error as Refusal, Keyspaces, RecordSelector, StoredRecord, StoredRecordHeader,
+};
 use synod_wal::{FileName, FrameKind, FrameStream};
 
 use super::course::{Course, Lead, Marks, Search};
@@ -40,7 +42,7 @@ struct Page {
     oldest: Position,
     /// That of the stream that was named.
     revision: Revision,
-    found: Vec<Arc<Appended>>,
+    found: Vec<Arc<StoredRecord>>,
     /// Bytes that may still be added.
     room: usize,
 }
@@ -99,13 +101,13 @@ impl Pages {
 
 impl Page {
     /// Takes the wanted record, and wants the next.
-    fn take(&mut self, record: Arc<Appended>) {
+    fn take(&mut self, record: Arc<StoredRecord>) {
         let len = record.stream.len() + record.record.body.len();
         self.room = self.room.saturating_sub(len.max(1));
         self.wanted = match &mut self.way {
             // What was before is gone.
-            Way::Back if record.before < self.oldest => Position::ZERO,
-            Way::Back => record.before,
+            Way::Back if record.prev_position < self.oldest => Position::ZERO,
+            Way::Back => record.prev_position,
             Way::On => record.position.next(),
             Way::Stream(course) => course.pass(record.revision),
         };
@@ -152,7 +154,7 @@ impl<M> PageReader<'_, M> {
         &mut self,
         token: Token,
         keyspace: KeyspaceId,
-        pick: &Pick,
+        pick: &RecordSelector,
         bytes_max: usize,
     ) {
         match self.page(token, keyspace, pick, bytes_max.clamp(1, PAGE_MAX)) {
@@ -166,7 +168,7 @@ impl<M> PageReader<'_, M> {
         &self,
         token: Token,
         keyspace: KeyspaceId,
-        pick: &Pick,
+        pick: &RecordSelector,
         room: usize,
     ) -> Result<Page, Refusal> {
         let newest = self.keyspaces.position(keyspace)?;
@@ -174,34 +176,34 @@ impl<M> PageReader<'_, M> {
         let mut revision = Revision::ZERO;
         let (way, wanted) = match pick {
             // Whoever begins at the beginning gets what is there.
-            Pick::After(Position::ZERO) => (Way::On, oldest.max(Position::new(1))),
-            Pick::After(after) if after.next() < oldest => {
-                return Err(Refusal::RecordsGone { oldest });
+            RecordSelector::After(Position::ZERO) => (Way::On, oldest.max(Position::new(1))),
+            RecordSelector::After(after) if after.next() < oldest => {
+                return Err(Refusal::RecordsDropped { oldest });
             }
-            Pick::After(after) => (Way::On, after.next()),
-            Pick::Back(from) if *from > Position::ZERO && *from < oldest => {
-                return Err(Refusal::RecordsGone { oldest });
+            RecordSelector::After(after) => (Way::On, after.next()),
+            RecordSelector::BackwardFrom(from) if *from > Position::ZERO && *from < oldest => {
+                return Err(Refusal::RecordsDropped { oldest });
             }
-            Pick::Back(from) if *from > newest => {
+            RecordSelector::BackwardFrom(from) if *from > newest => {
                 return Err(Refusal::FuturePosition { requested: *from, newest });
             }
-            Pick::Back(from) => {
+            RecordSelector::BackwardFrom(from) => {
                 let is_there = self.records.next_from(keyspace, *from) == Some(*from);
                 (Way::Back, if is_there { *from } else { Position::ZERO })
             }
-            Pick::Last(stream) => {
+            RecordSelector::Last(stream) => {
                 let last;
                 (revision, last) = self.keyspaces.stream(keyspace, stream)?;
                 (Way::Back, last)
             }
-            Pick::Stream { stream, after } => {
+            RecordSelector::Stream { stream, after } => {
                 let end = self.keyspaces.stream(keyspace, stream)?;
                 revision = end.0;
                 let after = match end.1 {
                     // None of its records is kept.
                     Position::ZERO if *after == Revision::ZERO => revision,
                     Position::ZERO if *after < revision => {
-                        return Err(Refusal::RecordsGone { oldest });
+                        return Err(Refusal::RecordsDropped { oldest });
                     }
                     _ => *after,
                 };
@@ -312,7 +314,7 @@ impl<M> PageReader<'_, M> {
                 let reason = "a record can't be read from this member's disk".into();
                 Error::Unknown { reason }
             }
-            Missing::Gone | Missing::Lost => Error::Refused(Refusal::RecordsGone { oldest }),
+            Missing::Gone | Missing::Lost => Error::Refused(Refusal::RecordsDropped { oldest }),
         };
         self.out.reply(page.token, Err(error));
     }
@@ -339,7 +341,7 @@ impl<M> PageReader<'_, M> {
             let len = if claimed > bytes.len() as u64 { claimed } else { 0 };
             return self.read_part(page, Part { len, ..part });
         }
-        let begin = there.first().and_then(|bytes| AppendedHead::decode(bytes).ok());
+        let begin = there.first().and_then(|bytes| StoredRecordHeader::decode(bytes).ok());
         let begin = begin.map(|head| head.position);
         // A file has its records without a gap.
         let find = |wanted: Position| {
@@ -350,7 +352,7 @@ impl<M> PageReader<'_, M> {
         while page.room > 0
             && let Some(bytes) = find(page.wanted)
         {
-            match Appended::decode(keyspace, bytes) {
+            match StoredRecord::decode(keyspace, bytes) {
                 Ok(record) if record.position == page.wanted => page.take(Arc::new(record)),
                 _ => return self.miss(&page, &Missing::Lost),
             }

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use synod_base::{Encode, KeyspaceId, LogPosition, Position, Ticket, mark};
-use synod_keyspace::Appended;
+use synod_keyspace::StoredRecord;
 use synod_wal::{DiskOp, FileName, FrameHead, FrameKind, FrameStream};
 
 use super::file::{GrowingContents, RecordFile};
@@ -185,14 +185,14 @@ impl Records {
         &mut self,
         options: &Options,
         position: LogPosition,
-        appended: &[Appended],
+        appended: &[StoredRecord],
     ) {
         for record in appended {
             let LogPosition { index, term } = position;
             let frame = |kind| FrameHead { kind, group: options.group, batch: 0, index, term };
             let key = self.file_for(record, options.record_file_bytes, &frame);
             let offset = self.put(key, &frame(FrameKind::Record), |out| record.encode(out));
-            let head = record.head();
+            let head = record.header();
             self.contents.entry(key).or_default().push(&head, offset);
             let file = self.files.get_mut(&key).expect("it was just written to");
             file.note(&head, record.weight());
@@ -206,7 +206,7 @@ impl Records {
     /// The file in which a record goes.
     fn file_for(
         &mut self,
-        record: &Appended,
+        record: &StoredRecord,
         file_bytes: u64,
         frame: &impl Fn(FrameKind) -> FrameHead,
     ) -> (KeyspaceId, Position) {
@@ -357,7 +357,7 @@ impl Records {
         &self,
         keyspace: KeyspaceId,
         position: Position,
-    ) -> Option<&Arc<Appended>> {
+    ) -> Option<&Arc<StoredRecord>> {
         self.tails.get(&keyspace)?.get(position)
     }
 

@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
 use synod_base::Position;
-use synod_keyspace::Appended;
+use synod_keyspace::StoredRecord;
 use synod_wal::FileName;
 
 /// Bytes of records that stay in memory once they are written.
@@ -16,12 +16,12 @@ const OVERHEAD: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tail {
     /// Without gap, each with its place on disk.
-    records: VecDeque<(Arc<Appended>, (FileName, u64))>,
+    records: VecDeque<(Arc<StoredRecord>, (FileName, u64))>,
     bytes: usize,
 }
 
 impl Tail {
-    pub(super) fn push(&mut self, record: Arc<Appended>, at: (FileName, u64)) {
+    pub(super) fn push(&mut self, record: Arc<StoredRecord>, at: (FileName, u64)) {
         self.bytes += size(&record);
         self.records.push_back((record, at));
     }
@@ -38,7 +38,7 @@ impl Tail {
     }
 
     /// The record at a position, if it is here.
-    pub(super) fn get(&self, position: Position) -> Option<&Arc<Appended>> {
+    pub(super) fn get(&self, position: Position) -> Option<&Arc<StoredRecord>> {
         let (first, _) = self.records.front()?;
         let nth = position.get().checked_sub(first.position.get())?;
         let (record, _) = self.records.get(usize::try_from(nth).ok()?)?;
@@ -51,6 +51,6 @@ impl Tail {
     }
 }
 
-fn size(record: &Appended) -> usize {
+fn size(record: &StoredRecord) -> usize {
     OVERHEAD + record.stream.len() + record.record.body.len()
 }

@@ -9,7 +9,8 @@ use synod_base::{
     Position, Reader, Revision, Ticket, checksum, encode_to_vec,
 };
 use synod_keyspace::{
-    Held, HistoryBudget, KeyRange, Pick, PollBudget, RangeRequest, Request, SessionBudget,
+    CommandRequest, HistoryBudget, HoldLimits, KeyRange, PollBudget, RangeRequest, RecordSelector,
+    SessionBudget,
 };
 use synod_raft::{Membership, MembershipChange, Message};
 use synod_wal::{DiskOp, FileName};
@@ -108,10 +109,12 @@ pub(crate) fn encode_input(input: &Input, out: &mut Vec<u8>) {
             token.get().encode(out);
             keyspace.encode(out);
             match pick {
-                Pick::After(position) => (0_u8, *position).encode(out),
-                Pick::Back(position) => (1_u8, *position).encode(out),
-                Pick::Last(stream) => (2_u8, stream.clone()).encode(out),
-                Pick::Stream { stream, after } => (3_u8, (stream.clone(), *after)).encode(out),
+                RecordSelector::After(position) => (0_u8, *position).encode(out),
+                RecordSelector::BackwardFrom(position) => (1_u8, *position).encode(out),
+                RecordSelector::Last(stream) => (2_u8, stream.clone()).encode(out),
+                RecordSelector::Stream { stream, after } => {
+                    (3_u8, (stream.clone(), *after)).encode(out)
+                }
             }
             (*bytes_max as u64).encode(out);
             (*consistency == Consistency::Linearizable).encode(out);
@@ -140,7 +143,7 @@ pub(crate) fn decode_input(input: &mut Reader<'_>) -> Result<Input, DecodeError>
         },
         4 => Input::LeaseKeepAlive { token: token(input)?, lease: LeaseId::decode(input)? },
         5 => Input::LeaseStatus { token: token(input)?, lease: LeaseId::decode(input)? },
-        6 => Input::Propose { token: token(input)?, request: Request::decode(input)? },
+        6 => Input::Propose { token: token(input)?, request: CommandRequest::decode(input)? },
         7 => Input::Read {
             token: token(input)?,
             request: RangeRequest::decode(input)?,
@@ -184,10 +187,13 @@ pub(crate) fn decode_input(input: &mut Reader<'_>) -> Result<Input, DecodeError>
             token: token(input)?,
             keyspace: KeyspaceId::decode(input)?,
             pick: match u8::decode(input)? {
-                0 => Pick::After(Position::decode(input)?),
-                1 => Pick::Back(Position::decode(input)?),
-                2 => Pick::Last(Bytes::decode(input)?),
-                3 => Pick::Stream { stream: Bytes::decode(input)?, after: Decode::decode(input)? },
+                0 => RecordSelector::After(Position::decode(input)?),
+                1 => RecordSelector::BackwardFrom(Position::decode(input)?),
+                2 => RecordSelector::Last(Bytes::decode(input)?),
+                3 => RecordSelector::Stream {
+                    stream: Bytes::decode(input)?,
+                    after: Decode::decode(input)?,
+                },
                 _ => return Err(at.error("what to pick (0 to 2)")),
             },
             bytes_max: size(input)?,
@@ -307,7 +313,7 @@ pub(crate) fn encode_options(options: &Options, out: &mut Vec<u8>) {
     history.revisions_min.encode(out);
     encode_duration(sessions.idle, out);
     (sessions.sessions_max as u64).encode(out);
-    sessions.answers_bytes_max.encode(out);
+    sessions.response_bytes_max.encode(out);
     held.bytes_max.encode(out);
     (held.entries_max as u64).encode(out);
     (poll.events_max as u64).encode(out);
@@ -349,9 +355,9 @@ pub(crate) fn decode_options(input: &mut Reader<'_>) -> Result<Options, DecodeEr
         sessions: SessionBudget {
             idle: decode_duration(input)?,
             sessions_max: size(input)?,
-            answers_bytes_max: u64::decode(input)?,
+            response_bytes_max: u64::decode(input)?,
         },
-        held: Held { bytes_max: u64::decode(input)?, entries_max: size(input)? },
+        held: HoldLimits { bytes_max: u64::decode(input)?, entries_max: size(input)? },
         poll: PollBudget { events_max: size(input)?, bytes_max: u64::decode(input)? },
         raft: synod_raft::Options {
             election_timeout: decode_duration(input)?,

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use synod_base::{Encode, KeyspaceId, Time, checksum, encode_to_vec};
-use synod_keyspace::{Command, Limits, Op, Origin, Put, Request, Txn};
+use synod_keyspace::{Command, CommandRequest, Op, Put, RequestLimits, RequestOrigin, Txn};
 
 use crate::flight::codec::{encode_input, fold_outputs};
 use crate::flight::image::RecordedImage;
@@ -20,7 +20,7 @@ const STEP_OVERHEAD: usize = 64;
 #[derive(Debug)]
 pub struct FlightRecorder {
     bytes_max: usize,
-    limits: Limits,
+    limits: RequestLimits,
     /// How the replica was opened, encoded.
     opening: Vec<u8>,
     /// Files of which the disk then lacked what could be read.
@@ -129,6 +129,6 @@ fn refusable(token: Token) -> Input {
     let command = Command::Txn(Txn::new(alloc::vec![Op::Put(put)]));
     Input::Propose {
         token,
-        request: Request { origin: Origin::default(), time: Time::ZERO, command },
+        request: CommandRequest { origin: RequestOrigin::default(), time: Time::ZERO, command },
     }
 }

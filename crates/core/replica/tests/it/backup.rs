@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use synod_base::{ClusterId, Position};
-use synod_keyspace::{Command, Op, Pick, Put, Txn};
+use synod_keyspace::{Command, Op, Put, RecordSelector, Txn};
 use synod_replica::{
     Answer, Backup, BackupError, Consistency, Fresh, Identity, Image, Input, Membership, Options,
 };
@@ -92,7 +92,7 @@ fn a_new_cluster_goes_on_from_the_backup() {
 /// The positions of a page of records, and where the next begins.
 fn after(cluster: &mut Cluster, position: u64) -> (Vec<u64>, u64) {
     let (token, keyspace, consistency) = (cluster.token(), SYNOD, Consistency::Linearizable);
-    let pick = Pick::After(Position::new(position));
+    let pick = RecordSelector::After(Position::new(position));
     let bytes_max = 1 << 20;
     cluster.give(member(7), Input::ReadRecords { token, keyspace, pick, bytes_max, consistency });
     match cluster.answer(token) {

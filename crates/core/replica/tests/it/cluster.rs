@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use synod_base::{Bytes, ClusterId, LogIndex, MemberId, Ticket, Time, decode_all, encode_to_vec};
-use synod_keyspace::{Applied, Command, KeyRange, Origin, RangeRequest, Request};
+use synod_keyspace::{
+    ApplyEffects, Command, CommandRequest, KeyRange, RangeRequest, RequestOrigin,
+};
 use synod_raft::Role;
 use synod_replica::{
     Answer, Consistency, DiskJob, Error, Fresh, Identity, Input, Lane, Membership,
@@ -219,7 +221,7 @@ impl Cluster {
 
     pub(crate) fn propose(&mut self, id: MemberId, command: Command) -> Token {
         let token = self.token();
-        let request = Request { origin: Origin::default(), time: self.now, command };
+        let request = CommandRequest { origin: RequestOrigin::default(), time: self.now, command };
         self.give(id, Input::Propose { token, request });
         token
     }
@@ -231,7 +233,7 @@ impl Cluster {
     }
 
     /// Proposes to whoever leads and waits for the answer.
-    pub(crate) fn apply(&mut self, command: Command) -> Applied {
+    pub(crate) fn apply(&mut self, command: Command) -> ApplyEffects {
         let leader = self.elect();
         let token = self.propose(leader, command);
         match self.answer(token) {

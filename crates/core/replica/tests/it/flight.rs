@@ -6,7 +6,9 @@ use synod_base::{
     Bytes, KeyspaceId, LeaseId, LogIndex, LogPosition, MemberId, Position, Revision, Term, Ticket,
     Time,
 };
-use synod_keyspace::{Command, KeyRange, Op, Origin, Pick, RangeRequest, Request, Txn};
+use synod_keyspace::{
+    Command, CommandRequest, KeyRange, Op, RangeRequest, RecordSelector, RequestOrigin, Txn,
+};
 use synod_raft::{AppendOutcome, Body};
 use synod_replica::{
     Consistency, Divergence, FlightRecorder, Input, Lane, MembershipChange, Message, Options,
@@ -63,7 +65,7 @@ impl Flight {
     }
 
     fn propose(&mut self, command: Command) -> Input {
-        let request = Request { origin: Origin::default(), time: self.now, command };
+        let request = CommandRequest { origin: RequestOrigin::default(), time: self.now, command };
         Input::Propose { token: self.token(), request }
     }
 
@@ -210,8 +212,8 @@ fn inputs() -> Vec<Input> {
         is_damaged: true,
     };
     let body = Body::AppendResponse { outcome, round: 8 };
-    let request = Request {
-        origin: Origin::default(),
+    let request = CommandRequest {
+        origin: RequestOrigin::default(),
         time: Time::from_nanos(9),
         command: put("key", "value"),
     };
@@ -234,21 +236,21 @@ fn inputs() -> Vec<Input> {
         Input::ReadRecords {
             token,
             keyspace: SYNOD,
-            pick: Pick::After(Position::new(18)),
+            pick: RecordSelector::After(Position::new(18)),
             bytes_max: 19,
             consistency: Consistency::Linearizable,
         },
         Input::ReadRecords {
             token,
             keyspace: SYNOD,
-            pick: Pick::Back(Position::new(20)),
+            pick: RecordSelector::BackwardFrom(Position::new(20)),
             bytes_max: 21,
             consistency: Consistency::Serializable,
         },
         Input::ReadRecords {
             token,
             keyspace: SYNOD,
-            pick: Pick::Last("stream".into()),
+            pick: RecordSelector::Last("stream".into()),
             bytes_max: 22,
             consistency: Consistency::Serializable,
         },

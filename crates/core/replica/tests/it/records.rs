@@ -1,7 +1,7 @@
 //! The records of streams, in files that are alike on all members.
 
 use synod_base::{MemberId, Position, Revision};
-use synod_keyspace::{Appended, Command, Error as Refusal, Pick, Retention};
+use synod_keyspace::{Command, Error as Refusal, RecordRetention, RecordSelector, StoredRecord};
 use synod_replica::{Answer, Consistency, Error, Input, OpenError, Options, Warning};
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
@@ -136,7 +136,7 @@ fn a_sole_member_says_which_records_are_lost_and_goes_on() {
     };
     assert_eq!((named, first), (file, Position::new(1)));
     world.settled(append("stream", "new")).expect("served");
-    let (records, _) = world.records(Pick::After(last), usize::MAX);
+    let (records, _) = world.records(RecordSelector::After(last), usize::MAX);
     assert_eq!(records[0].position, last.next());
 }
 
@@ -167,7 +167,11 @@ fn a_snapshot_without_its_records_is_damaged() {
 }
 
 /// Everything that `pick` leads to, page by page.
-pub(crate) fn read(world: &mut World, mut pick: Pick, bytes_max: usize) -> Vec<Appended> {
+pub(crate) fn read(
+    world: &mut World,
+    mut pick: RecordSelector,
+    bytes_max: usize,
+) -> Vec<StoredRecord> {
     let mut all = Vec::new();
     loop {
         let (records, next) = world.records(pick.clone(), bytes_max);
@@ -177,11 +181,13 @@ pub(crate) fn read(world: &mut World, mut pick: Pick, bytes_max: usize) -> Vec<A
             return all;
         }
         pick = match pick {
-            Pick::After(_) => Pick::After(next),
-            Pick::Back(_) | Pick::Last(_) => Pick::Back(next),
-            Pick::Stream { stream, .. } => {
+            RecordSelector::After(_) => RecordSelector::After(next),
+            RecordSelector::BackwardFrom(_) | RecordSelector::Last(_) => {
+                RecordSelector::BackwardFrom(next)
+            }
+            RecordSelector::Stream { stream, .. } => {
                 let after = all.last().expect("it is no end").revision;
-                Pick::Stream { stream, after }
+                RecordSelector::Stream { stream, after }
             }
         };
     }
@@ -208,13 +214,16 @@ fn records_are_read_from_memory_and_from_files_alike() {
             world.settle();
         }
         for bytes_max in [1, 50_000, usize::MAX] {
-            assert!(read(&mut world, Pick::After(Position::ZERO), bytes_max) == all);
-            assert!(read(&mut world, Pick::Last("b".into()), bytes_max) == of_b, "{bytes_max}");
-            let onwards = Pick::Stream { stream: "b".into(), after: Revision::new(3) };
+            assert!(read(&mut world, RecordSelector::After(Position::ZERO), bytes_max) == all);
+            assert!(
+                read(&mut world, RecordSelector::Last("b".into()), bytes_max) == of_b,
+                "{bytes_max}"
+            );
+            let onwards = RecordSelector::Stream { stream: "b".into(), after: Revision::new(3) };
             let onwards = read(&mut world, onwards, bytes_max);
             assert!(onwards.iter().eq(of_b.iter().rev().skip(3)), "{bytes_max}");
         }
-        let (records, next) = world.records(Pick::After(Position::new(120)), 1);
+        let (records, next) = world.records(RecordSelector::After(Position::new(120)), 1);
         assert_eq!((records, next), (vec![], Position::new(120)));
     }
 }
@@ -248,7 +257,8 @@ fn a_long_stream_is_read_from_anywhere_without_reading_the_others() {
     world.settle();
     let mut world = world.reopen().expect("intact");
     world.settle();
-    let onwards = |after| Pick::Stream { stream: "long".into(), after: Revision::new(after) };
+    let onwards =
+        |after| RecordSelector::Stream { stream: "long".into(), after: Revision::new(after) };
     for after in [0, 1, 99, 100, LEN - 1, LEN, LEN + 1] {
         world.bytes_read = 0;
         let (records, next) = world.records(onwards(after), 2_000);
@@ -272,7 +282,7 @@ fn retention_keeps_the_records_after_the_lowest_hold() {
     world.settled(Command::RaiseFeatures { level: LEVEL }).expect("accepted");
     world.settled(put("retention-holds/a", "40")).expect("accepted");
     world.settled(put("retention-holds/b", "0")).expect("accepted");
-    let retention = Some(Retention { records: 1, ..Retention::default() });
+    let retention = Some(RecordRetention { records: 1, ..RecordRetention::default() });
     let set = Command::SetRetention { keyspace: SYNOD, quota_bytes: None, retention };
     world.settled(set).expect("accepted");
     for nth in 0..80 {
@@ -294,7 +304,7 @@ fn retention_keeps_the_records_after_the_lowest_hold() {
 fn old_records_go_in_whole_files_once_no_snapshot_needs_them() {
     let mut world = World::new(Options { feature_level: LEVEL, ..without_snapshots() });
     world.settled(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
-    let retention = Some(Retention { records: 20, ..Retention::default() });
+    let retention = Some(RecordRetention { records: 20, ..RecordRetention::default() });
     let set = Command::SetRetention { keyspace: SYNOD, quota_bytes: None, retention };
     world.settled(set).expect("it is there");
     for nth in 0..60 {
@@ -322,13 +332,14 @@ fn old_records_go_in_whole_files_once_no_snapshot_needs_them() {
             world.settle();
         }
         assert_eq!(stored(&world.disk)[0].position, oldest);
-        assert_eq!(world.records(Pick::After(Position::ZERO), 1).0[0].position, oldest);
-        let onwards = Pick::Stream { stream: "stream-3".into(), after: Revision::ZERO };
+        assert_eq!(world.records(RecordSelector::After(Position::ZERO), 1).0[0].position, oldest);
+        let onwards = RecordSelector::Stream { stream: "stream-3".into(), after: Revision::ZERO };
         let records = read(&mut world, onwards, 1);
-        let back = read(&mut world, Pick::Last("stream-3".into()), 1);
+        let back = read(&mut world, RecordSelector::Last("stream-3".into()), 1);
         assert!(records.iter().eq(back.iter().rev()) && records[0].revision > Revision::new(1));
-        let of_ended = |after| Pick::Stream { stream: "ended".into(), after: Revision::new(after) };
-        for pick in [Pick::Last("ended".into()), of_ended(0), of_ended(3)] {
+        let of_ended =
+            |after| RecordSelector::Stream { stream: "ended".into(), after: Revision::new(after) };
+        for pick in [RecordSelector::Last("ended".into()), of_ended(0), of_ended(3)] {
             let (token, keyspace, consistency) = (world.token(), SYNOD, Consistency::Linearizable);
             world.step(Input::ReadRecords { token, keyspace, pick, bytes_max: 1, consistency });
             let reply = world.replies.remove(&token);
@@ -337,16 +348,16 @@ fn old_records_go_in_whole_files_once_no_snapshot_needs_them() {
             assert!(is_empty, "{reply:?}");
         }
         let below = [
-            Pick::After(Position::new(5)),
-            Pick::Back(Position::new(5)),
-            Pick::Stream { stream: "stream-3".into(), after: Revision::new(1) },
+            RecordSelector::After(Position::new(5)),
+            RecordSelector::BackwardFrom(Position::new(5)),
+            RecordSelector::Stream { stream: "stream-3".into(), after: Revision::new(1) },
             of_ended(2),
         ];
         for pick in below {
             let (token, keyspace, consistency) = (world.token(), SYNOD, Consistency::Linearizable);
             world.step(Input::ReadRecords { token, keyspace, pick, bytes_max: 1, consistency });
             world.settle_reads();
-            let gone = Error::Refused(Refusal::RecordsGone { oldest });
+            let gone = Error::Refused(Refusal::RecordsDropped { oldest });
             assert_eq!(world.replies.remove(&token), Some(Err(gone)));
         }
     }
@@ -376,7 +387,7 @@ fn records_wait_for_room_on_a_full_disk_and_none_is_lost() {
         world.settle();
     }
     assert!(!world.replies.contains_key(&token), "it would rely on what is not there");
-    assert_eq!(read(&mut world, Pick::After(Position::ZERO), usize::MAX).len(), 40);
+    assert_eq!(read(&mut world, RecordSelector::After(Position::ZERO), usize::MAX).len(), 40);
     world.room = usize::MAX;
     while !world.replies.contains_key(&token) {
         world.run_timeout();
@@ -386,13 +397,13 @@ fn records_wait_for_room_on_a_full_disk_and_none_is_lost() {
     assert_eq!(stored(&world.disk).len(), 60);
     let mut world = world.reopen().expect("intact");
     world.settle();
-    assert_eq!(read(&mut world, Pick::After(Position::ZERO), usize::MAX).len(), 60);
+    assert_eq!(read(&mut world, RecordSelector::After(Position::ZERO), usize::MAX).len(), 60);
 }
 
 #[test]
 fn a_leader_keeps_the_bounds_that_came_with_a_snapshot() {
     let (mut cluster, leader, laggard) = behind(0);
-    let retention = Some(Retention { records: 20, ..Retention::default() });
+    let retention = Some(RecordRetention { records: 20, ..RecordRetention::default() });
     cluster.apply(Command::SetRetention { keyspace: SYNOD, quota_bytes: None, retention });
     cluster.snapshot(leader);
     cluster.heal();

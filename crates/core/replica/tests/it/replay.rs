@@ -1,7 +1,7 @@
 //! The records of a long log, which a start applies while it reads.
 
 use synod_base::Position;
-use synod_keyspace::{Command, Pick};
+use synod_keyspace::{Command, RecordSelector};
 use synod_replica::{Consistency, Input, Options, Output, Replica};
 use synod_wal::{DiskOp, FileName, ModelDisk, Unwritten};
 
@@ -51,11 +51,11 @@ fn records_that_the_files_have_are_neither_written_again_nor_kept_in_memory() {
     let all = stored(&world.disk);
     let mut world = world.reopen().expect("intact");
     let (token, pick, consistency) =
-        (world.token(), Pick::After(Position::ZERO), Consistency::Serializable);
+        (world.token(), RecordSelector::After(Position::ZERO), Consistency::Serializable);
     world.step(Input::ReadRecords { token, keyspace: SYNOD, pick, bytes_max: 1, consistency });
     assert!(world.bytes_read > 0, "the oldest have left memory");
     world.settle();
-    assert!(read(&mut world, Pick::After(Position::ZERO), usize::MAX) == all);
+    assert!(read(&mut world, RecordSelector::After(Position::ZERO), usize::MAX) == all);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn records_that_a_file_lacks_are_written_again() {
             let mut disk = world.disk.clone();
             harm(&mut disk, *harmed);
             let mut again = world.fork(disk).expect("the log has them");
-            assert!(read(&mut again, Pick::After(Position::ZERO), usize::MAX) == all);
+            assert!(read(&mut again, RecordSelector::After(Position::ZERO), usize::MAX) == all);
             again.snapshot();
             again.settle();
             again.disk.crash(|| false);

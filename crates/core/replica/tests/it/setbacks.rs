@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use synod_keyspace::{Held, HistoryBudget};
+use synod_keyspace::{HistoryBudget, HoldLimits};
 use synod_replica::{Answer, Error, Failure, Input, Lane, Options, Warning};
 use synod_wal::{DiskOp, FileName};
 
@@ -159,7 +159,7 @@ fn write_until(world: &mut World, stored: u64) -> usize {
 #[test]
 fn on_a_slow_disk_snapshots_are_finished_and_the_log_stays_short() {
     let history = HistoryBudget { bytes: 1, revisions_min: 1, ..HistoryBudget::default() };
-    let held = Held { bytes_max: 40_000, ..Held::default() };
+    let held = HoldLimits { bytes_max: 40_000, ..HoldLimits::default() };
     let snapshot_after_bytes = 20_000;
     let options =
         Options { history, held, snapshot_after_bytes, pending_bytes_max: 16 << 10, ..small() };

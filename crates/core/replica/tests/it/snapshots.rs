@@ -1,6 +1,6 @@
 //! Snapshots: cut while writes go on, kept in twos, done without when damaged.
 
-use synod_keyspace::{Command, Held, HistoryBudget};
+use synod_keyspace::{Command, HistoryBudget, HoldLimits};
 use synod_replica::{Answer, Error, Lane, OpenError, Options, Warning};
 use synod_wal::FileName;
 
@@ -52,7 +52,7 @@ fn writes_go_on_while_a_snapshot_is_cut() {
 #[test]
 fn a_snapshot_that_was_given_up_is_followed_by_a_faster_one() {
     let history = HistoryBudget { bytes: 1, revisions_min: 1, ..HistoryBudget::default() };
-    let held = Held { bytes_max: 1500, ..Held::default() };
+    let held = HoldLimits { bytes_max: 1500, ..HoldLimits::default() };
     let mut world = World::new(Options { history, held, ..without_snapshots() });
     fill(&mut world, 0..100);
     let lost = world.snapshot();
@@ -87,7 +87,7 @@ fn a_snapshot_that_was_given_up_is_followed_by_a_faster_one() {
 #[test]
 fn a_snapshot_of_streams_slows_writes_evenly() {
     const STREAMS: usize = 4000;
-    let held = Held { entries_max: 40, ..Held::default() };
+    let held = HoldLimits { entries_max: 40, ..HoldLimits::default() };
     let options =
         Options { held, feature_level: 4, snapshot_chunk_bytes: 3000, ..without_snapshots() };
     let mut world = World::new(options);

@@ -8,8 +8,8 @@ use std::time::Duration;
 use synod_base::{Bytes, ClusterId, GroupId, KeyspaceId, LeaseId, LogIndex, MemberId, Revision};
 use synod_base::{Position, Time, decode_all};
 use synod_keyspace::{
-    Append, Appended, Applied, Command, Event, KeyRange, Keyspaces, Op, Origin, Outcome, Pick, Put,
-    RangeRequest, Record, Request, Txn,
+    Append, ApplyEffects, Command, CommandOutcome, CommandRequest, Event, KeyRange, Keyspaces, Op,
+    Put, RangeRequest, RecordSelector, RequestOrigin, StoredRecord, StreamRecord, Txn,
 };
 use synod_raft::Payload;
 use synod_replica::{
@@ -91,7 +91,7 @@ pub(crate) struct World {
     pub(crate) room: usize,
     last_token: u64,
     /// Everything that was written to the log.
-    pub(crate) entries: BTreeMap<LogIndex, Request>,
+    pub(crate) entries: BTreeMap<LogIndex, CommandRequest>,
 }
 
 #[derive(Debug)]
@@ -177,8 +177,8 @@ impl World {
     pub(crate) fn propose(&mut self, command: Command) -> Token {
         let token = self.token();
         let signature = Some(Bytes::from(&token.get().to_le_bytes()));
-        let origin = Origin { signature, ..Origin::default() };
-        let request = Request { origin, time: self.now, command };
+        let origin = RequestOrigin { signature, ..RequestOrigin::default() };
+        let request = CommandRequest { origin, time: self.now, command };
         self.step(Input::Propose { token, request });
         token
     }
@@ -188,7 +188,7 @@ impl World {
     }
 
     /// Proposes and lets the disk finish.
-    pub(crate) fn settled(&mut self, command: Command) -> Result<Applied, Error> {
+    pub(crate) fn settled(&mut self, command: Command) -> Result<ApplyEffects, Error> {
         let token = self.propose(command);
         self.settle();
         match self.replies.remove(&token).expect("it is answered once the disk is done") {
@@ -201,7 +201,7 @@ impl World {
     pub(crate) fn grant(&mut self, id: u64, ttl: u64) -> LeaseId {
         let command = Command::LeaseGrant { id: LeaseId::new(id), ttl: Duration::from_secs(ttl) };
         match self.settled(command).expect("granted").outcome {
-            Outcome::LeaseGranted(lease) => lease.id,
+            CommandOutcome::LeaseGranted(lease) => lease.id,
             other => panic!("a grant answered with {other:?}"),
         }
     }
@@ -224,7 +224,11 @@ impl World {
     }
 
     /// Reads records, and lets the disk have done so.
-    pub(crate) fn records(&mut self, pick: Pick, bytes_max: usize) -> (Vec<Appended>, Position) {
+    pub(crate) fn records(
+        &mut self,
+        pick: RecordSelector,
+        bytes_max: usize,
+    ) -> (Vec<StoredRecord>, Position) {
         let (token, consistency) = (self.token(), Consistency::Linearizable);
         let keyspace = SYNOD;
         self.step(Input::ReadRecords { token, keyspace, pick, bytes_max, consistency });
@@ -318,8 +322,8 @@ impl World {
     pub(crate) fn replay(
         &self,
         index: LogIndex,
-    ) -> (Keyspaces, BTreeMap<u64, Result<Applied, synod_keyspace::Error>>) {
-        let mut keyspaces = Keyspaces::new(synod_keyspace::Config::default());
+    ) -> (Keyspaces, BTreeMap<u64, Result<ApplyEffects, synod_keyspace::Error>>) {
+        let mut keyspaces = Keyspaces::new(synod_keyspace::KeyspacesConfig::default());
         let mut answers = BTreeMap::new();
         for (at, request) in self.entries.range(..=index) {
             let answer = keyspaces.apply(*at, request);
@@ -399,7 +403,7 @@ pub(crate) fn execute(disk: &mut ModelDisk, op: &DiskOp, room: usize) -> Result<
 }
 
 /// Every record in the files of a disk, in order.
-pub(crate) fn stored(disk: &ModelDisk) -> Vec<Appended> {
+pub(crate) fn stored(disk: &ModelDisk) -> Vec<StoredRecord> {
     let mut stored = Vec::new();
     for file in disk.files() {
         let FileName::Records { keyspace, first } = file else { continue };
@@ -411,7 +415,7 @@ pub(crate) fn stored(disk: &ModelDisk) -> Vec<Appended> {
             if frame.head.kind != FrameKind::Record {
                 continue;
             }
-            stored.push(Appended::decode(keyspace, frame.payload).expect("a record"));
+            stored.push(StoredRecord::decode(keyspace, frame.payload).expect("a record"));
         }
     }
     stored
@@ -419,17 +423,19 @@ pub(crate) fn stored(disk: &ModelDisk) -> Vec<Appended> {
 
 /// Appends a record to a stream.
 pub(crate) fn append(stream: &str, body: &str) -> Command {
-    let record = Record { kind: "said".into(), body: body.into(), ..Record::default() };
+    let record = StreamRecord { kind: "said".into(), body: body.into(), ..StreamRecord::default() };
     Command::Txn(Txn::new(vec![Op::Append(Append::new(SYNOD, stream, vec![record]))]))
 }
 
 /// What an entry does to the state.
-pub(crate) fn request(payload: &Payload) -> Request {
+pub(crate) fn request(payload: &Payload) -> CommandRequest {
     match payload {
         Payload::Command(command) => decode_all(&command.bytes).expect("a command is a request"),
-        Payload::Membership(_) | Payload::Noop => {
-            Request { origin: Origin::default(), time: Time::ZERO, command: Command::Noop }
-        }
+        Payload::Membership(_) | Payload::Noop => CommandRequest {
+            origin: RequestOrigin::default(),
+            time: Time::ZERO,
+            command: Command::Noop,
+        },
     }
 }
 

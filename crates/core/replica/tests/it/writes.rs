@@ -1,7 +1,7 @@
 //! Proposals and reads.
 
 use synod_base::{HardState, LogPosition, Term, Time};
-use synod_keyspace::{Command, KeyRange, Op, Outcome, Put, RangeRequest, Txn};
+use synod_keyspace::{Command, CommandOutcome, KeyRange, Op, Put, RangeRequest, Txn};
 use synod_replica::{Answer, Consistency, Error, Input, Lane, Options};
 use synod_wal::{Config, OnDamage, Recovery};
 
@@ -89,7 +89,7 @@ fn a_refused_request_changes_nothing_and_says_why() {
     assert!(matches!(world.settled(put("", "1")), Err(Error::Refused(_))));
     assert_eq!(world.replica.keyspaces().digest(), before);
     let applied = world.settled(put("a", "2")).expect("applied");
-    assert!(matches!(applied.outcome, Outcome::Txn(_)));
+    assert!(matches!(applied.outcome, CommandOutcome::Txn(_)));
     assert_eq!(applied.changed[0].1.get(), 3);
 }
 

@@ -13,7 +13,7 @@ use synod_controller::Record;
 use synod_jobs::keys;
 use synod_registry::{Address, AddressKey, Addresses};
 use synod_store::{
-    Check, Compare, DeleteRange, Error as StoreError, KeyRange, Op, SYNOD, Store, Txn,
+    Compare, DeleteRange, Error as StoreError, KeyCheck, KeyRange, Op, SYNOD, Store, Txn,
 };
 
 /// The records of stable addresses, at one revision.
@@ -142,7 +142,7 @@ impl AddressBook {
         for (text, app) in gone {
             // It may have been started again, and the node may have recorded a new address.
             let app = KeyRange::key(keys::app(&app));
-            let is_gone = Compare { keyspace: SYNOD, range: app, check: Check::Absent };
+            let is_gone = Compare { keyspace: SYNOD, range: app, check: KeyCheck::Absent };
             let delete = Op::Delete(DeleteRange::new(SYNOD, KeyRange::key(&*text)));
             self.store.txn(Txn::new(vec![delete]).when(is_gone)).await?;
             self.others.remove(&text);

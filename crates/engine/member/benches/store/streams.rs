@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use synod_member::{Announcement, Member, MemberStore, Options};
 use synod_store::{
-    Append, Consistency, Error, Op, Pick, Record, RecordsRequest, Revision, SYNOD, Store, Txn,
+    Append, Consistency, Error, Op, RecordSelector, RecordsRequest, Revision, SYNOD, Store,
+    StreamRecord, Txn,
 };
 
 use crate::figures::{cpu_seconds, peak_mb, report, resident_mb};
@@ -64,7 +65,7 @@ pub(crate) async fn measure(directory: &Path, numbers: &[usize]) {
 pub(crate) async fn reopen(directory: &Path) {
     let began = Instant::now();
     let member = Member::open(Options::new(directory)).expect("intact");
-    let pick = Pick::Stream { stream: name(7).into(), after: Revision::ZERO };
+    let pick = RecordSelector::Stream { stream: name(7).into(), after: Revision::ZERO };
     let request =
         RecordsRequest { keyspace: SYNOD, pick, bytes_max: 1 << 20, wait: Duration::ZERO };
     let found = member.store().records(request, Consistency::Linearizable).await;
@@ -125,10 +126,10 @@ async fn append_one_by_one(store: &MemberStore, what: &str, first: usize, stream
 async fn append(store: &MemberStore, records: Range<usize>, streams: usize) -> Result<(), Error> {
     let ops = records.map(|nth| {
         let stream = name(nth % streams);
-        let record = Record {
+        let record = StreamRecord {
             kind: "order.placed".into(),
             tags: vec![stream.as_str().into()],
-            once: Some(format!("/orders\0{nth:032}").into()),
+            dedup_key: Some(format!("/orders\0{nth:032}").into()),
             body: vec![b'x'; BODY_LEN].into(),
         };
         Op::Append(Append::new(SYNOD, stream, vec![record]))

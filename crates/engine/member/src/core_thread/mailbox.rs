@@ -14,7 +14,8 @@ use std::time::Instant;
 
 use synod_base::{KeyspaceId, LeaseId, LogIndex, MemberId, Position, Revision};
 use synod_keyspace::{
-    Applied, AttachedKey, Command, KeyRange, Origin, RangeRequest, RangeResponse, Stats,
+    ApplyEffects, AttachedKey, Command, KeyRange, KeyspaceStats, RangeRequest, RangeResponse,
+    RequestOrigin,
 };
 use synod_replica::{Checksum, Consistency, Error, Input, LeaseStatus, MembershipChange, WatchId};
 use synod_store::{RecordsRequest, RecordsResponse, WatchBatch, WatchRequest};
@@ -47,7 +48,7 @@ pub(crate) enum Message {
     /// Look up the checksum of the log up to an index.
     Checksum(LogIndex, Answer<Checksum>, Place),
     /// Replicate and apply a command of whoever asked, at that time.
-    Command(Origin, Command, Instant, Answer<Applied>, Place),
+    Command(RequestOrigin, Command, Instant, Answer<ApplyEffects>, Place),
     /// The disk's report.
     Disk(Input),
     /// The others refuse this member for good. Says why, and what to do.
@@ -72,7 +73,7 @@ pub(crate) enum Message {
     Shutdown,
     Snapshot(Answer<LogIndex>, Place),
     /// How full a keyspace is.
-    Stats(KeyspaceId, Answer<Stats>, Place),
+    Stats(KeyspaceId, Answer<KeyspaceStats>, Place),
     /// Hand leadership over.
     Transfer(Option<MemberId>, Answer<MemberId>, Place),
     /// How the member and its cluster stand.

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use synod_base::{KeyspaceId, LeaseId, LogIndex, MemberId, Position, Revision};
-use synod_keyspace::{Applied, AttachedKey, RangeResponse};
+use synod_keyspace::{ApplyEffects, AttachedKey, RangeResponse};
 use synod_replica::{Answer as Replied, Error, LeaseStatus, Token, WatchId};
 use synod_store::{RecordsResponse, WatchBatch};
 use tokio::sync::{mpsc, watch};
@@ -32,7 +32,7 @@ pub(crate) struct Waiters {
 
 /// Who waits for an answer, and for which kind.
 pub(crate) enum Waiter {
-    Applied(Answer<Applied>, Began),
+    Applied(Answer<ApplyEffects>, Began),
     Change(Answer<()>),
     Lease(Answer<LeaseStatus>),
     LeaseKeys(Answer<Vec<AttachedKey>>),
@@ -162,7 +162,7 @@ macro_rules! answers {
 
 answers! {
     (): Replied::MembershipChanged => (),
-    Applied: Replied::Applied(applied) => applied,
+    ApplyEffects: Replied::Applied(applied) => applied,
     LeaseStatus: Replied::Lease(status) => status,
     LogIndex: Replied::Snapshot { index } => index,
     MemberId: Replied::LeadershipTransferred { to } => to,

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use synod_base::{MemberId, decode_all};
 use synod_crypto::{JoinToken, JoinTokens, MemberIdentity};
 use synod_store::{
-    ChangeError, Check, Compare, Consistency, Error, KeyRange, NewMember, Op, Ordering, Put,
+    ChangeError, Compare, CompareOp, Consistency, Error, KeyCheck, KeyRange, NewMember, Op, Put,
     RangeRequest, Revision, SYNOD, Store, Txn,
 };
 
@@ -176,7 +176,7 @@ async fn change_tokens<T>(
     loop {
         let (mut tokens, revision) = read_tokens(store).await?;
         let changed = change(&mut tokens)?;
-        let check = Check::ModRevision(Ordering::Less, revision.next());
+        let check = KeyCheck::ModRevision(CompareOp::Less, revision.next());
         let put = Op::Put(Put::new(SYNOD, TOKENS, synod_base::encode_to_vec(&tokens)));
         let txn = Txn::new(vec![put]).when(Compare {
             keyspace: SYNOD,

@@ -12,7 +12,7 @@ use synod_member::{
 use synod_net::Security;
 use synod_store::{
     Append, ChangeError, Cluster as _, Consistency, Error, LeaseId, MemberId, MemberInfo,
-    NewMember, Op, Record, Revision, SYNOD, Store, Txn,
+    NewMember, Op, Revision, SYNOD, Store, StreamRecord, Txn,
 };
 
 use crate::subject::{options, put, value};
@@ -627,7 +627,7 @@ async fn appends_are_refused_until_the_last_member_is_upgraded() {
     let mut cluster = Cluster::new(3);
     cluster.feature_level = 4;
     let append = async |cluster: &Cluster, name: &str| {
-        let record = Record { body: name.into(), ..Record::default() };
+        let record = StreamRecord { body: name.into(), ..StreamRecord::default() };
         let append = Append::new(SYNOD, "stream", vec![record]);
         cluster.store(name).txn(Txn::new(vec![Op::Append(append)])).await
     };

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use synod_member::{Announcement, InitialCluster, Member};
 use synod_store::{
-    Append, Appended, Cluster, Consistency, Op, Pick, Position, Record, RecordsRequest, SYNOD,
-    Store, Txn,
+    Append, Cluster, Consistency, Op, Position, RecordSelector, RecordsRequest, SYNOD, Store,
+    StoredRecord, StreamRecord, Txn,
 };
 
 use crate::subject::options;
@@ -28,16 +28,17 @@ async fn open(directory: &Path) -> Member {
 }
 
 async fn append(member: &Member, stream: &str, body: String) {
-    let record = Record { kind: "said".into(), body: (*body).into(), ..Record::default() };
+    let record =
+        StreamRecord { kind: "said".into(), body: (*body).into(), ..StreamRecord::default() };
     let append = Append::new(SYNOD, stream, vec![record]);
     member.store().txn(Txn::new(vec![Op::Append(append)])).await.expect("it is served");
 }
 
 /// Everything that `pick` leads to.
-async fn read(member: &Member, mut pick: Pick) -> Vec<Appended> {
+async fn read(member: &Member, mut pick: RecordSelector) -> Vec<StoredRecord> {
     let mut all = Vec::new();
     loop {
-        let is_back = !matches!(pick, Pick::After(_));
+        let is_back = !matches!(pick, RecordSelector::After(_));
         let request =
             RecordsRequest { keyspace: SYNOD, pick, bytes_max: 20_000, wait: Duration::ZERO };
         let page = member.store().records(request, Consistency::Linearizable).await;
@@ -47,7 +48,11 @@ async fn read(member: &Member, mut pick: Pick) -> Vec<Appended> {
         if is_end {
             return all;
         }
-        pick = if is_back { Pick::Back(page.next) } else { Pick::After(page.next) };
+        pick = if is_back {
+            RecordSelector::BackwardFrom(page.next)
+        } else {
+            RecordSelector::After(page.next)
+        };
     }
 }
 
@@ -58,7 +63,7 @@ async fn records_outlive_the_process_and_go_into_backups() {
     for nth in 0..60 {
         append(&member, ["a", "b"][nth % 2], format!("{nth:03000}")).await;
     }
-    let all = read(&member, Pick::After(Position::ZERO)).await;
+    let all = read(&member, RecordSelector::After(Position::ZERO)).await;
     assert_eq!(all.len(), 60);
     let mut backup = Vec::new();
     let mut snapshot = member.cluster().snapshot().await.expect("it is cut");
@@ -68,8 +73,8 @@ async fn records_outlive_the_process_and_go_into_backups() {
     assert_eq!(backup.len() as u64, snapshot.len);
     member.shutdown().await;
     let member = open(directory.path()).await;
-    assert!(read(&member, Pick::After(Position::ZERO)).await == all);
-    let of_a = read(&member, Pick::Last("a".into())).await;
+    assert!(read(&member, RecordSelector::After(Position::ZERO)).await == all);
+    let of_a = read(&member, RecordSelector::Last("a".into())).await;
     assert!(of_a.iter().eq(all.iter().rev().filter(|record| *record.stream == *b"a")));
     member.shutdown().await;
 
@@ -82,7 +87,7 @@ async fn records_outlive_the_process_and_go_into_backups() {
     synod_member::restore(&other.path().join("data"), backup, beginning).expect("there is room");
     let member = open(other.path()).await;
     append(&member, "a", "after".into()).await;
-    let restored = read(&member, Pick::After(Position::ZERO)).await;
+    let restored = read(&member, RecordSelector::After(Position::ZERO)).await;
     assert!(restored[..60] == all && restored.len() == 61);
     assert_eq!(restored[60].revision.get(), 31);
     member.shutdown().await;

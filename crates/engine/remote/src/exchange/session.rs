@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use synod_base::ClientId;
-use synod_keyspace::{Origin, SESSION_WINDOW};
+use synod_keyspace::{RequestOrigin, SESSION_WINDOW};
 
 /// The session, if one is open, and which of its numbers are in use.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl Session {
 
     /// An origin for one more write, when a session is open and the group would still remember the
     /// oldest write that is on its way.
-    pub(super) fn take(&mut self) -> Option<Origin> {
+    pub(super) fn take(&mut self) -> Option<RequestOrigin> {
         let client = self.client?;
         let next = self.last + 1;
         if self.in_use.first().is_some_and(|oldest| next - oldest >= SESSION_WINDOW) {
@@ -41,11 +41,11 @@ impl Session {
         }
         self.last = next;
         self.in_use.insert(next);
-        Some(Origin { client, sequence: next, signature: None })
+        Some(RequestOrigin { client, sequence: next, signature: None })
     }
 
     /// The write will not be asked again.
-    pub(super) fn give_back(&mut self, origin: &Origin) {
+    pub(super) fn give_back(&mut self, origin: &RequestOrigin) {
         if self.client == Some(origin.client) {
             self.in_use.remove(&origin.sequence);
         }

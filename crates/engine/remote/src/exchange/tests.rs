@@ -34,7 +34,7 @@ impl Client {
     fn with_session() -> Self {
         let mut client = Self::new();
         let first = client.write();
-        client.receive(OPEN, Ok(Reply::Applied(Outcome::SessionOpened(ClientId::new(9)))));
+        client.receive(OPEN, Ok(Reply::Applied(CommandOutcome::SessionOpened(ClientId::new(9)))));
         client.receive(FIRST_ID, done());
         assert!(first.blocking_recv().unwrap().is_ok());
         client.sent();
@@ -92,7 +92,7 @@ impl Client {
 }
 
 fn done() -> Answer {
-    Ok(Reply::Applied(Outcome::Noop))
+    Ok(Reply::Applied(CommandOutcome::Noop))
 }
 
 fn refused(refusal: Refusal) -> Answer {
@@ -166,10 +166,12 @@ fn a_session_that_ended_is_replaced_unless_the_write_may_have_been_done() {
     client.receive(3, expired());
     client.receive(4, expired());
     assert!(matches!(told(sent_twice), Some(Err(Error::Unknown { .. }))));
-    let open =
-        ToMember::Call { id: OPEN, call: Call::Apply(Origin::default(), Command::SessionOpen) };
+    let open = ToMember::Call {
+        id: OPEN,
+        call: Call::Apply(RequestOrigin::default(), Command::SessionOpen),
+    };
     assert_eq!(client.sent(), [open]);
-    client.receive(OPEN, Ok(Reply::Applied(Outcome::SessionOpened(ClientId::new(10)))));
+    client.receive(OPEN, Ok(Reply::Applied(CommandOutcome::SessionOpened(ClientId::new(10)))));
     assert_eq!(client.sequences(), [1]);
     client.receive(4, done());
     assert!(told(sent_once).unwrap().is_ok());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use synod_base::{
     Bytes, Decode, DecodeError, Encode, KeyspaceId, LeaseId, MemberId, Reader, Revision,
 };
-use synod_keyspace::{Command, Origin, RangeRequest};
+use synod_keyspace::{Command, RangeRequest, RequestOrigin};
 use synod_pbft::{Epoch, Request};
 use synod_store::{Consistency, NewMember, RecordsRequest, WatchRequest};
 
@@ -39,7 +39,7 @@ pub enum ToMember {
 pub enum Call {
     AddMember(NewMember),
     /// Changes the store. The same origin again does it no second time.
-    Apply(Origin, Command),
+    Apply(RequestOrigin, Command),
     /// Under Raft: signs what a key holds at a revision, or at the newest.
     Attest {
         keyspace: KeyspaceId,

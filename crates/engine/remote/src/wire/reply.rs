@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_base::{Bytes, Decode, DecodeError, Encode, LeaseId, MemberId, Reader, Revision};
-use synod_keyspace::{AttachedKey, Event, Outcome, RangeResponse, Stats};
+use synod_keyspace::{AttachedKey, CommandOutcome, Event, KeyspaceStats, RangeResponse};
 use synod_pbft::Refusal;
 use synod_store::{ChangeError, Error, LeaseStatus, MemberInfo, MemberStatus, RecordsResponse};
 
@@ -53,7 +53,7 @@ pub enum ToClient {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// What a command did.
-    Applied(Outcome),
+    Applied(CommandOutcome),
     Attested(SignedStatement),
     /// The keyspace has reached this revision.
     Beyond(Revision),
@@ -80,7 +80,7 @@ pub enum Reply {
     Snapshot(u64),
     Standing(Box<Standing>),
     /// How full a keyspace is.
-    Stats(Stats),
+    Stats(KeyspaceStats),
     /// How the member stands.
     Status(MemberStatus),
     /// A token with which a member can join.

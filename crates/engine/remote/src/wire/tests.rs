@@ -6,12 +6,14 @@ use synod_base::{
     ClientId, ClusterId, Decode, Digest, Encode, KeyspaceId, LeaseId, LogIndex, MemberId, Position,
     Revision, Term, Time, Xoshiro256, decode_all, encode_to_vec,
 };
-use synod_keyspace::{AttachedKey, Command, OnExpiry, Outcome, RangeResponse, Stats};
+use synod_keyspace::{
+    AttachedKey, Command, CommandOutcome, KeyspaceStats, OnExpiry, RangeResponse,
+};
 use synod_pbft::{Epoch, Refusal, Signature};
 use synod_store::{
-    Appended, Capabilities, ChangeError, Consistency, Error, Event, KeyRange, KeyValue,
-    LeaseStatus, MemberInfo, MemberStatus, NewMember, Op, Pick, Put, RangeRequest, Record,
-    RecordsRequest, RecordsResponse, SYNOD, Txn, WatchRequest,
+    Capabilities, ChangeError, Consistency, Error, Event, KeyRange, KeyValue, LeaseStatus,
+    MemberInfo, MemberStatus, NewMember, Op, Put, RangeRequest, RecordSelector, RecordsRequest,
+    RecordsResponse, SYNOD, StoredRecord, StreamRecord, Txn, WatchRequest,
 };
 
 use super::*;
@@ -65,7 +67,7 @@ fn messages_to_members_have_fixed_bytes() {
     assert_golden(&ToMember::Credit { id: 7, parts: 2 }, &format!("01 {ID} 02000000"));
     assert_golden(&ToMember::Close { id: 7 }, &format!("02 {ID}"));
     let (member, lease) = (MemberId::new(7), LeaseId::new(7));
-    let origin = Origin { client: ClientId::new(7), sequence: 7, signature: None };
+    let origin = RequestOrigin { client: ClientId::new(7), sequence: 7, signature: None };
     let range = RangeRequest::new(SYNOD, KeyRange::all());
     let all = "02 00000000 00 00 00 00 00 00 00 00 00";
     let new = NewMember { peer_urls: vec!["p".into()], is_learner: false };
@@ -100,11 +102,20 @@ fn messages_to_members_have_fixed_bytes() {
             "15 01000000 01000000 6b 00".into(),
         ),
         (Call::Invite(Duration::from_nanos(7)), format!("10 {ID}")),
-        (records(Pick::After(Position::new(7))), format!("11 01000000 00 {ID} {ID} {ID} 00")),
-        (records(Pick::Back(Position::new(7))), format!("11 01000000 01 {ID} {ID} {ID} 00")),
-        (records(Pick::Last("s".into())), format!("11 01000000 02 01000000 73 {ID} {ID} 00")),
         (
-            records(Pick::Stream { stream: "s".into(), after: Revision::new(7) }),
+            records(RecordSelector::After(Position::new(7))),
+            format!("11 01000000 00 {ID} {ID} {ID} 00"),
+        ),
+        (
+            records(RecordSelector::BackwardFrom(Position::new(7))),
+            format!("11 01000000 01 {ID} {ID} {ID} 00"),
+        ),
+        (
+            records(RecordSelector::Last("s".into())),
+            format!("11 01000000 02 01000000 73 {ID} {ID} 00"),
+        ),
+        (
+            records(RecordSelector::Stream { stream: "s".into(), after: Revision::new(7) }),
             format!("11 01000000 03 01000000 73 {ID} {ID} {ID} 00"),
         ),
     ] {
@@ -122,7 +133,7 @@ fn messages_to_clients() -> Vec<(ToClient, String)> {
     let (id, lease, index) = (7, LeaseId::new(7), LogIndex::new(7));
     let kv_hex = format!("01000000 6b 01000000 76 {ID} {ID} {ID} 00");
     let event = Arc::new(Event { index, kv: kv(), prev: None });
-    let stats = Stats { keys: 7, ..Stats::default() };
+    let stats = KeyspaceStats { keys: 7, ..KeyspaceStats::default() };
     let status = LeaseStatus { id: lease, ttl: Duration::ZERO, remaining: Duration::ZERO };
     let attached =
         AttachedKey { keyspace: KeyspaceId::new(1), key: "k".into(), on_expiry: OnExpiry::Delete };
@@ -139,14 +150,14 @@ fn messages_to_clients() -> Vec<(ToClient, String)> {
         is_learner: false,
         feature_level: 7,
     };
-    let record = Appended {
+    let record = StoredRecord {
         keyspace: SYNOD,
         stream: "s".into(),
         revision: Revision::new(7),
         position: Position::new(7),
-        before: Position::new(7),
+        prev_position: Position::new(7),
         time: Time::from_nanos(7),
-        record: Record { kind: "k".into(), ..Record::default() },
+        record: StreamRecord { kind: "k".into(), ..StreamRecord::default() },
     };
     let record_hex = format!("{ID} {ID} {ID} {ID} 01000000 73 01000000 6b 00000000 00 00000000");
     let (next, revision) = (Position::new(7), Revision::new(7));
@@ -163,7 +174,7 @@ fn messages_to_clients() -> Vec<(ToClient, String)> {
             format!("13 {statement_hex} {}", zero.repeat(8)),
         ),
         (Reply::Done, "00".into()),
-        (Reply::Applied(Outcome::Compacted), "01 02".into()),
+        (Reply::Applied(CommandOutcome::Compacted), "01 02".into()),
         (Reply::Range(range), format!("02 01000000 {kv_hex} 00 {ID} {ID}")),
         (Reply::Watching(Revision::new(7)), format!("03 {ID}")),
         (Reply::Stats(stats), format!("04 {zero} {zero} {ID} {zero} {zero} {zero} {zero} {zero}")),
@@ -230,7 +241,7 @@ fn mutated_bytes_decode_to_what_they_say_or_not_at_all() {
     }
     let mut random = Xoshiro256::new(1);
     let txn = Txn::new(vec![Op::Put(Put::new(SYNOD, "key", "value"))]);
-    let write = Call::Apply(Origin::default(), Command::Txn(txn));
+    let write = Call::Apply(RequestOrigin::default(), Command::Txn(txn));
     let mut seeds: Vec<_> =
         messages_to_clients().iter().map(|(message, _)| encode_to_vec(message)).collect();
     seeds.push(encode_to_vec(&ToMember::Call { id: 7, call: write }));

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use synod_keyspace::{Command, Error as Refusal, Origin, Outcome};
+use synod_keyspace::{Command, CommandOutcome, Error as Refusal, RequestOrigin};
 use synod_store::{
-    Attach, Check, Compare, Consistency, Error, KeyRange, LeaseChange, OnExpiry, Op, OpResponse,
-    Ordering, Put, SYNOD, Suffix, Txn, ValueChange,
+    Compare, CompareOp, Consistency, Error, KeyCheck, KeyRange, KeySuffix, LeaseAttachment,
+    LeaseChange, OnExpiry, Op, OpResponse, Put, SYNOD, Txn, ValueChange,
 };
 
 use super::subject::{Subject, after, put, refusal, request, text};
@@ -26,7 +26,7 @@ pub(super) async fn dense_revisions_advance_by_one(subject: Subject) {
 
 pub(super) async fn leases_leave_their_keys_or_refuse_to(subject: Subject) {
     let lease = subject.store.lease_grant(None, Duration::from_secs(600)).await.expect("granted");
-    let attach = LeaseChange::Set(Attach { lease: lease.id, on_expiry: OnExpiry::Detach });
+    let attach = LeaseChange::Set(LeaseAttachment { lease: lease.id, on_expiry: OnExpiry::Detach });
     let put = Op::Put(Put { lease: attach, ..Put::new(SYNOD, "key", "value") });
     let done = subject.store.txn(Txn::new(vec![put])).await;
     if subject.store.capabilities().detaching_leases {
@@ -42,7 +42,7 @@ pub(super) async fn suffixes_are_made_at_apply_or_refused(subject: Subject) {
     let with =
         |key: &str, suffix| Op::Put(Put { suffix: Some(suffix), ..Put::new(SYNOD, key, "value") });
     if !subject.store.capabilities().apply_suffix {
-        let refused = subject.store.txn(Txn::new(vec![with("key-", Suffix::Counter)])).await;
+        let refused = subject.store.txn(Txn::new(vec![with("key-", KeySuffix::Counter)])).await;
         assert!(matches!(refused, Err(Error::Unsupported { .. })), "{refused:?}");
         return;
     }
@@ -54,13 +54,13 @@ pub(super) async fn suffixes_are_made_at_apply_or_refused(subject: Subject) {
         assert!(subject.get(&text(key)).await.is_some(), "the answer names the key");
         (text(key), done.changed[0].1)
     };
-    assert_eq!(written("a-", Suffix::Counter).await.0, "a-0000000000");
-    assert_eq!(written("a-", Suffix::Counter).await.0, "a-0000000001");
-    assert_eq!(written("b-", Suffix::Counter).await.0, "b-0000000000");
-    let (key, revision) = written("a-", Suffix::Revision).await;
+    assert_eq!(written("a-", KeySuffix::Counter).await.0, "a-0000000000");
+    assert_eq!(written("a-", KeySuffix::Counter).await.0, "a-0000000001");
+    assert_eq!(written("b-", KeySuffix::Counter).await.0, "b-0000000000");
+    let (key, revision) = written("a-", KeySuffix::Revision).await;
     assert_eq!(key, format!("a-{:020}", revision.get()));
     subject.delete("a-0000000001").await;
-    assert_eq!(written("a-", Suffix::Counter).await.0, "a-0000000002", "counters never go back");
+    assert_eq!(written("a-", KeySuffix::Counter).await.0, "a-0000000002", "counters never go back");
 }
 
 pub(super) async fn bounded_reads_answer_or_are_refused(subject: Subject) {
@@ -78,7 +78,7 @@ pub(super) async fn too_many_operations_are_refused_by_number(subject: Subject) 
     let max = subject.store.capabilities().max_ops;
     let puts = |count: usize| (0..count).map(|n| put(&format!("key-{n}"), "value")).collect();
     let compares = |count: usize| {
-        let check = Check::Version(Ordering::Equal, 0);
+        let check = KeyCheck::Version(CompareOp::Equal, 0);
         vec![Compare { keyspace: SYNOD, range: KeyRange::key("missing"), check }; count]
     };
     let expected = Refusal::TooManyOps { max };
@@ -95,14 +95,16 @@ pub(super) async fn too_many_operations_are_refused_by_number(subject: Subject) 
 }
 
 pub(super) async fn requests_of_a_session_are_done_once_or_refused(subject: Subject) {
-    let opened = subject.store.apply_once(Origin::default(), Command::SessionOpen).await;
+    let opened = subject.store.apply_once(RequestOrigin::default(), Command::SessionOpen).await;
     if !subject.store.capabilities().sessions {
         assert!(matches!(opened, Err(Error::Unsupported { .. })), "{opened:?}");
         return;
     }
-    let Ok(Outcome::SessionOpened(client)) = opened else { panic!("no session: {opened:?}") };
+    let Ok(CommandOutcome::SessionOpened(client)) = opened else {
+        panic!("no session: {opened:?}")
+    };
     let ask = async |sequence, op| {
-        let origin = Origin { client, sequence, signature: None };
+        let origin = RequestOrigin { client, sequence, signature: None };
         subject.store.apply_once(origin, Command::Txn(Txn::new(vec![op]))).await
     };
     let first = ask(1, put("key", "1")).await.expect("the session is open");
@@ -114,7 +116,8 @@ pub(super) async fn requests_of_a_session_are_done_once_or_refused(subject: Subj
     assert_eq!(again, first, "the answer of the first time");
     assert_eq!(refusal(ask(2, keep()).await), Refusal::KeyNotFound, "refusals last, too");
     assert_eq!(subject.value("key").await.as_deref(), Some("2"));
-    let close = subject.store.apply_once(Origin::default(), Command::SessionClose { client }).await;
-    assert_eq!(close.expect("it is open"), Outcome::SessionClosed(client));
+    let close =
+        subject.store.apply_once(RequestOrigin::default(), Command::SessionClose { client }).await;
+    assert_eq!(close.expect("it is open"), CommandOutcome::SessionClosed(client));
     assert_eq!(refusal(ask(3, put("key", "4")).await), Refusal::SessionExpired { client });
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use synod_keyspace::Error as Refusal;
 use synod_store::{
-    Attach, AttachedKey, EventKind, KeyRange, LeaseChange, LeaseId, LeaseStatus, OnExpiry, Op, Put,
-    SYNOD,
+    AttachedKey, EventKind, KeyRange, LeaseAttachment, LeaseChange, LeaseId, LeaseStatus, OnExpiry,
+    Op, Put, SYNOD,
 };
 
 use super::subject::{Subject, line, refusal};
@@ -29,7 +29,7 @@ fn detaching(subject: &Subject) -> OnExpiry {
 }
 
 fn put(key: &str, lease: LeaseId, on_expiry: OnExpiry) -> Op {
-    let lease = LeaseChange::Set(Attach { lease, on_expiry });
+    let lease = LeaseChange::Set(LeaseAttachment { lease, on_expiry });
     Op::Put(Put { lease, ..Put::new(SYNOD, key, "value") })
 }
 

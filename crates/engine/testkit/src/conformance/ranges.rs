@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use synod_keyspace::Error as Refusal;
 use synod_store::{
-    Consistency, KeyRange, Order, RangeRequest, Revision, RevisionFilter, SYNOD, Sort, SortTarget,
+    Consistency, KeyRange, RangeRequest, RangeSort, Revision, RevisionFilter, SYNOD, SortDirection,
+    SortTarget,
 };
 
 use super::subject::{Subject, after, keys, refusal, request, text};
@@ -61,21 +62,21 @@ pub(super) async fn sorting_orders_by_target(subject: Subject) {
         (SortTarget::Value, ["c", "ba", "b", "a"]),
     ] {
         let sorted = |order, limit| RangeRequest {
-            sort: Some(Sort { target, order }),
+            sort: Some(RangeSort { target, order }),
             limit,
             ..request(KeyRange::all())
         };
-        let up = subject.range(sorted(Order::Ascending, None)).await;
+        let up = subject.range(sorted(SortDirection::Ascending, None)).await;
         assert_eq!(keys(&up), ascending, "{target:?}");
         let mut descending = ascending;
         descending.reverse();
-        let down = subject.range(sorted(Order::Descending, None)).await;
+        let down = subject.range(sorted(SortDirection::Descending, None)).await;
         assert_eq!(keys(&down), descending, "{target:?}");
-        let first = subject.range(sorted(Order::Descending, Some(1))).await;
+        let first = subject.range(sorted(SortDirection::Descending, Some(1))).await;
         assert_eq!(keys(&first), descending[..1], "the limit cuts after sorting");
         assert!(first.more);
     }
-    let sort = Some(Sort { target: SortTarget::Version, order: Order::Descending });
+    let sort = Some(RangeSort { target: SortTarget::Version, order: SortDirection::Descending });
     let by_version = subject.range(RangeRequest { sort, ..request(KeyRange::all()) }).await;
     let versions: Vec<_> = by_version.kvs.iter().map(|kv| kv.version).collect();
     assert_eq!(versions, [2, 2, 1, 1]);

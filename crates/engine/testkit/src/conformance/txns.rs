@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use synod_keyspace::Error as Refusal;
 use synod_store::{
-    Attach, Check, Compare, DeleteRange, KeyRange, KeyspaceId, LeaseChange, LeaseId, OnExpiry, Op,
-    OpResponse, Ordering, Put, Revision, SYNOD, Txn, ValueChange,
+    Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, KeyspaceId, LeaseAttachment, LeaseChange,
+    LeaseId, OnExpiry, Op, OpResponse, Put, Revision, SYNOD, Txn, ValueChange,
 };
 use tokio::task::JoinSet;
 
@@ -13,33 +13,39 @@ use super::subject::{Subject, delete, put, refusal, request, text};
 
 const LEASE: LeaseId = LeaseId::new(77);
 
-fn when(range: KeyRange, check: Check) -> Compare {
+fn when(range: KeyRange, check: KeyCheck) -> Compare {
     Compare { keyspace: SYNOD, range, check }
 }
 
 /// Whether a compare holds.
-async fn holds(subject: &Subject, range: &KeyRange, check: &Check) -> bool {
+async fn holds(subject: &Subject, range: &KeyRange, check: &KeyCheck) -> bool {
     let txn = Txn::default().when(when(range.clone(), check.clone()));
     subject.txn(txn).await.succeeded
 }
 
 /// A check of each kind by `ordering`, against these operands.
-fn checks(ordering: Ordering, revision: u64, lease: u64, version: u64, value: &str) -> [Check; 5] {
+fn checks(
+    ordering: CompareOp,
+    revision: u64,
+    lease: u64,
+    version: u64,
+    value: &str,
+) -> [KeyCheck; 5] {
     [
-        Check::CreateRevision(ordering, Revision::new(revision)),
-        Check::ModRevision(ordering, Revision::new(revision)),
-        Check::Lease(ordering, lease),
-        Check::Version(ordering, version),
-        Check::Value(ordering, value.into()),
+        KeyCheck::CreateRevision(ordering, Revision::new(revision)),
+        KeyCheck::ModRevision(ordering, Revision::new(revision)),
+        KeyCheck::Lease(ordering, lease),
+        KeyCheck::Version(ordering, version),
+        KeyCheck::Value(ordering, value.into()),
     ]
 }
 
 /// Whether each ordering holds of a key that is less than, equal to, or greater than the operand.
-const ORDERINGS: [(Ordering, [bool; 3]); 4] = [
-    (Ordering::Equal, [false, true, false]),
-    (Ordering::Greater, [false, false, true]),
-    (Ordering::Less, [true, false, false]),
-    (Ordering::NotEqual, [true, false, true]),
+const ORDERINGS: [(CompareOp, [bool; 3]); 4] = [
+    (CompareOp::Equal, [false, true, false]),
+    (CompareOp::Greater, [false, false, true]),
+    (CompareOp::Less, [true, false, false]),
+    (CompareOp::NotEqual, [true, false, true]),
 ];
 
 pub(super) async fn every_compare_decides_by_its_ordering(subject: Subject) {
@@ -59,12 +65,12 @@ pub(super) async fn every_compare_decides_by_its_ordering(subject: Subject) {
             }
         }
     }
-    assert!(!holds(&subject, &key, &Check::Absent).await);
+    assert!(!holds(&subject, &key, &KeyCheck::Absent).await);
 }
 
 pub(super) async fn compares_of_a_missing_key_see_zeros(subject: Subject) {
     for range in [KeyRange::key("missing"), KeyRange::prefix("missing/")] {
-        assert!(holds(&subject, &range, &Check::Absent).await);
+        assert!(holds(&subject, &range, &KeyCheck::Absent).await);
         for (ordering, [when_less, when_equal, _]) in ORDERINGS {
             let [create, modified, lease, version, value] = checks(ordering, 0, 0, 0, "");
             for check in [create, modified, lease, version] {
@@ -84,14 +90,14 @@ pub(super) async fn compares_of_a_range_hold_for_every_key(subject: Subject) {
     for (key, value) in [("r/a", "1"), ("r/b", "1"), ("r/c", "2"), ("s", "9")] {
         subject.put(key, value).await;
     }
-    let equal = |value: &str| Check::Value(Ordering::Equal, value.into());
+    let equal = |value: &str| KeyCheck::Value(CompareOp::Equal, value.into());
     let span = |end: &str| KeyRange::Span("r/".into(), end.into());
     assert!(holds(&subject, &span("r/c"), &equal("1")).await, "the end is exclusive");
     assert!(!holds(&subject, &KeyRange::prefix("r/"), &equal("1")).await);
-    let less = Check::Value(Ordering::Less, "3".into());
+    let less = KeyCheck::Value(CompareOp::Less, "3".into());
     assert!(holds(&subject, &KeyRange::prefix("r/"), &less).await);
     assert!(!holds(&subject, &KeyRange::From("r/".into()), &less).await);
-    assert!(!holds(&subject, &KeyRange::prefix("r/"), &Check::Absent).await);
+    assert!(!holds(&subject, &KeyRange::prefix("r/"), &KeyCheck::Absent).await);
 }
 
 pub(super) async fn a_failed_compare_runs_the_other_branch(subject: Subject) {
@@ -100,11 +106,11 @@ pub(super) async fn a_failed_compare_runs_the_other_branch(subject: Subject) {
         then: vec![put("branch", "then")],
         otherwise: vec![put("branch", "otherwise"), put("more", "otherwise")],
     };
-    let absent = when(KeyRange::key("branch"), Check::Absent);
+    let absent = when(KeyRange::key("branch"), KeyCheck::Absent);
     let first = subject.txn(txn(vec![absent.clone()])).await;
     assert!(first.succeeded && first.responses.len() == 1);
     assert_eq!(subject.value("branch").await.as_deref(), Some("then"));
-    let holding = when(KeyRange::key("more"), Check::Absent);
+    let holding = when(KeyRange::key("more"), KeyCheck::Absent);
     let second = subject.txn(txn(vec![holding, absent])).await;
     assert!(!second.succeeded && second.responses.len() == 2);
     assert_eq!(subject.value("branch").await.as_deref(), Some("otherwise"));
@@ -114,7 +120,7 @@ pub(super) async fn a_failed_compare_runs_the_other_branch(subject: Subject) {
 /// before its first write; reads see the writes before them.
 pub(super) async fn a_nested_txn_compares_the_state_before_and_reads_its_writes(subject: Subject) {
     let inner = Txn {
-        compares: vec![when(KeyRange::key("a"), Check::Absent)],
+        compares: vec![when(KeyRange::key("a"), KeyCheck::Absent)],
         then: vec![put("b", "inner"), Op::Range(request(KeyRange::all()))],
         otherwise: vec![],
     };
@@ -187,7 +193,7 @@ pub(super) async fn keeping_needs_a_key(subject: Subject) {
 
 pub(super) async fn keeping_leaves_value_or_lease(subject: Subject) {
     subject.store.lease_grant(Some(LEASE), Duration::from_secs(600)).await.expect("new");
-    let attach = LeaseChange::Set(Attach { lease: LEASE, on_expiry: OnExpiry::Delete });
+    let attach = LeaseChange::Set(LeaseAttachment { lease: LEASE, on_expiry: OnExpiry::Delete });
     let put = |value, lease| Op::Put(Put { value, lease, ..Put::new(SYNOD, "key", "") });
     subject.write(vec![put(ValueChange::Set("one".into()), attach)]).await;
     subject.write(vec![put(ValueChange::Set("two".into()), LeaseChange::Keep)]).await;
@@ -232,7 +238,7 @@ pub(super) async fn revisions_strictly_increase_and_reads_do_not_advance_them(su
         assert!(now > last, "{now} follows {last}");
         last = now;
         let nothing = Txn {
-            compares: vec![when(KeyRange::all(), Check::Version(Ordering::Equal, 404))],
+            compares: vec![when(KeyRange::all(), KeyCheck::Version(CompareOp::Equal, 404))],
             then: vec![put("never", "written")],
             otherwise: vec![Op::Range(request(KeyRange::all())), delete(KeyRange::key("missing"))],
         };
@@ -283,7 +289,7 @@ async fn increment(subject: &Subject) {
         let now = subject.get("counter").await;
         let count = now.as_ref().map_or(0, |kv| text(&kv.value).parse::<u64>().expect("digits"));
         let revision = now.map_or(Revision::ZERO, |kv| kv.mod_revision);
-        let unchanged = Check::ModRevision(Ordering::Equal, revision);
+        let unchanged = KeyCheck::ModRevision(CompareOp::Equal, revision);
         let swap = Txn::new(vec![put("counter", &(count + 1).to_string())])
             .when(when(KeyRange::key("counter"), unchanged));
         let done = subject.txn(swap).await;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use synod_keyspace::{Command, Origin, Outcome};
+use synod_keyspace::{Command, CommandOutcome, RequestOrigin};
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, LeaseId, LeaseStatus, Op,
-    Pick, RangeRequest, RangeResponse, RecordsRequest, RecordsResponse, Revision, Stats, Store,
-    Txn, TxnResponse, Watch, WatchRequest,
+    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId,
+    LeaseStatus, Op, RangeRequest, RangeResponse, RecordSelector, RecordsRequest, RecordsResponse,
+    Revision, Store, Txn, TxnResponse, Watch, WatchRequest,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::yield_now;
@@ -105,9 +105,9 @@ impl Store for FaultyStore {
 
     fn apply_once(
         &self,
-        origin: Origin,
+        origin: RequestOrigin,
         command: Command,
-    ) -> BoxFuture<'_, Result<Outcome, Error>> {
+    ) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
         self.write(async move { self.inner.apply_once(origin, command).await })
     }
 
@@ -139,10 +139,11 @@ impl Store for FaultyStore {
         consistency: Consistency,
     ) -> BoxFuture<'_, Result<RecordsResponse, Error>> {
         self.read(async move {
-            if let Pick::After(after) = request.pick {
+            if let RecordSelector::After(after) = request.pick {
                 let mut blocked = self.records_blocked_before.subscribe();
                 blocked.wait_for(|blocked| *blocked <= after).await.expect("self has a sender");
-                request.pick = Pick::After(after.max(self.faults().records_hidden_through));
+                request.pick =
+                    RecordSelector::After(after.max(self.faults().records_hidden_through));
             }
             self.inner.records(request, consistency).await
         })
@@ -156,7 +157,7 @@ impl Store for FaultyStore {
         self.inner.create_keyspace(name, quota_bytes)
     }
 
-    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<Stats, Error>> {
+    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
         self.inner.stats(keyspace)
     }
 

@@ -12,8 +12,8 @@ use futures_util::future::try_join_all;
 use synod_events::{Event, waiting};
 use synod_rest::{Problem, ProblemKind};
 use synod_store::{
-    Append, Appended, Bytes, Consistency, Pick, Position, Record, RecordsRequest, RecordsResponse,
-    Revision,
+    Append, Bytes, Consistency, Position, RecordSelector, RecordsRequest, RecordsResponse,
+    Revision, StoredRecord, StreamRecord,
 };
 
 use super::commit::{Commit, Failure, REQUEST, is_mark};
@@ -94,7 +94,7 @@ struct Known {
 async fn known(
     api: &AppApi,
     whose: &Whose,
-    events: &[(&Bytes, &Record)],
+    events: &[(&Bytes, &StreamRecord)],
 ) -> Result<Vec<Option<Known>>, Failure> {
     let places = places(api, whose, events).await?;
     let known = events.iter().zip(places).map(async |((stream, record), place)| {
@@ -119,8 +119,8 @@ pub(super) fn check_names<'a>(
     for ((stream, record), is_later) in
         now.chain(events_of(later).into_iter().map(|event| (event, true)))
     {
-        let same = known.insert(&record.once, (stream, record));
-        if same.is_some_and(|(other, before): (&Bytes, &Record)| {
+        let same = known.insert(&record.dedup_key, (stream, record));
+        if same.is_some_and(|(other, before): (&Bytes, &StreamRecord)| {
             is_later || !is_same(stream, record, other, before)
         }) {
             let detail = format!("two events of the request have {}: {REMEDY}", name_of(record));
@@ -166,15 +166,19 @@ pub(super) async fn check_waiting(
 }
 
 /// The event with a record's name that is to come.
-async fn to_come(api: &AppApi, whose: &Whose, record: &Record) -> Result<Option<Event>, Failure> {
-    let once = String::from_utf8_lossy(record.once.as_deref().unwrap_or_default());
+async fn to_come(
+    api: &AppApi,
+    whose: &Whose,
+    record: &StreamRecord,
+) -> Result<Option<Event>, Failure> {
+    let once = String::from_utf8_lossy(record.dedup_key.as_deref().unwrap_or_default());
     let (source, id) = once.split_once('\0').unwrap_or_default();
     let found = waiting(api.store(), whose.keyspace, source, id).await;
     let found = found.map_err(|error| Failure::Problem(whose.refused(error)))?;
     Ok(found.and_then(|found| Event::from_json(&found.value).ok()))
 }
 
-fn taken_by_later(record: &Record) -> Failure {
+fn taken_by_later(record: &StreamRecord) -> Failure {
     let detail = format!(
         "another event with {} is to come, and nothing was done: cancel it, or {REMEDY}",
         name_of(record)
@@ -184,7 +188,7 @@ fn taken_by_later(record: &Record) -> Failure {
 
 const REMEDY: &str = "give each event an `id` of its own, such as a UUID";
 
-fn taken(record: &Record, position: Position) -> Failure {
+fn taken(record: &StreamRecord, position: Position) -> Failure {
     let detail = format!(
         "another event has {} already, at position {position}, and nothing was done: {REMEDY}",
         name_of(record)
@@ -195,14 +199,16 @@ fn taken(record: &Record, position: Position) -> Failure {
 }
 
 /// An event's source and id, as people read them.
-fn name_of(record: &Record) -> String {
-    let once = String::from_utf8_lossy(record.once.as_deref().unwrap_or_default());
+fn name_of(record: &StreamRecord) -> String {
+    let once = String::from_utf8_lossy(record.dedup_key.as_deref().unwrap_or_default());
     let (source, id) = once.split_once('\0').unwrap_or_default();
     format!("source {source:?} and id {id:?}")
 }
 
 /// Events with their streams.
-fn events_of<'a>(appends: impl IntoIterator<Item = &'a Append>) -> Vec<(&'a Bytes, &'a Record)> {
+fn events_of<'a>(
+    appends: impl IntoIterator<Item = &'a Append>,
+) -> Vec<(&'a Bytes, &'a StreamRecord)> {
     let events = appends.into_iter().flat_map(|Append { stream, records, .. }| {
         records.iter().map(move |record| (stream, record))
     });
@@ -210,7 +216,7 @@ fn events_of<'a>(appends: impl IntoIterator<Item = &'a Append>) -> Vec<(&'a Byte
 }
 
 /// Whether a stored event is the one that is sent.
-fn is_same(stream: &[u8], record: &Record, stored_in: &[u8], stored: &Record) -> bool {
+fn is_same(stream: &[u8], record: &StreamRecord, stored_in: &[u8], stored: &StreamRecord) -> bool {
     stream == stored_in && record.kind == stored.kind && is_same_body(&record.body, &stored.body)
 }
 
@@ -231,16 +237,16 @@ fn is_same_body(sent: &[u8], stored: &[u8]) -> bool {
 async fn places(
     api: &AppApi,
     whose: &Whose,
-    events: &[(&Bytes, &Record)],
+    events: &[(&Bytes, &StreamRecord)],
 ) -> Result<Vec<Option<Position>>, Failure> {
-    let names: Vec<_> = events.iter().map(|(_, record)| record.once.clone()).collect();
+    let names: Vec<_> = events.iter().map(|(_, record)| record.dedup_key.clone()).collect();
     let found = lookup::positions(&|txn| api.store().txn(txn), whose.keyspace, &names).await;
     found.map_err(|error| Failure::Problem(whose.refused(error)))
 }
 
 /// Whether a mark says that a request was done, and not that a message was taken.
-fn is_of_request(mark: &Record) -> bool {
-    mark.once.as_deref().is_some_and(|once| once.starts_with(REQUEST.as_bytes()))
+fn is_of_request(mark: &StreamRecord) -> bool {
+    mark.dedup_key.as_deref().is_some_and(|once| once.starts_with(REQUEST.as_bytes()))
 }
 
 /// The record at a position, unless it is kept no longer.
@@ -248,8 +254,8 @@ async fn read_one(
     api: &AppApi,
     whose: &Whose,
     position: Position,
-) -> Result<Option<Arc<Appended>>, Failure> {
-    match read(api, whose, Pick::Back(position), 1).await {
+) -> Result<Option<Arc<StoredRecord>>, Failure> {
+    match read(api, whose, RecordSelector::BackwardFrom(position), 1).await {
         Err(Failure::Problem(problem)) if problem.kind == ProblemKind::EventsGone => Ok(None),
         page => Ok(page?.records.first().cloned()),
     }
@@ -259,13 +265,13 @@ async fn read_one(
 async fn before(
     api: &AppApi,
     whose: &Whose,
-    mark: &Appended,
+    mark: &StoredRecord,
     count: usize,
 ) -> Result<Places, Failure> {
     let mut after = Position::new(mark.position.get().saturating_sub(count as u64 + 1));
     let (mut positions, mut revision) = (Vec::new(), None);
     while after.next() < mark.position {
-        let page = match read(api, whose, Pick::After(after), PAGE_BYTES).await {
+        let page = match read(api, whose, RecordSelector::After(after), PAGE_BYTES).await {
             Err(Failure::Problem(problem)) if problem.kind == ProblemKind::EventsGone => break,
             page => page?,
         };
@@ -284,7 +290,7 @@ async fn before(
 async fn read(
     api: &AppApi,
     whose: &Whose,
-    pick: Pick,
+    pick: RecordSelector,
     bytes_max: usize,
 ) -> Result<RecordsResponse, Failure> {
     let (keyspace, wait) = (whose.keyspace, Duration::ZERO);

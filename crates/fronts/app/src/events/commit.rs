@@ -9,10 +9,11 @@
 
 use http::HeaderMap;
 use synod_events::{Event, indexed, last_position, none_waits, not_before_ms, note, timer};
-use synod_keyspace::{Command, Error as Refused, Limits, OPS_MAX};
+use synod_keyspace::{Command, Error as Refused, OPS_MAX, RequestLimits};
 use synod_rest::{Problem, ProblemKind};
 use synod_store::{
-    Append, Bytes, Compare, Error as StoreError, Expect, Op, OpResponse, Record, Txn, TxnResponse,
+    Append, AppendCondition, Bytes, Compare, Error as StoreError, Op, OpResponse, StreamRecord,
+    Txn, TxnResponse,
 };
 
 use super::again::{self, Found, Places};
@@ -97,7 +98,7 @@ impl Commit {
         &mut self,
         whose: &Whose,
         event: &Event,
-        expect: Expect,
+        expect: AppendCondition,
     ) -> Result<(), Problem> {
         let due_ms = not_before_ms(event).map_err(|text| {
             let detail = format!(
@@ -124,19 +125,19 @@ impl Commit {
         if let Some(due_ms) = due_ms {
             // What would be refused then is refused now.
             let append = Append::new(whose.keyspace, stream, vec![record]);
-            let checked =
-                Command::Txn(Txn::new(vec![Op::Append(append.clone())])).check(&Limits::default());
+            let checked = Command::Txn(Txn::new(vec![Op::Append(append.clone())]))
+                .check(&RequestLimits::default());
             checked.map_err(|refused| whose.refused(refused.into()))?;
             let timer = indexed(timer(whose.keyspace, due_ms, event), self.later.len());
             self.later.push((append, [note(&timer), timer].map(Op::Put)));
-            if expect != Expect::Any {
+            if expect != AppendCondition::Any {
                 self.expect(whose, event.stream(), expect);
             }
             return Ok(());
         }
         // In the order in which they came, so that their positions have it, too.
         let last = self.appends.last_mut().filter(|last| *last.stream == *stream);
-        if let (Some(last), Expect::Any) = (last, &expect) {
+        if let (Some(last), AppendCondition::Any) = (last, &expect) {
             last.records.push(record);
             return Ok(());
         }
@@ -146,7 +147,7 @@ impl Commit {
     }
 
     /// Needs something to hold of a stream, or of all.
-    pub(crate) fn expect(&mut self, whose: &Whose, stream: &str, expect: Expect) {
+    pub(crate) fn expect(&mut self, whose: &Whose, stream: &str, expect: AppendCondition) {
         let stream = Bytes::from(if stream.is_empty() { MARKS } else { stream });
         self.marks.push(Append { keyspace: whose.keyspace, stream, expect, records: Vec::new() });
     }
@@ -164,7 +165,7 @@ impl Commit {
         if self.key.is_some() {
             self.fingerprint.add_taken(by, id);
         }
-        let record = Record { body: [0_u8; 8][..].into(), ..Record::default() };
+        let record = StreamRecord { body: [0_u8; 8][..].into(), ..StreamRecord::default() };
         self.marks.push(mark(whose, format!("{TAKEN}{by}\0{id}"), record));
     }
 
@@ -270,7 +271,7 @@ impl Commit {
         // Of an event and another one of the same name that is to come, the second would be lost.
         let events = self.appends.iter().chain(self.put_off());
         let names = events.flat_map(|Append { keyspace, records, .. }| {
-            let names = records.iter().filter_map(|record| record.once.as_deref());
+            let names = records.iter().filter_map(|record| record.dedup_key.as_deref());
             names.map(move |name| none_waits(*keyspace, name))
         });
         let compares = names.chain(self.compares.iter().cloned()).collect();
@@ -315,21 +316,21 @@ fn no_position(text: &str) -> Problem {
 }
 
 /// Of a kind there is one mark only.
-fn mark(whose: &Whose, once: String, record: Record) -> Append {
-    let records = vec![Record { once: Some(once.into()), ..record }];
+fn mark(whose: &Whose, once: String, record: StreamRecord) -> Append {
+    let records = vec![StreamRecord { dedup_key: Some(once.into()), ..record }];
     let (keyspace, stream) = (whose.keyspace, Bytes::from(MARKS));
-    Append { keyspace, stream, expect: Expect::New, records }
+    Append { keyspace, stream, expect: AppendCondition::New, records }
 }
 
 /// Whether this is a mark, and no condition.
 pub(super) fn is_mark(append: &Append) -> bool {
-    append.expect == Expect::New
+    append.expect == AppendCondition::New
 }
 
 /// Refuses events that are there already. What else the append expected is returned as a condition of its own.
 fn make_new(append: &mut Append) -> Option<Append> {
-    let expect = std::mem::replace(&mut append.expect, Expect::New);
-    if expect == Expect::Any {
+    let expect = std::mem::replace(&mut append.expect, AppendCondition::New);
+    if expect == AppendCondition::Any {
         return None;
     }
     let (keyspace, stream) = (append.keyspace, append.stream.clone());

@@ -8,7 +8,7 @@
 
 use synod_base::checksum;
 use synod_events::{Event, json_digest};
-use synod_store::{Bytes, DeleteRange, KeyRange, Op, Put, Record, ValueChange};
+use synod_store::{Bytes, DeleteRange, KeyRange, Op, Put, StreamRecord, ValueChange};
 
 #[derive(Default)]
 pub(super) struct Fingerprint {
@@ -48,13 +48,13 @@ impl Fingerprint {
     }
 
     /// Returns the content of the request's mark.
-    pub(super) fn to_record(&self) -> Record {
+    pub(super) fn to_record(&self) -> StreamRecord {
         let body = self.legacy.to_le_bytes()[..].into();
-        Record { body, tags: vec![self.tag()], ..Record::default() }
+        StreamRecord { body, tags: vec![self.tag()], ..StreamRecord::default() }
     }
 
     /// Returns whether a stored mark belongs to the same request.
-    pub(super) fn matches(&self, mark: &Record) -> bool {
+    pub(super) fn matches(&self, mark: &StreamRecord) -> bool {
         match mark.tags.first() {
             Some(tag) => *tag == self.tag(),
             None => *mark.body == self.legacy.to_le_bytes(),

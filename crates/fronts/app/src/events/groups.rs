@@ -12,7 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use synod_events::none_waits;
 use synod_store::{
-    Append, Bytes, Error, Expect, KeyspaceId, Op, OpResponse, Position, Record, Store, Txn,
+    Append, AppendCondition, Bytes, Error, KeyspaceId, Op, OpResponse, Position, Store,
+    StreamRecord, Txn,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -81,8 +82,9 @@ fn close(first: Member, mut others: mpsc::Receiver<Member>) -> Vec<Member> {
 async fn commit(store: &dyn Store, members: Vec<Member>) {
     let waits = |append: &Append| Some(none_waits(append.keyspace, name(append)?));
     let compares = members.iter().filter_map(|member| waits(&member.append)).collect();
-    let new =
-        |Member { append, answer }| (Op::Append(Append { expect: Expect::New, ..append }), answer);
+    let new = |Member { append, answer }| {
+        (Op::Append(Append { expect: AppendCondition::New, ..append }), answer)
+    };
     let (then, answers): (Vec<_>, Vec<_>) = members.into_iter().map(new).unzip();
     match store.txn(Txn { compares, then, otherwise: Vec::new() }).await {
         Ok(done) if done.succeeded => {
@@ -100,7 +102,7 @@ async fn commit(store: &dyn Store, members: Vec<Member>) {
 
 /// Source and id of its event.
 fn name(append: &Append) -> Option<&Bytes> {
-    append.records.first().and_then(|Record { once, .. }| once.as_ref())
+    append.records.first().and_then(|StreamRecord { dedup_key: once, .. }| once.as_ref())
 }
 
 #[cfg(test)]
@@ -112,7 +114,11 @@ mod tests {
     use super::*;
 
     fn event(name: &str) -> Append {
-        Append::new(SYNOD, "s", vec![Record { once: Some(name.into()), ..Record::default() }])
+        Append::new(
+            SYNOD,
+            "s",
+            vec![StreamRecord { dedup_key: Some(name.into()), ..StreamRecord::default() }],
+        )
     }
 
     /// Where events are that come at the same moment.

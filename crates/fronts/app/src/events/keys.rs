@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_rest::{Json, Params, Problem, ProblemKind, RawBody};
 use synod_store::{
-    Check, Compare, Consistency, DeleteRange, KeyRange, KeyValue, Op, Ordering, Put, RangeRequest,
-    Revision, Txn,
+    Compare, CompareOp, Consistency, DeleteRange, KeyCheck, KeyRange, KeyValue, Op, Put,
+    RangeRequest, Revision, Txn,
 };
 
 use crate::state::AppApi;
@@ -33,8 +33,8 @@ pub(super) fn place(key: &str) -> String {
 /// That a key has this revision; zero for one that is not there.
 pub(super) fn compare(whose: &Whose, key: &str, revision: u64) -> Compare {
     let check = match revision {
-        0 => Check::Absent,
-        revision => Check::ModRevision(Ordering::Equal, Revision::new(revision)),
+        0 => KeyCheck::Absent,
+        revision => KeyCheck::ModRevision(CompareOp::Equal, Revision::new(revision)),
     };
     Compare { keyspace: whose.keyspace, range: KeyRange::key(place(key)), check }
 }

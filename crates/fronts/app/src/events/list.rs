@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_events::json_of;
-use synod_store::Appended;
+use synod_store::StoredRecord;
 
 /// What the store adds to an event at most, about.
 const ADDED_BYTES: usize = 96;
@@ -17,7 +17,7 @@ impl List {
     }
 
     /// Adds events. Room is made at once for `more` like them, up to `bytes_max`.
-    pub(super) fn add(&mut self, events: &[Arc<Appended>], more: usize, bytes_max: usize) {
+    pub(super) fn add(&mut self, events: &[Arc<StoredRecord>], more: usize, bytes_max: usize) {
         let body = &mut self.0;
         let bytes: usize = events.iter().map(|event| event.record.body.len() + ADDED_BYTES).sum();
         if body.capacity() < body.len() + bytes {

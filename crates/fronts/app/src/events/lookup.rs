@@ -8,8 +8,8 @@ use std::ops::Range;
 use futures_util::future::try_join_all;
 use synod_keyspace::Error as Refused;
 use synod_store::{
-    Append, BoxFuture, Bytes, Error, Expect, KeyspaceId, Op, OpResponse, Position, Record,
-    Revision, Txn, TxnResponse,
+    Append, AppendCondition, BoxFuture, Bytes, Error, KeyspaceId, Op, OpResponse, Position,
+    Revision, StreamRecord, Txn, TxnResponse,
 };
 
 use super::commit::MARKS;
@@ -19,7 +19,7 @@ const FANOUT: usize = 16;
 /// Concurrent transactions share disk syncs.
 const CONCURRENCY: usize = 256;
 /// No stream has this revision. The store skips the check only for an append whose records are all stored.
-const IMPOSSIBLE: Expect = Expect::Revision(Revision::new(u64::MAX));
+const IMPOSSIBLE: AppendCondition = AppendCondition::Revision(Revision::new(u64::MAX));
 
 /// Runs a transaction in the store.
 type Run<'a> = dyn Fn(Txn) -> BoxFuture<'a, Result<TxnResponse, Error>> + Sync + 'a;
@@ -69,7 +69,9 @@ async fn probe(
     names: &[Option<Bytes>],
 ) -> Result<Stored, Error> {
     let append = |expect, names: &[Option<Bytes>]| {
-        let records = names.iter().map(|name| Record { once: name.clone(), ..Record::default() });
+        let records = names
+            .iter()
+            .map(|name| StreamRecord { dedup_key: name.clone(), ..StreamRecord::default() });
         Op::Append(Append { expect, ..Append::new(keyspace, MARKS, records.collect()) })
     };
     match run(Txn::new(vec![append(IMPOSSIBLE, names)])).await {
@@ -86,7 +88,7 @@ async fn probe(
         Err(error) => return Err(error),
     }
     // The store reports the first check that fails, and the second append always fails.
-    match run(Txn::new(vec![append(Expect::New, names), append(IMPOSSIBLE, &[])])).await {
+    match run(Txn::new(vec![append(AppendCondition::New, names), append(IMPOSSIBLE, &[])])).await {
         Err(Error::Refused(Refused::RecordExists { .. })) => Ok(Stored::Some),
         Err(Error::Refused(Refused::RecordsFull { .. } | Refused::StreamRevision { .. })) => {
             Ok(Stored::None)
@@ -118,7 +120,8 @@ mod tests {
         let names: Vec<_> = (0..140).map(|n| Some(Bytes::from(n.to_string()))).collect();
         let (mut expected, mut last) = (vec![None; names.len()], Position::ZERO);
         for index in (0..names.len()).rev().filter(|index| is_stored(*index)) {
-            let record = Record { once: names[index].clone(), ..Record::default() };
+            let record =
+                StreamRecord { dedup_key: names[index].clone(), ..StreamRecord::default() };
             store
                 .txn(Txn::new(vec![Op::Append(Append::new(SYNOD, "s", vec![record]))]))
                 .await

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use synod_api::{EventPositions, PublishResult};
 use synod_events::{Event, Message};
 use synod_rest::{Json, Params, Problem, ProblemKind, RawBody};
-use synod_store::{Expect, Revision};
+use synod_store::{AppendCondition, Revision};
 
 use super::commit::{Commit, Done, Failure, check_count};
 use super::groups::Groups;
@@ -26,7 +26,7 @@ pub(crate) async fn publish(
     check_no_condition(&uri)?;
     let (events, is_batch) = read(&whose, &headers, &body)?;
     let commit = Commit::new(&headers)?;
-    let done = append(&api, &whose, commit, &events, Expect::Any).await?;
+    let done = append(&api, &whose, commit, &events, AppendCondition::Any).await?;
     Ok(Json(PublishResult { revision: None, ..answer(done, is_batch) }))
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn publish_one(
     event: &Event,
 ) -> Result<PublishResult, Problem> {
     let mut commit = Commit::default();
-    commit.append(whose, event, Expect::Any)?;
+    commit.append(whose, event, AppendCondition::Any)?;
     if let Some(append) = commit.into_single()
         && let Some(position) = groups.append(api.store(), append).await?
     {
@@ -59,7 +59,7 @@ pub(super) async fn publish_one(
         return Ok(PublishResult { places, revision: None, duplicate: false });
     }
     let events = std::slice::from_ref(event);
-    let done = append(api, whose, Commit::default(), events, Expect::Any).await?;
+    let done = append(api, whose, Commit::default(), events, AppendCondition::Any).await?;
     Ok(PublishResult { revision: None, ..answer(done, false) })
 }
 
@@ -80,10 +80,10 @@ pub(crate) struct Condition {
 }
 
 impl Condition {
-    fn expect(self) -> Result<Expect, Problem> {
+    fn expect(self) -> Result<AppendCondition, Problem> {
         match (self.revision, self.if_none) {
-            (None, None) => Ok(Expect::Any),
-            (Some(revision), None) => Ok(Expect::Revision(Revision::new(revision))),
+            (None, None) => Ok(AppendCondition::Any),
+            (Some(revision), None) => Ok(AppendCondition::Revision(Revision::new(revision))),
             (None, Some(text)) => match serde_json::from_str::<NoneCame>(&text) {
                 Ok(none) => none.expect(),
                 Err(error) => Err(Problem::new(
@@ -158,10 +158,10 @@ async fn append(
     whose: &Whose,
     mut commit: Commit,
     events: &[Event],
-    mut expect: Expect,
+    mut expect: AppendCondition,
 ) -> Result<Done, Problem> {
     for event in events {
-        commit.append(whose, event, std::mem::replace(&mut expect, Expect::Any))?;
+        commit.append(whose, event, std::mem::replace(&mut expect, AppendCondition::Any))?;
     }
     commit.run(api, whose).await.map_err(|failure| match failure {
         Failure::Problem(problem) => problem,

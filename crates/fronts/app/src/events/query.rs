@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use synod_events::Types;
 use synod_rest::{Problem, ProblemKind};
-use synod_store::{Appended, Bytes, Criterion, Expect, Position, Query};
+use synod_store::{AppendCondition, Bytes, Position, RecordCriterion, RecordQuery, StoredRecord};
 
 /// The events of these types that have all these tags.
 pub(crate) struct Filter {
@@ -40,7 +40,7 @@ impl Filter {
         self.types.is_none() && self.tags.is_empty()
     }
 
-    pub(crate) fn fits(&self, Appended { record, .. }: &Appended) -> bool {
+    pub(crate) fn fits(&self, StoredRecord { record, .. }: &StoredRecord) -> bool {
         let has = |tag: &String| record.tags.iter().any(|one| **one == *tag.as_bytes());
         // What has no type is a mark and no event.
         !record.kind.is_empty()
@@ -77,7 +77,7 @@ struct Described {
 }
 
 impl NoneCame {
-    pub(crate) fn expect(self) -> Result<Expect, Problem> {
+    pub(crate) fn expect(self) -> Result<AppendCondition, Problem> {
         let types = self.any.iter().flat_map(|one| &one.types);
         if let Some(pattern) = types.into_iter().find(|one| one.ends_with('*')) {
             let detail = format!("{pattern:?} is no type: a condition names each type whole");
@@ -85,8 +85,11 @@ impl NoneCame {
         }
         let bytes = |texts: Vec<String>| texts.into_iter().map(Bytes::from).collect();
         let criterion =
-            |one: Described| Criterion { kinds: bytes(one.types), tags: bytes(one.tags) };
+            |one: Described| RecordCriterion { kinds: bytes(one.types), tags: bytes(one.tags) };
         let any = self.any.into_iter().map(criterion).collect();
-        Ok(Expect::Unmatched { query: Query { any }, after: Position::new(self.after) })
+        Ok(AppendCondition::Unmatched {
+            query: RecordQuery { any },
+            after: Position::new(self.after),
+        })
     }
 }

@@ -16,7 +16,8 @@ use synod_events::{json_of, last_position};
 use synod_keyspace::Error as Refused;
 use synod_rest::{Params, Problem, ProblemKind, WAIT_MAX, json_response, parse_wait};
 use synod_store::{
-    Appended, Bytes, Consistency, Error as StoreError, Pick, Position, RecordsRequest, Revision,
+    Bytes, Consistency, Error as StoreError, Position, RecordSelector, RecordsRequest, Revision,
+    StoredRecord,
 };
 
 use super::list::List;
@@ -90,7 +91,11 @@ pub(crate) async fn events(
 }
 
 /// Events as they come, until the client has had enough or the daemon ends.
-fn server_sent(reader: Reader, first: Vec<Arc<Appended>>, permit: impl Send + 'static) -> Response {
+fn server_sent(
+    reader: Reader,
+    first: Vec<Arc<StoredRecord>>,
+    permit: impl Send + 'static,
+) -> Response {
     let state = (reader, Some(first), permit);
     let parts = stream::unfold(state, async |(mut reader, first, permit)| {
         let found = match first {
@@ -137,7 +142,7 @@ pub(crate) async fn event(
     whose: Whose,
     Path(At { position }): Path<At>,
 ) -> Result<Response, Problem> {
-    let pick = Pick::Back(Position::new(position));
+    let pick = RecordSelector::BackwardFrom(Position::new(position));
     let request =
         RecordsRequest { keyspace: whose.keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
     let found = match api.store().records(request, Consistency::Linearizable).await {
@@ -193,15 +198,18 @@ pub(crate) async fn stream_of(
         let found = api.store().records(request, Consistency::Linearizable).await;
         found.map_err(|error| whose.refused(error))
     };
-    let forwards = |after| Pick::Stream { stream: name.clone(), after: Revision::new(after) };
+    let forwards =
+        |after| RecordSelector::Stream { stream: name.clone(), after: Revision::new(after) };
     let mut pick = match part.before {
         _ if !part.backwards => Some(forwards(part.after.unwrap_or_default())),
-        None => Some(Pick::Last(name.clone())),
+        None => Some(RecordSelector::Last(name.clone())),
         Some(0 | 1) => None,
         Some(before) => match read(forwards(before - 2), 1).await?.records.first() {
-            Some(last) if last.revision.get() < before => Some(Pick::Back(last.position)),
+            Some(last) if last.revision.get() < before => {
+                Some(RecordSelector::BackwardFrom(last.position))
+            }
             Some(_) => None,
-            None => Some(Pick::Last(name.clone())),
+            None => Some(RecordSelector::Last(name.clone())),
         },
     };
     let (mut found, mut bytes, mut known) = (Vec::new(), 0, Position::ZERO);
@@ -224,8 +232,12 @@ pub(crate) async fn stream_of(
             found.push(record);
         }
         if !is_end && found.len() < limit && bytes < ANSWER_BYTES {
-            let last = found.last().map_or(0, |last: &Arc<Appended>| last.revision.get());
-            pick = Some(if part.backwards { Pick::Back(page.next) } else { forwards(last) });
+            let last = found.last().map_or(0, |last: &Arc<StoredRecord>| last.revision.get());
+            pick = Some(if part.backwards {
+                RecordSelector::BackwardFrom(page.next)
+            } else {
+                forwards(last)
+            });
         } else if !is_end && !part.backwards {
             // There may be more of it, which was not read.
             known = found.last().map_or(Position::ZERO, |last| last.position);

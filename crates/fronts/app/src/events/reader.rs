@@ -9,7 +9,8 @@ use futures_util::future::maybe_done;
 use synod_keyspace::Error as Refused;
 use synod_rest::Problem;
 use synod_store::{
-    Appended, Consistency, Error as StoreError, Pick, Position, RecordsRequest, together,
+    Consistency, Error as StoreError, Position, RecordSelector, RecordsRequest, StoredRecord,
+    together,
 };
 use tokio::time::Instant;
 
@@ -71,7 +72,8 @@ impl Reader {
         if !self.filter.fits_all() {
             return None;
         }
-        let (keyspace, pick) = (self.whose.keyspace, Pick::Back(self.after.next()));
+        let (keyspace, pick) =
+            (self.whose.keyspace, RecordSelector::BackwardFrom(self.after.next()));
         let first = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
         let is_kept =
             async { self.api.store().records(first, Consistency::Linearizable).await.is_ok() };
@@ -83,7 +85,7 @@ impl Reader {
         &mut self,
         limit: usize,
         wait: Duration,
-    ) -> Result<Vec<Arc<Appended>>, Problem> {
+    ) -> Result<Vec<Arc<StoredRecord>>, Problem> {
         let mut found = Vec::new();
         self.read(limit, wait, |events, _| found.extend(events)).await?;
         Ok(found)
@@ -94,7 +96,7 @@ impl Reader {
         &mut self,
         limit: usize,
         wait: Duration,
-        mut take: impl FnMut(Vec<Arc<Appended>>, usize),
+        mut take: impl FnMut(Vec<Arc<StoredRecord>>, usize),
     ) -> Result<usize, Problem> {
         let (ends, mut bytes, mut count, mut part) = (Instant::now() + wait, 0, 0, Vec::new());
         'pages: for _ in 0..PAGES_MAX {
@@ -104,7 +106,7 @@ impl Reader {
             let left = ends.saturating_duration_since(Instant::now());
             let request = RecordsRequest {
                 keyspace: self.whose.keyspace,
-                pick: Pick::After(self.after),
+                pick: RecordSelector::After(self.after),
                 bytes_max: PAGE_BYTES,
                 wait: if count == 0 { left } else { Duration::ZERO },
             };
@@ -121,7 +123,7 @@ impl Reader {
             }
             let page = match page.take_output().expect("it was waited for") {
                 // The start is where there is something.
-                Err(StoreError::Refused(Refused::RecordsGone { oldest }))
+                Err(StoreError::Refused(Refused::RecordsDropped { oldest }))
                     if self.after == Position::ZERO && oldest > Position::new(1) =>
                 {
                     self.after = Position::new(oldest.get() - 1);

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_events::{Event, time_ms};
 use synod_rest::{Body, Json, Problem, ProblemKind};
-use synod_store::{DeleteRange, Expect, KeyRange, Op, Put, Revision};
+use synod_store::{AppendCondition, DeleteRange, KeyRange, Op, Put, Revision};
 
 use super::commit::{Commit, Failure, check_count};
 use super::keys;
@@ -137,14 +137,18 @@ pub(crate) async fn run(
                 return Err(Problem::new(ProblemKind::InvalidBody, detail));
             }
             Condition::Stream(StreamAt { stream, revision }) => {
-                commit.expect(&whose, &stream, Expect::Revision(Revision::new(revision)));
+                commit.expect(&whose, &stream, AppendCondition::Revision(Revision::new(revision)));
             }
         }
     }
     for step in ops {
         match step {
             Step::Append(event) => {
-                commit.append(&whose, &Event::from_json(event.get().as_bytes())?, Expect::Any)?;
+                commit.append(
+                    &whose,
+                    &Event::from_json(event.get().as_bytes())?,
+                    AppendCondition::Any,
+                )?;
             }
             Step::Delete(Key { key }) => {
                 let range = KeyRange::key(keys::place(&key));
@@ -162,7 +166,7 @@ pub(crate) async fn run(
                     return Err(Problem::new(ProblemKind::InvalidBody, detail));
                 }
                 let event = Event::from_json(event.get().as_bytes())?.with("notbefore", at)?;
-                commit.append(&whose, &event, Expect::Any)?;
+                commit.append(&whose, &event, AppendCondition::Any)?;
             }
         }
     }

@@ -11,7 +11,8 @@ use synod_events::{
 };
 use synod_keyspace::Error as Refused;
 use synod_store::{
-    Appended, Consistency, KeyspaceId, Pick, Position, RecordsRequest, RecordsResponse,
+    Consistency, KeyspaceId, Position, RecordSelector, RecordsRequest, RecordsResponse,
+    StoredRecord,
 };
 use synod_text::truncate;
 
@@ -102,7 +103,7 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
         let before = records
             .iter()
             .find(|one| one.position.get() == oldest.position)
-            .map(|one| one.before.get());
+            .map(|one| one.prev_position.get());
         next = if frame.get("stream").is_some() {
             before.unwrap_or_default()
         } else {
@@ -170,12 +171,12 @@ async fn read(
     frame: &Frame,
     keyspace: KeyspaceId,
     last: u64,
-) -> Result<(Vec<Arc<Appended>>, u64), Trouble> {
+) -> Result<(Vec<Arc<StoredRecord>>, u64), Trouble> {
     let from = frame.number("from")?.map(|from| from.clamp(1, last.max(1)));
     if let Some(stream) = frame.get("stream") {
         let pick = from.map_or_else(
-            || Pick::Last(stream.to_owned().into()),
-            |from| Pick::Back(Position::new(from)),
+            || RecordSelector::Last(stream.to_owned().into()),
+            |from| RecordSelector::BackwardFrom(Position::new(from)),
         );
         return match read_page(console, keyspace, pick, 256 << 10).await {
             Ok(answer) => Ok((answer.records, answer.next.get())),
@@ -201,7 +202,7 @@ async fn read(
 async fn read_page(
     console: &Console,
     keyspace: KeyspaceId,
-    pick: Pick,
+    pick: RecordSelector,
     bytes_max: usize,
 ) -> Result<RecordsResponse, synod_store::Error> {
     let request = RecordsRequest { keyspace, pick, bytes_max, wait: Duration::ZERO };
@@ -214,12 +215,17 @@ async fn read_window(
     keyspace: KeyspaceId,
     from: u64,
     count: u64,
-) -> Result<(Vec<Arc<Appended>>, u64), Trouble> {
+) -> Result<(Vec<Arc<StoredRecord>>, u64), Trouble> {
     let (mut after, mut next) = (from.saturating_sub(count), from.saturating_sub(count));
-    let (mut records, mut bytes) = (Vec::<Arc<Appended>>::new(), 0);
+    let (mut records, mut bytes) = (Vec::<Arc<StoredRecord>>::new(), 0);
     while after < from {
-        let answer = match read_page(console, keyspace, Pick::After(Position::new(after)), 64 << 10)
-            .await
+        let answer = match read_page(
+            console,
+            keyspace,
+            RecordSelector::After(Position::new(after)),
+            64 << 10,
+        )
+        .await
         {
             Ok(answer) => answer,
             Err(error) => {
@@ -247,12 +253,12 @@ async fn read_window(
 /// The oldest position that is kept, if the store says that an older one was asked for.
 fn is_gone(error: &synod_store::Error) -> Option<u64> {
     match error {
-        synod_store::Error::Refused(Refused::RecordsGone { oldest }) => Some(oldest.get()),
+        synod_store::Error::Refused(Refused::RecordsDropped { oldest }) => Some(oldest.get()),
         _ => None,
     }
 }
 
-fn at(record: &Appended) -> At {
+fn at(record: &StoredRecord) -> At {
     At(record.time.as_nanos() / 1000)
 }
 
@@ -283,7 +289,7 @@ impl Subscription {
 
 impl Shown {
     /// `None` for a record that is no event.
-    fn new(record: &Appended, frame: &Frame) -> Option<Self> {
+    fn new(record: &StoredRecord, frame: &Frame) -> Option<Self> {
         let event = Event::from_record(record).ok()?;
         let whole = frame.is("position", record.position).then(|| {
             let mut json = Vec::new();

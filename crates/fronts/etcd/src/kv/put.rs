@@ -3,7 +3,8 @@
 use synod_access::{Access, KeyAccess};
 use synod_etcd_proto::etcdserverpb::{PutRequest, PutResponse};
 use synod_store::{
-    Attach, KeyRange, KeyspaceId, LeaseChange, OnExpiry, Op, OpResponse, Put, Txn, ValueChange,
+    KeyRange, KeyspaceId, LeaseAttachment, LeaseChange, OnExpiry, Op, OpResponse, Put, Txn,
+    ValueChange,
 };
 
 use crate::call::{Call, Shared};
@@ -70,7 +71,7 @@ pub(super) fn stored(request: &PutRequest, keyspace: KeyspaceId) -> Put {
         },
         lease: match lease(request.lease) {
             _ if request.ignore_lease => LeaseChange::Keep,
-            Some(lease) => LeaseChange::Set(Attach { lease, on_expiry: OnExpiry::Delete }),
+            Some(lease) => LeaseChange::Set(LeaseAttachment { lease, on_expiry: OnExpiry::Delete }),
             None => LeaseChange::Clear,
         },
         return_prev: request.prev_kv,

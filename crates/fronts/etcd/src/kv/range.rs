@@ -3,7 +3,7 @@
 use synod_access::{Access, KeyAccess};
 use synod_etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use synod_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
-use synod_store::{Consistency, KeyspaceId, Order, RevisionFilter, Sort};
+use synod_store::{Consistency, KeyspaceId, RangeSort, RevisionFilter, SortDirection};
 
 use crate::call::{Call, Shared};
 use crate::convert::{key_range, key_value, revision, signed};
@@ -72,11 +72,11 @@ fn at_most(number: i64) -> Option<synod_store::Revision> {
 }
 
 /// Only an order by key may be left out; the other targets are in ascending order then.
-fn sort(target: SortTarget, order: SortOrder) -> Option<Sort> {
+fn sort(target: SortTarget, order: SortOrder) -> Option<RangeSort> {
     let order = match order {
         SortOrder::None | SortOrder::Ascend if target == SortTarget::Key => return None,
-        SortOrder::None | SortOrder::Ascend => Order::Ascending,
-        SortOrder::Descend => Order::Descending,
+        SortOrder::None | SortOrder::Ascend => SortDirection::Ascending,
+        SortOrder::Descend => SortDirection::Descending,
     };
     let target = match target {
         SortTarget::Create => synod_store::SortTarget::CreateRevision,
@@ -85,7 +85,7 @@ fn sort(target: SortTarget, order: SortOrder) -> Option<Sort> {
         SortTarget::Value => synod_store::SortTarget::Value,
         SortTarget::Version => synod_store::SortTarget::Version,
     };
-    Some(Sort { target, order })
+    Some(RangeSort { target, order })
 }
 
 pub(super) fn answer(found: &synod_store::RangeResponse, header: ResponseHeader) -> RangeResponse {

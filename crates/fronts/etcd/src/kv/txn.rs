@@ -9,7 +9,7 @@ use synod_etcd_proto::etcdserverpb::{
     TxnResponse,
 };
 use synod_store::{
-    Check, KeyRange, KeyspaceId, Op, OpResponse, Ordering, RangeRequest, Revision, Txn,
+    CompareOp, KeyCheck, KeyRange, KeyspaceId, Op, OpResponse, RangeRequest, Revision, Txn,
 };
 
 use super::{delete_range, put, range};
@@ -145,10 +145,10 @@ fn stored_op(op: &RequestOp, keyspace: KeyspaceId) -> Option<Op> {
 /// `None` for a compare that holds whatever the state.
 fn stored_compare(compare: &Compare, keyspace: KeyspaceId) -> Option<synod_store::Compare> {
     let ordering = match CompareResult::try_from(compare.result).ok()? {
-        CompareResult::Equal => Ordering::Equal,
-        CompareResult::Greater => Ordering::Greater,
-        CompareResult::Less => Ordering::Less,
-        CompareResult::NotEqual => Ordering::NotEqual,
+        CompareResult::Equal => CompareOp::Equal,
+        CompareResult::Greater => CompareOp::Greater,
+        CompareResult::Less => CompareOp::Less,
+        CompareResult::NotEqual => CompareOp::NotEqual,
     };
     let check = match compare.target() {
         CompareTarget::Value => {
@@ -156,7 +156,7 @@ fn stored_compare(compare: &Compare, keyspace: KeyspaceId) -> Option<synod_store
                 Some(TargetUnion::Value(value)) => stored_bytes(value),
                 _ => synod_store::Bytes::default(),
             };
-            Check::Value(ordering, value)
+            KeyCheck::Value(ordering, value)
         }
         CompareTarget::Lease => {
             // An id is a name: its sign means nothing.
@@ -164,7 +164,7 @@ fn stored_compare(compare: &Compare, keyspace: KeyspaceId) -> Option<synod_store
                 Some(TargetUnion::Lease(lease)) => lease.cast_unsigned(),
                 _ => 0,
             };
-            Check::Lease(ordering, lease)
+            KeyCheck::Lease(ordering, lease)
         }
         target => {
             let wanted = match (target, &compare.target_union) {
@@ -176,23 +176,23 @@ fn stored_compare(compare: &Compare, keyspace: KeyspaceId) -> Option<synod_store
             let Ok(wanted) = u64::try_from(wanted) else {
                 // Every number is greater than a negative one.
                 return match ordering {
-                    Ordering::Greater | Ordering::NotEqual => None,
-                    Ordering::Equal | Ordering::Less => {
-                        Some(stored_check(compare, keyspace, Check::Version(Ordering::Less, 0)))
+                    CompareOp::Greater | CompareOp::NotEqual => None,
+                    CompareOp::Equal | CompareOp::Less => {
+                        Some(stored_check(compare, keyspace, KeyCheck::Version(CompareOp::Less, 0)))
                     }
                 };
             };
             match target {
-                CompareTarget::Create => Check::CreateRevision(ordering, Revision::new(wanted)),
-                CompareTarget::Mod => Check::ModRevision(ordering, Revision::new(wanted)),
-                _ => Check::Version(ordering, wanted),
+                CompareTarget::Create => KeyCheck::CreateRevision(ordering, Revision::new(wanted)),
+                CompareTarget::Mod => KeyCheck::ModRevision(ordering, Revision::new(wanted)),
+                _ => KeyCheck::Version(ordering, wanted),
             }
         }
     };
     Some(stored_check(compare, keyspace, check))
 }
 
-fn stored_check(compare: &Compare, keyspace: KeyspaceId, check: Check) -> synod_store::Compare {
+fn stored_check(compare: &Compare, keyspace: KeyspaceId, check: KeyCheck) -> synod_store::Compare {
     let range = key_range(&compare.key, &compare.range_end);
     synod_store::Compare { keyspace, range, check }
 }

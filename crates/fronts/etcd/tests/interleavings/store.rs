@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shuttle::future::{spawn, yield_now};
-use synod_keyspace::{Command, Config, Cursor, Keyspaces, Origin, Outcome, PollBudget, Request};
+use synod_keyspace::{
+    Command, CommandOutcome, CommandRequest, Keyspaces, KeyspacesConfig, PollBudget, RequestOrigin,
+    WatchCursor,
+};
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, LeaseId, LeaseStatus,
-    RangeRequest, RangeResponse, Revision, Stats, Store, Txn, TxnResponse, Watch, WatchBatch,
+    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId,
+    LeaseStatus, RangeRequest, RangeResponse, Revision, Store, Txn, TxnResponse, Watch, WatchBatch,
     WatchRequest,
 };
 use tokio::sync::{mpsc, watch};
@@ -25,7 +28,7 @@ pub(crate) struct Model {
 
 impl Default for Model {
     fn default() -> Self {
-        let keyspaces = Arc::new(Mutex::new(Keyspaces::new(Config::default())));
+        let keyspaces = Arc::new(Mutex::new(Keyspaces::new(KeyspacesConfig::default())));
         Self { keyspaces, changed: watch::Sender::new(()) }
     }
 }
@@ -35,9 +38,10 @@ impl Model {
         self.keyspaces.lock().unwrap()
     }
 
-    async fn apply(&self, command: Command) -> Result<Outcome, Error> {
+    async fn apply(&self, command: Command) -> Result<CommandOutcome, Error> {
         yield_now().await;
-        let request = Request { origin: Origin::default(), time: Default::default(), command };
+        let request =
+            CommandRequest { origin: RequestOrigin::default(), time: Default::default(), command };
         let applied = {
             let mut keyspaces = self.keyspaces();
             let index = keyspaces.applied_index().next();
@@ -50,7 +54,7 @@ impl Model {
     }
 
     /// Moves events from the history to a watch until that is gone.
-    async fn feed(self, mut cursor: Cursor, batches: mpsc::Sender<Result<WatchBatch, Error>>) {
+    async fn feed(self, mut cursor: WatchCursor, batches: mpsc::Sender<Result<WatchBatch, Error>>) {
         let mut changed = self.changed.subscribe();
         while let Ok(place) = batches.reserve().await {
             let polled = self.keyspaces().poll(&mut cursor, PollBudget::default());
@@ -88,7 +92,7 @@ impl Store for Model {
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<TxnResponse, Error>> {
         Box::pin(async move {
             match self.apply(Command::Txn(txn)).await? {
-                Outcome::Txn(response) => Ok(response),
+                CommandOutcome::Txn(response) => Ok(response),
                 other => unreachable!("a transaction answers a transaction, not {other:?}"),
             }
         })
@@ -118,7 +122,7 @@ impl Store for Model {
         })
     }
 
-    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<Stats, Error>> {
+    fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
         Box::pin(async move {
             let stats = self.keyspaces().stats(keyspace)?;
             yield_now().await;
@@ -137,7 +141,7 @@ impl Store for Model {
     ) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
         Box::pin(async move {
             match self.apply(Command::LeaseGrant { id: id.unwrap_or_default(), ttl }).await? {
-                Outcome::LeaseGranted(lease) => {
+                CommandOutcome::LeaseGranted(lease) => {
                     Ok(LeaseStatus { id: lease.id, ttl, remaining: ttl })
                 }
                 other => unreachable!("a grant answers a lease, not {other:?}"),

@@ -6,7 +6,7 @@ use axum::Router;
 use axum::extract::State;
 use http::StatusCode;
 use synod_api::RevisionSkip;
-use synod_keyspace::{Command, Origin};
+use synod_keyspace::{Command, RequestOrigin};
 use synod_rest::{Body, Problem, ProblemKind, routes};
 use synod_store::{KeyspaceId, Revision, Store};
 
@@ -46,6 +46,6 @@ async fn skip(
         return Err(Problem::new(ProblemKind::InvalidBody, detail));
     }
     let command = Command::SkipRevisions { keyspace, past: Revision::new(past) };
-    store.apply_once(Origin::default(), command).await?;
+    store.apply_once(RequestOrigin::default(), command).await?;
     Ok(StatusCode::NO_CONTENT)
 }

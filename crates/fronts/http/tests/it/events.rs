@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::Request;
 use http_body_util::Full;
 use serde_json::{Value, json};
-use synod_keyspace::{Command, Origin};
+use synod_keyspace::{Command, RequestOrigin};
 use synod_store::{Position, Store};
 
 use crate::home::{Answer, Home, Whole};
@@ -286,7 +286,7 @@ async fn what_was_done_is_known_though_its_events_are_kept_no_longer() {
     let keyspace = keyspaces.of("shop").await.expect("it is there");
     let (from, below) = (Position::ZERO, Position::new(4));
     let drop = Command::DropRecords { keyspace, from, below, bytes: 0 };
-    home.store.apply_once(Origin::default(), drop).await.expect("applied");
+    home.store.apply_once(RequestOrigin::default(), drop).await.expect("applied");
 
     assert_eq!(once("new").await, json!({ "position": null, "duplicate": true }));
     assert_eq!(take().await.problem(409, "message-taken")["position"], 3);
@@ -424,6 +424,6 @@ async fn pages_that_are_read_ahead_say_what_others_would() {
     let keyspace = keyspaces.of("shop").await.expect("it is there");
     let (from, below) = (Position::ZERO, Position::new(4));
     let drop = Command::DropRecords { keyspace, from, below, bytes: 0 };
-    home.store.apply_once(Origin::default(), drop).await.expect("applied");
+    home.store.apply_once(RequestOrigin::default(), drop).await.expect("applied");
     get("after=2").await.problem(410, "events-gone");
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use synod_base::{Bytes, Time, decode_all, encode_to_vec};
 use synod_byzantine::{CallResult, PbftCall, PbftCallError, PbftResponse};
-use synod_keyspace::{Command, Outcome};
+use synod_keyspace::{Command, CommandOutcome};
 use synod_party::Party;
 use synod_pbft::{Epochs, Evidence, Hash, Operation, Overview, Refusal, Reply, Request, Sequence};
 use synod_pbft_client::Quorum;
@@ -125,7 +125,7 @@ impl Book {
     async fn answer(&self, call: PbftCall, room: usize) -> CallResult {
         match call {
             PbftCall::Apply { command: Command::Txn(txn), .. } => {
-                CallResult::Applied(Outcome::Txn(self.store.txn(txn).await.unwrap()))
+                CallResult::Applied(CommandOutcome::Txn(self.store.txn(txn).await.unwrap()))
             }
             PbftCall::Range(request) => {
                 let read = self.store.range(request, Consistency::Linearizable).await.unwrap();

@@ -5,7 +5,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use synod_member::{Announcement, FEATURE_LEVEL};
 use synod_store::{
-    Append, Cluster, Op, Pick, Position, Put, Record, RecordsRequest, SYNOD, Store, Txn,
+    Append, Cluster, Op, Position, Put, RecordSelector, RecordsRequest, SYNOD, Store, StreamRecord,
+    Txn,
 };
 use tokio::task::JoinSet;
 
@@ -25,7 +26,7 @@ async fn readers_who_wait_are_in_nobodys_way_and_all_hear_of_a_record() {
     let store = subject.client().await;
     let request = |wait| RecordsRequest {
         keyspace: SYNOD,
-        pick: Pick::After(Position::ZERO),
+        pick: RecordSelector::After(Position::ZERO),
         bytes_max: 1000,
         wait,
     };
@@ -44,7 +45,9 @@ async fn readers_who_wait_are_in_nobodys_way_and_all_hear_of_a_record() {
     }
     write(Op::Put(Put::new(SYNOD, "key", "value"))).await.expect("served");
     assert!(readers.try_join_next().is_none(), "it is no record");
-    write(Op::Append(Append::new(SYNOD, "s", vec![Record::default()]))).await.expect("served");
+    write(Op::Append(Append::new(SYNOD, "s", vec![StreamRecord::default()])))
+        .await
+        .expect("served");
     while let Some(page) = readers.join_next().await {
         assert_eq!(page.expect("no panic").expect("served").records.len(), 1);
     }

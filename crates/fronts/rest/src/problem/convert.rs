@@ -46,11 +46,11 @@ fn refused_kind(refusal: &synod_keyspace::Error) -> ProblemKind {
         | Refused::LeaseNotFound(_)
         | Refused::LeaseTtlOutOfRange
         | Refused::NestedTooDeep { .. }
-        | Refused::ReadOn { .. }
+        | Refused::PositionTooOld { .. }
         | Refused::RecordExists { .. }
         | Refused::RecordMatches { .. }
-        | Refused::RecordsGone { .. }
-        | Refused::ReplyForgotten { .. }
+        | Refused::RecordsDropped { .. }
+        | Refused::ResponseEvicted { .. }
         | Refused::SessionExpired { .. }
         | Refused::StreamRevision { .. }
         | Refused::TooManyKeyspaces { .. }

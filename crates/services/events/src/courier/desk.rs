@@ -10,8 +10,8 @@ use synod_delivery::DeliveryAttempt;
 use synod_keyspace::Error as Refused;
 use synod_spec::{App, Retention, Subscription};
 use synod_store::{
-    BoxFuture, Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest, RecordsResponse,
-    Revision, Store,
+    BoxFuture, Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest,
+    RecordsResponse, Revision, Store,
 };
 
 use super::pulls::{Pull, Pulled};
@@ -132,14 +132,14 @@ impl Desk {
             return Ok(());
         }
         let wait = if page.waits { WAIT } else { Duration::ZERO };
-        let (pick, bytes_max) = (Pick::After(page.after), PAGE_BYTES);
+        let (pick, bytes_max) = (RecordSelector::After(page.after), PAGE_BYTES);
         let request = RecordsRequest { keyspace: self.keyspace, pick, bytes_max, wait };
         let (store, app) = (Arc::clone(&self.store), Arc::clone(&self.app));
         let keyspace = self.keyspace;
         self.work.push(Box::pin(async move {
             let found = store.records(request, Consistency::Linearizable).await;
             let oldest = match &found {
-                Err(Error::Refused(Refused::RecordsGone { oldest })) => Ok(Some(*oldest)),
+                Err(Error::Refused(Refused::RecordsDropped { oldest })) => Ok(Some(*oldest)),
                 // Whoever asks from the beginning on is not refused.
                 Ok(found) if page.after == Position::ZERO && begins_late(found) => {
                     oldest_left(&*store, keyspace).await

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use std::io::Write;
 use std::time::{Duration, UNIX_EPOCH};
 
-use synod_store::{Appended, Bytes, Record};
+use synod_store::{Bytes, StoredRecord, StreamRecord};
 
 use super::json::{HEAD, TIME};
 use super::{Event, Invalid, Value};
@@ -21,7 +21,7 @@ const TAGS_MAX: usize = 16;
 impl Event {
     /// The record to append to [`stream`](Self::stream).
     #[must_use]
-    pub fn to_record(&self) -> Record {
+    pub fn to_record(&self) -> StreamRecord {
         let mut body = Vec::with_capacity(256 + self.body().len());
         self.write_json(&mut body, |name| !GIVEN.contains(&name));
         let mut tags: Vec<Bytes> = self.subject().map(Bytes::from).into_iter().collect();
@@ -37,14 +37,19 @@ impl Event {
             }
         }
         let once = [self.source().as_bytes(), &[0], self.id().as_bytes()].concat();
-        Record { kind: self.kind().into(), tags, once: Some(once.into()), body: body.into() }
+        StreamRecord {
+            kind: self.kind().into(),
+            tags,
+            dedup_key: Some(once.into()),
+            body: body.into(),
+        }
     }
 
     /// The event of a record, with `position`, `revision` and `time`.
     ///
     /// # Errors
     /// When the record is something else.
-    pub fn from_record(appended: &Appended) -> Result<Self, Invalid> {
+    pub fn from_record(appended: &StoredRecord) -> Result<Self, Invalid> {
         let mut event = Self::from_json(&appended.record.body)?;
         if event.value("time").is_none() {
             event.attributes.push(("time".into(), Value::from(time_of(appended).to_string())));
@@ -60,7 +65,7 @@ impl Event {
 
 /// Writes the event of a record as JSON, with what the store knows of it, without reading it. Writes nothing and
 /// returns false when the record is something else.
-pub fn json_of(appended: &Appended, out: &mut Vec<u8>) -> bool {
+pub fn json_of(appended: &StoredRecord, out: &mut Vec<u8>) -> bool {
     let Some(rest) = appended.record.body.strip_prefix(HEAD.as_bytes()) else { return false };
     out.extend_from_slice(HEAD.as_bytes());
     if !rest.starts_with(TIME.as_bytes()) {
@@ -73,7 +78,7 @@ pub fn json_of(appended: &Appended, out: &mut Vec<u8>) -> bool {
 }
 
 /// The agreed time, to the microsecond: more is more than some clients read.
-fn time_of(appended: &Appended) -> impl Display {
+fn time_of(appended: &StoredRecord) -> impl Display {
     let time = UNIX_EPOCH + Duration::from_nanos(appended.time.as_nanos());
     humantime::format_rfc3339_micros(time)
 }

@@ -1,7 +1,7 @@
 //! Golden messages, written after the examples of CloudEvents 1.0.2: JSON format §3.2, HTTP binding §3.1.4.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use synod_store::{Appended, Bytes, KeyspaceId, Position, Revision};
+use synod_store::{Bytes, KeyspaceId, Position, Revision, StoredRecord};
 
 use super::{Data, Event, Invalid, Message, json_of};
 
@@ -147,12 +147,12 @@ fn what_is_no_event_is_refused_with_the_remedy() {
 
 #[test]
 fn a_record_gives_back_the_event_with_its_place() {
-    let appended = |event: &Event| Appended {
+    let appended = |event: &Event| StoredRecord {
         keyspace: KeyspaceId::new(2),
         stream: event.stream().into(),
         revision: Revision::new(3),
         position: Position::new(12),
-        before: Position::new(4),
+        prev_position: Position::new(4),
         time: synod_base::Time::from_nanos(1_766_547_000_123_456_789),
         record: event.to_record(),
     };
@@ -162,7 +162,7 @@ fn a_record_gives_back_the_event_with_its_place() {
     assert_eq!(stored.stream, Bytes::from("order-7"));
     assert_eq!(record.kind, Bytes::from("order.placed"));
     assert_eq!(record.tags, ["order-7", "customer-3", "item-4"].map(Bytes::from));
-    assert_eq!(record.once, Some(Bytes::from("/orders\x007")));
+    assert_eq!(record.dedup_key, Some(Bytes::from("/orders\x007")));
     assert_eq!(record.body, Bytes::from(JSON));
 
     let mut text = Vec::new();
@@ -181,7 +181,7 @@ fn a_record_gives_back_the_event_with_its_place() {
     assert!(json_of(&with_time, &mut text));
     assert_eq!(Event::from_json(&text).unwrap().attribute("time").unwrap(), "2018-04-05T17:31:00Z");
 
-    let other = Appended { record: synod_store::Record::default(), ..with_time };
+    let other = StoredRecord { record: synod_store::StreamRecord::default(), ..with_time };
     assert!(!json_of(&other, &mut text) && Event::from_record(&other).is_err());
 }
 

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use synod_controller::list;
-use synod_keyspace::{Command, Origin, Retention};
+use synod_keyspace::{Command, RecordRetention, RequestOrigin};
 use synod_store::{
-    Check, Compare, DeleteRange, Error, KeyRange, KeyValue, KeyspaceId, Op, Ordering, Put, SYNOD,
-    Txn,
+    Compare, CompareOp, DeleteRange, Error, KeyCheck, KeyRange, KeyValue, KeyspaceId, Op, Put,
+    SYNOD, Txn,
 };
 
 use super::{APPS, Keyspaces, QUOTA_BYTES};
@@ -32,7 +32,8 @@ impl Keyspaces {
         let era = note.map_or_else(String::new, |kv| String::from_utf8_lossy(&kv.value).into());
         let name = if era.is_empty() { format!("app/{app}") } else { format!("app/{app}/{era}") };
         let id = self.store.create_keyspace(&name, QUOTA_BYTES).await?;
-        let is_new = Compare { keyspace: SYNOD, range: KeyRange::key(&*key), check: Check::Absent };
+        let is_new =
+            Compare { keyspace: SYNOD, range: KeyRange::key(&*key), check: KeyCheck::Absent };
         let note = Op::Put(Put::new(SYNOD, key, ""));
         self.store.txn(Txn::new(vec![note]).when(is_new)).await?;
         self.known.send_if_modified(|known| known.insert(app.to_owned(), id) != Some(id));
@@ -48,17 +49,17 @@ impl Keyspaces {
         let (key, Some(note)) = self.note(app).await? else { return Ok(()) };
         let era = std::str::from_utf8(&note.value).ok().and_then(|era| era.parse().ok());
         let next = era.unwrap_or(1_u64) + 1;
-        let check = Check::ModRevision(Ordering::Equal, note.mod_revision);
+        let check = KeyCheck::ModRevision(CompareOp::Equal, note.mod_revision);
         let is_same = Compare { keyspace: SYNOD, range: KeyRange::key(&*key), check };
         let write = Op::Put(Put::new(SYNOD, key, next.to_string()));
         self.store.txn(Txn::new(vec![write]).when(is_same)).await?;
         self.open(app).await?;
         let all = Op::Delete(DeleteRange::new(keyspace, KeyRange::all()));
         self.store.txn(Txn::new(vec![all])).await?;
-        let retention = Some(Retention { records: 1, ..Retention::default() });
+        let retention = Some(RecordRetention { records: 1, ..RecordRetention::default() });
         // One byte: no event fits any more.
         let forget = Command::SetRetention { keyspace, quota_bytes: Some(1), retention };
-        self.store.apply_once(Origin::default(), forget).await.map(drop)
+        self.store.apply_once(RequestOrigin::default(), forget).await.map(drop)
     }
 
     async fn note(&self, app: &str) -> Result<(String, Option<Arc<KeyValue>>), Error> {

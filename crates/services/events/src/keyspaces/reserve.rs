@@ -3,7 +3,7 @@
 //! New work is admitted up to [`FILLED_MAX`]. A running saga still grows with each response, so no fixed reserve is
 //! enough for all of them. The store's quota is therefore raised when such a write does not fit.
 
-use synod_keyspace::{Command, Error as Refused, Origin};
+use synod_keyspace::{Command, Error as Refused, RequestOrigin};
 use synod_store::{Error, KeyspaceId, Store, Txn, TxnResponse};
 
 use super::{FILLED_MAX, Keyspaces, QUOTA_BYTES};
@@ -33,7 +33,7 @@ impl Keyspaces {
                 Err(Error::Refused(Refused::QuotaExceeded { keyspace, used, .. })) => {
                     let quota_bytes = Some(used + RESERVE_BYTES);
                     let raise = Command::SetBudgets { keyspace, quota_bytes, history: None };
-                    store.apply_once(Origin::default(), raise).await?;
+                    store.apply_once(RequestOrigin::default(), raise).await?;
                 }
                 result => return result,
             }

@@ -7,7 +7,8 @@ use synod_delivery::Checkpoint;
 use synod_keyspace::Error as Refused;
 use synod_spec::Subscription;
 use synod_store::{
-    Appended, Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest, Revision,
+    Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest, Revision,
+    StoredRecord,
 };
 
 use crate::courier::LineStatus;
@@ -61,7 +62,7 @@ impl Subscriptions {
     ) -> Result<Option<Waiting>, Error> {
         let Checkpoint { done, open, backlogs: behind, .. } = checkpoint;
         let count = open.len() as u64 + behind.values().map(|one| one.count).sum::<u64>();
-        let is_wanted = |one: &Appended| types.contain(&one.record.kind);
+        let is_wanted = |one: &StoredRecord| types.contain(&one.record.kind);
         let more = self.count_matching(keyspace, *done, END, is_wanted).await?;
         let from = if count > 0 { checkpoint.position().next() } else { more.from };
         Ok(Waiting { count: count + more.count, from, ..more }.non_empty())
@@ -83,7 +84,7 @@ impl Subscriptions {
             return Ok(None);
         };
         let attribute = attribute(&checkpoint, old);
-        let is_excluded = |one: &Appended| {
+        let is_excluded = |one: &StoredRecord| {
             let key = || {
                 let attribute = attribute.as_ref()?;
                 Some(key_of(&Event::from_record(one).ok()?, attribute))
@@ -129,7 +130,7 @@ impl Subscriptions {
         keyspace: KeyspaceId,
         mut after: Position,
         to: Position,
-        matches: impl Fn(&Appended) -> bool,
+        matches: impl Fn(&StoredRecord) -> bool,
     ) -> Result<Waiting, Error> {
         let (mut count, mut first, mut pages) = (0, None, 0);
         while after < to {
@@ -141,10 +142,10 @@ impl Subscriptions {
                 });
             }
             pages += 1;
-            let (pick, wait) = (Pick::After(after), Duration::ZERO);
+            let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
             let request = RecordsRequest { keyspace, pick, bytes_max: PAGE_BYTES, wait };
             let found = match self.store.records(request, Consistency::Linearizable).await {
-                Err(Error::Refused(Refused::RecordsGone { oldest })) => {
+                Err(Error::Refused(Refused::RecordsDropped { oldest })) => {
                     after = Position::new(oldest.get() - 1);
                     continue;
                 }

@@ -2,7 +2,7 @@
 
 use synod_controller::{Listing, list};
 use synod_store::{
-    Check, Compare, DeleteRange, Error, KeyRange, KeyValue, KeyspaceId, Op, Ordering, Put,
+    Compare, CompareOp, DeleteRange, Error, KeyCheck, KeyRange, KeyValue, KeyspaceId, Op, Put,
     Revision, Store,
 };
 
@@ -27,7 +27,7 @@ pub(super) async fn hand_over(
     let find = |key: &str| kvs.iter().find(|kv| *kv.key == *key.as_bytes());
     let unchanged = |key: &String| {
         let version = find(key).map_or(Revision::ZERO, |kv| kv.mod_revision);
-        let check = Check::ModRevision(Ordering::Equal, version);
+        let check = KeyCheck::ModRevision(CompareOp::Equal, version);
         Compare { keyspace, range: KeyRange::key(&**key), check }
     };
     let compares = keys.iter().map(unchanged).collect();

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use synod_events::{BlockCause, Event};
-use synod_keyspace::{Command, Origin};
+use synod_keyspace::{Command, RequestOrigin};
 use synod_store::{Append, Bytes, Consistency, DeleteRange, KeyRange, Op, Put, RangeRequest, Txn};
 use tokio::time::{sleep, timeout};
 
@@ -114,7 +114,7 @@ async fn progress_is_stored_when_the_reserve_is_used_up_too() {
     publish_many(&world, 0..1, 0).await;
     let (keyspace, quota_bytes) = (world.keyspace().await, Some(1));
     let shrink = Command::SetBudgets { keyspace, quota_bytes, history: None };
-    world.store.apply_once(Origin::default(), shrink).await.unwrap();
+    world.store.apply_once(RequestOrigin::default(), shrink).await.unwrap();
     assert_eq!(respond_to_all(&mut world, 200).await, 1);
     World::over(world.end().await, KEYED).await.is_quiet().await;
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use synod_events::{Decision, Goal, RemovedEvents};
-use synod_keyspace::{Command, Origin};
+use synod_keyspace::{Command, RequestOrigin};
 use synod_store::{Consistency, KeyRange, Position, RangeRequest};
 use tokio::time::sleep;
 
@@ -16,7 +16,7 @@ const KEYED: &str =
 pub(crate) async fn drop_before(world: &World, below: u64) {
     let (keyspace, below) = (world.keyspace().await, Position::new(below));
     let gone = Command::DropRecords { keyspace, from: Position::ZERO, below, bytes: 0 };
-    world.store.apply_once(Origin::default(), gone).await.unwrap();
+    world.store.apply_once(RequestOrigin::default(), gone).await.unwrap();
 }
 
 /// How many events there are copies of.

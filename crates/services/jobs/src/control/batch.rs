@@ -1,7 +1,7 @@
 //! Actions as one transaction.
 
 use synod_placement::{Action, Desired, Instance, Job};
-use synod_store::{Check, Compare, DeleteRange, KeyRange, Op, Put, SYNOD};
+use synod_store::{Compare, DeleteRange, KeyCheck, KeyRange, Op, Put, SYNOD};
 
 use crate::jobs::unchanged;
 use crate::kept_directories::KeptDirectories;
@@ -47,7 +47,7 @@ impl Batch {
         match action {
             Action::Create(instance) => {
                 let range = KeyRange::key(keys::instance(app, &instance.id));
-                let compare = Compare { keyspace: SYNOD, range, check: Check::Absent };
+                let compare = Compare { keyspace: SYNOD, range, check: KeyCheck::Absent };
                 self.compares.push(compare);
                 self.write(&instance)
             }

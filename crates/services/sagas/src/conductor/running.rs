@@ -7,7 +7,7 @@ use synod_events::Event;
 use synod_saga::{Ask, Input, Outcome, Outputs, Stage, State, Turn, Way};
 use synod_spec::Action;
 use synod_store::{
-    Append, Bytes, Check, Compare, DeleteRange, KeyRange, KeyValue, KeyspaceId, Op, Ordering,
+    Append, Bytes, Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, KeyValue, KeyspaceId, Op,
     Position, Put, Revision, Txn,
 };
 
@@ -334,7 +334,7 @@ impl Running {
         self.sent = Some(Box::new(Sent { value, heard, events, is_marked: is_stuck }));
         // Until it is stored.
         self.record.is_marked = was_marked;
-        let check = Check::ModRevision(Ordering::Equal, self.version);
+        let check = KeyCheck::ModRevision(CompareOp::Equal, self.version);
         let is_same = Compare { keyspace, range: KeyRange::key(key), check };
         (self.is_writing, self.is_dirty) = (true, false);
         self.asks = std::mem::take(&mut self.asks_next);

@@ -1,7 +1,7 @@
 //! Upgrades sagas that were started by 0.2.0.
 
 use synod_events::Keyspaces;
-use synod_store::{Check, Compare, KeyRange, KeyspaceId, Store, Txn};
+use synod_store::{Compare, KeyCheck, KeyRange, KeyspaceId, Store, Txn};
 
 use crate::ended;
 use crate::error::SagaError;
@@ -22,7 +22,7 @@ pub(super) async fn copy_nested_ends(
             left.extend(children(&id, &end.record(&id)?));
             if read(store, keyspace, &id).await?.is_none() {
                 let range = KeyRange::key(key(&id));
-                let is_missing = Compare { keyspace, range, check: Check::Absent };
+                let is_missing = Compare { keyspace, range, check: KeyCheck::Absent };
                 let txn = Txn::new(vec![put(keyspace, &id, &end.view)]).when(is_missing);
                 Keyspaces::commit_reserved(store, txn).await?;
             }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use synod_events::last_position;
 use synod_keyspace::Error as Refused;
-use synod_store::{Consistency, Error, KeyspaceId, Pick, Position, RecordsRequest, Store};
+use synod_store::{
+    Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest, Store,
+};
 
 use super::{PAGE_BYTES, checkpoint};
 use crate::definition::Definition;
@@ -29,10 +31,10 @@ pub(crate) async fn count(
         if after >= last {
             break;
         }
-        let (pick, wait) = (Pick::After(after), Duration::ZERO);
+        let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
         let request = RecordsRequest { keyspace, pick, bytes_max: PAGE_BYTES, wait };
         let page = match store.records(request, Consistency::Linearizable).await {
-            Err(Error::Refused(Refused::RecordsGone { oldest })) => {
+            Err(Error::Refused(Refused::RecordsDropped { oldest })) => {
                 after = Position::new(oldest.get() - 1);
                 continue;
             }

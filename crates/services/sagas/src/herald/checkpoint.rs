@@ -8,8 +8,8 @@ use synod_events::{Keyspaces, last_position};
 use synod_jobs::{Jobs, ReadError};
 use synod_keyspace::RETENTION_HOLDS;
 use synod_store::{
-    Check, Compare, DeleteRange, KeyRange, KeyspaceId, Op, Ordering, Put, Revision, SYNOD, Store,
-    Txn,
+    Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, KeyspaceId, Op, Put, Revision, SYNOD,
+    Store, Txn,
 };
 
 use super::triggers::{Trigger, Triggers};
@@ -69,7 +69,7 @@ pub(crate) async fn sync(
             return Ok(checkpoint);
         }
         let range = KeyRange::key(synod_jobs::keys::app(app));
-        let check = Check::ModRevision(Ordering::Equal, version);
+        let check = KeyCheck::ModRevision(CompareOp::Equal, version);
         let write = match triggers.definitions.is_empty() {
             true => Op::Delete(DeleteRange::new(keyspace, KeyRange::key(DEFINITIONS))),
             false => Op::Put(Put::new(keyspace, DEFINITIONS, definitions)),
@@ -99,8 +99,9 @@ impl Checkpoint {
 
     /// Returns the condition that the stored triggers are still these.
     pub(super) fn unchanged(&self) -> Compare {
-        let check =
-            self.revision.map_or(Check::Absent, |at| Check::ModRevision(Ordering::Equal, at));
+        let check = self
+            .revision
+            .map_or(KeyCheck::Absent, |at| KeyCheck::ModRevision(CompareOp::Equal, at));
         Compare { keyspace: self.keyspace, range: KeyRange::key(HEARD), check }
     }
 

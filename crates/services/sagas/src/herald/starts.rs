@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::json;
 use serde_json::value::RawValue;
 use synod_events::json_of;
-use synod_store::{Appended, Check, Compare, KeyRange, KeyspaceId, Op, Put, Txn};
+use synod_store::{Compare, KeyCheck, KeyRange, KeyspaceId, Op, Put, StoredRecord, Txn};
 
 use super::triggers::Trigger;
 use crate::clock::Timestamp;
@@ -25,11 +25,11 @@ pub(super) struct Start {
     subject: Option<String>,
     is_restored: bool,
     pub(super) definition: Arc<Definition>,
-    pub(super) event: Arc<Appended>,
+    pub(super) event: Arc<StoredRecord>,
 }
 
 /// Returns the sagas that these events start, in their order. Of several starts with one id, the first counts.
-pub(super) fn find(triggers: &[Trigger], events: &[Arc<Appended>]) -> Vec<Start> {
+pub(super) fn find(triggers: &[Trigger], events: &[Arc<StoredRecord>]) -> Vec<Start> {
     let mut ids = BTreeSet::new();
     let starts = events
         .iter()
@@ -56,7 +56,7 @@ pub(super) fn batch(
         if bytes > free_bytes {
             break;
         }
-        let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: Check::Absent };
+        let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: KeyCheck::Absent };
         let start = vec![ended::never(keyspace, id), Op::Put(Put::new(keyspace, key, value))];
         ops.push(Op::Txn(Txn::new(start).when(is_new)));
         if bytes >= BATCH_BYTES {
@@ -67,7 +67,7 @@ pub(super) fn batch(
 }
 
 impl Start {
-    fn new(trigger: &Trigger, record: &Arc<Appended>) -> Option<Self> {
+    fn new(trigger: &Trigger, record: &Arc<StoredRecord>) -> Option<Self> {
         let event = trigger.matches(record)?;
         let definition = Arc::clone(&trigger.definition);
         let name = &definition.spec.name;
@@ -91,7 +91,7 @@ impl Start {
 }
 
 /// Returns the saga's input: the event, or its position if it is too long.
-fn input(record: &Appended) -> Box<RawValue> {
+fn input(record: &StoredRecord) -> Box<RawValue> {
     let mut json = Vec::new();
     json_of(record, &mut json);
     if json.len() > INPUT_BYTES {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_events::Event;
 use synod_spec::Saga;
-use synod_store::Appended;
+use synod_store::StoredRecord;
 
 use crate::definition::{Definition, Definitions};
 use crate::id;
@@ -106,7 +106,7 @@ impl Triggers {
 
 impl Trigger {
     /// Returns the record's event if it starts this saga. The saga's own events do not.
-    pub(super) fn matches(&self, record: &Appended) -> Option<Event> {
+    pub(super) fn matches(&self, record: &StoredRecord) -> Option<Event> {
         let Saga { name, on, .. } = &self.definition.spec;
         let position = record.position.get();
         let applies = self.from < position && position <= self.until;

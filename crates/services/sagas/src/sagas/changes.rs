@@ -4,7 +4,7 @@ use serde_json::value::RawValue;
 use synod_events::{Keyspaces, same_json};
 use synod_saga::{self as core, Input, Outcome, Stage, State, Way};
 use synod_spec::{Action, SagaStep};
-use synod_store::{Check, Compare, KeyRange, KeyspaceId, Op, Ordering, Put, Revision, Txn};
+use synod_store::{Compare, CompareOp, KeyCheck, KeyRange, KeyspaceId, Op, Put, Revision, Txn};
 
 use super::Sagas;
 use crate::ask::ANSWER_BYTES;
@@ -91,7 +91,7 @@ impl Sagas {
         version: Revision,
         record: &Record,
     ) -> Result<bool, SagaError> {
-        let (key, check) = (key(id), Check::ModRevision(Ordering::Equal, version));
+        let (key, check) = (key(id), KeyCheck::ModRevision(CompareOp::Equal, version));
         let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
         let put = Op::Put(Put::new(keyspace, key, record.write()));
         let txn = Txn::new(vec![put]).when(is_same);

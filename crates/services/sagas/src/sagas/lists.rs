@@ -10,8 +10,8 @@ use serde_json::value::RawValue;
 use synod_events::{Data, Event, last_position, position_at_or_before};
 use synod_keyspace::Error as Refused;
 use synod_store::{
-    Appended, BoxFuture, Consistency, Error as StoreError, KeyRange, KeyValue, KeyspaceId, Pick,
-    Position, RangeRequest, RecordsRequest,
+    BoxFuture, Consistency, Error as StoreError, KeyRange, KeyValue, KeyspaceId, Position,
+    RangeRequest, RecordSelector, RecordsRequest, StoredRecord,
 };
 
 use super::Sagas;
@@ -198,10 +198,10 @@ impl Sagas {
         keyspace: KeyspaceId,
         begin: u64,
         end: u64,
-    ) -> Result<Vec<Arc<Appended>>, StoreError> {
+    ) -> Result<Vec<Arc<StoredRecord>>, StoreError> {
         let (mut after, mut events) = (Position::new(begin), Vec::new());
         while after.get() < end {
-            let (pick, wait) = (Pick::After(after), Duration::ZERO);
+            let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
             let request = RecordsRequest { keyspace, pick, bytes_max: PAGE_BYTES, wait };
             match self.store.records(request, Consistency::Linearizable).await {
                 Ok(page) if page.records.is_empty() => break,
@@ -209,7 +209,7 @@ impl Sagas {
                     after = page.next;
                     events.extend(page.records.into_iter().filter(|one| one.position.get() <= end));
                 }
-                Err(StoreError::Refused(Refused::RecordsGone { oldest })) => {
+                Err(StoreError::Refused(Refused::RecordsDropped { oldest })) => {
                     after = Position::new(oldest.get() - 1);
                 }
                 Err(error) => return Err(error),

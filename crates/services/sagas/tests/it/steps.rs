@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use synod_events::Event;
 use synod_sagas::{SagaError, What};
-use synod_store::{Consistency, Pick, Position, RecordsRequest};
+use synod_store::{Consistency, Position, RecordSelector, RecordsRequest};
 use tokio::time::sleep;
 
 use crate::world::{CHECKOUT, World, outline};
@@ -147,7 +147,7 @@ async fn s17_steps_sleep_publish_and_wait_for_events() {
     assert_eq!(bill.body()["steps"], json!({ "there": { "by": "Bo" } }));
     bill.answer(200, "");
     world.end(&id).await;
-    let (keyspace, pick) = (world.keyspace().await, Pick::After(Position::ZERO));
+    let (keyspace, pick) = (world.keyspace().await, RecordSelector::After(Position::ZERO));
     let request = RecordsRequest { keyspace, pick, bytes_max: 1 << 20, wait: Duration::ZERO };
     let found = world.store.records(request, Consistency::Linearizable).await.unwrap().records;
     let kinds: Vec<_> = found.iter().map(|one| one.record.kind.to_text_lossy()).collect();

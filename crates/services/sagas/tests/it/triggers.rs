@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 use synod_controller::{FIRST, encode, list};
 use synod_events::{Event, Keyspaces, last_position};
-use synod_keyspace::{Command, Origin};
+use synod_keyspace::{Command, RequestOrigin};
 use synod_sagas::Decision;
 use synod_store::{Append, DeleteRange, KeyRange, KeyspaceId, Op, Position, Put, Store, Txn};
 use tokio::time::sleep;
@@ -34,7 +34,7 @@ impl Storage {
     }
 
     async fn apply(&self, command: Command) {
-        self.store.apply_once(Origin::default(), command).await.unwrap();
+        self.store.apply_once(RequestOrigin::default(), command).await.unwrap();
     }
 
     async fn write(&self, op: Op) {

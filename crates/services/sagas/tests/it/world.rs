@@ -14,8 +14,8 @@ use synod_manifest::{Options, parse};
 use synod_sagas::{Begin, Decision, SagaError, Sagas, What, Which};
 use synod_spec::{App, Listener};
 use synod_store::{
-    Append, Appended, BoxFuture, Consistency, KeyRange, KeyspaceId, Op, Pick, Position,
-    RangeRequest, RecordsRequest, Store, Txn,
+    Append, BoxFuture, Consistency, KeyRange, KeyspaceId, Op, Position, RangeRequest,
+    RecordSelector, RecordsRequest, Store, StoredRecord, Txn,
 };
 use synod_task::Tasks;
 use synod_testkit::MemoryStore;
@@ -241,8 +241,8 @@ impl World {
         self.records().await.iter().map(|one| one.record.kind.to_text_lossy()).collect()
     }
 
-    async fn records(&self) -> Vec<Arc<Appended>> {
-        let (keyspace, pick) = (self.keyspace().await, Pick::After(Position::ZERO));
+    async fn records(&self) -> Vec<Arc<StoredRecord>> {
+        let (keyspace, pick) = (self.keyspace().await, RecordSelector::After(Position::ZERO));
         let request = RecordsRequest { keyspace, pick, bytes_max: 64 << 20, wait: Duration::ZERO };
         self.store.records(request, Consistency::Linearizable).await.unwrap().records
     }

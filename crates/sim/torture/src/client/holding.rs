@@ -10,7 +10,7 @@ use synod_etcd_proto::etcdserverpb::{
 };
 use synod_etcd_proto::v3lockpb::lock_client::LockClient;
 use synod_etcd_proto::v3lockpb::{LockRequest, UnlockRequest};
-use synod_store::{Check, DeleteRange, KeyRange, LeaseId, Op, Ordering, Put, Revision, Txn};
+use synod_store::{CompareOp, DeleteRange, KeyCheck, KeyRange, LeaseId, Op, Put, Revision, Txn};
 
 use crate::client::{Client, etcd, value};
 use crate::history::{Call, Outcome, Serial};
@@ -117,7 +117,7 @@ impl Client {
                 Self::Native(client) => {
                     let put = Put::new(client.keyspace, name, value(serial, 0).as_str());
                     let txn = Txn::new(vec![Op::Put(put.with_lease(lease))]);
-                    let txn = txn.when(client.compare(name, Check::Absent));
+                    let txn = txn.when(client.compare(name, KeyCheck::Absent));
                     let done = client.store.txn(txn).await.ok().filter(|done| done.succeeded)?;
                     Some((name.to_owned(), done.changed.first()?.1.get()))
                 }
@@ -136,7 +136,7 @@ impl Client {
                 }
                 Self::Native(client) => {
                     let delete = DeleteRange::new(client.keyspace, KeyRange::key(key));
-                    let is_own = Check::CreateRevision(Ordering::Equal, Revision::new(token));
+                    let is_own = KeyCheck::CreateRevision(CompareOp::Equal, Revision::new(token));
                     let txn = Txn::new(vec![Op::Delete(delete)]).when(client.compare(key, is_own));
                     let _ = client.store.txn(txn).await;
                 }

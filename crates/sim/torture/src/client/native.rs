@@ -10,8 +10,9 @@ use std::time::Duration;
 use synod_pbft_client::Quorum;
 use synod_remote::{Options, Remote};
 use synod_store::{
-    Check, Compare, Consistency, DeleteRange, Error, Event, KeyRange, KeyValue, KeyspaceId, Op,
-    OpResponse, Ordering, Put, RangeRequest, RangeResponse, Revision, Store, Txn, TxnResponse,
+    Compare, CompareOp, Consistency, DeleteRange, Error, Event, KeyCheck, KeyRange, KeyValue,
+    KeyspaceId, Op, OpResponse, Put, RangeRequest, RangeResponse, Revision, Store, Txn,
+    TxnResponse,
 };
 
 use crate::client::{serial, value};
@@ -104,7 +105,7 @@ impl Client {
                 Ok(written(&self.store.txn(Txn::new(puts.collect())).await?, true))
             }
             Call::Swap { key, expected, serial } => {
-                let check = Check::ModRevision(Ordering::Equal, Revision::new(*expected));
+                let check = KeyCheck::ModRevision(CompareOp::Equal, Revision::new(*expected));
                 let mut txn = Txn::new(vec![self.put(key, &value(*serial, 0))]);
                 txn = txn.when(self.compare(key, check));
                 txn.otherwise = vec![Op::Range(self.get(key))];
@@ -112,7 +113,7 @@ impl Client {
                 Ok(written(&done, done.succeeded))
             }
             Call::Guarded { lock, token, key, serial } => {
-                let check = Check::CreateRevision(Ordering::Equal, Revision::new(*token));
+                let check = KeyCheck::CreateRevision(CompareOp::Equal, Revision::new(*token));
                 let txn = Txn::new(vec![self.put(key, &value(*serial, 0))]);
                 let done = self.store.txn(txn.when(self.compare(lock, check))).await?;
                 Ok(written(&done, done.succeeded))
@@ -120,7 +121,7 @@ impl Client {
         }
     }
 
-    pub(crate) fn compare(&self, key: &str, check: Check) -> Compare {
+    pub(crate) fn compare(&self, key: &str, check: KeyCheck) -> Compare {
         Compare { keyspace: self.keyspace, range: KeyRange::key(key), check }
     }
 

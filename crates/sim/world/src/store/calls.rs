@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use synod_base::{KeyspaceId, LeaseId, Position, Revision};
 use synod_keyspace::{
-    Append, Applied, Check, Command, Compare, DeleteRange, Error, Expect, KeyRange, KeyValue, Op,
-    OpResponse, Ordering, Pick, Put, RangeRequest, RangeResponse, Txn, TxnResponse,
+    Append, AppendCondition, ApplyEffects, Command, Compare, CompareOp, DeleteRange, Error,
+    KeyCheck, KeyRange, KeyValue, Op, OpResponse, Put, RangeRequest, RangeResponse, RecordSelector,
+    Txn, TxnResponse,
 };
 use synod_record::{
     Call, ClientId, Expecting, Key, LOCK_KEYS, NO_LEASE, Outcome, Read, Recorded, Serial, Span,
@@ -24,7 +25,7 @@ pub(crate) enum Plan {
     KeepAlive(LeaseId),
     Propose(Rc<Command>),
     Read(RangeRequest, bool),
-    ReadRecords { pick: Pick, bytes_max: usize, is_linearizable: bool },
+    ReadRecords { pick: RecordSelector, bytes_max: usize, is_linearizable: bool },
     Watch,
 }
 
@@ -58,8 +59,8 @@ pub(crate) fn plan(call: &Call, knows: &Knows<'_>) -> Result<Plan, &'static str>
         }
         Call::CompareAndPut { key, serial } => {
             let check = match knows.knowledge.found(key) {
-                Some(found) => Check::ModRevision(Ordering::Equal, found.mod_revision),
-                None => Check::CreateRevision(Ordering::Equal, Revision::ZERO),
+                Some(found) => KeyCheck::ModRevision(CompareOp::Equal, found.mod_revision),
+                None => KeyCheck::CreateRevision(CompareOp::Equal, Revision::ZERO),
             };
             conditional(key, check, Op::Put(put(key, serial, knows.client)))
         }
@@ -105,7 +106,7 @@ pub(crate) fn plan(call: &Call, knows: &Knows<'_>) -> Result<Plan, &'static str>
         Call::Lock { key, serial, .. } => {
             let key = LOCK_KEYS + key;
             let put = put(key, serial, knows.client).with_lease(knows.lease.ok_or(no_lease)?);
-            conditional(key, Check::Absent, Op::Put(put))
+            conditional(key, KeyCheck::Absent, Op::Put(put))
         }
         Call::Put { key, serial } => txn(Txn::new(vec![Op::Put(put(key, serial, knows.client))])),
         Call::PutBoth { first, second, serial } => txn(Txn::new(vec![
@@ -113,29 +114,33 @@ pub(crate) fn plan(call: &Call, knows: &Knows<'_>) -> Result<Plan, &'static str>
             Op::Put(put(second, serial, knows.client)),
         ])),
         Call::PutIfSpan { span, key, serial } => {
-            let check = Check::ModRevision(Ordering::Less, knows.knowledge.newest().next());
+            let check = KeyCheck::ModRevision(CompareOp::Less, knows.knowledge.newest().next());
             let compares = vec![Compare { keyspace: KEYSPACE, range: range_of(span), check }];
             let then = vec![Op::Put(put(key, serial, knows.client))];
             txn(Txn { compares, then, otherwise: vec![count(key)] })
         }
         Call::ReadBack { stream, bytes_max, linearizable } => {
             let pick = match known.back {
-                Position::ZERO => Pick::Last(key_name(stream).as_str().into()),
-                back => Pick::Back(back),
+                Position::ZERO => RecordSelector::Last(key_name(stream).as_str().into()),
+                back => RecordSelector::BackwardFrom(back),
             };
             read_records(pick, bytes_max, linearizable)
         }
         Call::ReadOn { bytes_max, linearizable } => {
-            read_records(Pick::After(known.read), bytes_max, linearizable)
+            read_records(RecordSelector::After(known.read), bytes_max, linearizable)
         }
         Call::ReadStream { stream, bytes_max, linearizable } => {
             let stream = key_name(stream).as_str().into();
-            read_records(Pick::Stream { stream, after: known.on }, bytes_max, linearizable)
+            read_records(
+                RecordSelector::Stream { stream, after: known.on },
+                bytes_max,
+                linearizable,
+            )
         }
         Call::Unlock { key } => {
             let token = knows.lock.ok_or("the client does not hold the lock")?;
             let key = LOCK_KEYS + key;
-            let held = Check::CreateRevision(Ordering::Equal, token);
+            let held = KeyCheck::CreateRevision(CompareOp::Equal, token);
             conditional(key, held, delete(key))
         }
         Call::Watch { .. } => Plan::Watch,
@@ -149,23 +154,27 @@ pub(crate) fn range_of(span: Span) -> KeyRange {
 /// Revokes the lease if the key is its only one and has this value.
 fn break_lease(id: LeaseId, key: Key, value: &[u8]) -> Plan {
     let name = key_name(key);
-    let check = Check::Value(Ordering::Equal, value.into());
+    let check = KeyCheck::Value(CompareOp::Equal, value.into());
     let compares = vec![Compare { keyspace: KEYSPACE, range: KeyRange::key(&*name), check }];
     propose(Command::LeaseRevokeIf { id, keys: vec![(KEYSPACE, name.as_str().into())], compares })
 }
 
-fn expected(expect: Expecting, (stream, serial): (Key, Serial), known: StreamKnown) -> Expect {
+fn expected(
+    expect: Expecting,
+    (stream, serial): (Key, Serial),
+    known: StreamKnown,
+) -> AppendCondition {
     match expect {
-        Expecting::Anything => Expect::Any,
-        Expecting::New => Expect::New,
+        Expecting::Anything => AppendCondition::Any,
+        Expecting::New => AppendCondition::New,
         Expecting::NoneLike => {
-            Expect::Unmatched { query: query_of(stream, serial), after: known.read }
+            AppendCondition::Unmatched { query: query_of(stream, serial), after: known.read }
         }
-        Expecting::Revision => Expect::Revision(known.revision),
+        Expecting::Revision => AppendCondition::Revision(known.revision),
     }
 }
 
-fn read_records(pick: Pick, bytes_max: u32, is_linearizable: bool) -> Plan {
+fn read_records(pick: RecordSelector, bytes_max: u32, is_linearizable: bool) -> Plan {
     Plan::ReadRecords { pick, bytes_max: bytes_max as usize, is_linearizable }
 }
 
@@ -178,7 +187,7 @@ fn txn(txn: Txn) -> Plan {
 }
 
 /// Does it if the check holds of the key, and reads the key otherwise.
-fn conditional(key: Key, check: Check, then: Op) -> Plan {
+fn conditional(key: Key, check: KeyCheck, then: Op) -> Plan {
     let range = KeyRange::key(&*key_name(key));
     let found = Op::Range(RangeRequest::new(KEYSPACE, range.clone()));
     let compare = Compare { keyspace: KEYSPACE, range, check };
@@ -201,10 +210,10 @@ fn count(key: Key) -> Op {
 
 /// What an answer says of a call.
 pub(crate) fn outcome(call: &Call, answer: Answer) -> Outcome {
-    use synod_keyspace::Outcome as Done;
+    use synod_keyspace::CommandOutcome as Done;
 
     match answer {
-        Answer::Applied(Applied { outcome, .. }) => match outcome {
+        Answer::Applied(ApplyEffects { outcome, .. }) => match outcome {
             Done::Compacted => Outcome::Written {
                 // The caller puts in what it asked for.
                 revision: Revision::ZERO,
@@ -287,7 +296,7 @@ pub(crate) fn refusal(error: &Error) -> &'static str {
         Error::QuotaExceeded { .. } => "the keyspace is full",
         Error::RecordExists { .. } => "the record is there already",
         Error::RecordMatches { .. } => "a record came that it rules out",
-        Error::ReplyForgotten { .. } => "the answer is forgotten",
+        Error::ResponseEvicted { .. } => "the answer is forgotten",
         Error::SessionExpired { .. } => "the session has ended",
         Error::StreamRevision { .. } => "the stream is at another revision",
         _ => "the request is not valid",

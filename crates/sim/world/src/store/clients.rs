@@ -230,7 +230,7 @@ impl StoreClients {
         let call = me.under_way.as_mut().expect("an answer is awaited");
         if call.phase == Phase::Session {
             if let Ok(Answer::Applied(applied)) = &result
-                && let synod_keyspace::Outcome::SessionOpened(session) = applied.outcome
+                && let synod_keyspace::CommandOutcome::SessionOpened(session) = applied.outcome
             {
                 me.session = Some(session);
                 me.sequence = 0;
@@ -261,7 +261,7 @@ impl StoreClients {
                 call.unanswered = 0;
                 self.attempt(hub, client);
             }
-            Error::Refused(synod_keyspace::Error::ReplyForgotten { .. }) => {
+            Error::Refused(synod_keyspace::Error::ResponseEvicted { .. }) => {
                 self.end(hub, client, &Outcome::Unknown);
             }
             // Members of the last release are still there, or this one has not heard that they are gone.

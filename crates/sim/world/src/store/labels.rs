@@ -1,7 +1,7 @@
 //! Messages, calls and answers in a few words, and as numbers for the hash of a run.
 
 use synod_base::LogPosition;
-use synod_keyspace::{Command, Op, Pick, Txn};
+use synod_keyspace::{Command, Op, RecordSelector, Txn};
 use synod_raft::{AppendOutcome, Body, Message};
 use synod_record::{Call, Expecting, LOCK_KEYS, Outcome, Read, Recorded, key_name, serial_in};
 
@@ -112,12 +112,14 @@ pub(crate) fn label(packet: &Packet<Store>) -> String {
                 }
             }
             Asking::ReadRecords { pick, .. } => match pick {
-                Pick::After(after) => format!("records after {after}"),
-                Pick::Back(from) => format!("records back from {from}"),
-                Pick::Stream { stream, after } => {
+                RecordSelector::After(after) => format!("records after {after}"),
+                RecordSelector::BackwardFrom(from) => format!("records back from {from}"),
+                RecordSelector::Stream { stream, after } => {
                     format!("records of {} after {after}", String::from_utf8_lossy(stream))
                 }
-                Pick::Last(stream) => format!("last of {}", String::from_utf8_lossy(stream)),
+                RecordSelector::Last(stream) => {
+                    format!("last of {}", String::from_utf8_lossy(stream))
+                }
             },
             Asking::Watch { from, .. } => format!("watch from {from}"),
         },

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use synod_base::{ClientId, LeaseId, Revision};
-use synod_keyspace::{Command, Event, Pick, RangeRequest};
+use synod_keyspace::{Command, Event, RangeRequest, RecordSelector};
 use synod_record::Span;
 use synod_replica::{Answer, Error};
 
@@ -36,7 +36,7 @@ pub(crate) enum Asking {
         is_linearizable: bool,
     },
     ReadRecords {
-        pick: Pick,
+        pick: RecordSelector,
         bytes_max: usize,
         is_linearizable: bool,
     },

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use synod_base::checksum;
 use synod_events::Keyspaces;
-use synod_store::{Append, Consistency, Op, Pick, Record, RecordsRequest, Store, Txn};
+use synod_store::{
+    Append, Consistency, Op, RecordSelector, RecordsRequest, Store, StreamRecord, Txn,
+};
 
 use super::{ask, home};
 use crate::home::{Home, Whole};
@@ -67,10 +69,10 @@ async fn marks_are_compatible_with_0_2_0_in_both_directions() {
     let ops = append("1", r#""data":{"b": 2.0}"#) + r#",{"put":{"key":"a","value":1}}"#;
     let parts = ["/web", "paid", r#"{"b": 2.0}"#, "keys/a"];
     let digest = parts.map(str::as_bytes).into_iter().fold(0, checksum).to_le_bytes();
-    let mark = Record {
-        once: Some("\0request\0old".into()),
+    let mark = StreamRecord {
+        dedup_key: Some("\0request\0old".into()),
         body: digest[..].into(),
-        ..Record::default()
+        ..StreamRecord::default()
     };
     home.store
         .txn(Txn::new(vec![Op::Append(Append::new(keyspace, "\0marks", vec![mark]))]))
@@ -82,11 +84,11 @@ async fn marks_are_compatible_with_0_2_0_in_both_directions() {
     tx(&home, "new", &ops).await.json();
     let request = RecordsRequest {
         keyspace,
-        pick: Pick::Last("\0marks".into()),
+        pick: RecordSelector::Last("\0marks".into()),
         bytes_max: 1,
         wait: Duration::ZERO,
     };
     let marks = home.store.records(request, Consistency::Linearizable).await.unwrap().records;
-    assert_eq!(marks[0].record.once, Some("\0request\0new".into()));
+    assert_eq!(marks[0].record.dedup_key, Some("\0request\0new".into()));
     assert_eq!(*marks[0].record.body, digest);
 }

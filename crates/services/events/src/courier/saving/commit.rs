@@ -5,7 +5,7 @@ use std::sync::Arc;
 use synod_delivery::Checkpoint;
 use synod_keyspace::Error as Refused;
 use synod_store::{
-    Check, Compare, DeleteRange, Error, KeyRange, KeyspaceId, Op, Ordering, Position, Put,
+    Compare, CompareOp, DeleteRange, Error, KeyCheck, KeyRange, KeyspaceId, Op, Position, Put,
     Revision, Store, Txn,
 };
 
@@ -96,7 +96,7 @@ impl Commit {
             return Ok(Some(self.version));
         }
         let key = subscription(name);
-        let check = Check::ModRevision(Ordering::Equal, self.version);
+        let check = KeyCheck::ModRevision(CompareOp::Equal, self.version);
         let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
         ops.push(Op::Put(Put::new(keyspace, key, write_checkpoint(checkpoint))));
         let response = commit_checkpoint(&*self.store, Txn::new(ops).when(is_same)).await?;

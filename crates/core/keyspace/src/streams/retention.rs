@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use synod_base::{Decode, DecodeError, Encode, KeyspaceId, Position, Reader, Revision};
 
-use super::{NameHash, Streams, head_item};
+use super::{NameHash, StreamTable, head_digest_item};
 use crate::Error;
 use crate::append::RECORD_OVERHEAD;
 use crate::codec_util::{decode_duration, encode_duration};
@@ -17,11 +17,11 @@ use crate::codec_util::{decode_duration, encode_duration};
 pub(crate) const STREAMS_MAX: usize = 1 << 22;
 
 /// Streams that each entry looks at whether their records are gone, when there are too many.
-const SWEPT_STEP: usize = 4;
+const SWEEP_STEP: usize = 4;
 
 /// How many records a keyspace keeps. Of several bounds the one counts that is reached first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Retention {
+pub struct RecordRetention {
     /// Records may go that are older; `None` to keep them however old.
     pub age: Option<Duration>,
     /// The newest records with so many bytes stay; zero to keep all.
@@ -30,7 +30,7 @@ pub struct Retention {
     pub records: u64,
 }
 
-impl Retention {
+impl RecordRetention {
     /// Whether any may go.
     #[must_use]
     pub fn is_bounded(&self) -> bool {
@@ -40,32 +40,32 @@ impl Retention {
 
 /// What a keyspace knows of the records that it keeps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct RetentionState {
     /// Bytes that they may have; zero for no limit.
     pub(crate) quota_bytes: u64,
-    pub(crate) retention: Retention,
+    pub(crate) retention: RecordRetention,
     /// Those before it are gone; zero when none is.
     pub(crate) oldest: Position,
     /// Bytes that they have.
     pub(crate) bytes: u64,
     /// The next stream to look at, and up to where records were gone when that began. The first one when none is left
     /// that ends before.
-    swept: (NameHash, Position),
+    sweep_cursor: (NameHash, Position),
     /// The highest revision of all streams that were forgotten.
-    pub(super) forgotten: Revision,
+    pub(super) evicted_revision: Revision,
     /// Where positions were left out last.
-    pub(super) gap: Gap,
+    pub(super) gap: PositionGap,
 }
 
 /// Positions that no record has: a cluster that began with a backup goes on behind all that the old one may have given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Gap {
+pub(crate) struct PositionGap {
     /// The last position before it.
     last: Position,
     len: u64,
 }
 
-impl Gap {
+impl PositionGap {
     /// The last position of the gap.
     fn end(self) -> Position {
         Position::new(self.last.get().saturating_add(self.len))
@@ -73,22 +73,22 @@ impl Gap {
 
     /// The newest records are remembered as if they had come right before those behind the gap. Answers where such a
     /// one is.
-    pub(super) fn place(self, remembered: Position) -> Position {
-        match remembered <= self.end() {
-            true => Position::new(remembered.get().saturating_sub(self.len)),
-            false => remembered,
+    pub(super) fn unshift(self, shifted: Position) -> Position {
+        match shifted <= self.end() {
+            true => Position::new(shifted.get().saturating_sub(self.len)),
+            false => shifted,
         }
     }
 }
 
-impl Kept {
+impl RetentionState {
     /// Up to where the last gap in the positions goes; zero when there is none.
-    pub(crate) fn left_out(&self) -> u64 {
+    pub(crate) fn gap_end(&self) -> u64 {
         self.gap.end().get()
     }
 
     /// Refuses records of so many bytes when there is no room for them.
-    pub(super) fn check_room(&self, keyspace: KeyspaceId, bytes: u64) -> Result<(), Error> {
+    pub(super) fn check_quota(&self, keyspace: KeyspaceId, bytes: u64) -> Result<(), Error> {
         let (used, quota) = (self.bytes, self.quota_bytes);
         if quota > 0 && bytes > 0 && used + bytes > quota {
             return Err(Error::RecordsFull { keyspace, used, quota });
@@ -97,22 +97,22 @@ impl Kept {
     }
 }
 
-impl Streams {
+impl StreamTable {
     /// Lets the records before `below` go, which have so many bytes. Whoever said so saw that they began with
     /// `from`: if they don't any more, somebody else has said it. Answers whether they go.
     pub(crate) fn drop_before(&mut self, from: Position, below: Position, bytes: u64) -> bool {
-        let kept = &mut self.kept;
-        let is_due = kept.oldest == from && from < below && below <= self.recent.last();
-        if is_due {
-            kept.oldest = below;
-            kept.bytes = kept.bytes.saturating_sub(bytes);
+        let retained = &mut self.retained;
+        let is_valid = retained.oldest == from && from < below && below <= self.recent.last();
+        if is_valid {
+            retained.oldest = below;
+            retained.bytes = retained.bytes.saturating_sub(bytes);
         }
-        is_due
+        is_valid
     }
 
     /// Returns the gaps, newest first.
-    pub(super) fn gaps(&self) -> impl Iterator<Item = Gap> {
-        core::iter::once(self.kept.gap).chain(self.earlier_gaps.iter().copied())
+    pub(super) fn gaps(&self) -> impl Iterator<Item = PositionGap> {
+        core::iter::once(self.retained.gap).chain(self.earlier_gaps.iter().copied())
     }
 
     /// Skips `by` positions. Below feature level 5 the state has one gap, so the records before the previous gap are no
@@ -123,44 +123,44 @@ impl Streams {
             let mut oldest = self.recent.oldest();
             let needed = self.gaps().take_while(|gap| {
                 let is_needed = oldest <= gap.end();
-                oldest = gap.place(oldest);
+                oldest = gap.unshift(oldest);
                 is_needed
             });
             self.earlier_gaps = needed.collect();
-            self.recent = self.recent.moved(Position::ZERO, by);
+            self.recent = self.recent.shifted(Position::ZERO, by);
         } else {
-            self.recent = self.recent.moved(self.kept.gap.end(), by);
+            self.recent = self.recent.shifted(self.retained.gap.end(), by);
         }
-        self.kept.gap = Gap { last, len: by };
-        self.digest = self.recomputed(keyspace);
+        self.retained.gap = PositionGap { last, len: by };
+        self.digest = self.recomputed_digest(keyspace);
     }
 
     /// Forgets some of the streams whose records are gone, while there are more streams than `max`. So that none has a
     /// revision twice, whichever comes after that begins behind all that were forgotten.
     pub(crate) fn sweep(&mut self, keyspace: KeyspaceId, max: usize) {
-        let Kept { oldest, swept: (from, below), quota_bytes, .. } = self.kept;
+        let RetentionState { oldest, sweep_cursor: (from, below), quota_bytes, .. } = self.retained;
         // Where no record fits, nobody will need a revision again.
         let max = if (1..RECORD_OVERHEAD as u64).contains(&quota_bytes) { 0 } else { max };
-        let is_begun = from > NameHash(0);
-        if self.heads.len() <= max || !is_begun && below >= oldest {
+        let in_progress = from > NameHash(0);
+        if self.heads.len() <= max || !in_progress && below >= oldest {
             return;
         }
-        let below = if is_begun { below } else { oldest };
-        let heads = self.heads.from(&from).take(SWEPT_STEP + 1);
+        let below = if in_progress { below } else { oldest };
+        let heads = self.heads.iter_from(&from).take(SWEEP_STEP + 1);
         let heads: Vec<_> = heads.map(|(stream, head)| (*stream, *head)).collect();
-        for (stream, head) in heads.iter().take(SWEPT_STEP) {
+        for (stream, head) in heads.iter().take(SWEEP_STEP) {
             if head.position < below {
                 self.heads.remove(stream);
-                self.kept.forgotten = self.kept.forgotten.max(head.revision);
-                self.digest.remove(&head_item(keyspace, *stream, *head));
+                self.retained.evicted_revision = self.retained.evicted_revision.max(head.revision);
+                self.digest.remove(&head_digest_item(keyspace, *stream, *head));
             }
         }
-        let next = heads.get(SWEPT_STEP).map(|(next, _)| *next).unwrap_or_default();
-        self.kept.swept = (next, below);
+        let next = heads.get(SWEEP_STEP).map(|(next, _)| *next).unwrap_or_default();
+        self.retained.sweep_cursor = (next, below);
     }
 }
 
-impl Encode for Retention {
+impl Encode for RecordRetention {
     fn encode(&self, out: &mut Vec<u8>) {
         let Self { age, bytes, records } = self;
         age.is_some().encode(out);
@@ -170,48 +170,48 @@ impl Encode for Retention {
     }
 }
 
-impl Decode for Retention {
+impl Decode for RecordRetention {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let age = if bool::decode(input)? { Some(decode_duration(input)?) } else { None };
         Ok(Self { age, bytes: u64::decode(input)?, records: u64::decode(input)? })
     }
 }
 
-impl Encode for Gap {
+impl Encode for PositionGap {
     fn encode(&self, out: &mut Vec<u8>) {
         self.last.encode(out);
         self.len.encode(out);
     }
 }
 
-impl Decode for Gap {
+impl Decode for PositionGap {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { last: Position::decode(input)?, len: u64::decode(input)? })
     }
 }
 
-impl Encode for Kept {
+impl Encode for RetentionState {
     fn encode(&self, out: &mut Vec<u8>) {
         self.quota_bytes.encode(out);
         self.retention.encode(out);
         self.oldest.encode(out);
         self.bytes.encode(out);
-        self.swept.encode(out);
-        self.forgotten.encode(out);
+        self.sweep_cursor.encode(out);
+        self.evicted_revision.encode(out);
         self.gap.encode(out);
     }
 }
 
-impl Decode for Kept {
+impl Decode for RetentionState {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             quota_bytes: u64::decode(input)?,
-            retention: Retention::decode(input)?,
+            retention: RecordRetention::decode(input)?,
             oldest: Position::decode(input)?,
             bytes: u64::decode(input)?,
-            swept: Decode::decode(input)?,
-            forgotten: Revision::decode(input)?,
-            gap: Gap::decode(input)?,
+            sweep_cursor: Decode::decode(input)?,
+            evicted_revision: Revision::decode(input)?,
+            gap: PositionGap::decode(input)?,
         })
     }
 }
@@ -224,30 +224,37 @@ mod tests {
     use synod_base::Time;
 
     use super::*;
-    use crate::{Append, Expect, Record};
+    use crate::{Append, AppendCondition, StreamRecord};
 
-    const SPACE: KeyspaceId = KeyspaceId::new(1);
+    const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
 
     /// Appends a record when the stream has the expected revision; returns the one that it has then.
-    fn append(streams: &mut Streams, stream: &str, expected: Option<u64>) -> Result<u64, Error> {
-        let expect = expected.map_or(Expect::Any, |at| Expect::Revision(Revision::new(at)));
-        let append = Append { expect, ..Append::new(SPACE, stream, vec![Record::default()]) };
+    fn append(
+        streams: &mut StreamTable,
+        stream: &str,
+        expected: Option<u64>,
+    ) -> Result<u64, Error> {
+        let expect = expected.map_or(AppendCondition::Any, |revision| {
+            AppendCondition::Revision(Revision::new(revision))
+        });
+        let append =
+            Append { expect, ..Append::new(KEYSPACE, stream, vec![StreamRecord::default()]) };
         streams.check(&append, &mut 0)?;
         streams.append(&append, Time::ZERO, &mut Vec::new());
-        Ok(streams.head(NameHash::of(stream.as_bytes())).revision.get())
+        Ok(streams.head(NameHash::new(stream.as_bytes())).revision.get())
     }
 
     #[test]
-    fn no_stream_has_a_revision_twice_also_when_it_was_forgotten() {
-        let mut streams = Streams::default();
+    fn evicted_stream_never_reuses_revision() {
+        let mut streams = StreamTable::default();
         for nth in 0..40 {
             append(&mut streams, &(nth % 20).to_string(), None).expect("nothing is expected");
         }
         append(&mut streams, "kept", None).expect("nothing is expected");
         streams.drop_before(Position::ZERO, Position::new(41), 0);
-        let heads = |streams: &mut Streams, max| {
-            (0..50).for_each(|_| streams.sweep(SPACE, max));
-            assert_eq!(streams.digest(), streams.recomputed(SPACE));
+        let heads = |streams: &mut StreamTable, max| {
+            (0..50).for_each(|_| streams.sweep(KEYSPACE, max));
+            assert_eq!(streams.digest(), streams.recomputed_digest(KEYSPACE));
             streams.heads.iter().count()
         };
         assert_eq!(heads(&mut streams, 21), 21, "there is room for all");

@@ -2,34 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use synod_keyspace::{Error, Outcome, SESSION_WINDOW};
+use synod_keyspace::{CommandOutcome, Error, SESSION_WINDOW};
 
 /// In nanoseconds, which are entries in random runs.
 pub(crate) const IDLE: u64 = 60;
 pub(crate) const SESSIONS_MAX: usize = 4;
 
-type Answer = Result<Outcome, Error>;
+type CachedResult = Result<CommandOutcome, Error>;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Once {
+pub(crate) struct SessionModel {
     pub(crate) clock: u64,
     /// Every session ever opened.
     pub(crate) opened: Vec<u64>,
     /// When each open session was last used, and what it has had done.
-    pub(crate) open: BTreeMap<u64, (u64, BTreeMap<u64, Answer>)>,
+    pub(crate) open: BTreeMap<u64, (u64, BTreeMap<u64, CachedResult>)>,
 }
 
 #[derive(Debug)]
-pub(crate) enum Standing {
-    Done(Answer),
+pub(crate) enum ModelDedupStatus {
+    Done(CachedResult),
     Expired,
-    Forgotten,
+    Evicted,
     New,
 }
 
-impl Once {
+impl SessionModel {
     /// Moves the agreed time on.
-    pub(crate) fn pass(&mut self, now: u64) {
+    pub(crate) fn advance_clock(&mut self, now: u64) {
         self.clock = self.clock.max(now);
         self.open.retain(|_, (used, _)| *used + IDLE >= self.clock);
     }
@@ -43,21 +43,27 @@ impl Once {
         }
     }
 
-    pub(crate) fn standing(&self, client: u64, sequence: u64, now: u64) -> Standing {
-        let Some((used, done)) = self.open.get(&client) else { return Standing::Expired };
+    pub(crate) fn dedup_status(&self, client: u64, sequence: u64, now: u64) -> ModelDedupStatus {
+        let Some((used, done)) = self.open.get(&client) else { return ModelDedupStatus::Expired };
         let newest = done.keys().next_back().copied().unwrap_or(sequence);
         match done.get(&sequence) {
-            _ if used + IDLE < now => Standing::Expired,
-            _ if newest >= sequence + SESSION_WINDOW => Standing::Forgotten,
-            Some(answer) => Standing::Done(answer.clone()),
-            None => Standing::New,
+            _ if used + IDLE < now => ModelDedupStatus::Expired,
+            _ if newest >= sequence + SESSION_WINDOW => ModelDedupStatus::Evicted,
+            Some(response) => ModelDedupStatus::Done(response.clone()),
+            None => ModelDedupStatus::New,
         }
     }
 
-    pub(crate) fn done(&mut self, client: u64, sequence: u64, now: u64, answer: Answer) {
+    pub(crate) fn record_result(
+        &mut self,
+        client: u64,
+        sequence: u64,
+        now: u64,
+        response: CachedResult,
+    ) {
         if let Some((used, done)) = self.open.get_mut(&client) {
             *used = now;
-            done.insert(sequence, answer);
+            done.insert(sequence, response);
         }
     }
 }

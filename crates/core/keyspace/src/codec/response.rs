@@ -9,10 +9,11 @@ use synod_base::{
 };
 
 use crate::check::NESTING_MAX;
-use crate::codec::config::size;
-use crate::codec_util::list;
+use crate::codec::config::decode_usize;
+use crate::codec_util::decode_list;
 use crate::{
-    Applied, Error, KeyValue, Lease, OpResponse, Outcome, RangeResponse, Stats, TxnResponse,
+    ApplyEffects, CommandOutcome, Error, KeyValue, KeyspaceStats, Lease, OpResponse, RangeResponse,
+    TxnResponse,
 };
 
 // The least bytes that an item of a list takes.
@@ -23,31 +24,31 @@ const POSITION_LEN: usize = 8;
 const RESPONSE_LEN_MIN: usize = 6;
 
 /// The bytes of an answer: whether it is a refusal, then the outcome or the refusal.
-pub(crate) fn encode_answer(answer: &Result<Applied, Error>, out: &mut Vec<u8>) {
-    answer.is_err().encode(out);
-    match answer {
+pub(crate) fn encode_result(result: &Result<ApplyEffects, Error>, out: &mut Vec<u8>) {
+    result.is_err().encode(out);
+    match result {
         Ok(applied) => applied.outcome.encode(out),
         Err(error) => error.encode(out),
     }
 }
 
 /// The answer that has exactly these bytes.
-pub(crate) fn decode_answer(bytes: &[u8]) -> Result<Result<Outcome, Error>, DecodeError> {
-    decode_all::<Answer>(bytes).map(|answer| answer.0)
+pub(crate) fn decode_result(bytes: &[u8]) -> Result<Result<CommandOutcome, Error>, DecodeError> {
+    decode_all::<CommandResult>(bytes).map(|result| result.0)
 }
 
-struct Answer(Result<Outcome, Error>);
+struct CommandResult(Result<CommandOutcome, Error>);
 
-impl Decode for Answer {
+impl Decode for CommandResult {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self(match bool::decode(input)? {
             true => Err(Error::decode(input)?),
-            false => Ok(Outcome::decode(input)?),
+            false => Ok(CommandOutcome::decode(input)?),
         }))
     }
 }
 
-impl Encode for Outcome {
+impl Encode for CommandOutcome {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Noop => out.push(0),
@@ -85,9 +86,9 @@ impl Encode for Outcome {
     }
 }
 
-impl Decode for Outcome {
+impl Decode for CommandOutcome {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
             0 => Self::Noop,
             1 => Self::Txn(decode_txn(input, NESTING_MAX)?),
@@ -95,10 +96,10 @@ impl Decode for Outcome {
             3 => Self::Keyspace { id: KeyspaceId::decode(input)?, created: bool::decode(input)? },
             4 => Self::LeaseGranted(Lease::decode(input)?),
             5 => Self::LeaseRevoked(LeaseId::decode(input)?),
-            6 => Self::LeaseExpired(list(input, LEASE_ID_LEN, LeaseId::decode)?),
+            6 => Self::LeaseExpired(decode_list(input, LEASE_ID_LEN, LeaseId::decode)?),
             7 => Self::SessionOpened(ClientId::decode(input)?),
             8 => Self::SessionClosed(ClientId::decode(input)?),
-            _ => return Err(at.error("an outcome's tag (0 to 8)")),
+            _ => return Err(start.error("an outcome's tag (0 to 8)")),
         })
     }
 }
@@ -115,8 +116,8 @@ fn encode_txn(response: &TxnResponse, out: &mut Vec<u8>) {
 fn decode_txn(input: &mut Reader<'_>, levels: usize) -> Result<TxnResponse, DecodeError> {
     Ok(TxnResponse {
         succeeded: bool::decode(input)?,
-        changed: list(input, CHANGE_LEN_MIN, Decode::decode)?,
-        responses: list(input, RESPONSE_LEN_MIN, |input| decode_response(input, levels))?,
+        changed: decode_list(input, CHANGE_LEN_MIN, Decode::decode)?,
+        responses: decode_list(input, RESPONSE_LEN_MIN, |input| decode_response(input, levels))?,
     })
 }
 
@@ -153,20 +154,20 @@ fn encode_response(response: &OpResponse, out: &mut Vec<u8>) {
 }
 
 fn decode_response(input: &mut Reader<'_>, levels: usize) -> Result<OpResponse, DecodeError> {
-    let at = input.clone();
+    let start = input.clone();
     Ok(match u8::decode(input)? {
         0 => OpResponse::Range(RangeResponse::decode(input)?),
         1 => OpResponse::Put {
             key: Bytes::decode(input)?,
             prev: Option::<KeyValue>::decode(input)?.map(Arc::new),
         },
-        2 => OpResponse::Delete { deleted: size(input)?, prev: decode_versions(input)? },
+        2 => OpResponse::Delete { deleted: decode_usize(input)?, prev: decode_versions(input)? },
         3 if levels > 1 => OpResponse::Txn(decode_txn(input, levels - 1)?),
         4 => OpResponse::Append {
             revision: Revision::decode(input)?,
-            positions: list(input, POSITION_LEN, Position::decode)?,
+            positions: decode_list(input, POSITION_LEN, Position::decode)?,
         },
-        _ => return Err(at.error("an answer's tag (0 to 4), not nested too deeply")),
+        _ => return Err(start.error("an answer's tag (0 to 4), not nested too deeply")),
     })
 }
 
@@ -184,13 +185,13 @@ impl Decode for RangeResponse {
         Ok(Self {
             kvs: decode_versions(input)?,
             more: bool::decode(input)?,
-            count: size(input)?,
+            count: decode_usize(input)?,
             revision: Revision::decode(input)?,
         })
     }
 }
 
-impl Encode for Stats {
+impl Encode for KeyspaceStats {
     fn encode(&self, out: &mut Vec<u8>) {
         self.revision.encode(out);
         self.compaction.encode(out);
@@ -203,7 +204,7 @@ impl Encode for Stats {
     }
 }
 
-impl Decode for Stats {
+impl Decode for KeyspaceStats {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             revision: Revision::decode(input)?,
@@ -226,7 +227,7 @@ fn encode_versions(versions: &[Arc<KeyValue>], out: &mut Vec<u8>) {
 }
 
 fn decode_versions(input: &mut Reader<'_>) -> Result<Vec<Arc<KeyValue>>, DecodeError> {
-    list(input, KEY_VALUE_LEN_MIN, |input| KeyValue::decode(input).map(Arc::new))
+    decode_list(input, KEY_VALUE_LEN_MIN, |input| KeyValue::decode(input).map(Arc::new))
 }
 
 fn encode_len(len: usize, out: &mut Vec<u8>) {
@@ -260,7 +261,7 @@ impl Encode for Error {
                 used.encode(out);
                 return quota.encode(out);
             }
-            Self::ReplyForgotten { client, sequence } => {
+            Self::ResponseEvicted { client, sequence } => {
                 out.push(11);
                 client.encode(out);
                 return sequence.encode(out);
@@ -283,7 +284,7 @@ impl Encode for Error {
                 requested.encode(out);
                 return newest.encode(out);
             }
-            Self::ReadOn { position } => (19, position.get()),
+            Self::PositionTooOld { position } => (19, position.get()),
             Self::RecordMatches { position } => (20, position.get()),
             Self::StreamRevision { expected, found } => {
                 out.push(21);
@@ -298,7 +299,7 @@ impl Encode for Error {
                 used.encode(out);
                 return quota.encode(out);
             }
-            Self::RecordsGone { oldest } => (25, oldest.get()),
+            Self::RecordsDropped { oldest } => (25, oldest.get()),
         };
         out.push(tag);
         number.encode(out);
@@ -307,7 +308,7 @@ impl Encode for Error {
 
 impl Decode for Error {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
             0 => Self::Compacted {
                 requested: Revision::decode(input)?,
@@ -324,19 +325,19 @@ impl Decode for Error {
             6 => Self::LeaseExists(LeaseId::decode(input)?),
             7 => Self::LeaseNotFound(LeaseId::decode(input)?),
             8 => Self::LeaseTtlOutOfRange,
-            9 => Self::NestedTooDeep { max: size(input)? },
+            9 => Self::NestedTooDeep { max: decode_usize(input)? },
             10 => Self::QuotaExceeded {
                 keyspace: KeyspaceId::decode(input)?,
                 used: u64::decode(input)?,
                 quota: u64::decode(input)?,
             },
-            11 => Self::ReplyForgotten {
+            11 => Self::ResponseEvicted {
                 client: ClientId::decode(input)?,
                 sequence: u64::decode(input)?,
             },
             12 => Self::SessionExpired { client: ClientId::decode(input)? },
-            13 => Self::TooManyKeyspaces { max: size(input)? },
-            14 => Self::TooManyOps { max: size(input)? },
+            13 => Self::TooManyKeyspaces { max: decode_usize(input)? },
+            14 => Self::TooManyOps { max: decode_usize(input)? },
             15 => Self::UnknownKeyspace(KeyspaceId::decode(input)?),
             16 => Self::FeatureLevel { needed: u32::decode(input)?, level: u32::decode(input)? },
             17 => Self::EmptyStreamName,
@@ -344,21 +345,21 @@ impl Decode for Error {
                 requested: Position::decode(input)?,
                 newest: Position::decode(input)?,
             },
-            19 => Self::ReadOn { position: Position::decode(input)? },
+            19 => Self::PositionTooOld { position: Position::decode(input)? },
             20 => Self::RecordMatches { position: Position::decode(input)? },
             21 => Self::StreamRevision {
                 expected: Revision::decode(input)?,
                 found: Revision::decode(input)?,
             },
-            22 => Self::TooManyTags { max: size(input)? },
+            22 => Self::TooManyTags { max: decode_usize(input)? },
             23 => Self::RecordExists { position: Position::decode(input)? },
             24 => Self::RecordsFull {
                 keyspace: KeyspaceId::decode(input)?,
                 used: u64::decode(input)?,
                 quota: u64::decode(input)?,
             },
-            25 => Self::RecordsGone { oldest: Position::decode(input)? },
-            _ => return Err(at.error("a refusal's tag (0 to 25)")),
+            25 => Self::RecordsDropped { oldest: Position::decode(input)? },
+            _ => return Err(start.error("a refusal's tag (0 to 25)")),
         })
     }
 }

@@ -20,23 +20,23 @@ fn kv() -> Arc<KeyValue> {
 const KV: &str = "01000000 6b 01000000 76 0200000000000000 0300000000000000 0100000000000000 00";
 
 #[test]
-fn outcomes_have_fixed_bytes() {
-    assert_golden(&Outcome::Noop, "00");
-    assert_golden(&Outcome::Compacted, "02");
-    let keyspace = Outcome::Keyspace { id: KeyspaceId::new(2), created: true };
+fn outcome_encoding_is_stable() {
+    assert_golden(&CommandOutcome::Noop, "00");
+    assert_golden(&CommandOutcome::Compacted, "02");
+    let keyspace = CommandOutcome::Keyspace { id: KeyspaceId::new(2), created: true };
     assert_golden(&keyspace, "03 02000000 01");
     let (id, ttl) = (LeaseId::new(7), Duration::from_secs(5));
     let lease = Lease { id, ttl, generation: 3, granted: Time::from_nanos(4) };
     let hex = "04 0700000000000000 0500000000000000 00000000 0300000000000000 0400000000000000";
-    assert_golden(&Outcome::LeaseGranted(lease), hex);
-    assert_golden(&Outcome::LeaseRevoked(id), "05 0700000000000000");
-    assert_golden(&Outcome::LeaseExpired(vec![id]), "06 01000000 0700000000000000");
-    assert_golden(&Outcome::SessionOpened(ClientId::new(8)), "07 0800000000000000");
-    assert_golden(&Outcome::SessionClosed(ClientId::new(8)), "08 0800000000000000");
+    assert_golden(&CommandOutcome::LeaseGranted(lease), hex);
+    assert_golden(&CommandOutcome::LeaseRevoked(id), "05 0700000000000000");
+    assert_golden(&CommandOutcome::LeaseExpired(vec![id]), "06 01000000 0700000000000000");
+    assert_golden(&CommandOutcome::SessionOpened(ClientId::new(8)), "07 0800000000000000");
+    assert_golden(&CommandOutcome::SessionClosed(ClientId::new(8)), "08 0800000000000000");
 }
 
 #[test]
-fn transactions_answers_have_fixed_bytes() {
+fn txn_response_encoding_is_stable() {
     let range = RangeResponse { kvs: vec![kv()], more: true, count: 2, revision: Revision::new(9) };
     let nested = TxnResponse { succeeded: false, changed: vec![], responses: vec![] };
     let response = TxnResponse {
@@ -62,11 +62,11 @@ fn transactions_answers_have_fixed_bytes() {
         KV,
         "03 00 00000000 00000000",
     ];
-    assert_golden(&Outcome::Txn(response), &hex.concat());
+    assert_golden(&CommandOutcome::Txn(response), &hex.concat());
 }
 
 #[test]
-fn refusals_have_fixed_bytes() {
+fn error_encoding_is_stable() {
     let (one, two) = (Revision::new(1), Revision::new(2));
     let (client, keyspace) = (ClientId::new(8), KeyspaceId::new(3));
     let compacted = Error::Compacted { requested: one, compacted: two };
@@ -83,7 +83,7 @@ fn refusals_have_fixed_bytes() {
     assert_golden(&Error::NestedTooDeep { max: 4 }, "09 0400000000000000");
     let full = Error::QuotaExceeded { keyspace, used: 5, quota: 6 };
     assert_golden(&full, "0a 03000000 0500000000000000 0600000000000000");
-    let forgotten = Error::ReplyForgotten { client, sequence: 2 };
+    let forgotten = Error::ResponseEvicted { client, sequence: 2 };
     assert_golden(&forgotten, "0b 0800000000000000 0200000000000000");
     assert_golden(&Error::SessionExpired { client }, "0c 0800000000000000");
     assert_golden(&Error::TooManyKeyspaces { max: 4 }, "0d 0400000000000000");
@@ -92,27 +92,27 @@ fn refusals_have_fixed_bytes() {
     assert_golden(&Error::FeatureLevel { needed: 2, level: 1 }, "10 02000000 01000000");
     let full = Error::RecordsFull { keyspace, used: 5, quota: 6 };
     assert_golden(&full, "18 03000000 0500000000000000 0600000000000000");
-    assert_golden(&Error::RecordsGone { oldest: Position::new(7) }, "19 0700000000000000");
+    assert_golden(&Error::RecordsDropped { oldest: Position::new(7) }, "19 0700000000000000");
     assert_golden(&Error::RecordExists { position: Position::new(7) }, "17 0700000000000000");
 }
 
 #[test]
-fn an_answer_says_first_whether_it_is_a_refusal() {
+fn result_starts_with_error_flag() {
     let mut bytes = Vec::new();
-    encode_answer(&Err(Error::EmptyKey), &mut bytes);
+    encode_result(&Err(Error::EmptyKey), &mut bytes);
     assert_eq!(bytes, [1, 2]);
-    assert_eq!(decode_answer(&bytes), Ok(Err(Error::EmptyKey)));
+    assert_eq!(decode_result(&bytes), Ok(Err(Error::EmptyKey)));
     bytes.clear();
-    encode_answer(&Ok(Applied::default()), &mut bytes);
+    encode_result(&Ok(ApplyEffects::default()), &mut bytes);
     assert_eq!(bytes, [0, 0]);
-    assert_eq!(decode_answer(&bytes), Ok(Ok(Outcome::Noop)));
+    assert_eq!(decode_result(&bytes), Ok(Ok(CommandOutcome::Noop)));
     bytes.push(0);
-    assert!(decode_answer(&bytes).is_err(), "nothing may follow");
+    assert!(decode_result(&bytes).is_err(), "nothing may follow");
 }
 
 #[test]
-fn the_fill_of_a_keyspace_has_fixed_bytes() {
-    let stats = Stats {
+fn stats_encoding_is_stable() {
+    let stats = KeyspaceStats {
         revision: Revision::new(1),
         compaction: Revision::new(2),
         keys: 3,
