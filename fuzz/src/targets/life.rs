@@ -8,8 +8,8 @@ use synod_keyspace::{
     Command, CommandRequest, KeyRange, Op, Put, RangeRequest, RequestOrigin, Txn,
 };
 use synod_replica::{
-    Consistency, FlightRecorder, Fresh, Identity, Image, Input, Membership, Options, Output,
-    ReadError, Replica, Token,
+    BootstrapConfig, DirectoryImage, FlightRecorder, ImageReadError, Input, Membership, Options,
+    Output, ReadConsistency, Replica, RequestToken, StoreIdentity,
 };
 use synod_wal::{FileName, ModelDisk};
 
@@ -18,12 +18,12 @@ pub(super) const CLUSTER: ClusterId = ClusterId::new(0xc1);
 #[derive(Clone)]
 pub(super) struct Files(pub(super) Vec<(FileName, Vec<u8>)>);
 
-impl Image for Files {
+impl DirectoryImage for Files {
     fn files(&self) -> Vec<FileName> {
         self.0.iter().map(|(file, _)| *file).collect()
     }
 
-    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError> {
+    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError> {
         let found = self.0.iter().find(|(name, _)| *name == file);
         let bytes = &found.expect("only files that are listed are read").1;
         let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
@@ -48,10 +48,10 @@ pub(super) fn options() -> Options {
     }
 }
 
-pub(super) fn fresh() -> Fresh {
+pub(super) fn fresh() -> BootstrapConfig {
     let member = MemberId::new(1);
-    let identity = Identity { cluster: CLUSTER, member };
-    Fresh { identity, membership: Membership::new([member]) }
+    let identity = StoreIdentity { cluster: CLUSTER, member };
+    BootstrapConfig { identity, membership: Membership::new([member]) }
 }
 
 /// Something of everything that a member does.
@@ -97,9 +97,10 @@ pub(super) static LIFE: LazyLock<Life> = LazyLock::new(|| {
         if waiting.is_empty() {
             let Some(request) = requests.next() else { break };
             asked += 1;
-            waiting.push(Input::Propose { token: Token::new(asked), request });
+            waiting.push(Input::Propose { token: RequestToken::new(asked), request });
             let request = RangeRequest::new(KeyspaceId::new(1), KeyRange::all());
-            let (token, consistency) = (Token::new(1000 + asked), Consistency::Linearizable);
+            let (token, consistency) =
+                (RequestToken::new(1000 + asked), ReadConsistency::Linearizable);
             waiting.push(Input::Read { token, request, consistency });
         }
         now = now + Duration::from_millis(1);

@@ -3,7 +3,9 @@
 use alloc::string::String;
 
 use synod_base::{Bytes, MemberId, Ticket, Time};
-use synod_machine::{Consistency, Failure, Lane, Query, Token, WatchId};
+use synod_machine::{
+    DiskJobFailure, DiskLane, MachineQuery, ReadConsistency, RequestToken, WatchId,
+};
 use synod_pbft::{Message, Request};
 
 use crate::call::PbftCall;
@@ -12,7 +14,7 @@ use crate::call::PbftCall;
 pub enum PbftReplicaInput {
     /// A write or a lease's call from one of this member's fronts. The member signs it with its own key.
     Call {
-        token: Token,
+        token: RequestToken,
         call: PbftCall,
     },
     /// What the wall clock says now.
@@ -20,10 +22,10 @@ pub enum PbftReplicaInput {
         wall: Time,
     },
     DiskDone {
-        lane: Lane,
+        lane: DiskLane,
         ticket: Ticket,
     },
-    /// A job of [`Lane::Log`] failed. The replica halts.
+    /// A job of [`DiskLane::Log`] failed. The replica halts.
     DiskFailed {
         reason: String,
     },
@@ -36,24 +38,24 @@ pub enum PbftReplicaInput {
     LogFull,
     /// A client's signed request. Answered with [`Signed`](crate::PbftReplicaOutput::Signed).
     Order {
-        token: Token,
+        token: RequestToken,
         request: Request,
     },
     /// A read from one of this member's fronts.
     Query {
-        token: Token,
-        query: Query,
-        consistency: Consistency,
+        token: RequestToken,
+        query: MachineQuery,
+        consistency: ReadConsistency,
     },
     /// A message from a member that the transport has made sure of.
     Receive {
         from: MemberId,
         message: Message,
     },
-    /// A job of [`Lane::Snapshot`] failed.
+    /// A job of [`DiskLane::Snapshot`] failed.
     SnapshotFailed {
         ticket: Ticket,
-        failure: Failure,
+        failure: DiskJobFailure,
     },
     /// Time has reached [`next_timeout`](crate::PbftReplica::next_timeout).
     Timeout,

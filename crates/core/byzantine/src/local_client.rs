@@ -11,7 +11,9 @@ use core::time::Duration;
 
 use synod_base::{Bytes, Time, encode_to_vec};
 use synod_keyspace::ApplyEffects;
-use synod_machine::{Answer as Replied, Error, LeaseStatus, Machine, Query, Token};
+use synod_machine::{
+    Error, LeaseStatus, Machine, MachineQuery, MachineResponse as Replied, RequestToken,
+};
 use synod_pbft::{Hash, Message, Operation, Pbft, Refusal, Request};
 
 use crate::call::{CallResult, LeaseTime, PbftCall, PbftCallError, PbftResponse};
@@ -36,7 +38,7 @@ pub(crate) struct LocalClient {
 
 #[derive(Debug)]
 struct LocalWaiter {
-    token: Token,
+    token: RequestToken,
     operation: LocalOperation,
     since: Time,
 }
@@ -44,7 +46,7 @@ struct LocalWaiter {
 #[derive(Debug)]
 enum LocalOperation {
     Call { bytes: Bytes, is_write: bool },
-    Query(Query),
+    Query(MachineQuery),
 }
 
 #[derive(Debug)]
@@ -81,7 +83,7 @@ impl LocalClient {
         &mut self,
         options: &PbftReplicaOptions,
         now: Time,
-        token: Token,
+        token: RequestToken,
         call: &PbftCall,
     ) -> Result<(), Error> {
         let bytes = Bytes::from(encode_to_vec(call));
@@ -98,7 +100,7 @@ impl LocalClient {
         Ok(())
     }
 
-    pub(crate) fn on_query(&mut self, now: Time, token: Token, query: Query) {
+    pub(crate) fn on_query(&mut self, now: Time, token: RequestToken, query: MachineQuery) {
         self.queue.push_back(LocalWaiter {
             token,
             operation: LocalOperation::Query(query),
@@ -245,7 +247,7 @@ fn to_machine_result(result: CallResult) -> Result<Replied, Error> {
                 (Duration::from_millis(ttl_ms), Duration::from_millis(remaining_ms));
             Ok(Replied::Lease(LeaseStatus { lease, ttl, remaining }))
         }
-        CallResult::Failed(PbftCallError::Rejected(error)) => Err(Error::Refused(error)),
+        CallResult::Failed(PbftCallError::Rejected(error)) => Err(Error::Rejected(error)),
         CallResult::Failed(PbftCallError::ReadOnly) => Err(Error::Denied {
             reason: "this member may only read: the roster does not list its key as a client's"
                 .into(),

@@ -6,7 +6,10 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use synod_base::{ClusterId, DecodeError, LogIndex, MemberId, Membership, Time};
-use synod_machine::{Directory, Fresh, Identity, Image, Machine, Opening, RecoveryReport, Started};
+use synod_machine::{
+    BootstrapConfig, DirectoryImage, Machine, MachineLoader, RecoveredMachine, RecoveryReport,
+    StoreDirectory, StoreIdentity,
+};
 use synod_pbft::{Epochs, Message, Pbft, Restored, Signer};
 use synod_wal::{FileName, OnDamage, RecoverError, Recovery};
 use thiserror::Error as ThisError;
@@ -28,7 +31,7 @@ pub struct PbftCredentials {
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum PbftOpenError {
     #[error(transparent)]
-    Directory(synod_machine::OpenError),
+    Directory(synod_machine::MachineOpenError),
     #[error("the journal is damaged, and the member could contradict its own votes; {REKEY_HINT}")]
     Damaged(#[source] RecoverError),
     #[error(
@@ -79,21 +82,22 @@ pub(crate) fn open(
     (now, wall): (Time, Time),
     options: &PbftReplicaOptions,
     credentials: PbftCredentials,
-    image: &impl Image,
+    image: &impl DirectoryImage,
 ) -> Result<RecoveredReplica, PbftOpenError> {
-    let identity = credentials.identity(Identity::read(image)?)?;
+    let identity = credentials.identity(StoreIdentity::read(image)?)?;
     // Snapshots name the founders. Who the members are now is in the ledger.
     let founders = credentials.epochs.first().roster.members().iter().map(|member| member.id);
-    let fresh = Fresh { identity, membership: Membership::new(founders.collect::<Vec<_>>()) };
-    let directory = Directory::read(options.machine, fresh, image)?;
+    let fresh =
+        BootstrapConfig { identity, membership: Membership::new(founders.collect::<Vec<_>>()) };
+    let directory = StoreDirectory::read(options.machine, fresh, image)?;
     let base = JournalLog::base(directory.files());
     let open_log =
         |_, _: &_| Recovery::new(directory.log_config(), base, directory.files(), OnDamage::Refuse);
-    let (mut opening, mut recovery) = Opening::new(now, &directory, image, open_log)?;
+    let (mut opening, mut recovery) = MachineLoader::new(now, &directory, image, open_log)?;
     while opening.read_segment(&mut recovery)? {}
     let meta = opening.snapshot().cloned();
     let recovered = recovery.finish().map_err(PbftOpenError::Damaged)?;
-    let Started { machine, entries, report } = opening.start(now, recovered);
+    let RecoveredMachine { machine, entries, report } = opening.start(now, recovered);
     let (journal, records) = JournalLog::read(base.index, &entries)?;
     if records.is_empty() && meta.is_some() {
         return Err(PbftOpenError::Missing { first: 1 });
@@ -119,12 +123,12 @@ pub(crate) fn open(
 
 impl PbftCredentials {
     /// A directory knows its member. The key may be one that only the journal's handovers list.
-    fn identity(&self, stored: Option<Identity>) -> Result<Identity, PbftOpenError> {
+    fn identity(&self, stored: Option<StoreIdentity>) -> Result<StoreIdentity, PbftOpenError> {
         let cluster = cluster_id(&self.epochs);
         let listed = self.epochs.current().roster.member_with(self.signer.public_key());
         let listed: Option<MemberId> = listed.map(|member| member.id);
         match stored {
-            None => Ok(Identity { cluster, member: listed.ok_or(PbftOpenError::UnknownKey)? }),
+            None => Ok(StoreIdentity { cluster, member: listed.ok_or(PbftOpenError::UnknownKey)? }),
             Some(stored) if stored.cluster != cluster => Err(PbftOpenError::OtherCluster),
             Some(stored) if listed.is_some_and(|id| id != stored.member) => {
                 Err(PbftOpenError::OtherMember)
@@ -134,10 +138,10 @@ impl PbftCredentials {
     }
 }
 
-impl From<synod_machine::OpenError> for PbftOpenError {
-    fn from(error: synod_machine::OpenError) -> Self {
+impl From<synod_machine::MachineOpenError> for PbftOpenError {
+    fn from(error: synod_machine::MachineOpenError) -> Self {
         match error {
-            synod_machine::OpenError::Log(damage) => Self::Damaged(damage),
+            synod_machine::MachineOpenError::Log(damage) => Self::Damaged(damage),
             other => Self::Directory(other),
         }
     }

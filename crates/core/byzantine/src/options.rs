@@ -5,7 +5,7 @@ use core::time::Duration;
 /// All members of a cluster must have the same options.
 #[derive(Clone, Copy, Debug)]
 pub struct PbftReplicaOptions {
-    pub machine: synod_machine::Options,
+    pub machine: synod_machine::MachineOptions,
     pub pbft: synod_pbft::Options,
     /// How long the member's own fronts wait for an answer.
     pub request_timeout: Duration,
@@ -17,7 +17,7 @@ impl Default for PbftReplicaOptions {
     fn default() -> Self {
         // The batches since the older of two snapshots stay in memory.
         let machine =
-            synod_machine::Options { snapshot_after_bytes: 16 << 20, ..Default::default() };
+            synod_machine::MachineOptions { snapshot_after_bytes: 16 << 20, ..Default::default() };
         Self {
             machine,
             pbft: synod_pbft::Options::default(),

@@ -1,6 +1,6 @@
 //! What a replica wants done.
 
-use synod_machine::Token;
+use synod_machine::RequestToken;
 use synod_pbft::{Event, Message, Refusal, Reply};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -8,8 +8,8 @@ pub enum PbftReplicaOutput {
     /// Tell the operator. After [`EpochBegan`](Event::EpochBegan) the transport needs the new roster.
     Event(Event),
     /// Disk jobs, messages, and answers to this member's own fronts.
-    Machine(synod_machine::Output<Message>),
+    Machine(synod_machine::MachineOutput<Message>),
     /// Answers an [`Order`](crate::PbftReplicaInput::Order). Without a result, this member has none to give: it
     /// has stopped, or has dropped the request as too old or for a later one of its session.
-    Signed { token: Token, result: Option<Result<Reply, Refusal>> },
+    Signed { token: RequestToken, result: Option<Result<Reply, Refusal>> },
 }

@@ -7,7 +7,10 @@ use core::time::Duration;
 
 use synod_base::{Time, encode_to_vec};
 use synod_keyspace::Keyspaces;
-use synod_machine::{Consistency, Error, Identity, Image, Lane, Machine, Notice, RecoveryReport};
+use synod_machine::{
+    DirectoryImage, DiskLane, Error, Machine, MachineNotice, ReadConsistency, RecoveryReport,
+    StoreIdentity,
+};
 use synod_pbft::{Event, Execution, Input as Told, Message, Output as Wanted, Pbft};
 
 use crate::executor::{BatchExecutor, BatchOutcome};
@@ -62,7 +65,7 @@ impl PbftReplica {
         options: PbftReplicaOptions,
         credentials: PbftCredentials,
         seed: u64,
-        image: &impl Image,
+        image: &impl DirectoryImage,
     ) -> Result<Self, PbftOpenError> {
         let RecoveredReplica { machine, pbft, journal, executor, snapshots, report } =
             opening::open(clocks, &options, credentials, image)?;
@@ -139,7 +142,7 @@ impl PbftReplica {
     }
 
     #[must_use]
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> StoreIdentity {
         self.machine.identity()
     }
 
@@ -175,7 +178,7 @@ impl PbftReplica {
                 }
             }
             PbftReplicaInput::Clock { wall } => self.pbft.take(now, Told::Clock { wall }),
-            PbftReplicaInput::DiskDone { lane: Lane::Log, ticket } => {
+            PbftReplicaInput::DiskDone { lane: DiskLane::Log, ticket } => {
                 self.machine.on_log_done(now, ticket);
                 if let Some(ticket) = self.journal.on_durable(ticket) {
                     self.pbft.take(now, Told::Durable { ticket });
@@ -184,7 +187,7 @@ impl PbftReplica {
                     self.remove_old_files(now);
                 }
             }
-            PbftReplicaInput::DiskDone { lane: Lane::Snapshot, ticket } => {
+            PbftReplicaInput::DiskDone { lane: DiskLane::Snapshot, ticket } => {
                 self.machine.on_job_done(now, ticket);
             }
             PbftReplicaInput::DiskFailed { reason } => self.halt(now, &reason),
@@ -194,7 +197,7 @@ impl PbftReplica {
             // A member cannot cut a snapshot when it likes, so it can only hurry the one under way.
             PbftReplicaInput::LogFull => {
                 if self.machine.on_log_full(now, &|_| removable) {
-                    self.machine.hurry_snapshot(now);
+                    self.machine.prioritize_snapshot(now);
                 }
             }
             PbftReplicaInput::Order { token, request } => {
@@ -202,7 +205,11 @@ impl PbftReplica {
                     self.pbft.take(now, Told::Request(request));
                 }
             }
-            PbftReplicaInput::Query { token, query, consistency: Consistency::Linearizable } => {
+            PbftReplicaInput::Query {
+                token,
+                query,
+                consistency: ReadConsistency::Linearizable,
+            } => {
                 self.local_client.on_query(now, token, query);
             }
             PbftReplicaInput::Query { token, query, .. } => self.machine.serve(now, token, query),
@@ -268,12 +275,12 @@ impl PbftReplica {
     fn resume_executing(&mut self, now: Time) -> bool {
         match &self.pause {
             None => return false,
-            Some(ExecutionPause::Snapshot(_)) if self.machine.is_cutting() => {
-                self.machine.hurry_snapshot(now);
+            Some(ExecutionPause::Snapshot(_)) if self.machine.is_writing_snapshot() => {
+                self.machine.prioritize_snapshot(now);
                 return false;
             }
             Some(ExecutionPause::Snapshot(metadata)) => {
-                self.machine.begin_sealed_snapshot(metadata);
+                self.machine.start_sealed_snapshot(metadata);
             }
             Some(ExecutionPause::Yield(_)) => {}
         }
@@ -356,32 +363,34 @@ impl PbftReplica {
     fn handle_notices(&mut self, now: Time) {
         while let Some(notice) = self.machine.next_notice() {
             let input = match notice {
-                Notice::ChunkRead { to, snapshot, offset, bytes } => {
+                MachineNotice::ChunkRead { to, snapshot, offset, bytes } => {
                     self.snapshots.on_chunk(to, snapshot, offset, bytes)
                 }
-                Notice::Fatal { reason } => return self.halt(now, &reason),
-                Notice::IncomingReceived { snapshot, .. }
+                MachineNotice::Fatal { reason } => return self.halt(now, &reason),
+                MachineNotice::IncomingReceived { snapshot, .. }
                     if !self.snapshots.is_incoming(snapshot) =>
                 {
                     None
                 }
-                Notice::IncomingReceived { is_intact, .. } => {
+                MachineNotice::IncomingReceived { is_intact, .. } => {
                     self.snapshots.on_received(&self.machine, is_intact)
                 }
-                Notice::IncomingRefused { .. } => self.snapshots.on_received(&self.machine, false),
-                Notice::SnapshotCut(meta) => {
+                MachineNotice::IncomingRejected { .. } => {
+                    self.snapshots.on_received(&self.machine, false)
+                }
+                MachineNotice::SnapshotWritten(meta) => {
                     let offered = self.snapshots.offer(&self.machine, &meta);
                     self.remove_old_files(now);
                     offered.map(|(snapshot, _)| Told::SnapshotCut(snapshot))
                 }
                 // There are no streams, and the next snapshot takes the place of a damaged one.
-                Notice::IncomingHeld { .. }
-                | Notice::RecordsArrived
-                | Notice::RecordsRead { .. }
-                | Notice::RecordsWanted { .. }
-                | Notice::RetentionDue
-                | Notice::SnapshotDamaged(_)
-                | Notice::SnapshotLoaded => None,
+                MachineNotice::IncomingHeld { .. }
+                | MachineNotice::RecordsArrived
+                | MachineNotice::RecordsRead { .. }
+                | MachineNotice::RecordsWanted { .. }
+                | MachineNotice::RetentionDue
+                | MachineNotice::SnapshotCorrupt(_)
+                | MachineNotice::SnapshotLoaded => None,
             };
             self.forward_to_protocol(now, input);
         }

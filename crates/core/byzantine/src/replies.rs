@@ -7,7 +7,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-use synod_machine::Token;
+use synod_machine::RequestToken;
 use synod_pbft::{Hash, PublicKey, Refusal, Reply, Request, Signature};
 
 use crate::output::PbftReplicaOutput;
@@ -29,7 +29,7 @@ pub(crate) struct ReplyCache {
 
 #[derive(Debug)]
 struct ReplyWaiter {
-    token: Token,
+    token: RequestToken,
     session: ClientSessionKey,
     signature: Signature,
 }
@@ -38,7 +38,7 @@ impl ReplyCache {
     /// Answers from memory, or notes who waits. Returns whether the request is still to be ordered.
     pub(crate) fn on_request(
         &mut self,
-        token: Token,
+        token: RequestToken,
         request: &Request,
         outputs: &mut Vec<PbftReplicaOutput>,
     ) -> bool {

@@ -95,7 +95,7 @@ impl SnapshotAdapter {
 
 fn describe(machine: &Machine<Message>, meta: &SnapshotMeta) -> Option<(Snapshot, PbftMetadata)> {
     let seal = machine.seal(meta.position.index)?;
-    let metadata: PbftMetadata = decode_all(&seal.annex).ok()?;
+    let metadata: PbftMetadata = decode_all(&seal.metadata).ok()?;
     let snapshot = Snapshot {
         sequence: metadata.ledger.sequence(),
         digest: Hash(seal.digest),

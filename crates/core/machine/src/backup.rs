@@ -21,31 +21,31 @@ use synod_keyspace::{HoldLimits, KeyspaceStats, Keyspaces, SnapshotCursor};
 use synod_wal::{DiskOp, FRAME_HEADER_LEN, FileName, FrameKind, Record, Wal};
 use thiserror::Error as ThisError;
 
-pub use self::detached::Detached;
-use crate::format::{Format, Fresh};
+pub use self::detached::DetachedState;
+use crate::format::{BootstrapConfig, FormatFile};
 use crate::frame::claimed_len;
-use crate::options::Options;
-use crate::records::{Fetch, RecordFile, Records, syncs};
-use crate::snapshot::{Frames, SnapshotHeader, SnapshotReader, SnapshotTrailer};
+use crate::options::MachineOptions;
+use crate::records::{RecordFile, RecordFileVerifier, RecordStore, sync_ops};
+use crate::snapshot::{FrameTracker, SnapshotHeader, SnapshotReader, SnapshotTrailer};
 
 /// Bytes of the first frame that say of which cluster and entry the snapshot is.
-const NAMED_BY: usize = FRAME_HEADER_LEN + 8 + 8 + 4 + 16;
+const IDENTITY_PREFIX_LEN: usize = FRAME_HEADER_LEN + 8 + 8 + 4 + 16;
 
 /// Clients of etcd save whole sectors, so zeros may follow a snapshot, but no sector of them.
-const SECTOR: usize = 512;
+const SECTOR_LEN: usize = 512;
 
 /// Bytes of records that are copied at a time.
-const COPIED_AT_ONCE: usize = 1 << 20;
+const COPY_CHUNK_BYTES: usize = 1 << 20;
 
 /// Reads a part of the file: given an offset and a length, with fewer bytes only at the end.
-type ReadPart<'a> = dyn FnMut(u64, usize) -> Result<Vec<u8>, BackupError> + 'a;
+type ReadAtFn<'a> = dyn FnMut(u64, usize) -> Result<Vec<u8>, BackupError> + 'a;
 
 /// The state of a snapshot, and where it comes from.
 pub struct Backup {
-    read: Box<ReadPart<'static>>,
+    read: Box<ReadAtFn<'static>>,
     /// The files of records, and where they begin.
     records: Vec<RecordFile>,
-    records_at: u64,
+    records_offset: u64,
     keyspaces: Keyspaces,
     cluster: ClusterId,
     position: LogPosition,
@@ -58,11 +58,11 @@ pub struct Backup {
 #[non_exhaustive]
 pub enum BackupError {
     /// The file is damaged, or none that a member has cut.
-    #[error("it is no whole snapshot: {what} at byte {offset}")]
-    Damaged {
+    #[error("it is no whole snapshot: {reason} at byte {offset}")]
+    Corrupt {
         offset: u64,
         /// What is wrong there.
-        what: &'static str,
+        reason: &'static str,
     },
     #[error("it can't be read: {0}")]
     Unreadable(String),
@@ -77,26 +77,26 @@ impl Backup {
     pub fn read<E: ToString>(
         mut read: impl FnMut(u64, usize) -> Result<Vec<u8>, E> + 'static,
     ) -> Result<Self, BackupError> {
-        let mut read: Box<ReadPart<'static>> = Box::new(move |offset, len| {
+        let mut read: Box<ReadAtFn<'static>> = Box::new(move |offset, len| {
             read(offset, len).map_err(|error| BackupError::Unreadable(error.to_string()))
         });
-        let (cluster, mut reader) = reader(&mut read)?;
-        while !reader.is_whole() {
-            read_on(&mut reader, &mut read)?;
+        let (cluster, mut reader) = open_snapshot(&mut read)?;
+        while !reader.is_complete() {
+            read_frame(&mut reader, &mut read)?;
         }
-        let records_at = reader.offset();
+        let records_offset = reader.offset();
         let (keyspaces, file) = reader.finish().expect("it is whole");
-        check_records(&mut read, &file.records, records_at)?;
-        let rest = read(file.meta.len, SECTOR)?;
-        if rest.len() >= SECTOR || rest.iter().any(|byte| *byte != 0) {
-            return Err(BackupError::Damaged {
+        check_records(&mut read, &file.records, records_offset)?;
+        let rest = read(file.meta.len, SECTOR_LEN)?;
+        if rest.len() >= SECTOR_LEN || rest.iter().any(|byte| *byte != 0) {
+            return Err(BackupError::Corrupt {
                 offset: file.meta.len,
-                what: "more than a snapshot",
+                reason: "more than a snapshot",
             });
         }
         let SnapshotMeta { position, membership, len, .. } = file.meta;
         let records = file.records;
-        Ok(Self { read, records, records_at, keyspaces, cluster, position, membership, len })
+        Ok(Self { read, records, records_offset, keyspaces, cluster, position, membership, len })
     }
 
     /// The cluster that it was cut in.
@@ -147,13 +147,13 @@ impl Backup {
     /// What makes a data directory that a member of a new cluster starts from: lists of operations
     /// to be executed in order, or an error when the backup can't be read any more. Every member of the new cluster
     /// is given the same state.
-    pub fn begin(
+    pub fn into_restore_ops(
         self,
-        options: impl Into<Options>,
-        fresh: Fresh,
+        options: impl Into<MachineOptions>,
+        bootstrap: BootstrapConfig,
     ) -> impl Iterator<Item = Result<Vec<DiskOp>, BackupError>> {
         let options = &options.into();
-        let Fresh { identity, membership } = &fresh;
+        let BootstrapConfig { identity, membership } = &bootstrap;
         // No term of the old cluster means anything in the new one.
         let position = LogPosition::new(Term::new(1), self.position.index);
         let header = SnapshotHeader {
@@ -162,10 +162,10 @@ impl Backup {
             position,
             membership: membership.clone(),
         };
-        let log = first_batch(options, position, &Format::new(fresh));
-        let copy = copies(self.read, self.records.clone(), self.records_at);
+        let log = first_batch(options, position, &FormatFile::new(bootstrap));
+        let copy = copy_records(self.read, self.records.clone(), self.records_offset);
         let chunk_bytes = options.snapshot_chunk_bytes;
-        let state = Writing::new(self.keyspaces, header, self.records, chunk_bytes, log);
+        let state = BackupWriter::new(self.keyspaces, header, self.records, chunk_bytes, log);
         copy.chain(state.map(Ok))
     }
 }
@@ -183,43 +183,46 @@ impl fmt::Debug for Backup {
 
 /// The parts of the files of records, which follow each other from `at` on: file, where it goes there, and where it
 /// is in the backup, and its length.
-fn parts(files: Vec<RecordFile>, at: u64) -> impl Iterator<Item = (RecordFile, u64, u64, usize)> {
-    let mut begin = at;
+fn record_chunks(
+    files: Vec<RecordFile>,
+    records_offset: u64,
+) -> impl Iterator<Item = (RecordFile, u64, u64, usize)> {
+    let mut next_start = records_offset;
     files.into_iter().flat_map(move |file| {
-        let from = begin;
-        begin += file.len;
-        (0..file.len).step_by(COPIED_AT_ONCE).map(move |offset| {
-            let left = usize::try_from(file.len - offset).unwrap_or(usize::MAX);
-            (file, offset, from + offset, left.min(COPIED_AT_ONCE))
+        let from = next_start;
+        next_start += file.len;
+        (0..file.len).step_by(COPY_CHUNK_BYTES).map(move |offset| {
+            let remaining = usize::try_from(file.len - offset).unwrap_or(usize::MAX);
+            (file, offset, from + offset, remaining.min(COPY_CHUNK_BYTES))
         })
     })
 }
 
 fn check_records(
-    read: &mut ReadPart<'_>,
+    read: &mut ReadAtFn<'_>,
     files: &[RecordFile],
-    at: u64,
+    records_offset: u64,
 ) -> Result<(), BackupError> {
-    let mut fetch = Fetch::new(files.to_vec());
-    for (_, _, offset, len) in parts(files.to_vec(), at) {
-        let damaged = |what| BackupError::Damaged { offset, what };
-        fetch.skip(&Records::default());
+    let mut verifier = RecordFileVerifier::new(files.to_vec());
+    for (_, _, offset, len) in record_chunks(files.to_vec(), records_offset) {
+        let corrupt = |reason| BackupError::Corrupt { offset, reason };
+        verifier.skip(&RecordStore::default());
         let bytes = read(offset, len)?;
         if bytes.len() < len {
-            return Err(damaged("the file ends too early"));
+            return Err(corrupt("the file ends too early"));
         }
-        fetch.push(&bytes).map_err(damaged)?;
+        verifier.push(&bytes).map_err(corrupt)?;
     }
     Ok(())
 }
 
 /// Copies the files of records. They are the same in every cluster.
-fn copies(
-    mut read: Box<ReadPart<'static>>,
+fn copy_records(
+    mut read: Box<ReadAtFn<'static>>,
     files: Vec<RecordFile>,
-    at: u64,
+    records_offset: u64,
 ) -> impl Iterator<Item = Result<Vec<DiskOp>, BackupError>> {
-    parts(files, at).map(move |(file, offset, from, len)| {
+    record_chunks(files, records_offset).map(move |(file, offset, from, len)| {
         let bytes = read(from, len)?;
         Ok(vec![DiskOp::Write { file: file.name(), offset, bytes }])
     })
@@ -235,34 +238,38 @@ pub fn snapshot_records<E: ToString>(
 ) -> Result<Vec<(FileName, u64)>, BackupError> {
     let mut read =
         |offset, len| read(offset, len).map_err(|error| BackupError::Unreadable(error.to_string()));
-    let (_, mut reader) = reader(&mut read)?;
+    let (_, mut reader) = open_snapshot(&mut read)?;
     // They are named in the second frame, if anywhere.
     for _ in 0..2 {
-        read_on(&mut reader, &mut read)?;
+        read_frame(&mut reader, &mut read)?;
     }
     Ok(reader.records().iter().map(|file| (file.name(), file.len)).collect())
 }
 
 /// A reader of the snapshot, and the cluster that its first bytes name.
-fn reader(read: &mut ReadPart<'_>) -> Result<(ClusterId, SnapshotReader), BackupError> {
-    let (cluster, group, position) = named(&read(0, NAMED_BY)?)
-        .ok_or(BackupError::Damaged { offset: 0, what: "no snapshot's header" })?;
+fn open_snapshot(read: &mut ReadAtFn<'_>) -> Result<(ClusterId, SnapshotReader), BackupError> {
+    let (cluster, group, position) = peek_identity(&read(0, IDENTITY_PREFIX_LEN)?)
+        .ok_or(BackupError::Corrupt { offset: 0, reason: "no snapshot's header" })?;
     Ok((cluster, SnapshotReader::new(cluster, group, position.index, HoldLimits::default())))
 }
 
 /// Reads the next frame.
-fn read_on(reader: &mut SnapshotReader, read: &mut ReadPart<'_>) -> Result<(), BackupError> {
+fn read_frame(reader: &mut SnapshotReader, read: &mut ReadAtFn<'_>) -> Result<(), BackupError> {
     let offset = reader.offset();
-    let damaged = |what| BackupError::Damaged { offset, what };
+    let corrupt = |reason| BackupError::Corrupt { offset, reason };
     let len = claimed_len(&read(offset, FRAME_HEADER_LEN)?);
-    let len = len.ok_or(damaged("the file ends too early"))?;
-    reader.push(&read(offset, len)?).map_err(damaged)?;
+    let len = len.ok_or(corrupt("the file ends too early"))?;
+    reader.push(&read(offset, len)?).map_err(corrupt)?;
     Ok(())
 }
 
 /// The beginning of a log that goes on from a snapshot at `position`. It comes after the snapshot,
 /// and the format file before it.
-fn first_batch(options: &Options, position: LogPosition, format: &Format) -> Vec<DiskOp> {
+fn first_batch(
+    options: &MachineOptions,
+    position: LogPosition,
+    format: &FormatFile,
+) -> Vec<DiskOp> {
     let mut wal = Wal::new(synod_wal::Config {
         cluster: format.identity.cluster,
         group: options.group,
@@ -277,7 +284,7 @@ fn first_batch(options: &Options, position: LogPosition, format: &Format) -> Vec
 }
 
 /// Cluster, group and last entry as the first frame says; its checksum can't be judged before.
-fn named(bytes: &[u8]) -> Option<(ClusterId, GroupId, LogPosition)> {
+fn peek_identity(bytes: &[u8]) -> Option<(ClusterId, GroupId, LogPosition)> {
     let mut header = Reader::new(bytes.get(FRAME_HEADER_LEN + 8..)?);
     let cluster = ClusterId::decode(&mut header).ok()?;
     let group = GroupId::decode(&mut header).ok()?;
@@ -285,19 +292,19 @@ fn named(bytes: &[u8]) -> Option<(ClusterId, GroupId, LogPosition)> {
 }
 
 /// A snapshot being written for another cluster.
-struct Writing {
+struct BackupWriter {
     keyspaces: Keyspaces,
     cursor: SnapshotCursor,
     header: SnapshotHeader,
     records: Vec<RecordFile>,
-    frames: Frames,
+    frames: FrameTracker,
     chunk_bytes: usize,
     chunks: u64,
     /// What follows the snapshot; `None` once everything is written.
     log: Option<Vec<DiskOp>>,
 }
 
-impl Writing {
+impl BackupWriter {
     fn new(
         mut keyspaces: Keyspaces,
         header: SnapshotHeader,
@@ -306,19 +313,19 @@ impl Writing {
         log: Vec<DiskOp>,
     ) -> Self {
         let cursor = keyspaces.start_snapshot();
-        let frames = Frames::default();
+        let frames = FrameTracker::default();
         let log = Some(log);
         Self { keyspaces, cursor, header, records, frames, chunk_bytes, chunks: 0, log }
     }
 
     fn write(&mut self, kind: FrameKind, payload: &[u8]) -> DiskOp {
         let file = FileName::SnapshotDraft(self.header.position.index);
-        let (offset, bytes) = self.header.frame(&mut self.frames, kind, payload);
+        let (offset, bytes) = self.header.encode_frame(&mut self.frames, kind, payload);
         DiskOp::Write { file, offset, bytes }
     }
 }
 
-impl Iterator for Writing {
+impl Iterator for BackupWriter {
     type Item = Vec<DiskOp>;
 
     fn next(&mut self) -> Option<Vec<DiskOp>> {
@@ -343,7 +350,7 @@ impl Iterator for Writing {
         let trailer = SnapshotTrailer { chunks: self.chunks, digest: self.cursor.digest() };
         let write = self.write(FrameKind::SnapshotTrailer, &encode_to_vec(&trailer));
         let mut ops = vec![write, DiskOp::Sync { file: from }];
-        ops.extend(syncs(self.records.iter().map(RecordFile::name)));
+        ops.extend(sync_ops(self.records.iter().map(RecordFile::name)));
         ops.extend([DiskOp::Rename { from, to }, DiskOp::SyncDirectory]);
         ops.extend(self.log.take()?);
         Some(ops)

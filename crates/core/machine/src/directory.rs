@@ -6,36 +6,40 @@ use alloc::vec::Vec;
 use synod_base::{LogIndex, LogPosition, Membership, Time, mark};
 use synod_wal::{DiskOp, FileName, RecoverError, Recovery, Wal};
 
-use crate::base::{Base, LoadError};
-use crate::format::{FORMAT_VERSION, Format, Fresh, Identity};
-use crate::image::Image;
-use crate::options::Options;
-use crate::report::{OpenError, RecoveryReport};
+use crate::base::{BaseState, SnapshotLoadError};
+use crate::format::{BootstrapConfig, FORMAT_VERSION, FormatFile, StoreIdentity};
+use crate::image::DirectoryImage;
+use crate::options::MachineOptions;
+use crate::report::{MachineOpenError, RecoveryReport};
 
 /// A data directory whose format file was read.
 #[derive(Debug)]
-pub struct Directory {
-    options: Options,
-    format: Format,
+pub struct StoreDirectory {
+    options: MachineOptions,
+    format: FormatFile,
     files: Vec<FileName>,
     is_new: bool,
 }
 
-impl Directory {
+impl StoreDirectory {
     /// Reads the format file. `fresh` is what the member begins with if the directory is empty.
     ///
     /// # Errors
     /// When the format file is missing beside data, damaged, or of another release.
-    pub fn read(options: Options, fresh: Fresh, image: &impl Image) -> Result<Self, OpenError> {
+    pub fn read(
+        options: MachineOptions,
+        bootstrap: BootstrapConfig,
+        image: &impl DirectoryImage,
+    ) -> Result<Self, MachineOpenError> {
         let files = image.files();
         let found = read_format(image, &files)?;
         let is_new = found.is_none();
-        let format = found.unwrap_or_else(|| Format::new(fresh));
+        let format = found.unwrap_or_else(|| FormatFile::new(bootstrap));
         Ok(Self { options, format, files, is_new })
     }
 
     #[must_use]
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> StoreIdentity {
         self.format.identity
     }
 
@@ -46,11 +50,11 @@ impl Directory {
 
     #[must_use]
     pub fn log_config(&self) -> synod_wal::Config {
-        let Options { group, segment_bytes, .. } = self.options;
+        let MachineOptions { group, segment_bytes, .. } = self.options;
         synod_wal::Config { cluster: self.format.identity.cluster, group, segment_bytes }
     }
 
-    pub(crate) fn options(&self) -> &Options {
+    pub(crate) fn options(&self) -> &MachineOptions {
         &self.options
     }
 
@@ -69,15 +73,15 @@ impl Directory {
     pub(crate) fn find_base(
         &self,
         now: Time,
-        image: &impl Image,
+        image: &impl DirectoryImage,
         open_log: impl Fn(LogPosition, &Membership) -> Result<Recovery, RecoverError>,
         report: &mut RecoveryReport,
-    ) -> Result<(Base, Recovery), OpenError> {
+    ) -> Result<(BaseState, Recovery), MachineOpenError> {
         report.is_new = self.is_new;
-        let recovery = |base: &Base| open_log(base.state.applied, &base.state.membership);
+        let recovery = |base: &BaseState| open_log(base.state.applied, &base.state.membership);
         let mut first_error = None;
         for index in self.snapshots().into_iter().rev() {
-            match Base::load(now, &self.options, self.identity(), image, index) {
+            match BaseState::load(now, &self.options, self.identity(), image, index) {
                 // The log is not asked to make up for an intact snapshot: a log that does not go on
                 // from it is damaged itself.
                 Ok(base) if first_error.is_none() => {
@@ -90,14 +94,15 @@ impl Directory {
                         return Ok((base, recovery));
                     }
                 }
-                Err(LoadError::Read(error)) => return Err(error.into()),
-                Err(LoadError::Damaged { file, offset, what }) => {
-                    report.damaged.push(FileName::Snapshot(index));
-                    first_error = first_error.or(Some(OpenError::Snapshot { file, offset, what }));
+                Err(SnapshotLoadError::Read(error)) => return Err(error.into()),
+                Err(SnapshotLoadError::Corrupt { file, offset, reason }) => {
+                    report.corrupt_snapshots.push(FileName::Snapshot(index));
+                    first_error =
+                        first_error.or(Some(MachineOpenError::Snapshot { file, offset, reason }));
                 }
             }
         }
-        let base = Base::empty(now, &self.options, self.format.membership.clone());
+        let base = BaseState::empty(now, &self.options, self.format.membership.clone());
         match (recovery(&base), first_error) {
             (Ok(recovery), _) => Ok((base, recovery)),
             (Err(_), Some(error)) => Err(error),
@@ -106,7 +111,7 @@ impl Directory {
     }
 
     /// Has the log's first batch put the format file in place, or remove a draft of it that a crash left.
-    pub(crate) fn settle_format(&self, wal: &mut Wal) {
+    pub(crate) fn queue_format_ops(&self, wal: &mut Wal) {
         if self.is_new {
             wal.precede(self.format.ops());
         } else if self.files.contains(&FileName::FormatDraft) {
@@ -115,30 +120,33 @@ impl Directory {
     }
 }
 
-impl Identity {
+impl StoreIdentity {
     /// Whose data a directory holds; `None` for an empty one.
     ///
     /// # Errors
     /// When the format file is missing beside data, damaged, or of another release.
-    pub fn read(image: &impl Image) -> Result<Option<Self>, OpenError> {
+    pub fn read(image: &impl DirectoryImage) -> Result<Option<Self>, MachineOpenError> {
         Ok(read_format(image, &image.files())?.map(|format| format.identity))
     }
 }
 
-fn read_format(image: &impl Image, files: &[FileName]) -> Result<Option<Format>, OpenError> {
+fn read_format(
+    image: &impl DirectoryImage,
+    files: &[FileName],
+) -> Result<Option<FormatFile>, MachineOpenError> {
     if !files.contains(&FileName::Format) {
         // The ring says nothing without the log that it speaks of.
         let is_data = |file: &&FileName| !file.is_draft() && **file != FileName::Ring;
         return match files.iter().find(is_data) {
-            Some(beside) => Err(OpenError::MissingFormat { beside: *beside }),
+            Some(data_file) => Err(MachineOpenError::MissingFormat { data_file: *data_file }),
             None => Ok(None),
         };
     }
     let bytes = image.read(FileName::Format, 0, 1 << 20)?;
-    let format = Format::read(&bytes).map_err(|source| OpenError::Format { source })?;
+    let format = FormatFile::read(&bytes).map_err(|source| MachineOpenError::Format { source })?;
     if format.version != FORMAT_VERSION {
         let (found, supported) = (format.version, FORMAT_VERSION);
-        return Err(OpenError::UnsupportedVersion { found, supported });
+        return Err(MachineOpenError::UnsupportedVersion { found, supported });
     }
     Ok(Some(format))
 }

@@ -17,33 +17,33 @@ const MAGIC: [u8; 8] = *b"SYNODDIR";
 
 /// Whose data a directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct StoreIdentity {
     pub cluster: ClusterId,
     pub member: MemberId,
 }
 
 /// What a member of an empty directory begins with.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fresh {
+pub struct BootstrapConfig {
     /// Whose data the directory is to hold.
-    pub identity: Identity,
+    pub identity: StoreIdentity,
     /// The members of the cluster before its first entry, the same on all of them. Empty for a
     /// member that is to be added later: it learns from the leader whom it belongs to.
     pub membership: Membership,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Format {
+pub(crate) struct FormatFile {
     pub(crate) version: u32,
-    pub(crate) identity: Identity,
+    pub(crate) identity: StoreIdentity,
     /// The membership before the first entry.
     pub(crate) membership: Membership,
 }
 
-impl Format {
+impl FormatFile {
     /// The format of a new directory.
-    pub(crate) fn new(fresh: Fresh) -> Self {
-        let Fresh { identity, membership } = fresh;
+    pub(crate) fn new(bootstrap: BootstrapConfig) -> Self {
+        let BootstrapConfig { identity, membership } = bootstrap;
         Self { version: FORMAT_VERSION, identity, membership }
     }
 
@@ -65,7 +65,7 @@ impl Format {
     }
 }
 
-impl Encode for Format {
+impl Encode for FormatFile {
     fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&MAGIC);
@@ -77,26 +77,26 @@ impl Encode for Format {
     }
 }
 
-impl Decode for Format {
+impl Decode for FormatFile {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         if input.array()? != MAGIC {
-            return Err(at.error("the magic of a data directory"));
+            return Err(start.error("the magic of a data directory"));
         }
         let version = u32::decode(input)?;
         let identity =
-            Identity { cluster: ClusterId::decode(input)?, member: MemberId::decode(input)? };
+            StoreIdentity { cluster: ClusterId::decode(input)?, member: MemberId::decode(input)? };
         // What follows in another version, only that version's release can check.
         if version != FORMAT_VERSION {
             input.take(input.remaining())?;
             return Ok(Self { version, identity, membership: Membership::default() });
         }
         let format = Self { version, identity, membership: Membership::decode(input)? };
-        let at = input.clone();
+        let start = input.clone();
         let mut body = encode_to_vec(&format);
         body.truncate(body.len() - 8);
         if u64::decode(input)? != checksum(0, &body) {
-            return Err(at.error("the checksum of what comes before"));
+            return Err(start.error("the checksum of what comes before"));
         }
         Ok(format)
     }
@@ -106,9 +106,9 @@ impl Decode for Format {
 mod tests {
     use super::*;
 
-    fn format() -> Format {
-        Format::new(Fresh {
-            identity: Identity { cluster: ClusterId::new(0x1122), member: MemberId::new(3) },
+    fn format() -> FormatFile {
+        FormatFile::new(BootstrapConfig {
+            identity: StoreIdentity { cluster: ClusterId::new(0x1122), member: MemberId::new(3) },
             membership: Membership::new([MemberId::new(3)]),
         })
     }
@@ -128,23 +128,23 @@ mod tests {
         let bytes = encode_to_vec(&format());
         assert_eq!(bytes[..48], golden);
         assert_eq!(bytes[48..], checksum(0, &golden).to_le_bytes());
-        assert_eq!(Format::read(&bytes), Ok(format()));
+        assert_eq!(FormatFile::read(&bytes), Ok(format()));
     }
 
     #[test]
-    fn every_flipped_bit_and_cut_is_seen_and_another_version_is_named() {
+    fn detects_bit_flips_and_truncation() {
         let bytes = encode_to_vec(&format());
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            let read = Format::read(&flipped);
+            let read = FormatFile::read(&flipped);
             assert!(
                 read.is_err() || read.is_ok_and(|format| format.version != FORMAT_VERSION),
                 "bit {bit}"
             );
         }
-        for cut in 0..bytes.len() {
-            assert!(Format::read(&bytes[..cut]).is_err(), "cut at {cut}");
+        for len in 0..bytes.len() {
+            assert!(FormatFile::read(&bytes[..len]).is_err(), "cut at {len}");
         }
     }
 }

@@ -4,10 +4,10 @@ use synod_wal::{FRAME_HEADER_LEN, FrameStream};
 
 /// Whether the bytes at `offset` of a snapshot are whole, intact frames.
 pub(crate) fn are_intact_frames(stream: FrameStream, offset: u64, bytes: &[u8]) -> bool {
-    let mut at = 0;
-    while at < bytes.len() {
-        match stream.decode(&bytes[at..], offset + at as u64) {
-            Ok(frame) => at += frame.end,
+    let mut consumed = 0;
+    while consumed < bytes.len() {
+        match stream.decode(&bytes[consumed..], offset + consumed as u64) {
+            Ok(frame) => consumed += frame.end,
             Err(_) => return false,
         }
     }

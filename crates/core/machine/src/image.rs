@@ -7,16 +7,16 @@ use synod_wal::FileName;
 use thiserror::Error as ThisError;
 
 /// Read at a time where the disk can't read everything.
-const PART: usize = 1 << 20;
+const READ_CHUNK_BYTES: usize = 1 << 20;
 
 /// Can't be read as a whole when a byte of it can't: what the kernel reads at once.
-const BLOCK: usize = 4 << 10;
+const BLOCK_BYTES: usize = 4 << 10;
 
 /// Stands for each byte that can't be read. Zeros would say that nothing was written there.
 const UNREADABLE: u8 = 0xff;
 
 /// A data directory, to be read at the start.
-pub trait Image {
+pub trait DirectoryImage {
     /// The files in it that are ours.
     fn files(&self) -> Vec<FileName>;
 
@@ -24,7 +24,7 @@ pub trait Image {
     ///
     /// # Errors
     /// When the file can't be read.
-    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError>;
+    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError>;
 
     /// Whether the disk itself has these bytes, which were read at `offset` of `file`, and not only the
     /// kernel's cache. In doubt it does not. An image that no kernel caches has whatever can be read.
@@ -36,21 +36,21 @@ pub trait Image {
 /// A file could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 #[error("{file} can't be read: {reason}")]
-pub struct ReadError {
+pub struct ImageReadError {
     pub file: FileName,
     pub reason: String,
     /// The disk can't read some of the bytes asked for. That is damage like any other; the rest of the
     /// file may be well.
-    pub is_damage: bool,
+    pub is_corruption: bool,
 }
 
 /// Reads a file of which the disk can't read everything. Answers also where that begins.
-pub(crate) fn read_around(
-    image: &impl Image,
+pub(crate) fn read_skipping_bad_blocks(
+    image: &impl DirectoryImage,
     file: FileName,
-) -> Result<(Vec<u8>, usize), ReadError> {
+) -> Result<(Vec<u8>, usize), ImageReadError> {
     let (mut bytes, mut unreadable) = (Vec::new(), None);
-    let mut len = PART;
+    let mut len = READ_CHUNK_BYTES;
     loop {
         match image.read(file, bytes.len() as u64, len) {
             Ok(part) => {
@@ -61,19 +61,19 @@ pub(crate) fn read_around(
                     return Ok((bytes, unreadable.unwrap_or(len)));
                 }
             }
-            Err(error) if error.is_damage && len == BLOCK => {
+            Err(error) if error.is_corruption && len == BLOCK_BYTES => {
                 unreadable.get_or_insert(bytes.len());
-                bytes.resize(bytes.len() + BLOCK, UNREADABLE);
+                bytes.resize(bytes.len() + BLOCK_BYTES, UNREADABLE);
             }
-            Err(error) if error.is_damage => {
-                len = BLOCK;
+            Err(error) if error.is_corruption => {
+                len = BLOCK_BYTES;
                 continue;
             }
             Err(error) => return Err(error),
         }
         // Back to large parts where the next begins.
-        if bytes.len().is_multiple_of(PART) {
-            len = PART;
+        if bytes.len().is_multiple_of(READ_CHUNK_BYTES) {
+            len = READ_CHUNK_BYTES;
         }
     }
 }

@@ -11,8 +11,8 @@ use synod_base::{Bytes, KeyspaceId, Position, Revision, Ticket};
 use synod_keyspace::Keyspaces;
 use synod_wal::FileName;
 
-use crate::outbox::Outbox;
-use crate::request::{Query, Token, WatchId};
+use crate::outbox::MachineOutbox;
+use crate::request::{MachineQuery, RequestToken, WatchId};
 use crate::snapshot::{SnapshotFile, SnapshotReader};
 
 /// Bytes that are read, and added to the state, in one step.
@@ -20,45 +20,45 @@ const PART_BYTES: u64 = 1 << 20;
 
 /// A snapshot that is being read back.
 #[derive(Debug)]
-pub(crate) struct Loading {
+pub(crate) struct SnapshotLoad {
     pub(crate) file: SnapshotFile,
     reader: SnapshotReader,
     /// The reading that is awaited.
     ticket: Ticket,
-    pub(crate) before: Reached,
-    pub(crate) put_off: Vec<PutOff>,
+    pub(crate) previous_heads: KeyspaceHeads,
+    pub(crate) deferred: Vec<DeferredCall>,
 }
 
 /// A call that is made again when the state is there.
 #[derive(Debug)]
-pub(crate) enum PutOff {
+pub(crate) enum DeferredCall {
     CloseWatch(WatchId),
     Credit(WatchId, u32),
-    Query(Token, Query),
+    Query(RequestToken, MachineQuery),
     RecordsRead(Ticket, Option<Bytes>),
 }
 
 /// How far each keyspace of a state had come: all that watchers need of it when it is replaced.
 #[derive(Debug)]
-pub(crate) struct Reached(BTreeMap<KeyspaceId, (Revision, Position)>);
+pub(crate) struct KeyspaceHeads(BTreeMap<KeyspaceId, (Revision, Position)>);
 
-impl Loading {
+impl SnapshotLoad {
     /// Asks for the first part.
-    pub(crate) fn begin<M>(
+    pub(crate) fn start<M>(
         file: SnapshotFile,
         reader: SnapshotReader,
-        before: Reached,
-        out: &mut Outbox<M>,
+        previous_heads: KeyspaceHeads,
+        out: &mut MachineOutbox<M>,
     ) -> Self {
         let ticket = read_part(&file, 0, out).expect("a snapshot that was checked has frames");
-        Self { file, reader, ticket, before, put_off: Vec::new() }
+        Self { file, reader, ticket, previous_heads, deferred: Vec::new() }
     }
 
     pub(crate) fn name(&self) -> FileName {
         FileName::Snapshot(self.file.meta.position.index)
     }
 
-    pub(crate) fn is_read_by(&self, ticket: Ticket) -> bool {
+    pub(crate) fn owns_read(&self, ticket: Ticket) -> bool {
         self.ticket == ticket
     }
 
@@ -69,14 +69,14 @@ impl Loading {
     pub(crate) fn on_read<M>(
         &mut self,
         bytes: Option<Bytes>,
-        out: &mut Outbox<M>,
+        out: &mut MachineOutbox<M>,
     ) -> Result<Option<Keyspaces>, &'static str> {
         let bytes = bytes.filter(|bytes| !bytes.is_empty()).ok_or("the disk can't read it")?;
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             rest = &rest[self.reader.push(rest)?..];
         }
-        if self.reader.is_whole() {
+        if self.reader.is_complete() {
             return Ok(self.reader.take_state());
         }
         self.ticket =
@@ -85,16 +85,18 @@ impl Loading {
     }
 
     /// Those who wait for an answer.
-    pub(crate) fn into_tokens(self) -> impl Iterator<Item = Token> {
-        self.put_off.into_iter().filter_map(|call| match call {
-            PutOff::Query(token, _) => Some(token),
-            PutOff::CloseWatch(_) | PutOff::Credit(..) | PutOff::RecordsRead(..) => None,
+    pub(crate) fn into_tokens(self) -> impl Iterator<Item = RequestToken> {
+        self.deferred.into_iter().filter_map(|call| match call {
+            DeferredCall::Query(token, _) => Some(token),
+            DeferredCall::CloseWatch(_)
+            | DeferredCall::Credit(..)
+            | DeferredCall::RecordsRead(..) => None,
         })
     }
 }
 
-impl Reached {
-    pub(crate) fn by(keyspaces: &Keyspaces) -> Self {
+impl KeyspaceHeads {
+    pub(crate) fn new(keyspaces: &Keyspaces) -> Self {
         let ends = keyspaces.names().filter_map(|(id, _)| {
             Some((id, (keyspaces.revision(id).ok()?, keyspaces.position(id).ok()?)))
         });
@@ -110,7 +112,7 @@ impl Reached {
     }
 }
 
-fn read_part<M>(file: &SnapshotFile, offset: u64, out: &mut Outbox<M>) -> Option<Ticket> {
+fn read_part<M>(file: &SnapshotFile, offset: u64, out: &mut MachineOutbox<M>) -> Option<Ticket> {
     let len = usize::try_from(file.whole_frames(offset, PART_BYTES)?).ok()?;
     Some(out.read_disk(FileName::Snapshot(file.meta.position.index), offset, len))
 }

@@ -8,7 +8,7 @@ use synod_base::{
 
 /// Something that the protocol must hear of, or decide on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum MachineNotice {
     /// A part of a snapshot was read for another member. `bytes` is `None` when the snapshot is gone or damaged.
     ChunkRead { to: MemberId, snapshot: LogPosition, offset: u64, bytes: Option<Bytes> },
     /// The member can't go on. The replica answers those who wait for the protocol, then calls
@@ -20,26 +20,26 @@ pub enum Notice {
     /// one that was announced.
     IncomingReceived { snapshot: LogPosition, is_intact: bool },
     /// The incoming snapshot can't be stored, and no other should come before `until`.
-    IncomingRefused { until: Time },
+    IncomingRejected { until: Time },
     /// The files that the machine [awaited](crate::Machine::awaits_records) are there: entries can be applied again.
     RecordsArrived,
     /// Another member is to get these bytes in answer to its [`RecordsWanted`](Self::RecordsWanted).
-    RecordsRead { to: MemberId, place: RecordsPlace, bytes: Bytes },
+    RecordsRead { to: MemberId, location: RecordFileLocation, bytes: Bytes },
     /// Another member is to be asked for what a file of records has from this place on.
-    RecordsWanted { to: MemberId, place: RecordsPlace },
+    RecordsWanted { to: MemberId, location: RecordFileLocation },
     /// It is time to propose the [drops that are due](crate::Machine::due_drops).
     RetentionDue,
     /// A snapshot that this member has cut is durable. [Older files](crate::Machine::remove_old_files) can go.
-    SnapshotCut(SnapshotMeta),
+    SnapshotWritten(SnapshotMeta),
     /// The kept snapshot at this entry is damaged. Another is due as soon as a later entry is applied.
-    SnapshotDamaged(LogIndex),
+    SnapshotCorrupt(LogIndex),
     /// The snapshot that was [being loaded](crate::Machine::is_loading) is the state: entries can be applied again.
     SnapshotLoaded,
 }
 
 /// A byte in a file of records. These files are the same on every member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RecordsPlace {
+pub struct RecordFileLocation {
     pub keyspace: KeyspaceId,
     /// The file's first record.
     pub first: Position,

@@ -5,7 +5,7 @@ use synod_keyspace::{HistoryBudget, HoldLimits, KeyspacesConfig, PollBudget, Ses
 
 /// Bounds and sizes of a machine.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct MachineOptions {
     /// The group that it is a member of.
     pub group: GroupId,
     /// The newest feature level that this member understands.
@@ -32,12 +32,12 @@ pub struct Options {
     /// How much a group remembers of its clients. Agreed like `history`.
     pub sessions: SessionBudget,
     /// What compacted history this member may hold back for a snapshot, slow watchers and long reads.
-    pub held: HoldLimits,
+    pub hold_limits: HoldLimits,
     /// How much a watch is given at a time.
     pub poll: PollBudget,
 }
 
-impl Default for Options {
+impl Default for MachineOptions {
     fn default() -> Self {
         Self {
             group: GroupId::new(1),
@@ -51,17 +51,17 @@ impl Default for Options {
             request_bytes_max: 8 << 20,
             history: HistoryBudget::default(),
             sessions: SessionBudget::default(),
-            held: HoldLimits::default(),
+            hold_limits: HoldLimits::default(),
             poll: PollBudget::default(),
         }
     }
 }
 
-impl Options {
+impl MachineOptions {
     /// The keyspaces' bounds.
     #[must_use]
     pub fn keyspaces(&self) -> KeyspacesConfig {
-        let Self { history, sessions, held, .. } = *self;
-        KeyspacesConfig { history, sessions, hold_limits: held, ..KeyspacesConfig::default() }
+        let Self { history, sessions, hold_limits, .. } = *self;
+        KeyspacesConfig { history, sessions, hold_limits, ..KeyspacesConfig::default() }
     }
 }

@@ -8,22 +8,22 @@ use core::mem;
 use synod_base::Ticket;
 use synod_wal::{DiskOp, FileName};
 
-use crate::notice::Notice;
-use crate::output::{Answer, DiskJob, Error, Lane, Output};
-use crate::request::Token;
-use crate::warning::Warning;
+use crate::notice::MachineNotice;
+use crate::output::{DiskJob, DiskLane, Error, MachineOutput, MachineResponse};
+use crate::request::RequestToken;
+use crate::warning::MachineWarning;
 
 /// The outputs of the step under way, and the notices that the replica has not taken.
 #[derive(Debug)]
-pub(crate) struct Outbox<M> {
-    outputs: Vec<Output<M>>,
-    notices: VecDeque<Notice>,
+pub(crate) struct MachineOutbox<M> {
+    outputs: Vec<MachineOutput<M>>,
+    notices: VecDeque<MachineNotice>,
     /// The newest job of the snapshots' lane.
     last_job: Ticket,
     last_read: Ticket,
 }
 
-impl<M> Outbox<M> {
+impl<M> MachineOutbox<M> {
     pub(crate) fn new() -> Self {
         Self {
             outputs: Vec::new(),
@@ -33,34 +33,34 @@ impl<M> Outbox<M> {
         }
     }
 
-    pub(crate) fn push(&mut self, output: Output<M>) {
+    pub(crate) fn push(&mut self, output: MachineOutput<M>) {
         self.outputs.push(output);
     }
 
-    pub(crate) fn take_outputs(&mut self) -> Vec<Output<M>> {
+    pub(crate) fn take_outputs(&mut self) -> Vec<MachineOutput<M>> {
         mem::take(&mut self.outputs)
     }
 
-    pub(crate) fn notify(&mut self, notice: Notice) {
+    pub(crate) fn notify(&mut self, notice: MachineNotice) {
         self.notices.push_back(notice);
     }
 
-    pub(crate) fn next_notice(&mut self) -> Option<Notice> {
+    pub(crate) fn next_notice(&mut self) -> Option<MachineNotice> {
         self.notices.pop_front()
     }
 
-    pub(crate) fn reply(&mut self, token: Token, result: Result<Answer, Error>) {
-        self.outputs.push(Output::Reply { token, result });
+    pub(crate) fn reply(&mut self, token: RequestToken, result: Result<MachineResponse, Error>) {
+        self.outputs.push(MachineOutput::Reply { token, result });
     }
 
-    pub(crate) fn warn(&mut self, warning: Warning) {
-        self.push(Output::Warn(warning));
+    pub(crate) fn warn(&mut self, warning: MachineWarning) {
+        self.push(MachineOutput::Warn(warning));
     }
 
     /// Has a part of a file read.
     pub(crate) fn read_disk(&mut self, file: FileName, offset: u64, len: usize) -> Ticket {
         self.last_read = self.last_read.next();
-        self.push(Output::DiskRead { ticket: self.last_read, file, offset, len });
+        self.push(MachineOutput::DiskRead { ticket: self.last_read, file, offset, len });
         self.last_read
     }
 
@@ -72,7 +72,7 @@ impl<M> Outbox<M> {
 
     /// Sends a job whose ticket was drawn before its operations were known.
     pub(crate) fn send_job_as(&mut self, ticket: Ticket, ops: Vec<DiskOp>) {
-        self.push(Output::Disk(DiskJob { lane: Lane::Snapshot, ticket, ops }));
+        self.push(MachineOutput::Disk(DiskJob { lane: DiskLane::Snapshot, ticket, ops }));
     }
 
     /// Sends a job to the snapshots' lane.

@@ -10,12 +10,12 @@ use synod_keyspace::{ApplyEffects, AttachedKey, Event, RangeResponse, StoredReco
 use synod_wal::{DiskOp, FileName};
 use thiserror::Error as ThisError;
 
-use crate::request::{Token, WatchId};
-use crate::warning::Warning;
+use crate::request::{RequestToken, WatchId};
+use crate::warning::MachineWarning;
 
 /// Something to do. `M` is a message of the protocol that orders the entries.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Output<M> {
+pub enum MachineOutput<M> {
     /// Execute disk operations, then answer `DiskDone`; at the first that
     /// fails, `DiskFailed` or
     /// `SnapshotFailed`, by the lane.
@@ -28,7 +28,7 @@ pub enum Output<M> {
         len: usize,
     },
     /// A keyspace has new records, up to this one. Whoever waits for some may read them.
-    Extended {
+    RecordsAppended {
         keyspace: KeyspaceId,
         /// Its last record.
         last: Position,
@@ -38,19 +38,19 @@ pub enum Output<M> {
         reason: String,
     },
     Reply {
-        token: Token,
-        result: Result<Answer, Error>,
+        token: RequestToken,
+        result: Result<MachineResponse, Error>,
     },
     /// Send a message to another member. Messages may be lost, reordered and repeated.
     Send {
         to: MemberId,
         message: M,
-        /// It must not leave before the job of [`Lane::Log`] with this ticket, or a later one, is
+        /// It must not leave before the job of [`DiskLane::Log`] with this ticket, or a later one, is
         /// done. A crash before that must lose it.
         after: Option<Ticket>,
     },
     /// Tell the operator.
-    Warn(Warning),
+    Warn(MachineWarning),
     /// Hand a batch to a watcher; it uses up one credit.
     WatchBatch {
         watch: WatchId,
@@ -66,26 +66,28 @@ pub enum Output<M> {
     },
 }
 
-impl<M> Output<M> {
+impl<M> MachineOutput<M> {
     /// The same output as one of any protocol.
     ///
     /// # Errors
     /// With the receiver and the message, if it is a [`Send`](Self::Send).
-    pub fn without_message<N>(self) -> Result<Output<N>, (MemberId, M)> {
+    pub fn without_message<N>(self) -> Result<MachineOutput<N>, (MemberId, M)> {
         Ok(match self {
-            Self::Disk(job) => Output::Disk(job),
+            Self::Disk(job) => MachineOutput::Disk(job),
             Self::DiskRead { ticket, file, offset, len } => {
-                Output::DiskRead { ticket, file, offset, len }
+                MachineOutput::DiskRead { ticket, file, offset, len }
             }
-            Self::Extended { keyspace, last } => Output::Extended { keyspace, last },
-            Self::Halt { reason } => Output::Halt { reason },
-            Self::Reply { token, result } => Output::Reply { token, result },
+            Self::RecordsAppended { keyspace, last } => {
+                MachineOutput::RecordsAppended { keyspace, last }
+            }
+            Self::Halt { reason } => MachineOutput::Halt { reason },
+            Self::Reply { token, result } => MachineOutput::Reply { token, result },
             Self::Send { to, message, .. } => return Err((to, message)),
-            Self::Warn(warning) => Output::Warn(warning),
+            Self::Warn(warning) => MachineOutput::Warn(warning),
             Self::WatchBatch { watch, events, revision } => {
-                Output::WatchBatch { watch, events, revision }
+                MachineOutput::WatchBatch { watch, events, revision }
             }
-            Self::WatchEnded { watch, error } => Output::WatchEnded { watch, error },
+            Self::WatchEnded { watch, error } => MachineOutput::WatchEnded { watch, error },
         })
     }
 }
@@ -94,7 +96,7 @@ impl<M> Output<M> {
 /// put out; lanes are independent of each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskJob {
-    pub lane: Lane,
+    pub lane: DiskLane,
     /// Names the job within its lane.
     pub ticket: Ticket,
     pub ops: Vec<DiskOp>,
@@ -102,7 +104,7 @@ pub struct DiskJob {
 
 /// What failed of a job of the snapshots' lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct DiskJobFailure {
     /// The file; `None` for the directory.
     pub file: Option<FileName>,
     /// There was no room.
@@ -113,7 +115,7 @@ pub struct Failure {
 
 /// What a disk job is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lane {
+pub enum DiskLane {
     /// The log. Someone waits for it.
     Log,
     /// Snapshots being cut or received, and files that can go. Nobody waits.
@@ -121,7 +123,7 @@ pub enum Lane {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum MachineResponse {
     /// What a proposal did.
     Applied(ApplyEffects),
     Lease(LeaseStatus),
@@ -178,7 +180,7 @@ pub enum Error {
     Busy,
     /// The membership can't be changed so, or not now. Nothing was done.
     #[error(transparent)]
-    ChangeRefused(ChangeRefusal),
+    ChangeRejected(ReconfigureError),
     /// The member may not ask the others for this. Nothing was done.
     #[error("permission denied ({reason})")]
     Denied { reason: String },
@@ -191,7 +193,7 @@ pub enum Error {
     },
     /// The keyspaces refused it. Nothing was changed.
     #[error(transparent)]
-    Refused(#[from] synod_keyspace::Error),
+    Rejected(#[from] synod_keyspace::Error),
     /// The replica has halted. Nothing was done.
     #[error("the replica has stopped: {reason}")]
     Stopped { reason: String },
@@ -209,7 +211,7 @@ pub enum Error {
 
 /// Why the membership can't be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
-pub enum ChangeRefusal {
+pub enum ReconfigureError {
     #[error("a membership change can't start now: one is under way, or the leader is too new")]
     InProgress,
     /// The change would leave the cluster without a voter, or changes nothing.

@@ -14,62 +14,63 @@
 pub(crate) const SYNC_AFTER_BYTES: u64 = 64 << 10;
 
 /// The same for one that is hurried; four times as much after each that was lost, up to 16 MiB.
-const HURRIED_SYNC_AFTER_BYTES: u64 = 1 << 20;
-const LARGER_SYNCS_MAX: u32 = 2;
+const PRIORITY_SYNC_AFTER_BYTES: u64 = 1 << 20;
+const SYNC_GROWTH_STEPS_MAX: u32 = 2;
 
 /// The log may grow by so many times what may wait to become durable while one snapshot is cut: by
 /// 512 MiB.
-const LOG_FACTOR: u64 = 8;
+const LOG_HEADROOM_FACTOR: u64 = 8;
 
 /// What part of the usual bytes may wait to become durable while writers are slowed.
-const SLOWED_PART: usize = 16;
+const THROTTLE_DIVISOR: usize = 16;
 
 /// All of the room there is for what is written during a cut, and all of its way.
-const WHOLE: u64 = 1000;
+const SCALE: u64 = 1000;
 
 /// Where a cut stood when it began to be hurried.
 #[derive(Clone, Copy, Debug)]
-struct Hurry {
+struct PriorityBaseline {
     /// The least room that was used since, in thousandths.
     used: u64,
     /// Bytes of the file.
     len: u64,
 }
 
-/// The pace of one cut. In its methods `len` is how long the file is by now, and `used` is [`room_used`].
+/// The pace of one cut. In its methods `len` is how long the file is by now, and `used` is [`headroom_used`].
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct SnapshotPace {
     /// About how long the file will be.
     len_expected: u64,
     /// Since when it takes the disk before the log does; `None` when it does not.
-    hurry: Option<Hurry>,
+    priority: Option<PriorityBaseline>,
     /// The log has waited for it.
-    has_slowed: bool,
+    has_throttled: bool,
 }
 
-impl Pace {
+impl SnapshotPace {
     pub(crate) fn new(len_expected: u64) -> Self {
-        Self { len_expected, hurry: None, has_slowed: false }
+        Self { len_expected, priority: None, has_throttled: false }
     }
 
-    pub(crate) fn is_hurried(&self) -> bool {
-        self.hurry.is_some()
+    pub(crate) fn is_prioritized(&self) -> bool {
+        self.priority.is_some()
     }
 
     /// Hurries it from now on, unless it is hurried already.
-    pub(crate) fn hurry_from(&mut self, used: u64, len: u64) {
-        self.hurry.get_or_insert(Hurry { used, len });
+    pub(crate) fn prioritize(&mut self, used: u64, len: u64) {
+        self.priority.get_or_insert(PriorityBaseline { used, len });
     }
 
     pub(crate) fn is_behind(&self, used: u64, len: u64) -> bool {
-        used > WHOLE / 2 && used > self.done(0, len)
+        used > SCALE / 2 && used > self.progress(0, len)
     }
 
     /// How much may be written between two syncs.
-    pub(crate) fn sync_after_bytes(&self, lost: u32) -> u64 {
-        match self.hurry {
+    pub(crate) fn sync_after_bytes(&self, aborts: u32) -> u64 {
+        match self.priority {
             Some(_) => {
-                HURRIED_SYNC_AFTER_BYTES << (2 * lost.saturating_sub(1).min(LARGER_SYNCS_MAX))
+                PRIORITY_SYNC_AFTER_BYTES
+                    << (2 * aborts.saturating_sub(1).min(SYNC_GROWTH_STEPS_MAX))
             }
             None => SYNC_AFTER_BYTES,
         }
@@ -78,34 +79,34 @@ impl Pace {
     /// What is left of the `usual` bytes that may wait to become durable. While writers are slowed, what gathers
     /// meanwhile must not hold up the log for long afterwards.
     pub(crate) fn pending_bytes_max(&self, usual: usize) -> usize {
-        usual / if self.has_slowed { SLOWED_PART } else { 1 }
+        usual / if self.has_throttled { THROTTLE_DIVISOR } else { 1 }
     }
 
     /// Whether the log has used more of the room than a hurried cut has done of its way.
     pub(crate) fn is_log_ahead(&mut self, used: u64, len: u64) -> bool {
-        let Some(hurry) = self.hurry else { return false };
-        let least = hurry.used.min(used);
-        self.hurry = Some(Hurry { used: least, ..hurry });
+        let Some(baseline) = self.priority else { return false };
+        let min_used = baseline.used.min(used);
+        self.priority = Some(PriorityBaseline { used: min_used, ..baseline });
         // A start for the log, and an end that leaves room for whatever is on its way.
-        let share = WHOLE / 8 + self.done(hurry.len, len) / 2;
-        (used - least) * WHOLE > WHOLE.saturating_sub(least) * share
+        let share = SCALE / 8 + self.progress(baseline.len, len) / 2;
+        (used - min_used) * SCALE > SCALE.saturating_sub(min_used) * share
     }
 
     /// The log waits for it. Answers whether that is new.
-    pub(crate) fn slow_writers(&mut self) -> bool {
-        !core::mem::replace(&mut self.has_slowed, true)
+    pub(crate) fn mark_throttled(&mut self) -> bool {
+        !core::mem::replace(&mut self.has_throttled, true)
     }
 
     /// How much of its way from `from` on it has done.
-    fn done(&self, from: u64, len: u64) -> u64 {
-        let way = self.len_expected.saturating_sub(from).max(1);
-        ((len - from).saturating_mul(WHOLE) / way).min(WHOLE)
+    fn progress(&self, from: u64, len: u64) -> u64 {
+        let total = self.len_expected.saturating_sub(from).max(1);
+        ((len - from).saturating_mul(SCALE) / total).min(SCALE)
     }
 }
 
 /// How much of the room for what is written during a cut is used, in thousandths: in the log, which has `grown` by so
 /// many bytes, and of the past that is `held` for the cut.
-pub(crate) fn room_used(grown: u64, pending_bytes_max: usize, held: u64) -> u64 {
-    let room = LOG_FACTOR.saturating_mul(pending_bytes_max as u64).max(1);
-    (grown.saturating_mul(WHOLE) / room).max(held)
+pub(crate) fn headroom_used(log_growth: u64, pending_bytes_max: usize, held: u64) -> u64 {
+    let headroom = LOG_HEADROOM_FACTOR.saturating_mul(pending_bytes_max as u64).max(1);
+    (log_growth.saturating_mul(SCALE) / headroom).max(held)
 }

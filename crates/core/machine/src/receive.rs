@@ -18,77 +18,80 @@ use synod_base::{ClusterId, LogPosition, SnapshotMeta, Ticket, Time, mark};
 use synod_keyspace::Keyspaces;
 use synod_wal::{DiskOp, FileName};
 
+use crate::backoff::RECORDS_RETRY_DELAY;
 use crate::frame::claimed_len;
-use crate::kept::{Kept, KeptSnapshots};
-use crate::notice::Notice;
-use crate::options::Options;
-use crate::outbox::Outbox;
+use crate::notice::MachineNotice;
+use crate::options::MachineOptions;
+use crate::outbox::MachineOutbox;
 use crate::pace::SYNC_AFTER_BYTES;
-use crate::records::{Fetch, GrowingContents, RecordFile, Records, syncs};
-use crate::setback::RECORDS_PAUSE;
+use crate::records::{ActiveIndexes, RecordFile, RecordFileVerifier, RecordStore, sync_ops};
+use crate::retained::{RetainedSnapshot, RetainedSnapshots};
 use crate::snapshot::{SnapshotFile, SnapshotReader};
-use crate::state::NewerFeatures;
+use crate::state::FeatureLevelError;
 
 /// The state of a snapshot up to so many bytes is built beside the one in use: then no read has to wait for it.
-const BESIDE_BYTES_MAX: u64 = 16 << 20;
+const EAGER_RESTORE_BYTES_MAX: u64 = 16 << 20;
 
 /// The snapshot that is coming in, if one is.
 #[derive(Debug, Default)]
-pub(crate) struct Receiver {
-    incoming: Option<Incoming>,
-    received: Option<Received>,
+pub(crate) struct SnapshotReceiver {
+    incoming: Option<PartialSnapshot>,
+    received: Option<CompleteSnapshot>,
 }
 
 /// A snapshot of which parts are missing.
 #[derive(Debug)]
-struct Incoming {
+struct PartialSnapshot {
     meta: SnapshotMeta,
     /// The job that makes its file.
-    first: Ticket,
+    create_job: Ticket,
     reader: SnapshotReader,
     /// What follows the snapshot, once that is whole.
-    records: Option<Fetch>,
+    records: Option<RecordFileVerifier>,
     /// Bytes that are here.
     held: u64,
     synced: u64,
     /// What came is not what was announced; the rest is not looked at.
-    is_broken: bool,
+    is_corrupt: bool,
 }
 
 /// A snapshot that is whole.
 #[derive(Debug)]
-struct Received {
-    arrival: Arrival,
+struct CompleteSnapshot {
+    state: ReceivedState,
     /// The jobs that make its file and make it durable.
-    first: Ticket,
-    ticket: Ticket,
+    create_job: Ticket,
+    sync_job: Ticket,
     is_durable: bool,
 }
 
 /// The state that a snapshot has brought.
 #[derive(Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct ReceivedState {
     /// `None` when they are still to be loaded from the file.
     pub(crate) keyspaces: Option<Keyspaces>,
-    pub(crate) contents: GrowingContents,
+    pub(crate) indexes: ActiveIndexes,
     pub(crate) file: SnapshotFile,
 }
 
-impl Receiver {
+impl SnapshotReceiver {
     /// Whether something comes in that is not durable yet.
     pub(crate) fn is_receiving(&self) -> bool {
-        self.incoming.is_some() || self.received.as_ref().is_some_and(|of| !of.is_durable)
+        self.incoming.is_some()
+            || self.received.as_ref().is_some_and(|snapshot| !snapshot.is_durable)
     }
 
     /// Whether this file, or the directory, was written by the job for what comes in.
-    pub(crate) fn is_written_by(&self, ticket: Ticket, file: Option<FileName>) -> bool {
-        let is_draft =
-            |index, first| file == Some(FileName::SnapshotIncoming(index)) && first <= ticket;
+    pub(crate) fn owns_job(&self, ticket: Ticket, file: Option<FileName>) -> bool {
+        let is_draft = |index, create_job| {
+            file == Some(FileName::SnapshotIncoming(index)) && create_job <= ticket
+        };
         let incoming = self.incoming.as_ref();
         let received = self.received.as_ref().filter(|received| !received.is_durable);
-        incoming.is_some_and(|of| is_draft(of.meta.position.index, of.first))
-            || received.is_some_and(|of| {
-                of.ticket == ticket || is_draft(of.arrival.file.meta.position.index, of.first)
+        incoming.is_some_and(|snapshot| is_draft(snapshot.meta.position.index, snapshot.create_job))
+            || received.is_some_and(|snapshot| {
+                snapshot.sync_job == ticket
+                    || is_draft(snapshot.state.file.meta.position.index, snapshot.create_job)
             })
     }
 
@@ -96,35 +99,41 @@ impl Receiver {
     pub(crate) fn on_durable<M>(
         &mut self,
         ticket: Ticket,
-        kept: &mut KeptSnapshots,
-        out: &mut Outbox<M>,
+        retained: &mut RetainedSnapshots,
+        out: &mut MachineOutbox<M>,
     ) -> bool {
-        let Some(received) = self.received.as_mut().filter(|received| received.ticket == ticket)
+        let Some(received) = self.received.as_mut().filter(|received| received.sync_job == ticket)
         else {
             return false;
         };
         received.is_durable = true;
-        let file = received.arrival.file.clone();
+        let file = received.state.file.clone();
         let snapshot = file.meta.position;
-        kept.keep(Kept::new(snapshot.index, Some(file)));
-        out.notify(Notice::IncomingReceived { snapshot, is_intact: true });
+        retained.insert(RetainedSnapshot::new(snapshot.index, Some(file)));
+        out.notify(MachineNotice::IncomingReceived { snapshot, is_intact: true });
         true
     }
 
     /// What comes in can't be stored: it goes, and none is taken before `until`.
-    pub(crate) fn refuse<M>(&mut self, until: Time, kept: &KeptSnapshots, out: &mut Outbox<M>) {
+    pub(crate) fn reject_until<M>(
+        &mut self,
+        until: Time,
+        retained: &RetainedSnapshots,
+        out: &mut MachineOutbox<M>,
+    ) {
         self.drop_incoming(out);
         if let Some(received) = self.received.take_if(|received| !received.is_durable) {
-            let index = received.arrival.file.meta.position.index;
-            out.remove_unfinished(FileName::SnapshotIncoming(index), kept.unused_name(index));
+            let index = received.state.file.meta.position.index;
+            out.remove_unfinished(FileName::SnapshotIncoming(index), retained.unused_name(index));
         }
-        out.notify(Notice::IncomingRefused { until });
+        out.notify(MachineNotice::IncomingRejected { until });
     }
 
     /// Hands over the state that was received, if it stands at this entry.
-    pub(crate) fn take_arrival(&mut self, position: LogPosition) -> Option<Arrival> {
-        let is_it = |received: &mut Received| received.arrival.file.meta.position == position;
-        self.received.take_if(is_it).map(|received| received.arrival)
+    pub(crate) fn take_state(&mut self, position: LogPosition) -> Option<ReceivedState> {
+        let is_match =
+            |received: &mut CompleteSnapshot| received.state.file.meta.position == position;
+        self.received.take_if(is_match).map(|received| received.state)
     }
 
     /// Frees the state of a snapshot that is durable. Its file is kept.
@@ -132,27 +141,28 @@ impl Receiver {
         self.received.take_if(|received| received.is_durable);
     }
 
-    fn drop_incoming<M>(&mut self, out: &mut Outbox<M>) {
+    fn drop_incoming<M>(&mut self, out: &mut MachineOutbox<M>) {
         if let Some(incoming) = self.incoming.take() {
             out.send_job(vec![DiskOp::Remove { file: incoming.draft() }]);
         }
     }
 }
 
-impl Incoming {
+impl PartialSnapshot {
     fn draft(&self) -> FileName {
         FileName::SnapshotIncoming(self.meta.position.index)
     }
 
     /// Takes what follows, and answers what to write.
-    fn push(&mut self, offset: u64, bytes: &[u8], own: &Records) -> Vec<DiskOp> {
-        let Some(known) = self.held.checked_sub(offset) else {
-            self.is_broken = true;
+    fn push(&mut self, offset: u64, bytes: &[u8], local: &RecordStore) -> Vec<DiskOp> {
+        let Some(overlap) = self.held.checked_sub(offset) else {
+            self.is_corrupt = true;
             return Vec::new();
         };
         // What was on its way when the member found that it has these records already.
-        let known = usize::try_from(known).unwrap_or(usize::MAX);
-        let Some(bytes) = bytes.get(known..).filter(|bytes| !self.is_broken && !bytes.is_empty())
+        let overlap = usize::try_from(overlap).unwrap_or(usize::MAX);
+        let Some(bytes) =
+            bytes.get(overlap..).filter(|bytes| !self.is_corrupt && !bytes.is_empty())
         else {
             return Vec::new();
         };
@@ -166,22 +176,23 @@ impl Incoming {
                     vec![write]
                 }
                 Err(_) => {
-                    self.is_broken = true;
+                    self.is_corrupt = true;
                     return Vec::new();
                 }
             },
         };
-        if self.reader.is_whole() {
-            let wanted = self.reader.records();
-            let records = self.records.get_or_insert_with(|| Fetch::new(wanted.to_vec()));
-            self.held += records.skip(own);
+        if self.reader.is_complete() {
+            let expected = self.reader.records();
+            let records =
+                self.records.get_or_insert_with(|| RecordFileVerifier::new(expected.to_vec()));
+            self.held += records.skip(local);
         }
         ops
     }
 
     fn push_frames(&mut self, offset: u64, bytes: &[u8]) -> Vec<DiskOp> {
-        self.take_frames(bytes);
-        if self.is_broken {
+        self.verify_frames(bytes);
+        if self.is_corrupt {
             return Vec::new();
         }
         let file = self.draft();
@@ -193,29 +204,29 @@ impl Incoming {
         ops
     }
 
-    fn take_frames(&mut self, mut bytes: &[u8]) {
-        while !self.is_broken && !bytes.is_empty() {
+    fn verify_frames(&mut self, mut bytes: &[u8]) {
+        while !self.is_corrupt && !bytes.is_empty() {
             // A frame is checked within what it claims to be, not within all that came.
             let len = claimed_len(bytes).filter(|len| *len <= bytes.len());
             match len.map(|len| self.reader.push(&bytes[..len])) {
-                Some(Ok(taken)) => bytes = &bytes[taken..],
-                Some(Err(_)) | None => self.is_broken = true,
+                Some(Ok(consumed)) => bytes = &bytes[consumed..],
+                Some(Err(_)) | None => self.is_corrupt = true,
             }
         }
     }
 }
 
 /// Checks and writes the chunks that arrive.
-pub(crate) struct Intake<'a, M> {
-    pub(crate) receiver: &'a mut Receiver,
-    pub(crate) options: &'a Options,
+pub(crate) struct SnapshotReceiveContext<'a, M> {
+    pub(crate) receiver: &'a mut SnapshotReceiver,
+    pub(crate) options: &'a MachineOptions,
     pub(crate) cluster: ClusterId,
-    pub(crate) records: &'a Records,
-    pub(crate) kept: &'a mut KeptSnapshots,
-    pub(crate) out: &'a mut Outbox<M>,
+    pub(crate) records: &'a RecordStore,
+    pub(crate) retained: &'a mut RetainedSnapshots,
+    pub(crate) out: &'a mut MachineOutbox<M>,
 }
 
-impl<M> Intake<'_, M> {
+impl<M> SnapshotReceiveContext<'_, M> {
     /// `seal` is the digest that the snapshot's seal must have, if its sender is not believed.
     pub(crate) fn write(
         &mut self,
@@ -227,17 +238,17 @@ impl<M> Intake<'_, M> {
     ) {
         if self.records.is_stalled() {
             // It would rely on records that wait for room.
-            return self.receiver.refuse(now + RECORDS_PAUSE, self.kept, self.out);
+            return self.receiver.reject_until(now + RECORDS_RETRY_DELAY, self.retained, self.out);
         }
         if offset == 0 {
-            self.begin_receiving(meta.clone(), seal);
+            self.start_receiving(meta.clone(), seal);
         }
         let position = meta.position;
         let Some(mut incoming) = self.receiver.incoming.take_if(|incoming| incoming.meta == *meta)
         else {
             // What was on its way when the rest of it turned out to be here.
             let received = self.receiver.received.as_ref();
-            if received.is_none_or(|received| received.arrival.file.meta != *meta) {
+            if received.is_none_or(|received| received.state.file.meta != *meta) {
                 self.reject(position);
             }
             return;
@@ -247,60 +258,69 @@ impl<M> Intake<'_, M> {
             self.out.send_job(ops);
         }
         let end = offset.saturating_add(bytes.len() as u64);
-        if incoming.held > end && !incoming.is_broken {
+        if incoming.held > end && !incoming.is_corrupt {
             let held = incoming.held;
-            self.out.notify(Notice::IncomingHeld { snapshot: position, held });
+            self.out.notify(MachineNotice::IncomingHeld { snapshot: position, held });
         }
         if end.max(incoming.held) >= meta.len {
-            self.end_receiving(incoming);
+            self.finish_receiving(incoming);
         } else {
             self.receiver.incoming = Some(incoming);
         }
     }
 
-    fn begin_receiving(&mut self, meta: SnapshotMeta, seal: Option<[u8; 32]>) {
+    fn start_receiving(&mut self, meta: SnapshotMeta, seal: Option<[u8; 32]>) {
         self.receiver.drop_incoming(self.out);
         let (cluster, group) = (self.cluster, self.options.group);
-        let reader = SnapshotReader::new(cluster, group, meta.position.index, self.options.held);
-        let is_beside = seal.is_some() || meta.len <= BESIDE_BYTES_MAX;
-        let reader = if is_beside { reader.expecting(seal) } else { reader.without_state() };
+        let reader =
+            SnapshotReader::new(cluster, group, meta.position.index, self.options.hold_limits);
+        let is_eager = seal.is_some() || meta.len <= EAGER_RESTORE_BYTES_MAX;
+        let reader =
+            if is_eager { reader.with_expected_seal(seal) } else { reader.without_state() };
         let file = FileName::SnapshotIncoming(meta.position.index);
-        let first = self.out.send_job(vec![DiskOp::Create { file, len: 0 }]);
-        let incoming =
-            Incoming { meta, first, reader, records: None, held: 0, synced: 0, is_broken: false };
+        let create_job = self.out.send_job(vec![DiskOp::Create { file, len: 0 }]);
+        let incoming = PartialSnapshot {
+            meta,
+            create_job,
+            reader,
+            records: None,
+            held: 0,
+            synced: 0,
+            is_corrupt: false,
+        };
         self.receiver.incoming = Some(incoming);
     }
 
-    fn end_receiving(&mut self, incoming: Incoming) {
+    fn finish_receiving(&mut self, incoming: PartialSnapshot) {
         let from = incoming.draft();
-        let Incoming { meta, first, mut reader, records, is_broken, .. } = incoming;
+        let PartialSnapshot { meta, create_job, mut reader, records, is_corrupt, .. } = incoming;
         let keyspaces = reader.take_state();
-        let whole = reader.into_file().filter(|file| !is_broken && file.meta == meta);
-        let Some(file) = whole else {
+        let complete = reader.into_file().filter(|file| !is_corrupt && file.meta == meta);
+        let Some(file) = complete else {
             mark!(ReplicaSnapshotRejected);
             self.out.send_job(vec![DiskOp::Remove { file: from }]);
             return self.reject(meta.position);
         };
         if let Some(keyspaces) = &keyspaces
-            && let Err(newer) = NewerFeatures::check(keyspaces.feature_level(), self.options)
+            && let Err(error) = FeatureLevelError::check(keyspaces.feature_level(), self.options)
         {
-            return self.out.notify(Notice::Fatal { reason: newer.to_string() });
+            return self.out.notify(MachineNotice::Fatal { reason: error.to_string() });
         }
         let to = FileName::Snapshot(meta.position.index);
         let mut ops = vec![DiskOp::Sync { file: from }];
-        ops.extend(syncs(file.records.iter().map(RecordFile::name)));
+        ops.extend(sync_ops(file.records.iter().map(RecordFile::name)));
         ops.extend([DiskOp::Rename { from, to }, DiskOp::SyncDirectory]);
         let ticket = self.out.send_job(ops);
-        let contents = records.map(Fetch::into_contents).unwrap_or_default();
-        let arrival = Arrival { keyspaces, contents, file };
-        let received = Received { arrival, first, ticket, is_durable: false };
+        let indexes = records.map(RecordFileVerifier::into_indexes).unwrap_or_default();
+        let state = ReceivedState { keyspaces, indexes, file };
+        let received = CompleteSnapshot { state, create_job, sync_job: ticket, is_durable: false };
         // One that nobody has waited for to become durable is on disk nevertheless.
-        if let Some(overtaken) = self.receiver.received.replace(received) {
-            self.kept.remove_later(overtaken.arrival.file.meta.position.index);
+        if let Some(superseded) = self.receiver.received.replace(received) {
+            self.retained.remove_later(superseded.state.file.meta.position.index);
         }
     }
 
     fn reject(&mut self, snapshot: LogPosition) {
-        self.out.notify(Notice::IncomingReceived { snapshot, is_intact: false });
+        self.out.notify(MachineNotice::IncomingReceived { snapshot, is_intact: false });
     }
 }

@@ -9,18 +9,18 @@
 //! Nothing waits for these files but snapshots: until one is durable, the log has the records, too. A snapshot names
 //! the files that it needs, and how long each was.
 
-mod course;
-mod fetch;
+mod cursor;
 mod file;
-mod found;
 mod index;
 mod page;
 mod part;
-mod rows;
+mod replay;
+mod store;
 mod tail;
+mod verifier;
 
-pub(crate) use self::fetch::Fetch;
-pub(crate) use self::file::{GrowingContents, RecordFile, RecordFiles, syncs};
-pub(crate) use self::found::Found;
-pub(crate) use self::page::{PageReader, Pages};
-pub(crate) use self::rows::Records;
+pub(crate) use self::file::{ActiveIndexes, RecordFile, RecordFileList, sync_ops};
+pub(crate) use self::page::{PageReader, PageReads};
+pub(crate) use self::replay::ReplayVerifier;
+pub(crate) use self::store::RecordStore;
+pub(crate) use self::verifier::RecordFileVerifier;

@@ -15,79 +15,79 @@ use core::time::Duration;
 use synod_base::{Bytes, MemberId, Ticket, Time, mark};
 use synod_wal::{DiskOp, FileName};
 
-use crate::doubts::{Doubts, Key};
-use crate::kept::KeptSnapshots;
-use crate::notice::{Notice, RecordsPlace};
-use crate::options::Options;
-use crate::outbox::Outbox;
-use crate::receive::Receiver;
-use crate::records::{Fetch, GrowingContents, RecordFile, Records};
-use crate::state::State;
-use crate::warning::Warning;
+use crate::notice::{MachineNotice, RecordFileLocation};
+use crate::options::MachineOptions;
+use crate::outbox::MachineOutbox;
+use crate::receive::SnapshotReceiver;
+use crate::records::{ActiveIndexes, RecordFile, RecordFileVerifier, RecordStore};
+use crate::retained::RetainedSnapshots;
+use crate::state::MachineState;
+use crate::suspect_files::{RecordFileKey, SuspectFiles};
+use crate::warning::MachineWarning;
 
 /// The pause after a part was read: others want the disk, too.
-const PAUSE: Duration = Duration::from_millis(10);
+const READ_DELAY: Duration = Duration::from_millis(10);
 
 /// How long another member may take to send a part.
-const PATIENCE: Duration = Duration::from_secs(1);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Bytes read at a time.
-const PART: u64 = 256 << 10;
+const READ_CHUNK_BYTES: u64 = 256 << 10;
 
 /// What is to be read and repaired.
 #[derive(Debug, Default)]
-pub(crate) struct Repairs {
-    doubts: Doubts,
+pub(crate) struct RecordRepairs {
+    suspects: SuspectFiles,
     /// Files without which nothing can be applied.
-    awaited: BTreeSet<Key>,
-    reading: Option<Reading>,
+    awaited: BTreeSet<RecordFileKey>,
+    current: Option<RepairRead>,
     due: Option<Time>,
     /// Counts the members that were asked.
-    asked: usize,
+    attempts: usize,
     /// Parts that are read for others.
-    lent: BTreeMap<Ticket, (MemberId, RecordsPlace)>,
+    peer_reads: BTreeMap<Ticket, (MemberId, RecordFileLocation)>,
 }
 
 /// A file that is being read.
 #[derive(Debug)]
-struct Reading {
-    wanted: RecordFile,
-    fetch: Fetch,
+struct RepairRead {
+    expected: RecordFile,
+    verifier: RecordFileVerifier,
     /// Bytes that were read.
     offset: u64,
-    from: Source,
+    source: RepairSource,
     /// What makes it anew.
     ops: Vec<DiskOp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
+enum RepairSource {
     /// The own disk, which was asked for the next part.
     Disk(Ticket),
     Member(MemberId),
     /// The own disk, after a pause.
-    Pause,
+    DiskIdle,
 }
 
-impl Reading {
-    fn new(wanted: RecordFile, from: Source) -> Self {
-        let mut fetch = Fetch::new(vec![wanted]);
-        fetch.skip(&Records::default());
-        Self { wanted, fetch, offset: 0, from, ops: Vec::new() }
+impl RepairRead {
+    fn new(expected: RecordFile, from: RepairSource) -> Self {
+        let mut verifier = RecordFileVerifier::new(vec![expected]);
+        verifier.skip(&RecordStore::default());
+        Self { expected, verifier, offset: 0, source: from, ops: Vec::new() }
     }
 
-    fn left(&self) -> u64 {
-        self.wanted.len - self.offset
+    fn remaining(&self) -> u64 {
+        self.expected.len - self.offset
     }
 
     /// Takes the next bytes. Answers whether they are what they should be.
-    fn take(&mut self, bytes: &[u8]) -> bool {
-        let left = usize::try_from(self.left()).unwrap_or(usize::MAX);
-        let bytes = &bytes[..bytes.len().min(left)];
+    fn push(&mut self, bytes: &[u8]) -> bool {
+        let remaining = usize::try_from(self.remaining()).unwrap_or(usize::MAX);
+        let bytes = &bytes[..bytes.len().min(remaining)];
         self.offset += bytes.len() as u64;
-        match self.fetch.push(bytes) {
+        match self.verifier.push(bytes) {
             Ok(write) if !bytes.is_empty() => {
-                if let Source::Member(_) = self.from {
+                if let RepairSource::Member(_) = self.source {
                     self.ops.push(write);
                 }
                 true
@@ -97,22 +97,22 @@ impl Reading {
     }
 }
 
-impl Repairs {
+impl RecordRepairs {
     /// All full files are to be read. Those that still grow and are `damaged` have to be there before anything is
     /// applied.
-    pub(crate) fn new(files: &[RecordFile], damaged: &[RecordFile]) -> Self {
-        let mut doubts = Doubts::default();
-        doubts.doubt(files.iter().filter(|file| file.is_full()).map(RecordFile::key));
-        let awaited = damaged.iter().filter(|file| !file.is_full()).map(RecordFile::key).collect();
-        Self { doubts, awaited, ..Self::default() }
+    pub(crate) fn new(files: &[RecordFile], corrupt: &[RecordFile]) -> Self {
+        let mut suspects = SuspectFiles::default();
+        suspects.add(files.iter().filter(|file| file.is_full()).map(RecordFile::key));
+        let awaited = corrupt.iter().filter(|file| !file.is_full()).map(RecordFile::key).collect();
+        Self { suspects, awaited, ..Self::default() }
     }
 
     pub(crate) fn next_timeout(&self) -> Option<Time> {
         self.due
     }
 
-    pub(crate) fn doubts(&mut self) -> &mut Doubts {
-        &mut self.doubts
+    pub(crate) fn suspects_mut(&mut self) -> &mut SuspectFiles {
+        &mut self.suspects
     }
 
     /// Whether a damaged file is awaited that entries would be written to.
@@ -123,129 +123,131 @@ impl Repairs {
     /// Another state has taken the place of the one that lacked something.
     pub(crate) fn on_replaced(&mut self) {
         self.awaited.clear();
-        self.reading = None;
+        self.current = None;
         self.due = None;
     }
 
     /// Whether no file is being read, and none is to be.
-    pub(crate) fn is_done(&self, records: &Records) -> bool {
-        self.reading.is_none() && self.next(records).is_none()
+    pub(crate) fn is_done(&self, records: &RecordStore) -> bool {
+        self.current.is_none() && self.next(records).is_none()
     }
 
     /// Begins with the next file, if none is being read.
-    pub(crate) fn schedule(&mut self, now: Time, records: &Records) {
-        if self.due.is_none() && self.reading.is_none() && self.next(records).is_some() {
+    pub(crate) fn schedule(&mut self, now: Time, records: &RecordStore) {
+        if self.due.is_none() && self.current.is_none() && self.next(records).is_some() {
             self.due = Some(now);
         }
     }
 
     /// The file to look at next, and whether nothing is applied before it is there.
-    fn next(&self, records: &Records) -> Option<(Key, bool)> {
+    fn next(&self, records: &RecordStore) -> Option<(RecordFileKey, bool)> {
         let awaited = self.awaited.first().map(|key| (*key, true));
-        awaited.or_else(|| records.first_full(self.doubts.doubted()).map(|key| (key, false)))
+        awaited.or_else(|| records.first_full(self.suspects.pending()).map(|key| (key, false)))
     }
 }
 
 /// Reads files of records, and exchanges them with other members.
-pub(crate) struct Repairer<'a, M> {
-    pub(crate) repairs: &'a mut Repairs,
-    pub(crate) options: &'a Options,
+pub(crate) struct RecordRepairer<'a, M> {
+    pub(crate) repairs: &'a mut RecordRepairs,
+    pub(crate) options: &'a MachineOptions,
     pub(crate) member: MemberId,
-    pub(crate) state: &'a mut State,
-    pub(crate) receiver: &'a mut Receiver,
-    pub(crate) kept: &'a KeptSnapshots,
-    pub(crate) out: &'a mut Outbox<M>,
+    pub(crate) state: &'a mut MachineState,
+    pub(crate) receiver: &'a mut SnapshotReceiver,
+    pub(crate) retained: &'a RetainedSnapshots,
+    pub(crate) out: &'a mut MachineOutbox<M>,
 }
 
-impl<M> Repairer<'_, M> {
+impl<M> RecordRepairer<'_, M> {
     pub(crate) fn on_timeout(&mut self, now: Time) {
         if self.repairs.due.take_if(|due| *due <= now).is_none() {
             return;
         }
-        match self.repairs.reading.take() {
-            Some(reading) if reading.from == Source::Pause => self.read_own(reading),
-            Some(reading) => self.ask_others(now, &reading.wanted),
+        match self.repairs.current.take() {
+            Some(read) if read.source == RepairSource::DiskIdle => self.read_local(read),
+            Some(read) => self.fetch_from_peer(now, &read.expected),
             None => {
                 let Some((key, is_awaited)) = self.repairs.next(&self.state.records) else {
                     return;
                 };
-                self.repairs.doubts.take_up(key);
+                self.repairs.suspects.remove(key);
                 let Some(file) = self.state.records.file(key).copied() else { return };
                 match is_awaited {
-                    true => self.ask_others(now, &file),
-                    false => self.read_own(Reading::new(file, Source::Pause)),
+                    true => self.fetch_from_peer(now, &file),
+                    false => self.read_local(RepairRead::new(file, RepairSource::DiskIdle)),
                 }
             }
         }
     }
 
-    fn read_own(&mut self, reading: Reading) {
-        let len = usize::try_from(reading.left().min(PART)).expect("a part is short");
-        let ticket = self.out.read_disk(reading.wanted.name(), reading.offset, len);
-        self.repairs.reading = Some(Reading { from: Source::Disk(ticket), ..reading });
+    fn read_local(&mut self, read: RepairRead) {
+        let len = usize::try_from(read.remaining().min(READ_CHUNK_BYTES)).expect("a part is short");
+        let ticket = self.out.read_disk(read.expected.name(), read.offset, len);
+        self.repairs.current = Some(RepairRead { source: RepairSource::Disk(ticket), ..read });
     }
 
     /// Takes what the disk has read, if it was for this; answers whether it was.
     pub(crate) fn on_read(&mut self, now: Time, ticket: Ticket, bytes: Option<&Bytes>) -> bool {
-        if let Some((to, place)) = self.repairs.lent.remove(&ticket) {
+        if let Some((to, location)) = self.repairs.peer_reads.remove(&ticket) {
             if let Some(bytes) = bytes.cloned() {
-                self.out.notify(Notice::RecordsRead { to, place, bytes });
+                self.out.notify(MachineNotice::RecordsRead { to, location, bytes });
             }
             return true;
         }
-        let is_it = |reading: &mut Reading| reading.from == Source::Disk(ticket);
-        let Some(mut reading) = self.repairs.reading.take_if(is_it) else { return false };
-        if !bytes.is_some_and(|bytes| reading.take(bytes)) {
+        let is_match = |read: &mut RepairRead| read.source == RepairSource::Disk(ticket);
+        let Some(mut read) = self.repairs.current.take_if(is_match) else { return false };
+        if !bytes.is_some_and(|bytes| read.push(bytes)) {
             mark!(ReplicaRecordsDamaged);
-            self.ask_others(now, &reading.wanted);
+            self.fetch_from_peer(now, &read.expected);
         } else {
-            self.repairs.due = Some(now + PAUSE);
-            let is_whole = reading.left() == 0;
-            self.repairs.reading =
-                (!is_whole).then_some(Reading { from: Source::Pause, ..reading });
+            self.repairs.due = Some(now + READ_DELAY);
+            let is_complete = read.remaining() == 0;
+            self.repairs.current =
+                (!is_complete).then_some(RepairRead { source: RepairSource::DiskIdle, ..read });
         }
         true
     }
 
     /// Has another member send a file, from the beginning.
-    fn ask_others(&mut self, now: Time, file: &RecordFile) {
+    fn fetch_from_peer(&mut self, now: Time, file: &RecordFile) {
         // It may have gone meanwhile.
         let Some(file) = self.state.records.file(file.key()).copied() else { return };
-        self.state.records.distrust(file.key());
-        let others = self.state.membership.members().filter(|member| *member != self.member);
-        let others: Vec<MemberId> = others.collect();
-        let Some(to) = others.get(self.repairs.asked % others.len().max(1)) else {
-            self.repairs.doubts.give_up(file.key());
+        self.state.records.mark_corrupt(file.key());
+        let peers = self.state.membership.members().filter(|member| *member != self.member);
+        let peers: Vec<MemberId> = peers.collect();
+        let Some(to) = peers.get(self.repairs.attempts % peers.len().max(1)) else {
+            self.repairs.suspects.mark_lost(file.key());
             let (file, first, last) = (file.name(), file.key().1, file.last());
-            return self.out.warn(Warning::RecordsLost { file, first, last });
+            return self.out.warn(MachineWarning::RecordsLost { file, first, last });
         };
-        self.repairs.asked += 1;
-        self.ask_for_part(now, *to, Reading::new(file, Source::Member(*to)));
+        self.repairs.attempts += 1;
+        self.request_chunk(now, *to, RepairRead::new(file, RepairSource::Member(*to)));
     }
 
-    fn ask_for_part(&mut self, now: Time, to: MemberId, reading: Reading) {
-        let ((keyspace, first), offset) = (reading.wanted.key(), reading.offset);
-        self.out
-            .notify(Notice::RecordsWanted { to, place: RecordsPlace { keyspace, first, offset } });
-        self.repairs.reading = Some(reading);
-        self.repairs.due = Some(now + PATIENCE);
+    fn request_chunk(&mut self, now: Time, to: MemberId, read: RepairRead) {
+        let ((keyspace, first), offset) = (read.expected.key(), read.offset);
+        self.out.notify(MachineNotice::RecordsWanted {
+            to,
+            location: RecordFileLocation { keyspace, first, offset },
+        });
+        self.repairs.current = Some(read);
+        self.repairs.due = Some(now + FETCH_TIMEOUT);
     }
 
     /// Another member lacks what a file has from this place on.
-    pub(crate) fn on_records_wanted(&mut self, from: MemberId, place: RecordsPlace) {
-        let RecordsPlace { keyspace, first, offset } = place;
+    pub(crate) fn on_records_wanted(&mut self, from: MemberId, location: RecordFileLocation) {
+        let RecordFileLocation { keyspace, first, offset } = location;
         let key = (keyspace, first);
         let oldest = self.state.keyspaces.oldest_record(keyspace).unwrap_or_default();
         if self.state.records.file(key).is_none() && first < oldest {
             // It is kept no longer.
             let bytes = Bytes::default();
-            return self.out.notify(Notice::RecordsRead { to: from, place, bytes });
+            return self.out.notify(MachineNotice::RecordsRead { to: from, location, bytes });
         }
-        let left = self.state.records.written_len(key).saturating_sub(offset);
-        let len = left.min(self.options.snapshot_chunk_bytes as u64);
+        let remaining = self.state.records.written_len(key).saturating_sub(offset);
+        let len = remaining.min(self.options.snapshot_chunk_bytes as u64);
         if let Some(len) = usize::try_from(len).ok().filter(|len| *len > 0) {
             let ticket = self.out.read_disk(FileName::Records { keyspace, first }, offset, len);
-            self.repairs.lent.insert(ticket, (from, place));
+            self.repairs.peer_reads.insert(ticket, (from, location));
         }
     }
 
@@ -254,58 +256,58 @@ impl<M> Repairer<'_, M> {
         &mut self,
         now: Time,
         from: MemberId,
-        place: RecordsPlace,
+        location: RecordFileLocation,
         bytes: &Bytes,
     ) {
-        let (key, offset) = ((place.keyspace, place.first), place.offset);
-        let is_it = |reading: &mut Reading| {
-            let Reading { wanted, offset: at, from: source, .. } = reading;
-            (wanted.key(), *at, *source) == (key, offset, Source::Member(from))
+        let (key, offset) = ((location.keyspace, location.first), location.offset);
+        let is_match = |read: &mut RepairRead| {
+            let RepairRead { expected, offset: read_offset, source, .. } = read;
+            (expected.key(), *read_offset, *source) == (key, offset, RepairSource::Member(from))
         };
-        let Some(mut reading) = self.repairs.reading.take_if(is_it) else { return };
+        let Some(mut read) = self.repairs.current.take_if(is_match) else { return };
         if bytes.is_empty() {
             // An entry to come says that it goes here, too. Until then nobody misses what it lacks.
-            self.repairs.due = Some(now + PAUSE);
-            self.go_on(key, GrowingContents::new());
-        } else if !reading.take(bytes) {
+            self.repairs.due = Some(now + READ_DELAY);
+            self.unblock(key, ActiveIndexes::new());
+        } else if !read.push(bytes) {
             // It is damaged there, too. Another one is asked when this one's time is over.
-            self.repairs.reading = Some(reading);
-        } else if reading.left() > 0 {
-            self.ask_for_part(now, from, reading);
+            self.repairs.current = Some(read);
+        } else if read.remaining() > 0 {
+            self.request_chunk(now, from, read);
         } else {
-            self.repairs.due = Some(now + PATIENCE);
-            self.put_back(now, reading);
+            self.repairs.due = Some(now + FETCH_TIMEOUT);
+            self.replace_file(now, read);
         }
     }
 
     /// A file is there again: it takes the place of the damaged one as a whole, since a disk may refuse to write within
     /// a page that it can't read.
-    fn put_back(&mut self, now: Time, reading: Reading) {
-        let (key, file) = (reading.wanted.key(), reading.wanted.name());
+    fn replace_file(&mut self, now: Time, read: RepairRead) {
+        let (key, file) = (read.expected.key(), read.expected.name());
         if self.state.records.file(key).is_none() {
             return;
         }
         if self.receiver.is_receiving() {
             // It may have written to this file.
-            self.receiver.refuse(now, self.kept, self.out);
+            self.receiver.reject_until(now, self.retained, self.out);
         }
         mark!(ReplicaRecordsRepaired);
         let mut ops = vec![DiskOp::Remove { file }];
-        ops.extend(reading.ops);
+        ops.extend(read.ops);
         ops.extend([DiskOp::Sync { file }, DiskOp::SyncDirectory]);
         self.out.send_job(ops);
-        self.out.warn(Warning::RecordsRepaired { file });
-        self.state.records.trust(key);
+        self.out.warn(MachineWarning::RecordsRepaired { file });
+        self.state.records.mark_repaired(key);
         // Whether the disk has taken it, only reading tells.
-        self.repairs.doubts.doubt([key]);
-        self.go_on(key, reading.fetch.into_contents());
+        self.repairs.suspects.add([key]);
+        self.unblock(key, read.verifier.into_indexes());
     }
 
     /// Lets entries be applied again, unless there are other files to wait for.
-    fn go_on(&mut self, key: Key, contents: GrowingContents) {
-        self.state.records.fill(contents);
+    fn unblock(&mut self, key: RecordFileKey, indexes: ActiveIndexes) {
+        self.state.records.add_indexes(indexes);
         if self.repairs.awaited.remove(&key) && self.repairs.awaited.is_empty() {
-            self.out.notify(Notice::RecordsArrived);
+            self.out.notify(MachineNotice::RecordsArrived);
         }
     }
 }

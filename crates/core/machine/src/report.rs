@@ -6,12 +6,12 @@ use synod_base::{DecodeError, LogIndex, LogPosition, Term};
 use synod_wal::{FileName, REMEDY, RecoverError};
 use thiserror::Error as ThisError;
 
-use crate::image::ReadError;
+use crate::image::ImageReadError;
 
 /// Why a replica can't start. Nothing was changed on disk.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 #[non_exhaustive]
-pub enum OpenError {
+pub enum MachineOpenError {
     /// An intact log entry that this release can't read.
     #[error("log entry {index} can't be read ({source}); start the release that wrote it")]
     Entry {
@@ -21,14 +21,14 @@ pub enum OpenError {
     },
     /// The state needs a newer release.
     #[error(
-        "the cluster has feature level {needed}, and this release understands {understood}: start \
+        "the cluster has feature level {needed}, and this release understands {supported}: start \
          a newer one"
     )]
     FeatureLevel {
         /// The level of the state.
         needed: u32,
         /// The newest that this release understands.
-        understood: u32,
+        supported: u32,
     },
     /// The format file is damaged.
     #[error("{} is damaged ({source}); {REMEDY}", FileName::Format)]
@@ -40,14 +40,14 @@ pub enum OpenError {
     #[error(transparent)]
     Log(#[from] RecoverError),
     /// There is data, but nothing says whose.
-    #[error("{} is missing beside {beside}; {REMEDY}", FileName::Format)]
-    MissingFormat { beside: FileName },
+    #[error("{} is missing beside {data_file}; {REMEDY}", FileName::Format)]
+    MissingFormat { data_file: FileName },
     /// A file can't be read.
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] ImageReadError),
     /// A snapshot or its records are damaged, and no older one with the log after it can take its place.
     #[error(
-        "{file} is damaged at byte {offset} ({what}), and the log does not reach back far enough \
+        "{file} is damaged at byte {offset} ({reason}), and the log does not reach back far enough \
          to do without it; {REMEDY}"
     )]
     Snapshot {
@@ -55,14 +55,14 @@ pub enum OpenError {
         file: FileName,
         offset: u64,
         /// What is wrong there.
-        what: &'static str,
+        reason: &'static str,
     },
     /// A snapshot is newer than the log has ever been.
     #[error(
         "{file} is of term {term}, and the log knows of no term after {known}: they are not from \
          one data directory; {REMEDY}"
     )]
-    StrangeSnapshot {
+    ForeignSnapshot {
         file: FileName,
         /// The term of its last entry.
         term: Term,
@@ -93,7 +93,7 @@ pub struct RecoveryReport {
     /// The last entry that the directory has, in its log or its snapshot.
     pub last: LogPosition,
     /// Snapshots that were damaged and done without.
-    pub damaged: Vec<FileName>,
+    pub corrupt_snapshots: Vec<FileName>,
     /// The newest snapshot, when the log says that it was durable and it is not there.
     pub missing: Option<FileName>,
     /// Files of which the disk lacked what was read. The log goes on from copies; records are written again.

@@ -8,7 +8,7 @@ use synod_keyspace::{KeyRange, RangeRequest, RecordSelector};
 /// A request that changes nothing. The machine serves it from whatever state it has, so the replica
 /// first sees to it that the state is fresh enough.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Query {
+pub enum MachineQuery {
     /// Which keys are attached to a lease.
     LeaseKeys(LeaseId),
     LeaseList,
@@ -16,16 +16,16 @@ pub enum Query {
     /// Records of streams: about `bytes_max` of them, and at least one if there is any.
     Records {
         keyspace: KeyspaceId,
-        pick: RecordSelector,
+        selector: RecordSelector,
         bytes_max: usize,
     },
     /// Starts a watch.
-    Watch(WatchRequest),
+    Watch(OpenWatchRequest),
 }
 
 /// What a watch is opened with.
 #[derive(Clone, Debug, PartialEq)]
-pub struct WatchRequest {
+pub struct OpenWatchRequest {
     pub watch: WatchId,
     pub keyspace: KeyspaceId,
     pub range: KeyRange,
@@ -37,9 +37,9 @@ pub struct WatchRequest {
 
 /// Names a request until it is answered. Whoever drives the replica chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Token(u64);
+pub struct RequestToken(u64);
 
-impl Token {
+impl RequestToken {
     #[must_use]
     pub const fn new(number: u64) -> Self {
         Self(number)
@@ -75,7 +75,7 @@ impl fmt::Display for WatchId {
 
 /// How fresh a read must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Consistency {
+pub enum ReadConsistency {
     /// Sees every write acknowledged before the read began, on whichever member. It takes a round
     /// trip to a quorum.
     Linearizable,

@@ -9,9 +9,9 @@ use synod_base::{Bytes, encode_to_vec};
 
 /// What identifies the state in a sealed snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seal {
+pub struct SnapshotSeal {
     /// The protocol's own share of the state.
-    pub annex: Bytes,
+    pub metadata: Bytes,
     pub digest: [u8; 32],
     /// The bytes that the digest covers.
     pub size: u64,
@@ -19,18 +19,18 @@ pub struct Seal {
 
 /// A seal in the making.
 #[derive(Clone, Debug)]
-pub(crate) struct Sealer {
-    annex: Bytes,
+pub(crate) struct SealHasher {
+    metadata: Bytes,
     hasher: Sha256,
     size: u64,
 }
 
-impl Sealer {
-    pub(crate) fn new(header: &[u8], annex: &[u8]) -> Self {
-        let annex = Bytes::from(annex);
-        let beginning = encode_to_vec(&(Bytes::from(header), annex.clone()));
-        let hasher = Sha256::new().chain_update(b"synod snapshot\0").chain_update(&beginning);
-        Self { annex, hasher, size: beginning.len() as u64 }
+impl SealHasher {
+    pub(crate) fn new(header: &[u8], metadata: &[u8]) -> Self {
+        let metadata = Bytes::from(metadata);
+        let prefix = encode_to_vec(&(Bytes::from(header), metadata.clone()));
+        let hasher = Sha256::new().chain_update(b"synod snapshot\0").chain_update(&prefix);
+        Self { metadata, hasher, size: prefix.len() as u64 }
     }
 
     /// Each chunk begins with the format's version, of which a reader takes only one.
@@ -40,7 +40,11 @@ impl Sealer {
         self.size += content.len() as u64;
     }
 
-    pub(crate) fn finish(self) -> Seal {
-        Seal { annex: self.annex, digest: self.hasher.finalize().into(), size: self.size }
+    pub(crate) fn finish(self) -> SnapshotSeal {
+        SnapshotSeal {
+            metadata: self.metadata,
+            digest: self.hasher.finalize().into(),
+            size: self.size,
+        }
     }
 }

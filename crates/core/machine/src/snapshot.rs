@@ -13,12 +13,12 @@ use synod_base::{
 use synod_keyspace::{HoldLimits, Keyspaces, KeyspacesRestorer};
 use synod_wal::{FileName, Flaw, FrameHead, FrameKind, FrameStream};
 
-use crate::records::{RecordFile, RecordFiles};
-use crate::seal::{Seal, Sealer};
+use crate::records::{RecordFile, RecordFileList};
+use crate::seal::{SealHasher, SnapshotSeal};
 
 const MAGIC: [u8; 8] = *b"SYNODSNP";
 
-const NO_STATE: &str = "a chunk that holds no state";
+const INVALID_CHUNK: &str = "a chunk that holds no state";
 
 /// The first frame's payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,9 +33,9 @@ pub(crate) struct SnapshotHeader {
 
 impl SnapshotHeader {
     /// The frame with this payload that follows `frames`, and where in the file it goes.
-    pub(crate) fn frame(
+    pub(crate) fn encode_frame(
         &self,
-        frames: &mut Frames,
+        frames: &mut FrameTracker,
         kind: FrameKind,
         payload: &[u8],
     ) -> (u64, Vec<u8>) {
@@ -63,9 +63,9 @@ impl Encode for SnapshotHeader {
 
 impl Decode for SnapshotHeader {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         if input.array()? != MAGIC {
-            return Err(at.error("the magic of a snapshot"));
+            return Err(start.error("the magic of a snapshot"));
         }
         Ok(Self {
             cluster: ClusterId::decode(input)?,
@@ -103,26 +103,26 @@ impl Decode for SnapshotTrailer {
 pub(crate) struct SnapshotFile {
     /// Its length counts the files of records, which follow the snapshot when it is handed on.
     pub(crate) meta: SnapshotMeta,
-    pub(crate) ends: Vec<u64>,
+    pub(crate) frame_ends: Vec<u64>,
     pub(crate) records: Vec<RecordFile>,
-    pub(crate) seal: Option<Seal>,
+    pub(crate) seal: Option<SnapshotSeal>,
 }
 
 impl SnapshotFile {
     /// What to read for the bytes from `offset` on, about `len` of them: a file, where to begin there, and how
     /// many bytes.
-    pub(crate) fn part(&self, offset: u64, len: u64) -> Option<(FileName, u64, u64)> {
-        let own_len = *self.ends.last()?;
-        if offset < own_len {
+    pub(crate) fn locate(&self, offset: u64, len: u64) -> Option<(FileName, u64, u64)> {
+        let snapshot_len = *self.frame_ends.last()?;
+        if offset < snapshot_len {
             let len = self.whole_frames(offset, len)?;
             return Some((FileName::Snapshot(self.meta.position.index), offset, len));
         }
-        let mut at = offset - own_len;
+        let mut file_offset = offset - snapshot_len;
         for file in &self.records {
-            if at < file.len {
-                return Some((file.name(), at, len.min(file.len - at)));
+            if file_offset < file.len {
+                return Some((file.name(), file_offset, len.min(file.len - file_offset)));
             }
-            at -= file.len;
+            file_offset -= file.len;
         }
         None
     }
@@ -130,25 +130,28 @@ impl SnapshotFile {
     /// How many bytes from `offset` on make whole frames, about `len` and at least one frame.
     /// `None` unless a frame begins at `offset`.
     pub(crate) fn whole_frames(&self, offset: u64, len: u64) -> Option<u64> {
-        let first =
-            if offset == 0 { 0 } else { self.ends.binary_search(&offset).ok()?.checked_add(1)? };
+        let first = if offset == 0 {
+            0
+        } else {
+            self.frame_ends.binary_search(&offset).ok()?.checked_add(1)?
+        };
         let until = offset.saturating_add(len);
-        let within = self.ends[first..].partition_point(|end| *end <= until);
-        let last = self.ends.get(first + within.saturating_sub(1))?;
+        let within = self.frame_ends[first..].partition_point(|end| *end <= until);
+        let last = self.frame_ends.get(first + within.saturating_sub(1))?;
         Some(last - offset)
     }
 }
 
 /// What the frames of a file have added up to so far.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Frames {
+pub(crate) struct FrameTracker {
     pub(crate) ends: Vec<u64>,
     pub(crate) checksum: u64,
     /// There from the annex on.
-    sealer: Option<Sealer>,
+    sealer: Option<SealHasher>,
 }
 
-impl Frames {
+impl FrameTracker {
     /// Where the next frame begins.
     pub(crate) fn len(&self) -> u64 {
         self.ends.last().copied().unwrap_or(0)
@@ -164,7 +167,7 @@ impl Frames {
     fn seal(&mut self, header: &SnapshotHeader, kind: FrameKind, payload: &[u8]) {
         match (kind, &mut self.sealer) {
             (FrameKind::SnapshotAnnex, _) => {
-                self.sealer = Some(Sealer::new(&encode_to_vec(header), payload));
+                self.sealer = Some(SealHasher::new(&encode_to_vec(header), payload));
             }
             (FrameKind::SnapshotChunk, Some(sealer)) => sealer.add_chunk(payload),
             _ => {}
@@ -180,7 +183,12 @@ impl Frames {
         let SnapshotHeader { position, membership, .. } = header;
         let len = self.len() + records.iter().map(|file| file.len).sum::<u64>();
         let meta = SnapshotMeta { position, membership, len, checksum: self.checksum };
-        SnapshotFile { meta, ends: self.ends, records, seal: self.sealer.map(Sealer::finish) }
+        SnapshotFile {
+            meta,
+            frame_ends: self.ends,
+            records,
+            seal: self.sealer.map(SealHasher::finish),
+        }
     }
 }
 
@@ -190,18 +198,18 @@ pub(crate) struct SnapshotReader {
     cluster: ClusterId,
     group: GroupId,
     index: LogIndex,
-    frames: Frames,
+    frames: FrameTracker,
     header: Option<SnapshotHeader>,
     records: Vec<RecordFile>,
     chunks: u64,
     /// Whether the trailer was read.
-    is_whole: bool,
+    is_complete: bool,
     /// The state being rebuilt; `None` once it is whole, or when only the frames are checked.
     restore: Option<KeyspacesRestorer>,
     keyspaces: Option<Keyspaces>,
     /// For a file from a member that may lie: the digest that its seal must have, and its chunks. They are not
     /// looked into before the seal has proven them.
-    unproven: Option<([u8; 32], Vec<Vec<u8>>)>,
+    unverified: Option<([u8; 32], Vec<Vec<u8>>)>,
 }
 
 impl SnapshotReader {
@@ -209,26 +217,26 @@ impl SnapshotReader {
         cluster: ClusterId,
         group: GroupId,
         index: LogIndex,
-        held: HoldLimits,
+        hold_limits: HoldLimits,
     ) -> Self {
         Self {
             cluster,
             group,
             index,
-            frames: Frames::default(),
+            frames: FrameTracker::default(),
             header: None,
             records: Vec::new(),
             chunks: 0,
-            is_whole: false,
-            restore: Some(KeyspacesRestorer::new(held)),
+            is_complete: false,
+            restore: Some(KeyspacesRestorer::new(hold_limits)),
             keyspaces: None,
-            unproven: None,
+            unverified: None,
         }
     }
 
     /// With a digest, the reader takes only a snapshot whose seal has it.
-    pub(crate) fn expecting(self, seal: Option<[u8; 32]>) -> Self {
-        Self { unproven: seal.map(|digest| (digest, Vec::new())), ..self }
+    pub(crate) fn with_expected_seal(self, seal: Option<[u8; 32]>) -> Self {
+        Self { unverified: seal.map(|digest| (digest, Vec::new())), ..self }
     }
 
     /// The reader checks the frames, and builds no state of them.
@@ -251,11 +259,11 @@ impl SnapshotReader {
             Err(Flaw::Unsupported { .. }) => return Err("a frame that this release can't read"),
         };
         match (frame.head.kind, &self.header) {
-            _ if self.is_whole => return Err("a frame behind the end"),
+            _ if self.is_complete => return Err("a frame behind the end"),
             (FrameKind::SnapshotHeader, None) => {
                 let header: SnapshotHeader = decode(frame.payload)?;
-                let place = (header.cluster, header.group, header.position.index);
-                if place != (self.cluster, self.group, self.index) {
+                let identity = (header.cluster, header.group, header.position.index);
+                if identity != (self.cluster, self.group, self.index) {
                     return Err("the header of another snapshot");
                 }
                 self.header = Some(header);
@@ -265,13 +273,15 @@ impl SnapshotReader {
             (FrameKind::SnapshotRecords, Some(_))
                 if self.chunks == 0 && self.frames.sealer.is_none() =>
             {
-                self.records = decode::<RecordFiles>(frame.payload)?.0;
+                self.records = decode::<RecordFileList>(frame.payload)?.0;
             }
             (FrameKind::SnapshotChunk, Some(_)) => {
                 self.chunks += 1;
-                match (&mut self.unproven, &mut self.restore) {
+                match (&mut self.unverified, &mut self.restore) {
                     (Some((_, chunks)), _) => chunks.push(frame.payload.to_vec()),
-                    (None, Some(restore)) => restore.push(frame.payload).map_err(|_| NO_STATE)?,
+                    (None, Some(restore)) => {
+                        restore.push(frame.payload).map_err(|_| INVALID_CHUNK)?
+                    }
                     (None, None) => {}
                 }
             }
@@ -287,13 +297,13 @@ impl SnapshotReader {
     }
 
     fn on_trailer(&mut self, trailer: SnapshotTrailer) -> Result<(), &'static str> {
-        let proven = self.take_proven()?;
+        let verified = self.take_verified_chunks()?;
         if trailer.chunks != self.chunks {
             return Err("chunks are missing");
         }
         if let Some(mut restore) = self.restore.take() {
-            for chunk in proven {
-                restore.push(&chunk).map_err(|_| NO_STATE)?;
+            for chunk in verified {
+                restore.push(&chunk).map_err(|_| INVALID_CHUNK)?;
             }
             let keyspaces = restore.finish().map_err(|_| "the state is not whole")?;
             if keyspaces.digest() != trailer.digest || keyspaces.applied_index() != self.index {
@@ -301,14 +311,14 @@ impl SnapshotReader {
             }
             self.keyspaces = Some(keyspaces);
         }
-        self.is_whole = true;
+        self.is_complete = true;
         Ok(())
     }
 
     /// The chunks that have waited for the seal, if it is the expected one.
-    fn take_proven(&mut self) -> Result<Vec<Vec<u8>>, &'static str> {
-        let Some((expected, chunks)) = self.unproven.take() else { return Ok(Vec::new()) };
-        let seal = self.frames.sealer.clone().map(Sealer::finish);
+    fn take_verified_chunks(&mut self) -> Result<Vec<Vec<u8>>, &'static str> {
+        let Some((expected, chunks)) = self.unverified.take() else { return Ok(Vec::new()) };
+        let seal = self.frames.sealer.clone().map(SealHasher::finish);
         seal.filter(|seal| seal.digest == expected).map(|_| chunks).ok_or("another seal")
     }
 
@@ -318,8 +328,8 @@ impl SnapshotReader {
     }
 
     /// Whether the trailer was read: nothing may follow.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.is_whole
+    pub(crate) fn is_complete(&self) -> bool {
+        self.is_complete
     }
 
     /// The state, once the trailer was read, if one was built.
@@ -329,7 +339,7 @@ impl SnapshotReader {
 
     /// The file, once the trailer was read.
     pub(crate) fn into_file(self) -> Option<SnapshotFile> {
-        let header = self.header.filter(|_| self.is_whole)?;
+        let header = self.header.filter(|_| self.is_complete)?;
         Some(self.frames.into_file(header, self.records))
     }
 
@@ -377,8 +387,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_cut_between_frames_only() {
-        let mut frames = Frames::default();
+    fn splits_only_at_frame_boundaries() {
+        let mut frames = FrameTracker::default();
         for len in [40, 100, 60] {
             frames.add(&vec![0; len]);
         }

@@ -4,35 +4,36 @@ use synod_base::{LogPosition, Membership, Time};
 use synod_keyspace::Keyspaces;
 use thiserror::Error as ThisError;
 
-use crate::options::Options;
-use crate::records::Records;
+use crate::options::MachineOptions;
+use crate::records::RecordStore;
 
 /// The state after one entry. A snapshot that is installed replaces all of it.
 #[derive(Debug)]
-pub(crate) struct State {
+pub(crate) struct MachineState {
     pub(crate) keyspaces: Keyspaces,
-    pub(crate) records: Records,
+    pub(crate) records: RecordStore,
     /// The last entry applied.
     pub(crate) applied: LogPosition,
     /// The members as of that entry.
     pub(crate) membership: Membership,
     /// When the keyspaces' clock last moved.
-    pub(crate) clock_moved: Time,
+    pub(crate) clock_advanced_at: Time,
 }
 
 /// Why a member stops that is too old for its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
 #[error(
-    "the cluster has feature level {needed}, and this release understands {understood}: start a newer one"
+    "the cluster has feature level {needed}, and this release understands {supported}: start a \
+     newer one"
 )]
-pub struct NewerFeatures {
+pub struct FeatureLevelError {
     pub needed: u32,
-    pub understood: u32,
+    pub supported: u32,
 }
 
-impl NewerFeatures {
-    pub(crate) fn check(needed: u32, options: &Options) -> Result<(), Self> {
-        let understood = options.feature_level;
-        if needed > understood { Err(Self { needed, understood }) } else { Ok(()) }
+impl FeatureLevelError {
+    pub(crate) fn check(needed: u32, options: &MachineOptions) -> Result<(), Self> {
+        let supported = options.feature_level;
+        if needed > supported { Err(Self { needed, supported }) } else { Ok(()) }
     }
 }

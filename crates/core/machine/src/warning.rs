@@ -9,37 +9,37 @@ use thiserror::Error as ThisError;
 
 /// Something is wrong that the member works on with.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
-pub enum Warning {
+pub enum MachineWarning {
     /// A snapshot could not be written.
     #[error(
         "no snapshot could be stored: {reason}; the member works on, its log grows, and it tries \
          again in {} s",
-        again_after.as_secs()
+        retry_after.as_secs()
     )]
-    NotCut {
+    SnapshotWriteFailed {
         /// Why, naming the file.
         reason: String,
         /// The pause before the next.
-        again_after: Duration,
+        retry_after: Duration,
     },
     /// The snapshot that a leader sent could not be written.
     #[error(
         "the snapshot that the leader sends could not be stored: {reason}; the member stays behind, \
          and takes none for {} s",
-        again_after.as_secs()
+        retry_after.as_secs()
     )]
-    NotReceived {
+    SnapshotReceiveFailed {
         /// Why, naming the file.
         reason: String,
         /// The pause before the next.
-        again_after: Duration,
+        retry_after: Duration,
     },
     /// The disk is so slow that what is written meanwhile overtook a snapshot.
     #[error(
         "a snapshot took too long for what was written meanwhile; another one has begun, with larger \
          syncs: the disk is too slow for these writes"
     )]
-    Overtaken,
+    SnapshotAborted,
     /// Records are gone, and there is nobody else who has them.
     #[error(
         "{file} is damaged: of the records {first} to {last} some can't be read any more, and no other member has them; \
@@ -59,7 +59,7 @@ pub enum Warning {
         "the disk is full: records of streams wait in memory until there is room, and no snapshot \
          is cut: {reason}"
     )]
-    RecordsWait {
+    RecordsStalled {
         /// What failed, naming the file.
         reason: String,
     },
@@ -68,7 +68,7 @@ pub enum Warning {
         "the disk is full: all that is older than the newest snapshot was removed; if that one is \
          damaged, only other members or a backup can replace it"
     )]
-    SpareRemoved,
+    FallbackRemoved,
     /// Writes wait for a snapshot, so that the log does not grow for ever.
     #[error("writes are slowed until a snapshot is stored: the disk is too slow for both")]
     WritesSlowed,

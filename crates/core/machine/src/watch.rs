@@ -14,14 +14,14 @@ use core::mem;
 use synod_base::{KeyspaceId, Revision, Time, mark};
 use synod_keyspace::{Keyspaces, PollBudget, WatchCursor, WatchIndex};
 
-use crate::load::Reached;
-use crate::outbox::Outbox;
-use crate::output::{Answer, Error, Output};
-use crate::request::{Token, WatchId, WatchRequest};
+use crate::load::KeyspaceHeads;
+use crate::outbox::MachineOutbox;
+use crate::output::{Error, MachineOutput, MachineResponse};
+use crate::request::{OpenWatchRequest, RequestToken, WatchId};
 
 #[derive(Debug, Default)]
-pub(crate) struct Watches {
-    watches: BTreeMap<WatchId, Watch>,
+pub(crate) struct WatchTable {
+    watches: BTreeMap<WatchId, ActiveWatch>,
     index: WatchIndex,
     /// Those that have not seen everything.
     behind: BTreeSet<WatchId>,
@@ -34,14 +34,14 @@ pub(crate) struct Watches {
 }
 
 #[derive(Debug)]
-struct Watch {
+struct ActiveWatch {
     cursor: WatchCursor,
     credit: u32,
     /// It has seen everything that concerns it. Its cursor rests until an event does.
     caught_up: bool,
 }
 
-impl Watches {
+impl WatchTable {
     /// Ends all watches.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = WatchId> + use<> {
         mem::take(self).watches.into_keys()
@@ -82,26 +82,26 @@ impl Watches {
 }
 
 /// Feeds watches from the history.
-pub(crate) struct Feeder<'a, M> {
-    pub(crate) watches: &'a mut Watches,
+pub(crate) struct WatchFeeder<'a, M> {
+    pub(crate) watches: &'a mut WatchTable,
     pub(crate) keyspaces: &'a Keyspaces,
     pub(crate) budget: PollBudget,
-    pub(crate) out: &'a mut Outbox<M>,
+    pub(crate) out: &'a mut MachineOutbox<M>,
 }
 
-impl<M> Feeder<'_, M> {
-    pub(crate) fn open(&mut self, now: Time, token: Token, request: WatchRequest) {
-        let WatchRequest { watch: id, keyspace, range, from, credit } = request;
+impl<M> WatchFeeder<'_, M> {
+    pub(crate) fn open(&mut self, now: Time, token: RequestToken, request: OpenWatchRequest) {
+        let OpenWatchRequest { watch: id, keyspace, range, from, credit } = request;
         match self.keyspaces.watch(keyspace, range, from) {
             Ok(cursor) => {
                 let start = cursor.next;
                 self.watches.index.add(id.get(), keyspace, &cursor.range);
-                let watch = Watch { cursor, credit, caught_up: false };
+                let watch = ActiveWatch { cursor, credit, caught_up: false };
                 self.watches.watches.insert(id, watch);
-                self.out.reply(token, Ok(Answer::WatchOpened { start }));
+                self.out.reply(token, Ok(MachineResponse::WatchOpened { start }));
                 self.feed_watch(now, id);
             }
-            Err(error) => self.out.reply(token, Err(Error::Refused(error))),
+            Err(error) => self.out.reply(token, Err(Error::Rejected(error))),
         }
     }
 
@@ -135,7 +135,7 @@ impl<M> Feeder<'_, M> {
                     if !poll.events.is_empty() {
                         watch.credit -= 1;
                         let (events, revision) = (poll.events, poll.revision);
-                        self.out.push(Output::WatchBatch { watch: id, events, revision });
+                        self.out.push(MachineOutput::WatchBatch { watch: id, events, revision });
                     } else if !poll.caught_up {
                         self.watches.scanning.insert(id);
                         self.watches.scan_due = now;
@@ -144,8 +144,8 @@ impl<M> Feeder<'_, M> {
                 }
                 Err(error) => {
                     self.watches.remove(id);
-                    let error = Error::Refused(error);
-                    self.out.push(Output::WatchEnded { watch: id, error });
+                    let error = Error::Rejected(error);
+                    self.out.push(MachineOutput::WatchEnded { watch: id, error });
                     return;
                 }
             }
@@ -162,13 +162,13 @@ impl<M> Feeder<'_, M> {
     ///
     /// A watch that rested had seen all of the state `before`, however old its cursor is. Whether
     /// events between the two states concerned it, nobody can tell once they are compacted.
-    pub(crate) fn reseat(&mut self, now: Time, before: &Reached) {
+    pub(crate) fn resume_after_snapshot(&mut self, now: Time, previous_heads: &KeyspaceHeads) {
         let ids: Vec<WatchId> = self.watches.watches.keys().copied().collect();
         for id in ids {
             mark!(ReplicaWatchReseated);
             if let Some(watch) = self.watches.watches.get_mut(&id) {
                 if watch.caught_up
-                    && let Some(seen) = before.revision(watch.cursor.keyspace)
+                    && let Some(seen) = previous_heads.revision(watch.cursor.keyspace)
                 {
                     watch.cursor.next = watch.cursor.next.max(seen.next());
                 }

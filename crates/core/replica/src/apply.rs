@@ -7,7 +7,7 @@ use core::mem;
 
 use synod_base::{LogIndex, Time, decode_all, mark};
 use synod_keyspace::{Command, CommandRequest, Keyspaces, RequestOrigin};
-use synod_machine::{Answer, Error};
+use synod_machine::{Error, MachineResponse};
 use synod_raft::{Entry, Payload};
 
 use crate::checksums::Checksums;
@@ -99,7 +99,7 @@ impl Applier<'_> {
             }
             Payload::Noop => (None, nothing(self.machine.keyspaces())),
         };
-        if let Err(newer) = self.machine.understands(&request.command) {
+        if let Err(newer) = self.machine.check_supported(&request.command) {
             if let Some(token) = token {
                 self.machine.reply(token, Err(Error::Unknown { reason: newer.to_string() }));
             }
@@ -113,7 +113,8 @@ impl Applier<'_> {
             self.leases.on_outcome(now, &applied.outcome);
         }
         if let Some(token) = token {
-            self.machine.reply(token, result.map(Answer::Applied).map_err(Error::Refused));
+            self.machine
+                .reply(token, result.map(MachineResponse::Applied).map_err(Error::Rejected));
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use synod_base::{Bytes, KeyspaceId, LeaseId, MemberId, Revision, Ticket};
 use synod_keyspace::{CommandRequest, KeyRange, RangeRequest, RecordSelector};
-use synod_machine::{Consistency, Failure, Lane, Token, WatchId};
+use synod_machine::{DiskJobFailure, DiskLane, ReadConsistency, RequestToken, WatchId};
 use synod_raft::{MembershipChange, Message};
 
 /// Something that happened.
@@ -13,15 +13,15 @@ pub enum Input {
     /// Change who belongs to the cluster. Answered with
     /// [`Answer::MembershipChanged`](crate::Answer) when the last step of the change is committed.
     ChangeMembership {
-        token: Token,
+        token: RequestToken,
         change: MembershipChange,
     },
     /// Every operation of a disk job was executed.
     DiskDone {
-        lane: Lane,
+        lane: DiskLane,
         ticket: Ticket,
     },
-    /// An operation of a job of [`Lane::Log`] failed. What it would have made durable may or may not
+    /// An operation of a job of [`DiskLane::Log`] failed. What it would have made durable may or may not
     /// be; the replica halts.
     DiskFailed {
         /// What failed, naming the file.
@@ -36,21 +36,21 @@ pub enum Input {
     /// Renew a lease to its full time to live. Only the leader can. Answered with
     /// [`Answer::Lease`](crate::Answer).
     LeaseKeepAlive {
-        token: Token,
+        token: RequestToken,
         lease: LeaseId,
     },
     /// Which keys are attached to a lease. Answered with [`Answer::LeaseKeys`](crate::Answer).
     LeaseKeys {
-        token: Token,
+        token: RequestToken,
         lease: LeaseId,
     },
     /// Which leases there are. Answered with [`Answer::Leases`](crate::Answer).
     LeaseList {
-        token: Token,
+        token: RequestToken,
     },
     /// How a lease stands. Only the leader knows. Answered with [`Answer::Lease`](crate::Answer).
     LeaseStatus {
-        token: Token,
+        token: RequestToken,
         lease: LeaseId,
     },
     /// There is no room for the log's next segment, and its job waits. Comes again while that is so.
@@ -60,23 +60,23 @@ pub enum Input {
     /// changes it waits, and it is done once. Its time is the proposer's wall clock; the agreed time
     /// never goes back.
     Propose {
-        token: Token,
+        token: RequestToken,
         request: CommandRequest,
     },
     /// Read a range. Answered with [`Answer::Range`](crate::Answer).
     Read {
-        token: Token,
+        token: RequestToken,
         request: RangeRequest,
-        consistency: Consistency,
+        consistency: ReadConsistency,
     },
     /// Read records of streams. Answered with [`Answer::Records`](crate::Answer).
     ReadRecords {
-        token: Token,
+        token: RequestToken,
         keyspace: KeyspaceId,
         pick: RecordSelector,
         /// About how many bytes of them. There is at least one record, if there is any.
         bytes_max: usize,
-        consistency: Consistency,
+        consistency: ReadConsistency,
     },
     /// A message from another member. Whoever drives the replica has made sure of the sender, the
     /// cluster and the group.
@@ -87,20 +87,20 @@ pub enum Input {
     /// Cut a snapshot now, or after the one being cut. Answered with
     /// [`Answer::Snapshot`](crate::Answer) when it is durable.
     Snapshot {
-        token: Token,
+        token: RequestToken,
     },
-    /// An operation of a job of [`Lane::Snapshot`] failed; those behind it in the job were not
+    /// An operation of a job of [`DiskLane::Snapshot`] failed; those behind it in the job were not
     /// executed. The jobs behind it are.
     SnapshotFailed {
         ticket: Ticket,
-        failure: Failure,
+        failure: DiskJobFailure,
     },
     /// Time has reached [`next_timeout`](crate::Replica::next_timeout).
     Timeout,
     /// Hand leadership over. Answered with
     /// [`Answer::LeadershipTransferred`](crate::Answer) once another member leads.
     TransferLeadership {
-        token: Token,
+        token: RequestToken,
         /// To whom; `None` for the voter that is furthest.
         to: Option<MemberId>,
     },
@@ -116,7 +116,7 @@ pub enum Input {
     /// Start a watch, on any member: it begins with a state no older than the newest that was
     /// acknowledged. Answered with [`Answer::WatchOpened`](crate::Answer) before its first batch.
     WatchOpen {
-        token: Token,
+        token: RequestToken,
         watch: WatchId,
         keyspace: KeyspaceId,
         range: KeyRange,
@@ -129,7 +129,7 @@ pub enum Input {
 
 impl Input {
     /// The token under which somebody waits for an answer to it.
-    pub(crate) fn token(&self) -> Option<Token> {
+    pub(crate) fn token(&self) -> Option<RequestToken> {
         match *self {
             Self::ChangeMembership { token, .. }
             | Self::LeaseKeepAlive { token, .. }

@@ -48,8 +48,9 @@ pub use output::{Output, Outputs};
 pub use replica::Replica;
 pub use salvage::{Salvage, SalvageError, SalvageReport, salvage};
 pub use synod_machine::{
-    Answer, Backup, BackupError, ChangeRefusal, Consistency, DiskJob, Error, Failure, Fresh,
-    Identity, Image, Lane, LeaseStatus, OpenError, ReadError, RecoveryReport, Token, Warning,
-    WatchId, snapshot_records,
+    Backup, BackupError, BootstrapConfig, DirectoryImage, DiskJob, DiskJobFailure, DiskLane, Error,
+    ImageReadError, LeaseStatus, MachineOpenError, MachineResponse, MachineWarning,
+    ReadConsistency, ReconfigureError, RecoveryReport, RequestToken, StoreIdentity, WatchId,
+    snapshot_records,
 };
 pub use synod_raft::{Membership, MembershipChange, Message, Status};

@@ -41,7 +41,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        let machine = synod_machine::Options::default();
+        let machine = synod_machine::MachineOptions::default();
         Self {
             group: machine.group,
             feature_level: machine.feature_level,
@@ -54,14 +54,14 @@ impl Default for Options {
             request_bytes_max: machine.request_bytes_max,
             history: machine.history,
             sessions: machine.sessions,
-            held: machine.held,
+            held: machine.hold_limits,
             poll: machine.poll,
             raft: synod_raft::Options::default(),
         }
     }
 }
 
-impl From<&Options> for synod_machine::Options {
+impl From<&Options> for synod_machine::MachineOptions {
     fn from(options: &Options) -> Self {
         Self {
             group: options.group,
@@ -75,7 +75,7 @@ impl From<&Options> for synod_machine::Options {
             request_bytes_max: options.request_bytes_max,
             history: options.history,
             sessions: options.sessions,
-            held: options.held,
+            hold_limits: options.held,
             poll: options.poll,
         }
     }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use synod_raft::Message;
 
 /// Something to do.
-pub type Output = synod_machine::Output<Message>;
+pub type Output = synod_machine::MachineOutput<Message>;
 
 /// What a step wants done, in order.
 pub type Outputs = Vec<Output>;

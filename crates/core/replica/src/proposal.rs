@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, Encode, LogIndex, Time, Xoshiro256};
 use synod_keyspace::{Command, CommandRequest, Error as Refusal, RequestOrigin};
-use synod_machine::{Error, Token};
+use synod_machine::{Error, RequestToken};
 use synod_raft::Raft;
 
 use crate::output::Machine;
@@ -41,7 +41,7 @@ pub(crate) struct Proposals {
 #[derive(Debug)]
 pub(crate) struct Pending {
     /// Who waits for the answer.
-    pub(crate) token: Token,
+    pub(crate) token: RequestToken,
     pub(crate) request: CommandRequest,
     bytes: usize,
 }
@@ -81,7 +81,7 @@ impl Proposals {
     }
 
     /// Those who wait for an answer, in order.
-    pub(crate) fn drain_tokens(&mut self) -> Vec<Token> {
+    pub(crate) fn drain_tokens(&mut self) -> Vec<RequestToken> {
         self.bytes = 0;
         self.first += self.pending.len() as u64;
         self.pending.drain(..).flatten().map(|pending| pending.token).collect()
@@ -100,7 +100,7 @@ pub(crate) struct Proposer<'a> {
 }
 
 impl Proposer<'_> {
-    pub(crate) fn on_propose(&mut self, now: Time, token: Token, request: CommandRequest) {
+    pub(crate) fn on_propose(&mut self, now: Time, token: RequestToken, request: CommandRequest) {
         // Before anything is written: what is nested too deeply could not be read back.
         let result = match self.machine.keyspaces().check(&request.command) {
             // After a start the state may be from before the level rose.
@@ -109,7 +109,7 @@ impl Proposer<'_> {
             {
                 Err(Error::Busy)
             }
-            Err(refusal) => Err(Error::Refused(refusal)),
+            Err(refusal) => Err(Error::Rejected(refusal)),
             Ok(()) if self.proposals.bytes >= self.machine.pending_bytes_max() => Err(Error::Busy),
             Ok(()) => self.propose(now, token, request),
         };
@@ -121,7 +121,7 @@ impl Proposer<'_> {
     fn propose(
         &mut self,
         now: Time,
-        token: Token,
+        token: RequestToken,
         mut request: CommandRequest,
     ) -> Result<(), Error> {
         let payload = self.encode(&mut request);

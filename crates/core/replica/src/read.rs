@@ -10,7 +10,7 @@ use core::mem;
 
 use synod_base::{LeaseId, LogIndex, Time};
 use synod_keyspace::Error as Refusal;
-use synod_machine::{Answer, Error, LeaseStatus, Query, Token};
+use synod_machine::{Error, LeaseStatus, MachineQuery, MachineResponse, RequestToken};
 use synod_raft::Raft;
 
 use crate::lease::LeaseTimers;
@@ -21,7 +21,7 @@ use crate::output::Machine;
 pub(crate) enum Read {
     LeaseKeepAlive(LeaseId),
     LeaseStatus(LeaseId),
-    Query(Query),
+    Query(MachineQuery),
 }
 
 impl Read {
@@ -34,16 +34,16 @@ impl Read {
 /// Reads that wait until an entry is applied, in order of arrival.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
-    reads: Vec<(LogIndex, Token, Read)>,
+    reads: Vec<(LogIndex, RequestToken, Read)>,
 }
 
 impl Waiting {
-    pub(crate) fn push(&mut self, index: LogIndex, token: Token, read: Read) {
+    pub(crate) fn push(&mut self, index: LogIndex, token: RequestToken, read: Read) {
         self.reads.push((index, token, read));
     }
 
     /// Those who wait, given up.
-    pub(crate) fn drain(&mut self) -> impl Iterator<Item = Token> + use<> {
+    pub(crate) fn drain(&mut self) -> impl Iterator<Item = RequestToken> + use<> {
         mem::take(&mut self.reads).into_iter().map(|(_, token, _)| token)
     }
 
@@ -68,7 +68,7 @@ impl Server<'_> {
         }
     }
 
-    fn serve(&mut self, now: Time, token: Token, read: Read) {
+    fn serve(&mut self, now: Time, token: RequestToken, read: Read) {
         let result = match read {
             Read::Query(query) => return self.machine.serve(now, token, query),
             _ if !self.leases.is_running() => Err(not_leader(self.raft)),
@@ -83,6 +83,6 @@ pub(crate) fn not_leader(raft: &Raft) -> Error {
     Error::NotLeader { leader: raft.status().leader }
 }
 
-fn answer(lease: LeaseId, status: Option<LeaseStatus>) -> Result<Answer, Error> {
-    status.map(Answer::Lease).ok_or(Error::Refused(Refusal::LeaseNotFound(lease)))
+fn answer(lease: LeaseId, status: Option<LeaseStatus>) -> Result<MachineResponse, Error> {
+    status.map(MachineResponse::Lease).ok_or(Error::Rejected(Refusal::LeaseNotFound(lease)))
 }

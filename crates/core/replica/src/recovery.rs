@@ -10,7 +10,10 @@
 use alloc::vec::Vec;
 
 use synod_base::{LogPosition, Membership, Term, Time};
-use synod_machine::{Directory, Fresh, Image, OpenError, Opening, RecoveryReport, Started};
+use synod_machine::{
+    BootstrapConfig, DirectoryImage, MachineLoader, MachineOpenError, RecoveredMachine,
+    RecoveryReport, StoreDirectory,
+};
 use synod_raft::{Entry, Restored};
 use synod_wal::{FileName, OnDamage, Recovery};
 
@@ -22,17 +25,17 @@ use crate::replay::{apply_committed, decode_entry};
 pub(crate) fn recover(
     now: Time,
     options: &Options,
-    fresh: Fresh,
-    image: &impl Image,
-) -> Result<(Machine, Restored, RecoveryReport), OpenError> {
-    let directory = Directory::read(options.into(), fresh, image)?;
+    fresh: BootstrapConfig,
+    image: &impl DirectoryImage,
+) -> Result<(Machine, Restored, RecoveryReport), MachineOpenError> {
+    let directory = StoreDirectory::read(options.into(), fresh, image)?;
     let id = directory.identity().member;
     let open_log = |base: LogPosition, membership: &Membership| {
         let is_alone = membership.is_only_voter(id);
         let on_damage = if is_alone { OnDamage::Refuse } else { OnDamage::Repair };
         Recovery::new(directory.log_config(), base, directory.files(), on_damage)
     };
-    let (mut opening, mut recovery) = Opening::new(now, &directory, image, open_log)?;
+    let (mut opening, mut recovery) = MachineLoader::new(now, &directory, image, open_log)?;
     let (base, snapshot) = (opening.applied(), opening.snapshot().cloned());
     // What the newest segment holds may still turn out never to have been acknowledged.
     while opening.read_segment(&mut recovery)? {
@@ -40,9 +43,9 @@ pub(crate) fn recover(
     }
     let recovered = recovery.finish()?;
     let (hard_state, unknown) = (recovered.hard_state, recovered.unknown);
-    let Started { machine, entries, report } = opening.start(now, recovered);
+    let RecoveredMachine { machine, entries, report } = opening.start(now, recovered);
     check_term(base, hard_state.term)?;
-    let entries: Result<Vec<Entry>, OpenError> =
+    let entries: Result<Vec<Entry>, MachineOpenError> =
         entries.into_iter().map(|entry| decode_entry(&entry)).collect();
     let membership = machine.membership().clone();
     let restored = Restored { id, hard_state, snapshot, membership, entries: entries?, unknown };
@@ -51,10 +54,10 @@ pub(crate) fn recover(
 
 /// No crash leaves a snapshot of a term that the log has not heard of: a leader sends none before
 /// the member has answered it in its term, and by then that is durable.
-fn check_term(snapshot: LogPosition, known: Term) -> Result<(), OpenError> {
+fn check_term(snapshot: LogPosition, known: Term) -> Result<(), MachineOpenError> {
     let LogPosition { index, term } = snapshot;
     if term <= known {
         return Ok(());
     }
-    Err(OpenError::StrangeSnapshot { file: FileName::Snapshot(index), term, known })
+    Err(MachineOpenError::ForeignSnapshot { file: FileName::Snapshot(index), term, known })
 }

@@ -4,7 +4,7 @@
 //! segment behind it.
 
 use synod_base::{Decode, LogIndex, MemberId, decode_all};
-use synod_machine::{Image, OpenError, Opening};
+use synod_machine::{DirectoryImage, MachineLoader, MachineOpenError};
 use synod_raft::{Entry, Payload};
 use synod_wal::Recovery;
 
@@ -12,10 +12,10 @@ use crate::apply::nothing;
 
 /// Moves the state on, if `recovery` holds too much of the log in memory.
 pub(crate) fn apply_committed(
-    opening: &mut Opening<'_, impl Image>,
+    opening: &mut MachineLoader<'_, impl DirectoryImage>,
     recovery: &mut Recovery,
     member: MemberId,
-) -> Result<(), OpenError> {
+) -> Result<(), MachineOpenError> {
     let entries = recovery.entries();
     if !opening.is_replay_due(entries.iter().map(|entry| entry.payload.len() as u64).sum()) {
         return Ok(());
@@ -39,10 +39,10 @@ pub(crate) fn apply_committed(
 
 /// Applies the next entry, which has `len` bytes in the log.
 pub(crate) fn apply_entry(
-    opening: &mut Opening<'_, impl Image>,
+    opening: &mut MachineLoader<'_, impl DirectoryImage>,
     Entry { position, payload }: Entry,
     len: usize,
-) -> Result<(), OpenError> {
+) -> Result<(), MachineOpenError> {
     let request = match payload {
         Payload::Command(command) => decode(position.index, &command.bytes)?,
         Payload::Membership(membership) => {
@@ -56,10 +56,10 @@ pub(crate) fn apply_entry(
 }
 
 /// An entry of the log as Raft wants it.
-pub(crate) fn decode_entry(entry: &synod_wal::Entry) -> Result<Entry, OpenError> {
+pub(crate) fn decode_entry(entry: &synod_wal::Entry) -> Result<Entry, MachineOpenError> {
     Ok(Entry { position: entry.position, payload: decode(entry.position.index, &entry.payload)? })
 }
 
-fn decode<T: Decode>(index: LogIndex, bytes: &[u8]) -> Result<T, OpenError> {
-    decode_all(bytes).map_err(|source| OpenError::Entry { index, source })
+fn decode<T: Decode>(index: LogIndex, bytes: &[u8]) -> Result<T, MachineOpenError> {
+    decode_all(bytes).map_err(|source| MachineOpenError::Entry { index, source })
 }

@@ -6,8 +6,9 @@ use core::mem;
 use synod_base::{LogIndex, LogPosition, MemberId, SnapshotMeta, Term, Ticket, Time, mark};
 use synod_keyspace::{Command, Keyspaces};
 use synod_machine::{
-    Answer, Consistency, Error, Fresh, Identity, Image, Lane, Notice, OpenError, Query,
-    RecordsPlace, RecoveryReport, SpareLog, Token, WatchRequest,
+    BootstrapConfig, DirectoryImage, DiskLane, Error, MachineNotice, MachineOpenError,
+    MachineQuery, MachineResponse, OpenWatchRequest, ReadConsistency, RecordFileLocation,
+    RecoveryReport, RemovableLogFn, RequestToken, StoreIdentity,
 };
 use synod_raft::{
     Body, Denial, Entry, Input as RaftInput, Message, Output as RaftOutput, Raft, Refusal, Role,
@@ -29,7 +30,7 @@ use crate::recovery::recover;
 use crate::requests::{Asked, Requests, error_of};
 
 /// The entries of Raft's log are those that are applied, so a snapshot stands for the log up to its own index.
-const SPARE_LOG: SpareLog<'static> = &Some;
+const SPARE_LOG: RemovableLogFn<'static> = &Some;
 
 /// A member of a group, as a value.
 #[derive(Debug)]
@@ -59,10 +60,10 @@ impl Replica {
     pub fn open(
         now: Time,
         options: Options,
-        fresh: Fresh,
+        fresh: BootstrapConfig,
         seed: u64,
-        image: &impl Image,
-    ) -> Result<(Self, Outputs), OpenError> {
+        image: &impl DirectoryImage,
+    ) -> Result<(Self, Outputs), MachineOpenError> {
         let (machine, restored, report) = recover(now, &options, fresh, image)?;
         let applied = machine.applied();
         let recovered = restored.entries.last().map_or(applied.index, Entry::index);
@@ -122,7 +123,7 @@ impl Replica {
         if !self.is_halted() {
             self.machine.flush_state(now);
             self.begin_snapshot_when_due();
-            self.machine.note_committed(self.machine.applied());
+            self.machine.record_committed(self.machine.applied());
             self.machine.flush_log();
         }
         self.machine.take_outputs()
@@ -145,7 +146,7 @@ impl Replica {
 
     /// Whose data it holds.
     #[must_use]
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> StoreIdentity {
         self.machine.identity()
     }
 
@@ -248,8 +249,8 @@ impl Replica {
                 let token = self.requests.add(token, Asked::Change);
                 self.raft.take(now, RaftInput::ChangeMembership { token, change });
             }
-            Input::DiskDone { lane: Lane::Log, ticket } => self.on_log_done(now, ticket),
-            Input::DiskDone { lane: Lane::Snapshot, ticket } => {
+            Input::DiskDone { lane: DiskLane::Log, ticket } => self.on_log_done(now, ticket),
+            Input::DiskDone { lane: DiskLane::Snapshot, ticket } => {
                 self.machine.on_job_done(now, ticket);
             }
             // An fsync that failed may have dropped the bytes, and asking again would not tell: what is
@@ -261,17 +262,24 @@ impl Replica {
             }
             // Which leases there are is replicated: any member can say, once it is up to date.
             Input::LeaseKeys { token, lease } => {
-                self.read(now, token, Read::Query(Query::LeaseKeys(lease)));
+                self.read(now, token, Read::Query(MachineQuery::LeaseKeys(lease)));
             }
-            Input::LeaseList { token } => self.read(now, token, Read::Query(Query::LeaseList)),
+            Input::LeaseList { token } => {
+                self.read(now, token, Read::Query(MachineQuery::LeaseList))
+            }
             Input::LeaseStatus { token, lease } => self.read(now, token, Read::LeaseStatus(lease)),
             Input::LogFull => self.on_log_full(now),
             Input::Propose { token, request } => self.proposer().on_propose(now, token, request),
             Input::Read { token, request, consistency } => {
-                self.query(now, token, Query::Range(request), consistency);
+                self.query(now, token, MachineQuery::Range(request), consistency);
             }
             Input::ReadRecords { token, keyspace, pick, bytes_max, consistency } => {
-                self.query(now, token, Query::Records { keyspace, pick, bytes_max }, consistency);
+                self.query(
+                    now,
+                    token,
+                    MachineQuery::Records { keyspace, selector: pick, bytes_max },
+                    consistency,
+                );
             }
             Input::Receive { from, message } => self.on_receive(now, from, message),
             Input::Snapshot { token } => self.machine.request_snapshot(token, self.is_up_to_date()),
@@ -288,8 +296,9 @@ impl Replica {
                 self.machine.on_watch_credit(now, watch, batches);
             }
             Input::WatchOpen { token, watch, keyspace, range, from, credit } => {
-                let watch = Query::Watch(WatchRequest { watch, keyspace, range, from, credit });
-                self.query(now, token, watch, Consistency::Linearizable);
+                let watch =
+                    MachineQuery::Watch(OpenWatchRequest { watch, keyspace, range, from, credit });
+                self.query(now, token, watch, ReadConsistency::Linearizable);
             }
         }
     }
@@ -303,7 +312,7 @@ impl Replica {
     fn on_log_full(&mut self, now: Time) {
         if self.machine.on_log_full(now, SPARE_LOG) {
             self.begin_newer_snapshot();
-            self.machine.hurry_snapshot(now);
+            self.machine.prioritize_snapshot(now);
         }
     }
 
@@ -313,12 +322,13 @@ impl Replica {
                 self.machine.on_records_sent(
                     now,
                     from,
-                    RecordsPlace { keyspace, first, offset },
+                    RecordFileLocation { keyspace, first, offset },
                     &bytes,
                 );
             }
             Body::RecordsWanted { keyspace, first, offset } => {
-                self.machine.on_records_wanted(from, RecordsPlace { keyspace, first, offset });
+                self.machine
+                    .on_records_wanted(from, RecordFileLocation { keyspace, first, offset });
             }
             _ => self.raft.take(now, RaftInput::Receive { from, message }),
         }
@@ -360,15 +370,21 @@ impl Replica {
         }
     }
 
-    fn query(&mut self, now: Time, token: Token, query: Query, consistency: Consistency) {
+    fn query(
+        &mut self,
+        now: Time,
+        token: RequestToken,
+        query: MachineQuery,
+        consistency: ReadConsistency,
+    ) {
         match consistency {
-            Consistency::Linearizable => self.read(now, token, Read::Query(query)),
-            Consistency::Serializable => self.machine.serve(now, token, query),
+            ReadConsistency::Linearizable => self.read(now, token, Read::Query(query)),
+            ReadConsistency::Serializable => self.machine.serve(now, token, query),
         }
     }
 
     /// Serves `read` once the state holds everything that was acknowledged by now.
-    fn read(&mut self, now: Time, token: Token, read: Read) {
+    fn read(&mut self, now: Time, token: RequestToken, read: Read) {
         if read.needs_leader() && !self.is_leader() {
             return self.machine.reply(token, Err(not_leader(&self.raft)));
         }
@@ -430,7 +446,9 @@ impl Replica {
                     self.applying.hold(entries);
                 }
                 RaftOutput::Apply { entries } => self.apply(now, entries),
-                RaftOutput::Changed { token } => self.answer(token, Ok(Answer::MembershipChanged)),
+                RaftOutput::Changed { token } => {
+                    self.answer(token, Ok(MachineResponse::MembershipChanged))
+                }
                 RaftOutput::InstallSnapshot { snapshot } => {
                     self.install_snapshot(now, snapshot.position);
                 }
@@ -446,7 +464,7 @@ impl Replica {
                 RaftOutput::Refused { token, refusal } => self.on_refused(token, refusal),
                 RaftOutput::Send { to, message, after } => self.send(to, message, after),
                 RaftOutput::Transferred { token, to } => {
-                    self.answer(token, Ok(Answer::LeadershipTransferred { to }));
+                    self.answer(token, Ok(MachineResponse::LeadershipTransferred { to }));
                 }
                 RaftOutput::WriteSnapshot { snapshot, offset, bytes } => {
                     self.machine.write_chunk(now, &snapshot, offset, &bytes);
@@ -504,7 +522,7 @@ impl Replica {
     }
 
     /// Answers a request that Raft was given, unless it was given up.
-    fn answer(&mut self, token: synod_raft::Token, result: Result<Answer, Error>) {
+    fn answer(&mut self, token: synod_raft::Token, result: Result<MachineResponse, Error>) {
         if let Some((token, _)) = self.requests.remove(token) {
             self.machine.reply(token, result);
         }
@@ -539,31 +557,38 @@ impl Replica {
         }
     }
 
-    fn on_notice(&mut self, now: Time, notice: Notice) {
+    fn on_notice(&mut self, now: Time, notice: MachineNotice) {
         match notice {
-            Notice::ChunkRead { to, snapshot, offset, bytes } => {
+            MachineNotice::ChunkRead { to, snapshot, offset, bytes } => {
                 self.raft.take(now, RaftInput::SnapshotChunk { to, snapshot, offset, bytes });
             }
-            Notice::Fatal { reason } => self.halt(&reason),
-            Notice::IncomingHeld { snapshot, held } => {
+            MachineNotice::Fatal { reason } => self.halt(&reason),
+            MachineNotice::IncomingHeld { snapshot, held } => {
                 self.raft.take(now, RaftInput::SnapshotHeld { snapshot, held });
             }
-            Notice::IncomingReceived { snapshot, is_intact } => {
+            MachineNotice::IncomingReceived { snapshot, is_intact } => {
                 self.raft.take(now, RaftInput::SnapshotReceived { snapshot, is_intact });
             }
-            Notice::IncomingRefused { until } => {
+            MachineNotice::IncomingRejected { until } => {
                 self.raft.take(now, RaftInput::SnapshotRefused { until });
             }
-            Notice::RecordsArrived | Notice::SnapshotLoaded => self.apply_held(now),
-            Notice::RecordsRead { to, place: RecordsPlace { keyspace, first, offset }, bytes } => {
+            MachineNotice::RecordsArrived | MachineNotice::SnapshotLoaded => self.apply_held(now),
+            MachineNotice::RecordsRead {
+                to,
+                location: RecordFileLocation { keyspace, first, offset },
+                bytes,
+            } => {
                 self.tell(to, Body::Records { keyspace, first, offset, bytes });
             }
-            Notice::RecordsWanted { to, place: RecordsPlace { keyspace, first, offset } } => {
+            MachineNotice::RecordsWanted {
+                to,
+                location: RecordFileLocation { keyspace, first, offset },
+            } => {
                 self.tell(to, Body::RecordsWanted { keyspace, first, offset });
             }
-            Notice::RetentionDue => self.drop_records(now),
-            Notice::SnapshotCut(snapshot) => self.on_snapshot_cut(now, snapshot),
-            Notice::SnapshotDamaged(index) => self.on_snapshot_damaged(now, index),
+            MachineNotice::RetentionDue => self.drop_records(now),
+            MachineNotice::SnapshotWritten(snapshot) => self.on_snapshot_cut(now, snapshot),
+            MachineNotice::SnapshotCorrupt(index) => self.on_snapshot_damaged(now, index),
         }
     }
 
@@ -597,7 +622,7 @@ impl Replica {
 
     fn begin_snapshot_when_due(&mut self) {
         if self.is_up_to_date() {
-            self.machine.begin_requested_snapshot();
+            self.machine.start_requested_snapshot();
         }
         let is_due = self.machine.is_snapshot_due() || self.raft.status().wants_snapshot;
         if is_due && !self.machine.is_snapshot_paused() {
@@ -610,7 +635,7 @@ impl Replica {
     fn begin_newer_snapshot(&mut self) {
         // Not at the same entry again: Raft tells snapshots apart by their entries.
         if self.raft.status().snapshot.index < self.applied() {
-            self.machine.begin_snapshot();
+            self.machine.start_snapshot();
         }
     }
 

@@ -3,7 +3,7 @@
 use alloc::collections::BTreeMap;
 use core::mem;
 
-use synod_machine::{ChangeRefusal, Error, Token};
+use synod_machine::{Error, ReconfigureError, RequestToken};
 use synod_raft::Refusal;
 
 use crate::output::Machine;
@@ -12,7 +12,7 @@ use crate::read::Read;
 /// What the protocol core has been asked, by its own tokens, and who waits for each answer.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    asked: BTreeMap<synod_raft::Token, (Token, Asked)>,
+    asked: BTreeMap<synod_raft::Token, (RequestToken, Asked)>,
     last: u64,
 }
 
@@ -32,14 +32,14 @@ impl Requests {
     }
 
     /// Answers the token under which the protocol core is to be asked.
-    pub(crate) fn add(&mut self, token: Token, asked: Asked) -> synod_raft::Token {
+    pub(crate) fn add(&mut self, token: RequestToken, asked: Asked) -> synod_raft::Token {
         self.last += 1;
         let of_core = synod_raft::Token::new(self.last);
         self.asked.insert(of_core, (token, asked));
         of_core
     }
 
-    pub(crate) fn remove(&mut self, token: synod_raft::Token) -> Option<(Token, Asked)> {
+    pub(crate) fn remove(&mut self, token: synod_raft::Token) -> Option<(RequestToken, Asked)> {
         self.asked.remove(&token)
     }
 
@@ -76,8 +76,8 @@ impl Requests {
 pub(crate) fn error_of(refusal: Refusal) -> Error {
     match refusal {
         Refusal::Busy => Error::Busy,
-        Refusal::ChangeInProgress => Error::ChangeRefused(ChangeRefusal::InProgress),
-        Refusal::InvalidChange(why) => Error::ChangeRefused(ChangeRefusal::Invalid(why)),
+        Refusal::ChangeInProgress => Error::ChangeRejected(ReconfigureError::InProgress),
+        Refusal::InvalidChange(why) => Error::ChangeRejected(ReconfigureError::Invalid(why)),
         Refusal::NotLeader { leader } => Error::NotLeader { leader },
         Refusal::TransferTimedOut => Error::TransferTimedOut,
         Refusal::Unknown(reason) => Error::Unknown { reason: reason.into() },

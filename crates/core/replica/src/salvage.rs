@@ -7,7 +7,10 @@
 use alloc::vec::Vec;
 
 use synod_base::{LogIndex, LogPosition, Membership, Time};
-use synod_machine::{Backup, BackupError, Directory, Fresh, Identity, Image, OpenError, Opening};
+use synod_machine::{
+    Backup, BackupError, BootstrapConfig, DirectoryImage, MachineLoader, MachineOpenError,
+    StoreDirectory, StoreIdentity,
+};
 use synod_wal::{FileName, OnDamage, RecoverError, Recovered, Recovery};
 use thiserror::Error as ThisError;
 
@@ -26,7 +29,7 @@ pub struct Salvage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SalvageReport {
     /// Whose data the directory holds.
-    pub identity: Identity,
+    pub identity: StoreIdentity,
     /// The last entry that was applied.
     pub last: LogPosition,
     /// The newest time that an entry names, since the Unix epoch; zero when none does.
@@ -52,7 +55,7 @@ pub enum SalvageError {
     Empty,
     /// The directory is of another release, or can't be read.
     #[error(transparent)]
-    Open(#[from] OpenError),
+    Open(#[from] MachineOpenError),
     /// The snapshot needs a file that is damaged.
     #[error("{0} is damaged or missing, and only another member or a backup has its records")]
     Records(FileName),
@@ -62,15 +65,18 @@ pub enum SalvageError {
 ///
 /// # Errors
 /// When the directory is empty, of another release or unreadable, or records of streams are damaged.
-pub fn salvage(options: &Options, image: impl Image + 'static) -> Result<Salvage, SalvageError> {
-    let identity = Identity::read(&image)?.ok_or(SalvageError::Empty)?;
-    let unused = Fresh { identity, membership: Membership::default() };
-    let directory = Directory::read(options.into(), unused, &image)?;
+pub fn salvage(
+    options: &Options,
+    image: impl DirectoryImage + 'static,
+) -> Result<Salvage, SalvageError> {
+    let identity = StoreIdentity::read(&image)?.ok_or(SalvageError::Empty)?;
+    let unused = BootstrapConfig { identity, membership: Membership::default() };
+    let directory = StoreDirectory::read(options.into(), unused, &image)?;
     let open_log = |base: LogPosition, _: &Membership| {
         Recovery::new(directory.log_config(), base, directory.files(), OnDamage::Repair)
     };
-    let (mut opening, recovery) = Opening::new(Time::ZERO, &directory, &image, open_log)?;
-    if let Some(file) = opening.damaged_records() {
+    let (mut opening, recovery) = MachineLoader::new(Time::ZERO, &directory, &image, open_log)?;
+    if let Some(file) = opening.corrupt_record_file() {
         return Err(SalvageError::Records(file));
     }
     let report = apply_log(&mut opening, recovery, identity)?;
@@ -82,10 +88,10 @@ pub fn salvage(options: &Options, image: impl Image + 'static) -> Result<Salvage
 }
 
 fn apply_log(
-    opening: &mut Opening<'_, impl Image>,
+    opening: &mut MachineLoader<'_, impl DirectoryImage>,
     mut recovery: Recovery,
-    identity: Identity,
-) -> Result<SalvageReport, OpenError> {
+    identity: StoreIdentity,
+) -> Result<SalvageReport, MachineOpenError> {
     while opening.read_segment(&mut recovery)? {
         apply_committed(opening, &mut recovery, identity.member)?;
     }
@@ -107,6 +113,6 @@ fn apply_log(
         uncertain: last.index.get().saturating_sub(committed.get()),
         log_damage: damage,
         lost: unknown,
-        damaged: opening.damaged_snapshots().to_vec(),
+        damaged: opening.corrupt_snapshots().to_vec(),
     })
 }

@@ -116,7 +116,7 @@ fn hand_out_log(path: &Path, begun: oneshot::Sender<Result<SnapshotStream, Error
         damage = ?report.log_damage,
         "no quorum answers: a backup is made of this member's whole log, and later writes may be missing"
     );
-    let (len, file) = backup.into_file(synod_machine::Options::default());
+    let (len, file) = backup.into_file(synod_machine::MachineOptions::default());
     let (sender, parts) = mpsc::channel(PARTS_MAX);
     // If nobody waits any more, the first part finds that out.
     let _ = begun.send(Ok(SnapshotStream { len, parts }));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use synod_base::{ClusterId, MemberId, checksum, encode_to_vec};
-use synod_replica::{Fresh, Identity, Membership};
+use synod_replica::{BootstrapConfig, Membership, StoreIdentity};
 use thiserror::Error as ThisError;
 
 use crate::url::check_url;
@@ -18,7 +18,7 @@ pub type Addresses = Vec<(MemberId, Vec<String>)>;
 /// What a member begins with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beginning {
-    pub(crate) fresh: Fresh,
+    pub(crate) fresh: BootstrapConfig,
     pub(crate) addresses: Addresses,
 }
 
@@ -29,13 +29,13 @@ impl Beginning {
     /// When the system has no randomness.
     pub fn alone() -> io::Result<Self> {
         let (cluster, member) = (ClusterId::new(random_id()?), MemberId::new(random_id()?));
-        let identity = Identity { cluster, member };
-        let fresh = Fresh { identity, membership: Membership::new([member]) };
+        let identity = StoreIdentity { cluster, member };
+        let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
         Ok(Self { fresh, addresses: Addresses::new() })
     }
 
     #[must_use]
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> StoreIdentity {
         self.fresh.identity
     }
 
@@ -47,8 +47,8 @@ impl Beginning {
 
     /// A member that was added to a running cluster, whose members are reached at `addresses`.
     #[must_use]
-    pub fn joining(identity: Identity, addresses: Addresses) -> Self {
-        Self { fresh: Fresh { identity, membership: Membership::default() }, addresses }
+    pub fn joining(identity: StoreIdentity, addresses: Addresses) -> Self {
+        Self { fresh: BootstrapConfig { identity, membership: Membership::default() }, addresses }
     }
 }
 
@@ -128,9 +128,13 @@ impl InitialCluster {
             return Err(InitialClusterError::Unknown { name: name.to_owned(), known });
         };
         let ids: Vec<MemberId> = self.members.values().map(|urls| self.member_id(urls)).collect();
-        let identity = Identity { cluster: self.cluster_id(&ids), member: self.member_id(urls) };
+        let identity =
+            StoreIdentity { cluster: self.cluster_id(&ids), member: self.member_id(urls) };
         let addresses = ids.iter().copied().zip(self.members().map(|(_, urls)| urls)).collect();
-        Ok(Beginning { fresh: Fresh { identity, membership: Membership::new(ids) }, addresses })
+        Ok(Beginning {
+            fresh: BootstrapConfig { identity, membership: Membership::new(ids) },
+            addresses,
+        })
     }
 
     fn member_id(&self, urls: &BTreeSet<String>) -> MemberId {

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use synod_raft::MembershipChange;
-use synod_replica::ChangeRefusal;
+use synod_replica::ReconfigureError;
 use synod_store::{
     ChangeError, Compare, CompareOp, Consistency, Error, KeyCheck, KeyRange, MemberId, MemberInfo,
     NewMember, Revision, SYNOD,
@@ -123,7 +123,7 @@ impl Leader {
         let is_promotion = matches!(change, MembershipChange::Promote(_));
         let asked = self.mailbox.ask(|answer, place| Message::Change(change, answer, place)).await;
         asked.map_err(|error| match error {
-            synod_replica::Error::ChangeRefused(ChangeRefusal::Invalid(_)) if is_promotion => {
+            synod_replica::Error::ChangeRejected(ReconfigureError::Invalid(_)) if is_promotion => {
                 ChangeError::NotReady(id)
             }
             error => change_error(error),

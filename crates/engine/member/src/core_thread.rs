@@ -14,7 +14,7 @@ use std::time::Duration;
 use synod_base::Time;
 use synod_keyspace::CommandRequest;
 use synod_net::Notebook;
-use synod_replica::{Input, Lane, Output, Outputs};
+use synod_replica::{DiskLane, Input, Output, Outputs};
 use synod_store::{RecordsRequest, WatchBatch};
 
 use crate::clock::{Clock, wall_clock};
@@ -68,8 +68,8 @@ impl Disk {
     /// A writer that has ended has reported why; the report is on its way.
     fn send(&self, job: Job) {
         let _ = match job.lane() {
-            Lane::Log => self.log.send(job),
-            Lane::Snapshot => self.snapshot.send(job),
+            DiskLane::Log => self.log.send(job),
+            DiskLane::Snapshot => self.snapshot.send(job),
         };
     }
 }
@@ -199,7 +199,7 @@ impl CoreThread {
                 Input::Propose { token, request }
             }
             Message::Disk(report) => {
-                if let Input::DiskDone { lane: Lane::Log, ticket } = report {
+                if let Input::DiskDone { lane: DiskLane::Log, ticket } = report {
                     self.slow_writes.on_durable(now);
                     self.outbox.on_durable(ticket);
                 }
@@ -211,7 +211,7 @@ impl CoreThread {
             Message::Extent(keyspace, answer, _place) => {
                 let last = self.replica.keyspaces().position(keyspace);
                 let extent = last.map(|last| self.waiters.follow_extent(keyspace, last));
-                let _ = answer.send(extent.map_err(synod_replica::Error::Refused));
+                let _ = answer.send(extent.map_err(synod_replica::Error::Rejected));
                 return;
             }
             Message::FlightRecording(answer, _place) => {
@@ -270,7 +270,7 @@ impl CoreThread {
             }
             Message::Stats(keyspace, answer, _place) => {
                 let stats = self.replica.keyspaces().stats(keyspace);
-                let _ = answer.send(stats.map_err(synod_replica::Error::Refused));
+                let _ = answer.send(stats.map_err(synod_replica::Error::Rejected));
                 return;
             }
             Message::Transfer(to, answer, place) => Input::TransferLeadership {
@@ -320,7 +320,7 @@ impl CoreThread {
         for output in outputs.drain(..) {
             match output {
                 Output::Disk(job) => {
-                    if job.lane == Lane::Log {
+                    if job.lane == DiskLane::Log {
                         self.slow_writes.on_sent(now);
                     }
                     self.send_to_disk(Job::Execute(job));
@@ -328,7 +328,9 @@ impl CoreThread {
                 Output::DiskRead { ticket, file, offset, len } => {
                     self.send_to_disk(Job::Read { ticket, file, offset, len });
                 }
-                Output::Extended { keyspace, last } => self.waiters.on_extended(keyspace, last),
+                Output::RecordsAppended { keyspace, last } => {
+                    self.waiters.on_extended(keyspace, last)
+                }
                 Output::Halt { reason } => {
                     tracing::error!(reason, "the member stopped");
                     self.flight.iter().for_each(Flight::leave);

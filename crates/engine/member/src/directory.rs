@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt};
 use std::path::Path;
 
-use synod_replica::{Image, ReadError};
+use synod_replica::{DirectoryImage, ImageReadError};
 use synod_wal::FileName;
 
 /// Directories are made for this user only.
@@ -55,15 +55,18 @@ impl<'a> Directory<'a> {
     }
 }
 
-/// [`Image::read`] for the directory `path`.
+/// [`DirectoryImage::read`] for the directory `path`.
 pub(crate) fn read_file(
     path: &Path,
     file: FileName,
     offset: u64,
     len: usize,
-) -> Result<Vec<u8>, ReadError> {
-    let unreadable =
-        |error: io::Error, is_damage| ReadError { file, reason: error.to_string(), is_damage };
+) -> Result<Vec<u8>, ImageReadError> {
+    let unreadable = |error: io::Error, is_damage| ImageReadError {
+        file,
+        reason: error.to_string(),
+        is_corruption: is_damage,
+    };
     // A file that can't be opened has no parts that are well.
     let opened = File::open(path.join(file.to_string()));
     let opened = opened.and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
@@ -82,12 +85,12 @@ fn read(file: &File, file_len: u64, offset: u64, len: usize) -> io::Result<Vec<u
     Ok(bytes)
 }
 
-impl Image for Directory<'_> {
+impl DirectoryImage for Directory<'_> {
     fn files(&self) -> Vec<FileName> {
         self.files.clone()
     }
 
-    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError> {
+    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError> {
         read_file(self.path, file, offset, len)
     }
 

@@ -1,7 +1,7 @@
 //! The jobs that the core thread sends to the writer threads.
 
 use synod_base::Ticket;
-use synod_replica::{DiskJob, Lane};
+use synod_replica::{DiskJob, DiskLane};
 use synod_wal::{DiskOp, FileName};
 
 /// Something for a writer thread to do.
@@ -19,10 +19,10 @@ pub(crate) enum Job {
 
 impl Job {
     /// Whose turn it is.
-    pub(crate) fn lane(&self) -> Lane {
+    pub(crate) fn lane(&self) -> DiskLane {
         match self {
             Self::Execute(job) => job.lane,
-            Self::Read { .. } => Lane::Snapshot,
+            Self::Read { .. } => DiskLane::Snapshot,
         }
     }
 

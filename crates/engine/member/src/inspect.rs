@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use synod_base::Time;
-use synod_replica::{Identity, RecoveryReport, Replica};
+use synod_replica::{RecoveryReport, Replica, StoreIdentity};
 use synod_sys::lock::LockFile;
 
 use crate::beginning::Beginning;
@@ -16,7 +16,7 @@ use crate::member::OpenError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
     /// Whose data the directory holds.
-    pub identity: Identity,
+    pub identity: StoreIdentity,
     /// What was read back, and what is damaged.
     pub report: RecoveryReport,
     /// Why the member does not start from it any more, if the others have refused it or it has diverged.
@@ -27,14 +27,14 @@ pub struct Inspection {
 ///
 /// # Errors
 /// When the directory can't be read, or does not say whose it is.
-pub fn identity(path: &Path) -> Result<Option<Identity>, OpenError> {
+pub fn identity(path: &Path) -> Result<Option<StoreIdentity>, OpenError> {
     let directory = match Directory::new(path) {
         Ok(directory) => directory,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(OpenError::Directory { path: path.to_owned(), source }),
     };
     let data = |source| OpenError::Data { path: path.to_owned(), source };
-    Identity::read(&directory).map_err(data)
+    StoreIdentity::read(&directory).map_err(data)
 }
 
 /// Reads the data directory `path` as a start would, and leaves it as it is.

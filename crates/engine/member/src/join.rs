@@ -10,7 +10,7 @@ use std::time::Duration;
 use synod_base::{ClusterId, Decode, DecodeError, Encode, MemberId, Reader, decode_all};
 use synod_crypto::{Credentials, HostCredentials, JoinToken, MemberKey, Trust};
 use synod_net::{JoinError, JoinSecurity};
-use synod_replica::Identity;
+use synod_replica::StoreIdentity;
 use synod_store::{ChangeError, Error};
 use thiserror::Error as ThisError;
 
@@ -124,7 +124,7 @@ pub async fn join(
         true => JoinFailure::Busy(reason),
         false => JoinFailure::Refused(reason),
     })?;
-    let identity = Identity { cluster: joined.cluster, member: joined.member };
+    let identity = StoreIdentity { cluster: joined.cluster, member: joined.member };
     let certificates = joined.certificates.into_iter().map(Into::into).collect();
     let credentials = key.map(|key| key.with_certificates(certificates)).transpose()?;
     Ok((Beginning::joining(identity, joined.addresses), credentials))

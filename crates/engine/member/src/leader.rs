@@ -156,7 +156,7 @@ impl Leader {
     pub(crate) async fn transfer(&self, to: Option<MemberId>) -> Result<MemberId, ChangeError> {
         let asked = self.mailbox.ask(|answer, place| Message::Transfer(to, answer, place)).await;
         asked.map_err(|error| match (error, to) {
-            (synod_replica::Error::ChangeRefused(_), Some(to)) => ChangeError::MemberNotFound(to),
+            (synod_replica::Error::ChangeRejected(_), Some(to)) => ChangeError::MemberNotFound(to),
             (error, _) => change_error(error),
         })
     }
@@ -165,7 +165,7 @@ impl Leader {
 pub(crate) fn change_error(error: synod_replica::Error) -> ChangeError {
     use synod_replica::Error as Replied;
     match error {
-        Replied::Busy | Replied::ChangeRefused(_) => ChangeError::Busy,
+        Replied::Busy | Replied::ChangeRejected(_) => ChangeError::Busy,
         Replied::NotLeader { .. } => ChangeError::NotLeader,
         Replied::TransferTimedOut => ChangeError::TransferTimedOut(TRANSFER_TIMEOUT),
         other => ChangeError::Store(store_error(other)),

@@ -76,5 +76,7 @@ pub use roster::{native_urls, range as roster_range};
 pub use salvage::{SalvageFailure, salvage, voters_up};
 pub use store::MemberStore;
 pub use synod_keyspace::FEATURE_LEVEL;
-pub use synod_replica::{Backup, BackupError, Identity, RecoveryReport, Salvage, SalvageReport};
+pub use synod_replica::{
+    Backup, BackupError, RecoveryReport, Salvage, SalvageReport, StoreIdentity,
+};
 pub use url::{check_url, host_and_port, is_same_place, split_url};

@@ -10,7 +10,7 @@ use synod_crypto::{ClusterCa, MemberIdentity};
 use synod_net::{BindError, Notebook, Security, Transport};
 use synod_peer_identity::{Memory, Reach};
 use synod_raft::Role;
-use synod_replica::{FlightRecorder, Identity, RecoveryReport, Replica};
+use synod_replica::{FlightRecorder, RecoveryReport, Replica, StoreIdentity};
 use synod_store::CertificateEnd;
 use synod_sys::lock::{self, LockFile};
 use synod_task::{TaskKind, Tasks};
@@ -114,7 +114,7 @@ pub enum OpenError {
         path: PathBuf,
         /// Which file, where, and what to do.
         #[source]
-        source: synod_replica::OpenError,
+        source: synod_replica::MachineOpenError,
     },
     /// The member stopped earlier because its log differs from the majority's.
     #[error("{0}")]
@@ -158,7 +158,7 @@ pub struct Member {
     feature_level: u32,
     threads: Threads,
     report: RecoveryReport,
-    identity: Identity,
+    identity: StoreIdentity,
     /// Held until the threads have ended.
     _lock: LockFile,
 }
@@ -375,7 +375,7 @@ impl Member {
 
     /// Whose data the directory holds.
     #[must_use]
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> StoreIdentity {
         self.identity
     }
 
@@ -455,7 +455,7 @@ fn open_notebook(
 
 /// Tells the operator what a start had to do without.
 pub(crate) fn warn_of(report: &RecoveryReport) {
-    for file in &report.damaged {
+    for file in &report.corrupt_snapshots {
         tracing::warn!(%file, "a damaged snapshot was done without");
     }
     if let Some(file) = report.missing {
@@ -477,10 +477,10 @@ fn guard(network: Option<&Network>) -> (Option<Arc<ClusterCa>>, bool) {
 fn transport_options(
     network: Network,
     data_dir: &Path,
-    identity: Identity,
+    identity: StoreIdentity,
     own_addresses: Vec<String>,
 ) -> synod_net::Options {
-    let Identity { cluster, member } = identity;
+    let StoreIdentity { cluster, member } = identity;
     let identity = MemberIdentity { cluster, member };
     let mut options = synod_net::Options::new(identity, network.listen, network.security);
     options.data_dir = Some(data_dir.to_owned());

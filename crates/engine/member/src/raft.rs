@@ -2,7 +2,7 @@
 
 use synod_base::Time;
 use synod_raft::Role;
-use synod_replica::{Consistency, Replica};
+use synod_replica::{ReadConsistency, Replica};
 
 use crate::slow_writes::Standing;
 use crate::view::{Heard, View};
@@ -17,8 +17,8 @@ pub(crate) fn standing(replica: &Replica) -> Standing {
 
 /// A sole voter is its own quorum: being up to date costs it nothing, and right after a start its state is
 /// older than its log.
-pub(crate) fn consistency(replica: &Replica, wanted: Consistency) -> Consistency {
-    if is_only_voter(replica) { Consistency::Linearizable } else { wanted }
+pub(crate) fn consistency(replica: &Replica, wanted: ReadConsistency) -> ReadConsistency {
+    if is_only_voter(replica) { ReadConsistency::Linearizable } else { wanted }
 }
 
 pub(crate) fn view(replica: &Replica, heard: &Heard, now: Time) -> View {

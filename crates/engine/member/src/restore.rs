@@ -97,7 +97,7 @@ pub fn restore(path: &Path, backup: Backup, beginning: Beginning) -> Result<(), 
     AddressFile::new(path).write(&beginning.addresses)?;
     let mut files = Files::new(path.to_owned(), Arc::default());
     let options = synod_replica::Options::default();
-    for ops in backup.begin(&options, beginning.fresh) {
+    for ops in backup.into_restore_ops(&options, beginning.fresh) {
         for op in ops? {
             files.execute(op).map_err(|failure| RestoreError::Disk(failure.reason))?;
         }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use synod_base::{MemberId, Membership};
 use synod_net::JoinSecurity;
-use synod_replica::{Image, ReadError, Salvage, SalvageError};
+use synod_replica::{DirectoryImage, ImageReadError, Salvage, SalvageError};
 use synod_wal::FileName;
 use thiserror::Error as ThisError;
 use tokio::task::JoinSet;
@@ -66,12 +66,12 @@ struct Cached {
     files: Vec<FileName>,
 }
 
-impl Image for Cached {
+impl DirectoryImage for Cached {
     fn files(&self) -> Vec<FileName> {
         self.files.clone()
     }
 
-    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError> {
+    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError> {
         read_file(&self.path, file, offset, len)
     }
 }

@@ -7,7 +7,7 @@ use synod_keyspace::{
     ApplyEffects, Command, CommandOutcome, RangeRequest, RangeResponse, RequestLimits,
     RequestOrigin, Txn, TxnResponse,
 };
-use synod_replica::Consistency as Wanted;
+use synod_replica::ReadConsistency as Wanted;
 use synod_store::{
     AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceStats, LeaseStatus,
     RecordSelector, RecordsRequest, RecordsResponse, Store, Watch, WatchRequest,

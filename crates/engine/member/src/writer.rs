@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use synod_base::Bytes;
-use synod_replica::{DiskJob, Failure, Input, Lane};
+use synod_replica::{DiskJob, DiskJobFailure, DiskLane, Input};
 use synod_wal::{DiskOp, FileName};
 
 use crate::core_thread::mailbox::{Mailbox, Message};
@@ -21,18 +21,18 @@ use crate::gauges::Stopwatch;
 /// Executes jobs until no more can come, or one of the log fails.
 pub(crate) fn run(mut files: Files, jobs: &Receiver<Job>, mailbox: &Mailbox) {
     while let Ok(job) = jobs.recv() {
-        let is_routine = job.lane() == Lane::Log || job.is_of_records();
+        let is_routine = job.lane() == DiskLane::Log || job.is_of_records();
         let report = match job {
             Job::Execute(DiskJob { lane, ticket, ops }) => {
                 let done = ops.into_iter().try_for_each(|op| match op {
-                    DiskOp::Create { file, len } if lane == Lane::Log => {
+                    DiskOp::Create { file, len } if lane == DiskLane::Log => {
                         create_with_patience(&mut files, file, len, mailbox)
                     }
                     op => files.execute(op),
                 });
                 match done {
                     Ok(()) => Input::DiskDone { lane, ticket },
-                    Err(Failure { reason, .. }) if lane == Lane::Log => {
+                    Err(DiskJobFailure { reason, .. }) if lane == DiskLane::Log => {
                         Input::DiskFailed { reason }
                     }
                     Err(failure) => Input::SnapshotFailed { ticket, failure },
@@ -69,10 +69,10 @@ fn create_with_patience(
     file: FileName,
     len: u64,
     mailbox: &Mailbox,
-) -> Result<(), Failure> {
+) -> Result<(), DiskJobFailure> {
     let started = Instant::now();
     let mut result = files.execute(DiskOp::Create { file, len });
-    while let Err(Failure { is_full: true, reason, .. }) = &result
+    while let Err(DiskJobFailure { is_full: true, reason, .. }) = &result
         && started.elapsed() < ROOM_PATIENCE
         && !mailbox.has_ended()
     {
@@ -121,7 +121,7 @@ impl Files {
     }
 
     /// Executes one operation; the error names what was done to which file.
-    pub(crate) fn execute(&mut self, op: DiskOp) -> Result<(), Failure> {
+    pub(crate) fn execute(&mut self, op: DiskOp) -> Result<(), DiskJobFailure> {
         let offset = if let DiskOp::Write { offset, .. } = &op { Some(*offset) } else { None };
         let (what, subject, result) = match op {
             DiskOp::Create { file, len } => ("create", Some(file), self.create(file, len)),
@@ -145,7 +145,7 @@ impl Files {
             let is_lost = is_record && offset.is_none() && error.raw_os_error().is_some();
             let path = subject.map_or(self.directory.clone(), |file| self.path(file));
             let reason = format!("{}: {what} failed: {error}", path.display());
-            Failure { file: subject, is_full: is_full(&error) && !is_lost, reason }
+            DiskJobFailure { file: subject, is_full: is_full(&error) && !is_lost, reason }
         })
     }
 

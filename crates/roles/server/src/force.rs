@@ -14,7 +14,7 @@ use synod_base::{MemberId, Membership};
 use synod_crypto::ClusterCa;
 use synod_datadir::credentials::credentials_file;
 use synod_datadir::{DataDir, start_failure};
-use synod_member::{Backup, Beginning, Identity, Salvage};
+use synod_member::{Backup, Beginning, Salvage, StoreIdentity};
 use synod_operation::{Failure, FailureKind};
 use synod_sys::file::{Durability, replace};
 use synod_sys::lock::LockFile;
@@ -133,7 +133,7 @@ fn certify(
     config: &Config,
     data_dir: &DataDir,
     staged: &DataDir,
-    new: Identity,
+    new: StoreIdentity,
 ) -> Result<Certificates> {
     if !credentials_file(data_dir).exists() {
         return Ok(Certificates::None);

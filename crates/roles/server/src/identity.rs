@@ -15,8 +15,8 @@ use synod_crypto::{ClusterCa, Credentials, HostCredentials, MemberIdentity, Trus
 use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
 use synod_member::{
-    Beginning, Identity, JoinFailure, JoinRequest, Network, cluster_at, host_and_port, identity,
-    join, split_url,
+    Beginning, JoinFailure, JoinRequest, Network, StoreIdentity, cluster_at, host_and_port,
+    identity, join, split_url,
 };
 use synod_net::{JoinError, JoinSecurity, Security};
 use synod_operation::{Failure, FailureKind};
@@ -74,7 +74,11 @@ pub(crate) async fn find(
 
 /// A directory with data never joins. Were it started all the same, the operator who means to add its machine to a new
 /// cluster would bring the old one back.
-async fn refuse_other_cluster(config: &Config, data_dir: &DataDir, own: Identity) -> Result<()> {
+async fn refuse_other_cluster(
+    config: &Config,
+    data_dir: &DataDir,
+    own: StoreIdentity,
+) -> Result<()> {
     let Start::Join(Join { peers, token, may_add: true }) = &config.start else { return Ok(()) };
     // The flags of a forced member still name the old cluster.
     if data_dir.force_report().exists() {
@@ -136,7 +140,7 @@ pub fn authority_file(data_dir: &DataDir) -> PathBuf {
 pub fn certify(
     data_dir: &DataDir,
     authority: &ClusterCa,
-    Identity { cluster, member }: Identity,
+    StoreIdentity { cluster, member }: StoreIdentity,
     urls: &[String],
 ) -> Result<()> {
     let hosts = urls.iter().filter_map(|url| split_url(url).ok());

@@ -11,7 +11,7 @@ use synod_base::MemberId;
 use synod_crypto::{Credentials, JoinToken, MemberIdentity, sha256};
 use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
-use synod_member::{Beginning, Identity};
+use synod_member::{Beginning, StoreIdentity};
 use synod_sys::file::{Durability, replace};
 
 use crate::config::Config;
@@ -79,7 +79,7 @@ pub(crate) fn resume(
         );
     }
     let others = joined.others.into_iter().map(|(id, urls)| (MemberId::new(id), urls));
-    Ok(Some(Beginning::joining(Identity { cluster, member }, others.collect())))
+    Ok(Some(Beginning::joining(StoreIdentity { cluster, member }, others.collect())))
 }
 
 /// The store says who the member is. Should the store be lost, the member must not come back as the same one.

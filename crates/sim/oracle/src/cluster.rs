@@ -9,7 +9,7 @@ use synod_base::{
     ClusterId, Digest, HardState, LogIndex, LogPosition, MemberId, Term, encode_to_vec,
 };
 use synod_raft::{AppendOutcome, Body, Membership, Message, Payload, Role};
-use synod_replica::{DiskJob, Lane, Replica};
+use synod_replica::{DiskJob, DiskLane, Replica};
 
 use crate::shadow::{Adopted, Misplaced, Shadow, content_hash};
 
@@ -224,8 +224,8 @@ impl Cluster {
     pub(crate) fn issue(&mut self, id: MemberId, job: &DiskJob) {
         let member = self.members.entry(id).or_default();
         match job.lane {
-            Lane::Log => member.shadow.issue_log(job),
-            Lane::Snapshot => member.shadow.issue_snapshot(job),
+            DiskLane::Log => member.shadow.issue_log(job),
+            DiskLane::Snapshot => member.shadow.issue_snapshot(job),
         }
     }
 
@@ -233,13 +233,13 @@ impl Cluster {
     pub(crate) fn done(
         &mut self,
         id: MemberId,
-        lane: Lane,
+        lane: DiskLane,
         ticket: synod_base::Ticket,
     ) -> Result<(), Misplaced> {
         let member = self.members.entry(id).or_default();
         match lane {
-            Lane::Log => member.shadow.done_log(ticket),
-            Lane::Snapshot => {
+            DiskLane::Log => member.shadow.done_log(ticket),
+            DiskLane::Snapshot => {
                 member.shadow.done_snapshot(ticket);
                 Ok(())
             }

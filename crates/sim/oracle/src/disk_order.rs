@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use synod_base::{MemberId, Ticket};
 use synod_record::Observation;
-use synod_replica::Lane;
+use synod_replica::DiskLane;
 
 use crate::oracle::{Context, Objection, Oracle, name_of};
 
@@ -52,10 +52,10 @@ impl Oracle for DiskOrder {
 }
 
 impl DiskOrder {
-    fn jobs(&mut self, member: MemberId, lane: Lane) -> &mut VecDeque<Ticket> {
+    fn jobs(&mut self, member: MemberId, lane: DiskLane) -> &mut VecDeque<Ticket> {
         match lane {
-            Lane::Log => self.log.entry(member).or_default(),
-            Lane::Snapshot => self.snapshot.entry(member).or_default(),
+            DiskLane::Log => self.log.entry(member).or_default(),
+            DiskLane::Snapshot => self.snapshot.entry(member).or_default(),
         }
     }
 }

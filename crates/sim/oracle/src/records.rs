@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use synod_base::{MemberId, Position, Revision};
 use synod_keyspace::StoredRecord;
 use synod_record::{Key, Recorded, Serial};
-use synod_replica::{DiskJob, Lane, Output};
+use synod_replica::{DiskJob, DiskLane, Output};
 use synod_wal::{DiskOp, FileName, FrameKind, FrameStream};
 
 /// A member writes a record to a file, or a part of the index that ends one.
@@ -83,7 +83,7 @@ pub(crate) fn written(
     mut each: impl FnMut(Written<'_>) -> Result<(), synod_record::Violation>,
 ) -> Result<(), synod_record::Violation> {
     for output in outputs {
-        let Output::Disk(DiskJob { lane: Lane::Snapshot, ops, .. }) = output else { continue };
+        let Output::Disk(DiskJob { lane: DiskLane::Snapshot, ops, .. }) = output else { continue };
         for op in ops {
             let DiskOp::Write { file, offset, bytes } = op else { continue };
             let FileName::Records { keyspace, first } = *file else { continue };

@@ -5,7 +5,7 @@ use std::fmt;
 use synod_base::{Digest, LogPosition, MemberId, Revision, Ticket, Time};
 use synod_keyspace::Event;
 use synod_raft::Message;
-use synod_replica::{DiskJob, Input, Lane, Output, Replica};
+use synod_replica::{DiskJob, DiskLane, Input, Output, Replica};
 use synod_wal::FileName;
 
 use crate::{Call, ClientId, OpId, Outcome, Read};
@@ -23,9 +23,9 @@ pub enum Observation<'a> {
     /// `is_damaged`, acknowledged bytes were damaged on purpose.
     Crashed { member: MemberId, is_damaged: bool },
     /// A disk job was completed: everything in it is durable.
-    DiskDone { member: MemberId, lane: Lane, ticket: Ticket },
+    DiskDone { member: MemberId, lane: DiskLane, ticket: Ticket },
     /// A disk job failed: not all of it was done, and the member goes on.
-    DiskGivenUp { member: MemberId, lane: Lane, ticket: Ticket },
+    DiskGivenUp { member: MemberId, lane: DiskLane, ticket: Ticket },
     /// A disk job was issued.
     DiskIssued { member: MemberId, job: &'a DiskJob },
     /// The member begins anew under its old id: it has forgotten everything.

@@ -11,7 +11,7 @@ use serde::Serialize;
 use synod_base::{MemberId, Time};
 use synod_raft::Role;
 use synod_record::{EventId, MessageKey, NodeId, Trace, TraceEvent, What};
-use synod_replica::{Input, Lane, Output, Recording, Status, Step};
+use synod_replica::{DiskLane, Input, Output, Recording, Status, Step};
 use synod_world::message_label;
 
 /// All who are no members, as one column.
@@ -196,7 +196,7 @@ impl Story {
                 self.tell(MEMBER, cause, What::Disk { label: format!("read {ticket} begins") });
                 return;
             }
-            Output::Extended { keyspace, last } => {
+            Output::RecordsAppended { keyspace, last } => {
                 format!("keyspace {keyspace} has records up to {last}")
             }
             Output::Halt { reason } => {
@@ -228,10 +228,10 @@ impl Story {
     }
 }
 
-fn name(lane: Lane) -> &'static str {
+fn name(lane: DiskLane) -> &'static str {
     match lane {
-        Lane::Log => "log",
-        Lane::Snapshot => "snapshot",
+        DiskLane::Log => "log",
+        DiskLane::Snapshot => "snapshot",
     }
 }
 
@@ -263,20 +263,26 @@ mod tests {
 
     use synod_base::ClusterId;
     use synod_replica::{
-        FlightRecorder, Fresh, Identity, Image, Membership, Options, ReadError, Replica,
+        BootstrapConfig, DirectoryImage, FlightRecorder, ImageReadError, Membership, Options,
+        Replica, StoreIdentity,
     };
 
     use super::*;
 
     struct Empty;
 
-    impl Image for Empty {
+    impl DirectoryImage for Empty {
         fn files(&self) -> Vec<synod_wal::FileName> {
             Vec::new()
         }
 
-        fn read(&self, file: synod_wal::FileName, _: u64, _: usize) -> Result<Vec<u8>, ReadError> {
-            Err(ReadError { file, reason: "there is none".to_owned(), is_damage: false })
+        fn read(
+            &self,
+            file: synod_wal::FileName,
+            _: u64,
+            _: usize,
+        ) -> Result<Vec<u8>, ImageReadError> {
+            Err(ImageReadError { file, reason: "there is none".to_owned(), is_corruption: false })
         }
     }
 
@@ -284,8 +290,8 @@ mod tests {
     fn recorded(bytes_max: usize) -> Recording {
         let (options, seed) = (Options::default(), 7);
         let member = MemberId::new(1);
-        let identity = Identity { cluster: ClusterId::new(5), member };
-        let fresh = Fresh { identity, membership: Membership::new([member]) };
+        let identity = StoreIdentity { cluster: ClusterId::new(5), member };
+        let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
         let mut now = Time::ZERO;
         let mut recorder = FlightRecorder::new(bytes_max, now, &options, &fresh, seed, &Empty);
         let opened = Replica::open(now, options, fresh, seed, &Empty);

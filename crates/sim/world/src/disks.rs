@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use synod_base::{MemberId, Ticket, checksum};
 use synod_record::{EventId, Observation, What};
-use synod_replica::{DiskJob, Lane};
+use synod_replica::{DiskJob, DiskLane};
 use synod_wal::DiskOp;
 
 use crate::drive::{Advance, At};
@@ -31,7 +31,7 @@ impl<G: Guest> World<'_, G> {
         }
     }
 
-    pub(crate) fn advance_disk(&mut self, number: u32, lane: Lane) {
+    pub(crate) fn advance_disk(&mut self, number: u32, lane: DiskLane) {
         loop {
             let (now, keyed) = (self.hub.now, self.hub.keyed);
             let at = At { now, keyed, dials: &self.hub.disk, member: number };
@@ -52,8 +52,8 @@ impl<G: Guest> World<'_, G> {
                     let label = failure.reason.clone();
                     let cause = self.hub.tell(number, None, || What::Fault { label });
                     let take = match lane {
-                        Lane::Log => Take::DiskFailed { reason: failure.reason },
-                        Lane::Snapshot => {
+                        DiskLane::Log => Take::DiskFailed { reason: failure.reason },
+                        DiskLane::Snapshot => {
                             self.hub.observe(&Observation::DiskGivenUp {
                                 member: id,
                                 lane,
@@ -121,9 +121,9 @@ impl<G: Guest> World<'_, G> {
     }
 }
 
-fn lane_name(lane: Lane) -> &'static str {
+fn lane_name(lane: DiskLane) -> &'static str {
     match lane {
-        Lane::Log => "log",
-        Lane::Snapshot => "snapshot",
+        DiskLane::Log => "log",
+        DiskLane::Snapshot => "snapshot",
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use synod_base::{Bytes, Ticket, Time, Xoshiro256};
 use synod_record::{DiskDials, EventId, Keep};
-use synod_replica::{DiskJob, Lane};
+use synod_replica::{DiskJob, DiskLane};
 use synod_wal::{DiskOp, FileName, ModelDisk, Unwritten};
 
 use crate::keyed::{About, Keyed, exponential};
@@ -77,7 +77,7 @@ pub(crate) enum Advance {
     /// A job is done.
     Done { ticket: Ticket, issued: Option<EventId> },
     /// An operation of this job failed.
-    Failed { ticket: Ticket, failure: synod_replica::Failure },
+    Failed { ticket: Ticket, failure: synod_replica::DiskJobFailure },
     /// There is nothing to do.
     Idle,
     /// Look again then.
@@ -102,7 +102,7 @@ impl Drive {
     }
 
     /// Goes on with a lane as far as it gets without waiting, up to the end of a job.
-    pub(crate) fn advance(&mut self, at: At<'_>, lane: Lane) -> Advance {
+    pub(crate) fn advance(&mut self, at: At<'_>, lane: DiskLane) -> Advance {
         let mut queue = std::mem::take(self.lane(lane));
         let advance = self.work(at, &mut queue);
         if matches!(advance, Advance::Failed { .. }) {
@@ -111,7 +111,7 @@ impl Drive {
             let mut jobs = std::mem::take(&mut queue.jobs);
             jobs.pop_front();
             queue = Queue::default();
-            if lane == Lane::Snapshot {
+            if lane == DiskLane::Snapshot {
                 queue.jobs = jobs;
             }
         }
@@ -195,7 +195,7 @@ impl Drive {
         }
         self.failure = Some(how);
         let (is_full, reason) = (how == Failure::Full, reason.into());
-        Advance::Failed { ticket, failure: synod_replica::Failure { file, is_full, reason } }
+        Advance::Failed { ticket, failure: synod_replica::DiskJobFailure { file, is_full, reason } }
     }
 
     fn sync_us(&mut self, at: At<'_>) -> u64 {
@@ -280,10 +280,10 @@ impl Drive {
     }
 
     /// Whether a lane has nothing to do.
-    pub(crate) fn is_idle(&self, lane: Lane) -> bool {
+    pub(crate) fn is_idle(&self, lane: DiskLane) -> bool {
         let queue = match lane {
-            Lane::Log => &self.log,
-            Lane::Snapshot => &self.snapshot,
+            DiskLane::Log => &self.log,
+            DiskLane::Snapshot => &self.snapshot,
         };
         queue.jobs.is_empty()
     }
@@ -318,10 +318,10 @@ impl Drive {
         self.syncs
     }
 
-    fn lane(&mut self, lane: Lane) -> &mut Queue {
+    fn lane(&mut self, lane: DiskLane) -> &mut Queue {
         match lane {
-            Lane::Log => &mut self.log,
-            Lane::Snapshot => &mut self.snapshot,
+            DiskLane::Log => &mut self.log,
+            DiskLane::Snapshot => &mut self.snapshot,
         }
     }
 }

@@ -7,7 +7,7 @@ use synod_base::{
 };
 use synod_raft::{Membership, MembershipChange, Raft};
 use synod_record::{Call, EndFile, EndMember, NodeId, OpId, Script, Successor};
-use synod_replica::{DiskJob, Failure, Lane};
+use synod_replica::{DiskJob, DiskJobFailure, DiskLane};
 use synod_wal::{FileName, ModelDisk};
 
 use crate::drive::Drive;
@@ -166,12 +166,12 @@ pub(crate) struct OpenRefused {
 #[derive(Debug)]
 pub(crate) enum Take<G: Guest> {
     Ask { client: NodeId, ask: G::Ask },
-    DiskDone { lane: Lane, ticket: Ticket },
+    DiskDone { lane: DiskLane, ticket: Ticket },
     DiskFailed { reason: String },
     DiskRead { ticket: Ticket, bytes: Option<Bytes> },
     Operate { token: u64, action: Action },
     Receive { from: MemberId, message: Box<G::Message> },
-    SnapshotFailed { ticket: Ticket, failure: Failure },
+    SnapshotFailed { ticket: Ticket, failure: DiskJobFailure },
     Timeout,
 }
 

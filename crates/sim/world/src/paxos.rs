@@ -9,7 +9,7 @@ use synod_base::{Bytes, LogIndex, MemberId, Revision, Time, decode_all, encode_t
 use synod_paxos::{Acceptor, Input, Message, Options, Output};
 use synod_raft::Membership;
 use synod_record::{Call, EndMember, NodeId, Observation, OpId, Outcome, Read, Script, What};
-use synod_replica::{DiskJob, Lane};
+use synod_replica::{DiskJob, DiskLane};
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
 use crate::drive::Drive;
@@ -113,7 +113,7 @@ impl Guest for Node {
                         ops.push(DiskOp::SyncDirectory);
                     }
                     ops.append(&mut keep(&acceptor));
-                    Effect::Disk(DiskJob { lane: Lane::Log, ticket, ops })
+                    Effect::Disk(DiskJob { lane: DiskLane::Log, ticket, ops })
                 }
                 Output::Send { to, message, after } => {
                     Effect::Send { to, message: Box::new(message), after }

@@ -14,8 +14,9 @@ use synod_keyspace::{
 use synod_raft::{Message, Role};
 use synod_record::{EndFile, EndMember, NodeId, Observation, Script, Successor};
 use synod_replica::{
-    Answer, Consistency, Fresh, Identity, Image, Input, Lane, OpenError, Options, Output, Outputs,
-    ReadError, Replica, Token, WatchId,
+    BootstrapConfig, DirectoryImage, DiskLane, ImageReadError, Input, MachineOpenError,
+    MachineResponse, Options, Output, Outputs, ReadConsistency, Replica, RequestToken,
+    StoreIdentity, WatchId,
 };
 use synod_wal::{FileName, ModelDisk, RecoverError};
 
@@ -78,15 +79,15 @@ struct Stream {
 
 struct Directory<D>(D);
 
-impl<D: Borrow<ModelDisk>> Image for Directory<D> {
+impl<D: Borrow<ModelDisk>> DirectoryImage for Directory<D> {
     fn files(&self) -> Vec<FileName> {
         self.0.borrow().files()
     }
 
-    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError> {
+    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError> {
         let is_damage = self.0.borrow().files().contains(&file);
         let reason = if is_damage { "input/output error" } else { "there is no such file" };
-        let error = || ReadError { file, reason: reason.into(), is_damage };
+        let error = || ImageReadError { file, reason: reason.into(), is_corruption: is_damage };
         self.0.borrow().read(file, offset, len).ok_or_else(error)
     }
 
@@ -108,8 +109,8 @@ impl Guest for Store {
         disk: &ModelDisk,
     ) -> Result<Self, OpenRefused> {
         let founders = if setup.is_founder { u64::from(setup.members) } else { 0 };
-        let fresh = Fresh {
-            identity: Identity { cluster: CLUSTER, member: setup.member },
+        let fresh = BootstrapConfig {
+            identity: StoreIdentity { cluster: CLUSTER, member: setup.member },
             membership: synod_raft::Membership::new((1..=founders).map(MemberId::new)),
         };
         let seed = setup.keyed.number(About::Open, setup.member.get(), setup.openings);
@@ -117,7 +118,10 @@ impl Guest for Store {
             Replica::open(now, options(setup.script), fresh, seed, &Directory(disk)).map_err(
                 |error| OpenRefused {
                     reason: error.to_string(),
-                    is_forgetful: matches!(error, OpenError::Log(RecoverError::Forgotten { .. })),
+                    is_forgetful: matches!(
+                        error,
+                        MachineOpenError::Log(RecoverError::Forgotten { .. })
+                    ),
                 },
             )?;
         let owner = replica.identity().member;
@@ -221,7 +225,7 @@ impl Guest for Store {
         let request = RangeRequest::new(KEYSPACE, KeyRange::all());
         let keyspaces = self.replica.keyspaces();
         let found = keyspaces.range(&request).ok()?;
-        let (files, is_written) = (self.replica.record_files(), drive.is_idle(Lane::Snapshot));
+        let (files, is_written) = (self.replica.record_files(), drive.is_idle(DiskLane::Snapshot));
         Some(EndMember {
             member: self.replica.identity().member,
             applied: self.replica.applied_position(),
@@ -307,10 +311,10 @@ impl Guest for Store {
 }
 
 impl Store {
-    fn name(&mut self, asker: Asker) -> Token {
+    fn name(&mut self, asker: Asker) -> RequestToken {
         self.names += 1;
         self.asked.insert(self.names, asker);
-        Token::new(self.names)
+        RequestToken::new(self.names)
     }
 
     fn on_ask(&mut self, client: NodeId, ask: Ask, wall: Time) -> Option<Input> {
@@ -386,7 +390,7 @@ impl Store {
                 effects.push(Effect::DiskRead { ticket, file, offset, len });
             }
             // Readers of the simulation ask again.
-            Output::Extended { .. } => {}
+            Output::RecordsAppended { .. } => {}
             Output::Halt { reason } => effects.push(Effect::Halt { reason }),
             Output::Reply { token, result } => self.on_reply(token, result, effects),
             Output::Send { to, message, after } => {
@@ -412,8 +416,8 @@ impl Store {
 
     fn on_reply(
         &mut self,
-        token: Token,
-        result: Result<Answer, synod_replica::Error>,
+        token: RequestToken,
+        result: Result<MachineResponse, synod_replica::Error>,
         effects: &mut Vec<Effect<Self>>,
     ) {
         match self.asked.remove(&token.get()) {
@@ -477,8 +481,8 @@ fn end_file(disk: &ModelDisk, name: FileName, len: u64, is_written: bool) -> End
     EndFile { name, len, bytes: there.unwrap_or_default(), is_written }
 }
 
-fn consistency(is_linearizable: bool) -> Consistency {
-    if is_linearizable { Consistency::Linearizable } else { Consistency::Serializable }
+fn consistency(is_linearizable: bool) -> ReadConsistency {
+    if is_linearizable { ReadConsistency::Linearizable } else { ReadConsistency::Serializable }
 }
 
 fn options(script: &Script) -> Options {

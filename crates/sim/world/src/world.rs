@@ -13,7 +13,7 @@ use synod_record::{
     EndFile, EndState, EventId, Fault, Keep, MessageKey, Mode, NodeId, Observation, Observer,
     Script, Timed, Violation, What,
 };
-use synod_replica::Lane;
+use synod_replica::DiskLane;
 
 use crate::clock::Clock;
 use crate::drive::{Failure, READ_US};
@@ -252,7 +252,7 @@ impl<'r, G: Guest> World<'r, G> {
         self.hub.stats.steps += 1;
         for (take, cause) in inbox.drain(..) {
             self.hub.stats.inputs += 1;
-            if let Take::DiskDone { lane: Lane::Log, ticket } = take {
+            if let Take::DiskDone { lane: DiskLane::Log, ticket } = take {
                 self.release_held(number, ticket, cause);
             }
             if self.notebooks.admits(number, &take) {

@@ -7,7 +7,7 @@ use synod_byzantine::{
     CallResult, KEYSPACE, PbftCall, PbftCallError, PbftReplicaInput, PbftResponse,
 };
 use synod_keyspace::{Command, CommandOutcome, DeleteRange, KeyRange, Op, RangeRequest, Txn};
-use synod_machine::{Answer as Replied, Consistency, Error, Query};
+use synod_machine::{Error, MachineQuery, MachineResponse as Replied, ReadConsistency};
 use synod_pbft::{Operation, Refusal, Request};
 
 use crate::cluster::{KEYS, READER, ReplicaCluster, WRITER, XorKey, apply, put, range};
@@ -99,7 +99,7 @@ fn local_writes_need_access_and_reads_are_linearizable() {
     assert!(matches!(cluster.local_results[&denied], Err(Error::Denied { .. })));
 
     cluster.filter = Box::new(|_, _, message| Some(message));
-    let (query, consistency) = (Query::Range(range("a")), Consistency::Linearizable);
+    let (query, consistency) = (MachineQuery::Range(range("a")), ReadConsistency::Linearizable);
     cluster.enqueue(3, PbftReplicaInput::Query { token: read, query, consistency });
     cluster.run_until("the read", |cluster| cluster.local_results.contains_key(&read));
     let Ok(Replied::Range(found)) = &cluster.local_results[&read] else { panic!() };
@@ -112,7 +112,7 @@ fn without_quorum_write_is_unknown_and_read_is_busy() {
     [3, 4].into_iter().for_each(|number| cluster.crash(number, || false));
     let (write, read) = (cluster.token(), cluster.token());
     cluster.enqueue(1, PbftReplicaInput::Call { token: write, call: put("a", "1") });
-    let (query, consistency) = (Query::Range(range("a")), Consistency::Linearizable);
+    let (query, consistency) = (MachineQuery::Range(range("a")), ReadConsistency::Linearizable);
     cluster.enqueue(1, PbftReplicaInput::Query { token: read, query, consistency });
     cluster.run_until("both answers", |cluster| cluster.local_results.len() == 2);
     assert!(matches!(cluster.local_results[&write], Err(Error::Unknown { .. })));

@@ -9,7 +9,9 @@ use synod_byzantine::{
     PbftReplicaOptions, PbftReplicaOutput, PbftResponse,
 };
 use synod_keyspace::{Command, KeyRange, Op, Put, RangeRequest, RequestOrigin, Txn};
-use synod_machine::{DiskJob, Image, Output as OfMachine, ReadError, Token};
+use synod_machine::{
+    DirectoryImage, DiskJob, ImageReadError, MachineOutput as OfMachine, RequestToken,
+};
 use synod_pbft::{
     Access, Claim, Client, Epochs, Hash, Member, Message, Operation, PublicKey, Refusal, Replies,
     Reply, Request, Roster, Signature, Signer, Verifier,
@@ -93,13 +95,13 @@ pub(crate) fn range(key: &str) -> RangeRequest {
 
 struct DiskImage<'a>(&'a ModelDisk);
 
-impl Image for DiskImage<'_> {
+impl DirectoryImage for DiskImage<'_> {
     fn files(&self) -> Vec<FileName> {
         self.0.files()
     }
 
-    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError> {
-        let unreadable = ReadError { file, reason: "bad".into(), is_damage: true };
+    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError> {
+        let unreadable = ImageReadError { file, reason: "bad".into(), is_corruption: true };
         self.0.read(file, offset, len).ok_or(unreadable)
     }
 }
@@ -121,8 +123,9 @@ pub(crate) struct ReplicaCluster {
     pub(crate) disks: BTreeMap<MemberId, ModelDisk>,
     pub(crate) filter: MessageFilter,
     work: VecDeque<(MemberId, QueuedWork)>,
-    pub(crate) signed_replies: BTreeMap<Token, Option<Result<Reply, Refusal>>>,
-    pub(crate) local_results: BTreeMap<Token, Result<synod_machine::Answer, synod_machine::Error>>,
+    pub(crate) signed_replies: BTreeMap<RequestToken, Option<Result<Reply, Refusal>>>,
+    pub(crate) local_results:
+        BTreeMap<RequestToken, Result<synod_machine::MachineResponse, synod_machine::Error>>,
     last_token: u64,
     /// How far all wall clocks are ahead.
     clock_offset: Duration,
@@ -172,9 +175,9 @@ impl ReplicaCluster {
         });
     }
 
-    pub(crate) fn token(&mut self) -> Token {
+    pub(crate) fn token(&mut self) -> RequestToken {
         self.last_token += 1;
-        Token::new(self.last_token)
+        RequestToken::new(self.last_token)
     }
 
     pub(crate) fn enqueue(&mut self, number: u8, input: PbftReplicaInput) {

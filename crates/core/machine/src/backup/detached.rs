@@ -10,20 +10,20 @@ use alloc::vec::Vec;
 use synod_base::ClusterId;
 use synod_wal::{DiskOp, FileName};
 
-use super::{Backup, BackupError, ReadPart, check_records};
-use crate::image::Image;
+use super::{Backup, BackupError, ReadAtFn, check_records};
+use crate::image::DirectoryImage;
 use crate::records::RecordFile;
-use crate::state::State;
+use crate::state::MachineState;
 
-/// The state that an [`Opening`](crate::Opening) has come to.
+/// The state that an [`MachineLoader`](crate::MachineLoader) has come to.
 #[derive(Debug)]
-pub struct Detached {
+pub struct DetachedState {
     cluster: ClusterId,
-    state: State,
+    state: MachineState,
 }
 
-impl Detached {
-    pub(crate) fn new(cluster: ClusterId, state: State) -> Self {
+impl DetachedState {
+    pub(crate) fn new(cluster: ClusterId, state: MachineState) -> Self {
         Self { cluster, state }
     }
 
@@ -31,18 +31,20 @@ impl Detached {
     ///
     /// # Errors
     /// When a file of records is damaged or can't be read.
-    pub fn into_backup(self, image: impl Image + 'static) -> Result<Backup, BackupError> {
+    pub fn into_backup(self, image: impl DirectoryImage + 'static) -> Result<Backup, BackupError> {
         let Self { cluster, state } = self;
-        let State { keyspaces, records, applied: position, membership, .. } = state;
+        let MachineState { keyspaces, records, applied: position, membership, .. } = state;
         let files = records.files();
-        let row = Row { image, files: files.clone(), unwritten: records.into_unwritten() };
-        let mut read: Box<ReadPart<'static>> = Box::new(move |offset, len| row.read(offset, len));
+        let reader =
+            ConcatenatedFiles { image, files: files.clone(), unwritten: records.into_unwritten() };
+        let mut read: Box<ReadAtFn<'static>> =
+            Box::new(move |offset, len| reader.read(offset, len));
         check_records(&mut read, &files, 0)?;
         let records = files;
         Ok(Backup {
             read,
             records,
-            records_at: 0,
+            records_offset: 0,
             keyspaces,
             cluster,
             position,
@@ -53,13 +55,13 @@ impl Detached {
 }
 
 /// The files of records, one behind the other.
-struct Row<I> {
+struct ConcatenatedFiles<I> {
     image: I,
     files: Vec<RecordFile>,
     unwritten: Vec<DiskOp>,
 }
 
-impl<I: Image> Row<I> {
+impl<I: DirectoryImage> ConcatenatedFiles<I> {
     /// Reads a part that lies within one file.
     fn read(&self, mut offset: u64, len: usize) -> Result<Vec<u8>, BackupError> {
         for file in &self.files {
@@ -72,15 +74,15 @@ impl<I: Image> Row<I> {
     }
 
     fn read_file(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, BackupError> {
-        let lacking: Vec<(usize, &[u8])> =
+        let overlays: Vec<(usize, &[u8])> =
             self.unwritten.iter().filter_map(|op| overlap(op, file, offset, len)).collect();
-        let is_in_memory = lacking.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() == len;
+        let is_in_memory = overlays.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() == len;
         // The file need not even exist then.
         let found = if is_in_memory { Ok(Vec::new()) } else { self.image.read(file, offset, len) };
         let mut part = found.map_err(|error| BackupError::Unreadable(error.to_string()))?;
         part.resize(len, 0);
-        for (at, bytes) in lacking {
-            part[at..][..bytes.len()].copy_from_slice(bytes);
+        for (part_offset, bytes) in overlays {
+            part[part_offset..][..bytes.len()].copy_from_slice(bytes);
         }
         Ok(part)
     }
@@ -89,9 +91,9 @@ impl<I: Image> Row<I> {
 /// What `op` writes into the `len` bytes of `name` from `from` on, and where among them.
 fn overlap(op: &DiskOp, name: FileName, from: u64, len: usize) -> Option<(usize, &[u8])> {
     let DiskOp::Write { file, offset, bytes } = op else { return None };
-    let begin = from.max(*offset);
-    let at = usize::try_from(begin - from).ok()?;
-    let bytes = bytes.get(usize::try_from(begin - offset).ok()?..)?;
-    let taken = bytes.len().min(len.checked_sub(at)?);
-    (*file == name).then(|| (at, &bytes[..taken]))
+    let start = from.max(*offset);
+    let part_offset = usize::try_from(start - from).ok()?;
+    let bytes = bytes.get(usize::try_from(start - offset).ok()?..)?;
+    let overlap_len = bytes.len().min(len.checked_sub(part_offset)?);
+    (*file == name).then(|| (part_offset, &bytes[..overlap_len]))
 }

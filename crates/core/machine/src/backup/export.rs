@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use synod_wal::DiskOp;
 
-use super::{Backup, BackupError, Writing, copies};
-use crate::options::Options;
+use super::{Backup, BackupError, BackupWriter, copy_records};
+use crate::options::MachineOptions;
 use crate::snapshot::SnapshotHeader;
 
 impl Backup {
@@ -13,25 +13,32 @@ impl Backup {
     /// since the length comes first.
     pub fn into_file(
         self,
-        options: Options,
+        options: MachineOptions,
     ) -> (u64, impl Iterator<Item = Result<Vec<u8>, BackupError>>) {
-        let Self { read, records, records_at, keyspaces, cluster, position, membership, .. } = self;
+        let Self {
+            read, records, records_offset, keyspaces, cluster, position, membership, ..
+        } = self;
         let header = SnapshotHeader { cluster, group: options.group, position, membership };
         let chunk_bytes = options.snapshot_chunk_bytes;
         let write = |keyspaces| {
-            Writing::new(keyspaces, header.clone(), records.clone(), chunk_bytes, Vec::new())
+            BackupWriter::new(keyspaces, header.clone(), records.clone(), chunk_bytes, Vec::new())
         };
         let mut measured = write(keyspaces);
         measured.by_ref().for_each(drop);
         let len = measured.frames.len() + records.iter().map(|file| file.len).sum::<u64>();
         measured.keyspaces.end_snapshot(&measured.cursor);
         let state = write(measured.keyspaces).map(Ok);
-        (len, state.chain(copies(read, records, records_at)).map(|ops| ops.map(written)))
+        (
+            len,
+            state
+                .chain(copy_records(read, records, records_offset))
+                .map(|ops| ops.map(written_bytes)),
+        )
     }
 }
 
 /// The bytes that these operations write, which follow each other.
-fn written(ops: Vec<DiskOp>) -> Vec<u8> {
+fn written_bytes(ops: Vec<DiskOp>) -> Vec<u8> {
     let mut all = Vec::new();
     for op in ops {
         if let DiskOp::Write { mut bytes, .. } = op {

@@ -7,8 +7,8 @@ use synod_base::{Decode, DecodeError, Encode, KeyspaceId, Position, Reader, Time
 use synod_keyspace::StoredRecordHeader;
 use synod_wal::{DiskOp, FileName, FrameKind, FrameStream};
 
-use super::index::Contents;
-use super::part::{Part, What};
+use super::index::MemoryIndex;
+use super::part::{FilePart, FilePartKind};
 use crate::frame::claimed_len;
 
 /// A file of records, up to a length.
@@ -22,7 +22,7 @@ pub(crate) struct RecordFile {
     /// Over its frames, each with what came before it.
     checksum: u64,
     /// Where the root of its index begins; zero while it grows.
-    root_at: u64,
+    root_offset: u64,
     /// Bytes of its records alone.
     pub(crate) weight: u64,
     /// When the last of them came.
@@ -32,7 +32,7 @@ pub(crate) struct RecordFile {
 impl RecordFile {
     pub(super) fn new(keyspace: KeyspaceId, first: Position) -> Self {
         let (last, newest) = (Position::ZERO, Time::ZERO);
-        Self { keyspace, first, last, len: 0, checksum: 0, root_at: 0, weight: 0, newest }
+        Self { keyspace, first, last, len: 0, checksum: 0, root_offset: 0, weight: 0, newest }
     }
 
     /// Its newest record.
@@ -42,7 +42,7 @@ impl RecordFile {
 
     /// Whether it grows no more, and ends with its index.
     pub(crate) fn is_full(&self) -> bool {
-        self.root_at > 0
+        self.root_offset > 0
     }
 
     /// How many records it has.
@@ -59,9 +59,9 @@ impl RecordFile {
     }
 
     /// A frame of these bytes follows.
-    pub(super) fn add(&mut self, kind: FrameKind, frame: &[u8]) {
+    pub(super) fn add_frame(&mut self, kind: FrameKind, frame: &[u8]) {
         if kind == FrameKind::RecordRoot {
-            self.root_at = self.len;
+            self.root_offset = self.len;
         }
         self.len += frame.len() as u64;
         // A frame begins with a checksum of the rest.
@@ -69,47 +69,47 @@ impl RecordFile {
     }
 
     /// A record of so many bytes was added.
-    pub(super) fn note(&mut self, head: &StoredRecordHeader, weight: u64) {
+    pub(super) fn add_record(&mut self, head: &StoredRecordHeader, weight: u64) {
         self.last = head.position;
         self.weight += weight;
         self.newest = self.newest.max(head.time);
     }
 
     /// The root of a full file's index.
-    pub(super) fn root(&self) -> Part {
-        let (offset, what) = (self.root_at, What::Root);
-        Part { file: self.name(), offset, len: self.len - offset, what }
+    pub(super) fn root(&self) -> FilePart {
+        let (offset, kind) = (self.root_offset, FilePartKind::Root);
+        FilePart { file: self.name(), offset, len: self.len - offset, kind }
     }
 
     /// What is in it, or from where on these are not its bytes.
-    pub(crate) fn contents(&self, bytes: &[u8]) -> Result<Contents, u64> {
-        let (mut read, mut contents) = (Self::new(self.keyspace, self.first), Contents::default());
-        let is_whole = read.take(bytes, &mut contents).is_ok() && read == *self;
-        if is_whole { Ok(contents) } else { Err(read.len) }
+    pub(crate) fn build_index(&self, bytes: &[u8]) -> Result<MemoryIndex, u64> {
+        let (mut read, mut index) = (Self::new(self.keyspace, self.first), MemoryIndex::default());
+        let is_intact = read.consume_frames(bytes, &mut index).is_ok() && read == *self;
+        if is_intact { Ok(index) } else { Err(read.len) }
     }
 
     /// Takes the whole frames at the beginning of `bytes`, which follow what is there, and answers how many bytes
     /// they have.
-    pub(super) fn take(
+    pub(super) fn consume_frames(
         &mut self,
         bytes: &[u8],
-        contents: &mut Contents,
+        index: &mut MemoryIndex,
     ) -> Result<usize, &'static str> {
         let stream = FrameStream::records(self.keyspace, self.first);
-        let mut taken = 0;
-        while let Some(len) = claimed_len(&bytes[taken..])
-            && let Some(frame) = bytes[taken..].get(..len)
+        let mut consumed = 0;
+        while let Some(len) = claimed_len(&bytes[consumed..])
+            && let Some(frame) = bytes[consumed..].get(..len)
         {
             let decoded = stream.decode(frame, self.len).map_err(|_| "no intact record")?;
             if decoded.head.kind == FrameKind::Record {
                 let head = StoredRecordHeader::decode(decoded.payload).map_err(|_| "no record")?;
-                contents.push(&head, self.len);
-                self.note(&head, decoded.payload.len() as u64);
+                index.push(&head, self.len);
+                self.add_record(&head, decoded.payload.len() as u64);
             }
-            self.add(decoded.head.kind, frame);
-            taken += len;
+            self.add_frame(decoded.head.kind, frame);
+            consumed += len;
         }
-        Ok(taken)
+        Ok(consumed)
     }
 }
 
@@ -120,7 +120,7 @@ impl Encode for RecordFile {
         self.last.encode(out);
         self.len.encode(out);
         self.checksum.encode(out);
-        self.root_at.encode(out);
+        self.root_offset.encode(out);
         self.weight.encode(out);
         self.newest.encode(out);
     }
@@ -134,7 +134,7 @@ impl Decode for RecordFile {
             last: Position::decode(input)?,
             len: u64::decode(input)?,
             checksum: u64::decode(input)?,
-            root_at: u64::decode(input)?,
+            root_offset: u64::decode(input)?,
             weight: u64::decode(input)?,
             newest: Time::decode(input)?,
         })
@@ -142,11 +142,11 @@ impl Decode for RecordFile {
 }
 
 /// The files that a snapshot names.
-pub(crate) struct RecordFiles(pub(crate) Vec<RecordFile>);
+pub(crate) struct RecordFileList(pub(crate) Vec<RecordFile>);
 
-impl Decode for RecordFiles {
+impl Decode for RecordFileList {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         let count = u32::decode(input)?;
         let mut files: Vec<RecordFile> = Vec::new();
         for _ in 0..count {
@@ -154,7 +154,7 @@ impl Decode for RecordFiles {
             let is_next =
                 |last: &RecordFile| (last.keyspace, last.first) < (file.keyspace, file.first);
             if !files.last().is_none_or(is_next) {
-                return Err(at.error("files in the order of their records"));
+                return Err(start.error("files in the order of their records"));
             }
             files.push(file);
         }
@@ -163,10 +163,10 @@ impl Decode for RecordFiles {
 }
 
 /// What the last file of each keyspace has.
-pub(crate) type GrowingContents = BTreeMap<(KeyspaceId, Position), Contents>;
+pub(crate) type ActiveIndexes = BTreeMap<(KeyspaceId, Position), MemoryIndex>;
 
 /// What makes files durable, their names included, before something relies on them.
-pub(crate) fn syncs(files: impl Iterator<Item = FileName>) -> Vec<DiskOp> {
+pub(crate) fn sync_ops(files: impl Iterator<Item = FileName>) -> Vec<DiskOp> {
     let mut ops: Vec<DiskOp> = files.map(|file| DiskOp::Sync { file }).collect();
     if !ops.is_empty() {
         ops.push(DiskOp::SyncDirectory);

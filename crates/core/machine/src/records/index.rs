@@ -10,183 +10,188 @@ use synod_base::{Decode, DecodeError, Encode, Position, Reader, Revision};
 use synod_keyspace::{NameHash, StoredRecordHeader};
 
 /// The place of one record in so many is noted. Reading one record means reading its neighbours, too.
-const PLACED_EVERY: u64 = 16;
+const OFFSET_INTERVAL: u64 = 16;
 
 /// Records per leaf: about 18 KB.
 const LEAF_LEN: usize = 512;
 
 /// A record of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Entry {
+pub(super) struct RecordIndexEntry {
     pub(super) stream: NameHash,
     pub(super) revision: Revision,
     pub(super) position: Position,
     /// That of the stream's record before it; zero for none.
-    pub(super) before: Position,
+    pub(super) prev_position: Position,
 }
 
-impl Entry {
+impl RecordIndexEntry {
     /// The stream's record before it: revision and position.
-    pub(super) fn one_before(&self) -> (Revision, Position) {
-        (Revision::new(self.revision.get() - 1), self.before)
+    pub(super) fn predecessor(&self) -> (Revision, Position) {
+        (Revision::new(self.revision.get() - 1), self.prev_position)
     }
 }
 
 /// What a file has that still grows.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Contents {
+pub(crate) struct MemoryIndex {
     /// In the order of their positions.
-    entries: Vec<Entry>,
-    places: Places,
+    entries: Vec<RecordIndexEntry>,
+    offsets: SparseOffsets,
 }
 
 /// Where some records begin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Places(Vec<u32>);
+struct SparseOffsets(Vec<u32>);
 
 /// What the root of a file says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Root {
-    places: Places,
+pub(super) struct IndexRoot {
+    offsets: SparseOffsets,
     /// The last record of each leaf, and where that begins.
     leaves: Vec<((NameHash, Revision), u32)>,
     /// Where the root begins, and the last leaf ends.
-    at: u32,
+    root_offset: u32,
 }
 
 /// A frame of the index.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Leaf(pub(super) Vec<Entry>);
+pub(super) struct IndexLeaf(pub(super) Vec<RecordIndexEntry>);
 
-impl Contents {
+impl MemoryIndex {
     pub(super) fn push(&mut self, head: &StoredRecordHeader, offset: u64) {
-        let StoredRecordHeader { stream, revision, position, prev_position: before, .. } = *head;
-        if (self.entries.len() as u64).is_multiple_of(PLACED_EVERY) {
-            self.places.0.push(short(offset));
+        let StoredRecordHeader { stream, revision, position, prev_position, .. } = *head;
+        if (self.entries.len() as u64).is_multiple_of(OFFSET_INTERVAL) {
+            self.offsets.0.push(offset_u32(offset));
         }
-        self.entries.push(Entry { stream, revision, position, before });
+        self.entries.push(RecordIndexEntry { stream, revision, position, prev_position });
     }
 
     /// The record at a position, if it is here.
-    pub(super) fn get(&self, position: Position) -> Option<&Entry> {
+    pub(super) fn get(&self, position: Position) -> Option<&RecordIndexEntry> {
         let first = self.entries.first()?.position;
-        let nth = position.get().checked_sub(first.get())?;
-        self.entries.get(usize::try_from(nth).ok()?)
+        let index = position.get().checked_sub(first.get())?;
+        self.entries.get(usize::try_from(index).ok()?)
     }
 
-    pub(super) fn place(&self, first: Position, position: Position) -> (u64, Option<u64>) {
-        self.places.of(first, position)
+    pub(super) fn locate(&self, first: Position, position: Position) -> (u64, Option<u64>) {
+        self.offsets.locate(first, position)
     }
 
     /// The leaves, and the root behind them but for where they are.
-    pub(super) fn to_index(&self) -> (Vec<Leaf>, Root) {
-        let Self { mut entries, places } = self.clone();
+    pub(super) fn to_frames(&self) -> (Vec<IndexLeaf>, IndexRoot) {
+        let Self { mut entries, offsets } = self.clone();
         entries.sort_unstable();
-        let leaves = entries.chunks(LEAF_LEN).map(|entries| Leaf(entries.to_vec())).collect();
-        (leaves, Root { places, ..Root::default() })
+        let leaves = entries.chunks(LEAF_LEN).map(|entries| IndexLeaf(entries.to_vec())).collect();
+        (leaves, IndexRoot { offsets, ..IndexRoot::default() })
     }
 }
 
-impl Places {
+impl SparseOffsets {
     /// From where on a record is found, and where those behind it begin, of a file that begins with `first`.
-    fn of(&self, first: Position, position: Position) -> (u64, Option<u64>) {
-        let nth = (position.get() - first.get()) / PLACED_EVERY;
-        let nth = usize::try_from(nth).unwrap_or(usize::MAX);
-        let place = |nth: usize| self.0.get(nth).map(|offset| u64::from(*offset));
-        (place(nth).unwrap_or(0), place(nth.saturating_add(1)))
+    fn locate(&self, first: Position, position: Position) -> (u64, Option<u64>) {
+        let index = (position.get() - first.get()) / OFFSET_INTERVAL;
+        let index = usize::try_from(index).unwrap_or(usize::MAX);
+        let offset_at = |index: usize| self.0.get(index).map(|offset| u64::from(*offset));
+        (offset_at(index).unwrap_or(0), offset_at(index.saturating_add(1)))
     }
 }
 
-impl Root {
+impl IndexRoot {
     /// The next leaf begins at `offset`.
-    pub(super) fn add(&mut self, leaf: &Leaf, offset: u64) {
+    pub(super) fn add_leaf(&mut self, leaf: &IndexLeaf, offset: u64) {
         let last = leaf.0.last().expect("a leaf has records");
-        self.leaves.push(((last.stream, last.revision), short(offset)));
+        self.leaves.push(((last.stream, last.revision), offset_u32(offset)));
     }
 
     /// The root begins at `offset`.
-    pub(super) fn end(&mut self, offset: u64) {
-        self.at = short(offset);
+    pub(super) fn set_root_offset(&mut self, offset: u64) {
+        self.root_offset = offset_u32(offset);
     }
 
-    pub(super) fn place(&self, first: Position, position: Position) -> (u64, Option<u64>) {
-        self.places.of(first, position)
+    pub(super) fn locate(&self, first: Position, position: Position) -> (u64, Option<u64>) {
+        self.offsets.locate(first, position)
     }
 
     /// Where the leaf begins that has the stream's first record from a revision on, if any has, and its length.
     pub(super) fn leaf(&self, stream: NameHash, from: Revision) -> Option<(u64, u64)> {
-        let nth = self.leaves.partition_point(|(last, _)| *last < (stream, from));
-        let (_, begin) = self.leaves.get(nth)?;
-        let end = self.leaves.get(nth + 1).map_or(self.at, |(_, next)| *next);
-        Some(((*begin).into(), end.checked_sub(*begin)?.into()))
+        let index = self.leaves.partition_point(|(last, _)| *last < (stream, from));
+        let (_, start) = self.leaves.get(index)?;
+        let end = self.leaves.get(index + 1).map_or(self.root_offset, |(_, next)| *next);
+        Some(((*start).into(), end.checked_sub(*start)?.into()))
     }
 
     /// About how much memory it takes.
     pub(super) fn size(&self) -> usize {
-        4 * self.places.0.len() + size_of::<((NameHash, Revision), u32)>() * self.leaves.len()
+        4 * self.offsets.0.len() + size_of::<((NameHash, Revision), u32)>() * self.leaves.len()
     }
 }
 
-impl Leaf {
+impl IndexLeaf {
     /// The stream's records with these revisions, both included.
-    pub(super) fn run(&self, stream: NameHash, from: Revision, to: Revision) -> &[Entry] {
-        let begin = self.0.partition_point(|entry| (entry.stream, entry.revision) < (stream, from));
+    pub(super) fn range(
+        &self,
+        stream: NameHash,
+        from: Revision,
+        to: Revision,
+    ) -> &[RecordIndexEntry] {
+        let start = self.0.partition_point(|entry| (entry.stream, entry.revision) < (stream, from));
         let end = self.0.partition_point(|entry| (entry.stream, entry.revision) <= (stream, to));
-        &self.0[begin..end.max(begin)]
+        &self.0[start..end.max(start)]
     }
 }
 
 /// Files of records are followed by the next long before.
-fn short(offset: u64) -> u32 {
+fn offset_u32(offset: u64) -> u32 {
     u32::try_from(offset).expect("a file of records stays below 4 GiB")
 }
 
-impl Encode for Root {
+impl Encode for IndexRoot {
     fn encode(&self, out: &mut Vec<u8>) {
-        self.places.0.encode(out);
+        self.offsets.0.encode(out);
         self.leaves.encode(out);
-        self.at.encode(out);
+        self.root_offset.encode(out);
     }
 }
 
-impl Decode for Root {
+impl Decode for IndexRoot {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
-            places: Places(Vec::decode(input)?),
+            offsets: SparseOffsets(Vec::decode(input)?),
             leaves: Vec::decode(input)?,
-            at: u32::decode(input)?,
+            root_offset: u32::decode(input)?,
         })
     }
 }
 
-impl Encode for Leaf {
+impl Encode for IndexLeaf {
     fn encode(&self, out: &mut Vec<u8>) {
         self.0.encode(out);
     }
 }
 
-impl Decode for Leaf {
+impl Decode for IndexLeaf {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self(Vec::decode(input)?))
     }
 }
 
-impl Encode for Entry {
+impl Encode for RecordIndexEntry {
     fn encode(&self, out: &mut Vec<u8>) {
         self.stream.encode(out);
         self.revision.encode(out);
         self.position.encode(out);
-        self.before.encode(out);
+        self.prev_position.encode(out);
     }
 }
 
-impl Decode for Entry {
+impl Decode for RecordIndexEntry {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             stream: NameHash::decode(input)?,
             revision: Revision::decode(input)?,
             position: Position::decode(input)?,
-            before: Position::decode(input)?,
+            prev_position: Position::decode(input)?,
         })
     }
 }

@@ -11,18 +11,18 @@ use synod_keyspace::{
 };
 use synod_wal::{FileName, FrameKind, FrameStream};
 
-use super::course::{Course, Lead, Marks, Search};
-use super::index::{Leaf, Root};
-use super::part::{Missing, Part, What};
-use super::rows::Records;
-use crate::doubts::Doubts;
+use super::cursor::{ForwardCursor, PositionHints, SearchStep, StreamSearch};
+use super::index::{IndexLeaf, IndexRoot};
+use super::part::{FilePart, FilePartKind, RecordReadError};
+use super::store::RecordStore;
 use crate::frame::claimed_len;
-use crate::outbox::Outbox;
-use crate::output::{Answer, Error};
-use crate::request::Token;
+use crate::outbox::MachineOutbox;
+use crate::output::{Error, MachineResponse};
+use crate::request::RequestToken;
+use crate::suspect_files::SuspectFiles;
 
 /// Bytes read from a file at a time.
-const PART: u64 = 256 << 10;
+const READ_CHUNK_BYTES: u64 = 256 << 10;
 
 /// The most bytes of one answer.
 const PAGE_MAX: usize = 1 << 20;
@@ -32,64 +32,64 @@ const ROOTS_BYTES_MAX: usize = 8 << 20;
 
 /// Somebody who reads, and what was found.
 #[derive(Debug)]
-struct Page {
-    token: Token,
+struct PageRead {
+    token: RequestToken,
     keyspace: KeyspaceId,
-    way: Way,
+    direction: ReadDirection,
     /// The next record wanted; zero for none, or for one of a stream that has yet to be found.
-    wanted: Position,
+    next: Position,
     /// The oldest record when the reading began; zero when all were there.
     oldest: Position,
     /// That of the stream that was named.
     revision: Revision,
-    found: Vec<Arc<StoredRecord>>,
+    records: Vec<Arc<StoredRecord>>,
     /// Bytes that may still be added.
-    room: usize,
+    remaining_bytes: usize,
 }
 
 /// In which order somebody reads.
 #[derive(Debug)]
-enum Way {
+enum ReadDirection {
     /// Back along a stream.
-    Back,
+    StreamBackward,
     /// On along the keyspace.
-    On,
+    KeyspaceForward,
     /// On along a stream.
-    Stream(Course),
+    StreamForward(ForwardCursor),
 }
 
 /// Those who wait for the disk, and what is remembered of the files.
 #[derive(Debug, Default)]
-pub(crate) struct Pages {
-    waiting: BTreeMap<Ticket, (Page, Part)>,
-    roots: BTreeMap<FileName, Root>,
+pub(crate) struct PageReads {
+    waiting: BTreeMap<Ticket, (PageRead, FilePart)>,
+    roots: BTreeMap<FileName, IndexRoot>,
     roots_bytes: usize,
-    marks: Marks,
+    hints: PositionHints,
 }
 
-impl Pages {
+impl PageReads {
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
     /// Those who wait, given up.
-    pub(crate) fn drain(&mut self) -> impl Iterator<Item = Token> + use<> {
+    pub(crate) fn drain(&mut self) -> impl Iterator<Item = RequestToken> + use<> {
         mem::take(&mut self.waiting).into_values().map(|(page, _)| page.token)
     }
 
     /// Some of the records of a keyspace are gone.
-    pub(crate) fn forget(&mut self, keyspace: KeyspaceId) {
-        self.marks.forget(keyspace);
+    pub(crate) fn invalidate(&mut self, keyspace: KeyspaceId) {
+        self.hints.invalidate(keyspace);
     }
 
-    fn on_leaf(&mut self, page: &mut Page, leaf: &Leaf) -> Result<(), Missing> {
-        if let Some(position) = page.search(&mut self.marks)?.on_leaf(leaf)? {
-            page.wanted = position;
+    fn on_leaf(&mut self, page: &mut PageRead, leaf: &IndexLeaf) -> Result<(), RecordReadError> {
+        if let Some(position) = page.search(&mut self.hints)?.on_leaf(leaf)? {
+            page.next = position;
         }
         Ok(())
     }
 
-    fn remember(&mut self, file: FileName, root: Root) {
+    fn cache_root(&mut self, file: FileName, root: IndexRoot) {
         if self.roots_bytes > ROOTS_BYTES_MAX {
             self.roots.clear();
             self.roots_bytes = 0;
@@ -99,88 +99,97 @@ impl Pages {
     }
 }
 
-impl Page {
+impl PageRead {
     /// Takes the wanted record, and wants the next.
-    fn take(&mut self, record: Arc<StoredRecord>) {
+    fn push(&mut self, record: Arc<StoredRecord>) {
         let len = record.stream.len() + record.record.body.len();
-        self.room = self.room.saturating_sub(len.max(1));
-        self.wanted = match &mut self.way {
+        self.remaining_bytes = self.remaining_bytes.saturating_sub(len.max(1));
+        self.next = match &mut self.direction {
             // What was before is gone.
-            Way::Back if record.prev_position < self.oldest => Position::ZERO,
-            Way::Back => record.prev_position,
-            Way::On => record.position.next(),
-            Way::Stream(course) => course.pass(record.revision),
+            ReadDirection::StreamBackward if record.prev_position < self.oldest => Position::ZERO,
+            ReadDirection::StreamBackward => record.prev_position,
+            ReadDirection::KeyspaceForward => record.position.next(),
+            ReadDirection::StreamForward(cursor) => cursor.advance(record.revision),
         };
-        self.found.push(record);
+        self.records.push(record);
     }
 
     /// Whether nothing more is to come, of records up to `last`.
     fn is_done(&self, last: Position) -> bool {
-        match &self.way {
-            Way::Back => self.wanted == Position::ZERO,
-            Way::On => self.wanted > last,
-            Way::Stream(course) => course.is_done(),
+        match &self.direction {
+            ReadDirection::StreamBackward => self.next == Position::ZERO,
+            ReadDirection::KeyspaceForward => self.next > last,
+            ReadDirection::StreamForward(cursor) => cursor.is_done(),
         }
     }
 
-    fn search<'a>(&'a mut self, marks: &'a mut Marks) -> Result<Search<'a>, Missing> {
-        let Way::Stream(course) = &mut self.way else { return Err(Missing::Lost) };
-        Ok(Search { course, marks, keyspace: self.keyspace, oldest: self.oldest })
+    fn search<'a>(
+        &'a mut self,
+        hints: &'a mut PositionHints,
+    ) -> Result<StreamSearch<'a>, RecordReadError> {
+        let ReadDirection::StreamForward(cursor) = &mut self.direction else {
+            return Err(RecordReadError::Unreadable);
+        };
+        Ok(StreamSearch { cursor, hints, keyspace: self.keyspace, oldest: self.oldest })
     }
 
-    fn answer(self) -> Answer {
-        let next = match &self.way {
-            Way::Back => self.wanted,
-            Way::On => Position::new(self.wanted.get() - 1),
-            Way::Stream(course) if course.is_done() => course.seen,
-            Way::Stream(_) => self.found.last().map(|record| record.position).unwrap_or_default(),
+    fn into_response(self) -> MachineResponse {
+        let next = match &self.direction {
+            ReadDirection::StreamBackward => self.next,
+            ReadDirection::KeyspaceForward => Position::new(self.next.get() - 1),
+            ReadDirection::StreamForward(cursor) if cursor.is_done() => cursor.keyspace_end,
+            ReadDirection::StreamForward(_) => {
+                self.records.last().map(|record| record.position).unwrap_or_default()
+            }
         };
-        Answer::Records { records: self.found, next, revision: self.revision }
+        MachineResponse::Records { records: self.records, next, revision: self.revision }
     }
 }
 
 /// Reads pages of records for clients.
 pub(crate) struct PageReader<'a, M> {
-    pub(crate) pages: &'a mut Pages,
+    pub(crate) pages: &'a mut PageReads,
     pub(crate) keyspaces: &'a Keyspaces,
-    pub(crate) records: &'a Records,
+    pub(crate) records: &'a RecordStore,
     /// Is told of each file in which a record could not be read.
-    pub(crate) doubts: &'a mut Doubts,
-    pub(crate) out: &'a mut Outbox<M>,
+    pub(crate) suspects: &'a mut SuspectFiles,
+    pub(crate) out: &'a mut MachineOutbox<M>,
 }
 
 impl<M> PageReader<'_, M> {
     pub(crate) fn on_read_records(
         &mut self,
-        token: Token,
+        token: RequestToken,
         keyspace: KeyspaceId,
-        pick: &RecordSelector,
+        selector: &RecordSelector,
         bytes_max: usize,
     ) {
-        match self.page(token, keyspace, pick, bytes_max.clamp(1, PAGE_MAX)) {
-            Ok(page) => self.read_on_records(page),
-            Err(error) => self.out.reply(token, Err(Error::Refused(error))),
+        match self.start_read(token, keyspace, selector, bytes_max.clamp(1, PAGE_MAX)) {
+            Ok(page) => self.continue_read(page),
+            Err(error) => self.out.reply(token, Err(Error::Rejected(error))),
         }
     }
 
     /// Where somebody begins to read, and how it goes on.
-    fn page(
+    fn start_read(
         &self,
-        token: Token,
+        token: RequestToken,
         keyspace: KeyspaceId,
-        pick: &RecordSelector,
-        room: usize,
-    ) -> Result<Page, Refusal> {
+        selector: &RecordSelector,
+        remaining_bytes: usize,
+    ) -> Result<PageRead, Refusal> {
         let newest = self.keyspaces.position(keyspace)?;
         let oldest = self.keyspaces.oldest_record(keyspace)?;
         let mut revision = Revision::ZERO;
-        let (way, wanted) = match pick {
+        let (direction, position) = match selector {
             // Whoever begins at the beginning gets what is there.
-            RecordSelector::After(Position::ZERO) => (Way::On, oldest.max(Position::new(1))),
+            RecordSelector::After(Position::ZERO) => {
+                (ReadDirection::KeyspaceForward, oldest.max(Position::new(1)))
+            }
             RecordSelector::After(after) if after.next() < oldest => {
                 return Err(Refusal::RecordsDropped { oldest });
             }
-            RecordSelector::After(after) => (Way::On, after.next()),
+            RecordSelector::After(after) => (ReadDirection::KeyspaceForward, after.next()),
             RecordSelector::BackwardFrom(from) if *from > Position::ZERO && *from < oldest => {
                 return Err(Refusal::RecordsDropped { oldest });
             }
@@ -188,13 +197,13 @@ impl<M> PageReader<'_, M> {
                 return Err(Refusal::FuturePosition { requested: *from, newest });
             }
             RecordSelector::BackwardFrom(from) => {
-                let is_there = self.records.next_from(keyspace, *from) == Some(*from);
-                (Way::Back, if is_there { *from } else { Position::ZERO })
+                let exists = self.records.next_from(keyspace, *from) == Some(*from);
+                (ReadDirection::StreamBackward, if exists { *from } else { Position::ZERO })
             }
             RecordSelector::Last(stream) => {
                 let last;
                 (revision, last) = self.keyspaces.stream(keyspace, stream)?;
-                (Way::Back, last)
+                (ReadDirection::StreamBackward, last)
             }
             RecordSelector::Stream { stream, after } => {
                 let end = self.keyspaces.stream(keyspace, stream)?;
@@ -207,71 +216,87 @@ impl<M> PageReader<'_, M> {
                     }
                     _ => *after,
                 };
-                (Way::Stream(Course::new(stream, after, end, newest)), Position::ZERO)
+                (
+                    ReadDirection::StreamForward(ForwardCursor::new(stream, after, end, newest)),
+                    Position::ZERO,
+                )
             }
         };
-        Ok(Page { token, keyspace, way, wanted, oldest, revision, found: Vec::new(), room })
+        Ok(PageRead {
+            token,
+            keyspace,
+            direction,
+            next: position,
+            oldest,
+            revision,
+            records: Vec::new(),
+            remaining_bytes,
+        })
     }
 
-    fn read_on_records(&mut self, mut page: Page) {
+    fn continue_read(&mut self, mut page: PageRead) {
         let last = match self.keyspaces.position(page.keyspace) {
             Ok(last) => last,
-            Err(error) => return self.out.reply(page.token, Err(Error::Refused(error))),
+            Err(error) => return self.out.reply(page.token, Err(Error::Rejected(error))),
         };
-        while page.room > 0 && !page.is_done(last) {
-            if let Way::Stream(_) = page.way
-                && page.wanted == Position::ZERO
+        while page.remaining_bytes > 0 && !page.is_done(last) {
+            if let ReadDirection::StreamForward(_) = page.direction
+                && page.next == Position::ZERO
             {
-                let search = page.search(&mut self.pages.marks);
+                let search = page.search(&mut self.pages.hints);
                 match search.and_then(|search| search.find_next(self.records, &self.pages.roots)) {
-                    Ok(Lead::Found(position)) => page.wanted = position,
-                    Ok(Lead::Read(part)) => return self.read_part(page, part),
-                    Err(missing) => return self.miss(&page, &missing),
+                    Ok(SearchStep::Found(position)) => page.next = position,
+                    Ok(SearchStep::Read(part)) => return self.read_part(page, part),
+                    Err(cause) => return self.fail_read(&page, &cause),
                 }
             }
-            match self.records.recent(page.keyspace, page.wanted) {
-                Some(record) => page.take(Arc::clone(record)),
+            match self.records.recent(page.keyspace, page.next) {
+                Some(record) => page.push(Arc::clone(record)),
                 // Whoever reads on has enough for now.
-                None if matches!(page.way, Way::On) && !page.found.is_empty() => break,
+                None if matches!(page.direction, ReadDirection::KeyspaceForward)
+                    && !page.records.is_empty() =>
+                {
+                    break;
+                }
                 None => {
-                    if let Way::On = page.way {
+                    if let ReadDirection::KeyspaceForward = page.direction {
                         // Positions may have been left out.
-                        let next = self.records.next_from(page.keyspace, page.wanted);
+                        let next = self.records.next_from(page.keyspace, page.next);
                         let next = next.unwrap_or(last.next());
-                        if next != mem::replace(&mut page.wanted, next) {
+                        if next != mem::replace(&mut page.next, next) {
                             continue;
                         }
                     }
-                    return match self.part_with(&page) {
+                    return match self.plan_disk_read(&page) {
                         Ok(part) => self.read_part(page, part),
-                        Err(missing) => self.miss(&page, &missing),
+                        Err(cause) => self.fail_read(&page, &cause),
                     };
                 }
             }
         }
-        self.out.reply(page.token, Ok(page.answer()));
+        self.out.reply(page.token, Ok(page.into_response()));
     }
 
     /// Where the wanted record is on disk, or what says so.
-    fn part_with(&self, page: &Page) -> Result<Part, Missing> {
-        let file = self.records.file_with(page.keyspace, page.wanted)?;
-        let (offset, end) = match self.records.contents_of(file) {
-            Some(contents) => contents.place(file.first, page.wanted),
+    fn plan_disk_read(&self, page: &PageRead) -> Result<FilePart, RecordReadError> {
+        let file = self.records.file_containing(page.keyspace, page.next)?;
+        let (offset, end) = match self.records.memory_index(file) {
+            Some(index) => index.locate(file.first, page.next),
             None => match self.pages.roots.get(&file.name()) {
-                Some(root) => root.place(file.first, page.wanted),
+                Some(root) => root.locate(file.first, page.next),
                 None => return Ok(file.root()),
             },
         };
         // What follows in the keyspace is wanted as well, or else only its neighbours come along.
-        let end = end.filter(|_| !matches!(page.way, Way::On));
-        let len = end.map_or(PART, |end| end.saturating_sub(offset));
-        Ok(Part { file: file.name(), offset, len, what: What::Records })
+        let end = end.filter(|_| !matches!(page.direction, ReadDirection::KeyspaceForward));
+        let len = end.map_or(READ_CHUNK_BYTES, |end| end.saturating_sub(offset));
+        Ok(FilePart { file: file.name(), offset, len, kind: FilePartKind::Records })
     }
 
-    fn read_part(&mut self, page: Page, part: Part) {
-        let left = self.records.written(part.file).saturating_sub(part.offset);
-        let Some(len) = usize::try_from(part.len.min(left)).ok().filter(|len| *len > 0) else {
-            return self.miss(&page, &Missing::Lost);
+    fn read_part(&mut self, page: PageRead, part: FilePart) {
+        let available = self.records.readable_len(part.file).saturating_sub(part.offset);
+        let Some(len) = usize::try_from(part.len.min(available)).ok().filter(|len| *len > 0) else {
+            return self.fail_read(&page, &RecordReadError::Unreadable);
         };
         let ticket = self.out.read_disk(part.file, part.offset, len);
         self.pages.waiting.insert(ticket, (page, part));
@@ -280,93 +305,97 @@ impl<M> PageReader<'_, M> {
     /// An answer that nobody waits for is ignored.
     pub(crate) fn on_records_read(&mut self, ticket: Ticket, bytes: Option<Bytes>) {
         let Some((mut page, part)) = self.pages.waiting.remove(&ticket) else { return };
-        let Some(bytes) = bytes else { return self.miss(&page, &Missing::Lost) };
+        let Some(bytes) = bytes else { return self.fail_read(&page, &RecordReadError::Unreadable) };
         mark!(ReplicaRecordsRead);
-        let read = match part.what {
-            What::Records => return self.on_part(page, part, &bytes),
-            What::Leaf => {
-                let leaf: Option<Leaf> = read_frame(part, &bytes);
-                leaf.ok_or(Missing::Lost).and_then(|leaf| self.pages.on_leaf(&mut page, &leaf))
+        let read = match part.kind {
+            FilePartKind::Records => return self.on_part(page, part, &bytes),
+            FilePartKind::Leaf => {
+                let leaf: Option<IndexLeaf> = read_frame(part, &bytes);
+                leaf.ok_or(RecordReadError::Unreadable)
+                    .and_then(|leaf| self.pages.on_leaf(&mut page, &leaf))
             }
-            What::Root => {
+            FilePartKind::Root => {
                 let root = read_frame(part, &bytes);
-                root.map(|root| self.pages.remember(part.file, root)).ok_or(Missing::Lost)
+                root.map(|root| self.pages.cache_root(part.file, root))
+                    .ok_or(RecordReadError::Unreadable)
             }
         };
         match read {
-            Ok(()) => self.read_on_records(page),
-            Err(missing) => self.miss(&page, &missing),
+            Ok(()) => self.continue_read(page),
+            Err(cause) => self.fail_read(&page, &cause),
         }
     }
 
     /// Tells somebody why there is no reading on.
-    fn miss(&mut self, page: &Page, missing: &Missing) {
+    fn fail_read(&mut self, page: &PageRead, cause: &RecordReadError) {
         let oldest = self.keyspaces.oldest_record(page.keyspace).unwrap_or_default();
-        if let Missing::Lost = missing
-            && let Ok(file) = self.records.file_with(page.keyspace, page.wanted)
+        if let RecordReadError::Unreadable = cause
+            && let Ok(file) = self.records.file_containing(page.keyspace, page.next)
         {
-            self.doubts.doubt([file.key()]);
+            self.suspects.add([file.key()]);
         }
-        let error = match missing {
+        let error = match cause {
             // Its file went while it was looked for.
-            Missing::Lost if oldest == page.oldest => {
+            RecordReadError::Unreadable if oldest == page.oldest => {
                 // Nothing says when the disk can read it again, or whether another member can.
                 let reason = "a record can't be read from this member's disk".into();
                 Error::Unknown { reason }
             }
-            Missing::Gone | Missing::Lost => Error::Refused(Refusal::RecordsDropped { oldest }),
+            RecordReadError::Dropped | RecordReadError::Unreadable => {
+                Error::Rejected(Refusal::RecordsDropped { oldest })
+            }
         };
         self.out.reply(page.token, Err(error));
     }
 
-    fn on_part(&mut self, mut page: Page, part: Part, bytes: &[u8]) {
+    fn on_part(&mut self, mut page: PageRead, part: FilePart, bytes: &[u8]) {
         let FileName::Records { keyspace, first } = part.file else { return };
         let stream = FrameStream::records(keyspace, first);
-        let (mut at, mut there) = (0, Vec::new());
-        while let Some(len) = claimed_len(&bytes[at..])
-            && let Some(frame) = bytes[at..].get(..len)
+        let (mut consumed, mut payloads) = (0, Vec::new());
+        while let Some(len) = claimed_len(&bytes[consumed..])
+            && let Some(frame) = bytes[consumed..].get(..len)
         {
-            let Ok(frame) = stream.decode(frame, part.offset + at as u64) else {
-                return self.miss(&page, &Missing::Lost);
+            let Ok(frame) = stream.decode(frame, part.offset + consumed as u64) else {
+                return self.fail_read(&page, &RecordReadError::Unreadable);
             };
-            at += len;
+            consumed += len;
             // Behind the records there is their index.
             if frame.head.kind == FrameKind::Record {
-                there.push(frame.payload);
+                payloads.push(frame.payload);
             }
         }
-        if at == 0 {
+        if consumed == 0 {
             // A record that is longer than a part.
             let claimed = claimed_len(bytes).map_or(0, |len| len as u64);
             let len = if claimed > bytes.len() as u64 { claimed } else { 0 };
-            return self.read_part(page, Part { len, ..part });
+            return self.read_part(page, FilePart { len, ..part });
         }
-        let begin = there.first().and_then(|bytes| StoredRecordHeader::decode(bytes).ok());
-        let begin = begin.map(|head| head.position);
+        let start = payloads.first().and_then(|bytes| StoredRecordHeader::decode(bytes).ok());
+        let start = start.map(|head| head.position);
         // A file has its records without a gap.
-        let find = |wanted: Position| {
-            let nth = wanted.get().checked_sub(begin?.get())?;
-            there.get(usize::try_from(nth).ok()?)
+        let find = |position: Position| {
+            let index = position.get().checked_sub(start?.get())?;
+            payloads.get(usize::try_from(index).ok()?)
         };
-        let is_found = find(page.wanted).is_some();
-        while page.room > 0
-            && let Some(bytes) = find(page.wanted)
+        let is_found = find(page.next).is_some();
+        while page.remaining_bytes > 0
+            && let Some(bytes) = find(page.next)
         {
             match StoredRecord::decode(keyspace, bytes) {
-                Ok(record) if record.position == page.wanted => page.take(Arc::new(record)),
-                _ => return self.miss(&page, &Missing::Lost),
+                Ok(record) if record.position == page.next => page.push(Arc::new(record)),
+                _ => return self.fail_read(&page, &RecordReadError::Unreadable),
             }
         }
-        let offset = part.offset + at as u64;
+        let offset = part.offset + consumed as u64;
         match is_found {
-            true => self.read_on_records(page),
-            false => self.read_part(page, Part { offset, len: PART, ..part }),
+            true => self.continue_read(page),
+            false => self.read_part(page, FilePart { offset, len: READ_CHUNK_BYTES, ..part }),
         }
     }
 }
 
 /// A frame of a file's index.
-fn read_frame<T: Decode>(part: Part, bytes: &[u8]) -> Option<T> {
+fn read_frame<T: Decode>(part: FilePart, bytes: &[u8]) -> Option<T> {
     let FileName::Records { keyspace, first } = part.file else { return None };
     let frame = FrameStream::records(keyspace, first).decode(bytes, part.offset).ok()?;
     decode_all(frame.payload).ok()

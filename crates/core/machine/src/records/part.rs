@@ -4,16 +4,16 @@ use synod_wal::FileName;
 
 /// A part of a file to be read.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Part {
+pub(super) struct FilePart {
     pub(super) file: FileName,
     pub(super) offset: u64,
     /// About how many bytes.
     pub(super) len: u64,
-    pub(super) what: What,
+    pub(super) kind: FilePartKind,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum What {
+pub(super) enum FilePartKind {
     Leaf,
     Records,
     Root,
@@ -21,9 +21,9 @@ pub(super) enum What {
 
 /// Why a record can't be read.
 #[derive(Debug)]
-pub(super) enum Missing {
+pub(super) enum RecordReadError {
     /// It is kept no longer.
-    Gone,
+    Dropped,
     /// It is not where it has to be.
-    Lost,
+    Unreadable,
 }

@@ -14,16 +14,16 @@ const BYTES_MAX: usize = 4 << 20;
 const OVERHEAD: usize = 256;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tail {
+pub(super) struct RecordTail {
     /// Without gap, each with its place on disk.
     records: VecDeque<(Arc<StoredRecord>, (FileName, u64))>,
     bytes: usize,
 }
 
-impl Tail {
-    pub(super) fn push(&mut self, record: Arc<StoredRecord>, at: (FileName, u64)) {
+impl RecordTail {
+    pub(super) fn push(&mut self, record: Arc<StoredRecord>, location: (FileName, u64)) {
         self.bytes += size(&record);
-        self.records.push_back((record, at));
+        self.records.push_back((record, location));
     }
 
     /// All up to `written` are on disk.
@@ -40,14 +40,14 @@ impl Tail {
     /// The record at a position, if it is here.
     pub(super) fn get(&self, position: Position) -> Option<&Arc<StoredRecord>> {
         let (first, _) = self.records.front()?;
-        let nth = position.get().checked_sub(first.position.get())?;
-        let (record, _) = self.records.get(usize::try_from(nth).ok()?)?;
+        let index = position.get().checked_sub(first.position.get())?;
+        let (record, _) = self.records.get(usize::try_from(index).ok()?)?;
         Some(record)
     }
 
     /// Where the first record that is here begins on disk. All before it is written.
-    pub(super) fn begins_at(&self) -> Option<(FileName, u64)> {
-        self.records.front().map(|(_, at)| *at)
+    pub(super) fn start_location(&self) -> Option<(FileName, u64)> {
+        self.records.front().map(|(_, location)| *location)
     }
 }
 

@@ -15,7 +15,10 @@ use synod_keyspace::{
 use synod_raft::{Membership, MembershipChange, Message};
 use synod_wal::{DiskOp, FileName};
 
-use crate::{Consistency, Failure, Fresh, Identity, Input, Lane, Options, Output, Token, WatchId};
+use crate::{
+    BootstrapConfig, DiskJobFailure, DiskLane, Input, Options, Output, ReadConsistency,
+    RequestToken, StoreIdentity, WatchId,
+};
 
 /// Appends an input: a tag, then its fields in order.
 pub(crate) fn encode_input(input: &Input, out: &mut Vec<u8>) {
@@ -58,7 +61,7 @@ pub(crate) fn encode_input(input: &Input, out: &mut Vec<u8>) {
             out.push(7);
             token.get().encode(out);
             request.encode(out);
-            (*consistency == Consistency::Linearizable).encode(out);
+            (*consistency == ReadConsistency::Linearizable).encode(out);
         }
         Input::Receive { from, message } => {
             out.push(8);
@@ -117,10 +120,10 @@ pub(crate) fn encode_input(input: &Input, out: &mut Vec<u8>) {
                 }
             }
             (*bytes_max as u64).encode(out);
-            (*consistency == Consistency::Linearizable).encode(out);
+            (*consistency == ReadConsistency::Linearizable).encode(out);
         }
         Input::SnapshotFailed { ticket, failure } => {
-            let Failure { file, is_full, reason } = failure;
+            let DiskJobFailure { file, is_full, reason } = failure;
             out.push(17);
             ticket.encode(out);
             file.map(|file| file.to_string()).encode(out);
@@ -176,7 +179,7 @@ pub(crate) fn decode_input(input: &mut Reader<'_>) -> Result<Input, DecodeError>
         16 => Input::LeaseList { token: token(input)? },
         17 => Input::SnapshotFailed {
             ticket: Ticket::decode(input)?,
-            failure: Failure {
+            failure: DiskJobFailure {
                 file: file(input)?,
                 is_full: bool::decode(input)?,
                 reason: String::decode(input)?,
@@ -203,13 +206,13 @@ pub(crate) fn decode_input(input: &mut Reader<'_>) -> Result<Input, DecodeError>
     })
 }
 
-fn consistency(input: &mut Reader<'_>) -> Result<Consistency, DecodeError> {
+fn consistency(input: &mut Reader<'_>) -> Result<ReadConsistency, DecodeError> {
     let is_linearizable = bool::decode(input)?;
-    Ok(if is_linearizable { Consistency::Linearizable } else { Consistency::Serializable })
+    Ok(if is_linearizable { ReadConsistency::Linearizable } else { ReadConsistency::Serializable })
 }
 
-fn token(input: &mut Reader<'_>) -> Result<Token, DecodeError> {
-    u64::decode(input).map(Token::new)
+fn token(input: &mut Reader<'_>) -> Result<RequestToken, DecodeError> {
+    u64::decode(input).map(RequestToken::new)
 }
 
 fn file(input: &mut Reader<'_>) -> Result<Option<FileName>, DecodeError> {
@@ -223,18 +226,18 @@ fn watch(input: &mut Reader<'_>) -> Result<WatchId, DecodeError> {
     u64::decode(input).map(WatchId::new)
 }
 
-fn lane_tag(lane: Lane) -> u8 {
+fn lane_tag(lane: DiskLane) -> u8 {
     match lane {
-        Lane::Log => 0,
-        Lane::Snapshot => 1,
+        DiskLane::Log => 0,
+        DiskLane::Snapshot => 1,
     }
 }
 
-fn lane(input: &mut Reader<'_>) -> Result<Lane, DecodeError> {
+fn lane(input: &mut Reader<'_>) -> Result<DiskLane, DecodeError> {
     let at = input.clone();
     match u8::decode(input)? {
-        0 => Ok(Lane::Log),
-        1 => Ok(Lane::Snapshot),
+        0 => Ok(DiskLane::Log),
+        1 => Ok(DiskLane::Snapshot),
         _ => Err(at.error("a lane (0 or 1)")),
     }
 }
@@ -271,16 +274,16 @@ fn decode_change(input: &mut Reader<'_>) -> Result<MembershipChange, DecodeError
     })
 }
 
-pub(crate) fn encode_fresh(fresh: &Fresh, out: &mut Vec<u8>) {
+pub(crate) fn encode_fresh(fresh: &BootstrapConfig, out: &mut Vec<u8>) {
     fresh.identity.cluster.encode(out);
     fresh.identity.member.encode(out);
     fresh.membership.encode(out);
 }
 
-pub(crate) fn decode_fresh(input: &mut Reader<'_>) -> Result<Fresh, DecodeError> {
+pub(crate) fn decode_fresh(input: &mut Reader<'_>) -> Result<BootstrapConfig, DecodeError> {
     let (cluster, member) = (ClusterId::decode(input)?, MemberId::decode(input)?);
     let membership = Membership::decode(input)?;
-    Ok(Fresh { identity: Identity { cluster, member }, membership })
+    Ok(BootstrapConfig { identity: StoreIdentity { cluster, member }, membership })
 }
 
 pub(crate) fn encode_options(options: &Options, out: &mut Vec<u8>) {
@@ -417,7 +420,7 @@ pub(crate) fn fold_outputs(outputs: &[Output]) -> u64 {
                 offset.encode(&mut bytes);
                 (*len as u64).encode(&mut bytes);
             }
-            Output::Extended { keyspace, last } => {
+            Output::RecordsAppended { keyspace, last } => {
                 bytes.push(9);
                 keyspace.encode(&mut bytes);
                 last.encode(&mut bytes);
@@ -480,12 +483,12 @@ mod tests {
             encode_input(input, &mut out);
             assert_eq!(out, bytes);
         };
-        let done = Input::DiskDone { lane: Lane::Snapshot, ticket: Ticket::new(5) };
+        let done = Input::DiskDone { lane: DiskLane::Snapshot, ticket: Ticket::new(5) };
         golden(&done, &[1, 1, 5, 0, 0, 0, 0, 0, 0, 0]);
         golden(&Input::Timeout, &[10]);
         let credit = Input::WatchCredit { watch: WatchId::new(2), batches: 3 };
         golden(&credit, &[13, 2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0]);
-        let transfer = Input::TransferLeadership { token: Token::new(1), to: None };
+        let transfer = Input::TransferLeadership { token: RequestToken::new(1), to: None };
         golden(&transfer, &[11, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
     }
 

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use synod_base::{Decode, DecodeError, Encode, Reader};
 use synod_wal::FileName;
 
-use crate::{Image, ReadError};
+use crate::{DirectoryImage, ImageReadError};
 
 /// Files are looked at in parts of this size; parts that hold nothing but zeros are left out, as
 /// preallocated segments have many.
@@ -32,7 +32,7 @@ struct RecordedFile {
 
 impl RecordedImage {
     /// A copy of `image`, unless it is larger than `bytes_max` or can't be read.
-    pub(crate) fn capture(image: &impl Image, bytes_max: usize) -> Option<Self> {
+    pub(crate) fn capture(image: &impl DirectoryImage, bytes_max: usize) -> Option<Self> {
         let mut left = bytes_max;
         let files = image.files().into_iter();
         let files = files.map(|name| RecordedFile::capture(image, name, &mut left));
@@ -45,7 +45,7 @@ impl RecordedImage {
 }
 
 impl RecordedFile {
-    fn capture(image: &impl Image, name: FileName, left: &mut usize) -> Option<Self> {
+    fn capture(image: &impl DirectoryImage, name: FileName, left: &mut usize) -> Option<Self> {
         let mut file = Self { name, len: 0, parts: Vec::new() };
         loop {
             let part = image.read(name, file.len, PART).ok()?;
@@ -80,14 +80,15 @@ impl RecordedFile {
     }
 }
 
-impl Image for RecordedImage {
+impl DirectoryImage for RecordedImage {
     fn files(&self) -> Vec<FileName> {
         self.files.iter().map(|file| file.name).collect()
     }
 
-    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError> {
+    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError> {
         let found = self.files.iter().find(|recorded| recorded.name == file);
-        let missing = || ReadError { file, reason: "it was not there".into(), is_damage: false };
+        let missing =
+            || ImageReadError { file, reason: "it was not there".into(), is_corruption: false };
         Ok(found.ok_or_else(missing)?.read(offset, len))
     }
 

@@ -11,7 +11,7 @@ use synod_keyspace::{Command, CommandRequest, Op, Put, RequestLimits, RequestOri
 use crate::flight::codec::{encode_input, fold_outputs};
 use crate::flight::image::RecordedImage;
 use crate::flight::recording::{MAGIC, Opening, VERSION};
-use crate::{Fresh, Image, Input, Options, Output, Replica, Token};
+use crate::{BootstrapConfig, DirectoryImage, Input, Options, Output, Replica, RequestToken};
 
 /// Bytes that a step's queue entry takes beside its inputs.
 const STEP_OVERHEAD: usize = 64;
@@ -43,15 +43,15 @@ impl FlightRecorder {
         bytes_max: usize,
         now: Time,
         options: &Options,
-        fresh: &Fresh,
+        fresh: &BootstrapConfig,
         seed: u64,
-        image: &impl Image,
+        image: &impl DirectoryImage,
     ) -> Self {
         let image = RecordedImage::capture(image, bytes_max);
         let opening = Opening { now, options: *options, fresh: fresh.clone(), seed, image };
         Self {
             bytes_max,
-            limits: synod_machine::Options::from(options).keyspaces().limits,
+            limits: synod_machine::MachineOptions::from(options).keyspaces().limits,
             opening: encode_to_vec(&opening),
             lacking: Vec::new(),
             steps: VecDeque::new(),
@@ -124,7 +124,7 @@ impl FlightRecorder {
 }
 
 /// A proposal that is refused before anyone looks at the state: its key is empty.
-fn refusable(token: Token) -> Input {
+fn refusable(token: RequestToken) -> Input {
     let put = Put::new(KeyspaceId::new(1), "", "");
     let command = Command::Txn(Txn::new(alloc::vec![Op::Put(put)]));
     Input::Propose {

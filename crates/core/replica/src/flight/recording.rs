@@ -10,7 +10,7 @@ use crate::flight::codec::{
     decode_fresh, decode_input, decode_options, encode_fresh, encode_options, fold_outputs,
 };
 use crate::flight::image::RecordedImage;
-use crate::{Fresh, Input, OpenError, Options, Output, Replica};
+use crate::{BootstrapConfig, Input, MachineOpenError, Options, Output, Replica};
 
 pub(crate) const MAGIC: [u8; 8] = *b"SYNODFLT";
 
@@ -22,7 +22,7 @@ pub(crate) const VERSION: u32 = 2;
 pub(crate) struct Opening {
     pub(crate) now: Time,
     pub(crate) options: Options,
-    pub(crate) fresh: Fresh,
+    pub(crate) fresh: BootstrapConfig,
     pub(crate) seed: u64,
     /// What was on the disk; `None` when it was too much.
     pub(crate) image: Option<RecordedImage>,
@@ -117,7 +117,7 @@ impl Recording {
 
     /// Whose recording it is, and what the member was opened with.
     #[must_use]
-    pub fn opened_with(&self) -> (&Fresh, &Options) {
+    pub fn opened_with(&self) -> (&BootstrapConfig, &Options) {
         (&self.opening.fresh, &self.opening.options)
     }
 
@@ -132,7 +132,7 @@ impl Recording {
     pub fn replay(
         &self,
         mut observe: impl FnMut(&Replica, &Step, &[Output]),
-    ) -> Result<Result<Replica, Divergence>, OpenError> {
+    ) -> Result<Result<Replica, Divergence>, MachineOpenError> {
         assert!(self.is_replayable(), "a part of it is missing");
         let Opening { now, options, fresh, seed, image } = &self.opening;
         let image = image.as_ref().expect("it is replayable");

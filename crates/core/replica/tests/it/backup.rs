@@ -5,7 +5,8 @@ use std::time::Duration;
 use synod_base::{ClusterId, Position};
 use synod_keyspace::{Command, Op, Put, RecordSelector, Txn};
 use synod_replica::{
-    Answer, Backup, BackupError, Consistency, Fresh, Identity, Image, Input, Membership, Options,
+    Backup, BackupError, BootstrapConfig, DirectoryImage, Input, MachineResponse, Membership,
+    Options, ReadConsistency, StoreIdentity,
 };
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
@@ -58,10 +59,10 @@ fn a_new_cluster_goes_on_from_the_backup() {
         let mut backup = read(&bytes).expect("whole");
         assert_eq!(backup.membership(), &Membership::new([member(1)]));
         backup.skip_revisions(1000);
-        let identity = Identity { cluster: ClusterId::new(0xc1), member: member(number) };
-        let fresh = Fresh { identity, membership: membership.clone() };
+        let identity = StoreIdentity { cluster: ClusterId::new(0xc1), member: member(number) };
+        let fresh = BootstrapConfig { identity, membership: membership.clone() };
         let mut disk = ModelDisk::new();
-        execute(&mut disk, backup.begin(&group(), fresh));
+        execute(&mut disk, backup.into_restore_ops(&group(), fresh));
         cluster.add_with_disk(member(number), &Membership::default(), disk);
     }
     let changed = cluster.apply(put("new")).changed;
@@ -91,12 +92,12 @@ fn a_new_cluster_goes_on_from_the_backup() {
 
 /// The positions of a page of records, and where the next begins.
 fn after(cluster: &mut Cluster, position: u64) -> (Vec<u64>, u64) {
-    let (token, keyspace, consistency) = (cluster.token(), SYNOD, Consistency::Linearizable);
+    let (token, keyspace, consistency) = (cluster.token(), SYNOD, ReadConsistency::Linearizable);
     let pick = RecordSelector::After(Position::new(position));
     let bytes_max = 1 << 20;
     cluster.give(member(7), Input::ReadRecords { token, keyspace, pick, bytes_max, consistency });
     match cluster.answer(token) {
-        Ok(Answer::Records { records, next, .. }) => {
+        Ok(MachineResponse::Records { records, next, .. }) => {
             (records.iter().map(|record| record.position.get()).collect(), next.get())
         }
         other => panic!("records answered with {other:?}"),

@@ -12,9 +12,9 @@ use synod_keyspace::{
 };
 use synod_raft::Role;
 use synod_replica::{
-    Answer, Consistency, DiskJob, Error, Fresh, Identity, Input, Lane, Membership,
-    MembershipChange, Message, OpenError, Options, Output, Outputs, Replica, Token, Warning,
-    WatchId,
+    BootstrapConfig, DiskJob, DiskLane, Error, Input, MachineOpenError, MachineResponse,
+    MachineWarning, Membership, MembershipChange, Message, Options, Output, Outputs,
+    ReadConsistency, Replica, RequestToken, StoreIdentity, WatchId,
 };
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
@@ -45,7 +45,7 @@ pub(crate) fn group() -> Options {
 #[derive(Debug)]
 pub(crate) struct Node {
     /// What it begins with, as long as its disk is empty.
-    fresh: Fresh,
+    fresh: BootstrapConfig,
     /// `None` while it is down.
     replica: Option<Replica>,
     pub(crate) disk: ModelDisk,
@@ -54,7 +54,7 @@ pub(crate) struct Node {
     held: Vec<(Ticket, MemberId, Message)>,
     inputs: Vec<Input>,
     pub(crate) halted: Option<String>,
-    pub(crate) warnings: Vec<Warning>,
+    pub(crate) warnings: Vec<MachineWarning>,
     /// Bytes that its disk has for snapshots and the log.
     pub(crate) room: usize,
 }
@@ -73,7 +73,7 @@ pub(crate) struct Cluster {
     pub(crate) without_snapshots: BTreeSet<MemberId>,
     /// These have stopped altogether, and do not notice. What is sent to them waits.
     pub(crate) paused: BTreeSet<MemberId>,
-    pub(crate) replies: BTreeMap<Token, Result<Answer, Error>>,
+    pub(crate) replies: BTreeMap<RequestToken, Result<MachineResponse, Error>>,
     /// The keys' revisions delivered to each watch, and how it ended.
     pub(crate) watched: BTreeMap<WatchId, Vec<u64>>,
     pub(crate) ended: BTreeMap<WatchId, Error>,
@@ -112,9 +112,9 @@ impl Cluster {
 
     /// The same, whose disk holds something already.
     pub(crate) fn add_with_disk(&mut self, id: MemberId, membership: &Membership, disk: ModelDisk) {
-        let identity = Identity { cluster: CLUSTER, member: id };
+        let identity = StoreIdentity { cluster: CLUSTER, member: id };
         let node = Node {
-            fresh: Fresh { identity, membership: membership.clone() },
+            fresh: BootstrapConfig { identity, membership: membership.clone() },
             replica: None,
             disk,
             jobs: VecDeque::new(),
@@ -134,7 +134,7 @@ impl Cluster {
     }
 
     /// Starts a member that is down.
-    pub(crate) fn start(&mut self, id: MemberId) -> Result<(), OpenError> {
+    pub(crate) fn start(&mut self, id: MemberId) -> Result<(), MachineOpenError> {
         self.opened += 1;
         let node = self.nodes.get_mut(&id).expect("known");
         let (fresh, image) = (node.fresh.clone(), DiskImage(&node.disk));
@@ -209,9 +209,9 @@ impl Cluster {
         self.leader().expect("someone leads")
     }
 
-    pub(crate) fn token(&mut self) -> Token {
+    pub(crate) fn token(&mut self) -> RequestToken {
         self.last_token += 1;
-        Token::new(self.last_token)
+        RequestToken::new(self.last_token)
     }
 
     /// Gives a member an input, to be taken in the next round.
@@ -219,7 +219,7 @@ impl Cluster {
         self.node(id).inputs.push(input);
     }
 
-    pub(crate) fn propose(&mut self, id: MemberId, command: Command) -> Token {
+    pub(crate) fn propose(&mut self, id: MemberId, command: Command) -> RequestToken {
         let token = self.token();
         let request = CommandRequest { origin: RequestOrigin::default(), time: self.now, command };
         self.give(id, Input::Propose { token, request });
@@ -227,7 +227,7 @@ impl Cluster {
     }
 
     /// Runs until the request is answered.
-    pub(crate) fn answer(&mut self, token: Token) -> Result<Answer, Error> {
+    pub(crate) fn answer(&mut self, token: RequestToken) -> Result<MachineResponse, Error> {
         self.run_until(|cluster| cluster.replies.contains_key(&token));
         self.replies.remove(&token).expect("it is there")
     }
@@ -237,7 +237,7 @@ impl Cluster {
         let leader = self.elect();
         let token = self.propose(leader, command);
         match self.answer(token) {
-            Ok(Answer::Applied(applied)) => applied,
+            Ok(MachineResponse::Applied(applied)) => applied,
             other => panic!("a proposal answered with {other:?}"),
         }
     }
@@ -246,26 +246,28 @@ impl Cluster {
         &mut self,
         id: MemberId,
         key: &str,
-        consistency: Consistency,
+        consistency: ReadConsistency,
     ) -> Result<Option<String>, Error> {
         let token = self.token();
         let request = RangeRequest::new(SYNOD, KeyRange::key(key));
         self.give(id, Input::Read { token, request, consistency });
         match self.answer(token)? {
-            Answer::Range(range) => Ok(range.kvs.first().map(|kv| kv.value.to_text_lossy())),
+            MachineResponse::Range(range) => {
+                Ok(range.kvs.first().map(|kv| kv.value.to_text_lossy()))
+            }
             other => panic!("a read answered with {other:?}"),
         }
     }
 
     pub(crate) fn value(&mut self, id: MemberId, key: &str) -> Option<String> {
-        self.ask_value(id, key, Consistency::Linearizable).expect("served")
+        self.ask_value(id, key, ReadConsistency::Linearizable).expect("served")
     }
 
     pub(crate) fn change(
         &mut self,
         id: MemberId,
         change: MembershipChange,
-    ) -> Result<Answer, Error> {
+    ) -> Result<MachineResponse, Error> {
         let token = self.token();
         self.give(id, Input::ChangeMembership { token, change });
         self.answer(token)
@@ -276,7 +278,7 @@ impl Cluster {
         let token = self.token();
         self.give(id, Input::Snapshot { token });
         match self.answer(token) {
-            Ok(Answer::Snapshot { index }) => index,
+            Ok(MachineResponse::Snapshot { index }) => index,
             other => panic!("a snapshot answered with {other:?}"),
         }
     }
@@ -365,7 +367,7 @@ impl Cluster {
     }
 
     /// Executes all of a member's disk jobs of one lane, whatever waits in the other.
-    pub(crate) fn finish_lane(&mut self, id: MemberId, lane: Lane) {
+    pub(crate) fn finish_lane(&mut self, id: MemberId, lane: DiskLane) {
         let jobs = std::mem::take(&mut self.node(id).jobs);
         let (these, others) = jobs.into_iter().partition(|job| job.lane == lane);
         self.node(id).jobs = these;
@@ -380,17 +382,17 @@ impl Cluster {
         }
         let is_for_log_only = self.without_snapshots.contains(&id);
         let node = self.node(id);
-        let next = node.jobs.iter().position(|job| job.lane == Lane::Log || !is_for_log_only);
+        let next = node.jobs.iter().position(|job| job.lane == DiskLane::Log || !is_for_log_only);
         let next = next.and_then(|next| node.jobs.remove(next));
         let Some(DiskJob { lane, ticket, ops }) = next else { return false };
         let room = node.room;
         if let Err(failure) = ops.iter().try_for_each(|op| execute(&mut node.disk, op, room)) {
-            assert_eq!(lane, Lane::Snapshot, "the log has room: {failure:?}");
+            assert_eq!(lane, DiskLane::Snapshot, "the log has room: {failure:?}");
             node.inputs.push(Input::SnapshotFailed { ticket, failure });
             return true;
         }
         node.inputs.push(Input::DiskDone { lane, ticket });
-        if lane == Lane::Log {
+        if lane == DiskLane::Log {
             let held = std::mem::take(&mut node.held);
             let (free, held) = held.into_iter().partition(|(after, _, _)| *after <= ticket);
             node.held = held;
@@ -411,7 +413,7 @@ impl Cluster {
                     let bytes = node.disk.read(file, offset, len).map(Bytes::from);
                     node.inputs.push(Input::DiskRead { ticket, bytes });
                 }
-                Output::Extended { .. } => {}
+                Output::RecordsAppended { .. } => {}
                 Output::Halt { reason } => self.node(id).halted = Some(reason),
                 Output::Reply { token, result } => {
                     let earlier = self.replies.insert(token, result);
@@ -456,7 +458,7 @@ impl Cluster {
     }
 
     /// Whether a lane of the member's disk has something to do.
-    pub(crate) fn has_lane_jobs(&self, id: MemberId, lane: Lane) -> bool {
+    pub(crate) fn has_lane_jobs(&self, id: MemberId, lane: DiskLane) -> bool {
         self.nodes[&id].jobs.iter().any(|job| job.lane == lane)
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use synod_base::{LeaseId, Revision};
 use synod_keyspace::{Command, DeleteRange, KeyRange, Op, Put, Txn};
-use synod_replica::{Answer, Error, Input, Lane, Options, Token};
+use synod_replica::{DiskLane, Error, Input, MachineResponse, Options, RequestToken};
 use synod_wal::{FileName, ModelDisk, Unwritten};
 
 use crate::world::{SYNOD, World, append, put, small, stored, without_snapshots};
@@ -32,13 +32,14 @@ impl Random {
 }
 
 /// Answers given before any crash: they must hold forever after.
-type Promises = BTreeMap<Token, Result<Answer, Error>>;
+type Promises = BTreeMap<RequestToken, Result<MachineResponse, Error>>;
 
 fn collect(world: &mut World, promises: &mut Promises) {
     for (token, result) in std::mem::take(&mut world.replies) {
         let is_promise = matches!(
             result,
-            Ok(Answer::Applied(_) | Answer::Snapshot { .. }) | Err(Error::Refused(_))
+            Ok(MachineResponse::Applied(_) | MachineResponse::Snapshot { .. })
+                | Err(Error::Rejected(_))
         );
         if is_promise {
             promises.insert(token, result);
@@ -56,15 +57,15 @@ fn check(world: &World, promises: &Promises) {
     assert_eq!(model.applied_index(), applied, "the replica has entries nobody proposed");
     assert_eq!(world.replica.keyspaces().digest(), model.digest(), "at entry {applied}");
     let report = &opened;
-    assert!(report.damaged.is_empty(), "a crash left a broken snapshot: {report:?}");
+    assert!(report.corrupt_snapshots.is_empty(), "a crash left a broken snapshot: {report:?}");
     assert_eq!(report.missing, None, "a snapshot that was durable is gone");
     for (token, promised) in promises {
-        if let Ok(Answer::Snapshot { index }) = promised {
+        if let Ok(MachineResponse::Snapshot { index }) = promised {
             assert!(report.snapshot >= *index, "the snapshot at {index} is gone");
             continue;
         }
         let kept = answers.get(&token.get()).unwrap_or_else(|| panic!("{token:?} is gone"));
-        let kept = kept.clone().map(Answer::Applied).map_err(Error::Refused);
+        let kept = kept.clone().map(MachineResponse::Applied).map_err(Error::Rejected);
         assert_eq!(&kept, promised, "{token:?} was promised");
     }
     let appended = answers.values().flatten().flat_map(|applied| applied.appended.clone());
@@ -109,8 +110,8 @@ fn act(world: &mut World, random: &mut Random) {
             let command = random_command(random, world);
             world.propose(command);
         }
-        6..12 => world.disk_step(Lane::Log),
-        12..19 => world.disk_step(Lane::Snapshot),
+        6..12 => world.disk_step(DiskLane::Log),
+        12..19 => world.disk_step(DiskLane::Snapshot),
         _ if random.coin() => {
             world.now = world.now + Duration::from_secs(random.below(4));
             world.step(Input::Timeout);
@@ -186,8 +187,8 @@ fn short_run(stop: usize) -> (World, Promises, bool) {
     let mut promises = Promises::new();
     let mut left = stop;
     let mut disk = |world: &mut World, promises: &mut Promises| {
-        while world.has_work(Lane::Log) || world.has_work(Lane::Snapshot) {
-            for lane in [Lane::Log, Lane::Snapshot] {
+        while world.has_work(DiskLane::Log) || world.has_work(DiskLane::Snapshot) {
+            for lane in [DiskLane::Log, DiskLane::Snapshot] {
                 if world.has_work(lane) {
                     if left == 0 {
                         return false;

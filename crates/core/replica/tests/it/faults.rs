@@ -1,6 +1,6 @@
 //! Broken disks and directories.
 
-use synod_replica::{Error, Fresh, Input, Membership, OpenError};
+use synod_replica::{BootstrapConfig, Error, Input, MachineOpenError, Membership};
 use synod_wal::{FileName, ModelDisk};
 
 use crate::world::{World, put, seconds, small, without_snapshots};
@@ -31,7 +31,7 @@ fn a_directory_of_another_format_is_refused() {
         disk.damage(FileName::Format, |bytes| bytes[8] = found);
         let error = World::open(small(), disk, seconds(2)).expect_err("another format");
         let found = found.into();
-        assert_eq!(error, OpenError::UnsupportedVersion { found, supported: 3 });
+        assert_eq!(error, MachineOpenError::UnsupportedVersion { found, supported: 3 });
         assert!(error.to_string().contains("the release that wrote it"), "{error}");
     }
 }
@@ -46,7 +46,7 @@ fn a_damaged_or_missing_format_file_is_named() {
     assert!(error.to_string().contains("synod.format"), "{error}");
     world.disk.lose(FileName::Format);
     let error = world.reopen().expect_err("missing");
-    assert!(matches!(error, OpenError::MissingFormat { .. }), "{error}");
+    assert!(matches!(error, MachineOpenError::MissingFormat { .. }), "{error}");
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn damage_in_the_log_is_reported_and_nothing_is_written() {
     let before: Vec<FileName> = world.disk.files();
     let disk = world.disk.clone();
     let error = world.reopen().expect_err("damaged");
-    assert!(matches!(error, OpenError::Log(_)), "{error}");
+    assert!(matches!(error, MachineOpenError::Log(_)), "{error}");
     assert_eq!(disk.files(), before);
 }
 
@@ -74,11 +74,11 @@ fn the_identity_stays_with_the_directory() {
     let world = World::new(small());
     let mut world = world;
     world.settle();
-    let identity = synod_replica::Identity {
+    let identity = synod_replica::StoreIdentity {
         cluster: synod_base::ClusterId::new(99),
         member: synod_base::MemberId::new(99),
     };
-    let stranger = Fresh { identity, membership: Membership::new([identity.member]) };
+    let stranger = BootstrapConfig { identity, membership: Membership::new([identity.member]) };
     let image = crate::world::DiskImage(&world.disk);
     let (replica, _) =
         synod_replica::Replica::open(seconds(3), small(), stranger, 7, &image).expect("intact");

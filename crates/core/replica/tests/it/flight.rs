@@ -11,8 +11,8 @@ use synod_keyspace::{
 };
 use synod_raft::{AppendOutcome, Body};
 use synod_replica::{
-    Consistency, Divergence, FlightRecorder, Input, Lane, MembershipChange, Message, Options,
-    Output, Recording, Replica, Token, WatchId,
+    DiskLane, Divergence, FlightRecorder, Input, MembershipChange, Message, Options, Output,
+    ReadConsistency, Recording, Replica, RequestToken, WatchId,
 };
 use synod_wal::{DiskOp, ModelDisk, Unwritten};
 
@@ -59,9 +59,9 @@ impl Flight {
         self.carry_out(outputs);
     }
 
-    fn token(&mut self) -> Token {
+    fn token(&mut self) -> RequestToken {
         self.last_token += 1;
-        Token::new(self.last_token)
+        RequestToken::new(self.last_token)
     }
 
     fn propose(&mut self, command: Command) -> Input {
@@ -80,7 +80,7 @@ impl Flight {
             let puts = (0..n % 4 + 1).map(|m| put(&format!("k{m}"), &n.to_string()));
             let mut inputs: Vec<Input> = puts.map(|command| self.propose(command)).collect();
             let request = RangeRequest::new(SYNOD, KeyRange::all());
-            let consistency = Consistency::Linearizable;
+            let consistency = ReadConsistency::Linearizable;
             inputs.push(Input::Read { token: self.token(), request, consistency });
             self.step(inputs);
         }
@@ -197,7 +197,7 @@ fn a_damaged_recording_is_refused() {
 
 /// One of each kind.
 fn inputs() -> Vec<Input> {
-    let (token, watch) = (Token::new(1), WatchId::new(2));
+    let (token, watch) = (RequestToken::new(1), WatchId::new(2));
     let member = MemberId::new(3);
     let lease = LeaseId::new(4);
     let changes = [
@@ -221,8 +221,8 @@ fn inputs() -> Vec<Input> {
     let mut inputs: Vec<Input> =
         changes.into_iter().map(|change| Input::ChangeMembership { token, change }).collect();
     inputs.extend([
-        Input::DiskDone { lane: Lane::Log, ticket: Ticket::new(10) },
-        Input::DiskDone { lane: Lane::Snapshot, ticket: Ticket::new(11) },
+        Input::DiskDone { lane: DiskLane::Log, ticket: Ticket::new(10) },
+        Input::DiskDone { lane: DiskLane::Snapshot, ticket: Ticket::new(11) },
         Input::DiskFailed { reason: "gone".into() },
         Input::DiskRead { ticket: Ticket::new(12), bytes: None },
         Input::DiskRead { ticket: Ticket::new(13), bytes: Some(Bytes::from("bytes")) },
@@ -231,28 +231,28 @@ fn inputs() -> Vec<Input> {
         Input::LeaseList { token },
         Input::LeaseStatus { token, lease },
         Input::Propose { token, request },
-        Input::Read { token, request: range.clone(), consistency: Consistency::Linearizable },
-        Input::Read { token, request: range, consistency: Consistency::Serializable },
+        Input::Read { token, request: range.clone(), consistency: ReadConsistency::Linearizable },
+        Input::Read { token, request: range, consistency: ReadConsistency::Serializable },
         Input::ReadRecords {
             token,
             keyspace: SYNOD,
             pick: RecordSelector::After(Position::new(18)),
             bytes_max: 19,
-            consistency: Consistency::Linearizable,
+            consistency: ReadConsistency::Linearizable,
         },
         Input::ReadRecords {
             token,
             keyspace: SYNOD,
             pick: RecordSelector::BackwardFrom(Position::new(20)),
             bytes_max: 21,
-            consistency: Consistency::Serializable,
+            consistency: ReadConsistency::Serializable,
         },
         Input::ReadRecords {
             token,
             keyspace: SYNOD,
             pick: RecordSelector::Last("stream".into()),
             bytes_max: 22,
-            consistency: Consistency::Serializable,
+            consistency: ReadConsistency::Serializable,
         },
         Input::Receive { from: member, message: Message { term: Term::new(14), body } },
         Input::Snapshot { token },

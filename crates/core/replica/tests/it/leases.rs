@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use synod_base::LeaseId;
 use synod_keyspace::{Command, Op, Put, Txn};
-use synod_replica::{Answer, Error, Input, LeaseStatus, Options};
+use synod_replica::{Error, Input, LeaseStatus, MachineResponse, Options};
 
 use crate::world::{SYNOD, World, seconds, small};
 
@@ -15,13 +15,13 @@ fn attached(world: &mut World, key: &str, lease: LeaseId) {
 
 fn ask(
     world: &mut World,
-    input: impl FnOnce(synod_replica::Token) -> Input,
+    input: impl FnOnce(synod_replica::RequestToken) -> Input,
 ) -> Result<LeaseStatus, Error> {
     let token = world.token();
     world.step(input(token));
     world.settle();
     match world.replies.remove(&token).expect("answered") {
-        Ok(Answer::Lease(status)) => Ok(status),
+        Ok(MachineResponse::Lease(status)) => Ok(status),
         Ok(other) => panic!("a lease answered with {other:?}"),
         Err(error) => Err(error),
     }
@@ -44,7 +44,7 @@ fn a_lease_that_is_not_renewed_takes_its_keys_along() {
     world.run_timeout();
     world.settle();
     assert_eq!(world.value("a"), None);
-    assert!(matches!(status(&mut world, lease), Err(Error::Refused(_))));
+    assert!(matches!(status(&mut world, lease), Err(Error::Rejected(_))));
     assert_eq!(world.replica.next_timeout(), None);
 }
 
@@ -71,7 +71,7 @@ fn a_lease_whose_end_is_on_its_way_cannot_be_renewed() {
     let mut world = World::new(small());
     let lease = world.grant(7, 10);
     world.run_timeout();
-    assert!(matches!(keep_alive(&mut world, lease), Err(Error::Refused(_))));
+    assert!(matches!(keep_alive(&mut world, lease), Err(Error::Rejected(_))));
 }
 
 #[test]

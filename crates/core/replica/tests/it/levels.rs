@@ -2,7 +2,7 @@
 
 use synod_base::Revision;
 use synod_keyspace::{Command, Error as Refusal};
-use synod_replica::{Answer, Error};
+use synod_replica::{Error, MachineResponse};
 
 use crate::cluster::{Cluster, group, member};
 use crate::world::{SYNOD, put};
@@ -14,8 +14,8 @@ fn newer() -> Command {
     Command::SkipRevisions { keyspace: SYNOD, past: PAST }
 }
 
-fn too_new(answer: &Result<Answer, Error>) -> bool {
-    matches!(answer, Err(Error::Refused(Refusal::FeatureLevel { needed: 2, level: 1 })))
+fn too_new(answer: &Result<MachineResponse, Error>) -> bool {
+    matches!(answer, Err(Error::Rejected(Refusal::FeatureLevel { needed: 2, level: 1 })))
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn a_member_that_has_not_heard_of_the_level_does_not_use_it() {
     cluster.heal();
     cluster.converge();
     let token = cluster.propose(late, newer());
-    assert!(matches!(cluster.answer(token), Ok(Answer::Applied(_))));
+    assert!(matches!(cluster.answer(token), Ok(MachineResponse::Applied(_))));
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn what_was_handed_to_a_lost_leader_is_still_allowed_under_the_next() {
     let other = cluster.up().into_iter().find(|id| *id != leader).expect("there are three");
     cluster.cut(leader);
     let token = cluster.propose(other, newer());
-    assert!(matches!(cluster.answer(token), Ok(Answer::Applied(_))));
+    assert!(matches!(cluster.answer(token), Ok(MachineResponse::Applied(_))));
     assert_ne!(cluster.elect(), leader);
     cluster.heal();
     cluster.converge();
@@ -89,7 +89,7 @@ fn members_of_two_releases_work_together_until_the_level_rises() {
         // What old members hand on, new leaders take, and the other way round.
         for id in cluster.up() {
             let token = cluster.propose(id, put("k", &format!("{id} in round {number}")));
-            assert!(matches!(cluster.answer(token), Ok(Answer::Applied(_))));
+            assert!(matches!(cluster.answer(token), Ok(MachineResponse::Applied(_))));
         }
         cluster.converge();
     }

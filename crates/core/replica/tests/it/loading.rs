@@ -2,7 +2,9 @@
 
 use synod_base::{LogIndex, MemberId};
 use synod_keyspace::{KeyRange, RangeRequest};
-use synod_replica::{Answer, Consistency, Error, Input, Options, Token, WatchId};
+use synod_replica::{
+    Error, Input, MachineResponse, Options, ReadConsistency, RequestToken, WatchId,
+};
 
 use crate::cluster::Cluster;
 use crate::world::{SYNOD, put};
@@ -41,7 +43,7 @@ fn loading() -> (Cluster, MemberId) {
     (cluster, laggard)
 }
 
-fn read(cluster: &mut Cluster, id: MemberId, consistency: Consistency) -> Token {
+fn read(cluster: &mut Cluster, id: MemberId, consistency: ReadConsistency) -> RequestToken {
     let (token, request) = (cluster.token(), RangeRequest::new(SYNOD, KeyRange::key("watched")));
     cluster.give(id, Input::Read { token, request, consistency });
     token
@@ -55,12 +57,12 @@ fn the_old_state_is_gone_before_the_new_is_built_and_clients_only_wait() {
     assert_eq!(replica.keyspaces().applied_index(), LogIndex::ZERO);
     assert_eq!(cluster.snapshots(laggard).len(), 1, "it is stored first");
 
-    let stale = read(&mut cluster, laggard, Consistency::Serializable);
-    let fresh = read(&mut cluster, laggard, Consistency::Linearizable);
+    let stale = read(&mut cluster, laggard, ReadConsistency::Serializable);
+    let fresh = read(&mut cluster, laggard, ReadConsistency::Linearizable);
     let write = cluster.propose(laggard, put("other", "x"));
     cluster.give(laggard, Input::WatchCredit { watch: WATCH, batches: 1 });
     for (token, value) in [(stale, "in the snapshot"), (fresh, "behind the snapshot")] {
-        let Ok(Answer::Range(range)) = cluster.answer(token) else { panic!("it is read") };
+        let Ok(MachineResponse::Range(range)) = cluster.answer(token) else { panic!("it is read") };
         assert_eq!(range.kvs[0].value.to_text_lossy(), value);
     }
     cluster.answer(write).expect("it is applied");
@@ -83,7 +85,7 @@ fn a_snapshot_that_rots_before_it_is_loaded_stops_the_member_until_its_next_star
     let (mut cluster, laggard) = loading();
     let file = cluster.snapshots(laggard)[0];
     cluster.node(laggard).disk.damage(file, |bytes| bytes[10 << 20] ^= 4);
-    let token = read(&mut cluster, laggard, Consistency::Serializable);
+    let token = read(&mut cluster, laggard, ReadConsistency::Serializable);
     let answer = cluster.answer(token);
     let Err(Error::Stopped { reason }) = answer else { panic!("{answer:?}") };
     assert!(reason.contains(&format!("{file} was received and can't be loaded")), "{reason}");

@@ -2,7 +2,9 @@
 
 use synod_base::{MemberId, Position, Revision};
 use synod_keyspace::{Command, Error as Refusal, RecordRetention, RecordSelector, StoredRecord};
-use synod_replica::{Answer, Consistency, Error, Input, OpenError, Options, Warning};
+use synod_replica::{
+    Error, Input, MachineOpenError, MachineResponse, MachineWarning, Options, ReadConsistency,
+};
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
 use crate::cluster::{Cluster, group};
@@ -131,7 +133,7 @@ fn a_sole_member_says_which_records_are_lost_and_goes_on() {
         world.settle_reads();
         world.settle();
     }
-    let [Warning::RecordsLost { file: named, first, last }] = world.warnings[..] else {
+    let [MachineWarning::RecordsLost { file: named, first, last }] = world.warnings[..] else {
         panic!("{:?}", world.warnings)
     };
     assert_eq!((named, first), (file, Position::new(1)));
@@ -163,7 +165,7 @@ fn a_snapshot_without_its_records_is_damaged() {
     assert_eq!(stored(&repaired.disk).len(), 60);
     let error = with([DiskOp::Remove { file: files[0] }, DiskOp::SyncDirectory]).err();
     let error = error.expect("nothing has the beginning");
-    assert!(matches!(error, OpenError::Snapshot { .. }), "{error}");
+    assert!(matches!(error, MachineOpenError::Snapshot { .. }), "{error}");
 }
 
 /// Everything that `pick` leads to, page by page.
@@ -340,10 +342,11 @@ fn old_records_go_in_whole_files_once_no_snapshot_needs_them() {
         let of_ended =
             |after| RecordSelector::Stream { stream: "ended".into(), after: Revision::new(after) };
         for pick in [RecordSelector::Last("ended".into()), of_ended(0), of_ended(3)] {
-            let (token, keyspace, consistency) = (world.token(), SYNOD, Consistency::Linearizable);
+            let (token, keyspace, consistency) =
+                (world.token(), SYNOD, ReadConsistency::Linearizable);
             world.step(Input::ReadRecords { token, keyspace, pick, bytes_max: 1, consistency });
             let reply = world.replies.remove(&token);
-            let is_empty = matches!(&reply, Some(Ok(Answer::Records { records, revision, .. }))
+            let is_empty = matches!(&reply, Some(Ok(MachineResponse::Records { records, revision, .. }))
                 if records.is_empty() && revision.get() == 3);
             assert!(is_empty, "{reply:?}");
         }
@@ -354,10 +357,11 @@ fn old_records_go_in_whole_files_once_no_snapshot_needs_them() {
             of_ended(2),
         ];
         for pick in below {
-            let (token, keyspace, consistency) = (world.token(), SYNOD, Consistency::Linearizable);
+            let (token, keyspace, consistency) =
+                (world.token(), SYNOD, ReadConsistency::Linearizable);
             world.step(Input::ReadRecords { token, keyspace, pick, bytes_max: 1, consistency });
             world.settle_reads();
-            let gone = Error::Refused(Refusal::RecordsDropped { oldest });
+            let gone = Error::Rejected(Refusal::RecordsDropped { oldest });
             assert_eq!(world.replies.remove(&token), Some(Err(gone)));
         }
     }
@@ -380,7 +384,11 @@ fn records_wait_for_room_on_a_full_disk_and_none_is_lost() {
     world.room = 1 << 20;
     write(&mut world, 20);
     assert_eq!(world.halted, None);
-    assert!(matches!(world.warnings[..], [Warning::RecordsWait { .. }]), "{:?}", world.warnings);
+    assert!(
+        matches!(world.warnings[..], [MachineWarning::RecordsStalled { .. }]),
+        "{:?}",
+        world.warnings
+    );
     let token = world.snapshot();
     for _ in 0..3 {
         world.run_timeout();
@@ -410,7 +418,7 @@ fn a_leader_keeps_the_bounds_that_came_with_a_snapshot() {
     cluster.converge();
     let token = cluster.token();
     cluster.give(leader, Input::TransferLeadership { token, to: Some(laggard) });
-    assert_eq!(cluster.answer(token), Ok(Answer::LeadershipTransferred { to: laggard }));
+    assert_eq!(cluster.answer(token), Ok(MachineResponse::LeadershipTransferred { to: laggard }));
     for nth in 0..60 {
         cluster.apply(append("later", &format!("{nth:0100}")));
     }

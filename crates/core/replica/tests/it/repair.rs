@@ -2,7 +2,7 @@
 //! as if it had never had it.
 
 use synod_base::{LogPosition, MemberId};
-use synod_replica::{OpenError, Options};
+use synod_replica::{MachineOpenError, Options};
 use synod_wal::{DiskOp, FileName};
 
 use crate::cluster::{Cluster, group};
@@ -107,7 +107,7 @@ fn a_snapshot_that_cant_be_read_is_done_without() {
     let file = cluster.snapshots(victim)[0];
     cluster.node(victim).disk.spoil(file, 0);
     cluster.start(victim).expect("the log goes back to the beginning, or peers help");
-    assert_eq!(cluster.replica(victim).recovery_report().damaged, [file]);
+    assert_eq!(cluster.replica(victim).recovery_report().corrupt_snapshots, [file]);
     cluster.converge();
     assert_eq!(cluster.value(victim, "k").as_deref(), Some("last"));
 }
@@ -155,7 +155,7 @@ fn a_damaged_snapshot_is_repaired_by_the_peers() {
         cluster.node(victim).disk.damage(file, |bytes| bytes[100] ^= 1);
     }
     cluster.start(victim).expect("peers can repair it");
-    assert_eq!(cluster.replica(victim).recovery_report().damaged.len(), 2);
+    assert_eq!(cluster.replica(victim).recovery_report().corrupt_snapshots.len(), 2);
     cluster.converge();
     assert_eq!(cluster.value(victim, "k").as_deref(), Some("last"));
     cluster.crash(victim);
@@ -196,14 +196,14 @@ fn a_sole_voter_refuses_damage_and_members_without_a_format_file_delete_nothing(
     cluster.crash(id);
     let file = segment(&mut cluster, id);
     cluster.node(id).disk.damage(file, |bytes| bytes[300] ^= 1);
-    assert!(matches!(cluster.start(id), Err(OpenError::Log(_))));
+    assert!(matches!(cluster.start(id), Err(MachineOpenError::Log(_))));
 
     let (mut cluster, leader) = written(10);
     cluster.crash(leader);
     let files = cluster.node(leader).disk.files();
     cluster.node(leader).disk.lose(FileName::Format);
     let error = cluster.start(leader).expect_err("nothing says whose data it is");
-    assert!(matches!(error, OpenError::MissingFormat { .. }), "{error}");
+    assert!(matches!(error, MachineOpenError::MissingFormat { .. }), "{error}");
     let left = cluster.node(leader).disk.files();
     assert!(files.iter().all(|file| *file == FileName::Format || left.contains(file)));
 }
@@ -224,6 +224,6 @@ fn a_snapshot_of_a_term_that_the_log_has_not_heard_of_is_named() {
     disk.execute(&DiskOp::Create { file, len: bytes.len() as u64 });
     disk.execute(&DiskOp::Write { file, offset: 0, bytes });
     let error = cluster.start(behind).expect_err("no crash leaves that");
-    assert!(matches!(error, OpenError::StrangeSnapshot { .. }), "{error}");
+    assert!(matches!(error, MachineOpenError::ForeignSnapshot { .. }), "{error}");
     assert!(error.to_string().starts_with(&file.to_string()), "{error}");
 }

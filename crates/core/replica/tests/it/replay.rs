@@ -2,7 +2,7 @@
 
 use synod_base::Position;
 use synod_keyspace::{Command, RecordSelector};
-use synod_replica::{Consistency, Input, Options, Output, Replica};
+use synod_replica::{Input, Options, Output, ReadConsistency, Replica};
 use synod_wal::{DiskOp, FileName, ModelDisk, Unwritten};
 
 use crate::records::read;
@@ -51,7 +51,7 @@ fn records_that_the_files_have_are_neither_written_again_nor_kept_in_memory() {
     let all = stored(&world.disk);
     let mut world = world.reopen().expect("intact");
     let (token, pick, consistency) =
-        (world.token(), RecordSelector::After(Position::ZERO), Consistency::Serializable);
+        (world.token(), RecordSelector::After(Position::ZERO), ReadConsistency::Serializable);
     world.step(Input::ReadRecords { token, keyspace: SYNOD, pick, bytes_max: 1, consistency });
     assert!(world.bytes_read > 0, "the oldest have left memory");
     world.settle();

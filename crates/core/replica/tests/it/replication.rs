@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use synod_base::{LeaseId, MemberId};
 use synod_keyspace::{Command, KeyRange, RangeRequest};
-use synod_replica::{Answer, Consistency, Error, Input, Lane, Membership, MembershipChange};
+use synod_replica::{
+    DiskLane, Error, Input, MachineResponse, Membership, MembershipChange, ReadConsistency,
+};
 
 use crate::cluster::{Cluster, group, member};
 use crate::world::{SYNOD, put};
@@ -74,9 +76,9 @@ fn a_member_cut_off_answers_no_linearizable_read_but_says_what_it_has() {
     cluster.cut(leader);
     cluster.run_until(|cluster| cluster.leader().is_some_and(|id| id != leader));
     cluster.apply(put("k", "new"));
-    let read = cluster.ask_value(leader, "k", Consistency::Linearizable);
+    let read = cluster.ask_value(leader, "k", ReadConsistency::Linearizable);
     assert_eq!(read, Err(Error::NotLeader { leader: None }), "it has waited for one");
-    let read = cluster.ask_value(leader, "k", Consistency::Serializable);
+    let read = cluster.ask_value(leader, "k", ReadConsistency::Serializable);
     assert_eq!(read, Ok(Some("old".into())));
     cluster.heal();
     cluster.converge();
@@ -105,8 +107,8 @@ fn every_member_takes_writes_and_shows_them_at_once() {
     for n in 0..30 {
         let id = member(1 + n % 3);
         let token = cluster.propose(id, put("k", &n.to_string()));
-        assert!(matches!(cluster.answer(token), Ok(Answer::Applied(_))));
-        let seen = cluster.ask_value(id, "k", Consistency::Serializable);
+        assert!(matches!(cluster.answer(token), Ok(MachineResponse::Applied(_))));
+        let seen = cluster.ask_value(id, "k", ReadConsistency::Serializable);
         assert_eq!(seen, Ok(Some(n.to_string())));
     }
 }
@@ -133,7 +135,7 @@ fn a_leader_that_was_paused_answers_no_read_from_the_past() {
     let ask = |cluster: &mut Cluster| {
         let token = cluster.token();
         let request = RangeRequest::new(SYNOD, KeyRange::key("k"));
-        let consistency = Consistency::Linearizable;
+        let consistency = ReadConsistency::Linearizable;
         cluster.give(leader, Input::Read { token, request, consistency });
         token
     };
@@ -148,8 +150,8 @@ fn a_leader_that_was_paused_answers_no_read_from_the_past() {
     cluster.paused.clear();
     cluster.run_for(Duration::from_millis(100));
     cluster.heal();
-    let value = |answer: Result<Answer, Error>| match answer {
-        Ok(Answer::Range(range)) => range.kvs[0].value.to_text_lossy(),
+    let value = |answer: Result<MachineResponse, Error>| match answer {
+        Ok(MachineResponse::Range(range)) => range.kvs[0].value.to_text_lossy(),
         other => panic!("a read answered with {other:?}"),
     };
     assert_eq!(value(cluster.answer(late)), "new");
@@ -177,7 +179,7 @@ fn a_crash_of_the_leader_is_a_pause_for_clients_of_the_others() {
             writes.push(cluster.propose(id, put(&format!("{round}.{n}"), "x")));
             let token = cluster.token();
             let request = RangeRequest::new(SYNOD, KeyRange::all());
-            let consistency = Consistency::Linearizable;
+            let consistency = ReadConsistency::Linearizable;
             cluster.give(id, Input::Read { token, request, consistency });
             reads.push(token);
             if n % 4 == round {
@@ -188,13 +190,13 @@ fn a_crash_of_the_leader_is_a_pause_for_clients_of_the_others() {
             }
         }
         for token in reads {
-            assert!(matches!(cluster.answer(token), Ok(Answer::Range(_))));
+            assert!(matches!(cluster.answer(token), Ok(MachineResponse::Range(_))));
         }
         cluster.elect();
         cluster.start(leader).expect("intact");
     }
     for token in writes {
-        assert!(matches!(cluster.answer(token), Ok(Answer::Applied(_))));
+        assert!(matches!(cluster.answer(token), Ok(MachineResponse::Applied(_))));
     }
     cluster.converge();
     assert_eq!(versions(&cluster, member(1)), [1; 80], "each is done once");
@@ -212,7 +214,7 @@ fn what_a_deposed_leader_could_not_do_the_next_one_does() {
     assert!(left.iter().all(|token| !cluster.replies.contains_key(token)), "nobody knows yet");
     cluster.heal();
     for token in left {
-        assert!(matches!(cluster.answer(token), Ok(Answer::Applied(_))));
+        assert!(matches!(cluster.answer(token), Ok(MachineResponse::Applied(_))));
     }
     cluster.converge();
     assert_eq!(versions(&cluster, leader), [1; 6]);
@@ -259,17 +261,17 @@ fn leases_run_where_the_leader_is_and_begin_anew_under_the_next() {
     cluster.run_for(Duration::from_secs(15));
     let token = cluster.token();
     cluster.give(leader, Input::LeaseStatus { token, lease });
-    let Ok(Answer::Lease(status)) = cluster.answer(token) else { panic!("it lives") };
+    let Ok(MachineResponse::Lease(status)) = cluster.answer(token) else { panic!("it lives") };
     assert!(status.remaining <= Duration::from_secs(5), "{status:?}");
     cluster.crash(leader);
     let next = cluster.elect();
     let token = cluster.token();
     cluster.give(next, Input::LeaseStatus { token, lease });
-    let Ok(Answer::Lease(status)) = cluster.answer(token) else { panic!("it lives") };
+    let Ok(MachineResponse::Lease(status)) = cluster.answer(token) else { panic!("it lives") };
     assert!(status.remaining > Duration::from_secs(15), "{status:?}");
     let token = cluster.token();
     cluster.give(next, Input::LeaseKeepAlive { token, lease });
-    assert!(matches!(cluster.answer(token), Ok(Answer::Lease(_))));
+    assert!(matches!(cluster.answer(token), Ok(MachineResponse::Lease(_))));
     cluster.run_for(Duration::from_secs(21));
     cluster.converge();
     assert_eq!(cluster.replica(next).keyspaces().lease(lease), None);
@@ -289,7 +291,7 @@ fn a_leader_that_was_paused_ends_no_lease_that_the_next_one_renewed() {
     cluster.run_for(Duration::from_secs(15));
     let token = cluster.token();
     cluster.give(next, Input::LeaseKeepAlive { token, lease });
-    assert!(matches!(cluster.answer(token), Ok(Answer::Lease(_))));
+    assert!(matches!(cluster.answer(token), Ok(MachineResponse::Lease(_))));
     cluster.run_for(Duration::from_secs(10));
     // First it finds that the lease ran out long ago, and only then that others went on.
     cluster.give(leader, Input::Timeout);
@@ -327,14 +329,14 @@ fn a_member_is_added_promoted_and_takes_the_place_of_another() {
     let leader = cluster.elect();
     let new = member(4);
     cluster.add(new, &Membership::default());
-    let changed = Ok(Answer::MembershipChanged);
+    let changed = Ok(MachineResponse::MembershipChanged);
     assert_eq!(cluster.change(leader, MembershipChange::AddLearner(new)), changed);
     cluster.converge();
     assert_eq!(cluster.value(new, "9").as_deref(), Some("x"));
     assert_eq!(cluster.change(leader, MembershipChange::Promote(new)), changed);
     assert!(matches!(
         cluster.change(leader, MembershipChange::Promote(new)),
-        Err(Error::ChangeRefused(_))
+        Err(Error::ChangeRejected(_))
     ));
     let old = cluster.up().into_iter().find(|id| *id != leader && *id != new).expect("four");
     assert_eq!(cluster.change(leader, MembershipChange::Remove(old)), changed);
@@ -358,7 +360,7 @@ fn leadership_is_handed_over() {
     let to = cluster.up().into_iter().find(|id| *id != leader).expect("there are three");
     let token = cluster.token();
     cluster.give(leader, Input::TransferLeadership { token, to: Some(to) });
-    assert_eq!(cluster.answer(token), Ok(Answer::LeadershipTransferred { to }));
+    assert_eq!(cluster.answer(token), Ok(MachineResponse::LeadershipTransferred { to }));
     cluster.run_until(|cluster| cluster.leader() == Some(to));
     cluster.apply(put("k", "2"));
     cluster.converge();
@@ -408,7 +410,7 @@ fn a_member_on_its_way_out_leads_while_it_alone_has_the_entry_that_removes_it() 
             && !cluster.replica(leader).raft().membership().is_joint()
     });
     // Only its disk gets to keep the entry.
-    cluster.finish_lane(leader, Lane::Log);
+    cluster.finish_lane(leader, DiskLane::Log);
     for id in cluster.up() {
         cluster.crash(id);
     }
@@ -437,11 +439,14 @@ fn what_a_killed_process_left_is_synced_before_anybody_is_told() {
     // Heartbeats need nothing new from the disk; yet the only other voter must not answer them.
     let token = cluster.token();
     let request = RangeRequest::new(SYNOD, KeyRange::key("k"));
-    let consistency = Consistency::Linearizable;
+    let consistency = ReadConsistency::Linearizable;
     cluster.give(leader, Input::Read { token, request, consistency });
     cluster.run_for(Duration::from_millis(500));
     assert!(!cluster.replies.contains_key(&token), "a read that nobody could confirm");
     cluster.stalled.clear();
     cluster.run_for(Duration::from_millis(300));
-    assert!(matches!(cluster.replies.get(&token), Some(Ok(Answer::Range(_)))), "now it is");
+    assert!(
+        matches!(cluster.replies.get(&token), Some(Ok(MachineResponse::Range(_)))),
+        "now it is"
+    );
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use synod_base::{ClusterId, LogPosition, MemberId};
 use synod_keyspace::Command;
 use synod_replica::{
-    Backup, Fresh, Identity, Image, Membership, Options, ReadError, Salvage, SalvageError, salvage,
+    Backup, BootstrapConfig, DirectoryImage, ImageReadError, Membership, Options, Salvage,
+    SalvageError, StoreIdentity, salvage,
 };
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
@@ -14,12 +15,12 @@ use crate::world::{DiskImage, append, put, stored};
 
 struct Owned(ModelDisk);
 
-impl Image for Owned {
+impl DirectoryImage for Owned {
     fn files(&self) -> Vec<FileName> {
         self.0.files()
     }
 
-    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError> {
+    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError> {
         DiskImage(&self.0).read(file, offset, len)
     }
 }
@@ -49,10 +50,10 @@ fn survivor() -> ModelDisk {
 }
 
 fn begin(backup: Backup) -> Cluster {
-    let identity = Identity { cluster: ClusterId::new(0xc1), member: member(7) };
-    let fresh = Fresh { identity, membership: Membership::new([member(7)]) };
+    let identity = StoreIdentity { cluster: ClusterId::new(0xc1), member: member(7) };
+    let fresh = BootstrapConfig { identity, membership: Membership::new([member(7)]) };
     let mut disk = ModelDisk::new();
-    for ops in backup.begin(&options(), fresh) {
+    for ops in backup.into_restore_ops(&options(), fresh) {
         ops.expect("it can be read").iter().for_each(|op| disk.execute(op));
     }
     let mut cluster = Cluster::new(0, options());

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use synod_keyspace::{HistoryBudget, HoldLimits};
-use synod_replica::{Answer, Error, Failure, Input, Lane, Options, Warning};
+use synod_replica::{
+    DiskJobFailure, DiskLane, Error, Input, MachineResponse, MachineWarning, Options,
+};
 use synod_wal::{DiskOp, FileName};
 
 use crate::cluster::{Cluster, group};
@@ -39,7 +41,11 @@ fn a_snapshot_without_room_is_given_up_and_tried_again_later() {
     let Err(Error::Unknown { reason }) = &world.replies[&token] else { panic!("it did not fit") };
     assert!(reason.contains("no space left"), "{reason}");
     assert_eq!(count(&world, |file| file.is_draft()), 0, "what was written of it is gone");
-    assert!(matches!(world.warnings[..], [Warning::NotCut { .. }]), "{:?}", world.warnings);
+    assert!(
+        matches!(world.warnings[..], [MachineWarning::SnapshotWriteFailed { .. }]),
+        "{:?}",
+        world.warnings
+    );
 
     // The log has grown enough for one, too; that one waits.
     world.options.snapshot_after_bytes = 1;
@@ -52,7 +58,11 @@ fn a_snapshot_without_room_is_given_up_and_tried_again_later() {
     write(&mut world, 50, 2);
     assert_eq!(world.warnings.len(), tries, "not at every write");
     for pause in [10, 20, 40] {
-        let Some(Warning::NotCut { again_after, .. }) = world.warnings.last() else { panic!() };
+        let Some(MachineWarning::SnapshotWriteFailed { retry_after: again_after, .. }) =
+            world.warnings.last()
+        else {
+            panic!()
+        };
         assert_eq!(*again_after, Duration::from_secs(pause));
         let until = world.now + *again_after;
         while world.now < until {
@@ -79,7 +89,7 @@ fn on_a_small_disk_one_snapshot_and_its_log_are_enough() {
     let len = snapshot.and_then(|file| world.disk.len(file)).expect("it is there");
     world.room = 3 * len + 10 * 2048;
     write(&mut world, 50, 2000);
-    assert!(world.warnings.contains(&Warning::SpareRemoved), "{:?}", world.warnings);
+    assert!(world.warnings.contains(&MachineWarning::FallbackRemoved), "{:?}", world.warnings);
     let digest = world.replica.keyspaces().digest();
     let room = world.room;
     let mut world = world.reopen().expect("intact");
@@ -100,7 +110,7 @@ fn whatever_fails_of_a_snapshot_file_is_no_end_and_of_the_directory_is() {
         let mut world = World::new(without_snapshots());
         write(&mut world, 5, 5);
         let token = world.snapshot();
-        let failure = Failure { file, is_full, reason: "it is broken".into() };
+        let failure = DiskJobFailure { file, is_full, reason: "it is broken".into() };
         let ticket = world.next_snapshot_job().expect("the cut has begun");
         world.step(Input::SnapshotFailed { ticket, failure });
         assert_eq!(world.halted.is_some(), is_end, "{file:?}");
@@ -109,7 +119,7 @@ fn whatever_fails_of_a_snapshot_file_is_no_end_and_of_the_directory_is() {
             write(&mut world, 5, 5);
             let again = world.snapshot();
             world.settle();
-            assert!(matches!(world.replies[&again], Ok(Answer::Snapshot { .. })));
+            assert!(matches!(world.replies[&again], Ok(MachineResponse::Snapshot { .. })));
         }
     }
 }
@@ -142,7 +152,7 @@ fn write_until(world: &mut World, stored: u64) -> usize {
             assert!(n < 20_000, "{found} snapshots after {n} writes, {most} bytes of log");
         }
         // One head serves both lanes: each job takes its time from when the disk is free.
-        let lanes = [Lane::Log, Lane::Snapshot];
+        let lanes = [DiskLane::Log, DiskLane::Snapshot];
         let next = (0..2).filter(|at| world.has_work(lanes[*at])).min_by_key(|at| free[*at]);
         let Some(at) = next else { panic!("nothing happens after {n} writes") };
         time = free[at].max(time) + micros(&world.next_ops(lanes[at]));
@@ -171,7 +181,7 @@ fn on_a_slow_disk_snapshots_are_finished_and_the_log_stays_short() {
     // Two snapshots of 140 KB each have twice as much log behind them, and some more while the next is cut.
     assert!(most < 1_200_000, "{most} bytes of log");
     assert_eq!(world.halted, None);
-    let slowed = world.warnings.iter().filter(|of| **of == Warning::WritesSlowed).count();
+    let slowed = world.warnings.iter().filter(|of| **of == MachineWarning::WritesSlowed).count();
     assert!((1..=10).contains(&slowed), "{:?}", world.warnings);
 }
 
@@ -213,8 +223,8 @@ fn snapshots_make_room_for_the_log_while_it_waits() {
     world.put("waits", "for room");
     let make_room = |world: &mut World| {
         world.step(Input::LogFull);
-        while world.has_work(Lane::Snapshot) {
-            world.disk_step(Lane::Snapshot);
+        while world.has_work(DiskLane::Snapshot) {
+            world.disk_step(DiskLane::Snapshot);
         }
         (segments(world), snapshots(world))
     };
@@ -241,8 +251,8 @@ fn the_first_snapshot_makes_room_for_the_log_too() {
     let before = segments(&world);
     for _ in 0..3 {
         world.step(Input::LogFull);
-        while world.has_work(Lane::Snapshot) {
-            world.disk_step(Lane::Snapshot);
+        while world.has_work(DiskLane::Snapshot) {
+            world.disk_step(DiskLane::Snapshot);
         }
     }
     assert!(segments(&world) < before, "all {before} segments are still there");

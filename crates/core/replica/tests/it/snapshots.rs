@@ -1,7 +1,7 @@
 //! Snapshots: cut while writes go on, kept in twos, done without when damaged.
 
 use synod_keyspace::{Command, HistoryBudget, HoldLimits};
-use synod_replica::{Answer, Error, Lane, OpenError, Options, Warning};
+use synod_replica::{DiskLane, Error, MachineOpenError, MachineResponse, MachineWarning, Options};
 use synod_wal::FileName;
 
 use crate::world::{World, append, put, seconds, small, without_snapshots};
@@ -14,7 +14,7 @@ fn snapshots(world: &World) -> Vec<FileName> {
 fn cut(world: &mut World) {
     let token = world.snapshot();
     world.settle();
-    assert!(matches!(world.replies[&token], Ok(Answer::Snapshot { .. })));
+    assert!(matches!(world.replies[&token], Ok(MachineResponse::Snapshot { .. })));
 }
 
 fn fill(world: &mut World, range: std::ops::Range<u32>) {
@@ -30,10 +30,10 @@ fn writes_go_on_while_a_snapshot_is_cut() {
     let token = world.snapshot();
     let mut during = 0;
     while !world.replies.contains_key(&token) {
-        world.disk_step(Lane::Snapshot);
+        world.disk_step(DiskLane::Snapshot);
         let write = world.put(&format!("key-{:05}", during % 150), "during");
         while !world.replies.contains_key(&write) {
-            world.disk_step(Lane::Log);
+            world.disk_step(DiskLane::Log);
         }
         during += 1;
     }
@@ -60,12 +60,12 @@ fn a_snapshot_that_was_given_up_is_followed_by_a_faster_one() {
     for _ in 0..20 {
         let write = world.put("key-00000", "again");
         while !world.replies.contains_key(&write) {
-            world.disk_step(Lane::Log);
+            world.disk_step(DiskLane::Log);
         }
     }
-    world.disk_job(Lane::Snapshot);
+    world.disk_job(DiskLane::Snapshot);
     assert_eq!(world.replies[&lost], Err(Error::Busy));
-    assert_eq!(world.warnings, [Warning::Overtaken]);
+    assert_eq!(world.warnings, [MachineWarning::SnapshotAborted]);
 
     // The next one takes the disk first, and writes wait for it.
     let token = world.snapshot();
@@ -73,14 +73,15 @@ fn a_snapshot_that_was_given_up_is_followed_by_a_faster_one() {
     while !world.replies.contains_key(&token) {
         let write = world.put("key-00000", "again");
         while !world.replies.contains_key(&write) {
-            let lane = if world.has_work(Lane::Log) { Lane::Log } else { Lane::Snapshot };
+            let lane =
+                if world.has_work(DiskLane::Log) { DiskLane::Log } else { DiskLane::Snapshot };
             world.disk_step(lane);
         }
         writes += 1;
     }
-    assert!(matches!(world.replies[&token], Ok(Answer::Snapshot { .. })));
+    assert!(matches!(world.replies[&token], Ok(MachineResponse::Snapshot { .. })));
     assert!((2..20).contains(&writes), "{writes} writes meanwhile");
-    assert!(world.warnings.contains(&Warning::WritesSlowed));
+    assert!(world.warnings.contains(&MachineWarning::WritesSlowed));
 }
 
 /// Streams are no keys, and may be nearly all of a snapshot.
@@ -100,15 +101,19 @@ fn a_snapshot_of_streams_slows_writes_evenly() {
     while !world.replies.contains_key(&token) {
         let (write, mut jobs) = (world.propose(order(waits.len())), 0);
         while !world.replies.contains_key(&write) {
-            let lane = if world.has_work(Lane::Log) { Lane::Log } else { Lane::Snapshot };
-            jobs += usize::from(lane == Lane::Snapshot);
+            let lane =
+                if world.has_work(DiskLane::Log) { DiskLane::Log } else { DiskLane::Snapshot };
+            jobs += usize::from(lane == DiskLane::Snapshot);
             world.disk_job(lane);
         }
         waits.push(jobs);
-        world.disk_job(Lane::Snapshot);
-        world.disk_job(Lane::Snapshot);
+        world.disk_job(DiskLane::Snapshot);
+        world.disk_job(DiskLane::Snapshot);
     }
-    assert!(matches!(world.replies[&token], Ok(Answer::Snapshot { .. })), "it is not given up");
+    assert!(
+        matches!(world.replies[&token], Ok(MachineResponse::Snapshot { .. })),
+        "it is not given up"
+    );
     let (longest, all) = (waits.iter().max().expect("some came"), waits.iter().sum::<usize>());
     assert!(4 * longest < all, "{waits:?}");
 }
@@ -150,7 +155,7 @@ fn a_damaged_snapshot_is_done_without_while_the_log_reaches_back() {
             World::open(without_snapshots(), disk, seconds(9)).expect("the log covers it");
         world.settle();
         assert_eq!(world.replica.keyspaces().digest(), digest, "byte {at}");
-        assert_eq!(world.replica.recovery_report().damaged, [newer]);
+        assert_eq!(world.replica.recovery_report().corrupt_snapshots, [newer]);
     }
     let mut disk = world.disk.clone();
     disk.damage(newer, |bytes| bytes.truncate(len - 20));
@@ -192,7 +197,10 @@ fn damaged_snapshots_that_the_log_cannot_replace_are_reported() {
         world.disk.damage(*file, |bytes| bytes[60] ^= 1);
     }
     let error = world.reopen().expect_err("nothing to start from");
-    assert!(matches!(error, OpenError::Snapshot { file, .. } if file == files[1]), "{error}");
+    assert!(
+        matches!(error, MachineOpenError::Snapshot { file, .. } if file == files[1]),
+        "{error}"
+    );
     assert!(error.to_string().contains("backup"), "{error}");
 }
 
@@ -203,14 +211,14 @@ fn one_snapshot_is_cut_at_a_time() {
     let first = world.snapshot();
     let same = world.snapshot();
     world.put("between", "x");
-    while world.has_work(Lane::Log) {
-        world.disk_step(Lane::Log);
+    while world.has_work(DiskLane::Log) {
+        world.disk_step(DiskLane::Log);
     }
     let second = world.snapshot();
     assert!(!world.replies.contains_key(&first));
     world.settle();
     let index = |token| match world.replies[&token] {
-        Ok(Answer::Snapshot { index }) => index,
+        Ok(MachineResponse::Snapshot { index }) => index,
         ref other => panic!("a snapshot answered with {other:?}"),
     };
     assert_eq!(index(first), index(same));

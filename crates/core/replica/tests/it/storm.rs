@@ -7,7 +7,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use synod_base::{Digest, LogIndex, Xoshiro256};
 use synod_keyspace::{KeyRange, RangeRequest};
-use synod_replica::{Answer, Checksum, Error, Input, Options, Token};
+use synod_replica::{Checksum, Error, Input, MachineResponse, Options, RequestToken};
 
 use crate::cluster::{Cluster, group, member};
 use crate::world::{SYNOD, put};
@@ -15,7 +15,7 @@ use crate::world::{SYNOD, put};
 /// What became of the writes, each of a key of its own.
 #[derive(Debug, Default)]
 struct Writes {
-    unanswered: BTreeMap<Token, u64>,
+    unanswered: BTreeMap<RequestToken, u64>,
     acknowledged: Vec<u64>,
     refused: Vec<u64>,
 }
@@ -24,7 +24,7 @@ impl Writes {
     fn collect(&mut self, cluster: &mut Cluster) {
         let replies = &mut cluster.replies;
         self.unanswered.retain(|token, serial| match replies.remove(token) {
-            Some(Ok(Answer::Applied(_))) => {
+            Some(Ok(MachineResponse::Applied(_))) => {
                 self.acknowledged.push(*serial);
                 false
             }

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use synod_base::{MemberId, Revision};
 use synod_keyspace::{Command, HistoryBudget, KeyRange};
-use synod_replica::{Answer, Error, Input, Lane, Membership, MembershipChange, Options, WatchId};
+use synod_replica::{
+    DiskLane, Error, Input, MachineResponse, Membership, MembershipChange, Options, WatchId,
+};
 use synod_wal::FileName;
 
 use crate::cluster::{Cluster, group, member};
@@ -57,7 +59,7 @@ fn a_new_member_is_brought_up_by_a_snapshot() {
     let new = member(4);
     cluster.add(new, &Membership::default());
     let change = MembershipChange::AddLearner(new);
-    assert_eq!(cluster.change(leader, change), Ok(Answer::MembershipChanged));
+    assert_eq!(cluster.change(leader, change), Ok(MachineResponse::MembershipChanged));
     cluster.converge();
     assert_eq!(cluster.value(new, "key-7").as_deref(), Some("value 47"));
     cluster.crash(new);
@@ -131,7 +133,9 @@ fn watches_go_on_over_a_snapshot_or_are_told_that_their_history_is_gone() {
             credit: 1,
         };
         cluster.give(laggard, open);
-        let Ok(Answer::WatchOpened { start }) = cluster.answer(token) else { panic!("it opens") };
+        let Ok(MachineResponse::WatchOpened { start }) = cluster.answer(token) else {
+            panic!("it opens")
+        };
         cluster.cut(laggard);
         for n in 0..60 {
             cluster.apply(put(&format!("key-{}", n % 20), &n.to_string()));
@@ -151,7 +155,7 @@ fn watches_go_on_over_a_snapshot_or_are_told_that_their_history_is_gone() {
         if compacted {
             let ended = cluster.ended.get(&watch);
             let refused = |error: &Error| {
-                matches!(error, Error::Refused(synod_keyspace::Error::Compacted { .. }))
+                matches!(error, Error::Rejected(synod_keyspace::Error::Compacted { .. }))
             };
             assert!(ended.is_some_and(refused), "{ended:?}");
             assert_eq!(cluster.watched.get(&watch), None);
@@ -236,7 +240,7 @@ fn overtaken() -> (Cluster, MemberId) {
     cluster.run_for(Duration::from_secs(2));
     let token = cluster.token();
     cluster.give(leader, Input::TransferLeadership { token, to: Some(next) });
-    assert_eq!(cluster.answer(token), Ok(Answer::LeadershipTransferred { to: next }));
+    assert_eq!(cluster.answer(token), Ok(MachineResponse::LeadershipTransferred { to: next }));
     cluster.run_for(Duration::from_secs(2));
     cluster.apply(put("key-7", "later"));
     cluster.without_snapshots.clear();
@@ -280,7 +284,7 @@ fn a_snapshot_found_damaged_while_it_is_handed_out_is_replaced() {
         assert_eq!(cluster.value(laggard, "key-7").as_deref(), Some("value 47"));
         cluster.crash(leader);
         cluster.start(leader).expect("the new one is intact");
-        assert!(cluster.replica(leader).recovery_report().damaged.is_empty() || is_idle);
+        assert!(cluster.replica(leader).recovery_report().corrupt_snapshots.is_empty() || is_idle);
         cluster.converge();
     }
 }
@@ -305,7 +309,7 @@ fn snapshots_follow_the_growth_of_the_log_on_every_member() {
     cluster.crash(follower);
     cluster.start(follower).expect("intact");
     cluster.converge();
-    assert!(!cluster.has_lane_jobs(follower, Lane::Log));
+    assert!(!cluster.has_lane_jobs(follower, DiskLane::Log));
 }
 
 #[test]
@@ -326,7 +330,7 @@ fn parts_of_snapshots_that_a_crash_left_go_before_the_next_is_made() {
         assert!(cluster.files(id).iter().any(is_draft));
         cluster.start(id).expect("a crash is never damage");
         // The lanes are independent: one that is slow is no reason to remove what is new.
-        cluster.finish_lane(id, Lane::Snapshot);
+        cluster.finish_lane(id, DiskLane::Snapshot);
         assert!(!cluster.files(id).iter().any(is_draft), "{:?}", cluster.files(id));
         cluster.converge();
     }

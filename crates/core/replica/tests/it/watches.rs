@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use synod_base::Revision;
 use synod_keyspace::{Command, KeyRange, Op, Put, Txn};
-use synod_replica::{Answer, Error, Input, Lane, Options, WatchId};
+use synod_replica::{DiskLane, Error, Input, MachineResponse, Options, WatchId};
 
 use crate::world::{SYNOD, World, put, small, without_snapshots};
 
@@ -16,7 +16,7 @@ fn open(world: &mut World, range: KeyRange, from: Option<u64>, credit: u32) -> O
     world.step(Input::WatchOpen { token, watch: WATCH, keyspace: SYNOD, range, from, credit });
     world.settle();
     match world.replies.remove(&token).expect("answered") {
-        Ok(Answer::WatchOpened { start }) => Some(start),
+        Ok(MachineResponse::WatchOpened { start }) => Some(start),
         Ok(other) => panic!("a watch answered with {other:?}"),
         Err(_) => None,
     }
@@ -94,7 +94,8 @@ fn a_watcher_long_behind_is_overtaken_and_told_so() {
     }
     world.step(Input::WatchCredit { watch: WATCH, batches: 1 });
     assert!(world.batches.is_empty(), "no event may be skipped silently");
-    let [(WATCH, Error::Refused(synod_keyspace::Error::Compacted { .. }))] = world.ended[..] else {
+    let [(WATCH, Error::Rejected(synod_keyspace::Error::Compacted { .. }))] = world.ended[..]
+    else {
         panic!("{:?}", world.ended);
     };
 }
@@ -205,7 +206,7 @@ fn after_a_restart_from_a_snapshot_a_watch_still_reads_the_whole_history() {
     assert!(world.replica.recovery_report().snapshot.get() > 20);
     open(&mut world, KeyRange::all(), Some(6), 1);
     assert_eq!(delivered(&world), (6..=26).collect::<Vec<u64>>());
-    assert!(!world.has_work(Lane::Log));
+    assert!(!world.has_work(DiskLane::Log));
 }
 
 #[test]
@@ -254,8 +255,8 @@ fn what_a_snapshot_held_is_freed_when_it_is_cut() {
     }
     world.snapshot();
     world.propose(compact(301));
-    while world.has_work(Lane::Log) {
-        world.disk_step(Lane::Log);
+    while world.has_work(DiskLane::Log) {
+        world.disk_step(DiskLane::Log);
     }
     let held =
         |world: &World| world.replica.keyspaces().stats(SYNOD).expect("born with it").held_bytes;

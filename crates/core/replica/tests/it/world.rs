@@ -13,19 +13,20 @@ use synod_keyspace::{
 };
 use synod_raft::Payload;
 use synod_replica::{
-    Answer, Consistency, DiskJob, Error, Failure, Fresh, Identity, Image, Input, Lane, Membership,
-    OpenError, Options, Output, Outputs, ReadError, Replica, Token, Warning, WatchId,
+    BootstrapConfig, DirectoryImage, DiskJob, DiskJobFailure, DiskLane, Error, ImageReadError,
+    Input, MachineOpenError, MachineResponse, MachineWarning, Membership, Options, Output, Outputs,
+    ReadConsistency, Replica, RequestToken, StoreIdentity, WatchId,
 };
 use synod_wal::{DiskOp, FileName, FrameKind, FrameStream, ModelDisk};
 
 pub(crate) const SYNOD: KeyspaceId = KeyspaceId::new(1);
 
-pub(crate) const IDENTITY: Identity =
-    Identity { cluster: ClusterId::new(0xc1), member: MemberId::new(1) };
+pub(crate) const IDENTITY: StoreIdentity =
+    StoreIdentity { cluster: ClusterId::new(0xc1), member: MemberId::new(1) };
 
 /// A cluster of one.
-pub(crate) fn fresh() -> Fresh {
-    Fresh { identity: IDENTITY, membership: Membership::new([IDENTITY.member]) }
+pub(crate) fn fresh() -> BootstrapConfig {
+    BootstrapConfig { identity: IDENTITY, membership: Membership::new([IDENTITY.member]) }
 }
 
 /// Small sizes, so that a short run crosses segments, snapshots and chunks.
@@ -54,13 +55,13 @@ pub(crate) fn seconds(seconds: u64) -> Time {
 /// The model disk as the replica reads it.
 pub(crate) struct DiskImage<'a>(pub(crate) &'a ModelDisk);
 
-impl Image for DiskImage<'_> {
+impl DirectoryImage for DiskImage<'_> {
     fn files(&self) -> Vec<FileName> {
         self.0.files()
     }
 
-    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ReadError> {
-        let unreadable = || ReadError { file, reason: "bad".into(), is_damage: true };
+    fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError> {
+        let unreadable = || ImageReadError { file, reason: "bad".into(), is_corruption: true };
         self.0.read(file, offset, len).ok_or_else(unreadable)
     }
 
@@ -80,13 +81,13 @@ pub(crate) struct World {
     snapshot_jobs: VecDeque<Job>,
     reads: VecDeque<Input>,
     pub(crate) bytes_read: usize,
-    pub(crate) replies: BTreeMap<Token, Result<Answer, Error>>,
+    pub(crate) replies: BTreeMap<RequestToken, Result<MachineResponse, Error>>,
     pub(crate) batches: Vec<(WatchId, Vec<Arc<Event>>, Revision)>,
     pub(crate) ended: Vec<(WatchId, Error)>,
     /// Which keyspaces had new records, and up to where.
     pub(crate) extended: Vec<(KeyspaceId, Position)>,
     pub(crate) halted: Option<String>,
-    pub(crate) warnings: Vec<Warning>,
+    pub(crate) warnings: Vec<MachineWarning>,
     /// Bytes that the disk has for snapshots and the log.
     pub(crate) room: usize,
     last_token: u64,
@@ -96,7 +97,7 @@ pub(crate) struct World {
 
 #[derive(Debug)]
 struct Job {
-    lane: Lane,
+    lane: DiskLane,
     ticket: synod_base::Ticket,
     ops: VecDeque<DiskOp>,
 }
@@ -110,7 +111,11 @@ impl World {
         Self::open(options, ModelDisk::new(), seconds(1)).expect("an empty directory opens")
     }
 
-    pub(crate) fn open(options: Options, disk: ModelDisk, now: Time) -> Result<Self, OpenError> {
+    pub(crate) fn open(
+        options: Options,
+        disk: ModelDisk,
+        now: Time,
+    ) -> Result<Self, MachineOpenError> {
         // Another one each time, as the replica asks for.
         let seed = OPENED.with(|opened| opened.replace(opened.get() + 1));
         let (replica, outputs) = Replica::open(now, options, fresh(), seed, &DiskImage(&disk))?;
@@ -139,7 +144,7 @@ impl World {
 
     /// Starts again from what the disk holds. What the entries were is remembered as far as the
     /// new replica has them.
-    pub(crate) fn reopen(self) -> Result<Self, OpenError> {
+    pub(crate) fn reopen(self) -> Result<Self, MachineOpenError> {
         let mut entries = self.entries;
         let last_token = self.last_token;
         let mut world = Self::open(self.options, self.disk, self.now)?;
@@ -152,7 +157,7 @@ impl World {
     }
 
     /// What this disk would give, once the disk is done after a start: this world goes on.
-    pub(crate) fn fork(&self, disk: ModelDisk) -> Result<Self, OpenError> {
+    pub(crate) fn fork(&self, disk: ModelDisk) -> Result<Self, MachineOpenError> {
         let mut fork = Self::open(self.options, disk, self.now)?;
         fork.last_token = self.last_token;
         let last = fork.replica.status().last.index;
@@ -168,13 +173,13 @@ impl World {
         self.on_outputs(outputs);
     }
 
-    pub(crate) fn token(&mut self) -> Token {
+    pub(crate) fn token(&mut self) -> RequestToken {
         self.last_token += 1;
-        Token::new(self.last_token)
+        RequestToken::new(self.last_token)
     }
 
     /// Proposes a command under a new token, by which its entry can be told: it is the signature.
-    pub(crate) fn propose(&mut self, command: Command) -> Token {
+    pub(crate) fn propose(&mut self, command: Command) -> RequestToken {
         let token = self.token();
         let signature = Some(Bytes::from(&token.get().to_le_bytes()));
         let origin = RequestOrigin { signature, ..RequestOrigin::default() };
@@ -183,7 +188,7 @@ impl World {
         token
     }
 
-    pub(crate) fn put(&mut self, key: &str, value: &str) -> Token {
+    pub(crate) fn put(&mut self, key: &str, value: &str) -> RequestToken {
         self.propose(put(key, value))
     }
 
@@ -192,7 +197,7 @@ impl World {
         let token = self.propose(command);
         self.settle();
         match self.replies.remove(&token).expect("it is answered once the disk is done") {
-            Ok(Answer::Applied(applied)) => Ok(applied),
+            Ok(MachineResponse::Applied(applied)) => Ok(applied),
             Ok(other) => panic!("a proposal answered with {other:?}"),
             Err(error) => Err(error),
         }
@@ -206,10 +211,10 @@ impl World {
         }
     }
 
-    pub(crate) fn read(&mut self, key: &str) -> Token {
+    pub(crate) fn read(&mut self, key: &str) -> RequestToken {
         let token = self.token();
         let request = RangeRequest::new(SYNOD, KeyRange::key(key));
-        self.step(Input::Read { token, request, consistency: Consistency::Linearizable });
+        self.step(Input::Read { token, request, consistency: ReadConsistency::Linearizable });
         token
     }
 
@@ -218,7 +223,9 @@ impl World {
         self.settle();
         let token = self.read(key);
         match self.replies.remove(&token) {
-            Some(Ok(Answer::Range(range))) => range.kvs.first().map(|kv| kv.value.to_text_lossy()),
+            Some(Ok(MachineResponse::Range(range))) => {
+                range.kvs.first().map(|kv| kv.value.to_text_lossy())
+            }
             other => panic!("a read answered with {other:?}"),
         }
     }
@@ -229,12 +236,12 @@ impl World {
         pick: RecordSelector,
         bytes_max: usize,
     ) -> (Vec<StoredRecord>, Position) {
-        let (token, consistency) = (self.token(), Consistency::Linearizable);
+        let (token, consistency) = (self.token(), ReadConsistency::Linearizable);
         let keyspace = SYNOD;
         self.step(Input::ReadRecords { token, keyspace, pick, bytes_max, consistency });
         self.settle_reads();
         match self.replies.remove(&token) {
-            Some(Ok(Answer::Records { records, next, .. })) => {
+            Some(Ok(MachineResponse::Records { records, next, .. })) => {
                 (records.iter().map(|record| (**record).clone()).collect(), next)
             }
             other => panic!("records answered with {other:?}"),
@@ -247,29 +254,29 @@ impl World {
         }
     }
 
-    pub(crate) fn snapshot(&mut self) -> Token {
+    pub(crate) fn snapshot(&mut self) -> RequestToken {
         let token = self.token();
         self.step(Input::Snapshot { token });
         token
     }
 
     /// Whether the disk has something to do in this lane.
-    pub(crate) fn has_work(&self, lane: Lane) -> bool {
+    pub(crate) fn has_work(&self, lane: DiskLane) -> bool {
         !self.jobs(lane).is_empty()
     }
 
-    fn jobs(&self, lane: Lane) -> &VecDeque<Job> {
+    fn jobs(&self, lane: DiskLane) -> &VecDeque<Job> {
         match lane {
-            Lane::Log => &self.log_jobs,
-            Lane::Snapshot => &self.snapshot_jobs,
+            DiskLane::Log => &self.log_jobs,
+            DiskLane::Snapshot => &self.snapshot_jobs,
         }
     }
 
     /// Executes one disk operation of the lane, and reports the job when it was its last.
-    pub(crate) fn disk_step(&mut self, lane: Lane) {
+    pub(crate) fn disk_step(&mut self, lane: DiskLane) {
         let jobs = match lane {
-            Lane::Log => &mut self.log_jobs,
-            Lane::Snapshot => &mut self.snapshot_jobs,
+            DiskLane::Log => &mut self.log_jobs,
+            DiskLane::Snapshot => &mut self.snapshot_jobs,
         };
         let Some(job) = jobs.front_mut() else { return };
         if let Some(op) = job.ops.pop_front()
@@ -277,8 +284,8 @@ impl World {
         {
             let ticket = jobs.pop_front().expect("there is one").ticket;
             return self.step(match lane {
-                Lane::Log => Input::DiskFailed { reason: failure.reason },
-                Lane::Snapshot => Input::SnapshotFailed { ticket, failure },
+                DiskLane::Log => Input::DiskFailed { reason: failure.reason },
+                DiskLane::Snapshot => Input::SnapshotFailed { ticket, failure },
             });
         }
         if job.ops.is_empty() {
@@ -288,14 +295,14 @@ impl World {
     }
 
     /// Executes the next job of the lane.
-    pub(crate) fn disk_job(&mut self, lane: Lane) {
+    pub(crate) fn disk_job(&mut self, lane: DiskLane) {
         for _ in 0..self.next_ops(lane).len().max(1) {
             self.disk_step(lane);
         }
     }
 
     /// What the next job of the lane is to do.
-    pub(crate) fn next_ops(&self, lane: Lane) -> Vec<DiskOp> {
+    pub(crate) fn next_ops(&self, lane: DiskLane) -> Vec<DiskOp> {
         self.jobs(lane).front().map(|job| job.ops.iter().cloned().collect()).unwrap_or_default()
     }
 
@@ -306,9 +313,9 @@ impl World {
 
     /// Lets the disk finish everything.
     pub(crate) fn settle(&mut self) {
-        while self.has_work(Lane::Log) || self.has_work(Lane::Snapshot) {
-            self.disk_step(Lane::Log);
-            self.disk_step(Lane::Snapshot);
+        while self.has_work(DiskLane::Log) || self.has_work(DiskLane::Snapshot) {
+            self.disk_step(DiskLane::Log);
+            self.disk_step(DiskLane::Snapshot);
         }
     }
 
@@ -339,13 +346,13 @@ impl World {
         for output in outputs {
             match output {
                 Output::Disk(DiskJob { lane, ticket, ops }) => {
-                    if lane == Lane::Log {
+                    if lane == DiskLane::Log {
                         ops.iter().for_each(|op| self.note_entries(op));
                     }
                     let job = Job { lane, ticket, ops: ops.into() };
                     match lane {
-                        Lane::Log => self.log_jobs.push_back(job),
-                        Lane::Snapshot => self.snapshot_jobs.push_back(job),
+                        DiskLane::Log => self.log_jobs.push_back(job),
+                        DiskLane::Snapshot => self.snapshot_jobs.push_back(job),
                     }
                 }
                 Output::DiskRead { ticket, file, offset, len } => {
@@ -353,7 +360,7 @@ impl World {
                     let bytes = self.disk.read(file, offset, len).map(Bytes::from);
                     self.reads.push_back(Input::DiskRead { ticket, bytes });
                 }
-                Output::Extended { keyspace, last } => self.extended.push((keyspace, last)),
+                Output::RecordsAppended { keyspace, last } => self.extended.push((keyspace, last)),
                 Output::Halt { reason } => self.halted = Some(reason),
                 Output::Reply { token, result } => {
                     let earlier = self.replies.insert(token, result);
@@ -388,14 +395,18 @@ impl World {
 }
 
 /// Executes an operation on a disk that has room for so many bytes.
-pub(crate) fn execute(disk: &mut ModelDisk, op: &DiskOp, room: usize) -> Result<(), Failure> {
+pub(crate) fn execute(
+    disk: &mut ModelDisk,
+    op: &DiskOp,
+    room: usize,
+) -> Result<(), DiskJobFailure> {
     if let DiskOp::Write { file, offset, bytes } = op {
         let len = |file| disk.len(file).unwrap_or(0);
         let end = usize::try_from(*offset).expect("short files") + bytes.len();
         let used: usize = disk.files().into_iter().map(len).sum();
         if end > len(*file) && used + end - len(*file) > room {
             let reason = format!("{file}: no space left");
-            return Err(Failure { file: Some(*file), is_full: true, reason });
+            return Err(DiskJobFailure { file: Some(*file), is_full: true, reason });
         }
     }
     disk.execute(op);

@@ -2,7 +2,7 @@
 
 use synod_base::{HardState, LogPosition, Term, Time};
 use synod_keyspace::{Command, CommandOutcome, KeyRange, Op, Put, RangeRequest, Txn};
-use synod_replica::{Answer, Consistency, Error, Input, Lane, Options};
+use synod_replica::{DiskLane, Error, Input, MachineResponse, Options, ReadConsistency};
 use synod_wal::{Config, OnDamage, Recovery};
 
 use crate::world::{IDENTITY, SYNOD, World, put, small, without_snapshots};
@@ -16,8 +16,8 @@ fn a_write_is_answered_only_when_its_batch_is_durable() {
     let second = world.put("b", "2");
     // The first went out alone; the second waits for the next batch.
     while world.replies.is_empty() {
-        assert!(world.has_work(Lane::Log));
-        world.disk_step(Lane::Log);
+        assert!(world.has_work(DiskLane::Log));
+        world.disk_step(DiskLane::Log);
     }
     assert!(world.replies.contains_key(&first) && !world.replies.contains_key(&second));
     world.settle();
@@ -30,7 +30,9 @@ fn a_read_does_not_see_a_write_that_is_not_durable() {
     world.settle();
     world.put("a", "1");
     let read = world.read("a");
-    let Some(Ok(Answer::Range(range))) = world.replies.get(&read) else { panic!("not answered") };
+    let Some(Ok(MachineResponse::Range(range))) = world.replies.get(&read) else {
+        panic!("not answered")
+    };
     assert!(range.kvs.is_empty());
     assert_eq!(world.value("a").as_deref(), Some("1"));
 }
@@ -43,7 +45,9 @@ fn after_a_restart_nothing_is_served_before_the_log_is_known_to_be_durable() {
     let read = world.read("a");
     assert!(world.replies.is_empty(), "what was read back may be in the page cache only");
     world.settle();
-    assert!(matches!(world.replies.get(&read), Some(Ok(Answer::Range(range))) if range.count == 1));
+    assert!(
+        matches!(world.replies.get(&read), Some(Ok(MachineResponse::Range(range))) if range.count == 1)
+    );
 }
 
 #[test]
@@ -86,7 +90,7 @@ fn a_refused_request_changes_nothing_and_says_why() {
     let mut world = World::new(small());
     world.settled(put("a", "1")).expect("applied");
     let before = world.replica.keyspaces().digest();
-    assert!(matches!(world.settled(put("", "1")), Err(Error::Refused(_))));
+    assert!(matches!(world.settled(put("", "1")), Err(Error::Rejected(_))));
     assert_eq!(world.replica.keyspaces().digest(), before);
     let applied = world.settled(put("a", "2")).expect("applied");
     assert!(matches!(applied.outcome, CommandOutcome::Txn(_)));
@@ -102,7 +106,7 @@ fn what_could_not_be_read_back_is_refused_before_it_is_written() {
     for _ in 0..40 {
         txn = Txn::new(vec![Op::Txn(txn)]);
     }
-    assert!(matches!(world.settled(Command::Txn(txn)), Err(Error::Refused(_))));
+    assert!(matches!(world.settled(Command::Txn(txn)), Err(Error::Rejected(_))));
     assert_eq!(world.entries.len(), before);
     world.reopen().expect("intact");
 }
@@ -151,7 +155,7 @@ fn a_long_read_lets_writes_and_short_reads_pass() {
     }
     let long = world.token();
     let request = RangeRequest::new(SYNOD, KeyRange::all());
-    world.step(Input::Read { token: long, request, consistency: Consistency::Linearizable });
+    world.step(Input::Read { token: long, request, consistency: ReadConsistency::Linearizable });
     let mut steps = 0;
     while !world.replies.contains_key(&long) {
         assert_eq!(world.replica.next_timeout(), Some(world.now), "it goes on at once");
@@ -162,7 +166,9 @@ fn a_long_read_lets_writes_and_short_reads_pass() {
         steps += 1;
     }
     assert_eq!(steps, 2);
-    let Some(Ok(Answer::Range(range))) = world.replies.get(&long) else { panic!("not answered") };
+    let Some(Ok(MachineResponse::Range(range))) = world.replies.get(&long) else {
+        panic!("not answered")
+    };
     assert_eq!(range.count, KEYS as usize);
     assert!(range.kvs.iter().all(|kv| *kv.value == *b"old"));
 }

@@ -17,7 +17,9 @@ use synod_keyspace::{
     ApplyEffects, AttachedKey, Command, KeyRange, KeyspaceStats, RangeRequest, RangeResponse,
     RequestOrigin,
 };
-use synod_replica::{Checksum, Consistency, Error, Input, LeaseStatus, MembershipChange, WatchId};
+use synod_replica::{
+    Checksum, Error, Input, LeaseStatus, MembershipChange, ReadConsistency, WatchId,
+};
 use synod_store::{RecordsRequest, RecordsResponse, WatchBatch, WatchRequest};
 use tokio::sync::{oneshot, watch};
 
@@ -63,8 +65,8 @@ pub(crate) enum Message {
     LeaseStatus(LeaseId, Answer<LeaseStatus>, Place),
     /// What only a PBFT member is told.
     Party(ToParty),
-    Read(RangeRequest, Consistency, Answer<RangeResponse>, Place),
-    ReadRecords(RecordsRequest, Consistency, Answer<RecordsResponse>, Place),
+    Read(RangeRequest, ReadConsistency, Answer<RangeResponse>, Place),
+    ReadRecords(RecordsRequest, ReadConsistency, Answer<RecordsResponse>, Place),
     /// Messages of another member, in order.
     Receive(MemberId, Vec<synod_replica::Message>, Load),
     /// Start or stop recording checksums.

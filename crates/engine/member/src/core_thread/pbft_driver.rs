@@ -10,7 +10,7 @@ use synod_base::{GroupId, MemberId, Term, Time};
 use synod_byzantine::{
     PbftCall, PbftReplica, PbftReplicaInput as Told, PbftReplicaOutput as Wanted,
 };
-use synod_machine::{Consistency, Error, Query, Token, WatchRequest};
+use synod_machine::{Error, MachineQuery, OpenWatchRequest, ReadConsistency, RequestToken};
 use synod_net::{Frame, Handle};
 use synod_pbft::{Event, Message, Refusal, Reply, Roster};
 use synod_replica::{Input, Output, Outputs};
@@ -27,7 +27,7 @@ pub(crate) struct Driver {
     peers: Handle,
     group: GroupId,
     /// Clients that wait for a signed reply.
-    orders: HashMap<Token, (Answer<Result<Reply, Refusal>>, Place)>,
+    orders: HashMap<RequestToken, (Answer<Result<Reply, Refusal>>, Place)>,
     last_order: u64,
     /// Answers to what the replica was never asked.
     refusals: Outputs,
@@ -67,7 +67,7 @@ impl Driver {
         match message {
             ToParty::Order(request, answer, place) => {
                 self.last_order += 1;
-                let token = Token::new(self.last_order);
+                let token = RequestToken::new(self.last_order);
                 self.orders.insert(token, (answer, place));
                 self.replica.handle(now, Told::Order { token, request });
             }
@@ -188,9 +188,9 @@ impl Driver {
 
 /// # Errors
 /// With the token of whoever waits, for what a PBFT member does not do.
-fn translate(input: Input) -> Result<Told, Option<Token>> {
+fn translate(input: Input) -> Result<Told, Option<RequestToken>> {
     let newest =
-        |token, query| Told::Query { token, query, consistency: Consistency::Linearizable };
+        |token, query| Told::Query { token, query, consistency: ReadConsistency::Linearizable };
     Ok(match input {
         Input::DiskDone { lane, ticket } => Told::DiskDone { lane, ticket },
         Input::DiskFailed { reason } => Told::DiskFailed { reason },
@@ -198,8 +198,8 @@ fn translate(input: Input) -> Result<Told, Option<Token>> {
         Input::LeaseKeepAlive { token, lease } => {
             Told::Call { token, call: PbftCall::LeaseKeepAlive(lease) }
         }
-        Input::LeaseKeys { token, lease } => newest(token, Query::LeaseKeys(lease)),
-        Input::LeaseList { token } => newest(token, Query::LeaseList),
+        Input::LeaseKeys { token, lease } => newest(token, MachineQuery::LeaseKeys(lease)),
+        Input::LeaseList { token } => newest(token, MachineQuery::LeaseList),
         Input::LeaseStatus { token, lease } => {
             Told::Call { token, call: PbftCall::LeaseStatus(lease) }
         }
@@ -209,7 +209,7 @@ fn translate(input: Input) -> Result<Told, Option<Token>> {
             call: PbftCall::Apply { origin: request.origin, command: request.command },
         },
         Input::Read { token, request, consistency } => {
-            Told::Query { token, query: Query::Range(request), consistency }
+            Told::Query { token, query: MachineQuery::Range(request), consistency }
         }
         Input::SnapshotFailed { ticket, failure } => Told::SnapshotFailed { ticket, failure },
         Input::Timeout => Told::Timeout,
@@ -217,8 +217,10 @@ fn translate(input: Input) -> Result<Told, Option<Token>> {
         Input::WatchCredit { watch, batches } => Told::WatchCredit { watch, batches },
         Input::WatchOpen { token, watch, keyspace, range, from, credit } => {
             // A watch from a given revision misses nothing on a member that is behind, and needs no batch.
-            let consistency = from.map_or(Consistency::Linearizable, |_| Consistency::Serializable);
-            let query = Query::Watch(WatchRequest { watch, keyspace, range, from, credit });
+            let consistency =
+                from.map_or(ReadConsistency::Linearizable, |_| ReadConsistency::Serializable);
+            let query =
+                MachineQuery::Watch(OpenWatchRequest { watch, keyspace, range, from, credit });
             Told::Query { token, query, consistency }
         }
         Input::ChangeMembership { token, .. }

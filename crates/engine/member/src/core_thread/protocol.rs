@@ -2,7 +2,7 @@
 
 use synod_base::{LogIndex, Time};
 use synod_keyspace::Keyspaces;
-use synod_replica::{Checksum, Consistency, Error, Input, Outputs, Replica};
+use synod_replica::{Checksum, Error, Input, Outputs, ReadConsistency, Replica};
 
 use crate::core_thread::pbft_driver::Driver;
 use crate::raft;
@@ -79,7 +79,7 @@ impl Protocol {
         }
     }
 
-    pub(crate) fn consistency(&self, wanted: Consistency) -> Consistency {
+    pub(crate) fn consistency(&self, wanted: ReadConsistency) -> ReadConsistency {
         match self {
             Self::Pbft(_) => wanted,
             Self::Raft(replica) => raft::consistency(replica, wanted),

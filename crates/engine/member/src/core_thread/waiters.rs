@@ -8,7 +8,7 @@ use std::collections::hash_map::Entry;
 
 use synod_base::{KeyspaceId, LeaseId, LogIndex, MemberId, Position, Revision};
 use synod_keyspace::{ApplyEffects, AttachedKey, RangeResponse};
-use synod_replica::{Answer as Replied, Error, LeaseStatus, Token, WatchId};
+use synod_replica::{Error, LeaseStatus, MachineResponse as Replied, RequestToken, WatchId};
 use synod_store::{RecordsResponse, WatchBatch};
 use tokio::sync::{mpsc, watch};
 
@@ -22,7 +22,7 @@ const WATCH_ROOM: usize = 2;
 /// Everyone who waits. One who has gone away meanwhile needs no answer.
 #[derive(Default)]
 pub(crate) struct Waiters {
-    waiting: HashMap<Token, (Waiter, Place)>,
+    waiting: HashMap<RequestToken, (Waiter, Place)>,
     watches: HashMap<WatchId, mpsc::Sender<Result<WatchBatch, synod_store::Error>>>,
     /// How far the records have come of keyspaces that somebody waits at, or did when the last one came.
     extents: HashMap<KeyspaceId, watch::Sender<Position>>,
@@ -46,8 +46,8 @@ pub(crate) enum Waiter {
 
 impl Waiters {
     /// Answers the token under which the replica is to be asked.
-    pub(crate) fn add(&mut self, waiter: Waiter, place: Place) -> Token {
-        let token = Token::new(self.number());
+    pub(crate) fn add(&mut self, waiter: Waiter, place: Place) -> RequestToken {
+        let token = RequestToken::new(self.number());
         self.waiting.insert(token, (waiter, place));
         token
     }
@@ -59,7 +59,7 @@ impl Waiters {
     /// A watch that has opened is closed through `mailbox`.
     pub(crate) fn reply(
         &mut self,
-        token: Token,
+        token: RequestToken,
         result: Result<Replied, Error>,
         mailbox: &Mailbox,
         slow_writes: &mut SlowWrites,

@@ -10,7 +10,7 @@ use synod_crypto::MemberIdentity;
 use synod_crypto::ed25519::SigningKey;
 use synod_net::{Security, Transport};
 use synod_pbft::Epochs;
-use synod_replica::{Identity, Outputs};
+use synod_replica::{Outputs, StoreIdentity};
 use synod_sys::lock::LockFile;
 use synod_task::Tasks;
 
@@ -53,7 +53,7 @@ pub struct PartyMember {
     cluster: PartyCluster,
     transport: Transport,
     tasks: Tasks,
-    identity: Identity,
+    identity: StoreIdentity,
     /// Held until the threads have ended.
     _lock: LockFile,
 }
@@ -138,7 +138,7 @@ impl PartyMember {
     }
 
     #[must_use]
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> StoreIdentity {
         self.identity
     }
 

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use synod_base::{LogPosition, MemberId, Revision};
-use synod_member::{Identity, SalvageReport};
+use synod_member::{SalvageReport, StoreIdentity};
 
 pub(super) struct Report {
     pub(super) found: SalvageReport,
     /// Of each keyspace, at the last entry.
     pub(super) revisions: Vec<(String, Revision)>,
-    pub(super) new: Identity,
+    pub(super) new: StoreIdentity,
     pub(super) certificates: Certificates,
     /// Old voters that still answer, and where.
     pub(super) up: Vec<(MemberId, String)>,

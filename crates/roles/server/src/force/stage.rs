@@ -10,7 +10,7 @@ use std::{fs, io};
 use anyhow::{Context, Result};
 use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
-use synod_member::Identity;
+use synod_member::StoreIdentity;
 use synod_sys::file::sync_directory;
 
 use crate::identity::authority_file;
@@ -22,7 +22,7 @@ const STAGE: &str = "forcing";
 const PARTS: [fn(&DataDir) -> PathBuf; 3] = [authority_file, credentials_file, DataDir::store];
 
 /// Where the files are kept that the cluster of `new` has replaced.
-pub(super) fn kept(data_dir: &DataDir, new: Identity) -> PathBuf {
+pub(super) fn kept(data_dir: &DataDir, new: StoreIdentity) -> PathBuf {
     data_dir.path().join(format!("before-{}", new.cluster))
 }
 

@@ -19,7 +19,7 @@ fn write(offset: u64, byte: u8, len: usize) -> DiskOp {
 }
 
 fn job(ticket: u64, ops: Vec<DiskOp>) -> DiskJob {
-    DiskJob { lane: Lane::Log, ticket: Ticket::new(ticket), ops }
+    DiskJob { lane: DiskLane::Log, ticket: Ticket::new(ticket), ops }
 }
 
 fn create() -> Vec<DiskOp> {
@@ -30,8 +30,8 @@ fn create() -> Vec<DiskOp> {
 fn drive(dials: &DiskDials) -> Drive {
     let mut drive = Drive::default();
     assert!(drive.submit(job(1, create()), None));
-    assert!(matches!(drive.advance(at(0, dials), Lane::Log), Advance::Wait(_)));
-    assert!(matches!(drive.advance(at(100, dials), Lane::Log), Advance::Done { .. }));
+    assert!(matches!(drive.advance(at(0, dials), DiskLane::Log), Advance::Wait(_)));
+    assert!(matches!(drive.advance(at(100, dials), DiskLane::Log), Advance::Done { .. }));
     drive
 }
 
@@ -41,16 +41,16 @@ fn jobs_run_in_order_and_syncs_take_time() {
     let mut drive = drive(&dials);
     assert!(drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None));
     assert!(!drive.submit(job(3, vec![write(0, 2, 8)]), None));
-    let Advance::Wait(until) = drive.advance(at(1000, &dials), Lane::Log) else {
+    let Advance::Wait(until) = drive.advance(at(1000, &dials), DiskLane::Log) else {
         panic!("it waits")
     };
     assert_eq!(until, at(1100, &dials).now);
-    let done = drive.advance(at(1100, &dials), Lane::Log);
+    let done = drive.advance(at(1100, &dials), DiskLane::Log);
     assert!(matches!(done, Advance::Done { ticket, .. } if ticket == Ticket::new(2)));
     assert_eq!(drive.model.content(FILE).expect("it is there"), [1; 8]);
-    let done = drive.advance(at(1100, &dials), Lane::Log);
+    let done = drive.advance(at(1100, &dials), DiskLane::Log);
     assert!(matches!(done, Advance::Done { ticket, .. } if ticket == Ticket::new(3)));
-    assert!(matches!(drive.advance(at(1100, &dials), Lane::Log), Advance::Idle));
+    assert!(matches!(drive.advance(at(1100, &dials), DiskLane::Log), Advance::Idle));
     assert_eq!(drive.model.content(FILE).expect("it is there"), [2; 8]);
 }
 
@@ -66,7 +66,7 @@ fn a_crash_keeps_what_it_is_told_to() {
     let crashed = |keep, seed| {
         let mut drive = drive(&dials);
         drive.submit(job(2, vec![write(0, 7, 64 * 512), DiskOp::Sync { file: FILE }]), None);
-        assert!(matches!(drive.advance(at(200, &dials), Lane::Log), Advance::Wait(_)));
+        assert!(matches!(drive.advance(at(200, &dials), DiskLane::Log), Advance::Wait(_)));
         drive.crash(keep, &mut Xoshiro256::new(seed));
         sectors(&drive)
     };
@@ -86,7 +86,7 @@ fn a_process_that_dies_leaves_its_writes_to_a_later_loss_of_power() {
     let dials = dials();
     let mut drive = drive(&dials);
     drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None);
-    drive.advance(at(200, &dials), Lane::Log);
+    drive.advance(at(200, &dials), DiskLane::Log);
     drive.crash(Keep::All, &mut Xoshiro256::new(1));
     assert_eq!(drive.model.content(FILE).expect("it is there"), [1; 8]);
     drive.crash(Keep::Nothing, &mut Xoshiro256::new(1));
@@ -99,13 +99,13 @@ fn a_failed_sync_drops_the_pages_and_the_next_one_lies() {
     let mut drive = drive(&dials);
     drive.fail_next_sync(Unwritten::Dropped, 77);
     drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None);
-    drive.advance(at(200, &dials), Lane::Log);
-    assert!(matches!(drive.advance(at(300, &dials), Lane::Log), Advance::Failed { .. }));
+    drive.advance(at(200, &dials), DiskLane::Log);
+    assert!(matches!(drive.advance(at(300, &dials), DiskLane::Log), Advance::Failed { .. }));
     assert_eq!(drive.failure(), Some(Failure::Sync { down_us: 77 }));
     assert!(drive.model.content(FILE).expect("it is there").is_empty());
     assert!(drive.submit(job(2, vec![DiskOp::Sync { file: FILE }]), None));
-    assert!(matches!(drive.advance(at(300, &dials), Lane::Log), Advance::Wait(_)));
-    assert!(matches!(drive.advance(at(400, &dials), Lane::Log), Advance::Done { .. }));
+    assert!(matches!(drive.advance(at(300, &dials), DiskLane::Log), Advance::Wait(_)));
+    assert!(matches!(drive.advance(at(400, &dials), DiskLane::Log), Advance::Done { .. }));
     assert!(drive.model.content(FILE).expect("it is there").is_empty());
     drive.crash(Keep::All, &mut Xoshiro256::new(1));
     assert_eq!(drive.failure(), None);
@@ -117,12 +117,12 @@ fn a_stuck_disk_goes_on_when_it_is_free() {
     let mut drive = drive(&dials);
     drive.stick(at(9000, &dials).now);
     drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None);
-    drive.advance(at(200, &dials), Lane::Log);
-    let Advance::Wait(until) = drive.advance(at(300, &dials), Lane::Log) else {
+    drive.advance(at(200, &dials), DiskLane::Log);
+    let Advance::Wait(until) = drive.advance(at(300, &dials), DiskLane::Log) else {
         panic!("it waits")
     };
     assert_eq!(until, at(9000, &dials).now);
-    assert!(matches!(drive.advance(at(9000, &dials), Lane::Log), Advance::Done { .. }));
+    assert!(matches!(drive.advance(at(9000, &dials), DiskLane::Log), Advance::Done { .. }));
 }
 
 #[test]
@@ -130,16 +130,16 @@ fn a_full_disk_takes_what_lies_within_its_files_and_nothing_more() {
     let dials = DiskDials { capacity_bytes: 1000, ..dials() };
     let mut drive = drive(&dials);
     drive.submit(job(2, vec![write(0, 1, 900), write(100, 2, 800)]), None);
-    assert!(matches!(drive.advance(at(200, &dials), Lane::Log), Advance::Done { .. }));
+    assert!(matches!(drive.advance(at(200, &dials), DiskLane::Log), Advance::Done { .. }));
     drive.submit(job(3, vec![DiskOp::Create { file: DRAFT, len: 200 }]), None);
-    assert!(matches!(drive.advance(at(200, &dials), Lane::Log), Advance::Failed { .. }));
+    assert!(matches!(drive.advance(at(200, &dials), DiskLane::Log), Advance::Failed { .. }));
     assert_eq!(drive.failure(), Some(Failure::Full));
     drive.crash(Keep::All, &mut Xoshiro256::new(1));
     drive.fill(at(400, &dials).now, 0);
     drive.submit(job(4, vec![write(0, 3, 900)]), None);
-    assert!(matches!(drive.advance(at(300, &dials), Lane::Log), Advance::Done { .. }));
+    assert!(matches!(drive.advance(at(300, &dials), DiskLane::Log), Advance::Done { .. }));
     drive.submit(job(5, vec![write(0, 3, 901)]), None);
-    assert!(matches!(drive.advance(at(300, &dials), Lane::Log), Advance::Failed { .. }));
+    assert!(matches!(drive.advance(at(300, &dials), DiskLane::Log), Advance::Failed { .. }));
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_disk_can_get_full_at_any_operation() {
         drive.fill(at(9000, &dials).now, spared);
         let grows = |end| write(0, 1, end);
         drive.submit(job(2, vec![grows(10), grows(5), grows(20), grows(30), grows(40)]), None);
-        assert!(matches!(drive.advance(at(200, &dials), Lane::Log), Advance::Failed { .. }));
+        assert!(matches!(drive.advance(at(200, &dials), DiskLane::Log), Advance::Failed { .. }));
         let written = [0, 10, 20][spared as usize];
         assert_eq!(drive.model.len(FILE), Some(written));
     }
@@ -165,8 +165,8 @@ fn bytes_of_a_failed_sync_can_stay_until_the_kernel_forgets_them() {
         drive.fail_next_sync(Unwritten::Kept, 77);
         drive.submit(job(2, vec![write(0, 1, 4096), DiskOp::Sync { file: FILE }]), None);
         let at = |us| At { keyed: Keyed::new(seed), ..at(us, &dials) };
-        drive.advance(at(200), Lane::Log);
-        assert!(matches!(drive.advance(at(300), Lane::Log), Advance::Failed { .. }));
+        drive.advance(at(200), DiskLane::Log);
+        assert!(matches!(drive.advance(at(300), DiskLane::Log), Advance::Failed { .. }));
         let sectors = |drive: &Drive| {
             let content = drive.model.content(FILE).expect("it is there");
             content.chunks(512).filter(|sector| sector[0] == 1).count()
@@ -186,7 +186,7 @@ fn readings_end_where_the_file_does() {
     let dials = dials();
     let mut drive = drive(&dials);
     drive.submit(job(2, vec![write(0, 5, 10)]), None);
-    drive.advance(at(200, &dials), Lane::Log);
+    drive.advance(at(200, &dials), DiskLane::Log);
     drive.read(Ticket::new(1), FILE, 8, 100);
     drive.read(Ticket::new(2), FILE, 80, 100);
     drive.read(Ticket::new(3), DRAFT, 0, 1);

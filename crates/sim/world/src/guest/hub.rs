@@ -7,7 +7,7 @@ use synod_record::{
     DiskDials, EventId, Fate, FateOf, MessageKey, NodeId, Observation, Observer, Script, Violation,
     What,
 };
-use synod_replica::Lane;
+use synod_replica::DiskLane;
 
 use crate::guest::{Guest, Packet};
 use crate::keyed::Keyed;
@@ -36,7 +36,7 @@ pub(crate) enum Happening {
     Disk {
         member: u32,
         epoch: u32,
-        lane: Lane,
+        lane: DiskLane,
     },
     /// A disk has read what was asked for longest.
     DiskRead {

@@ -14,7 +14,7 @@ use synod_record::{
     StreamKnown,
 };
 use synod_record::{key_name, key_named, query_of, record_of, revision_at, serial_in, value_of};
-use synod_replica::Answer;
+use synod_replica::MachineResponse;
 
 /// Where clients write.
 pub(crate) const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
@@ -209,11 +209,11 @@ fn count(key: Key) -> Op {
 }
 
 /// What an answer says of a call.
-pub(crate) fn outcome(call: &Call, answer: Answer) -> Outcome {
+pub(crate) fn outcome(call: &Call, answer: MachineResponse) -> Outcome {
     use synod_keyspace::CommandOutcome as Done;
 
     match answer {
-        Answer::Applied(ApplyEffects { outcome, .. }) => match outcome {
+        MachineResponse::Applied(ApplyEffects { outcome, .. }) => match outcome {
             Done::Compacted => Outcome::Written {
                 // The caller puts in what it asked for.
                 revision: Revision::ZERO,
@@ -233,18 +233,18 @@ pub(crate) fn outcome(call: &Call, answer: Answer) -> Outcome {
             },
             _ => Outcome::Failed("an answer to something else"),
         },
-        Answer::Lease(status) => {
+        MachineResponse::Lease(status) => {
             Outcome::Lease { id: status.lease.get(), ttl_ms: millis(status.remaining) }
         }
-        Answer::Range(RangeResponse { kvs, revision, .. }) => {
+        MachineResponse::Range(RangeResponse { kvs, revision, .. }) => {
             let reads = kvs.iter().filter_map(|kv| read_of(kv)).collect();
             Outcome::Seen { revision, reads }
         }
-        Answer::Records { records, next, .. } => {
+        MachineResponse::Records { records, next, .. } => {
             let records = records.iter().map(|record| Recorded::of(record)).collect();
             Outcome::Records { records, next }
         }
-        Answer::WatchOpened { start } => {
+        MachineResponse::WatchOpened { start } => {
             Outcome::Written { revision: start, succeeded: true, found: None }
         }
         _ => Outcome::Failed("an answer to something else"),

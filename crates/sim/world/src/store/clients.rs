@@ -6,7 +6,7 @@ use std::time::Duration;
 use synod_base::{ClientId, Revision};
 use synod_keyspace::Command;
 use synod_record::{Call, NodeId, Observation, OpId, Outcome, Script, What};
-use synod_replica::{Answer, Error};
+use synod_replica::{Error, MachineResponse};
 
 use super::Store;
 use super::calls::{Knows, Plan, outcome, plan, refusal};
@@ -224,12 +224,12 @@ impl StoreClients {
         hub: &mut StoreHub<'_>,
         client: NodeId,
         from: NodeId,
-        result: Result<Answer, Error>,
+        result: Result<MachineResponse, Error>,
     ) {
         let me = self.client(client);
         let call = me.under_way.as_mut().expect("an answer is awaited");
         if call.phase == Phase::Session {
-            if let Ok(Answer::Applied(applied)) = &result
+            if let Ok(MachineResponse::Applied(applied)) = &result
                 && let synod_keyspace::CommandOutcome::SessionOpened(session) = applied.outcome
             {
                 me.session = Some(session);
@@ -252,7 +252,7 @@ impl StoreClients {
             Err(error) => error,
         };
         match error {
-            Error::Refused(synod_keyspace::Error::SessionExpired { .. }) => {
+            Error::Rejected(synod_keyspace::Error::SessionExpired { .. }) => {
                 me.session = None;
                 call.sequence = 0;
                 if call.unanswered > 1 {
@@ -261,15 +261,15 @@ impl StoreClients {
                 call.unanswered = 0;
                 self.attempt(hub, client);
             }
-            Error::Refused(synod_keyspace::Error::ResponseEvicted { .. }) => {
+            Error::Rejected(synod_keyspace::Error::ResponseEvicted { .. }) => {
                 self.end(hub, client, &Outcome::Unknown);
             }
             // Members of the last release are still there, or this one has not heard that they are gone.
-            Error::Refused(synod_keyspace::Error::FeatureLevel { .. }) => {
+            Error::Rejected(synod_keyspace::Error::FeatureLevel { .. }) => {
                 call.unanswered -= 1;
                 self.again_after(hub, client, from, None);
             }
-            Error::Refused(error) => {
+            Error::Rejected(error) => {
                 self.end(hub, client, &Outcome::Failed(refusal(&error)));
             }
             Error::TooLarge { .. } => {

@@ -8,7 +8,8 @@ use synod_keyspace::{KeyRange, RangeRequest};
 use synod_raft::Membership;
 use synod_record::{EndFile, Script, Successor};
 use synod_replica::{
-    Backup, Fresh, Identity, Replica, Salvage, SalvageError, salvage, snapshot_records,
+    Backup, BootstrapConfig, Replica, Salvage, SalvageError, StoreIdentity, salvage,
+    snapshot_records,
 };
 use synod_wal::{FileName, ModelDisk};
 
@@ -86,10 +87,10 @@ fn succeed(
 
 fn begin(backup: Backup, script: &Script) -> Result<(Replica, ModelDisk), String> {
     let member = MemberId::new(1);
-    let identity = Identity { cluster: ClusterId::new(script.seed | 1 << 63), member };
-    let fresh = Fresh { identity, membership: Membership::new([member]) };
+    let identity = StoreIdentity { cluster: ClusterId::new(script.seed | 1 << 63), member };
+    let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
     let (options, mut disk) = (options(script), ModelDisk::new());
-    for ops in backup.begin(&options, fresh.clone()) {
+    for ops in backup.into_restore_ops(&options, fresh.clone()) {
         ops.map_err(|error| error.to_string())?.iter().for_each(|op| disk.execute(op));
     }
     let now = Time::ZERO + Duration::from_secs(1);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use synod_base::Revision;
 use synod_keyspace::Event;
 use synod_record::{Call, NodeId, Observation, Outcome, Span};
-use synod_replica::{Answer, Error};
+use synod_replica::{Error, MachineResponse};
 
 use super::Store;
 use super::clients::{StoreClients, WATCH_TIMER, any_member, patience};
@@ -164,7 +164,7 @@ impl StoreClients {
                 }
             }
             Telling::Answer(result) => match *result {
-                Ok(Answer::WatchOpened { start }) => {
+                Ok(MachineResponse::WatchOpened { start }) => {
                     watching.is_open = true;
                     if watching.from == Revision::ZERO {
                         watching.from = start;
@@ -225,7 +225,7 @@ impl StoreClients {
 
     fn on_watch_error(&mut self, hub: &mut Hub<'_, Store>, client: NodeId, error: &Error) {
         let watching = self.client(client).watching.as_mut().expect("the client watches");
-        if let Error::Refused(synod_keyspace::Error::Compacted { compacted, .. }) = error {
+        if let Error::Rejected(synod_keyspace::Error::Compacted { compacted, .. }) = error {
             let compacted = *compacted;
             watching.from = watching.from.max(compacted);
             let client = client - CLIENTS;

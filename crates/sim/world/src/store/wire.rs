@@ -6,7 +6,7 @@ use std::sync::Arc;
 use synod_base::{ClientId, LeaseId, Revision};
 use synod_keyspace::{Command, Event, RangeRequest, RecordSelector};
 use synod_record::Span;
-use synod_replica::{Answer, Error};
+use synod_replica::{Error, MachineResponse};
 
 /// Something that a client asks. The number is the client's own, one for each time that it asks.
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ pub(crate) enum Telling {
     Alive {
         sent: u64,
     },
-    Answer(Box<Result<Answer, Error>>),
+    Answer(Box<Result<MachineResponse, Error>>),
     /// A batch of a watch: the how manieth.
     Batch {
         nth: u64,

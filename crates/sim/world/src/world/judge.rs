@@ -134,7 +134,7 @@ impl<G: Guest> World<'_, G> {
         } else {
             self.open_after(number, 0);
         }
-        for lane in [synod_replica::Lane::Log, synod_replica::Lane::Snapshot] {
+        for lane in [synod_replica::DiskLane::Log, synod_replica::DiskLane::Snapshot] {
             let epoch = self.member(number).epoch;
             self.hub.at(now, Happening::Disk { member: number, epoch, lane });
         }

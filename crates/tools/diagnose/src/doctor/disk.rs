@@ -67,7 +67,7 @@ fn found(inspection: &Inspection) -> Vec<Finding> {
         let detail = format!("{damage}; the other members bring back what is missing");
         findings.push(Finding::warning("log", detail));
     }
-    for file in report.damaged.iter().chain(&report.missing) {
+    for file in report.corrupt_snapshots.iter().chain(&report.missing) {
         let detail = format!("{file} is damaged or lost, and can be done without");
         findings.push(Finding::warning("snapshots", detail));
     }

@@ -2,7 +2,10 @@
 
 use synod_base::{ClusterId, MemberId, Ticket, Time};
 use synod_record::{Observation, Observer};
-use synod_replica::{Fresh, Identity, Image, Membership, Options, Output, ReadError, Replica};
+use synod_replica::{
+    BootstrapConfig, DirectoryImage, ImageReadError, Membership, Options, Output, Replica,
+    StoreIdentity,
+};
 use synod_wal::FileName;
 
 use super::story::{Story, Told, objector};
@@ -11,20 +14,24 @@ use crate::bounds::OUTPUTS_MAX;
 /// An empty directory.
 struct Empty;
 
-impl Image for Empty {
+impl DirectoryImage for Empty {
     fn files(&self) -> Vec<FileName> {
         Vec::new()
     }
 
-    fn read(&self, file: FileName, _: u64, _: usize) -> Result<Vec<u8>, ReadError> {
-        Err(ReadError { file, reason: "there is no such file".to_owned(), is_damage: false })
+    fn read(&self, file: FileName, _: u64, _: usize) -> Result<Vec<u8>, ImageReadError> {
+        Err(ImageReadError {
+            file,
+            reason: "there is no such file".to_owned(),
+            is_corruption: false,
+        })
     }
 }
 
 fn step(wanted: usize) -> Told {
     let member = MemberId::new(1);
-    let identity = Identity { cluster: ClusterId::new(7), member };
-    let fresh = Fresh { identity, membership: Membership::new([member]) };
+    let identity = StoreIdentity { cluster: ClusterId::new(7), member };
+    let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
     let (replica, _) = Replica::open(Time::ZERO, Options::default(), fresh, 1, &Empty)
         .expect("an empty directory opens");
     let mut story = Story::new();

@@ -15,7 +15,7 @@ use synod_record::{
     Observation, Observer, OpId, Outcome, Protocol, Read, Script, Serial, Tuning, Violation,
     key_name, value_of,
 };
-use synod_replica::{DiskJob, Lane};
+use synod_replica::{DiskJob, DiskLane};
 use synod_wal::{DiskOp, FileName, FrameHead, FrameKind, FrameStream};
 
 use crate::cluster::{Log, LogEntry, State};
@@ -174,7 +174,7 @@ impl Story {
         if has_sync {
             ops.push(DiskOp::Sync { file });
         }
-        let job = DiskJob { lane: Lane::Log, ticket: Ticket::new(ticket), ops };
+        let job = DiskJob { lane: DiskLane::Log, ticket: Ticket::new(ticket), ops };
         let member = MemberId::new(member);
         self.see(&Observation::DiskIssued { member, job: &job }).expect("members may write");
     }
@@ -183,7 +183,7 @@ impl Story {
     pub(super) fn done(&mut self, member: u64) -> Told {
         let ticket = Ticket::new(self.tickets[&member]);
         let member = MemberId::new(member);
-        self.see(&Observation::DiskDone { member, lane: Lane::Log, ticket })
+        self.see(&Observation::DiskDone { member, lane: DiskLane::Log, ticket })
     }
 
     /// Writes frames and waits for them.
@@ -197,7 +197,7 @@ impl Story {
         let index = LogIndex::new(index);
         let (from, to) = (FileName::SnapshotIncoming(index), FileName::Snapshot(index));
         let ops = vec![DiskOp::Rename { from, to }, DiskOp::SyncDirectory];
-        let (lane, ticket, member) = (Lane::Snapshot, Ticket::new(1), MemberId::new(member));
+        let (lane, ticket, member) = (DiskLane::Snapshot, Ticket::new(1), MemberId::new(member));
         let job = DiskJob { lane, ticket, ops };
         self.see(&Observation::DiskIssued { member, job: &job }).expect("members may write");
         self.see(&Observation::DiskDone { member, lane, ticket }).expect("in order");

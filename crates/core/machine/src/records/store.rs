@@ -8,26 +8,26 @@ use synod_base::{Encode, KeyspaceId, LogPosition, Position, Ticket, mark};
 use synod_keyspace::StoredRecord;
 use synod_wal::{DiskOp, FileName, FrameHead, FrameKind, FrameStream};
 
-use super::file::{GrowingContents, RecordFile};
-use super::index::Contents;
-use super::part::Missing;
-use super::tail::Tail;
-use crate::options::Options;
+use super::file::{ActiveIndexes, RecordFile};
+use super::index::MemoryIndex;
+use super::part::RecordReadError;
+use super::tail::RecordTail;
+use crate::options::MachineOptions;
 
 /// The files of a member, and what is to be written to them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Records {
+pub(crate) struct RecordStore {
     /// In the order of their records. Only the last of a keyspace still grows.
     files: BTreeMap<(KeyspaceId, Position), RecordFile>,
     /// What those have whose index is not written yet.
-    contents: BTreeMap<(KeyspaceId, Position), Contents>,
+    indexes: BTreeMap<(KeyspaceId, Position), MemoryIndex>,
     /// Those of them that are full since the last job.
-    ended: Vec<(KeyspaceId, Position)>,
+    closed: Vec<(KeyspaceId, Position)>,
     /// The newest ones of each keyspace.
-    tails: BTreeMap<KeyspaceId, Tail>,
+    tails: BTreeMap<KeyspaceId, RecordTail>,
     pub(super) unwritten: Vec<DiskOp>,
     /// The last record of each keyspace that has new ones since that was asked last.
-    news: BTreeMap<KeyspaceId, Position>,
+    unannounced: BTreeMap<KeyspaceId, Position>,
     /// The same since the last job.
     unsent: BTreeMap<KeyspaceId, Position>,
     /// The first job that the disk had no room for.
@@ -35,29 +35,29 @@ pub(crate) struct Records {
     /// The job on its way that does it again.
     retrying: Option<Ticket>,
     /// Files of which the disk has lost something.
-    damaged: BTreeSet<(KeyspaceId, Position)>,
+    corrupt: BTreeSet<(KeyspaceId, Position)>,
     /// Files whose records are kept no longer.
     retired: Vec<(KeyspaceId, Position)>,
     /// What each job on its way writes.
-    sent: VecDeque<(Ticket, Sent)>,
+    in_flight: VecDeque<(Ticket, RecordWriteJob)>,
 }
 
 /// What a job writes.
 #[derive(Clone, Debug)]
-struct Sent {
+struct RecordWriteJob {
     /// The last record of each keyspace that has new ones.
-    news: BTreeMap<KeyspaceId, Position>,
+    last_positions: BTreeMap<KeyspaceId, Position>,
     /// Files whose index is written by it.
-    ended: Vec<(KeyspaceId, Position)>,
+    closed: Vec<(KeyspaceId, Position)>,
     /// What it does, should it be done again.
     ops: Vec<DiskOp>,
 }
 
-impl Records {
+impl RecordStore {
     /// Goes on from the files of a snapshot. `contents` is what those have that still grow.
-    pub(crate) fn new(files: &[RecordFile], contents: GrowingContents) -> Self {
+    pub(crate) fn new(files: &[RecordFile], indexes: ActiveIndexes) -> Self {
         let files = files.iter().map(|file| ((file.keyspace, file.first), *file)).collect();
-        Self { files, contents, ..Self::default() }
+        Self { files, indexes, ..Self::default() }
     }
 
     pub(crate) fn files(&self) -> Vec<RecordFile> {
@@ -70,15 +70,15 @@ impl Records {
     }
 
     /// Those that still grow.
-    pub(crate) fn growing(files: &[RecordFile]) -> impl Iterator<Item = &RecordFile> {
-        let is_last = |(nth, file): &(usize, &RecordFile)| {
-            files.get(nth + 1).is_none_or(|next| next.keyspace != file.keyspace)
+    pub(crate) fn active_files(files: &[RecordFile]) -> impl Iterator<Item = &RecordFile> {
+        let is_last = |(index, file): &(usize, &RecordFile)| {
+            files.get(index + 1).is_none_or(|next| next.keyspace != file.keyspace)
         };
         files.iter().enumerate().filter(is_last).map(|(_, file)| file)
     }
 
     /// The files of a keyspace, the oldest first.
-    pub(crate) fn of(&self, keyspace: KeyspaceId) -> impl Iterator<Item = &RecordFile> {
+    pub(crate) fn keyspace_files(&self, keyspace: KeyspaceId) -> impl Iterator<Item = &RecordFile> {
         self.files
             .range((keyspace, Position::ZERO)..)
             .map(|(_, file)| file)
@@ -88,23 +88,23 @@ impl Records {
     /// The files whose records are all before `below` are needed no more but for snapshots.
     pub(crate) fn retire(&mut self, keyspace: KeyspaceId, below: Position) {
         let oldest = self.files.range(..=(keyspace, below)).next_back().map(|(key, _)| *key);
-        let is_gone = |key: &(KeyspaceId, Position)| key.0 == keyspace && Some(*key) < oldest;
-        let gone: Vec<_> = self.files.keys().copied().filter(is_gone).collect();
-        for key in &gone {
+        let is_obsolete = |key: &(KeyspaceId, Position)| key.0 == keyspace && Some(*key) < oldest;
+        let obsolete: Vec<_> = self.files.keys().copied().filter(is_obsolete).collect();
+        for key in &obsolete {
             self.files.remove(key);
         }
-        self.retired.extend(gone);
+        self.retired.extend(obsolete);
     }
 
     /// Files that were found, or belonged to an earlier state, and are no part of this one. Those that are newer will
     /// be written again.
-    pub(crate) fn retire_others(&mut self, found: impl Iterator<Item = (KeyspaceId, Position)>) {
-        let is_gone = |key: &(KeyspaceId, Position)| {
-            let oldest = self.of(key.0).next();
+    pub(crate) fn retire_older(&mut self, found: impl Iterator<Item = (KeyspaceId, Position)>) {
+        let is_obsolete = |key: &(KeyspaceId, Position)| {
+            let oldest = self.keyspace_files(key.0).next();
             oldest.is_some_and(|oldest| key.1 < oldest.first)
         };
-        let gone: Vec<_> = found.filter(is_gone).collect();
-        self.retired.extend(gone);
+        let obsolete: Vec<_> = found.filter(is_obsolete).collect();
+        self.retired.extend(obsolete);
     }
 
     pub(crate) fn has_retired(&self) -> bool {
@@ -114,20 +114,20 @@ impl Records {
     /// The retired files that are not among the ones `needed`.
     pub(crate) fn take_retired(&mut self, needed: &[RecordFile]) -> Vec<FileName> {
         let is_needed = |key: &(KeyspaceId, Position)| needed.iter().any(|file| file.key() == *key);
-        let (retired, gone): (Vec<_>, Vec<_>) =
+        let (retired, obsolete): (Vec<_>, Vec<_>) =
             core::mem::take(&mut self.retired).into_iter().partition(is_needed);
         self.retired = retired;
         let name = |(keyspace, first)| FileName::Records { keyspace, first };
-        let gone: Vec<FileName> = gone.into_iter().map(name).collect();
+        let obsolete: Vec<FileName> = obsolete.into_iter().map(name).collect();
         // What is still to be written would bring them back.
-        let sent = self.sent.iter_mut().map(|(_, sent)| &mut sent.ops);
-        for ops in sent.chain([&mut self.unwritten]) {
+        let job = self.in_flight.iter_mut().map(|(_, job)| &mut job.ops);
+        for ops in job.chain([&mut self.unwritten]) {
             ops.retain(|op| match op {
-                DiskOp::Sync { file } | DiskOp::Write { file, .. } => !gone.contains(file),
+                DiskOp::Sync { file } | DiskOp::Write { file, .. } => !obsolete.contains(file),
                 _ => true,
             });
         }
-        gone
+        obsolete
     }
 
     /// All files, for who takes over from this state.
@@ -142,16 +142,18 @@ impl Records {
     /// How much of a file is on disk, as far as is known.
     pub(crate) fn written_len(&self, key: (KeyspaceId, Position)) -> u64 {
         let Some(file) = self.file(key) else { return 0 };
-        let sent = self.sent.iter().flat_map(|(_, sent)| &sent.ops);
-        let unwritten = sent.chain(&self.unwritten).filter_map(|op| match op {
-            DiskOp::Write { file: of, offset, .. } if *of == file.name() => Some(*offset),
+        let job = self.in_flight.iter().flat_map(|(_, job)| &job.ops);
+        let unwritten = job.chain(&self.unwritten).filter_map(|op| match op {
+            DiskOp::Write { file: other_file, offset, .. } if *other_file == file.name() => {
+                Some(*offset)
+            }
             _ => None,
         });
         unwritten.min().unwrap_or(file.len)
     }
 
-    pub(super) fn same(&self, file: &RecordFile) -> Option<&RecordFile> {
-        self.file(file.key()).filter(|own| !self.damaged.contains(&own.key()))
+    pub(super) fn intact_copy(&self, file: &RecordFile) -> Option<&RecordFile> {
+        self.file(file.key()).filter(|local| !self.corrupt.contains(&local.key()))
     }
 
     /// The first of these that is full, and is on disk as a whole.
@@ -159,31 +161,31 @@ impl Records {
         &self,
         keys: &BTreeSet<(KeyspaceId, Position)>,
     ) -> Option<(KeyspaceId, Position)> {
-        let is_there = |key: &&(KeyspaceId, Position)| {
-            self.file(**key).is_some_and(|file| file.is_full() && self.contents_of(file).is_none())
+        let is_on_disk = |key: &&(KeyspaceId, Position)| {
+            self.file(**key).is_some_and(|file| file.is_full() && self.memory_index(file).is_none())
         };
-        keys.iter().find(is_there).copied()
+        keys.iter().find(is_on_disk).copied()
     }
 
     /// The disk has lost something of a file.
-    pub(crate) fn distrust(&mut self, key: (KeyspaceId, Position)) {
-        self.damaged.insert(key);
+    pub(crate) fn mark_corrupt(&mut self, key: (KeyspaceId, Position)) {
+        self.corrupt.insert(key);
     }
 
     /// A file was written anew.
-    pub(crate) fn trust(&mut self, key: (KeyspaceId, Position)) {
-        self.damaged.remove(&key);
+    pub(crate) fn mark_repaired(&mut self, key: (KeyspaceId, Position)) {
+        self.corrupt.remove(&key);
     }
 
     /// What files have that still grow.
-    pub(crate) fn fill(&mut self, contents: GrowingContents) {
-        self.contents.extend(contents);
+    pub(crate) fn add_indexes(&mut self, indexes: ActiveIndexes) {
+        self.indexes.extend(indexes);
     }
 
     /// Writes the records of the entry at `position`.
     pub(crate) fn append(
         &mut self,
-        options: &Options,
+        options: &MachineOptions,
         position: LogPosition,
         appended: &[StoredRecord],
     ) {
@@ -191,14 +193,15 @@ impl Records {
             let LogPosition { index, term } = position;
             let frame = |kind| FrameHead { kind, group: options.group, batch: 0, index, term };
             let key = self.file_for(record, options.record_file_bytes, &frame);
-            let offset = self.put(key, &frame(FrameKind::Record), |out| record.encode(out));
+            let offset =
+                self.append_frame(key, &frame(FrameKind::Record), |out| record.encode(out));
             let head = record.header();
-            self.contents.entry(key).or_default().push(&head, offset);
+            self.indexes.entry(key).or_default().push(&head, offset);
             let file = self.files.get_mut(&key).expect("it was just written to");
-            file.note(&head, record.weight());
+            file.add_record(&head, record.weight());
             let tail = self.tails.entry(record.keyspace).or_default();
             tail.push(Arc::new(record.clone()), (self.files[&key].name(), offset));
-            self.news.insert(record.keyspace, record.position);
+            self.unannounced.insert(record.keyspace, record.position);
             self.unsent.insert(record.keyspace, record.position);
         }
     }
@@ -211,16 +214,16 @@ impl Records {
         frame: &impl Fn(FrameKind) -> FrameHead,
     ) -> (KeyspaceId, Position) {
         let (keyspace, first) = (record.keyspace, record.position);
-        let own = self.files.range((keyspace, Position::ZERO)..=(keyspace, first));
-        let last = own.last().map(|(key, file)| (*key, file.len, file.last.next() == first));
+        let local = self.files.range((keyspace, Position::ZERO)..=(keyspace, first));
+        let last = local.last().map(|(key, file)| (*key, file.len, file.last.next() == first));
         match last {
             // Positions may have been left out, and a file has none of that.
             Some((key, len, true)) if len < file_bytes => key,
             full => {
                 mark!(ReplicaRecordFileFull);
                 if let Some((key, ..)) = full {
-                    self.end(key, frame);
-                    self.ended.push(key);
+                    self.close_file(key, frame);
+                    self.closed.push(key);
                 }
                 let key = (keyspace, first);
                 self.files.insert(key, RecordFile::new(keyspace, first));
@@ -230,21 +233,22 @@ impl Records {
     }
 
     /// Ends a full file with the index of its records.
-    fn end(&mut self, key: (KeyspaceId, Position), frame: &impl Fn(FrameKind) -> FrameHead) {
-        let contents = self.contents.get(&key).expect("a file has records");
-        let (leaves, mut root) = contents.to_index();
+    fn close_file(&mut self, key: (KeyspaceId, Position), frame: &impl Fn(FrameKind) -> FrameHead) {
+        let index = self.indexes.get(&key).expect("a file has records");
+        let (leaves, mut root) = index.to_frames();
         for leaf in leaves {
-            let at = self.put(key, &frame(FrameKind::RecordLeaf), |out| leaf.encode(out));
-            root.add(&leaf, at);
+            let offset =
+                self.append_frame(key, &frame(FrameKind::RecordLeaf), |out| leaf.encode(out));
+            root.add_leaf(&leaf, offset);
         }
-        root.end(self.files[&key].len);
-        self.put(key, &frame(FrameKind::RecordRoot), |out| root.encode(out));
+        root.set_root_offset(self.files[&key].len);
+        self.append_frame(key, &frame(FrameKind::RecordRoot), |out| root.encode(out));
         // Snapshots sync only what still grows.
         self.unwritten.push(DiskOp::Sync { file: self.files[&key].name() });
     }
 
     /// Adds a frame to a file, and answers where it begins.
-    fn put(
+    fn append_frame(
         &mut self,
         key: (KeyspaceId, Position),
         head: &FrameHead,
@@ -253,28 +257,28 @@ impl Records {
         let file = self.files.get_mut(&key).expect("it was chosen or made");
         let (name, offset) = (file.name(), file.len);
         // What follows the last write belongs to it, and is encoded where it is written from.
-        let follows = matches!(self.unwritten.last(), Some(DiskOp::Write { file, offset: at, bytes })
-            if (*file, *at + bytes.len() as u64) == (name, offset));
+        let follows = matches!(self.unwritten.last(), Some(DiskOp::Write { file, offset: write_offset, bytes })
+            if (*file, *write_offset + bytes.len() as u64) == (name, offset));
         if !follows {
             self.unwritten.push(DiskOp::Write { file: name, offset, bytes: Vec::new() });
         }
         let Some(DiskOp::Write { bytes, .. }) = self.unwritten.last_mut() else {
             unreachable!("the last one is a write")
         };
-        let begin = bytes.len();
+        let start = bytes.len();
         FrameStream::records(key.0, key.1).encode(bytes, offset, head, payload);
-        file.add(head.kind, &bytes[begin..]);
+        file.add_frame(head.kind, &bytes[start..]);
         offset
     }
 
     /// What a file has, unless its index is on disk.
-    pub(super) fn contents_of(&self, file: &RecordFile) -> Option<&Contents> {
-        self.contents.get(&(file.keyspace, file.first))
+    pub(super) fn memory_index(&self, file: &RecordFile) -> Option<&MemoryIndex> {
+        self.indexes.get(&(file.keyspace, file.first))
     }
 
     /// The keyspaces that have new records since the last time, with the last of each.
-    pub(crate) fn take_news(&mut self) -> BTreeMap<KeyspaceId, Position> {
-        core::mem::take(&mut self.news)
+    pub(crate) fn take_unannounced(&mut self) -> BTreeMap<KeyspaceId, Position> {
+        core::mem::take(&mut self.unannounced)
     }
 
     /// Whether something is to be written now.
@@ -284,15 +288,17 @@ impl Records {
 
     /// What is to be written now, in order, by the job with this ticket.
     pub(crate) fn take_unwritten(&mut self, ticket: Ticket) -> Vec<DiskOp> {
-        let (news, ended) = (core::mem::take(&mut self.unsent), core::mem::take(&mut self.ended));
+        let (last_positions, closed) =
+            (core::mem::take(&mut self.unsent), core::mem::take(&mut self.closed));
         let ops = core::mem::take(&mut self.unwritten);
-        self.sent.push_back((ticket, Sent { news, ended, ops: ops.clone() }));
+        self.in_flight
+            .push_back((ticket, RecordWriteJob { last_positions, closed, ops: ops.clone() }));
         ops
     }
 
     /// Whether the job with this ticket writes records.
-    pub(crate) fn is_sent_by(&self, ticket: Ticket) -> bool {
-        self.sent.iter().any(|(sent, _)| *sent == ticket)
+    pub(crate) fn owns_job(&self, ticket: Ticket) -> bool {
+        self.in_flight.iter().any(|(job, _)| *job == ticket)
     }
 
     /// Whether records wait for room on the disk.
@@ -309,19 +315,22 @@ impl Records {
     }
 
     /// What was not written, if anything was not, and all after it, to be written by the job with this ticket.
-    pub(crate) fn write_again(&mut self, ticket: Ticket) -> Option<Vec<DiskOp>> {
+    pub(crate) fn retry(&mut self, ticket: Ticket) -> Option<Vec<DiskOp>> {
         let from = self.stalled.take()?;
         // It is the last of those that follow.
         self.take_unwritten(ticket);
-        let at = self.sent.partition_point(|(sent, _)| *sent < from);
-        let mut all = Sent { news: BTreeMap::new(), ended: Vec::new(), ops: Vec::new() };
-        for (_, Sent { news, ended, ops }) in self.sent.drain(at..) {
-            all.news.extend(news);
-            all.ended.extend(ended);
-            all.ops.extend(ops);
+        let first_failed = self.in_flight.partition_point(|(job, _)| *job < from);
+        let mut merged =
+            RecordWriteJob { last_positions: BTreeMap::new(), closed: Vec::new(), ops: Vec::new() };
+        for (_, RecordWriteJob { last_positions, closed, ops }) in
+            self.in_flight.drain(first_failed..)
+        {
+            merged.last_positions.extend(last_positions);
+            merged.closed.extend(closed);
+            merged.ops.extend(ops);
         }
-        let ops = all.ops.clone();
-        self.sent.push_back((ticket, all));
+        let ops = merged.ops.clone();
+        self.in_flight.push_back((ticket, merged));
         self.retrying = Some(ticket);
         Some(ops)
     }
@@ -329,26 +338,27 @@ impl Records {
     /// The job with this ticket, and all before it, are done.
     pub(crate) fn on_written(&mut self, ticket: Ticket) {
         self.retrying.take_if(|retrying| *retrying <= ticket);
-        let is_done = |sent: Ticket| sent <= ticket && self.stalled.is_none_or(|from| sent < from);
-        while self.sent.front().is_some_and(|(sent, _)| is_done(*sent)) {
-            let (_, Sent { news, ended, .. }) = self.sent.pop_front().expect("just seen");
-            for (keyspace, last) in news {
+        let is_done = |job: Ticket| job <= ticket && self.stalled.is_none_or(|from| job < from);
+        while self.in_flight.front().is_some_and(|(job, _)| is_done(*job)) {
+            let (_, RecordWriteJob { last_positions, closed, .. }) =
+                self.in_flight.pop_front().expect("just seen");
+            for (keyspace, last) in last_positions {
                 self.tails.entry(keyspace).or_default().on_written(last);
             }
-            for key in ended {
-                self.contents.remove(&key);
+            for key in closed {
+                self.indexes.remove(&key);
             }
         }
     }
 
     /// The files have all that was appended, but for the keyspaces that are `lacking`.
-    pub(super) fn on_found(&mut self, lacking: &BTreeSet<KeyspaceId>) {
-        let is_there = |keyspace: &KeyspaceId| !lacking.contains(keyspace);
-        for (keyspace, last) in self.unsent.iter().filter(|(keyspace, _)| is_there(keyspace)) {
+    pub(super) fn on_verified(&mut self, dirty: &BTreeSet<KeyspaceId>) {
+        let is_on_disk = |keyspace: &KeyspaceId| !dirty.contains(keyspace);
+        for (keyspace, last) in self.unsent.iter().filter(|(keyspace, _)| is_on_disk(keyspace)) {
             self.tails.entry(*keyspace).or_default().on_written(*last);
         }
-        for key in self.ended.extract_if(.., |(keyspace, _)| is_there(keyspace)) {
-            self.contents.remove(&key);
+        for key in self.closed.extract_if(.., |(keyspace, _)| is_on_disk(keyspace)) {
+            self.indexes.remove(&key);
         }
     }
 
@@ -362,18 +372,18 @@ impl Records {
     }
 
     /// The file that has a record.
-    pub(super) fn file_with(
+    pub(super) fn file_containing(
         &self,
         keyspace: KeyspaceId,
         position: Position,
-    ) -> Result<&RecordFile, Missing> {
+    ) -> Result<&RecordFile, RecordReadError> {
         let files = self.files.range((keyspace, Position::ZERO)..=(keyspace, position));
-        files.last().map(|(_, file)| file).ok_or(Missing::Lost)
+        files.last().map(|(_, file)| file).ok_or(RecordReadError::Unreadable)
     }
 
     /// The first record from a position on.
     pub(super) fn next_from(&self, keyspace: KeyspaceId, position: Position) -> Option<Position> {
-        match self.file_with(keyspace, position) {
+        match self.file_containing(keyspace, position) {
             Ok(file) if position <= file.last => Some(position),
             _ => {
                 let later = self.files.range((keyspace, position)..).next();
@@ -383,11 +393,12 @@ impl Records {
     }
 
     /// How much of a file can be read. What is not written yet is in memory.
-    pub(super) fn written(&self, name: FileName) -> u64 {
+    pub(super) fn readable_len(&self, name: FileName) -> u64 {
         let FileName::Records { keyspace, first } = name else { return 0 };
         let Some(file) = self.files.get(&(keyspace, first)) else { return 0 };
-        let tail = self.tails.get(&keyspace).and_then(Tail::begins_at);
-        let tail = tail.filter(|(of, _)| *of == name && self.contents_of(file).is_some());
-        tail.map_or(file.len, |(_, at)| at)
+        let tail = self.tails.get(&keyspace).and_then(RecordTail::start_location);
+        let tail =
+            tail.filter(|(other_file, _)| *other_file == name && self.memory_index(file).is_some());
+        tail.map_or(file.len, |(_, offset)| offset)
     }
 }

@@ -11,41 +11,41 @@ use synod_base::{LogPosition, Membership, SnapshotMeta, Time};
 use synod_keyspace::{CommandRequest, Keyspaces};
 use synod_wal::{Entry, FileName, RecoverError, Recovered, Recovery};
 
-use crate::backup::Detached;
-use crate::base::Base;
-use crate::directory::Directory;
-use crate::image::{Image, read_around};
-use crate::kept::KeptSnapshots;
+use crate::backup::DetachedState;
+use crate::base::BaseState;
+use crate::directory::StoreDirectory;
+use crate::image::{DirectoryImage, read_skipping_bad_blocks};
 use crate::machine::Machine;
-use crate::records::{Found, RecordFile};
-use crate::report::{OpenError, RecoveryReport};
-use crate::state::NewerFeatures;
+use crate::records::{RecordFile, ReplayVerifier};
+use crate::report::{MachineOpenError, RecoveryReport};
+use crate::retained::RetainedSnapshots;
+use crate::state::FeatureLevelError;
 
 /// The records of so many bytes of entries are compared with their files at once.
-const COMPARED_BYTES: usize = 2 << 20;
+const COMPARE_BATCH_BYTES: usize = 2 << 20;
 
 /// A machine whose log is being read.
-pub struct Opening<'a, I> {
-    directory: &'a Directory,
+pub struct MachineLoader<'a, I> {
+    directory: &'a StoreDirectory,
     image: &'a I,
-    base: Base,
-    found: Found<'a, I>,
+    base: BaseState,
+    verifier: ReplayVerifier<'a, I>,
     report: RecoveryReport,
     /// Bytes of the entries that were applied, and of those whose records are not compared yet.
     applied_bytes: u64,
-    uncompared: usize,
+    uncompared_bytes: usize,
 }
 
 /// A machine that has started.
 #[derive(Debug)]
-pub struct Started<M> {
+pub struct RecoveredMachine<M> {
     pub machine: Machine<M>,
     /// What the log holds behind the base of its recovery.
     pub entries: Vec<Entry>,
     pub report: RecoveryReport,
 }
 
-impl<'a, I: Image> Opening<'a, I> {
+impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
     /// Loads the newest intact snapshot from which the log goes on. `open_log` is given the entry and the members of
     /// a snapshot, and fails if the log does not reach back to it.
     ///
@@ -53,18 +53,25 @@ impl<'a, I: Image> Opening<'a, I> {
     /// When no snapshot will do, or the state needs a newer release.
     pub fn new(
         now: Time,
-        directory: &'a Directory,
+        directory: &'a StoreDirectory,
         image: &'a I,
         open_log: impl Fn(LogPosition, &Membership) -> Result<Recovery, RecoverError>,
-    ) -> Result<(Self, Recovery), OpenError> {
+    ) -> Result<(Self, Recovery), MachineOpenError> {
         let mut report = RecoveryReport::default();
         let (base, recovery) = directory.find_base(now, image, open_log, &mut report)?;
         report.snapshot = base.state.applied.index;
-        let found = Found::new(image);
-        let opening =
-            Self { directory, image, base, found, report, applied_bytes: 0, uncompared: 0 };
-        opening.check_features()?;
-        Ok((opening, recovery))
+        let verifier = ReplayVerifier::new(image);
+        let loader = Self {
+            directory,
+            image,
+            base,
+            verifier,
+            report,
+            applied_bytes: 0,
+            uncompared_bytes: 0,
+        };
+        loader.check_features()?;
+        Ok((loader, recovery))
     }
 
     /// The snapshot that the state started from.
@@ -93,7 +100,7 @@ impl<'a, I: Image> Opening<'a, I> {
     ///
     /// # Errors
     /// When the segment can't be read, or `recovery` refuses it.
-    pub fn read_segment(&mut self, recovery: &mut Recovery) -> Result<bool, OpenError> {
+    pub fn read_segment(&mut self, recovery: &mut Recovery) -> Result<bool, MachineOpenError> {
         let Some(file) = recovery.next_file() else { return Ok(false) };
         let image = self.image;
         let bytes = match image.read(file, 0, usize::MAX) {
@@ -101,15 +108,16 @@ impl<'a, I: Image> Opening<'a, I> {
                 recovery.on_segment(&bytes)?;
                 bytes
             }
-            Err(error) if error.is_damage => {
-                let (bytes, unreadable) = read_around(image, file)?;
+            Err(error) if error.is_corruption => {
+                let (bytes, unreadable) = read_skipping_bad_blocks(image, file)?;
                 recovery.on_unreadable(&bytes, unreadable)?;
                 bytes
             }
             Err(error) => return Err(error.into()),
         };
-        let doubtful = recovery.doubtful();
-        if !doubtful.is_empty() && !image.is_on_disk(file, doubtful.start as u64, &bytes[doubtful])
+        let maybe_unsynced = recovery.doubtful();
+        if !maybe_unsynced.is_empty()
+            && !image.is_on_disk(file, maybe_unsynced.start as u64, &bytes[maybe_unsynced])
         {
             recovery.write_anew(&bytes);
             self.report.copied.push(file);
@@ -122,7 +130,7 @@ impl<'a, I: Image> Opening<'a, I> {
     #[must_use]
     pub fn is_replay_due(&self, bytes: u64) -> bool {
         self.applied_bytes + bytes > self.directory.options().replay_bytes_max
-            && self.base.damaged.is_empty()
+            && self.base.corrupt_records.is_empty()
     }
 
     /// Applies a committed entry of `len` bytes, for which nobody waits.
@@ -137,8 +145,8 @@ impl<'a, I: Image> Opening<'a, I> {
         }
         state.applied = position;
         self.applied_bytes += len as u64;
-        self.uncompared += len;
-        if self.uncompared >= COMPARED_BYTES {
+        self.uncompared_bytes += len;
+        if self.uncompared_bytes >= COMPARE_BATCH_BYTES {
             self.compare();
         }
     }
@@ -152,18 +160,18 @@ impl<'a, I: Image> Opening<'a, I> {
     ///
     /// # Errors
     /// When they have raised the feature level beyond this release.
-    pub fn end_batch(&mut self) -> Result<(), OpenError> {
+    pub fn end_batch(&mut self) -> Result<(), MachineOpenError> {
         self.compare();
         self.check_features()
     }
 
     /// Starts the machine on a log that was read to its end.
     #[must_use]
-    pub fn start<M>(self, now: Time, recovered: Recovered) -> Started<M> {
-        let Self { directory, mut base, found, mut report, applied_bytes, .. } = self;
+    pub fn start<M>(self, now: Time, recovered: Recovered) -> RecoveredMachine<M> {
+        let Self { directory, mut base, verifier, mut report, applied_bytes, .. } = self;
         let Recovered { mut wal, entries, marker, damage, unknown, committed, .. } = recovered;
         let snapshots = directory.snapshots();
-        report.copied.extend(found.finish(&mut base.state.records));
+        report.copied.extend(verifier.finish(&mut base.state.records));
         let newest = snapshots.last().copied();
         report.missing = marker.filter(|marker| newest < Some(*marker)).map(FileName::Snapshot);
         report.replayed =
@@ -172,47 +180,50 @@ impl<'a, I: Image> Opening<'a, I> {
         (report.log_damage, report.unknown) = (damage, unknown);
         report.committed = committed;
 
-        directory.settle_format(&mut wal);
-        let kept = KeptSnapshots::over(snapshots, &report.damaged, base.file.take());
+        directory.queue_format_ops(&mut wal);
+        let retained =
+            RetainedSnapshots::new(snapshots, &report.corrupt_snapshots, base.file.take());
         let log_bytes =
             applied_bytes + entries.iter().map(|entry| entry.payload.len() as u64).sum::<u64>();
-        let machine = Machine::new(now, directory, base, kept, wal, log_bytes);
-        Started { machine, entries, report }
+        let machine = Machine::new(now, directory, base, retained, wal, log_bytes);
+        RecoveredMachine { machine, entries, report }
     }
 
     /// A file of records that the snapshot needs and that is damaged. No entry can be applied then.
     #[must_use]
-    pub fn damaged_records(&self) -> Option<FileName> {
-        self.base.damaged.first().map(RecordFile::name)
+    pub fn corrupt_record_file(&self) -> Option<FileName> {
+        self.base.corrupt_records.first().map(RecordFile::name)
     }
 
     /// The snapshots that were damaged and done without.
     #[must_use]
-    pub fn damaged_snapshots(&self) -> &[FileName] {
-        &self.report.damaged
+    pub fn corrupt_snapshots(&self) -> &[FileName] {
+        &self.report.corrupt_snapshots
     }
 
     /// Gives the state away instead of starting a machine with it.
     #[must_use]
-    pub fn detach(self) -> Detached {
-        let Self { directory, mut base, found, .. } = self;
-        found.finish(&mut base.state.records);
-        Detached::new(directory.identity().cluster, base.state)
+    pub fn detach(self) -> DetachedState {
+        let Self { directory, mut base, verifier, .. } = self;
+        verifier.finish(&mut base.state.records);
+        DetachedState::new(directory.identity().cluster, base.state)
     }
 
     fn compare(&mut self) {
-        self.found.compare(&mut self.base.state.records);
-        self.uncompared = 0;
+        self.verifier.compare(&mut self.base.state.records);
+        self.uncompared_bytes = 0;
     }
 
-    fn check_features(&self) -> Result<(), OpenError> {
-        NewerFeatures::check(self.keyspaces().feature_level(), self.directory.options()).map_err(
-            |NewerFeatures { needed, understood }| OpenError::FeatureLevel { needed, understood },
-        )
+    fn check_features(&self) -> Result<(), MachineOpenError> {
+        FeatureLevelError::check(self.keyspaces().feature_level(), self.directory.options())
+            .map_err(|FeatureLevelError { needed, supported }| MachineOpenError::FeatureLevel {
+                needed,
+                supported,
+            })
     }
 }
 
-impl<I> fmt::Debug for Opening<'_, I> {
+impl<I> fmt::Debug for MachineLoader<'_, I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Opening").field("applied", &self.base.state.applied).finish_non_exhaustive()
     }

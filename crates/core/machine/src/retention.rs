@@ -11,23 +11,23 @@ use synod_base::{KeyspaceId, Position, Time};
 use synod_keyspace::{Command, Keyspaces, RecordRetention};
 use synod_wal::DiskOp;
 
-use crate::cutter::Cutter;
-use crate::kept::KeptSnapshots;
-use crate::outbox::Outbox;
-use crate::receive::Receiver;
-use crate::records::{RecordFile, Records};
-use crate::state::State;
+use crate::outbox::MachineOutbox;
+use crate::receive::SnapshotReceiver;
+use crate::records::{RecordFile, RecordStore};
+use crate::retained::RetainedSnapshots;
+use crate::snapshot_writer::SnapshotWriter;
+use crate::state::MachineState;
 
 /// How often the leader looks, while there are bounds.
-const INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// When to look again.
 #[derive(Debug, Default)]
-pub(crate) struct Retiring {
+pub(crate) struct RetentionTimer {
     due: Option<Time>,
 }
 
-impl Retiring {
+impl RetentionTimer {
     pub(crate) fn next_timeout(&self) -> Option<Time> {
         self.due
     }
@@ -35,7 +35,7 @@ impl Retiring {
     /// Starts the timer when a keyspace has bounds.
     pub(crate) fn schedule(&mut self, now: Time, keyspaces: &Keyspaces) {
         let has_bounds = keyspaces.retentions().next().is_some();
-        self.due = has_bounds.then(|| now + INTERVAL);
+        self.due = has_bounds.then(|| now + CHECK_INTERVAL);
     }
 
     /// Answers whether it is time to look.
@@ -49,12 +49,12 @@ impl Retiring {
 }
 
 /// The commands that drop what the keyspaces' bounds let go.
-pub(crate) fn due_drops(now: Time, state: &State) -> Vec<Command> {
+pub(crate) fn due_drops(now: Time, state: &MachineState) -> Vec<Command> {
     // The agreed clock stands still while nobody writes.
-    let clock = state.keyspaces.clock() + now.since(state.clock_moved);
+    let clock = state.keyspaces.clock() + now.since(state.clock_advanced_at);
     let due = state.keyspaces.retentions().filter_map(|(keyspace, retention, from)| {
         let hold = state.keyspaces.retention_hold(keyspace);
-        let (below, bytes) = spare(&state.records, keyspace, retention, hold, clock)?;
+        let (below, bytes) = droppable_prefix(&state.records, keyspace, retention, hold, clock)?;
         Some(Command::DropRecords { keyspace, from, below, bytes })
     });
     due.collect()
@@ -62,50 +62,50 @@ pub(crate) fn due_drops(now: Time, state: &State) -> Vec<Command> {
 
 /// Up to where files may go, and how many bytes of records they have. The last one never goes, nor one with
 /// records after `hold`.
-fn spare(
-    records: &Records,
+fn droppable_prefix(
+    records: &RecordStore,
     keyspace: KeyspaceId,
     retention: &RecordRetention,
     hold: Option<Position>,
     clock: Time,
 ) -> Option<(Position, u64)> {
-    let files: Vec<&RecordFile> = records.of(keyspace).collect();
-    let mut left: u64 = files.iter().map(|file| file.weight).sum();
+    let files: Vec<&RecordFile> = records.keyspace_files(keyspace).collect();
+    let mut remaining_bytes: u64 = files.iter().map(|file| file.weight).sum();
     let mut records: u64 = files.iter().map(|file| file.count()).sum();
-    let (mut spare, mut bytes) = (None, 0);
+    let (mut droppable, mut bytes) = (None, 0);
     for pair in files.windows(2) {
         let [file, next] = pair else { continue };
-        left -= file.weight;
+        remaining_bytes -= file.weight;
         records -= file.count();
         let is_old = retention.age.is_some_and(|age| clock.since(file.newest) > age);
-        let is_spare = is_old
-            || retention.bytes > 0 && left >= retention.bytes
+        let is_droppable = is_old
+            || retention.bytes > 0 && remaining_bytes >= retention.bytes
             || retention.records > 0 && records >= retention.records;
         let is_held = hold.is_some_and(|hold| hold.get() < next.key().1.get() - 1);
-        if !is_spare || is_held {
+        if !is_droppable || is_held {
             break;
         }
         bytes += file.weight;
-        spare = Some((next.key().1, bytes));
+        droppable = Some((next.key().1, bytes));
     }
-    spare
+    droppable
 }
 
 /// Removes files that no snapshot needs any more.
 pub(crate) fn remove_retired<M>(
-    records: &mut Records,
-    receiver: &Receiver,
-    kept: &KeptSnapshots,
-    cutter: &Cutter,
-    out: &mut Outbox<M>,
+    records: &mut RecordStore,
+    receiver: &SnapshotReceiver,
+    retained: &RetainedSnapshots,
+    writer: &SnapshotWriter,
+    out: &mut MachineOutbox<M>,
 ) {
     if !records.has_retired() || receiver.is_receiving() {
         return;
     }
-    let Some(mut needed) = kept.records_needed() else { return };
-    needed.extend_from_slice(cutter.records_needed());
-    let gone = records.take_retired(&needed);
-    let mut ops: Vec<DiskOp> = gone.into_iter().map(|file| DiskOp::Remove { file }).collect();
+    let Some(mut needed) = retained.records_needed() else { return };
+    needed.extend_from_slice(writer.records_needed());
+    let obsolete = records.take_retired(&needed);
+    let mut ops: Vec<DiskOp> = obsolete.into_iter().map(|file| DiskOp::Remove { file }).collect();
     if !ops.is_empty() {
         ops.push(DiskOp::SyncDirectory);
         out.send_job(ops);

@@ -1,0 +1,109 @@
+//! Reading snapshots for followers that are too far behind for the log.
+//!
+//! A part is whole frames, read by whoever has the files and checked here: damage on this disk is
+//! found before it travels, and the damaged file is replaced by a new one.
+
+use alloc::collections::BTreeMap;
+
+use synod_base::{Bytes, ClusterId, LogPosition, MemberId, Ticket, Time, mark};
+use synod_wal::{FileName, FrameStream};
+
+use crate::frame::are_intact_frames;
+use crate::notice::MachineNotice;
+use crate::outbox::MachineOutbox;
+use crate::records::RecordFile;
+use crate::retained::RetainedSnapshots;
+use crate::snapshot_writer::SnapshotWriter;
+use crate::suspect_files::SuspectFiles;
+
+/// The readings under way.
+#[derive(Debug, Default)]
+pub(crate) struct ChunkReads {
+    in_flight: BTreeMap<Ticket, PendingChunkRead>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PendingChunkRead {
+    to: MemberId,
+    snapshot: LogPosition,
+    offset: u64,
+    len: usize,
+    file: FileName,
+}
+
+impl ChunkReads {
+    pub(crate) fn owns_read(&self, ticket: Ticket) -> bool {
+        self.in_flight.contains_key(&ticket)
+    }
+}
+
+pub(crate) struct SnapshotSender<'a, M> {
+    pub(crate) chunk_reads: &'a mut ChunkReads,
+    pub(crate) cluster: ClusterId,
+    pub(crate) retained: &'a mut RetainedSnapshots,
+    pub(crate) writer: &'a mut SnapshotWriter,
+    pub(crate) suspects: &'a mut SuspectFiles,
+    pub(crate) out: &'a mut MachineOutbox<M>,
+}
+
+impl<M> SnapshotSender<'_, M> {
+    pub(crate) fn read(
+        &mut self,
+        now: Time,
+        to: MemberId,
+        snapshot: LogPosition,
+        offset: u64,
+        len: u32,
+    ) {
+        let retained = self.retained.get_mut(snapshot.index);
+        let part = retained.and_then(|retained| {
+            let file = retained.file.as_ref().filter(|file| file.meta.position == snapshot)?;
+            let (file, file_offset, len) = file.locate(offset, u64::from(len))?;
+            let last_sent = retained.last_sent.replace(now);
+            if offset == 0 && last_sent.is_some() {
+                // Whoever begins anew may have met with damage.
+                let record_files = retained.file.iter().flat_map(|file| &file.records);
+                self.suspects.add(record_files.map(RecordFile::key));
+            }
+            Some((file, file_offset, usize::try_from(len).ok()?))
+        });
+        let Some((file, file_offset, len)) = part else {
+            mark!(ReplicaSnapshotReadGone);
+            return self.deliver_chunk(to, snapshot, offset, None);
+        };
+        let ticket = self.out.read_disk(file, file_offset, len);
+        self.chunk_reads
+            .in_flight
+            .insert(ticket, PendingChunkRead { to, snapshot, offset, len, file });
+    }
+
+    /// The disk has read a part.
+    pub(crate) fn on_read(&mut self, ticket: Ticket, bytes: Option<Bytes>) {
+        let Some(read) = self.chunk_reads.in_flight.remove(&ticket) else { return };
+        let PendingChunkRead { to, snapshot, offset, len, file } = read;
+        let bytes = bytes.filter(|bytes| bytes.len() == len);
+        if let FileName::Records { .. } = file {
+            // Whoever receives it checks it: a part of it may begin and end within a record.
+            return self.deliver_chunk(to, snapshot, offset, bytes);
+        }
+        let stream = FrameStream::snapshot(self.cluster, snapshot.index);
+        let intact = bytes.filter(|bytes| are_intact_frames(stream, offset, bytes));
+        if intact.is_none() {
+            mark!(ReplicaSnapshotReadDamaged);
+            self.retained.on_corrupt(snapshot.index);
+            self.writer.make_due();
+            self.out.notify(MachineNotice::SnapshotCorrupt(snapshot.index));
+        }
+        self.deliver_chunk(to, snapshot, offset, intact);
+    }
+
+    fn deliver_chunk(
+        &mut self,
+        to: MemberId,
+        snapshot: LogPosition,
+        offset: u64,
+        bytes: Option<Bytes>,
+    ) {
+        self.out.notify(MachineNotice::ChunkRead { to, snapshot, offset, bytes });
+    }
+}
