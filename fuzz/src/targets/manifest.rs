@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use synod_manifest::{Options, expand, parse};
+use synod_manifest::{ManifestOptions, expand, parse};
 
 use crate::target::Target;
 
@@ -38,7 +38,7 @@ pub(crate) const TARGET: Target = Target {
     samples: || vec![SHOP.into(), OTHER.into()],
     read: |bytes| {
         let text = String::from_utf8_lossy(bytes);
-        let (path, options) = (Path::new("/apps/app.toml"), Options::default());
+        let (path, options) = (Path::new("/apps/app.toml"), ManifestOptions::default());
         if let Ok(app) = parse(&text, path, &options) {
             // Written out with all defaults it is the same.
             assert_eq!(parse(&expand(&app), path, &options), Ok(app));

@@ -11,7 +11,7 @@ use clap::Args;
 use synod_cli_session::Session;
 use synod_client::manifest::NAME;
 use synod_import::{Error, ImportedManifest};
-use synod_manifest::Options;
+use synod_manifest::ManifestOptions;
 use synod_operation::{Failure, FailureKind};
 use synod_term::{Exit, Terminal, Tone};
 
@@ -154,7 +154,7 @@ fn suggest_ignoring(terminal: &Terminal, dir: &Path, import: &ImportedManifest) 
 /// A source may say what no manifest can, such as a signal that Synod does not send.
 fn check(terminal: &Terminal, dir: &Path, manifest: &str) -> Result<()> {
     let path = std::path::absolute(dir.join(NAME))?;
-    let Err(problems) = synod_manifest::parse(manifest, &path, &Options::default()) else {
+    let Err(problems) = synod_manifest::parse(manifest, &path, &ManifestOptions::default()) else {
         return Ok(());
     };
     for problem in &problems {

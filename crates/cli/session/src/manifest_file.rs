@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use synod_client::manifest::{NAME, app_at};
-use synod_manifest::Options;
+use synod_manifest::ManifestOptions;
 use synod_operation::{Failure, FailureKind};
 use synod_spec::App;
 use synod_term::Terminal;
@@ -58,7 +58,8 @@ impl ManifestArgs {
 
 /// The names of the manifest's profiles. One that can't be read has none; who reads it says why.
 pub fn profiles(args: &ManifestArgs) -> Result<Vec<String>> {
-    let text = fs::read(args.file()?).ok().and_then(|bytes| synod_manifest::text_of(&bytes).ok());
+    let text =
+        fs::read(args.file()?).ok().and_then(|bytes| synod_manifest::decode_text(&bytes).ok());
     Ok(text.map(|text| synod_manifest::profiles(&text)).unwrap_or_default())
 }
 
@@ -69,9 +70,9 @@ pub fn read(args: &ManifestArgs, session: &Session) -> Result<App> {
     let shown = file.display().to_string();
     let path = fs::canonicalize(&file).map_err(|error| unreadable(&shown, &error))?;
     let bytes = fs::read(&path).map_err(|error| unreadable(&shown, &error))?;
-    let text = synod_manifest::text_of(&bytes)
+    let text = synod_manifest::decode_text(&bytes)
         .map_err(|error| Failure::new(FailureKind::Usage, format!("{shown}:{error} [SYN-0001]")))?;
-    let options = Options {
+    let options = ManifestOptions {
         profile: args.profile.clone(),
         vars: args.vars.iter().cloned().collect(),
         daemon_dir: Some(data_dir.path().to_owned()),

@@ -134,7 +134,7 @@ fn disables_persistence(command: &Command) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use synod_manifest::{Options, parse};
+    use synod_manifest::{ManifestOptions, parse};
 
     use super::*;
 
@@ -148,7 +148,7 @@ mod tests {
         read_file: &dyn Fn(&Path) -> Option<String>,
     ) -> Vec<String> {
         let text = format!("app = \"a\"\n[service.s]\n{lines}\n");
-        let app = parse(&text, Path::new("/srv/app.toml"), &Options::default()).unwrap();
+        let app = parse(&text, Path::new("/srv/app.toml"), &ManifestOptions::default()).unwrap();
         hints(&app, false, read_file)
     }
 

@@ -31,7 +31,7 @@ pub(crate) fn root_hint(service: &Service, commands: &[Command]) -> Option<Strin
 mod tests {
     use std::path::Path;
 
-    use synod_manifest::{Options, parse};
+    use synod_manifest::{ManifestOptions, parse};
 
     use crate::hints;
 
@@ -39,7 +39,7 @@ mod tests {
     fn suggests_user_under_root() {
         let check = |lines: &str, expected: bool| {
             let text = format!("app = 'a'\n[service.s]\n{lines}\n");
-            let app = parse(&text, Path::new("/app.toml"), &Options::default()).unwrap();
+            let app = parse(&text, Path::new("/app.toml"), &ManifestOptions::default()).unwrap();
             let hinted = |is_root| {
                 let hints = hints(&app, is_root, &|_| None);
                 hints.iter().any(|hint| hint.contains("refuses to run as root"))

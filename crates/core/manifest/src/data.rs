@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use synod_spec::{Kind, Segment, Service, Template, resolve_path};
 use synod_toml::{Entry, Node, Value};
 
-use crate::reader::Reader;
-use crate::reference::Scope;
+use crate::reader::ManifestReader;
+use crate::reference::ServiceScope;
 
 /// Reads the directory of each of so many instances, as an absolute path.
 pub(crate) fn read_data(
-    scope: Scope<'_>,
+    scope: ServiceScope<'_>,
     node: &Node,
     base: &Path,
     instances: u32,
@@ -26,8 +26,8 @@ pub(crate) fn read_data(
         reader.report_help(node, "is empty", "name a directory: data = \"data\"");
         return None;
     }
-    let is_known = |part: &Segment| matches!(part, Segment::InstanceSlot | Segment::Literal(_));
-    if let Some(other) = path.segments.iter().find(|part| !is_known(part)) {
+    let is_allowed = |part: &Segment| matches!(part, Segment::InstanceSlot | Segment::Literal(_));
+    if let Some(other) = path.segments.iter().find(|part| !is_allowed(part)) {
         let help = "a directory outlives instances and addresses: only ${vars.NAME}, \
                     ${daemon.dir} and ${instance.slot} can be used here";
         reader.report_help(node, format!("{other} cannot be used here"), help);
@@ -63,22 +63,22 @@ pub(crate) fn map_path(path: &Template, change: impl FnOnce(&str) -> PathBuf) ->
 
 /// Reports services that would own one directory, or one inside another's. A task may share one:
 /// it prepares what the service that needs it will own.
-pub(crate) fn check_apart(
-    reader: &Reader<'_>,
+pub(crate) fn check_data_dirs_disjoint(
+    reader: &ManifestReader<'_>,
     entries: &[Entry],
     services: &BTreeMap<String, Service>,
 ) {
     let mut owners: BTreeMap<PathBuf, &str> = BTreeMap::new();
-    let owning = || services.values().filter(|service| service.kind == Kind::Service);
-    for service in owning() {
+    let long_running = || services.values().filter(|service| service.kind == Kind::Service);
+    for service in long_running() {
         for directory in service.directories() {
             owners.entry(directory).or_insert(&service.name);
         }
     }
-    for service in owning() {
+    for service in long_running() {
         let overlaps = service.directories().find_map(|directory| {
-            let mut above = directory.ancestors().filter_map(|path| owners.get(path));
-            above.find(|owner| **owner != service.name).copied()
+            let mut ancestor_owners = directory.ancestors().filter_map(|path| owners.get(path));
+            ancestor_owners.find(|owner| **owner != service.name).copied()
         });
         let Some(other) = overlaps else { continue };
         let entry = entries.iter().find(|entry| entry.key == service.name);

@@ -39,8 +39,8 @@ pub(crate) const SUBSCRIPTION_TIMEOUT_RANGE: RangeInclusive<Duration> = ms(100).
 pub(crate) const SUBSCRIPTION_BACKOFF: (Duration, Duration) = (seconds(1), seconds(60));
 pub(crate) const GIVE_UP: Duration = DAY;
 pub(crate) const GIVE_UP_RANGE: RangeInclusive<Duration> = ms(0)..=seconds(366 * 24 * 3600);
-pub(crate) const SIDE_BY_SIDE: u32 = 16;
-pub(crate) const SIDE_BY_SIDE_RANGE: RangeInclusive<u32> = 1..=1000;
+pub(crate) const CONCURRENCY: u32 = 16;
+pub(crate) const CONCURRENCY_RANGE: RangeInclusive<u32> = 1..=1000;
 
 pub(crate) const SAGA_DEADLINE: Duration = seconds(600);
 pub(crate) const SAGA_WITHIN: Duration = DAY;

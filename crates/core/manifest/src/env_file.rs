@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 /// The variables of a file, and those that are looked up in the text of the file.
-type Variables = BTreeMap<String, String>;
+type EnvVars = BTreeMap<String, String>;
 
 /// Why a file can't be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,10 +28,10 @@ pub struct EnvFileError {
 /// For the first line that is none of these.
 pub fn parse_env_file(
     text: &str,
-    value_of: &dyn Fn(&Variables, &str) -> Option<String>,
-) -> Result<Variables, EnvFileError> {
+    lookup: &dyn Fn(&EnvVars, &str) -> Option<String>,
+) -> Result<EnvVars, EnvFileError> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    let mut variables = Variables::new();
+    let mut variables = EnvVars::new();
     let mut rest = text.as_str();
     while !rest.is_empty() {
         let fail = |message: &str| {
@@ -39,20 +39,19 @@ pub fn parse_env_file(
             EnvFileError { line, message: message.to_owned() }
         };
         let (line, after) = rest.split_once('\n').unwrap_or((rest, ""));
-        let Some((name, value)) = split(line).map_err(fail)? else {
+        let Some((name, value)) = split_assignment(line).map_err(fail)? else {
             rest = after;
             continue;
         };
         let quote = value.trim_start().chars().next().filter(|first| "'\"`".contains(*first));
-        let expand = |text: &str, is_quoted| {
-            expand(text, is_quoted, &|name: &str| value_of(&variables, name))
-        };
+        let expand =
+            |text: &str, is_quoted| expand(text, is_quoted, &|name: &str| lookup(&variables, name));
         let value = match quote {
             Some(quote) => {
                 // It may go on over the next lines.
                 let start = rest.len() - after.len() - usize::from(rest.len() > line.len());
                 let start = start - value.trim_start().len() + 1;
-                let (inner, end) = quoted(&rest[start..], quote).ok_or_else(|| {
+                let (inner, end) = split_at_closing_quote(&rest[start..], quote).ok_or_else(|| {
                     fail("the quote is not closed; a value that begins with one needs another around it")
                 })?;
                 let (tail, next) = end.split_once('\n').unwrap_or((end, ""));
@@ -71,7 +70,7 @@ pub fn parse_env_file(
             }
             None => {
                 rest = after;
-                expand(uncommented(value), false)
+                expand(strip_comment(value), false)
             }
         };
         variables.insert(name.to_owned(), value);
@@ -80,7 +79,7 @@ pub fn parse_env_file(
 }
 
 /// The name of a line and what follows the `=`; `None` for a line that sets nothing.
-fn split(line: &str) -> Result<Option<(&str, &str)>, &'static str> {
+fn split_assignment(line: &str) -> Result<Option<(&str, &str)>, &'static str> {
     // Files that were joined keep their byte order marks.
     let line = line.trim_start_matches('\u{feff}').trim_start();
     if line.is_empty() || line.starts_with('#') {
@@ -89,28 +88,29 @@ fn split(line: &str) -> Result<Option<(&str, &str)>, &'static str> {
     let exported = line.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t']));
     let line = exported.unwrap_or(line).trim_start();
     let is_name = |text: &str| {
-        let is_fit = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
-        !text.is_empty() && text.bytes().all(is_fit)
+        let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+        !text.is_empty() && text.bytes().all(is_name_byte)
     };
     match line.split_once(['=', ':']) {
         Some((name, value)) if is_name(name.trim_end()) => Ok(Some((name.trim_end(), value))),
-        None if is_name(uncommented(line)) => Ok(None),
+        None if is_name(strip_comment(line)) => Ok(None),
         _ => Err("expected NAME=value, or a comment that begins with #"),
     }
 }
 
 /// A value without quotes: a comment begins after a blank.
-fn uncommented(value: &str) -> &str {
-    let comment = value.match_indices('#').find(|(at, _)| value[..*at].ends_with([' ', '\t']));
-    value[..comment.map_or(value.len(), |(at, _)| at)].trim()
+fn strip_comment(value: &str) -> &str {
+    let comment =
+        value.match_indices('#').find(|(index, _)| value[..*index].ends_with([' ', '\t']));
+    value[..comment.map_or(value.len(), |(index, _)| index)].trim()
 }
 
 /// What stands before the closing quote, and what behind it.
-fn quoted(text: &str, quote: char) -> Option<(&str, &str)> {
+fn split_at_closing_quote(text: &str, quote: char) -> Option<(&str, &str)> {
     let mut is_escaped = false;
-    for (at, character) in text.char_indices() {
+    for (index, character) in text.char_indices() {
         if character == quote && !is_escaped {
-            return Some((&text[..at], &text[at + quote.len_utf8()..]));
+            return Some((&text[..index], &text[index + quote.len_utf8()..]));
         }
         is_escaped = character == '\\' && !is_escaped && quote != '`';
     }
@@ -118,19 +118,19 @@ fn quoted(text: &str, quote: char) -> Option<(&str, &str)> {
 }
 
 /// Fills references in, and in quotes takes `\n` and the like for what they mean.
-fn expand(text: &str, is_quoted: bool, value_of: &dyn Fn(&str) -> Option<String>) -> String {
+fn expand(text: &str, is_quoted: bool, lookup: &dyn Fn(&str) -> Option<String>) -> String {
     let mut out = String::new();
     let mut rest = text;
-    while let Some(at) = rest.find(['$', '\\']) {
-        out.push_str(&rest[..at]);
-        rest = &rest[at..];
-        if let Some((value, after)) = reference(rest, value_of) {
+    while let Some(index) = rest.find(['$', '\\']) {
+        out.push_str(&rest[..index]);
+        rest = &rest[index..];
+        if let Some((value, after)) = resolve_reference(rest, lookup) {
             out.push_str(&value);
             rest = after;
             continue;
         }
         let escaped = rest[1..].chars().next().filter(|_| rest.starts_with('\\'));
-        let meant = match escaped {
+        let unescaped = match escaped {
             Some('$') => Some('$'),
             Some('n') if is_quoted => Some('\n'),
             Some('r') if is_quoted => Some('\r'),
@@ -138,37 +138,37 @@ fn expand(text: &str, is_quoted: bool, value_of: &dyn Fn(&str) -> Option<String>
             Some(literal @ ('"' | '\'' | '\\')) if is_quoted => Some(literal),
             _ => None,
         };
-        out.push_str(if meant.is_some() { "" } else { &rest[..1] });
-        out.extend(meant);
-        rest = &rest[1 + usize::from(meant.is_some())..];
+        out.push_str(if unescaped.is_some() { "" } else { &rest[..1] });
+        out.extend(unescaped);
+        rest = &rest[1 + usize::from(unescaped.is_some())..];
     }
     out + rest
 }
 
 /// The value of the reference with which the text begins, and what follows it. A dollar that none of our
 /// variables explains is part of a password, most likely.
-fn reference<'a>(
+fn resolve_reference<'a>(
     text: &'a str,
-    value_of: &dyn Fn(&str) -> Option<String>,
+    lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Option<(String, &'a str)> {
     let text = text.strip_prefix('$')?;
     let braced = text.strip_prefix('{');
     let text = braced.unwrap_or(text);
-    let is_part = |character: char| character.is_ascii_alphanumeric() || character == '_';
-    let (name, after) = text.split_at(text.find(|next| !is_part(next)).unwrap_or(text.len()));
+    let is_name_char = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    let (name, after) = text.split_at(text.find(|next| !is_name_char(next)).unwrap_or(text.len()));
     if name.is_empty() || name.starts_with(|first: char| first.is_ascii_digit()) {
         return None;
     }
     if braced.is_none() {
-        return Some((value_of(name)?, after));
+        return Some((lookup(name)?, after));
     }
     let (inside, after) = after.split_at(closing_brace(after)?);
     let value = match inside.strip_prefix(":-") {
         Some(default) => {
-            let set = value_of(name).filter(|value| !value.is_empty());
-            set.unwrap_or_else(|| expand(default, false, value_of))
+            let set = lookup(name).filter(|value| !value.is_empty());
+            set.unwrap_or_else(|| expand(default, false, lookup))
         }
-        None if inside.is_empty() => value_of(name).unwrap_or_default(),
+        None if inside.is_empty() => lookup(name).unwrap_or_default(),
         None => return None,
     };
     Some((value, &after[1..]))
@@ -176,10 +176,10 @@ fn reference<'a>(
 
 /// Where the brace is closed that was opened before the text.
 fn closing_brace(text: &str) -> Option<usize> {
-    let mut open = 1;
+    let mut depth = 1;
     text.find(|character| {
-        open += i32::from(character == '{') - i32::from(character == '}');
-        open == 0
+        depth += i32::from(character == '{') - i32::from(character == '}');
+        depth == 0
     })
 }
 
@@ -189,16 +189,16 @@ mod tests {
 
     /// The file's own variables first, then `HOME` and an empty `EMPTY`.
     fn read(text: &str) -> Result<Vec<String>, EnvFileError> {
-        let variables = parse_env_file(text, &|own, name| match name {
+        let variables = parse_env_file(text, &|defined, name| match name {
             "HOME" => Some("/h".to_owned()),
             "EMPTY" => Some(String::new()),
-            _ => own.get(name).cloned(),
+            _ => defined.get(name).cloned(),
         })?;
         Ok(variables.iter().map(|(name, value)| format!("{name}={value}")).collect())
     }
 
     #[test]
-    fn files_are_read_as_people_write_them() {
+    fn parses_common_syntax() {
         for (text, expected) in [
             ("", &[][..]),
             ("\u{feff}A=1\r\n\u{feff}B=2\r\n", &["A=1", "B=2"]),
@@ -232,14 +232,14 @@ mod tests {
         ] {
             assert_eq!(
                 read(text).as_deref(),
-                Ok(&expected.iter().map(|one| (*one).to_owned()).collect::<Vec<_>>()[..]),
+                Ok(&expected.iter().map(|line| (*line).to_owned()).collect::<Vec<_>>()[..]),
                 "{text:?}"
             );
         }
     }
 
     #[test]
-    fn what_is_wrong_is_named_by_its_line_and_without_its_value() {
+    fn error_has_line_but_no_value() {
         for (text, expected) in [
             ("A=1\nhello secret\n", "line 2: expected NAME=value"),
             ("A='\n\n'\n=secret", "line 4: expected NAME=value"),

@@ -19,7 +19,7 @@ use crate::data::map_path;
 /// that file where they are below it.
 #[must_use]
 pub fn expand(app: &App) -> String {
-    let mut out = format!("app = {}\n", plain(&app.name));
+    let mut out = format!("app = {}\n", quote_literal(&app.name));
     let base = app.path.parent().unwrap_or(&app.path);
     for service in app.services.values() {
         // Writing to a string cannot fail.
@@ -48,13 +48,14 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         Kind::Task => "task",
     };
     writeln!(out, "kind = \"{kind}\"")?;
-    writeln!(out, "run = {}", array(service.run.iter().map(template)))?;
-    writeln!(out, "dir = {}", plain(&relative(&service.dir, base)))?;
+    writeln!(out, "run = {}", array(service.run.iter().map(quote_template)))?;
+    writeln!(out, "dir = {}", quote_literal(&relative(&service.dir, base)))?;
     if let Some(data) = &service.data {
-        let below = map_path(data, |path| relative(Path::new(path), base).into());
-        writeln!(out, "data = {}", template(&below))?;
+        let relative_path = map_path(data, |path| relative(Path::new(path), base).into());
+        writeln!(out, "data = {}", quote_template(&relative_path))?;
     }
-    let paths = |paths: &[PathBuf]| array(paths.iter().map(|path| plain(&relative(path, base))));
+    let paths =
+        |paths: &[PathBuf]| array(paths.iter().map(|path| quote_literal(&relative(path, base))));
     if !service.env_files.is_empty() {
         writeln!(out, "env_file = {}", paths(&service.env_files))?;
     }
@@ -62,19 +63,19 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         writeln!(out, "watch = {}", paths(&service.watch))?;
     }
     if let Some(user) = &service.user {
-        writeln!(out, "user = {}", plain(user))?;
+        writeln!(out, "user = {}", quote_literal(user))?;
     }
     if service.close_stdin {
         writeln!(out, "stdin = \"closed\"")?;
     }
     if let Some(build) = &service.build {
-        let command = plain(&build.command);
+        let command = quote_literal(&build.command);
         let timeout = format_duration(build.timeout);
         writeln!(out, "build = {{ command = {command}, timeout = \"{timeout}\" }}")?;
     }
     writeln!(out, "instances = {}", service.instances)?;
     if !service.ports.is_empty() {
-        writeln!(out, "ports = {}", inline(service.ports.iter().map(port)))?;
+        writeln!(out, "ports = {}", inline_table(service.ports.iter().map(format_port)))?;
     }
     let needs = service.needs.iter().map(|need| {
         let condition = match need.condition {
@@ -95,7 +96,7 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
         "restart = {{ backoff = \"{min}..{max}\", reset = \"{reset}\", ok_exit = {codes}{tries} }}"
     )?;
     let grace = format_duration(service.stop.grace);
-    let signal = plain(&service.stop.signal);
+    let signal = quote_literal(&service.stop.signal);
     writeln!(out, "stop = {{ signal = {signal}, grace = \"{grace}\" }}")?;
     let order = if service.stops_first() { "stop-first" } else { "start-first" };
     writeln!(out, "update = {{ order = \"{order}\" }}")?;
@@ -103,14 +104,14 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
     if service.kind == Kind::Service {
         let health = &service.health;
         writeln!(out, "\n[service.{}.health]", key(&service.name))?;
-        writeln!(out, "ready = {}", probe(ProbeRole::Ready, health.ready.as_ref()))?;
-        writeln!(out, "live = {}", probe(ProbeRole::Live, health.live.as_ref()))?;
-        writeln!(out, "start = {}", probe(ProbeRole::Start, health.start.as_ref()))?;
+        writeln!(out, "ready = {}", format_probe(ProbeRole::Ready, health.ready.as_ref()))?;
+        writeln!(out, "live = {}", format_probe(ProbeRole::Live, health.live.as_ref()))?;
+        writeln!(out, "start = {}", format_probe(ProbeRole::Start, health.start.as_ref()))?;
     }
     if !service.env.is_empty() {
         writeln!(out, "\n[service.{}.env]", key(&service.name))?;
         for (name, value) in &service.env {
-            writeln!(out, "{} = {}", key(name), template(value))?;
+            writeln!(out, "{} = {}", key(name), quote_template(value))?;
         }
     }
     Ok(())
@@ -118,11 +119,11 @@ fn write_service(out: &mut String, service: &Service, base: &Path) -> std::fmt::
 
 fn write_route(out: &mut String, route: &Route) -> std::fmt::Result {
     writeln!(out, "\n[route.{}]", key(&route.name))?;
-    writeln!(out, "host = {}", plain(&route.host))?;
-    writeln!(out, "path = {}", plain(&route.path))?;
+    writeln!(out, "host = {}", quote_literal(&route.host))?;
+    writeln!(out, "path = {}", quote_literal(&route.path))?;
     let targets = route.to.iter().map(|target| {
         let endpoint = format!("{}:{}", target.service, target.port);
-        format!("{{ service = {}, weight = {} }}", plain(&endpoint), target.weight)
+        format!("{{ service = {}, weight = {} }}", quote_literal(&endpoint), target.weight)
     });
     writeln!(out, "to = {}", array(targets))?;
     writeln!(out, "timeout = \"{}\"", format_duration(route.timeout))
@@ -130,12 +131,12 @@ fn write_route(out: &mut String, route: &Route) -> std::fmt::Result {
 
 fn write_subscription(out: &mut String, subscription: &Subscription) -> std::fmt::Result {
     writeln!(out, "\n[subscription.{}]", key(&subscription.name))?;
-    writeln!(out, "on = {}", array(subscription.on.iter().map(|kind| plain(kind))))?;
+    writeln!(out, "on = {}", array(subscription.on.iter().map(|kind| quote_literal(kind))))?;
     if let Some(to) = &subscription.to {
-        writeln!(out, "to = {}", plain(&listener(to)))?;
+        writeln!(out, "to = {}", quote_literal(&format_endpoint(to)))?;
     }
     if let Some(key) = &subscription.key {
-        writeln!(out, "key = {}", plain(key))?;
+        writeln!(out, "key = {}", quote_literal(key))?;
         writeln!(out, "side_by_side = {}", subscription.side_by_side)?;
     }
     let from = match subscription.from {
@@ -174,10 +175,10 @@ fn write_retention(out: &mut String, retention: Retention) -> std::fmt::Result {
 fn write_saga(out: &mut String, saga: &Saga) -> std::fmt::Result {
     writeln!(out, "\n[saga.{}]", key(&saga.name))?;
     if let Some(on) = &saga.on {
-        writeln!(out, "on = {}", plain(on))?;
+        writeln!(out, "on = {}", quote_literal(on))?;
     }
     let expected = saga.steps.iter().filter_map(|step| match &step.action {
-        Action::Expect(kind) => Some(plain(kind)),
+        Action::Expect(kind) => Some(quote_literal(kind)),
         _ => None,
     });
     let expected: Vec<_> = expected.collect();
@@ -188,26 +189,27 @@ fn write_saga(out: &mut String, saga: &Saga) -> std::fmt::Result {
     writeln!(out, "deadline = \"{time}\"")?;
     writeln!(out, "steps = [")?;
     for step in &saga.steps {
-        writeln!(out, "  {},", inline(saga_step(step)))?;
+        writeln!(out, "  {},", inline_table(saga_step_fields(step)))?;
     }
     writeln!(out, "]")
 }
 
-fn saga_step(step: &SagaStep) -> Vec<String> {
+fn saga_step_fields(step: &SagaStep) -> Vec<String> {
     let (word, value) = match &step.action {
-        Action::Approval(question) => ("approval", plain(question)),
-        Action::Call(to) => ("call", plain(&listener(to))),
-        Action::Expect(kind) => ("expect", plain(kind)),
-        Action::Publish(kind) => ("publish", plain(kind)),
-        Action::Saga(name) => ("saga", plain(name)),
-        Action::Sleep(pause) => ("sleep", plain(&format_duration(*pause))),
-        Action::WaitFor(kind) => ("wait_for", plain(kind)),
+        Action::Approval(question) => ("approval", quote_literal(question)),
+        Action::Call(to) => ("call", quote_literal(&format_endpoint(to))),
+        Action::Expect(kind) => ("expect", quote_literal(kind)),
+        Action::Publish(kind) => ("publish", quote_literal(kind)),
+        Action::Saga(name) => ("saga", quote_literal(name)),
+        Action::Sleep(duration) => ("sleep", quote_literal(&format_duration(*duration))),
+        Action::WaitFor(kind) => ("wait_for", quote_literal(kind)),
     };
-    let mut fields = vec![format!("name = {}", plain(&step.name)), format!("{word} = {value}")];
+    let mut fields =
+        vec![format!("name = {}", quote_literal(&step.name)), format!("{word} = {value}")];
     if let Some(undo) = &step.undo {
-        fields.push(format!("undo = {}", plain(&listener(undo))));
+        fields.push(format!("undo = {}", quote_literal(&format_endpoint(undo))));
     }
-    fields.push(format!("after = {}", array(step.after.iter().map(|name| plain(name)))));
+    fields.push(format!("after = {}", array(step.after.iter().map(|name| quote_literal(name)))));
     if step.is_pivot {
         fields.push("pivot = true".to_owned());
     }
@@ -220,15 +222,15 @@ fn saga_step(step: &SagaStep) -> Vec<String> {
 }
 
 /// Where a service takes requests, as the manifest names it.
-fn listener(Listener { service, port, path }: &Listener) -> String {
+fn format_endpoint(Listener { service, port, path }: &Listener) -> String {
     format!("{service}:{port}{path}")
 }
 
 fn write_schedule(out: &mut String, schedule: &Schedule) -> std::fmt::Result {
     writeln!(out, "\n[schedule.{}]", key(&schedule.name))?;
-    writeln!(out, "cron = {}", plain(&schedule.cron))?;
-    writeln!(out, "zone = {}", plain(&schedule.zone))?;
-    writeln!(out, "event = {}", plain(&schedule.event))?;
+    writeln!(out, "cron = {}", quote_literal(&schedule.cron))?;
+    writeln!(out, "zone = {}", quote_literal(&schedule.zone))?;
+    writeln!(out, "event = {}", quote_literal(&schedule.event))?;
     let overlap = match schedule.overlap {
         Overlap::All => "all",
         Overlap::Skip => "skip",
@@ -236,7 +238,7 @@ fn write_schedule(out: &mut String, schedule: &Schedule) -> std::fmt::Result {
     writeln!(out, "overlap = \"{overlap}\"")
 }
 
-fn port(port: &Port) -> String {
+fn format_port(port: &Port) -> String {
     let number = port.number.map_or("\"auto\"".to_owned(), |number| number.to_string());
     let protocol = match port.protocol {
         Protocol::Grpc => "grpc",
@@ -246,7 +248,7 @@ fn port(port: &Port) -> String {
     format!("{} = {{ port = {number}, proto = \"{protocol}\" }}", key(&port.name))
 }
 
-fn probe(role: ProbeRole, probe: Option<&Probe>) -> String {
+fn format_probe(role: ProbeRole, probe: Option<&Probe>) -> String {
     let Some(probe) = probe else { return "\"none\"".to_owned() };
     let check = match &probe.action {
         ProbeAction::Exec { command } => format!("exec:{command}"),
@@ -258,7 +260,7 @@ fn probe(role: ProbeRole, probe: Option<&Probe>) -> String {
     };
     let every = probe.given_every(role).map_or_else(|| "auto".to_owned(), format_duration);
     let mut fields = vec![
-        format!("check = {}", plain(&check)),
+        format!("check = {}", quote_literal(&check)),
         format!("every = \"{every}\""),
         format!("timeout = \"{}\"", format_duration(probe.timeout)),
     ];
@@ -266,14 +268,14 @@ fn probe(role: ProbeRole, probe: Option<&Probe>) -> String {
         fields.push(format!("fails = {}", probe.fails));
     }
     fields.push(format!("grace = \"{}\"", format_duration(probe.grace)));
-    inline(fields)
+    inline_table(fields)
 }
 
 /// A directory as the manifest names it.
 fn relative(dir: &Path, base: &Path) -> String {
     match dir.strip_prefix(base) {
-        Ok(below) if below.as_os_str().is_empty() => ".".to_owned(),
-        Ok(below) => below.to_string_lossy().into_owned(),
+        Ok(relative_path) if relative_path.as_os_str().is_empty() => ".".to_owned(),
+        Ok(relative_path) => relative_path.to_string_lossy().into_owned(),
         Err(_) => dir.to_string_lossy().into_owned(),
     }
 }
@@ -283,17 +285,17 @@ fn array(values: impl IntoIterator<Item = String>) -> String {
     format!("[{}]", values.join(", "))
 }
 
-fn inline(fields: impl IntoIterator<Item = String>) -> String {
+fn inline_table(fields: impl IntoIterator<Item = String>) -> String {
     let fields: Vec<_> = fields.into_iter().collect();
     format!("{{ {} }}", fields.join(", "))
 }
 
 /// Text that holds no references.
-fn plain(text: &str) -> String {
-    template(&Template::literal(text))
+fn quote_literal(text: &str) -> String {
+    quote_template(&Template::literal(text))
 }
 
-fn template(template: &Template) -> String {
+fn quote_template(template: &Template) -> String {
     quote(&template.to_string())
 }
 

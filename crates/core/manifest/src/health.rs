@@ -6,20 +6,21 @@ use synod_toml::{Node, Value};
 
 use crate::defaults;
 use crate::outline::OutlineService;
-use crate::path::check_request_path;
-use crate::reader::Reader;
-use crate::section::{Keys, Section};
+use crate::path::is_request_path;
+use crate::reader::ManifestReader;
+use crate::section::{ManifestSection, SectionKeys};
 
-pub(crate) const HEALTH_KEYS: Keys = Keys { now: &["live", "ready", "start"], later: &[] };
-pub(crate) const PROBE_KEYS: Keys =
-    Keys { now: &["check", "every", "fails", "grace", "timeout"], later: &[] };
+pub(crate) const HEALTH_KEYS: SectionKeys =
+    SectionKeys { supported: &["live", "ready", "start"], planned: &[] };
+pub(crate) const PROBE_KEYS: SectionKeys =
+    SectionKeys { supported: &["check", "every", "fails", "grace", "timeout"], planned: &[] };
 /// A start probe has to pass once before its grace is over; how often it fails is no matter.
-pub(crate) const START_PROBE_KEYS: Keys =
-    Keys { now: &["check", "every", "grace", "timeout"], later: &[] };
+pub(crate) const START_PROBE_KEYS: SectionKeys =
+    SectionKeys { supported: &["check", "every", "grace", "timeout"], planned: &[] };
 
 /// Reads the probes of a service.
 pub(crate) fn read_health(
-    reader: &Reader<'_>,
+    reader: &ManifestReader<'_>,
     node: &Node,
     service: &OutlineService<'_>,
 ) -> Option<Health> {
@@ -28,7 +29,7 @@ pub(crate) fn read_health(
         reader.report_help(node, "a task has no health", help);
         return None;
     }
-    let section = Section::open(reader, node, &HEALTH_KEYS)?;
+    let section = ManifestSection::open(reader, node, &HEALTH_KEYS)?;
     let default = defaults::health(service);
     let read = |role: ProbeRole, default: Option<Probe>| match section.get(&role.to_string()) {
         Some(node) => read_probe(reader, node, service, role),
@@ -42,7 +43,7 @@ pub(crate) fn read_health(
 
 /// Reads a probe. The outer `None` is a problem, the inner one a probe that is turned off.
 fn read_probe(
-    reader: &Reader<'_>,
+    reader: &ManifestReader<'_>,
     node: &Node,
     service: &OutlineService<'_>,
     role: ProbeRole,
@@ -58,12 +59,12 @@ fn read_probe(
     let keys = if role == ProbeRole::Start { &START_PROBE_KEYS } else { &PROBE_KEYS };
     if !matches!(node.value, Value::Table(_)) {
         let message = format!("must be a check or a table, found {}", node.kind());
-        reader.report_help(node, message, CHECK_FORMS);
+        reader.report_help(node, message, CHECK_HELP);
         return None;
     }
-    let section = Section::open(reader, node, keys)?;
+    let section = ManifestSection::open(reader, node, keys)?;
     let action = section
-        .require("check", CHECK_FORMS)
+        .require("check", CHECK_HELP)
         .and_then(|node| read_check(reader, node, service, role));
     let duration = |key, range| section.get(key).map(|node| reader.duration(node, range));
     let every = section.get("every").filter(|node| !is_auto(node));
@@ -91,7 +92,7 @@ fn is_auto(node: &Node) -> bool {
 }
 
 fn read_check(
-    reader: &Reader<'_>,
+    reader: &ManifestReader<'_>,
     node: &Node,
     service: &OutlineService<'_>,
     role: ProbeRole,
@@ -112,35 +113,35 @@ fn read_check(
         ("grpc", argument) => read_grpc(reader, node, service, argument),
         ("exec" | "http" | "log", None) => {
             let message = format!("{word:?} needs something after a colon");
-            reader.report_help(node, message, CHECK_FORMS);
+            reader.report_help(node, message, CHECK_HELP);
             None
         }
         _ => {
-            let near = did_you_mean(word, ["exec", "grpc", "http", "log", "none", "tcp"]);
-            reader.report_help(node, format!("there is no check {text:?}{near}"), CHECK_FORMS);
+            let suggestion = did_you_mean(word, ["exec", "grpc", "http", "log", "none", "tcp"]);
+            reader.report_help(node, format!("there is no check {text:?}{suggestion}"), CHECK_HELP);
             None
         }
     }
 }
 
-const CHECK_FORMS: &str = "checks are \"http:/path\", \"http:PORT/path\", \"tcp\", \"tcp:PORT\", \
+const CHECK_HELP: &str = "checks are \"http:/path\", \"http:PORT/path\", \"tcp\", \"tcp:PORT\", \
     \"grpc\", \"grpc:PORT\", \"grpc:PORT/SERVICE\", \"exec:COMMAND\", \"log:REGEX\", and \"none\" alone for no probe; PORT is the name of a port";
 
-fn read_exec(reader: &Reader<'_>, node: &Node, command: &str) -> Option<ProbeAction> {
+fn read_exec(reader: &ManifestReader<'_>, node: &Node, command: &str) -> Option<ProbeAction> {
     if command.trim().is_empty() {
-        reader.report_help(node, "the command is empty", CHECK_FORMS);
+        reader.report_help(node, "the command is empty", CHECK_HELP);
         return None;
     }
     Some(ProbeAction::Exec { command: command.to_owned() })
 }
 
 fn read_grpc(
-    reader: &Reader<'_>,
+    reader: &ManifestReader<'_>,
     node: &Node,
     service: &OutlineService<'_>,
     argument: Option<&str>,
 ) -> Option<ProbeAction> {
-    let (port, asked) = argument
+    let (port, grpc_service) = argument
         .unwrap_or_default()
         .split_once('/')
         .unwrap_or_else(|| (argument.unwrap_or_default(), ""));
@@ -160,17 +161,17 @@ fn read_grpc(
         reader.report_help(node, format!("port {port:?} does not speak grpc"), help);
         return None;
     }
-    Some(ProbeAction::Grpc { port, service: asked.to_owned() })
+    Some(ProbeAction::Grpc { port, service: grpc_service.to_owned() })
 }
 
 fn read_http(
-    reader: &Reader<'_>,
+    reader: &ManifestReader<'_>,
     node: &Node,
     service: &OutlineService<'_>,
     argument: &str,
 ) -> Option<ProbeAction> {
     let Some(slash) = argument.find('/') else {
-        reader.report_help(node, "an http check needs a path", CHECK_FORMS);
+        reader.report_help(node, "an http check needs a path", CHECK_HELP);
         return None;
     };
     let (port, path) = argument.split_at(slash);
@@ -179,7 +180,7 @@ fn read_http(
         reader.report_help(node, "an http check takes a path, not an address", help);
         return None;
     }
-    if !check_request_path(path) {
+    if !is_request_path(path) {
         let help = "a path is visible ASCII; encode the rest as %XX, and leave # out";
         reader.report_help(node, format!("{path:?} is not a path"), help);
         return None;
@@ -203,7 +204,7 @@ fn read_http(
 }
 
 fn read_log(
-    reader: &Reader<'_>,
+    reader: &ManifestReader<'_>,
     node: &Node,
     role: ProbeRole,
     pattern: &str,
@@ -214,7 +215,7 @@ fn read_log(
         return None;
     }
     if pattern.is_empty() {
-        reader.report_help(node, "the pattern is empty", CHECK_FORMS);
+        reader.report_help(node, "the pattern is empty", CHECK_HELP);
         return None;
     }
     if let Err(error) = regex_lite::Regex::new(pattern) {
@@ -227,7 +228,7 @@ fn read_log(
 
 /// A port by name, or the first one.
 fn find_port(
-    reader: &Reader<'_>,
+    reader: &ManifestReader<'_>,
     node: &Node,
     service: &OutlineService<'_>,
     name: Option<&str>,

@@ -14,9 +14,11 @@
 
 mod data;
 mod defaults;
+mod encoding;
 mod env_file;
 mod expand;
 mod health;
+mod interpolation;
 mod lifecycle;
 mod name;
 mod need;
@@ -24,7 +26,6 @@ mod options;
 mod outline;
 mod parse;
 mod path;
-mod piece;
 mod port;
 mod reader;
 mod reference;
@@ -37,13 +38,12 @@ mod section;
 mod service;
 mod subscription;
 mod syntax;
-mod text;
 mod update;
 mod vars;
 
+pub use encoding::{TextError, decode_text};
 pub use env_file::{EnvFileError, parse_env_file};
 pub use expand::expand;
-pub use options::Options;
+pub use options::ManifestOptions;
 pub use parse::{parse, profiles};
-pub use saga_json::saga_of;
-pub use text::{TextError, text_of};
+pub use saga_json::parse_saga_json;

@@ -7,30 +7,32 @@ use synod_text::did_you_mean;
 use synod_toml::{Node, Value};
 
 use crate::defaults;
-use crate::reader::{Reader, list};
-use crate::section::{Keys, Section};
+use crate::reader::{ManifestReader, labeled_list};
+use crate::section::{ManifestSection, SectionKeys};
 
-pub(crate) const BUILD_KEYS: Keys = Keys { now: &["command", "timeout"], later: &[] };
-pub(crate) const RESTART_KEYS: Keys =
-    Keys { now: &["backoff", "ok_exit", "reset", "tries"], later: &["move_after"] };
-pub(crate) const STOP_KEYS: Keys = Keys { now: &["grace", "signal"], later: &["pre"] };
+pub(crate) const BUILD_KEYS: SectionKeys =
+    SectionKeys { supported: &["command", "timeout"], planned: &[] };
+pub(crate) const RESTART_KEYS: SectionKeys =
+    SectionKeys { supported: &["backoff", "ok_exit", "reset", "tries"], planned: &["move_after"] };
+pub(crate) const STOP_KEYS: SectionKeys =
+    SectionKeys { supported: &["grace", "signal"], planned: &["pre"] };
 
 /// The signals that a program may be asked to end with.
 const SIGNALS: [&str; 9] = ["ABRT", "ALRM", "HUP", "INT", "KILL", "QUIT", "TERM", "USR1", "USR2"];
 
 /// Reads a command, or a table with one.
-pub(crate) fn read_build(reader: &Reader<'_>, node: &Node) -> Option<Build> {
+pub(crate) fn read_build(reader: &ManifestReader<'_>, node: &Node) -> Option<Build> {
     if let Value::String(_) = node.value {
         let command = read_command(reader, node)?;
         return Some(Build { command, timeout: defaults::BUILD_TIMEOUT });
     }
     let Value::Table(_) = node.value else {
         let message = format!("must be a command or a table, found {}", node.kind());
-        reader.report_help(node, message, BUILD_FORM);
+        reader.report_help(node, message, BUILD_HELP);
         return None;
     };
-    let section = Section::open(reader, node, &BUILD_KEYS)?;
-    let command = section.require("command", BUILD_FORM);
+    let section = ManifestSection::open(reader, node, &BUILD_KEYS)?;
+    let command = section.require("command", BUILD_HELP);
     let command = command.and_then(|node| read_command(reader, node));
     let timeout = match section.get("timeout") {
         Some(node) => reader.duration(node, defaults::BUILD_TIMEOUT_RANGE),
@@ -39,9 +41,9 @@ pub(crate) fn read_build(reader: &Reader<'_>, node: &Node) -> Option<Build> {
     Some(Build { command: command?, timeout: timeout? })
 }
 
-const BUILD_FORM: &str = "a shell command, or { command = \"...\", timeout = \"10m\" }";
+const BUILD_HELP: &str = "a shell command, or { command = \"...\", timeout = \"10m\" }";
 
-fn read_command(reader: &Reader<'_>, node: &Node) -> Option<String> {
+fn read_command(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
     let command = reader.string(node)?;
     if command.trim().is_empty() {
         reader.report(node, "the command is empty");
@@ -51,8 +53,12 @@ fn read_command(reader: &Reader<'_>, node: &Node) -> Option<String> {
 }
 
 /// Reads what follows an exit.
-pub(crate) fn read_restart(reader: &Reader<'_>, node: &Node, kind: Kind) -> Option<Restart> {
-    let section = Section::open(reader, node, &RESTART_KEYS)?;
+pub(crate) fn read_restart(
+    reader: &ManifestReader<'_>,
+    node: &Node,
+    kind: Kind,
+) -> Option<Restart> {
+    let section = ManifestSection::open(reader, node, &RESTART_KEYS)?;
     let default = defaults::restart(kind);
     let backoff = match section.get("backoff") {
         Some(node) => read_backoff(reader, node),
@@ -74,7 +80,7 @@ pub(crate) fn read_restart(reader: &Reader<'_>, node: &Node, kind: Kind) -> Opti
     Some(Restart { backoff_min, backoff_max, reset: reset?, ok_exit: ok_exit?, tries: tries? })
 }
 
-fn read_tries(reader: &Reader<'_>, node: &Node, kind: Kind) -> Option<u32> {
+fn read_tries(reader: &ManifestReader<'_>, node: &Node, kind: Kind) -> Option<u32> {
     if kind == Kind::Service {
         let help = "leave tries out; `backoff` says how often it is started";
         reader.report_help(node, "a service is never given up, only a task is", help);
@@ -84,7 +90,10 @@ fn read_tries(reader: &Reader<'_>, node: &Node, kind: Kind) -> Option<u32> {
 }
 
 /// Reads `"1s..60s"`, or `"1s"` for a wait that never grows.
-pub(crate) fn read_backoff(reader: &Reader<'_>, node: &Node) -> Option<(Duration, Duration)> {
+pub(crate) fn read_backoff(
+    reader: &ManifestReader<'_>,
+    node: &Node,
+) -> Option<(Duration, Duration)> {
     let text = reader.string(node)?;
     let (min_text, max_text) = text.split_once("..").unwrap_or((&text, &text));
     let min = reader.duration_text(node, min_text, defaults::BACKOFF_RANGE)?;
@@ -98,7 +107,7 @@ pub(crate) fn read_backoff(reader: &Reader<'_>, node: &Node) -> Option<(Duration
 }
 
 /// Reads the good exit codes, sorted and each once.
-fn read_ok_exit(reader: &Reader<'_>, node: &Node, kind: Kind) -> Option<Vec<i32>> {
+fn read_ok_exit(reader: &ManifestReader<'_>, node: &Node, kind: Kind) -> Option<Vec<i32>> {
     let nodes = reader.list(node)?;
     if nodes.is_empty() && kind == Kind::Task {
         reader.report(node, "a task without a good exit code is never done");
@@ -114,8 +123,8 @@ fn read_ok_exit(reader: &Reader<'_>, node: &Node, kind: Kind) -> Option<Vec<i32>
 }
 
 /// Reads how an instance is asked to end.
-pub(crate) fn read_stop(reader: &Reader<'_>, node: &Node) -> Option<Stop> {
-    let section = Section::open(reader, node, &STOP_KEYS)?;
+pub(crate) fn read_stop(reader: &ManifestReader<'_>, node: &Node) -> Option<Stop> {
+    let section = ManifestSection::open(reader, node, &STOP_KEYS)?;
     let default = defaults::stop();
     let signal = match section.get("signal") {
         Some(node) => read_signal(reader, node),
@@ -128,14 +137,14 @@ pub(crate) fn read_stop(reader: &Reader<'_>, node: &Node) -> Option<Stop> {
     Some(Stop { signal: signal?, grace: grace? })
 }
 
-fn read_signal(reader: &Reader<'_>, node: &Node) -> Option<String> {
+fn read_signal(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
     let signal = reader.string(node)?;
     if SIGNALS.contains(&signal.as_str()) {
         return Some(signal);
     }
     let upper = signal.to_ascii_uppercase();
-    let near = did_you_mean(upper.strip_prefix("SIG").unwrap_or(&upper), SIGNALS);
-    let message = format!("there is no signal {signal:?}{near}");
-    reader.report_help(node, message, list("the signals are", SIGNALS));
+    let suggestion = did_you_mean(upper.strip_prefix("SIG").unwrap_or(&upper), SIGNALS);
+    let message = format!("there is no signal {signal:?}{suggestion}");
+    reader.report_help(node, message, labeled_list("the signals are", SIGNALS));
     None
 }

@@ -2,7 +2,7 @@
 
 use synod_toml::{Entry, Node};
 
-use crate::reader::Reader;
+use crate::reader::ManifestReader;
 
 /// The longest name, so that `<service>.<app>.localhost` and file names stay short.
 const NAME_LEN_MAX: usize = 40;
@@ -20,26 +20,26 @@ pub(crate) fn is_name(name: &str) -> bool {
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
 }
 
-const NAME_FORM: &str =
+const NAME_HELP: &str =
     "a letter, then letters, digits and hyphens; lower case, at most 40 characters";
 
 /// Reports an entry whose key is not a name.
-pub(crate) fn check_name(reader: &Reader<'_>, entry: &Entry, what: &str) -> bool {
+pub(crate) fn check_name(reader: &ManifestReader<'_>, entry: &Entry, kind: &str) -> bool {
     let valid = is_name(&entry.key);
     if !valid {
-        let message = format!("{:?} is not a {what} name", entry.key);
-        let help = Some(NAME_FORM.to_owned());
+        let message = format!("{:?} is not a {kind} name", entry.key);
+        let help = Some(NAME_HELP.to_owned());
         reader.report_at(&entry.key_span, &entry.node.path, message, help);
     }
     valid
 }
 
-pub(crate) fn read_app_name(reader: &Reader<'_>, node: &Node) -> Option<String> {
+pub(crate) fn read_app_name(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
     let name = reader.string(node)?;
     if is_name(&name) {
         return Some(name);
     }
-    reader.report_help(node, format!("{name:?} is not an app name"), NAME_FORM);
+    reader.report_help(node, format!("{name:?} is not an app name"), NAME_HELP);
     None
 }
 

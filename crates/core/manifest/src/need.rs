@@ -6,12 +6,12 @@ use synod_spec::{Kind, Need, NeedCondition};
 use synod_text::did_you_mean;
 use synod_toml::Node;
 
-use crate::outline::Outline;
-use crate::reader::Reader;
-use crate::reference::Scope;
+use crate::outline::ManifestOutline;
+use crate::reader::ManifestReader;
+use crate::reference::ServiceScope;
 
 /// One service waits for another.
-pub(crate) struct Edge<'a> {
+pub(crate) struct DependencyEdge<'a> {
     pub(crate) from: &'a str,
     pub(crate) to: String,
     pub(crate) node: &'a Node,
@@ -19,9 +19,9 @@ pub(crate) struct Edge<'a> {
 
 /// Reads the list of needs and adds its edges.
 pub(crate) fn read_needs<'a>(
-    scope: Scope<'a>,
+    scope: ServiceScope<'a>,
     node: &'a Node,
-    edges: &mut Vec<Edge<'a>>,
+    edges: &mut Vec<DependencyEdge<'a>>,
 ) -> Option<Vec<Need>> {
     let items = scope.reader.list(node)?;
     let mut needs = Vec::<Need>::new();
@@ -31,14 +31,22 @@ pub(crate) fn read_needs<'a>(
             scope.reader.report(item, format!("{:?} is needed twice", need.service));
             continue;
         }
-        edges.push(Edge { from: scope.service.name, to: need.service.clone(), node: item });
+        edges.push(DependencyEdge {
+            from: scope.service.name,
+            to: need.service.clone(),
+            node: item,
+        });
         needs.push(need);
     }
     // One that is missing here has been reported.
     (needs.len() == items.len()).then_some(needs)
 }
 
-fn read_need(reader: &Reader<'_>, outline: &Outline<'_>, node: &Node) -> Option<Need> {
+fn read_need(
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
+    node: &Node,
+) -> Option<Need> {
     let text = reader.string(node)?;
     let (name, condition) = match text.split_once(':') {
         Some((name, condition)) => (name, Some(condition)),
@@ -67,8 +75,8 @@ fn read_need(reader: &Reader<'_>, outline: &Outline<'_>, node: &Node) -> Option<
             return None;
         }
         (Some(other), _) => {
-            let near = did_you_mean(other, ["done", "ready", "started"]);
-            let message = format!("there is no condition {other:?}{near}");
+            let suggestion = did_you_mean(other, ["done", "ready", "started"]);
+            let message = format!("there is no condition {other:?}{suggestion}");
             reader.report_help(node, message, "the conditions are: done, ready, started");
             return None;
         }
@@ -77,8 +85,8 @@ fn read_need(reader: &Reader<'_>, outline: &Outline<'_>, node: &Node) -> Option<
 }
 
 /// Reports services that wait for each other, once per edge that closes a circle.
-pub(crate) fn check_cycles(reader: &Reader<'_>, edges: &[Edge<'_>]) {
-    let mut needs: BTreeMap<&str, Vec<&Edge<'_>>> = BTreeMap::new();
+pub(crate) fn check_cycles(reader: &ManifestReader<'_>, edges: &[DependencyEdge<'_>]) {
+    let mut needs: BTreeMap<&str, Vec<&DependencyEdge<'_>>> = BTreeMap::new();
     for edge in edges {
         needs.entry(edge.from).or_default().push(edge);
     }
@@ -96,14 +104,14 @@ pub(crate) fn check_cycles(reader: &Reader<'_>, edges: &[Edge<'_>]) {
                 continue;
             };
             match path.iter().position(|(on_path, _)| *on_path == edge.to) {
-                Some(at) => report_cycle(reader, &path[at..], edge),
+                Some(index) => report_cycle(reader, &path[index..], edge),
                 None => path.push((edge.to.as_str(), 0)),
             }
         }
     }
 }
 
-fn report_cycle(reader: &Reader<'_>, cycle: &[(&str, usize)], edge: &Edge<'_>) {
+fn report_cycle(reader: &ManifestReader<'_>, cycle: &[(&str, usize)], edge: &DependencyEdge<'_>) {
     let names = cycle.iter().map(|(name, _)| *name).chain([edge.to.as_str()]);
     let path: Vec<_> = names.collect();
     let message = match cycle {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 /// What is chosen outside of the manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Options {
+pub struct ManifestOptions {
     /// The profile that is laid over the manifest.
     pub profile: Option<String>,
     /// Values that replace those of `[vars]`. The variables must be declared there.

@@ -9,11 +9,11 @@ use synod_text::did_you_mean;
 use synod_toml::{Entry, Node};
 
 use crate::port::{OutlinePort, read_ports};
-use crate::reader::{Reader, list};
+use crate::reader::{ManifestReader, labeled_list};
 
 /// The names of a manifest.
 #[derive(Default)]
-pub(crate) struct Outline<'a> {
+pub(crate) struct ManifestOutline<'a> {
     pub(crate) services: BTreeMap<&'a str, OutlineService<'a>>,
     pub(crate) routes: BTreeSet<&'a str>,
     pub(crate) sagas: BTreeSet<&'a str>,
@@ -28,10 +28,10 @@ pub(crate) struct OutlineService<'a> {
     pub(crate) ports: Vec<OutlinePort<'a>>,
 }
 
-impl<'a> Outline<'a> {
+impl<'a> ManifestOutline<'a> {
     /// Reads the names, kinds and ports.
     pub(crate) fn read(
-        reader: &Reader<'_>,
+        reader: &ManifestReader<'_>,
         services: &'a [Entry],
         routes: &'a [Entry],
         sagas: &'a [Entry],
@@ -51,67 +51,67 @@ impl<'a> Outline<'a> {
 
     /// The message and the help for a service that is not there.
     pub(crate) fn unknown_service(&self, name: &str) -> (String, String) {
-        let near = did_you_mean(name, self.services.keys().copied());
-        let message = format!("there is no service {name:?}{near}");
-        (message, list("the services are", self.services.keys()))
+        let suggestion = did_you_mean(name, self.services.keys().copied());
+        let message = format!("there is no service {name:?}{suggestion}");
+        (message, labeled_list("the services are", self.services.keys()))
     }
 }
 
 impl OutlineService<'_> {
     /// A port by name, or the message and the help for one that is not there.
     pub(crate) fn port(&self, name: &str) -> Result<&Port, (String, String)> {
-        let names = || self.ports.iter().map(|own| own.port.name.as_str());
-        match self.ports.iter().find(|own| own.port.name == name) {
-            Some(own) => Ok(&own.port),
+        let names = || self.ports.iter().map(|declared| declared.port.name.as_str());
+        match self.ports.iter().find(|declared| declared.port.name == name) {
+            Some(declared) => Ok(&declared.port),
             None => {
-                let near = did_you_mean(name, names());
-                let message = format!("service {:?} has no port {name:?}{near}", self.name);
-                Err((message, list("its ports are", names())))
+                let suggestion = did_you_mean(name, names());
+                let message = format!("service {:?} has no port {name:?}{suggestion}", self.name);
+                Err((message, labeled_list("its ports are", names())))
             }
         }
     }
 
     /// The first port that one of `protocols` is spoken on.
     pub(crate) fn first_port(&self, protocols: &[Protocol]) -> Option<&Port> {
-        let mut ports = self.ports.iter().map(|own| &own.port);
+        let mut ports = self.ports.iter().map(|declared| &declared.port);
         ports.find(|port| protocols.contains(&port.protocol))
     }
 }
 
-fn read_kind(reader: &Reader<'_>, node: &Node) -> Kind {
+fn read_kind(reader: &ManifestReader<'_>, node: &Node) -> Kind {
     let Some(text) = reader.string(node) else { return Kind::Service };
     match text.as_str() {
         "service" => return Kind::Service,
         "task" => return Kind::Task,
-        "daemon" => reader.report_help(node, "\"daemon\": not supported yet", KINDS),
+        "daemon" => reader.report_help(node, "\"daemon\": not supported yet", KIND_HELP),
         other => {
-            let near = did_you_mean(other, ["service", "task"]);
-            reader.report_help(node, format!("there is no kind {other:?}{near}"), KINDS);
+            let suggestion = did_you_mean(other, ["service", "task"]);
+            reader.report_help(node, format!("there is no kind {other:?}{suggestion}"), KIND_HELP);
         }
     }
     Kind::Service
 }
 
-const KINDS: &str = "\"service\" runs on, \"task\" runs to completion";
+const KIND_HELP: &str = "\"service\" runs on, \"task\" runs to completion";
 
 /// Reports two ports with one fixed number: they could never run on one machine.
-pub(crate) fn check_fixed_ports(reader: &Reader<'_>, outline: &Outline<'_>) {
+pub(crate) fn check_fixed_ports(reader: &ManifestReader<'_>, outline: &ManifestOutline<'_>) {
     let mut ports: Vec<_> = outline
         .services
         .values()
-        .flat_map(|service| service.ports.iter().map(|own| (service.name, own)))
+        .flat_map(|service| service.ports.iter().map(|declared| (service.name, declared)))
         .collect();
-    ports.sort_by_key(|(_, own)| own.node.span.start);
+    ports.sort_by_key(|(_, declared)| declared.node.span.start);
     let mut taken: BTreeMap<u16, (&str, &str)> = BTreeMap::new();
-    for (service, own) in ports {
-        let Some(number) = own.port.number else { continue };
+    for (service, declared) in ports {
+        let Some(number) = declared.port.number else { continue };
         if let Some((first_service, first_port)) = taken.get(&number) {
             let message = format!(
                 "port {number} is taken by port {first_port:?} of service {first_service:?}"
             );
             let help = "give one of them another number or \"auto\"";
-            reader.report_help(own.node, message, help);
+            reader.report_help(declared.node, message, help);
         }
-        taken.entry(number).or_insert((service, &own.port.name));
+        taken.entry(number).or_insert((service, &declared.port.name));
     }
 }

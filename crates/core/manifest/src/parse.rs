@@ -8,25 +8,25 @@ use synod_spec::App;
 use synod_text::did_you_mean;
 use synod_toml::{Entry, Node, Problem, Value};
 
-use crate::Options;
-use crate::data::check_apart;
+use crate::ManifestOptions;
+use crate::data::check_data_dirs_disjoint;
 use crate::name::read_app_name;
 use crate::need::check_cycles;
-use crate::outline::{Outline, check_fixed_ports};
-use crate::reader::{PROBLEMS_MAX, Reader, list, sort_and_dedup};
-use crate::reference::Scope;
+use crate::outline::{ManifestOutline, check_fixed_ports};
+use crate::reader::{ManifestReader, PROBLEMS_MAX, labeled_list, sort_and_dedup};
+use crate::reference::ServiceScope;
 use crate::retention::read_retention;
 use crate::route::{check_conflicts, read_route};
 use crate::saga::{check_nested, read_saga};
 use crate::schedule::read_schedule;
-use crate::section::{Keys, Section, open_map};
+use crate::section::{ManifestSection, SectionKeys, open_map};
 use crate::service::read_service;
 use crate::subscription::read_subscription;
 use crate::syntax::SyntaxError;
 use crate::vars::read_vars;
 
-pub(crate) const APP_KEYS: Keys = Keys {
-    now: &[
+pub(crate) const APP_KEYS: SectionKeys = SectionKeys {
+    supported: &[
         "app",
         "events",
         "profile",
@@ -37,11 +37,11 @@ pub(crate) const APP_KEYS: Keys = Keys {
         "subscription",
         "vars",
     ],
-    later: &["config", "include", "namespace", "secret"],
+    planned: &["config", "include", "namespace", "secret"],
 };
-pub(crate) const PROFILE_KEYS: Keys = Keys {
-    now: &["events", "route", "saga", "schedule", "service", "subscription", "vars"],
-    later: &[],
+pub(crate) const PROFILE_KEYS: SectionKeys = SectionKeys {
+    supported: &["events", "route", "saga", "schedule", "service", "subscription", "vars"],
+    planned: &[],
 };
 
 /// More text than this is not a manifest.
@@ -59,9 +59,9 @@ const PROFILES_MAX: usize = 32;
 ///
 /// All problems of the manifest in the order of its text, at most 100. A profile that was not
 /// chosen is checked too, as far as its own lines go.
-pub fn parse(text: &str, path: &Path, options: &Options) -> Result<App, Vec<Problem>> {
+pub fn parse(text: &str, path: &Path, options: &ManifestOptions) -> Result<App, Vec<Problem>> {
     let file = path.file_name().unwrap_or(path.as_os_str()).to_string_lossy();
-    let reader = Reader::new(&file, text);
+    let reader = ManifestReader::new(&file, text);
     let root = match read_document(text, path) {
         Ok(root) => root,
         Err(error) => {
@@ -82,8 +82,8 @@ pub fn parse(text: &str, path: &Path, options: &Options) -> Result<App, Vec<Prob
         if is_chosen {
             chosen = result.map_err(|found| problems.extend(found)).ok();
         } else if let Err(found) = result {
-            let own = profile_spans(&root, name);
-            problems.extend(found.into_iter().filter(|problem| is_within(&problem.span, &own)));
+            let spans = profile_spans(&root, name);
+            problems.extend(found.into_iter().filter(|problem| is_within(&problem.span, &spans)));
         }
     }
     sort_and_dedup(&mut problems);
@@ -104,16 +104,18 @@ pub fn profiles(text: &str) -> Vec<String> {
 }
 
 fn read_document(text: &str, path: &Path) -> Result<Node, SyntaxError> {
-    let whole = |message| SyntaxError { span: 0..0, message, help: None };
+    let file_error = |message| SyntaxError { span: 0..0, message, help: None };
     if path.to_str().is_none() {
-        return Err(whole(format!("the manifest's path {path:?} is not UTF-8")));
+        return Err(file_error(format!("the manifest's path {path:?} is not UTF-8")));
     }
     if !path.is_absolute() || path.file_name().is_none() {
-        return Err(whole(format!("the manifest's path {path:?} is not that of a file, from /")));
+        return Err(file_error(format!(
+            "the manifest's path {path:?} is not that of a file, from /"
+        )));
     }
     if text.len() > TEXT_LEN_MAX {
         let message = format!("a manifest has at most {TEXT_LEN_MAX} bytes, found {}", text.len());
-        return Err(whole(message));
+        return Err(file_error(message));
     }
     Node::parse(text).map_err(|error| {
         let end = text.trim_end().len();
@@ -124,7 +126,11 @@ fn read_document(text: &str, path: &Path) -> Result<Node, SyntaxError> {
 
 /// Reports what is wrong with the profiles as such; gives the names of those that can be laid
 /// over the manifest.
-fn check_profiles<'n>(reader: &Reader<'_>, root: &'n Node, chosen: Option<&str>) -> Vec<&'n str> {
+fn check_profiles<'n>(
+    reader: &ManifestReader<'_>,
+    root: &'n Node,
+    chosen: Option<&str>,
+) -> Vec<&'n str> {
     let entries = root.get("profile").and_then(|node| open_map(reader, node)).unwrap_or_default();
     let names = || entries.iter().map(|entry| entry.key.as_str());
     if entries.len() > PROFILES_MAX {
@@ -136,10 +142,11 @@ fn check_profiles<'n>(reader: &Reader<'_>, root: &'n Node, chosen: Option<&str>)
         && !names().any(|name| name == chosen)
     {
         let message = format!("there is no profile {chosen:?}{}", did_you_mean(chosen, names()));
-        let help = Some(list("the profiles are", names()));
+        let help = Some(labeled_list("the profiles are", names()));
         reader.report_at(&(0..0), "profile", message, help);
     }
-    let usable = |entry: &&Entry| Section::open(reader, &entry.node, &PROFILE_KEYS).is_some();
+    let usable =
+        |entry: &&Entry| ManifestSection::open(reader, &entry.node, &PROFILE_KEYS).is_some();
     entries.iter().filter(usable).map(|entry| entry.key.as_str()).collect()
 }
 
@@ -149,7 +156,7 @@ fn with_profile(root: &Node, name: Option<&str>) -> Node {
     if let Some(mut profile) = name.and_then(|name| root.get("profile")?.get(name)).cloned() {
         // The other keys are reported already; laid over the manifest they would confuse it.
         if let Value::Table(entries) = &mut profile.value {
-            entries.retain(|entry| PROFILE_KEYS.now.contains(&entry.key.as_str()));
+            entries.retain(|entry| PROFILE_KEYS.supported.contains(&entry.key.as_str()));
         }
         merged.merge(&profile);
     }
@@ -173,9 +180,9 @@ fn read_app(
     text: &str,
     path: &Path,
     root: &Node,
-    options: &Options,
+    options: &ManifestOptions,
 ) -> Result<App, Vec<Problem>> {
-    let mut reader = Reader::new(file, text);
+    let mut reader = ManifestReader::new(file, text);
     let vars = read_vars(&reader, root.get("vars"), &options.vars);
     reader.set_vars(vars);
     if let Some(dir) = &options.daemon_dir {
@@ -188,8 +195,8 @@ fn read_app(
     }
 }
 
-fn read_parts(reader: &Reader<'_>, path: &Path, root: &Node) -> Option<App> {
-    let section = Section::open(reader, root, &APP_KEYS)?;
+fn read_parts(reader: &ManifestReader<'_>, path: &Path, root: &Node) -> Option<App> {
+    let section = ManifestSection::open(reader, root, &APP_KEYS)?;
     let name = section.require("app", "name the app in the first line: app = \"shop\"");
     let name = name.and_then(|node| read_app_name(reader, node));
     let service_entries = section
@@ -200,20 +207,23 @@ fn read_parts(reader: &Reader<'_>, path: &Path, root: &Node) -> Option<App> {
         |key| section.get(key).and_then(|node| open_map(reader, node)).unwrap_or_default();
     let (route_entries, saga_entries) = (entries("route"), entries("saga"));
 
-    let outline = Outline::read(reader, service_entries, route_entries, saga_entries);
+    let outline = ManifestOutline::read(reader, service_entries, route_entries, saga_entries);
     let base = path.parent().unwrap_or(path);
     let mut edges = Vec::new();
     let mut services = BTreeMap::new();
     for entry in service_entries {
-        let scope =
-            Scope { reader, outline: &outline, service: &outline.services[entry.key.as_str()] };
+        let scope = ServiceScope {
+            reader,
+            outline: &outline,
+            service: &outline.services[entry.key.as_str()],
+        };
         if let Some(service) = read_service(scope, entry, base, &mut edges) {
             services.insert(service.name.clone(), service);
         }
     }
     check_cycles(reader, &edges);
     check_fixed_ports(reader, &outline);
-    check_apart(reader, service_entries, &services);
+    check_data_dirs_disjoint(reader, service_entries, &services);
 
     let routes: Vec<_> = route_entries
         .iter()

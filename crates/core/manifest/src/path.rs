@@ -1,7 +1,7 @@
 //! Validation of request paths and route prefixes.
 
 /// Whether this can stand in a request as it is: a slash, then visible ASCII but `#`.
-pub(crate) fn check_request_path(path: &str) -> bool {
+pub(crate) fn is_request_path(path: &str) -> bool {
     path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
 }
 
@@ -13,7 +13,7 @@ pub(crate) fn read_route_path(path: &str) -> Result<String, &'static str> {
     if path == "/" {
         return Ok(path.to_owned());
     }
-    if !check_request_path(path) {
+    if !is_request_path(path) {
         return Err("must be visible ASCII without #");
     }
     if path.contains(['?', '*']) {
@@ -31,14 +31,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn route_paths_lose_their_last_slash() {
+    fn strips_trailing_slash() {
         assert_eq!(read_route_path("/"), Ok("/".into()));
         assert_eq!(read_route_path("/api"), Ok("/api".into()));
         assert_eq!(read_route_path("/api/"), Ok("/api".into()));
     }
 
     #[test]
-    fn odd_route_paths_are_refused() {
+    fn rejects_invalid_route_paths() {
         for path in ["", "api", "//", "/a//b", "/a/../b", "/.", "/a?b", "/a#b", "/a b", "/ä", "/*"]
         {
             assert!(read_route_path(path).is_err(), "{path:?}");

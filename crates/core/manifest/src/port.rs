@@ -5,10 +5,11 @@ use synod_text::did_you_mean;
 use synod_toml::{Node, Value};
 
 use crate::name::check_name;
-use crate::reader::Reader;
-use crate::section::{Keys, Section, open_map};
+use crate::reader::ManifestReader;
+use crate::section::{ManifestSection, SectionKeys, open_map};
 
-pub(crate) const PORT_KEYS: Keys = Keys { now: &["port", "proto"], later: &[] };
+pub(crate) const PORT_KEYS: SectionKeys =
+    SectionKeys { supported: &["port", "proto"], planned: &[] };
 
 /// A port and where it is declared.
 pub(crate) struct OutlinePort<'a> {
@@ -16,7 +17,7 @@ pub(crate) struct OutlinePort<'a> {
     pub(crate) node: &'a Node,
 }
 
-pub(crate) fn read_ports<'a>(reader: &Reader<'_>, node: &'a Node) -> Vec<OutlinePort<'a>> {
+pub(crate) fn read_ports<'a>(reader: &ManifestReader<'_>, node: &'a Node) -> Vec<OutlinePort<'a>> {
     let mut ports = Vec::new();
     for entry in open_map(reader, node).unwrap_or_default() {
         check_name(reader, entry, "port");
@@ -28,11 +29,11 @@ pub(crate) fn read_ports<'a>(reader: &Reader<'_>, node: &'a Node) -> Vec<Outline
 }
 
 /// Reads a port; what is wrong is reported and read as the default.
-fn read_port(reader: &Reader<'_>, node: &Node) -> (Option<u16>, Protocol) {
+fn read_port(reader: &ManifestReader<'_>, node: &Node) -> (Option<u16>, Protocol) {
     if !matches!(node.value, Value::Table(_)) {
         return (read_number(reader, node), Protocol::default());
     }
-    let Some(section) = Section::open(reader, node, &PORT_KEYS) else {
+    let Some(section) = ManifestSection::open(reader, node, &PORT_KEYS) else {
         return (None, Protocol::default());
     };
     let number = section.get("port").and_then(|node| read_number(reader, node));
@@ -40,7 +41,7 @@ fn read_port(reader: &Reader<'_>, node: &Node) -> (Option<u16>, Protocol) {
     (number, protocol.unwrap_or_default())
 }
 
-fn read_number(reader: &Reader<'_>, node: &Node) -> Option<u16> {
+fn read_number(reader: &ManifestReader<'_>, node: &Node) -> Option<u16> {
     match &node.value {
         Value::Integer(_) => {
             let number = reader.integer(node, 1..=u32::from(u16::MAX))?;
@@ -62,19 +63,23 @@ fn read_number(reader: &Reader<'_>, node: &Node) -> Option<u16> {
     }
 }
 
-fn read_protocol(reader: &Reader<'_>, node: &Node) -> Option<Protocol> {
+fn read_protocol(reader: &ManifestReader<'_>, node: &Node) -> Option<Protocol> {
     let text = reader.string(node)?;
     match text.as_str() {
         "grpc" => return Some(Protocol::Grpc),
         "http" => return Some(Protocol::Http),
         "tcp" => return Some(Protocol::Tcp),
-        "udp" => reader.report_help(node, "\"udp\": not supported yet", PROTOCOLS),
+        "udp" => reader.report_help(node, "\"udp\": not supported yet", PROTOCOL_HELP),
         other => {
-            let near = did_you_mean(other, ["grpc", "http", "tcp"]);
-            reader.report_help(node, format!("there is no protocol {other:?}{near}"), PROTOCOLS);
+            let suggestion = did_you_mean(other, ["grpc", "http", "tcp"]);
+            reader.report_help(
+                node,
+                format!("there is no protocol {other:?}{suggestion}"),
+                PROTOCOL_HELP,
+            );
         }
     }
     None
 }
 
-const PROTOCOLS: &str = "the protocols are: grpc, http, tcp";
+const PROTOCOL_HELP: &str = "the protocols are: grpc, http, tcp";

@@ -9,7 +9,7 @@ use std::time::Duration;
 use synod_text::{did_you_mean, format_duration, parse_duration};
 use synod_toml::{Node, Problem, SourceFile, Value};
 
-use crate::piece::{Piece, split_references};
+use crate::interpolation::{TextPiece, split_references};
 
 /// Beyond this many problems the rest says nothing new.
 pub(crate) const PROBLEMS_MAX: usize = 100;
@@ -18,14 +18,14 @@ pub(crate) const PROBLEMS_MAX: usize = 100;
 ///
 /// A value that is wrong is reported and read as `None`, so that reading goes on and finds the
 /// other problems too.
-pub(crate) struct Reader<'a> {
+pub(crate) struct ManifestReader<'a> {
     source: SourceFile<'a>,
     vars: BTreeMap<String, String>,
     daemon_dir: String,
     problems: RefCell<Vec<Problem>>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> ManifestReader<'a> {
     pub(crate) fn new(file: &'a str, text: &'a str) -> Self {
         Self {
             source: SourceFile::new(file, text),
@@ -95,13 +95,13 @@ impl<'a> Reader<'a> {
         let mut filled = String::new();
         for piece in self.pieces(node, text)? {
             match piece {
-                Piece::Literal(literal) => filled.push_str(&literal),
-                Piece::Reference(reference) => {
+                TextPiece::Literal(literal) => filled.push_str(&literal),
+                TextPiece::Reference(reference) => {
                     self.report_at(
                         &self.reference_span(node, &reference),
                         &node.path,
                         format!("${{{reference}}} cannot be used here"),
-                        Some(REFERENCE_PLACES.to_owned()),
+                        Some(RUNTIME_REFERENCE_HELP.to_owned()),
                     );
                     return None;
                 }
@@ -111,33 +111,38 @@ impl<'a> Reader<'a> {
     }
 
     /// Text cut into literals and references, with the variables filled in.
-    pub(crate) fn pieces(&self, node: &Node, text: &str) -> Option<Vec<Piece>> {
+    pub(crate) fn pieces(&self, node: &Node, text: &str) -> Option<Vec<TextPiece>> {
         if text.contains('\0') {
             self.report(node, "holds a NUL character, which no program can be given");
             return None;
         }
         let Some(pieces) = split_references(text) else {
-            self.report_help(node, "${ without its }", ESCAPE_FORM);
+            self.report_help(node, "${ without its }", ESCAPE_HELP);
             return None;
         };
-        pieces.into_iter().map(|piece| self.fill(node, piece)).collect()
+        pieces.into_iter().map(|piece| self.substitute(node, piece)).collect()
     }
 
-    fn fill(&self, node: &Node, piece: Piece) -> Option<Piece> {
-        let Piece::Reference(reference) = &piece else { return Some(piece) };
+    fn substitute(&self, node: &Node, piece: TextPiece) -> Option<TextPiece> {
+        let TextPiece::Reference(reference) = &piece else { return Some(piece) };
         if reference == "daemon.dir" {
-            return Some(Piece::Literal(self.daemon_dir.clone()));
+            return Some(TextPiece::Literal(self.daemon_dir.clone()));
         }
         let Some(name) = reference.strip_prefix("vars.") else { return Some(piece) };
         if let Some(value) = self.vars.get(name) {
-            return Some(Piece::Literal(value.clone()));
+            return Some(TextPiece::Literal(value.clone()));
         }
         let message = format!(
             "there is no variable {name:?}{}",
             did_you_mean(name, self.vars.keys().map(String::as_str))
         );
         let span = self.reference_span(node, reference);
-        self.report_at(&span, &node.path, message, Some(list("[vars] has", self.vars.keys())));
+        self.report_at(
+            &span,
+            &node.path,
+            message,
+            Some(labeled_list("[vars] has", self.vars.keys())),
+        );
         None
     }
 
@@ -147,7 +152,7 @@ impl<'a> Reader<'a> {
         let written = format!("${{{reference}}}");
         let raw = self.source.text().get(node.span.clone()).unwrap_or_default();
         match raw.find(&written) {
-            Some(at) => node.span.start + at..node.span.start + at + written.len(),
+            Some(index) => node.span.start + index..node.span.start + index + written.len(),
             None => node.span.clone(),
         }
     }
@@ -170,15 +175,15 @@ impl<'a> Reader<'a> {
 
     /// An integer within bounds.
     pub(crate) fn integer(&self, node: &Node, range: RangeInclusive<u32>) -> Option<u32> {
-        let (least, most) = (range.start(), range.end());
+        let (min, max) = (range.start(), range.end());
         let Value::Integer(integer) = node.value else {
             let found = node.kind();
-            self.report(node, format!("must be an integer from {least} to {most}, found {found}"));
+            self.report(node, format!("must be an integer from {min} to {max}, found {found}"));
             return None;
         };
         let value = u32::try_from(integer).ok().filter(|value| range.contains(value));
         if value.is_none() {
-            self.report(node, format!("must be {least} to {most}, found {integer}"));
+            self.report(node, format!("must be {min} to {max}, found {integer}"));
         }
         value
     }
@@ -193,7 +198,7 @@ impl<'a> Reader<'a> {
             Value::String(_) => self.string(node)?,
             _ => {
                 let message = format!("must be a duration, found {}", node.kind());
-                self.report_help(node, message, DURATION_FORM);
+                self.report_help(node, message, DURATION_HELP);
                 return None;
             }
         };
@@ -208,26 +213,29 @@ impl<'a> Reader<'a> {
         range: RangeInclusive<Duration>,
     ) -> Option<Duration> {
         let Some(duration) = parse_duration(text) else {
-            self.report_help(node, format!("{text:?} is not a duration"), DURATION_FORM);
+            self.report_help(node, format!("{text:?} is not a duration"), DURATION_HELP);
             return None;
         };
         if range.contains(&duration) {
             return Some(duration);
         }
-        let least = format_duration(*range.start());
-        let most = format_duration(*range.end());
-        self.report(node, format!("must be {least} to {most}, found {text:?}"));
+        let min = format_duration(*range.start());
+        let max = format_duration(*range.end());
+        self.report(node, format!("must be {min} to {max}, found {text:?}"));
         None
     }
 }
 
-const DURATION_FORM: &str = r#"a number with its unit, such as "250ms", "5s", "1m30s" or "1h""#;
-const REFERENCE_PLACES: &str = "only run and env take references to what is known later; \
+const DURATION_HELP: &str = r#"a number with its unit, such as "250ms", "5s", "1m30s" or "1h""#;
+const RUNTIME_REFERENCE_HELP: &str = "only run and env take references to what is known later; \
     write $${ for a dollar and a brace that are meant literally";
-pub(crate) const ESCAPE_FORM: &str = "write $${ for a dollar and a brace that are meant literally";
+pub(crate) const ESCAPE_HELP: &str = "write $${ for a dollar and a brace that are meant literally";
 
 /// `label: a, b` or `label: none`.
-pub(crate) fn list<T: AsRef<str>>(label: &str, words: impl IntoIterator<Item = T>) -> String {
+pub(crate) fn labeled_list<T: AsRef<str>>(
+    label: &str,
+    words: impl IntoIterator<Item = T>,
+) -> String {
     let mut out = format!("{label}: ");
     for (index, word) in words.into_iter().enumerate() {
         out.push_str(if index == 0 { "" } else { ", " });

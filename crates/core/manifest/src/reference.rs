@@ -4,26 +4,26 @@ use synod_spec::{EndpointPart, Segment, Template};
 use synod_text::did_you_mean;
 use synod_toml::Node;
 
-use crate::outline::{Outline, OutlineService};
-use crate::piece::Piece;
-use crate::reader::{ESCAPE_FORM, Reader, list};
+use crate::interpolation::TextPiece;
+use crate::outline::{ManifestOutline, OutlineService};
+use crate::reader::{ESCAPE_HELP, ManifestReader, labeled_list};
 
 /// What the references of a service's text are looked up in.
 #[derive(Clone, Copy)]
-pub(crate) struct Scope<'a> {
-    pub(crate) reader: &'a Reader<'a>,
-    pub(crate) outline: &'a Outline<'a>,
+pub(crate) struct ServiceScope<'a> {
+    pub(crate) reader: &'a ManifestReader<'a>,
+    pub(crate) outline: &'a ManifestOutline<'a>,
     pub(crate) service: &'a OutlineService<'a>,
 }
 
-impl Scope<'_> {
+impl ServiceScope<'_> {
     /// Resolves the references of `text`, which stands in `node`.
     pub(crate) fn template(&self, node: &Node, text: &str) -> Option<Template> {
         let mut template = Template::default();
         for piece in self.reader.pieces(node, text)? {
             match piece {
-                Piece::Literal(literal) => template.push_literal(&literal),
-                Piece::Reference(reference) => match self.resolve(&reference) {
+                TextPiece::Literal(literal) => template.push_literal(&literal),
+                TextPiece::Reference(reference) => match self.resolve(&reference) {
                     Ok(segment) => template.segments.push(segment),
                     Err((message, help)) => {
                         let span = self.reader.reference_span(node, &reference);
@@ -46,40 +46,40 @@ impl Scope<'_> {
             ["instance", "id"] => Ok(Segment::InstanceId),
             ["instance", "slot"] => Ok(Segment::InstanceSlot),
             ["instance", "port"] => {
-                let port = port_of(self.service, None)?;
+                let port = resolve_port(self.service, None)?;
                 Ok(Segment::InstancePort { port })
             }
             ["instance", "port", port] => {
-                let port = port_of(self.service, Some(port))?;
+                let port = resolve_port(self.service, Some(port))?;
                 Ok(Segment::InstancePort { port })
             }
             ["route", route, part] => {
-                let part = part_of(part)?;
+                let part = parse_endpoint_part(part)?;
                 Ok(Segment::Route { route: self.route(route)?, part })
             }
             ["service", service, part] => {
-                let part = part_of(part)?;
+                let part = parse_endpoint_part(part)?;
                 self.endpoint(service, None, part)
             }
             ["service", service, port, part] => {
-                let part = part_of(part)?;
+                let part = parse_endpoint_part(part)?;
                 self.endpoint(service, Some(port), part)
             }
             ["config" | "secret", ..] => {
-                Err((format!("${{{reference}}}: not supported yet"), REFERENCE_FORMS.to_owned()))
+                Err((format!("${{{reference}}}: not supported yet"), REFERENCE_HELP.to_owned()))
             }
-            [name] if is_of_shells(name) => {
-                let meant = match (*name, self.service.ports.is_empty()) {
+            [name] if is_shell_variable(name) => {
+                let intended = match (*name, self.service.ports.is_empty()) {
                     ("PORT", false) => "instance.port".to_owned(),
                     _ => format!("env.{name}"),
                 };
                 let message =
-                    format!("there is no reference ${{{name}}}, did you mean ${{{meant}}}?");
-                Err((message, SHELL_FORM.to_owned()))
+                    format!("there is no reference ${{{name}}}, did you mean ${{{intended}}}?");
+                Err((message, SHELL_VARIABLE_HELP.to_owned()))
             }
             _ => Err((
                 format!("there is no reference ${{{reference}}}"),
-                format!("{REFERENCE_FORMS}; {ESCAPE_FORM}"),
+                format!("{REFERENCE_HELP}; {ESCAPE_HELP}"),
             )),
         }
     }
@@ -93,7 +93,7 @@ impl Scope<'_> {
         let Some(target) = self.outline.services.get(service) else {
             return Err(self.outline.unknown_service(service));
         };
-        let port = port_of(target, port)?;
+        let port = resolve_port(target, port)?;
         Ok(Segment::Service { service: service.to_owned(), port, part })
     }
 
@@ -101,9 +101,9 @@ impl Scope<'_> {
         if self.outline.routes.contains(route) {
             return Ok(route.to_owned());
         }
-        let near = did_you_mean(route, self.outline.routes.iter().copied());
-        let message = format!("there is no route {route:?}{near}");
-        Err((message, list("the routes are", &self.outline.routes)))
+        let suggestion = did_you_mean(route, self.outline.routes.iter().copied());
+        let message = format!("there is no route {route:?}{suggestion}");
+        Err((message, labeled_list("the routes are", &self.outline.routes)))
     }
 }
 
@@ -126,33 +126,37 @@ fn read_env_reference(text: &str) -> Result<Segment, (String, String)> {
 }
 
 /// Whether this is a variable as shells write it, `NAME` or `NAME:-default`.
-fn is_of_shells(text: &str) -> bool {
+fn is_shell_variable(text: &str) -> bool {
     let name = text.split_once(":-").map_or(text, |(name, _)| name);
-    let is_part = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
-    !name.is_empty() && name.bytes().all(is_part)
+    let is_name_char =
+        |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
+    !name.is_empty() && name.bytes().all(is_name_char)
 }
 
-const SHELL_FORM: &str = "${env.NAME} is a variable of who calls `synod up`; a shell that `run` starts finds \
+const SHELL_VARIABLE_HELP: &str = "${env.NAME} is a variable of who calls `synod up`; a shell that `run` starts finds \
     its own as $NAME or $${NAME}";
-const REFERENCE_FORMS: &str = "references are ${vars.NAME}, ${env.NAME}, ${app.name}, ${daemon.dir}, \
+const REFERENCE_HELP: &str = "references are ${vars.NAME}, ${env.NAME}, ${app.name}, ${daemon.dir}, \
     ${instance.id}, ${instance.slot}, ${instance.port}, ${service.NAME.url}, ${service.NAME.PORT.url} and \
     ${route.NAME.url}, the last three also with host or port for url";
 
-fn part_of(part: &str) -> Result<EndpointPart, (String, String)> {
+fn parse_endpoint_part(part: &str) -> Result<EndpointPart, (String, String)> {
     match part {
         "host" => Ok(EndpointPart::Host),
         "port" => Ok(EndpointPart::Port),
         "url" => Ok(EndpointPart::Url),
         _ => {
-            let near = did_you_mean(part, ["host", "port", "url"]);
-            let message = format!("there is no address part {part:?}{near}");
+            let suggestion = did_you_mean(part, ["host", "port", "url"]);
+            let message = format!("there is no address part {part:?}{suggestion}");
             Err((message, "the parts are: host, port, url".to_owned()))
         }
     }
 }
 
 /// The name of a service's port, or of its first one.
-fn port_of(service: &OutlineService<'_>, port: Option<&str>) -> Result<String, (String, String)> {
+fn resolve_port(
+    service: &OutlineService<'_>,
+    port: Option<&str>,
+) -> Result<String, (String, String)> {
     match port {
         Some(port) => service.port(port).map(|port| port.name.clone()),
         None => match service.ports.first() {

@@ -5,31 +5,35 @@ use synod_text::parse_size;
 use synod_toml::Node;
 
 use crate::defaults;
-use crate::reader::Reader;
-use crate::section::{Keys, Section};
+use crate::reader::ManifestReader;
+use crate::section::{ManifestSection, SectionKeys};
 
-pub(crate) const EVENTS_KEYS: Keys = Keys { now: &["keep", "keep_count", "keep_size"], later: &[] };
+pub(crate) const EVENTS_KEYS: SectionKeys =
+    SectionKeys { supported: &["keep", "keep_count", "keep_size"], planned: &[] };
 
-const SIZE_FORM: &str = "a whole number with a unit: keep_size = \"10GiB\"";
+const SIZE_HELP: &str = "a whole number with a unit: keep_size = \"10GiB\"";
 
 /// Reads the table; without one all events are kept.
-pub(crate) fn read_retention(reader: &Reader<'_>, node: Option<&Node>) -> Option<Retention> {
+pub(crate) fn read_retention(
+    reader: &ManifestReader<'_>,
+    node: Option<&Node>,
+) -> Option<Retention> {
     let Some(node) = node else { return Some(Retention::default()) };
-    let section = Section::open(reader, node, &EVENTS_KEYS)?;
+    let section = ManifestSection::open(reader, node, &EVENTS_KEYS)?;
     let age = section.get("keep").map(|node| reader.duration(node, defaults::KEEP_RANGE));
     let bytes = section.get("keep_size").map(|node| read_size(reader, node));
     let count =
         section.get("keep_count").map(|node| reader.integer(node, defaults::KEEP_COUNT_RANGE));
     // What is there and wrong was reported.
-    let is_right = age != Some(None) && bytes != Some(None) && count != Some(None);
-    is_right.then(|| Retention {
+    let is_valid = age != Some(None) && bytes != Some(None) && count != Some(None);
+    is_valid.then(|| Retention {
         age: age.flatten(),
         bytes: bytes.flatten(),
         count: count.flatten(),
     })
 }
 
-fn read_size(reader: &Reader<'_>, node: &Node) -> Option<u64> {
+fn read_size(reader: &ManifestReader<'_>, node: &Node) -> Option<u64> {
     let text = reader.string(node)?;
     let size = parse_size(&text).filter(|size| *size >= defaults::KEEP_SIZE_MIN);
     if size.is_none() {
@@ -37,7 +41,7 @@ fn read_size(reader: &Reader<'_>, node: &Node) -> Option<u64> {
             Some(_) => format!("must be at least 1MiB, found {text}"),
             None => format!("{text:?} is not a size"),
         };
-        reader.report_help(node, message, SIZE_FORM);
+        reader.report_help(node, message, SIZE_HELP);
     }
     size
 }

@@ -7,16 +7,17 @@ use synod_toml::{Entry, Node, Value};
 
 use crate::defaults;
 use crate::name::{check_name, is_host};
-use crate::outline::{Outline, OutlineService};
+use crate::outline::{ManifestOutline, OutlineService};
 use crate::path::read_route_path;
-use crate::reader::Reader;
-use crate::section::{Keys, Section};
+use crate::reader::ManifestReader;
+use crate::section::{ManifestSection, SectionKeys};
 
-pub(crate) const ROUTE_KEYS: Keys = Keys {
-    now: &["host", "path", "timeout", "to"],
-    later: &["auth", "methods", "rate", "strip", "tls"],
+pub(crate) const ROUTE_KEYS: SectionKeys = SectionKeys {
+    supported: &["host", "path", "timeout", "to"],
+    planned: &["auth", "methods", "rate", "strip", "tls"],
 };
-pub(crate) const TARGET_KEYS: Keys = Keys { now: &["service", "weight"], later: &[] };
+pub(crate) const TARGET_KEYS: SectionKeys =
+    SectionKeys { supported: &["service", "weight"], planned: &[] };
 
 /// What the gateway can speak to.
 const ROUTABLE: [Protocol; 2] = [Protocol::Grpc, Protocol::Http];
@@ -25,13 +26,13 @@ const TARGETS_MAX: usize = 100;
 
 /// Reads a route. `app` is the app's name where that is known.
 pub(crate) fn read_route(
-    reader: &Reader<'_>,
-    outline: &Outline<'_>,
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
     entry: &Entry,
     app: Option<&str>,
 ) -> Option<Route> {
-    let named = check_name(reader, entry, "route");
-    let section = Section::open(reader, &entry.node, &ROUTE_KEYS)?;
+    let name_is_valid = check_name(reader, entry, "route");
+    let section = ManifestSection::open(reader, &entry.node, &ROUTE_KEYS)?;
     let host = match section.get("host") {
         Some(node) => read_host(reader, node),
         None => app.map(defaults::route_host),
@@ -40,20 +41,20 @@ pub(crate) fn read_route(
         Some(node) => read_path(reader, node),
         None => Some(defaults::ROUTE_PATH.to_owned()),
     };
-    let to = section.require("to", TO_FORM).and_then(|node| read_to(reader, outline, node));
+    let to = section.require("to", TO_HELP).and_then(|node| read_targets(reader, outline, node));
     let timeout = match section.get("timeout") {
         Some(node) => reader.duration(node, defaults::ROUTE_TIMEOUT_RANGE),
         None => Some(synod_spec::ROUTE_TIMEOUT),
     };
-    named.then_some(())?;
+    name_is_valid.then_some(())?;
     let name = entry.key.clone();
     Some(Route { name, host: host?, path: path?, to: to?, timeout: timeout? })
 }
 
-const TO_FORM: &str = "to = \"api\", to = \"api:http\", or a list such as \
+const TO_HELP: &str = "to = \"api\", to = \"api:http\", or a list such as \
     [{ service = \"api\", weight = 90 }, { service = \"canary\", weight = 10 }]";
 
-fn read_host(reader: &Reader<'_>, node: &Node) -> Option<String> {
+fn read_host(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
     // Host names are the same in either case, RFC 4343 §3.
     let host = reader.string(node)?.to_ascii_lowercase();
     if is_host(&host) {
@@ -64,7 +65,7 @@ fn read_host(reader: &Reader<'_>, node: &Node) -> Option<String> {
     None
 }
 
-fn read_path(reader: &Reader<'_>, node: &Node) -> Option<String> {
+fn read_path(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
     let path = reader.string(node)?;
     match read_route_path(&path) {
         Ok(path) => Some(path),
@@ -75,7 +76,11 @@ fn read_path(reader: &Reader<'_>, node: &Node) -> Option<String> {
     }
 }
 
-fn read_to(reader: &Reader<'_>, outline: &Outline<'_>, node: &Node) -> Option<Vec<RouteTarget>> {
+fn read_targets(
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
+    node: &Node,
+) -> Option<Vec<RouteTarget>> {
     let nodes = match &node.value {
         Value::Array(nodes) => nodes,
         Value::String(_) => {
@@ -84,13 +89,13 @@ fn read_to(reader: &Reader<'_>, outline: &Outline<'_>, node: &Node) -> Option<Ve
         }
         _ => {
             let message = format!("must be a service or a list, found {}", node.kind());
-            reader.report_help(node, message, TO_FORM);
+            reader.report_help(node, message, TO_HELP);
             return None;
         }
     };
     if nodes.is_empty() || nodes.len() > TARGETS_MAX {
         let message = format!("must have 1 to {TARGETS_MAX} services, found {}", nodes.len());
-        reader.report_help(node, message, TO_FORM);
+        reader.report_help(node, message, TO_HELP);
         return None;
     }
     let read: Vec<_> = nodes.iter().map(|node| read_target(reader, outline, node)).collect();
@@ -110,21 +115,25 @@ fn read_to(reader: &Reader<'_>, outline: &Outline<'_>, node: &Node) -> Option<Ve
     Some(targets)
 }
 
-fn read_target(reader: &Reader<'_>, outline: &Outline<'_>, node: &Node) -> Option<RouteTarget> {
+fn read_target(
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
+    node: &Node,
+) -> Option<RouteTarget> {
     match node.value {
         Value::String(_) => read_endpoint(reader, outline, node, defaults::ROUTE_WEIGHT),
         Value::Table(_) => {
-            let section = Section::open(reader, node, &TARGET_KEYS)?;
+            let section = ManifestSection::open(reader, node, &TARGET_KEYS)?;
             let weight = section.get("weight").map_or(Some(defaults::ROUTE_WEIGHT), |node| {
                 reader.integer(node, defaults::ROUTE_WEIGHT_RANGE)
             });
-            let endpoint = section.require("service", TO_FORM)?;
+            let endpoint = section.require("service", TO_HELP)?;
             let target = read_endpoint(reader, outline, endpoint, 0)?;
             Some(RouteTarget { weight: weight?, ..target })
         }
         _ => {
             let message = format!("must be a service or a table, found {}", node.kind());
-            reader.report_help(node, message, TO_FORM);
+            reader.report_help(node, message, TO_HELP);
             None
         }
     }
@@ -132,8 +141,8 @@ fn read_target(reader: &Reader<'_>, outline: &Outline<'_>, node: &Node) -> Optio
 
 /// Reads `"service"` or `"service:port"`.
 fn read_endpoint(
-    reader: &Reader<'_>,
-    outline: &Outline<'_>,
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
     node: &Node,
     weight: u32,
 ) -> Option<RouteTarget> {
@@ -181,7 +190,7 @@ fn find_port(service: &OutlineService<'_>, port: Option<&str>) -> Result<String,
 }
 
 /// Reports routes that answer to the same host and path.
-pub(crate) fn check_conflicts(reader: &Reader<'_>, routes: &[(&Entry, Route)]) {
+pub(crate) fn check_conflicts(reader: &ManifestReader<'_>, routes: &[(&Entry, Route)]) {
     let mut taken: BTreeMap<(&str, &str), &str> = BTreeMap::new();
     for (entry, route) in routes {
         let key = (route.host.as_str(), route.path.as_str());

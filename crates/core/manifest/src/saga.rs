@@ -10,19 +10,19 @@ use synod_toml::{Entry, Node};
 use crate::defaults;
 use crate::lifecycle::read_backoff;
 use crate::name::{check_name, is_name};
-use crate::outline::Outline;
-use crate::reader::{Reader, list};
-use crate::section::{Keys, Section};
-use crate::subscription::{is_event_type, read_listener};
+use crate::outline::ManifestOutline;
+use crate::reader::{ManifestReader, labeled_list};
+use crate::section::{ManifestSection, SectionKeys};
+use crate::subscription::{is_event_type, read_handler_endpoint};
 
-pub(crate) const SAGA_KEYS: Keys =
-    Keys { now: &["deadline", "expect", "on", "steps", "within"], later: &[] };
-pub(crate) const STEP_KEYS: Keys = Keys {
-    now: &[
+pub(crate) const SAGA_KEYS: SectionKeys =
+    SectionKeys { supported: &["deadline", "expect", "on", "steps", "within"], planned: &[] };
+pub(crate) const STEP_KEYS: SectionKeys = SectionKeys {
+    supported: &[
         "after", "approval", "call", "name", "pivot", "publish", "retry", "saga", "sleep",
         "timeout", "undo", "wait_for",
     ],
-    later: &["input"],
+    planned: &["input"],
 };
 
 /// The keys of which a step has one: what it does.
@@ -30,34 +30,38 @@ const ACTIONS: [&str; 6] = ["approval", "call", "publish", "saga", "sleep", "wai
 const STEPS_MAX: usize = 50;
 
 /// The keys of sagas with steps, and of those that expect events.
-const OF_STEPS: [&str; 2] = ["deadline", "steps"];
-const OF_EVENTS: [&str; 1] = ["within"];
-const QUESTION_LEN_MAX: usize = 500;
+const STEPS_ONLY_KEYS: [&str; 2] = ["deadline", "steps"];
+const EXPECT_ONLY_KEYS: [&str; 1] = ["within"];
+const PROMPT_LEN_MAX: usize = 500;
 
-const STEPS_FORM: &str = "a list of steps: steps = [{ name = \"pay\", call = \"payment:/charges\", \
+const STEPS_HELP: &str = "a list of steps: steps = [{ name = \"pay\", call = \"payment:/charges\", \
     undo = \"payment:/refunds\" }]";
-const ACTION_FORM: &str = "call = \"payment:/charges\", publish = \"order.paid\", sleep = \"1h\", \
+const ACTION_HELP: &str = "call = \"payment:/charges\", publish = \"order.paid\", sleep = \"1h\", \
     wait_for = \"parcel.delivered\", approval = \"Refund it?\" or saga = \"refund\"";
-const CALL_FORM: &str = "a service and the path where it takes the request: call = \"payment:/charges\", \
+const CALL_HELP: &str = "a service and the path where it takes the request: call = \"payment:/charges\", \
     or \"payment:PORT/charges\"";
 
-pub(crate) fn read_saga(reader: &Reader<'_>, outline: &Outline<'_>, entry: &Entry) -> Option<Saga> {
-    let named = check_name(reader, entry, "saga");
-    let saga = read_plan(reader, outline, &entry.key, &entry.node)?;
-    named.then_some(saga)
+pub(crate) fn read_saga(
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
+    entry: &Entry,
+) -> Option<Saga> {
+    let name_is_valid = check_name(reader, entry, "saga");
+    let saga = read_saga_table(reader, outline, &entry.key, &entry.node)?;
+    name_is_valid.then_some(saga)
 }
 
 /// Reads what a saga does, wherever its name stands.
-pub(crate) fn read_plan(
-    reader: &Reader<'_>,
-    outline: &Outline<'_>,
+pub(crate) fn read_saga_table(
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
     name: &str,
     node: &Node,
 ) -> Option<Saga> {
-    let section = Section::open(reader, node, &SAGA_KEYS)?;
+    let section = ManifestSection::open(reader, node, &SAGA_KEYS)?;
     let expect = section.get("expect");
-    let of_others = if expect.is_some() { &OF_STEPS[..] } else { &OF_EVENTS };
-    for node in of_others.iter().filter_map(|key| section.get(key)) {
+    let conflicting_keys = if expect.is_some() { &STEPS_ONLY_KEYS[..] } else { &EXPECT_ONLY_KEYS };
+    for node in conflicting_keys.iter().filter_map(|key| section.get(key)) {
         let help = "a saga has `steps` and a `deadline`, or it expects events `within` a time";
         reader.report_help(node, "does not go with the others", help);
     }
@@ -65,11 +69,11 @@ pub(crate) fn read_plan(
         Some(_) => section.require("on", "the event with which it begins: on = \"order.placed\""),
         None => section.get("on"),
     };
-    let on = on.map(|node| read_type(reader, node));
+    let on = on.map(|node| read_event_type(reader, node));
     let (time, steps) = match expect {
         Some(node) => (section.get("within"), read_expected(reader, node)),
         None => {
-            let steps = section.require("steps", STEPS_FORM);
+            let steps = section.require("steps", STEPS_HELP);
             (section.get("deadline"), steps.and_then(|node| read_steps(reader, outline, node)))
         }
     };
@@ -94,17 +98,18 @@ pub(crate) fn read_plan(
 
 /// How long steps sleep, one after the other, before the saga can't be undone any more.
 fn longest_sleep(steps: &[SagaStep]) -> Duration {
-    let mut until: BTreeMap<&str, Duration> = BTreeMap::new();
+    let mut finish_times: BTreeMap<&str, Duration> = BTreeMap::new();
     for step in steps.iter().take_while(|step| !step.is_pivot) {
-        let before = step.after.iter().filter_map(|name| until.get(name.as_str())).max();
-        let own = if let Action::Sleep(pause) = step.action { pause } else { Duration::ZERO };
-        until.insert(&step.name, before.copied().unwrap_or_default().saturating_add(own));
+        let earlier = step.after.iter().filter_map(|name| finish_times.get(name.as_str())).max();
+        let sleep =
+            if let Action::Sleep(duration) = step.action { duration } else { Duration::ZERO };
+        finish_times.insert(&step.name, earlier.copied().unwrap_or_default().saturating_add(sleep));
     }
-    until.into_values().max().unwrap_or_default()
+    finish_times.into_values().max().unwrap_or_default()
 }
 
 /// Reads the types of events that are expected: a step for each.
-fn read_expected(reader: &Reader<'_>, node: &Node) -> Option<Vec<SagaStep>> {
+fn read_expected(reader: &ManifestReader<'_>, node: &Node) -> Option<Vec<SagaStep>> {
     let nodes = reader.list(node)?;
     if nodes.is_empty() || nodes.len() > STEPS_MAX {
         let message = format!("must have 1 to {STEPS_MAX} types, found {}", nodes.len());
@@ -114,7 +119,7 @@ fn read_expected(reader: &Reader<'_>, node: &Node) -> Option<Vec<SagaStep>> {
     }
     let mut steps: Vec<SagaStep> = Vec::new();
     for node in nodes {
-        let kind = read_type(reader, node)?;
+        let kind = read_event_type(reader, node)?;
         if steps.iter().any(|step| step.name == kind) {
             reader.report(node, format!("{kind:?} is there twice"));
             return None;
@@ -134,11 +139,15 @@ fn read_expected(reader: &Reader<'_>, node: &Node) -> Option<Vec<SagaStep>> {
     Some(steps)
 }
 
-fn read_steps(reader: &Reader<'_>, outline: &Outline<'_>, node: &Node) -> Option<Vec<SagaStep>> {
+fn read_steps(
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
+    node: &Node,
+) -> Option<Vec<SagaStep>> {
     let nodes = reader.list(node)?;
     if nodes.is_empty() || nodes.len() > STEPS_MAX {
         let message = format!("must have 1 to {STEPS_MAX} steps, found {}", nodes.len());
-        reader.report_help(node, message, STEPS_FORM);
+        reader.report_help(node, message, STEPS_HELP);
         return None;
     }
     let mut steps: Vec<SagaStep> = Vec::new();
@@ -150,29 +159,29 @@ fn read_steps(reader: &Reader<'_>, outline: &Outline<'_>, node: &Node) -> Option
 }
 
 fn read_step(
-    reader: &Reader<'_>,
-    outline: &Outline<'_>,
-    before: &[SagaStep],
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
+    earlier: &[SagaStep],
     node: &Node,
 ) -> Option<SagaStep> {
-    let section = Section::open(reader, node, &STEP_KEYS)?;
+    let section = ManifestSection::open(reader, node, &STEP_KEYS)?;
     let name = section.require("name", "name the step: name = \"pay\"");
-    let name = name.and_then(|node| read_step_name(reader, before, node));
+    let name = name.and_then(|node| read_step_name(reader, earlier, node));
     let action = read_action(reader, outline, &section, node);
-    let pivot = before.iter().find(|step| step.is_pivot);
+    let pivot = earlier.iter().find(|step| step.is_pivot);
     let is_pivot = match section.get("pivot") {
         Some(node) => read_pivot(reader, pivot, node),
         None => Some(false),
     };
     let undo = match section.get("undo") {
         Some(node) => {
-            let is_last = is_pivot == Some(true) || pivot.is_some();
-            read_undo(reader, outline, action.as_ref(), is_last, node).map(Some)
+            let at_or_after_pivot = is_pivot == Some(true) || pivot.is_some();
+            read_undo(reader, outline, action.as_ref(), at_or_after_pivot, node).map(Some)
         }
         None => Some(None),
     };
     let is_call = matches!(action, None | Some(Action::Call(_)));
-    let only_calls = |key| {
+    let call_option = |key| {
         let node = section.get(key)?;
         if !is_call {
             reader.report(node, "only a step with `call` has this");
@@ -180,11 +189,11 @@ fn read_step(
         Some(node)
     };
     let (min, max) = defaults::SAGA_RETRY;
-    let retry = only_calls("retry").map_or(Some((min, max)), |node| read_backoff(reader, node));
-    let timeout = only_calls("timeout").map_or(Some(defaults::SAGA_TIMEOUT), |node| {
+    let retry = call_option("retry").map_or(Some((min, max)), |node| read_backoff(reader, node));
+    let timeout = call_option("timeout").map_or(Some(defaults::SAGA_TIMEOUT), |node| {
         reader.duration(node, defaults::SAGA_TIMEOUT_RANGE)
     });
-    let after = read_after(reader, before, is_pivot == Some(true), section.get("after"));
+    let after = read_after(reader, earlier, is_pivot == Some(true), section.get("after"));
     let (retry_min, retry_max) = retry?;
     Some(SagaStep {
         name: name?,
@@ -198,14 +207,18 @@ fn read_step(
     })
 }
 
-fn read_step_name(reader: &Reader<'_>, before: &[SagaStep], node: &Node) -> Option<String> {
+fn read_step_name(
+    reader: &ManifestReader<'_>,
+    earlier: &[SagaStep],
+    node: &Node,
+) -> Option<String> {
     let name = reader.string(node)?;
     if !is_name(&name) {
         let help = "small letters, digits and hyphens, a letter first";
         reader.report_help(node, format!("{name:?} is not a step name"), help);
         return None;
     }
-    if before.iter().any(|step| step.name == name) {
+    if earlier.iter().any(|step| step.name == name) {
         reader.report(node, format!("there are two steps {name:?}"));
         return None;
     }
@@ -213,37 +226,37 @@ fn read_step_name(reader: &Reader<'_>, before: &[SagaStep], node: &Node) -> Opti
 }
 
 fn read_action(
-    reader: &Reader<'_>,
-    outline: &Outline<'_>,
-    section: &Section<'_>,
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
+    section: &ManifestSection<'_>,
     step: &Node,
 ) -> Option<Action> {
     let mut given = ACTIONS.into_iter().filter_map(|key| Some((key, section.get(key)?)));
     let (Some((key, node)), None) = (given.next(), given.next()) else {
-        reader.report_help(step, "a step does one thing", ACTION_FORM);
+        reader.report_help(step, "a step does one thing", ACTION_HELP);
         return None;
     };
     match key {
-        "approval" => read_question(reader, node).map(Action::Approval),
-        "call" => read_listener(reader, outline, node, CALL_FORM).map(Action::Call),
-        "publish" => read_type(reader, node).map(Action::Publish),
+        "approval" => read_approval_prompt(reader, node).map(Action::Approval),
+        "call" => read_handler_endpoint(reader, outline, node, CALL_HELP).map(Action::Call),
+        "publish" => read_event_type(reader, node).map(Action::Publish),
         "saga" => read_nested(reader, outline, node).map(Action::Saga),
         "sleep" => reader.duration(node, defaults::SAGA_DEADLINE_RANGE).map(Action::Sleep),
-        _ => read_type(reader, node).map(Action::WaitFor),
+        _ => read_event_type(reader, node).map(Action::WaitFor),
     }
 }
 
-fn read_question(reader: &Reader<'_>, node: &Node) -> Option<String> {
-    let question = reader.string(node)?;
-    if !question.trim().is_empty() && question.chars().count() <= QUESTION_LEN_MAX {
-        return Some(question);
+fn read_approval_prompt(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+    let prompt = reader.string(node)?;
+    if !prompt.trim().is_empty() && prompt.chars().count() <= PROMPT_LEN_MAX {
+        return Some(prompt);
     }
-    let message = format!("must have 1 to {QUESTION_LEN_MAX} characters");
+    let message = format!("must have 1 to {PROMPT_LEN_MAX} characters");
     reader.report_help(node, message, "what a person is asked: approval = \"Refund it?\"");
     None
 }
 
-fn read_type(reader: &Reader<'_>, node: &Node) -> Option<String> {
+fn read_event_type(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
     let kind = reader.string(node)?;
     if is_event_type(&kind) {
         return Some(kind);
@@ -253,18 +266,22 @@ fn read_type(reader: &Reader<'_>, node: &Node) -> Option<String> {
     None
 }
 
-fn read_nested(reader: &Reader<'_>, outline: &Outline<'_>, node: &Node) -> Option<String> {
+fn read_nested(
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
+    node: &Node,
+) -> Option<String> {
     let name = reader.string(node)?;
     if outline.sagas.contains(name.as_str()) {
         return Some(name);
     }
-    let near = did_you_mean(&name, outline.sagas.iter().copied());
-    let help = list("the sagas are", &outline.sagas);
-    reader.report_help(node, format!("there is no saga {name:?}{near}"), help);
+    let suggestion = did_you_mean(&name, outline.sagas.iter().copied());
+    let help = labeled_list("the sagas are", &outline.sagas);
+    reader.report_help(node, format!("there is no saga {name:?}{suggestion}"), help);
     None
 }
 
-fn read_pivot(reader: &Reader<'_>, pivot: Option<&SagaStep>, node: &Node) -> Option<bool> {
+fn read_pivot(reader: &ManifestReader<'_>, pivot: Option<&SagaStep>, node: &Node) -> Option<bool> {
     let is_pivot = reader.boolean(node)?;
     match pivot.filter(|_| is_pivot) {
         None => Some(is_pivot),
@@ -277,13 +294,13 @@ fn read_pivot(reader: &Reader<'_>, pivot: Option<&SagaStep>, node: &Node) -> Opt
 }
 
 fn read_undo(
-    reader: &Reader<'_>,
-    outline: &Outline<'_>,
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
     action: Option<&Action>,
-    is_last: bool,
+    at_or_after_pivot: bool,
     node: &Node,
 ) -> Option<Listener> {
-    if is_last {
+    if at_or_after_pivot {
         let message = "from the pivot on nothing is undone";
         reader.report_help(node, message, "leave `undo` out, or make a later step the pivot");
         return None;
@@ -292,29 +309,29 @@ fn read_undo(
         reader.report_help(node, "a saga undoes its own steps", "leave `undo` out");
         return None;
     }
-    read_listener(reader, outline, node, CALL_FORM)
+    read_handler_endpoint(reader, outline, node, CALL_HELP)
 }
 
 /// Reads the names of the steps that have to be done before. Without a list that is the one before it. The pivot waits
 /// for all before it, and all that follow wait for the pivot.
 fn read_after(
-    reader: &Reader<'_>,
-    before: &[SagaStep],
+    reader: &ManifestReader<'_>,
+    earlier: &[SagaStep],
     is_pivot: bool,
     node: Option<&Node>,
 ) -> Option<Vec<String>> {
-    let names = || before.iter().map(|step| step.name.clone());
+    let names = || earlier.iter().map(|step| step.name.clone());
     let mut after: Vec<String> = match node {
         None => names().next_back().into_iter().collect(),
         Some(node) => {
-            let one = |node| read_name_before(reader, before, node);
-            reader.list(node)?.iter().map(one).collect::<Option<_>>()?
+            let read_name = |node| read_earlier_step_name(reader, earlier, node);
+            reader.list(node)?.iter().map(read_name).collect::<Option<_>>()?
         }
     };
     if is_pivot {
         after = names().collect();
     }
-    if let Some(pivot) = before.iter().find(|step| step.is_pivot)
+    if let Some(pivot) = earlier.iter().find(|step| step.is_pivot)
         && !after.contains(&pivot.name)
     {
         after.push(pivot.name.clone());
@@ -324,26 +341,34 @@ fn read_after(
     Some(after)
 }
 
-fn read_name_before(reader: &Reader<'_>, before: &[SagaStep], node: &Node) -> Option<String> {
+fn read_earlier_step_name(
+    reader: &ManifestReader<'_>,
+    earlier: &[SagaStep],
+    node: &Node,
+) -> Option<String> {
     let name = reader.string(node)?;
-    let names = || before.iter().map(|step| step.name.as_str());
-    if names().any(|one| one == name) {
+    let names = || earlier.iter().map(|step| step.name.as_str());
+    if names().any(|item| item == name) {
         return Some(name);
     }
     let message =
         format!("no step before this one is called {name:?}{}", did_you_mean(&name, names()));
-    reader.report_help(node, message, list("those before it are", names()));
+    reader.report_help(node, message, labeled_list("those before it are", names()));
     None
 }
 
 /// Reports sagas that begin each other for ever, by steps or by events, and steps that could not be undone because the saga that they begin has
 /// a pivot.
-pub(crate) fn check_nested(reader: &Reader<'_>, entries: &[Entry], sagas: &BTreeMap<String, Saga>) {
+pub(crate) fn check_nested(
+    reader: &ManifestReader<'_>,
+    entries: &[Entry],
+    sagas: &BTreeMap<String, Saga>,
+) {
     for entry in entries {
         let Some(saga) = sagas.get(&entry.key) else { continue };
-        if let Some(message) = misfit(saga, sagas) {
+        if let Some(message) = nesting_error(saga, sagas) {
             reader.report(entry.node.get("steps").unwrap_or(&entry.node), message);
-        } else if is_endless(saga, sagas) {
+        } else if has_trigger_loop(saga, sagas) {
             let message = "what it publishes begins it again, at once and without end";
             let help = "publish another type, or have a service decide whether it goes on";
             reader.report_help(entry.node.get("on").unwrap_or(&entry.node), message, help);
@@ -352,61 +377,65 @@ pub(crate) fn check_nested(reader: &Reader<'_>, entries: &[Entry], sagas: &BTree
 }
 
 /// Whether a saga begins itself by events, with no step on the way that could end or slow that.
-fn is_endless(saga: &Saga, sagas: &BTreeMap<String, Saga>) -> bool {
-    let (mut reached, mut left) = (BTreeSet::new(), vec![saga]);
-    while let Some(one) = left.pop() {
-        left.extend(heralded(one, sagas).filter(|next| reached.insert(next.name.as_str())));
+fn has_trigger_loop(saga: &Saga, sagas: &BTreeMap<String, Saga>) -> bool {
+    let (mut reached, mut pending) = (BTreeSet::new(), vec![saga]);
+    while let Some(item) = pending.pop() {
+        pending
+            .extend(triggered_sagas(item, sagas).filter(|next| reached.insert(next.name.as_str())));
     }
     reached.contains(saga.name.as_str())
 }
 
 /// The sagas that the events of this one begin, if it does nothing but publish. No saga is begun by its own events.
-fn heralded<'s>(
+fn triggered_sagas<'s>(
     saga: &'s Saga,
     sagas: &'s BTreeMap<String, Saga>,
 ) -> impl Iterator<Item = &'s Saga> {
-    let all = all_begun(&saga.name, sagas).into_iter().filter_map(|name| sagas.get(name));
+    let all = with_descendants(&saga.name, sagas).into_iter().filter_map(|name| sagas.get(name));
     let mut all: Vec<&Saga> = all.collect();
-    let is_prompt = |step: &SagaStep| matches!(step.action, Action::Publish(_) | Action::Saga(_));
-    if !all.iter().flat_map(|one| &one.steps).all(is_prompt) {
+    let is_immediate =
+        |step: &SagaStep| matches!(step.action, Action::Publish(_) | Action::Saga(_));
+    if !all.iter().flat_map(|item| &item.steps).all(is_immediate) {
         all.clear();
     }
     sagas.values().filter(move |next| {
         let Some(on) = &next.on else { return false };
-        let is_it = |step: &SagaStep| matches!(&step.action, Action::Publish(kind) if kind == on);
-        let mut others = all.iter().filter(|one| one.name != next.name);
-        others.any(|one| on == "synod.saga.done" || one.steps.iter().any(is_it))
+        let publishes_trigger =
+            |step: &SagaStep| matches!(&step.action, Action::Publish(kind) if kind == on);
+        let mut others = all.iter().filter(|item| item.name != next.name);
+        others.any(|item| on == "synod.saga.done" || item.steps.iter().any(publishes_trigger))
     })
 }
 
 /// Why a step can't begin the saga that it names, if one can't.
-pub(crate) fn misfit(saga: &Saga, sagas: &BTreeMap<String, Saga>) -> Option<String> {
+pub(crate) fn nesting_error(saga: &Saga, sagas: &BTreeMap<String, Saga>) -> Option<String> {
     let pivot = saga.steps.iter().position(|step| step.is_pivot);
-    saga.steps.iter().enumerate().find_map(|(number, SagaStep { name, action, .. })| {
-        let Action::Saga(begun) = action else { return None };
-        let all = all_begun(begun, sagas);
+    saga.steps.iter().enumerate().find_map(|(index, SagaStep { name, action, .. })| {
+        let Action::Saga(child) = action else { return None };
+        let all = with_descendants(child, sagas);
         if all.contains(saga.name.as_str()) {
-            return Some(format!("step {name:?} begins saga {begun:?}, which begins this one"));
+            return Some(format!("step {name:?} begins saga {child:?}, which begins this one"));
         }
         let has_pivot = |name: &&str| {
             sagas.get(*name).is_some_and(|saga| saga.steps.iter().any(|step| step.is_pivot))
         };
-        let can_stay = pivot.is_some_and(|pivot| pivot <= number);
-        (!can_stay && all.iter().any(has_pivot)).then(|| {
+        let needs_no_undo = pivot.is_some_and(|pivot| pivot <= index);
+        (!needs_no_undo && all.iter().any(has_pivot)).then(|| {
             format!(
-                "step {name:?} begins saga {begun:?}, which can't be undone past its pivot: make the step the pivot"
+                "step {name:?} begins saga {child:?}, which can't be undone past its pivot: make \
+                 the step the pivot"
             )
         })
     })
 }
 
 /// A saga, and all that it begins.
-fn all_begun<'s>(name: &'s str, sagas: &'s BTreeMap<String, Saga>) -> BTreeSet<&'s str> {
-    let (mut all, mut left) = (BTreeSet::new(), vec![name]);
-    while let Some(name) = left.pop() {
+fn with_descendants<'s>(name: &'s str, sagas: &'s BTreeMap<String, Saga>) -> BTreeSet<&'s str> {
+    let (mut all, mut pending) = (BTreeSet::new(), vec![name]);
+    while let Some(name) = pending.pop() {
         if all.insert(name) {
             let steps = sagas.get(name).into_iter().flat_map(|saga| &saga.steps);
-            left.extend(steps.filter_map(|step| match &step.action {
+            pending.extend(steps.filter_map(|step| match &step.action {
                 Action::Saga(name) => Some(name.as_str()),
                 _ => None,
             }));

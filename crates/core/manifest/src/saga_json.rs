@@ -4,48 +4,49 @@ use serde_json::Value as Json;
 use synod_spec::{App, Saga};
 use synod_toml::{Entry, Node, Problem, Value, join_key};
 
-use crate::outline::{Outline, OutlineService};
+use crate::outline::{ManifestOutline, OutlineService};
 use crate::port::OutlinePort;
-use crate::reader::Reader;
-use crate::saga::{misfit, read_plan};
+use crate::reader::ManifestReader;
+use crate::saga::{nesting_error, read_saga_table};
 
 /// Reads a saga that is an object with the keys of `[saga.<name>]`, as if it stood in the manifest of `app`.
 ///
 /// # Errors
 /// With all that is wrong. The places are keys, such as `steps[0].call`.
-pub fn saga_of(app: &App, name: &str, json: &Json) -> Result<Saga, Vec<Problem>> {
-    let reader = Reader::new("saga", "");
-    let (node, nowhere) = (node_of(json, String::new()), node_of(&Json::Null, String::new()));
+pub fn parse_saga_json(app: &App, name: &str, json: &Json) -> Result<Saga, Vec<Problem>> {
+    let reader = ManifestReader::new("saga", "");
+    let (node, placeholder) =
+        (json_to_node(json, String::new()), json_to_node(&Json::Null, String::new()));
     if let Some(node) = node.get("on").or_else(|| node.get("expect")) {
         let help =
             "put it into the manifest, or leave this out: what a request brings begins at once";
         reader.report_help(node, "begins with an event", help);
         return Err(reader.into_problems());
     }
-    let saga = read_plan(&reader, &outline(app, &nowhere), name, &node);
-    if let Some(message) = saga.as_ref().and_then(|saga| misfit(saga, &app.sagas)) {
+    let saga = read_saga_table(&reader, &outline(app, &placeholder), name, &node);
+    if let Some(message) = saga.as_ref().and_then(|saga| nesting_error(saga, &app.sagas)) {
         reader.report(node.get("steps").unwrap_or(&node), message);
     }
     let problems = reader.into_problems();
     saga.filter(|_| problems.is_empty()).ok_or(problems)
 }
 
-fn outline<'a>(app: &'a App, nowhere: &'a Node) -> Outline<'a> {
+fn outline<'a>(app: &'a App, placeholder: &'a Node) -> ManifestOutline<'a> {
     let services = app.services.values().map(|service| {
         let ports = service.ports.iter().cloned();
-        let ports = ports.map(|port| OutlinePort { port, node: nowhere }).collect();
+        let ports = ports.map(|port| OutlinePort { port, node: placeholder }).collect();
         let name = service.name.as_str();
         (name, OutlineService { name, kind: service.kind, ports })
     });
     let routes = app.routes.keys().map(String::as_str).collect();
     let sagas = app.sagas.keys().map(String::as_str).collect();
-    Outline { services: services.collect(), routes, sagas }
+    ManifestOutline { services: services.collect(), routes, sagas }
 }
 
-fn node_of(json: &Json, path: String) -> Node {
+fn json_to_node(json: &Json, path: String) -> Node {
     let value = match json {
         Json::Array(items) => {
-            let item = |(index, item)| node_of(item, format!("{path}[{index}]"));
+            let item = |(index, item)| json_to_node(item, format!("{path}[{index}]"));
             Value::Array(items.iter().enumerate().map(item).collect())
         }
         Json::Bool(boolean) => Value::Boolean(*boolean),
@@ -54,7 +55,7 @@ fn node_of(json: &Json, path: String) -> Node {
         Json::Number(number) => number.as_i64().map_or(Value::Float, Value::Integer),
         Json::Object(entries) => {
             let entry = |(key, value): (&String, &Json)| {
-                let node = node_of(value, join_key(&path, key));
+                let node = json_to_node(value, join_key(&path, key));
                 Entry { key: key.clone(), key_span: 0..0, node }
             };
             // What is null is not given.

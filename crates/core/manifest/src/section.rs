@@ -5,41 +5,41 @@ use std::ops::Range;
 use synod_text::did_you_mean;
 use synod_toml::{Entry, Node, Value, join_key};
 
-use crate::reader::{Reader, list};
+use crate::reader::{ManifestReader, labeled_list};
 
 /// The keys of a kind of table.
-pub(crate) struct Keys {
+pub(crate) struct SectionKeys {
     /// Those that can be used.
-    pub(crate) now: &'static [&'static str],
+    pub(crate) supported: &'static [&'static str],
     /// Those that are planned: naming one is not a slip, but it cannot be used yet.
-    pub(crate) later: &'static [&'static str],
+    pub(crate) planned: &'static [&'static str],
 }
 
 /// A table with its keys checked.
-pub(crate) struct Section<'a> {
-    reader: &'a Reader<'a>,
+pub(crate) struct ManifestSection<'a> {
+    reader: &'a ManifestReader<'a>,
     path: &'a str,
     span: &'a Range<usize>,
     entries: &'a [Entry],
-    keys: &'static Keys,
+    keys: &'static SectionKeys,
 }
 
-impl<'a> Section<'a> {
+impl<'a> ManifestSection<'a> {
     /// Opens a table and reports the keys that cannot be used in it.
     pub(crate) fn open(
-        reader: &'a Reader<'a>,
+        reader: &'a ManifestReader<'a>,
         node: &'a Node,
-        keys: &'static Keys,
+        keys: &'static SectionKeys,
     ) -> Option<Self> {
         let entries = open_map(reader, node)?;
         for entry in entries {
-            report_key(reader, entry, keys);
+            check_key(reader, entry, keys);
         }
         Some(Self { reader, path: &node.path, span: &node.span, entries, keys })
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&'a Node> {
-        assert!(self.keys.now.contains(&key), "{key} is read but not among the known keys");
+        assert!(self.keys.supported.contains(&key), "{key} is read but not among the known keys");
         self.entries.iter().find(|entry| entry.key == key).map(|entry| &entry.node)
     }
 
@@ -54,13 +54,13 @@ impl<'a> Section<'a> {
     }
 
     /// Whether a key is there that cannot be used yet.
-    pub(crate) fn names_later(&self, keys: &[&str]) -> bool {
+    pub(crate) fn contains_any(&self, keys: &[&str]) -> bool {
         self.entries.iter().any(|entry| keys.contains(&entry.key.as_str()))
     }
 }
 
 /// Opens a table whose keys are names that the user chose.
-pub(crate) fn open_map<'a>(reader: &Reader<'_>, node: &'a Node) -> Option<&'a [Entry]> {
+pub(crate) fn open_map<'a>(reader: &ManifestReader<'_>, node: &'a Node) -> Option<&'a [Entry]> {
     if let Value::Table(entries) = &node.value {
         return Some(entries);
     }
@@ -69,7 +69,7 @@ pub(crate) fn open_map<'a>(reader: &Reader<'_>, node: &'a Node) -> Option<&'a [E
 }
 
 /// Keys of other tools, and what is called so here.
-const ELSEWHERE: [(&str, &str); 9] = [
+const FOREIGN_KEYS: [(&str, &str); 9] = [
     ("cmd", "run"),
     ("command", "run"),
     ("cwd", "dir"),
@@ -81,9 +81,9 @@ const ELSEWHERE: [(&str, &str); 9] = [
     ("working_dir", "dir"),
 ];
 
-fn report_key(reader: &Reader<'_>, entry: &Entry, keys: &Keys) {
+fn check_key(reader: &ManifestReader<'_>, entry: &Entry, keys: &SectionKeys) {
     let key = entry.key.as_str();
-    if keys.now.contains(&key) {
+    if keys.supported.contains(&key) {
         return;
     }
     let help = Some(match entry.node.path.as_str() {
@@ -91,14 +91,16 @@ fn report_key(reader: &Reader<'_>, entry: &Entry, keys: &Keys) {
         path if path.starts_with("service.") && key == "schedule" => {
             "[schedule.NAME] publishes an event at set times, and a [subscription.NAME] sends it to a service".to_owned()
         }
-        _ => list("the keys here are", keys.now),
+        _ => labeled_list("the keys here are", keys.supported),
     });
-    let message = if keys.later.contains(&key) {
+    let message = if keys.planned.contains(&key) {
         "not supported yet".to_owned()
     } else {
-        let is_meant = |(word, meant): &&(&str, &str)| *word == key && keys.now.contains(meant);
-        let meant = ELSEWHERE.iter().find(is_meant).map_or(key, |(_, meant)| meant);
-        format!("unknown key{}", did_you_mean(meant, keys.now.iter().copied()))
+        let is_equivalent =
+            |(word, intended): &&(&str, &str)| *word == key && keys.supported.contains(intended);
+        let intended =
+            FOREIGN_KEYS.iter().find(is_equivalent).map_or(key, |(_, intended)| intended);
+        format!("unknown key{}", did_you_mean(intended, keys.supported.iter().copied()))
     };
     reader.report_at(&entry.key_span, &entry.node.path, message, help);
 }

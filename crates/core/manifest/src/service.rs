@@ -12,15 +12,15 @@ use crate::defaults;
 use crate::health::read_health;
 use crate::lifecycle::{read_build, read_restart, read_stop};
 use crate::name::check_name;
-use crate::need::{Edge, read_needs};
-use crate::reader::Reader;
-use crate::reference::Scope;
-use crate::section::{Keys, Section, open_map};
+use crate::need::{DependencyEdge, read_needs};
+use crate::reader::ManifestReader;
+use crate::reference::ServiceScope;
+use crate::section::{ManifestSection, SectionKeys, open_map};
 use crate::update::read_update;
 use crate::vars::read_scalar;
 
-pub(crate) const SERVICE_KEYS: Keys = Keys {
-    now: &[
+pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
+    supported: &[
         "build",
         "data",
         "dir",
@@ -39,7 +39,7 @@ pub(crate) const SERVICE_KEYS: Keys = Keys {
         "user",
         "watch",
     ],
-    later: &[
+    planned: &[
         "args",
         "files",
         "ignore",
@@ -68,21 +68,21 @@ const RESERVED_WITH_DATA: [&str; 5] =
 
 /// Reads a service and adds what it waits for. `base` is the directory of the manifest.
 pub(crate) fn read_service<'a>(
-    scope: Scope<'a>,
+    scope: ServiceScope<'a>,
     entry: &'a Entry,
     base: &Path,
-    edges: &mut Vec<Edge<'a>>,
+    edges: &mut Vec<DependencyEdge<'a>>,
 ) -> Option<Service> {
     let reader = scope.reader;
-    let named = check_name(reader, entry, "service");
-    let section = Section::open(reader, &entry.node, &SERVICE_KEYS)?;
+    let name_is_valid = check_name(reader, entry, "service");
+    let section = ManifestSection::open(reader, &entry.node, &SERVICE_KEYS)?;
     let kind = scope.service.kind;
 
     let run = match section.get("run") {
         Some(node) => read_run(scope, node),
         // A service that wants one of these lacks nothing else.
-        None if section.names_later(&["image", "url"]) => None,
-        None => section.require("run", RUN_FORM).and(None),
+        None if section.contains_any(&["image", "url"]) => None,
+        None => section.require("run", RUN_HELP).and(None),
     };
     let dir = section.get("dir").map_or(Some(base.to_owned()), |node| read_dir(scope, node, base));
     let build = section.get("build").map(|node| read_build(reader, node));
@@ -93,7 +93,7 @@ pub(crate) fn read_service<'a>(
         let help = "leave ports out, or make it a service";
         reader.report_help(node, "a task takes no requests, so it has no ports", help);
     }
-    check_fixed_port_alone(scope, instances);
+    check_fixed_port_not_shared(scope, instances);
     let needs =
         section.get("needs").map_or(Some(Vec::new()), |node| read_needs(scope, node, edges));
     let data = match section.get("data") {
@@ -125,8 +125,9 @@ pub(crate) fn read_service<'a>(
         Some(node) => read_stop(reader, node),
         None => Some(defaults::stop()),
     };
-    let ports: Vec<Port> = scope.service.ports.iter().map(|own| own.port.clone()).collect();
-    named.then_some(())?;
+    let ports: Vec<Port> =
+        scope.service.ports.iter().map(|declared| declared.port.clone()).collect();
+    name_is_valid.then_some(())?;
     let mut service = Service {
         name: entry.key.clone(),
         kind,
@@ -153,10 +154,10 @@ pub(crate) fn read_service<'a>(
     Some(service)
 }
 
-const RUN_FORM: &str =
+const RUN_HELP: &str =
     "the program and its arguments: run = \"./server --fast\" or run = [\"./server\", \"--fast\"]";
 
-fn read_run(scope: Scope<'_>, node: &Node) -> Option<Vec<Template>> {
+fn read_run(scope: ServiceScope<'_>, node: &Node) -> Option<Vec<Template>> {
     let reader = scope.reader;
     let words: Option<Vec<Template>> = match &node.value {
         Value::Array(nodes) => {
@@ -171,8 +172,8 @@ fn read_run(scope: Scope<'_>, node: &Node) -> Option<Vec<Template>> {
             Ok(words) => words.iter().map(|word| scope.template(node, word)).collect(),
             Err(error) => {
                 let help = match error {
-                    WordsError::Operator(_) => SHELL_FORM,
-                    WordsError::OpenQuote(_) | WordsError::TrailingBackslash => RUN_FORM,
+                    WordsError::Operator(_) => SHELL_HELP,
+                    WordsError::OpenQuote(_) | WordsError::TrailingBackslash => RUN_HELP,
                 };
                 reader.report_help(node, error.to_string(), help);
                 None
@@ -180,7 +181,7 @@ fn read_run(scope: Scope<'_>, node: &Node) -> Option<Vec<Template>> {
         },
         _ => {
             let message = format!("must be a string or a list, found {}", node.kind());
-            reader.report_help(node, message, RUN_FORM);
+            reader.report_help(node, message, RUN_HELP);
             None
         }
     };
@@ -191,16 +192,16 @@ fn read_run(scope: Scope<'_>, node: &Node) -> Option<Vec<Template>> {
         return None;
     }
     if words.first().is_none_or(|program| program.segments.is_empty()) {
-        reader.report_help(node, "the program is empty", RUN_FORM);
+        reader.report_help(node, "the program is empty", RUN_HELP);
         return None;
     }
     Some(words)
 }
 
-const SHELL_FORM: &str =
+const SHELL_HELP: &str =
     "for a shell write run = [\"sh\", \"-c\", \"...\"]; quote the word to pass it on as it is";
 
-fn read_dir(scope: Scope<'_>, node: &Node, base: &Path) -> Option<PathBuf> {
+fn read_dir(scope: ServiceScope<'_>, node: &Node, base: &Path) -> Option<PathBuf> {
     let dir = scope.reader.string(node)?;
     if dir.is_empty() {
         scope.reader.report_help(node, "is empty", "\".\" is the directory of the manifest");
@@ -210,7 +211,7 @@ fn read_dir(scope: Scope<'_>, node: &Node, base: &Path) -> Option<PathBuf> {
 }
 
 /// Reads a path or a list of them, as absolute ones.
-fn read_paths(reader: &Reader<'_>, node: &Node, base: &Path) -> Option<Vec<PathBuf>> {
+fn read_paths(reader: &ManifestReader<'_>, node: &Node, base: &Path) -> Option<Vec<PathBuf>> {
     let nodes = match &node.value {
         Value::Array(nodes) => nodes.as_slice(),
         Value::String(_) => std::slice::from_ref(node),
@@ -232,7 +233,7 @@ fn read_paths(reader: &Reader<'_>, node: &Node, base: &Path) -> Option<Vec<PathB
     paths.into_iter().collect()
 }
 
-fn read_user(reader: &Reader<'_>, node: &Node) -> Option<String> {
+fn read_user(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
     let user = reader.string(node)?;
     if user.is_empty() || user.contains([':', '/', '\0', '\n']) {
         let help = "write a name of this machine's users: user = \"postgres\"";
@@ -243,7 +244,7 @@ fn read_user(reader: &Reader<'_>, node: &Node) -> Option<String> {
 }
 
 /// Returns the value of [`Service::close_stdin`].
-fn read_stdin(reader: &Reader<'_>, node: &Node, kind: Kind) -> Option<bool> {
+fn read_stdin(reader: &ManifestReader<'_>, node: &Node, kind: Kind) -> Option<bool> {
     let (message, help) = match (reader.string(node)?.as_str(), kind) {
         ("closed", _) => return Some(kind == Kind::Service),
         ("open", Kind::Service) => return Some(false),
@@ -256,7 +257,7 @@ fn read_stdin(reader: &Reader<'_>, node: &Node, kind: Kind) -> Option<bool> {
     None
 }
 
-fn read_instances(scope: Scope<'_>, node: &Node) -> Option<u32> {
+fn read_instances(scope: ServiceScope<'_>, node: &Node) -> Option<u32> {
     if let Value::Table(_) = node.value {
         let help = "write a number: instances = 2";
         scope.reader.report_help(node, "a range of instances: not supported yet", help);
@@ -265,18 +266,18 @@ fn read_instances(scope: Scope<'_>, node: &Node) -> Option<u32> {
     scope.reader.integer(node, defaults::INSTANCES_RANGE)
 }
 
-fn check_fixed_port_alone(scope: Scope<'_>, instances: Option<u32>) {
+fn check_fixed_port_not_shared(scope: ServiceScope<'_>, instances: Option<u32>) {
     let Some(instances) = instances.filter(|instances| *instances > 1) else { return };
-    for own in &scope.service.ports {
-        if let Some(number) = own.port.number {
+    for declared in &scope.service.ports {
+        if let Some(number) = declared.port.number {
             let message = format!("{instances} instances cannot share port {number}");
-            scope.reader.report_help(own.node, message, "write \"auto\", or instances = 1");
+            scope.reader.report_help(declared.node, message, "write \"auto\", or instances = 1");
         }
     }
 }
 
 fn read_env(
-    scope: Scope<'_>,
+    scope: ServiceScope<'_>,
     node: &Node,
     reserved: &[&str],
 ) -> Option<BTreeMap<String, Template>> {
@@ -297,7 +298,7 @@ fn read_env(
     env
 }
 
-fn check_env_name(scope: Scope<'_>, entry: &Entry, reserved: &[&str]) -> bool {
+fn check_env_name(scope: ServiceScope<'_>, entry: &Entry, reserved: &[&str]) -> bool {
     let key = entry.key.as_str();
     let message = if key.is_empty() || key.contains(['=', '\0']) {
         format!("{key:?} cannot be the name of a variable")

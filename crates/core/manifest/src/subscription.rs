@@ -9,35 +9,46 @@ use synod_toml::{Entry, Node, Value};
 use crate::defaults;
 use crate::lifecycle::read_backoff;
 use crate::name::check_name;
-use crate::outline::Outline;
-use crate::path::check_request_path;
-use crate::reader::Reader;
-use crate::section::{Keys, Section};
+use crate::outline::ManifestOutline;
+use crate::path::is_request_path;
+use crate::reader::ManifestReader;
+use crate::section::{ManifestSection, SectionKeys};
 
-pub(crate) const SUBSCRIPTION_KEYS: Keys = Keys {
-    now: &["backoff", "from", "give_up", "key", "on", "on_dead", "side_by_side", "timeout", "to"],
-    later: &["filter", "schema"],
+pub(crate) const SUBSCRIPTION_KEYS: SectionKeys = SectionKeys {
+    supported: &[
+        "backoff",
+        "from",
+        "give_up",
+        "key",
+        "on",
+        "on_dead",
+        "side_by_side",
+        "timeout",
+        "to",
+    ],
+    planned: &["filter", "schema"],
 };
 
 /// So that judging an event stays cheap.
 const TYPES_MAX: usize = 100;
 
 pub(crate) fn read_subscription(
-    reader: &Reader<'_>,
-    outline: &Outline<'_>,
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
     entry: &Entry,
 ) -> Option<Subscription> {
-    let named = check_name(reader, entry, "subscription");
-    let section = Section::open(reader, &entry.node, &SUBSCRIPTION_KEYS)?;
-    let on = section.require("on", ON_FORM).and_then(|node| read_on(reader, node));
-    let to = optional(section.get("to"), |node| read_listener(reader, outline, node, TO_FORM));
+    let name_is_valid = check_name(reader, entry, "subscription");
+    let section = ManifestSection::open(reader, &entry.node, &SUBSCRIPTION_KEYS)?;
+    let on = section.require("on", ON_HELP).and_then(|node| read_event_patterns(reader, node));
+    let to =
+        optional(section.get("to"), |node| read_handler_endpoint(reader, outline, node, TO_HELP));
     let key = optional(section.get("key"), |node| read_key(reader, node));
     let from = match section.get("from") {
-        Some(node) => choose(reader, node, "start", &FROM),
+        Some(node) => read_choice(reader, node, "start", &FROM),
         None => Some(StartAt::Now),
     };
     let on_dead = match section.get("on_dead") {
-        Some(node) => choose(reader, node, "choice", &ON_DEAD),
+        Some(node) => read_choice(reader, node, "choice", &ON_DEAD),
         None => Some(OnDead::GoOn),
     };
     let (min, max) = defaults::SUBSCRIPTION_BACKOFF;
@@ -49,16 +60,16 @@ pub(crate) fn read_subscription(
     let timeout =
         duration("timeout", defaults::SUBSCRIPTION_TIMEOUT_RANGE, defaults::SUBSCRIPTION_TIMEOUT);
     let give_up = duration("give_up", defaults::GIVE_UP_RANGE, defaults::GIVE_UP);
-    let side_by_side = match section.get("side_by_side") {
+    let concurrency = match section.get("side_by_side") {
         Some(node) if section.get("key").is_none() => {
             let message = "without key there is one event at a time";
-            reader.report_help(node, message, KEY_FORM);
+            reader.report_help(node, message, KEY_HELP);
             None
         }
-        Some(node) => reader.integer(node, defaults::SIDE_BY_SIDE_RANGE),
-        None => Some(defaults::SIDE_BY_SIDE),
+        Some(node) => reader.integer(node, defaults::CONCURRENCY_RANGE),
+        None => Some(defaults::CONCURRENCY),
     };
-    named.then_some(())?;
+    name_is_valid.then_some(())?;
     let (backoff_min, backoff_max) = backoff?;
     Some(Subscription {
         name: entry.key.clone(),
@@ -71,7 +82,7 @@ pub(crate) fn read_subscription(
         backoff_max,
         give_up: give_up?,
         on_dead: on_dead?,
-        side_by_side: side_by_side?,
+        side_by_side: concurrency?,
     })
 }
 
@@ -79,22 +90,22 @@ fn optional<T>(node: Option<&Node>, read: impl FnOnce(&Node) -> Option<T>) -> Op
     node.map_or(Some(None), |node| read(node).map(Some))
 }
 
-const ON_FORM: &str = "the types of events: on = \"order.placed\", or a list such as \
+const ON_HELP: &str = "the types of events: on = \"order.placed\", or a list such as \
     [\"order.placed\", \"payment.*\"]; \"*\" stands for all";
 
-fn read_on(reader: &Reader<'_>, node: &Node) -> Option<Vec<String>> {
+fn read_event_patterns(reader: &ManifestReader<'_>, node: &Node) -> Option<Vec<String>> {
     let nodes = match &node.value {
         Value::Array(nodes) => nodes.as_slice(),
         Value::String(_) => std::slice::from_ref(node),
         _ => {
             let message = format!("must be a type or a list of types, found {}", node.kind());
-            reader.report_help(node, message, ON_FORM);
+            reader.report_help(node, message, ON_HELP);
             return None;
         }
     };
     if nodes.is_empty() || nodes.len() > TYPES_MAX {
         let message = format!("must have 1 to {TYPES_MAX} types, found {}", nodes.len());
-        reader.report_help(node, message, ON_FORM);
+        reader.report_help(node, message, ON_HELP);
         return None;
     }
     let read = |node| {
@@ -102,7 +113,7 @@ fn read_on(reader: &Reader<'_>, node: &Node) -> Option<Vec<String>> {
         if is_pattern(&kind) {
             return Some(kind);
         }
-        reader.report_help(node, format!("{kind:?} is no type of events"), ON_FORM);
+        reader.report_help(node, format!("{kind:?} is no type of events"), ON_HELP);
         None
     };
     let kinds: Vec<_> = nodes.iter().map(read).collect();
@@ -111,9 +122,9 @@ fn read_on(reader: &Reader<'_>, node: &Node) -> Option<Vec<String>> {
 
 /// A type, or the beginning of one up to a dot and a star, or a star.
 fn is_pattern(text: &str) -> bool {
-    let beginning = text.strip_suffix(".*").unwrap_or(if text == "*" { "x" } else { text });
+    let prefix = text.strip_suffix(".*").unwrap_or(if text == "*" { "x" } else { text });
     // What other systems write for any end would wait for a type that nobody has.
-    is_event_type(beginning) && !text.ends_with(".>") && !text.ends_with(".#")
+    is_event_type(prefix) && !text.ends_with(".>") && !text.ends_with(".#")
 }
 
 /// What can be the type of an event, in a header too, and is no pattern.
@@ -123,22 +134,23 @@ pub(crate) fn is_event_type(text: &str) -> bool {
     !text.is_empty() && text.len() <= LEN_MAX && text.chars().all(is_plain)
 }
 
-const TO_FORM: &str = "a service and the path where it takes events: to = \"mail:/events\", or \
+const TO_HELP: &str = "a service and the path where it takes events: to = \"mail:/events\", or \
     \"mail:PORT/events\"; without `to` they are pulled";
 
 /// Reads `"service"`, `"service:/path"` or `"service:port/path"`.
-pub(crate) fn read_listener(
-    reader: &Reader<'_>,
-    outline: &Outline<'_>,
+pub(crate) fn read_handler_endpoint(
+    reader: &ManifestReader<'_>,
+    outline: &ManifestOutline<'_>,
     node: &Node,
-    form: &str,
+    syntax_help: &str,
 ) -> Option<Listener> {
     let text = reader.string(node)?;
-    let (name, place) = text.split_once(':').unwrap_or((&text, "/"));
-    let (port, path) = place.split_at(place.find('/').unwrap_or(place.len()));
+    let (name, port_and_path) = text.split_once(':').unwrap_or((&text, "/"));
+    let (port, path) =
+        port_and_path.split_at(port_and_path.find('/').unwrap_or(port_and_path.len()));
     let path = if path.is_empty() { "/" } else { path };
-    if !check_request_path(path) {
-        reader.report_help(node, format!("{path:?} is no path of a request"), form);
+    if !is_request_path(path) {
+        reader.report_help(node, format!("{path:?} is no path of a request"), syntax_help);
         return None;
     }
     match find_port(outline, name, port) {
@@ -151,7 +163,11 @@ pub(crate) fn read_listener(
 }
 
 /// The name of the port where a service takes events: by default its first http port.
-fn find_port(outline: &Outline<'_>, name: &str, port: &str) -> Result<String, (String, String)> {
+fn find_port(
+    outline: &ManifestOutline<'_>,
+    name: &str,
+    port: &str,
+) -> Result<String, (String, String)> {
     let Some(service) = outline.services.get(name) else {
         return Err(outline.unknown_service(name));
     };
@@ -177,11 +193,11 @@ fn find_port(outline: &Outline<'_>, name: &str, port: &str) -> Result<String, (S
     }
 }
 
-const KEY_FORM: &str = "events with the same value of this attribute come in their order, others side by \
+const KEY_HELP: &str = "events with the same value of this attribute come in their order, others side by \
     side: key = \"subject\"; with key = \"id\" none waits for another";
 
 /// Reads the name of an attribute: small letters and digits, by CloudEvents 1.0, "Naming conventions".
-fn read_key(reader: &Reader<'_>, node: &Node) -> Option<String> {
+fn read_key(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
     const LEN_MAX: usize = 20;
     let key = reader.string(node)?;
     let is_attribute = (1..=LEN_MAX).contains(&key.len())
@@ -189,7 +205,7 @@ fn read_key(reader: &Reader<'_>, node: &Node) -> Option<String> {
     if is_attribute && key != "data" {
         return Some(key);
     }
-    reader.report_help(node, format!("{key:?} is no attribute of an event"), KEY_FORM);
+    reader.report_help(node, format!("{key:?} is no attribute of an event"), KEY_HELP);
     None
 }
 
@@ -197,10 +213,10 @@ const FROM: [(&str, StartAt); 2] = [("now", StartAt::Now), ("start", StartAt::St
 const ON_DEAD: [(&str, OnDead); 2] = [("go-on", OnDead::GoOn), ("hold", OnDead::Hold)];
 
 /// Reads one of a few words.
-pub(crate) fn choose<T: Copy>(
-    reader: &Reader<'_>,
+pub(crate) fn read_choice<T: Copy>(
+    reader: &ManifestReader<'_>,
     node: &Node,
-    what: &str,
+    label: &str,
     choices: &[(&str, T)],
 ) -> Option<T> {
     let text = reader.string(node)?;
@@ -208,7 +224,7 @@ pub(crate) fn choose<T: Copy>(
         return Some(*choice);
     }
     let words = || choices.iter().map(|(word, _)| *word);
-    let message = format!("there is no {what} {text:?}{}", did_you_mean(&text, words()));
+    let message = format!("there is no {label} {text:?}{}", did_you_mean(&text, words()));
     let words: Vec<_> = words().map(|word| format!("{word:?}")).collect();
     reader.report_help(node, message, format!("write {}", words.join(" or ")));
     None

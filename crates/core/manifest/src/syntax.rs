@@ -15,32 +15,34 @@ impl SyntaxError {
     /// The error that the parser reports for `span` of the text.
     pub(crate) fn new(text: &str, span: Range<usize>, message: &str) -> Self {
         let before = text.get(..span.start).unwrap_or_default();
-        let start = before.rfind('\n').map_or(0, |at| at + 1);
+        let start = before.rfind('\n').map_or(0, |index| index + 1);
         let line = text[start..].lines().next().unwrap_or_default();
-        if let Some((at, odd)) = odd_character(line, span.start - start) {
-            let span = start + at..start + at + odd.character.len_utf8();
-            let message = format!("there is {} here, which is not TOML", odd.shown());
-            let help = Some(format!("write {} instead", odd.instead));
+        if let Some((index, confusable)) = find_confusable(line, span.start - start) {
+            let span = start + index..start + index + confusable.character.len_utf8();
+            let message = format!("there is {} here, which is not TOML", confusable.shown());
+            let help = Some(format!("write {} instead", confusable.instead));
             return Self { span, message, help };
         }
         if line.trim_start().starts_with("```") {
             let message = "``` is of the page that this was copied from, and not TOML".to_owned();
             return Self { span, message, help: Some("leave these lines out".to_owned()) };
         }
-        Self { help: cause(text, line, message), span, message: message.to_owned() }
+        Self { help: syntax_hint(text, line, message), span, message: message.to_owned() }
     }
 }
 
 /// The odd character where the parser stopped, or else the first one of the line: a quote that closes
 /// nothing is missed only at the line's end.
-fn odd_character(line: &str, at: usize) -> Option<(usize, ConfusableChar)> {
-    let odd = || line.char_indices().filter_map(|(at, c)| Some((at, ConfusableChar::of(c)?)));
-    let is_reached =
-        |(found, odd): &(usize, ConfusableChar)| found + odd.character.len_utf8() >= at;
-    odd().find(is_reached).or_else(|| odd().next())
+fn find_confusable(line: &str, index: usize) -> Option<(usize, ConfusableChar)> {
+    let confusable =
+        || line.char_indices().filter_map(|(index, c)| Some((index, ConfusableChar::of(c)?)));
+    let is_reached = |(found, confusable): &(usize, ConfusableChar)| {
+        found + confusable.character.len_utf8() >= index
+    };
+    confusable().find(is_reached).or_else(|| confusable().next())
 }
 
-fn cause(text: &str, line: &str, message: &str) -> Option<String> {
+fn syntax_hint(text: &str, line: &str, message: &str) -> Option<String> {
     let help = if text.trim_start().starts_with('{') {
         "a manifest is TOML, and this looks like JSON: a first line may be app = \"shop\""
     } else if is_yaml(line) && text.lines().any(|line| line.trim_end() == "services:") {
@@ -62,6 +64,6 @@ fn cause(text: &str, line: &str, message: &str) -> Option<String> {
 fn is_yaml(line: &str) -> bool {
     let line = line.trim_start().trim_start_matches("- ");
     let Some((key, value)) = line.split_once(':') else { return false };
-    let is_part = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    !key.is_empty() && key.chars().all(is_part) && (value.is_empty() || value.starts_with(' '))
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    !key.is_empty() && key.chars().all(is_name_char) && (value.is_empty() || value.starts_with(' '))
 }

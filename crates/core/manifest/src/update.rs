@@ -8,19 +8,19 @@ use synod_spec::{Kind, Service, UpdateOrder};
 use synod_text::did_you_mean;
 use synod_toml::Node;
 
-use crate::reference::Scope;
-use crate::section::{Keys, Section};
+use crate::reference::ServiceScope;
+use crate::section::{ManifestSection, SectionKeys};
 
-pub(crate) const UPDATE_KEYS: Keys = Keys { now: &["order"], later: &[] };
+pub(crate) const UPDATE_KEYS: SectionKeys = SectionKeys { supported: &["order"], planned: &[] };
 
 /// Reads the order that `service` is to have, if it is another than it has by itself.
 pub(crate) fn read_update(
-    scope: Scope<'_>,
+    scope: ServiceScope<'_>,
     node: &Node,
     service: &Service,
 ) -> Option<Option<UpdateOrder>> {
     let reader = scope.reader;
-    let Some(node) = Section::open(reader, node, &UPDATE_KEYS)?.get("order") else {
+    let Some(node) = ManifestSection::open(reader, node, &UPDATE_KEYS)?.get("order") else {
         return Some(None);
     };
     let text = reader.string(node)?;
@@ -28,33 +28,33 @@ pub(crate) fn read_update(
         "start-first" => UpdateOrder::StartFirst,
         "stop-first" => UpdateOrder::StopFirst,
         _ => {
-            let near = did_you_mean(&text, ["start-first", "stop-first"]);
-            reader.report_help(node, format!("there is no order {text:?}{near}"), ORDERS);
+            let suggestion = did_you_mean(&text, ["start-first", "stop-first"]);
+            reader.report_help(node, format!("there is no order {text:?}{suggestion}"), ORDER_HELP);
             return None;
         }
     };
     if order == UpdateOrder::StartFirst
-        && let Some((trouble, remedy)) = why_never_twice(service)
+        && let Some((reason, remedy)) = start_first_conflict(service)
     {
-        reader.report_help(node, format!("\"start-first\" cannot work: {trouble}"), remedy);
+        reader.report_help(node, format!("\"start-first\" cannot work: {reason}"), remedy);
         return None;
     }
     Some(Some(order).filter(|order| *order != service.default_update_order()))
 }
 
-const ORDERS: &str = "\"start-first\" replaces an instance when the new one is ready, \
+const ORDER_HELP: &str = "\"start-first\" replaces an instance when the new one is ready, \
     \"stop-first\" before the new one starts";
 
 /// What makes it impossible that two instances run in one slot, and what to do about it.
-fn why_never_twice(service: &Service) -> Option<(String, &'static str)> {
+fn start_first_conflict(service: &Service) -> Option<(String, &'static str)> {
     if service.kind == Kind::Task {
         return Some(("a task never runs twice at once".to_owned(), "leave update out"));
     }
     if service.data.is_some() {
-        let trouble = "the old instance owns the directory of data until it has ended";
-        return Some((trouble.to_owned(), "write \"stop-first\""));
+        let reason = "the old instance owns the directory of data until it has ended";
+        return Some((reason.to_owned(), "write \"stop-first\""));
     }
     let number = service.ports.iter().find_map(|port| port.number)?;
-    let trouble = format!("the old instance has port {number} until it has ended");
-    Some((trouble, "write \"stop-first\", or \"auto\" for the port"))
+    let reason = format!("the old instance has port {number} until it has ended");
+    Some((reason, "write \"stop-first\", or \"auto\" for the port"))
 }

@@ -6,12 +6,12 @@ use synod_text::did_you_mean;
 use synod_toml::{Node, Value};
 
 use crate::name::is_var_name;
-use crate::reader::{Reader, list};
+use crate::reader::{ManifestReader, labeled_list};
 use crate::section::open_map;
 
 /// Reads the variables and lays `overrides` on them.
 pub(crate) fn read_vars(
-    reader: &Reader<'_>,
+    reader: &ManifestReader<'_>,
     node: Option<&Node>,
     overrides: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
@@ -27,9 +27,14 @@ pub(crate) fn read_vars(
     }
     for (name, value) in overrides {
         if !vars.contains_key(name) {
-            let near = did_you_mean(name, vars.keys().map(String::as_str));
-            let message = format!("there is no variable {name:?} to set{near}");
-            reader.report_at(&(0..0), "vars", message, Some(list("[vars] has", vars.keys())));
+            let suggestion = did_you_mean(name, vars.keys().map(String::as_str));
+            let message = format!("there is no variable {name:?} to set{suggestion}");
+            reader.report_at(
+                &(0..0),
+                "vars",
+                message,
+                Some(labeled_list("[vars] has", vars.keys())),
+            );
         } else if value.contains('\0') {
             let message = format!("the value given for {name:?} holds a NUL character");
             reader.report_at(&(0..0), "vars", message, None);
@@ -41,7 +46,7 @@ pub(crate) fn read_vars(
 }
 
 /// A variable's value is plain text: it is not searched for references.
-fn read_var(reader: &Reader<'_>, node: &Node) -> Option<String> {
+fn read_var(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
     if let Value::String(text) = &node.value
         && text.contains("${")
     {
@@ -59,7 +64,7 @@ fn read_var(reader: &Reader<'_>, node: &Node) -> Option<String> {
 }
 
 /// A string as it stands, an integer in decimal, or `true` or `false`.
-pub(crate) fn read_scalar(reader: &Reader<'_>, node: &Node) -> Option<String> {
+pub(crate) fn read_scalar(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
     match &node.value {
         Value::Boolean(boolean) => Some(boolean.to_string()),
         Value::Integer(integer) => Some(integer.to_string()),

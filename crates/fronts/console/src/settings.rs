@@ -154,14 +154,15 @@ impl Difference {
 #[cfg(test)]
 pub(crate) mod tests {
     use synod_jobs::AppState;
-    use synod_manifest::Options;
+    use synod_manifest::ManifestOptions;
 
     use super::*;
 
     pub(crate) fn record(web: &str) -> AppRecord {
         let text = format!("app = 'shop'\n[service.web]\nrun = 'serve'\n{web}");
-        let app = synod_manifest::parse(&text, "/srv/app.toml".as_ref(), &Options::default())
-            .expect("a manifest");
+        let app =
+            synod_manifest::parse(&text, "/srv/app.toml".as_ref(), &ManifestOptions::default())
+                .expect("a manifest");
         let (builds, sources) = Default::default();
         AppRecord {
             app,

@@ -50,7 +50,7 @@ mod tests {
             let spec = synod_manifest::parse(
                 "app = 'a'\n[service.a]\nrun = 'x'\n[subscription.a]\non = '*'\nkey = 'id'\n",
                 std::path::Path::new("/app.toml"),
-                &synod_manifest::Options::default(),
+                &synod_manifest::ManifestOptions::default(),
             );
             let spec = spec.unwrap().subscriptions.remove("a").unwrap();
             assert_eq!(attribute(&checkpoint, &spec).as_deref(), Some("subject"));

@@ -125,7 +125,7 @@ pub(crate) fn changed(old: &Service, new: &Service) -> Vec<String> {
 mod tests {
     use std::path::Path;
 
-    use synod_manifest::{Options, parse};
+    use synod_manifest::{ManifestOptions, parse};
 
     use super::*;
 
@@ -146,7 +146,7 @@ mod tests {
             kind = "task"
             run = "./seed"
         "#;
-        let app = parse(text, Path::new("/srv/app.toml"), &Options::default()).unwrap();
+        let app = parse(text, Path::new("/srv/app.toml"), &ManifestOptions::default()).unwrap();
         let version = |name: &str, build| version(&app.services[name], build).unwrap();
         let versions = [
             version("web", None),

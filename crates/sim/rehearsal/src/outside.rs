@@ -231,7 +231,7 @@ fn names_host(name: &str) -> bool {
 mod tests {
     use std::path::Path;
 
-    use synod_manifest::Options;
+    use synod_manifest::ManifestOptions;
 
     use super::*;
 
@@ -246,7 +246,8 @@ mod tests {
             "app = \"a\"\n[service.s]\nrun = \"s\"\nports = {{ http = 4000 }}\nenv = {{ {name} = '{value}' }}\n\
              [service.t]\nrun = \"t\"\nports = {{ http = \"auto\" }}\n"
         );
-        let app = synod_manifest::parse(&manifest, Path::new("/a/app.toml"), &Options::default());
+        let app =
+            synod_manifest::parse(&manifest, Path::new("/a/app.toml"), &ManifestOptions::default());
         let found = outside(&app.expect("a good manifest"), &BTreeMap::new());
         let found: Vec<_> = found.iter().map(|found| found.address.as_str()).collect();
         assert_eq!(found, addresses, "{value}");
@@ -298,7 +299,8 @@ mod tests {
     fn hosts_of_options_are_found_but_where_a_program_listens() {
         let manifest = "app = \"a\"\n[service.s]\n\
             run = \"s --host 127.0.0.1 --hostname=localhost --db-host db --smtp-host=mail.test\"";
-        let app = synod_manifest::parse(manifest, Path::new("/a/app.toml"), &Options::default());
+        let app =
+            synod_manifest::parse(manifest, Path::new("/a/app.toml"), &ManifestOptions::default());
         let found = outside(&app.expect("a good manifest"), &BTreeMap::new());
         let found: Vec<_> = found.iter().map(|found| found.address.as_str()).collect();
         assert_eq!(found, ["db", "mail.test"]);

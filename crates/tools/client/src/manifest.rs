@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use synod_api::AppliedManifest;
-use synod_manifest::Options;
+use synod_manifest::ManifestOptions;
 use synod_spec::App;
 
 use crate::Client;
@@ -16,8 +16,8 @@ pub const NAME: &str = "app.toml";
 pub fn app_at(path: &Path) -> Option<App> {
     let path = fs::canonicalize(path).ok()?;
     let path = if path.is_dir() { path.join(NAME) } else { path };
-    let text = synod_manifest::text_of(&fs::read(&path).ok()?).ok()?;
-    synod_manifest::parse(&text, &path, &Options::default()).ok()
+    let text = synod_manifest::decode_text(&fs::read(&path).ok()?).ok()?;
+    synod_manifest::parse(&text, &path, &ManifestOptions::default()).ok()
 }
 
 /// The app is looked at as it was applied, since the manifest may say something else now, or be gone, as on another

@@ -10,7 +10,7 @@ use synod_agent::offline;
 use synod_client::Client;
 use synod_client::manifest::applied;
 use synod_datadir::DataDir;
-use synod_manifest::Options;
+use synod_manifest::ManifestOptions;
 use synod_operation::{Failure, FailureKind};
 use synod_spec::{App, Service};
 
@@ -106,8 +106,11 @@ impl RealApp {
 
 /// The app as a plain `synod up` would start it, if the manifest is valid without a profile.
 fn without_profile(manifest: &Path, data_dir: &DataDir) -> Option<App> {
-    let text = synod_manifest::text_of(&fs::read(manifest).ok()?).ok()?;
-    let options = Options { daemon_dir: Some(data_dir.path().to_owned()), ..Options::default() };
+    let text = synod_manifest::decode_text(&fs::read(manifest).ok()?).ok()?;
+    let options = ManifestOptions {
+        daemon_dir: Some(data_dir.path().to_owned()),
+        ..ManifestOptions::default()
+    };
     synod_manifest::parse(&text, &resolve(manifest), &options).ok()
 }
 

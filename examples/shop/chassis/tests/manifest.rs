@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
-use synod_manifest::{Options, parse};
+use synod_manifest::{ManifestOptions, parse};
 use synod_spec::App;
 
 fn app(profile: Option<&str>) -> App {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../app.toml").canonicalize().unwrap();
     let text = std::fs::read_to_string(&path).unwrap();
-    let options = Options { profile: profile.map(Into::into), ..Options::default() };
+    let options =
+        ManifestOptions { profile: profile.map(Into::into), ..ManifestOptions::default() };
     parse(&text, &path, &options).unwrap_or_else(|problems| panic!("{problems:?}"))
 }
 

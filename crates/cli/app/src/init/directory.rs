@@ -50,7 +50,7 @@ impl Project for Directory {
         fs::metadata(&path).ok().filter(|file| file.is_file() && file.len() <= FILE_LEN_MAX)?;
         let bytes = fs::read(path).ok()?;
         Some(
-            synod_manifest::text_of(&bytes)
+            synod_manifest::decode_text(&bytes)
                 .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()),
         )
     }

@@ -5,13 +5,13 @@ use synod_manifest::expand;
 use crate::app;
 
 #[test]
-fn every_default_is_written_out() {
+fn writes_all_defaults() {
     let expanded = expand(&app(include_str!("../../testdata/shop.toml")));
     assert_eq!(expanded, include_str!("../../testdata/shop.expanded.toml"), "{expanded}");
 }
 
 #[test]
-fn what_is_written_out_is_the_same_app() {
+fn expansion_round_trips() {
     let app = app(include_str!("../../testdata/shop.toml"));
     let expanded = expand(&app);
     assert_eq!(crate::app(&expanded), app);

@@ -9,19 +9,19 @@ mod service;
 
 use std::path::Path;
 
-use synod_manifest::{Options, parse};
+use synod_manifest::{ManifestOptions, parse};
 use synod_spec::App;
 use synod_toml::Problem;
 
 /// Where the manifests of these tests pretend to be.
 const PATH: &str = "/srv/shop/app.toml";
 
-fn read_with(text: &str, options: &Options) -> Result<App, Vec<Problem>> {
+fn read_with(text: &str, options: &ManifestOptions) -> Result<App, Vec<Problem>> {
     parse(text, Path::new(PATH), options)
 }
 
 fn read(text: &str) -> Result<App, Vec<Problem>> {
-    read_with(text, &Options::default())
+    read_with(text, &ManifestOptions::default())
 }
 
 /// The app of a manifest that must be good.

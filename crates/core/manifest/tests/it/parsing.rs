@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use synod_manifest::Options;
+use synod_manifest::ManifestOptions;
 use synod_spec::{App, Kind, NeedCondition, Port, ProbeAction, Protocol, Service, Template};
 
 use crate::{app, read, read_with};
@@ -19,12 +19,12 @@ fn env(lines: &str, name: &str) -> String {
 }
 
 fn with_profile(text: &str, profile: &str) -> App {
-    let options = Options { profile: Some(profile.into()), ..Options::default() };
+    let options = ManifestOptions { profile: Some(profile.into()), ..ManifestOptions::default() };
     read_with(text, &options).unwrap()
 }
 
 #[test]
-fn a_small_manifest_has_every_default() {
+fn minimal_manifest_gets_defaults() {
     let app = app("app = \"shop\"\n[service.api]\nrun = \"./api\"\nports = { http = \"auto\" }\n\
                    [route.web]\nto = \"api\"\n");
     assert_eq!((app.name.as_str(), app.path.as_path()), ("shop", Path::new(crate::PATH)));
@@ -44,18 +44,18 @@ fn a_small_manifest_has_every_default() {
 }
 
 #[test]
-fn a_service_without_ports_has_no_probe() {
+fn no_default_probe_without_ports() {
     assert!(service("").health.ready.is_none());
 }
 
 #[test]
-fn a_probe_can_be_turned_off() {
+fn probe_can_be_disabled() {
     let api = service("ports = { http = \"auto\" }\nhealth.ready = \"none\"");
     assert!(api.health.ready.is_none());
 }
 
 #[test]
-fn ports_keep_the_order_of_the_manifest() {
+fn ports_keep_manifest_order() {
     let api = service("ports = { web = 8081, admin = { port = \"auto\", proto = \"tcp\" } }");
     let web = Port { name: "web".into(), number: Some(8081), protocol: Protocol::Http };
     let admin = Port { name: "admin".into(), number: None, protocol: Protocol::Tcp };
@@ -81,7 +81,7 @@ fn checks_have_short_and_long_forms() {
 }
 
 #[test]
-fn needs_wait_for_what_fits_the_kind() {
+fn need_condition_defaults_by_kind() {
     let app = app("app = \"shop\"\n[service.api]\nrun = \"a\"\n\
                    needs = [\"db\", \"seed\", \"log:started\"]\n\
                    [service.db]\nrun = \"b\"\n[service.log]\nrun = \"c\"\n\
@@ -108,7 +108,7 @@ fn references_are_resolved_to_ports() {
 }
 
 #[test]
-fn a_variable_does_not_split_into_words() {
+fn variables_are_not_word_split() {
     let app = app("app = \"shop\"\n[vars]\nflags = \"--a --b\"\nn = 3\n\
                    [service.api]\nrun = \"./api ${vars.flags} 'x ${vars.n}'\"\ndir = \"v${vars.n}\"\n");
     let run: Vec<_> = app.services["api"].run.iter().map(Template::to_string).collect();
@@ -117,27 +117,28 @@ fn a_variable_does_not_split_into_words() {
 }
 
 #[test]
-fn what_a_service_keeps_may_lie_with_the_daemon() {
+fn data_can_use_daemon_dir() {
     let text = "app = \"shop\"\n[service.list]\nrun = \"x\"\ndata = \"${daemon.dir}/list\"\n";
-    let options = Options { daemon_dir: Some("/var/synod".into()), ..Options::default() };
+    let options =
+        ManifestOptions { daemon_dir: Some("/var/synod".into()), ..ManifestOptions::default() };
     let data = |options| read_with(text, options).unwrap().services["list"].data_dir(0).unwrap();
     assert_eq!(data(&options), Path::new("/var/synod/list"));
-    assert_eq!(data(&Options::default()), Path::new("/srv/shop/list"));
+    assert_eq!(data(&ManifestOptions::default()), Path::new("/srv/shop/list"));
 }
 
 #[test]
-fn a_variable_given_outside_wins_over_profile_and_file() {
+fn var_override_beats_profile_and_file() {
     let text = "app = \"shop\"\n[vars]\na = \"1\"\nb = \"1\"\nc = \"1\"\n\
                 [profile.ci.vars]\nb = 2\nc = 2\n[service.api]\n\
                 run = \"x ${vars.a}${vars.b}${vars.c}\"\n";
     let vars = BTreeMap::from([("c".to_owned(), "${3}".to_owned())]);
-    let options = Options { profile: Some("ci".into()), vars, daemon_dir: None };
+    let options = ManifestOptions { profile: Some("ci".into()), vars, daemon_dir: None };
     let app = read_with(text, &options).unwrap();
     assert_eq!(app.services["api"].run[1].as_literal(), Some("12${3}"));
 }
 
 #[test]
-fn a_profile_is_merged_key_by_key() {
+fn merges_profile_by_key() {
     let text = "app = \"shop\"\n[service.api]\nrun = \"x\"\ninstances = 1\nenv = { A = 1, B = 1 }\n\
                 [route.web]\nto = \"web\"\n[service.web]\nrun = \"y\"\nports.http = \"auto\"\n\
                 [profile.ci.service.api]\ninstances = 3\nenv = { B = 2 }\n\
@@ -153,14 +154,14 @@ fn a_profile_is_merged_key_by_key() {
 }
 
 #[test]
-fn a_profile_may_complete_the_manifest() {
+fn profile_can_supply_required_keys() {
     let text = "app = \"shop\"\n[service.api]\n[profile.dev.service.api]\nrun = \"x\"\n";
     assert!(read(text).is_err());
     assert_eq!(with_profile(text, "dev").services.len(), 1);
 }
 
 #[test]
-fn routes_share_by_weight() {
+fn parses_weighted_routes() {
     let app = app("app = \"shop\"\n[service.a]\nrun = \"a\"\nports = { db = { port = \"auto\", \
                    proto = \"tcp\" }, http = \"auto\" }\n[service.b]\nrun = \"b\"\nports.web = \"auto\"\n\
                    [route.web]\nhost = \"Shop.Example\"\npath = \"/api/\"\n\
@@ -172,13 +173,13 @@ fn routes_share_by_weight() {
 }
 
 #[test]
-fn directories_are_seen_from_the_manifest() {
+fn dir_is_relative_to_manifest() {
     assert_eq!(service("dir = \"../api/./src\"").dir, Path::new("/srv/api/src"));
     assert_eq!(service("dir = \"/opt\"").dir, Path::new("/opt"));
 }
 
 #[test]
-fn restart_and_stop_are_read() {
+fn parses_restart_and_stop() {
     let api = service(
         "restart = { backoff = \"500ms..1m30s\", reset = \"0s\", ok_exit = [3, 0, 3] }\n\
          stop = { signal = \"INT\", grace = \"0s\" }\nbuild = { command = \"make\", timeout = \"1h\" }",

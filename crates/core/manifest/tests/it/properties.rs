@@ -3,7 +3,7 @@
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
-use synod_manifest::{Options, expand};
+use synod_manifest::{ManifestOptions, expand};
 use synod_spec::Template;
 
 use crate::{read, read_with, render};
@@ -149,10 +149,10 @@ fn mutated() -> impl Strategy<Value = String> {
     let edit = (any::<prop::sample::Index>(), 0_usize..12, "[\\PC\n]{0,4}");
     vec(edit, 1..5).prop_map(|edits| {
         let mut characters: Vec<char> = SHOP.chars().collect();
-        for (at, cut, insert) in edits {
-            let at = at.index(characters.len());
-            let end = (at + cut).min(characters.len());
-            characters.splice(at..end, insert.chars());
+        for (index, cut, insert) in edits {
+            let index = index.index(characters.len());
+            let end = (index + cut).min(characters.len());
+            characters.splice(index..end, insert.chars());
             if characters.is_empty() {
                 break;
             }
@@ -162,8 +162,8 @@ fn mutated() -> impl Strategy<Value = String> {
 }
 
 /// Reads text that may be anything and shows what is wrong with it.
-fn answer(text: &str) {
-    let profile = Options { profile: Some("ci".into()), ..Options::default() };
+fn check_parse(text: &str) {
+    let profile = ManifestOptions { profile: Some("ci".into()), ..ManifestOptions::default() };
     for result in [read(text), read_with(text, &profile)] {
         let Err(problems) = result else { continue };
         assert!(!problems.is_empty() && problems.len() <= 100);
@@ -175,7 +175,7 @@ fn answer(text: &str) {
 
 proptest! {
     #[test]
-    fn writing_out_keeps_the_app(text in manifest()) {
+    fn expansion_round_trips(text in manifest()) {
         let app = read(&text).map_err(|problems| {
             TestCaseError::fail(format!("{text}\n{}", render(&text, &problems)))
         })?;
@@ -187,22 +187,22 @@ proptest! {
     }
 
     #[test]
-    fn any_text_has_an_answer(text in "[\\PC\n\r\t\0]{0,200}") {
-        answer(&text);
+    fn handles_arbitrary_text(text in "[\\PC\n\r\t\0]{0,200}") {
+        check_parse(&text);
     }
 
     #[test]
-    fn mutated_manifests_have_an_answer(text in mutated()) {
-        answer(&text);
+    fn handles_mutated_manifests(text in mutated()) {
+        check_parse(&text);
     }
 
     #[test]
-    fn any_string_anywhere_has_an_answer(value in "[\\PC\n]{0,20}", key in "[a-z_]{1,10}") {
+    fn handles_arbitrary_field_values(value in "[\\PC\n]{0,20}", key in "[a-z_]{1,10}") {
         let value = literal(&value);
         for name in FIELDS {
-            answer(&format!("app = \"a\"\n[service.s]\nrun = \"x\"\nports.p = 1\n{name} = {value}\n"));
+            check_parse(&format!("app = \"a\"\n[service.s]\nrun = \"x\"\nports.p = 1\n{name} = {value}\n"));
         }
-        answer(&format!("app = {value}\n[{key}.{key}]\n{key} = {value}\n[route.r]\nto = {value}\n"));
+        check_parse(&format!("app = {value}\n[{key}.{key}]\n{key} = {value}\n[route.r]\nto = {value}\n"));
     }
 }
 

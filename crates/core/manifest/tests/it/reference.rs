@@ -6,7 +6,7 @@ const REFERENCE: &str = include_str!("../../../../../docs/manifest.md");
 const COMPOSE: &str = include_str!("../../../../../docs/compose.md");
 
 /// Lines that make the smallest good manifest, before and after a line of interest.
-const FRAME: [(&str, &str); 14] = [
+const MINIMAL_TABLES: [(&str, &str); 14] = [
     ("", "app = \"a\"\n[service.s]\nrun = \"x\"\n"),
     ("service.s", ""),
     ("service.s.build", "command = \"x\"\n"),
@@ -25,7 +25,7 @@ const FRAME: [(&str, &str); 14] = [
 
 /// A manifest with one more line in one of its tables.
 fn with_line(table: &str, line: &str) -> String {
-    let (_, lines) = FRAME.into_iter().find(|(name, _)| *name == table).unwrap();
+    let (_, lines) = MINIMAL_TABLES.into_iter().find(|(name, _)| *name == table).unwrap();
     if table.is_empty() {
         return format!("{line}\n{lines}");
     }
@@ -36,10 +36,10 @@ fn with_line(table: &str, line: &str) -> String {
 }
 
 #[test]
-fn every_example_of_the_reference_is_a_good_manifest() {
+fn documented_examples_are_valid() {
     let mut examples = 0;
-    let of = |page: &'static str| page.split("```toml\n").skip(1);
-    for block in of(REFERENCE).chain(of(COMPOSE)) {
+    let toml_blocks = |page: &'static str| page.split("```toml\n").skip(1);
+    for block in toml_blocks(REFERENCE).chain(toml_blocks(COMPOSE)) {
         let (text, _) = block.split_once("```").unwrap();
         let result = read(text);
         assert!(result.is_ok(), "{text}\n{}", render(text, &result.unwrap_err()));
@@ -49,8 +49,8 @@ fn every_example_of_the_reference_is_a_good_manifest() {
 }
 
 #[test]
-fn the_reference_has_every_key() {
-    for (table, _) in FRAME {
+fn all_keys_are_documented() {
+    for (table, _) in MINIMAL_TABLES {
         let text = with_line(table, "nothing-like-a-key = 1");
         let problems = read(&text).unwrap_err();
         assert_eq!(problems.len(), 1, "{}", render(&text, &problems));
@@ -63,7 +63,7 @@ fn the_reference_has_every_key() {
 }
 
 #[test]
-fn what_the_reference_calls_planned_is_refused_by_name() {
+fn planned_keys_are_rejected() {
     let (_, planned) = REFERENCE.split_once("## Not supported yet").unwrap();
     let mut keys = 0;
     for line in planned.lines().filter(|line| line.starts_with("| `")) {

@@ -2,21 +2,21 @@
 
 use std::path::Path;
 
-use synod_manifest::{Options, parse};
+use synod_manifest::{ManifestOptions, parse};
 
 /// The commands, each as its words joined by blanks, with `&` after those that are let go.
 fn check(run: &str, expect: &[&str]) {
     let text = format!("app = \"a\"\n[service.s]\nrun = {run}\n");
-    let app = parse(&text, Path::new("/app.toml"), &Options::default()).unwrap();
+    let app = parse(&text, Path::new("/app.toml"), &ManifestOptions::default()).unwrap();
     let found = app.services["s"].commands();
-    let shown = found.iter().map(|command| {
+    let rendered = found.iter().map(|command| {
         format!("{}{}", command.words.join(" "), if command.is_background { " &" } else { "" })
     });
-    assert_eq!(shown.collect::<Vec<_>>(), expect, "{run}");
+    assert_eq!(rendered.collect::<Vec<_>>(), expect, "{run}");
 }
 
 #[test]
-fn wrappers_are_seen_through() {
+fn strips_wrappers() {
     check("'web --port 1'", &["web --port 1"]);
     check("'sudo -u postgres -E nice -n 5 postgres -D x'", &["postgres -D x"]);
     check("'env -u X LANG=C /bin/web'", &["/bin/web"]);
@@ -29,7 +29,7 @@ fn wrappers_are_seen_through() {
 }
 
 #[test]
-fn scripts_are_read_as_their_commands() {
+fn splits_scripts_into_commands() {
     check("['sh', '-c', 'cd x && exec web $PORT']", &["cd x", "web $PORT"]);
     check(r#"['bash', '-ec', "a; b | c\nd # e; f"]"#, &["a", "b", "c", "d"]);
     check("['sh', '-c', 'A=1 B=2 web']", &["web"]);
@@ -44,10 +44,10 @@ fn scripts_are_read_as_their_commands() {
 }
 
 #[test]
-fn a_url_is_one_that_clients_of_the_program_take() {
+fn infers_url_scheme() {
     let check = |name: &str, run: &str, port: &str, expected: &str| {
         let text = format!("app = 'a'\n[service.{name}]\nrun = {run}\nports.{port}\n");
-        let app = parse(&text, Path::new("/app.toml"), &Options::default()).unwrap();
+        let app = parse(&text, Path::new("/app.toml"), &ManifestOptions::default()).unwrap();
         let service = &app.services[name];
         assert_eq!(service.url_scheme(&service.ports[0]), expected, "{text}");
     };
@@ -70,10 +70,10 @@ fn a_url_is_one_that_clients_of_the_program_take() {
 }
 
 #[test]
-fn only_what_merely_answers_requests_runs_twice_at_once() {
+fn only_stateless_servers_start_first_by_default() {
     let check = |lines: &str, stops_first| {
         let text = format!("app = \"a\"\n[service.s]\nrun = \"x\"\n{lines}");
-        let app = parse(&text, Path::new("/app.toml"), &Options::default()).unwrap();
+        let app = parse(&text, Path::new("/app.toml"), &ManifestOptions::default()).unwrap();
         assert_eq!(app.services["s"].stops_first(), stops_first, "{lines}");
     };
     check("ports.a = 'auto'", false);

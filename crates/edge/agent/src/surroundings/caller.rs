@@ -202,7 +202,7 @@ mod tests {
 
     fn service(text: &str) -> Service {
         let text = format!("app = \"a\"\n[service.s]\n{text}");
-        let options = synod_manifest::Options::default();
+        let options = synod_manifest::ManifestOptions::default();
         synod_manifest::parse(&text, Path::new("/app.toml"), &options).unwrap().services["s"]
             .clone()
     }

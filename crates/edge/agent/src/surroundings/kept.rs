@@ -223,7 +223,7 @@ mod tests {
 
     fn apply(program: &str) -> Apply {
         let text = format!("app = 'a'\nservice.s.run = '{program}'");
-        let options = synod_manifest::Options::default();
+        let options = synod_manifest::ManifestOptions::default();
         let app = synod_manifest::parse(&text, Path::new("/app.toml"), &options).unwrap();
         let (builds, sources) = Default::default();
         Apply { app, builds, sources, orphan_after_ms: None, force: false, on_save: false }

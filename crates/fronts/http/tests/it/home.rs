@@ -18,7 +18,7 @@ use synod_events::{Keyspaces, Subscriptions};
 use synod_http::{Api, ClusterApi, Parts};
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
-use synod_manifest::Options;
+use synod_manifest::ManifestOptions;
 use synod_member::Member;
 use synod_proxy::{Served, ServedSoFar};
 use synod_registry::{Addresses, Registry};
@@ -206,7 +206,8 @@ to = "web"
 
 /// The JSON of the app that a manifest describes.
 pub(crate) fn app_of(text: &str) -> Value {
-    let app = synod_manifest::parse(text, Path::new("/srv/shop/app.toml"), &Options::default());
+    let app =
+        synod_manifest::parse(text, Path::new("/srv/shop/app.toml"), &ManifestOptions::default());
     let app = app.expect("a good manifest");
     synod_jobs::format::serialize(&app, serde_json::value::Serializer).expect("JSON")
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use synod_events::{Event, Keyspaces, Parcel, Reply, Subscriptions};
 use synod_jobs::{Apply, Jobs, StatusUpdate, StatusWriter, keys};
-use synod_manifest::{Options, parse};
+use synod_manifest::{ManifestOptions, parse};
 use synod_placement::{Desired, Instance, InstanceStatus, Phase};
 use synod_spec::App;
 use synod_store::{Append, KeyspaceId, Op, OpResponse, Put, SYNOD, Store, Txn};
@@ -82,7 +82,8 @@ impl World {
     /// The same over what an earlier one left.
     pub(crate) async fn over(rest: Rest, lines: &str) -> Self {
         let text = format!("app = 'shop'\n[service.mail]\nrun = 'x'\nports.http = 'auto'\n{lines}");
-        let app = parse(&text, Path::new("/app.toml"), &Options::default()).expect("a manifest");
+        let app =
+            parse(&text, Path::new("/app.toml"), &ManifestOptions::default()).expect("a manifest");
         let Rest { store, began } = rest;
         let ahead_ms = Arc::new(AtomicU64::new(0));
         let ahead = Arc::clone(&ahead_ms);

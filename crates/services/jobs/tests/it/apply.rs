@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use synod_jobs::{Apply, ApplyError, Change, ChangeError, Sources, Target};
-use synod_manifest::Options;
+use synod_manifest::ManifestOptions;
 use synod_placement::JobState;
 use synod_spec::NeedCondition;
 use synod_store::Store;
@@ -121,7 +121,7 @@ async fn subscriptions_and_schedules_have_their_rows_and_restart_nothing() {
     let manifest = |lines: &str| {
         let text = format!("app = 'shop'\n[service.mail]\nrun = 'x'\nports.http = 'auto'\n{lines}");
         let path = Path::new("/shop/app.toml");
-        let app = synod_manifest::parse(&text, path, &Options::default()).unwrap();
+        let app = synod_manifest::parse(&text, path, &ManifestOptions::default()).unwrap();
         Apply { app, ..shop() }
     };
     let daily = "[schedule.s]\ncron = '@daily'\nevent = 'due'\n";

@@ -13,7 +13,7 @@ use synod_jobs::keys::{self, Key};
 use synod_jobs::{
     AppOverview, AppRecord, AppStatus, Apply, Change, Loop, LoopOptions, Plan, Sources,
 };
-use synod_manifest::Options;
+use synod_manifest::ManifestOptions;
 use synod_placement::{Instance, InstanceStatus, Job, Node};
 use synod_spec::UpdateOrder;
 use synod_store::{Bytes, KeyValue, Revision};
@@ -38,7 +38,7 @@ fn said(request: &str) -> (String, String) {
 fn shop() -> Apply {
     let text = released("shop.toml").replace("mark = \"one\"", "mark = \"two\"");
     let path = Path::new("/srv/shop/shop.toml");
-    let app = synod_manifest::parse(&text, path, &Options::default()).unwrap();
+    let app = synod_manifest::parse(&text, path, &ManifestOptions::default()).unwrap();
     let (body, _) = said("POST /v1/apply 200");
     let body: serde_json::Value = serde_json::from_str(&body).unwrap();
     let builds = serde_json::from_value(body["builds"].clone()).unwrap();

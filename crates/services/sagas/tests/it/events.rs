@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
-use synod_manifest::{Options, parse};
+use synod_manifest::{ManifestOptions, parse};
 use tokio::time::sleep;
 
 use crate::world::{World, outline};
@@ -138,7 +138,7 @@ async fn what_a_saga_publishes_has_the_subject_that_it_began_with() {
 fn a_saga_that_events_would_begin_without_end_is_refused() {
     let is_refused = |lines: &str| {
         let text = format!("app = 'shop'\nservice.stock = {{ run = 'x' }}\n{lines}");
-        let problems = parse(&text, Path::new("/app.toml"), &Options::default()).err();
+        let problems = parse(&text, Path::new("/app.toml"), &ManifestOptions::default()).err();
         problems.inspect(|all| assert!(all[0].message.contains("without end"), "{all:?}")).is_some()
     };
     let saga = |name: &str, on: &str, step: &str| {

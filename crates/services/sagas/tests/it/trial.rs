@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use synod_caller::{Answer, Body, Call};
-use synod_manifest::{Options, parse};
+use synod_manifest::{ManifestOptions, parse};
 use synod_sagas::{Names, Post, Tried, try_out};
 use synod_spec::Listener;
 
@@ -86,7 +86,7 @@ async fn tried(flaw: Flaw) -> Tried {
     let text = "app = 'shop'\nservice.bank = { run = 'x', ports.http = 'auto' }\n[saga.pay]\ndeadline = '2h'\nsteps = [\n\
         { name = 'pay', call = 'bank:/do', undo = 'bank:/undo' }, { name = 'wait', sleep = '1h' },\n\
         { name = 'tell', call = 'bank:/tell', pivot = true } ]";
-    let app = parse(text, Path::new("/app.toml"), &Options::default()).expect("a manifest");
+    let app = parse(text, Path::new("/app.toml"), &ManifestOptions::default()).expect("a manifest");
     let service = Mutex::new(Service { flaw, made: 0, done: BTreeMap::new(), told: Vec::new() });
     let post: Post = Arc::new(move |_, to, call| {
         let (status, location, body) = service.lock().unwrap().answer(&to, &call);

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use synod_caller::{Answer, Body, Call};
 use synod_events::{Event, Keyspaces, Parcel, Reply, Subscriptions, last_position};
 use synod_jobs::{Apply, Jobs};
-use synod_manifest::{Options, parse};
+use synod_manifest::{ManifestOptions, parse};
 use synod_sagas::{Begin, Decision, SagaError, Sagas, What, Which};
 use synod_spec::{App, Listener};
 use synod_store::{
@@ -95,7 +95,7 @@ impl World {
         for service in ["payment", "shipping", "stock"] {
             text += &format!("[service.{service}]\nrun = 'x'\nports.http = 'auto'\n");
         }
-        let app = parse(&(text + lines), Path::new("/app.toml"), &Options::default());
+        let app = parse(&(text + lines), Path::new("/app.toml"), &ManifestOptions::default());
         let app = app.expect("a manifest");
         let uptime_ms = move || u64::try_from(began.elapsed().as_millis()).unwrap();
         let jump = Arc::clone(&jump_ms);

@@ -267,7 +267,7 @@ mod tests {
     use std::path::Path;
 
     use serde_json::{Value, from_value, json};
-    use synod_manifest::Options;
+    use synod_manifest::ManifestOptions;
 
     use super::*;
 
@@ -275,7 +275,8 @@ mod tests {
     fn judged(looks: &[Value]) -> (bool, bool) {
         let manifest = "app = \"a\"\n[service.s]\nrun = \"s\"\n\
             [saga.x]\non = \"a.b\"\nexpect = [\"a.c\"]\nwithin = \"5s\"";
-        let app = synod_manifest::parse(manifest, Path::new("/a/app.toml"), &Options::default());
+        let app =
+            synod_manifest::parse(manifest, Path::new("/a/app.toml"), &ManifestOptions::default());
         let (app, first) = (&app.expect("a good manifest"), BTreeMap::new());
         let mut aftermath = Aftermath { app, allowed: &[], since_ms: 100, until_ms: 60_000, first };
         let mut left = Left::default();

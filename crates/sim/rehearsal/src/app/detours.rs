@@ -208,7 +208,7 @@ pub async fn upstreams(app: &App, client: &Client) -> Result<Option<BTreeMap<Str
 mod tests {
     use std::path::Path;
 
-    use synod_manifest::Options;
+    use synod_manifest::ManifestOptions;
     use synod_task::Tasks;
 
     use super::*;
@@ -243,7 +243,8 @@ steps = [
 
     #[tokio::test]
     async fn services_reach_each_other_through_the_intermediary() {
-        let app = synod_manifest::parse(MANIFEST, Path::new("/a/app.toml"), &Options::default());
+        let app =
+            synod_manifest::parse(MANIFEST, Path::new("/a/app.toml"), &ManifestOptions::default());
         let app = app.expect("a good manifest");
         let tasks = Tasks::new();
         let (intermediary, _kills) = Intermediary::new(&tasks);

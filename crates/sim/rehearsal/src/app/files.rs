@@ -117,7 +117,7 @@ fn is_of_tools(dir: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use synod_manifest::Options;
+    use synod_manifest::ManifestOptions;
 
     use super::*;
 
@@ -134,7 +134,8 @@ mod tests {
             write(name, "1");
         }
         let manifest = "app = \"a\"\n[service.s]\nrun = \"s\"";
-        let app = synod_manifest::parse(manifest, &root.join("app.toml"), &Options::default());
+        let app =
+            synod_manifest::parse(manifest, &root.join("app.toml"), &ManifestOptions::default());
         let allowed = ["logs".to_owned(), "./own.db".to_owned()];
         let files = Files::new(&app.expect("a good manifest"), &[root.join("live")], &allowed);
         let before = files.stamps();

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
 use synod_agent::variable_name;
-use synod_manifest::Options;
+use synod_manifest::ManifestOptions;
 use synod_spec::{Service, Template};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -29,7 +29,7 @@ pub(crate) fn service(path: &Path, ways: &BTreeMap<String, SocketAddr>) -> Resul
         "app = \"a\"\n[service.{SERVICE}]\nrun = \"x\"\nports = {{ {} }}",
         ports.join(", ")
     );
-    let parsed = synod_manifest::parse(&text, path, &Options::default());
+    let parsed = synod_manifest::parse(&text, path, &ManifestOptions::default());
     let mut app =
         parsed.map_err(|problems| anyhow!("{SERVICE} can't be described: {problems:?}"))?;
     let service = app.services.remove(SERVICE).context("it was described just now")?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use synod_manifest::Options;
+use synod_manifest::ManifestOptions;
 
 use super::*;
 
@@ -54,7 +54,8 @@ fn check(manifest: &str, expected: &[&str]) {
     let large = File::options().write(true).open(dir.path().join("model.bin"));
     large.and_then(|file| file.set_len(TEXT_MAX + 1)).expect("it grows");
     let text = format!("app = \"a\"\n[service.s]\n{manifest}\n");
-    let app = synod_manifest::parse(&text, &dir.path().join("app.toml"), &Options::default());
+    let app =
+        synod_manifest::parse(&text, &dir.path().join("app.toml"), &ManifestOptions::default());
     let data_dir = DataDir::resolve(Some(dir.path().join("state"))).expect("it resolves");
     let found = find(&app.expect("it parses"), &data_dir);
     let Sources { files, trees, steps, .. } = &found.sources["s"];
@@ -154,7 +155,8 @@ fn a_service_runs_from_the_packages_that_are_installed() {
         [service.job]\nkind = \"task\"\ndir = \"api\"\nrun = \".venv/bin/flask init\"";
     let read = || {
         let path = dir.path().join("app.toml");
-        let app = synod_manifest::parse(manifest, &path, &Options::default()).expect("it parses");
+        let app =
+            synod_manifest::parse(manifest, &path, &ManifestOptions::default()).expect("it parses");
         let data_dir = DataDir::resolve(Some(dir.path().join("state"))).expect("it resolves");
         find(&app, &data_dir).sources
     };

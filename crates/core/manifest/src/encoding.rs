@@ -6,7 +6,7 @@ pub enum TextError {
     /// A byte that is of another encoding. Line and column count from 1.
     #[error(
         "{line}:{column}: the byte 0x{byte:02X}{} is not UTF-8; save the file in the encoding UTF-8",
-        in_latin_1(*.byte)
+        latin_1_note(*.byte)
     )]
     Encoding {
         line: usize,
@@ -16,10 +16,10 @@ pub enum TextError {
         byte: u8,
     },
     #[error("1:1: this is not a text file")]
-    NoText,
+    NotText,
 }
 
-fn in_latin_1(byte: u8) -> String {
+fn latin_1_note(byte: u8) -> String {
     if byte < 0xa0 { String::new() } else { format!(", {} in Latin-1,", char::from(byte)) }
 }
 
@@ -30,39 +30,39 @@ fn in_latin_1(byte: u8) -> String {
 /// # Errors
 ///
 /// When it is another encoding, or no text.
-pub fn text_of(bytes: &[u8]) -> Result<String, TextError> {
+pub fn decode_text(bytes: &[u8]) -> Result<String, TextError> {
     let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes)?,
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes)?,
         // Without a mark, but a manifest begins with ASCII.
-        [1..=0xff, 0, ..] => utf_16(bytes, u16::from_le_bytes)?,
-        [0, 1..=0xff, ..] => utf_16(bytes, u16::from_be_bytes)?,
-        _ => utf_8(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))?,
+        [1..=0xff, 0, ..] => decode_utf16(bytes, u16::from_le_bytes)?,
+        [0, 1..=0xff, ..] => decode_utf16(bytes, u16::from_be_bytes)?,
+        _ => decode_utf8(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))?,
     };
     if text.contains('\0') {
-        return Err(TextError::NoText);
+        return Err(TextError::NotText);
     }
     Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
 }
 
-fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextError> {
-    let (pairs, odd) = bytes.as_chunks();
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextError> {
+    let (pairs, remainder) = bytes.as_chunks();
     let text = String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>());
-    text.ok().filter(|_| odd.is_empty()).ok_or(TextError::NoText)
+    text.ok().filter(|_| remainder.is_empty()).ok_or(TextError::NotText)
 }
 
-fn utf_8(bytes: &[u8]) -> Result<String, TextError> {
+fn decode_utf8(bytes: &[u8]) -> Result<String, TextError> {
     let error = match str::from_utf8(bytes) {
         Ok(text) => return Ok(text.to_owned()),
         Err(error) => error,
     };
-    let (good, rest) = bytes.split_at(error.valid_up_to());
+    let (valid, rest) = bytes.split_at(error.valid_up_to());
     if bytes.contains(&0) {
-        return Err(TextError::NoText);
+        return Err(TextError::NotText);
     }
-    let good = str::from_utf8(good).expect("it is valid up to there");
-    let column = good.chars().rev().take_while(|character| *character != '\n').count() + 1;
-    Err(TextError::Encoding { line: good.matches('\n').count() + 1, column, byte: rest[0] })
+    let valid = str::from_utf8(valid).expect("it is valid up to there");
+    let column = valid.chars().rev().take_while(|character| *character != '\n').count() + 1;
+    Err(TextError::Encoding { line: valid.matches('\n').count() + 1, column, byte: rest[0] })
 }
 
 #[cfg(test)]
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_read_however_an_editor_saved_it() {
+    fn decodes_utf8_and_utf16() {
         let utf_16 = |unit: fn(u16) -> [u8; 2], mark: &str| {
             format!("{mark}a = 'ü'\r\n").encode_utf16().flat_map(unit).collect::<Vec<u8>>()
         };
@@ -83,20 +83,20 @@ mod tests {
             &utf_16(u16::to_le_bytes, ""),
             &utf_16(u16::to_be_bytes, ""),
         ] {
-            assert_eq!(text_of(bytes).as_deref(), Ok("a = 'ü'\n"), "{bytes:x?}");
+            assert_eq!(decode_text(bytes).as_deref(), Ok("a = 'ü'\n"), "{bytes:x?}");
         }
-        assert_eq!(text_of(b""), Ok(String::new()));
+        assert_eq!(decode_text(b""), Ok(String::new()));
     }
 
     #[test]
-    fn other_encodings_are_named_with_their_place() {
-        let error = text_of(b"x = 1\r\na = 'g\xfcn'").unwrap_err();
+    fn rejects_other_encodings() {
+        let error = decode_text(b"x = 1\r\na = 'g\xfcn'").unwrap_err();
         assert_eq!(
             error.to_string(),
             "2:7: the byte 0xFC, ü in Latin-1, is not UTF-8; save the file in the encoding UTF-8"
         );
         for bytes in [&b"\x7fELF\x02\x01\0\xff"[..], b"\xff\xfea\0b", b"a = '\0'"] {
-            assert_eq!(text_of(bytes), Err(TextError::NoText), "{bytes:x?}");
+            assert_eq!(decode_text(bytes), Err(TextError::NotText), "{bytes:x?}");
         }
     }
 }

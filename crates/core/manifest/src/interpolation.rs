@@ -6,36 +6,36 @@
 
 /// A part of a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Piece {
+pub(crate) enum TextPiece {
     Literal(String),
     /// What stands between `${` and `}`.
     Reference(String),
 }
 
 /// Cuts text at its references. `None` when one is never closed.
-pub(crate) fn split_references(text: &str) -> Option<Vec<Piece>> {
+pub(crate) fn split_references(text: &str) -> Option<Vec<TextPiece>> {
     let mut pieces = Vec::new();
     let mut literal = String::new();
     let mut rest = text;
-    while let Some(at) = rest.find('$') {
-        let count = rest[at..].bytes().take_while(|byte| *byte == b'$').count();
-        let (dollars, after) = rest.split_at(at + count);
+    while let Some(index) = rest.find('$') {
+        let count = rest[index..].bytes().take_while(|byte| *byte == b'$').count();
+        let (dollars, after) = rest.split_at(index + count);
         if !after.starts_with('{') {
             literal.push_str(dollars);
             rest = after;
             continue;
         }
-        literal.push_str(&dollars[..at + count / 2]);
+        literal.push_str(&dollars[..index + count / 2]);
         rest = after;
         if count % 2 == 1 {
             let end = after.find('}')?;
-            pieces.push(Piece::Literal(std::mem::take(&mut literal)));
-            pieces.push(Piece::Reference(after[1..end].to_owned()));
+            pieces.push(TextPiece::Literal(std::mem::take(&mut literal)));
+            pieces.push(TextPiece::Reference(after[1..end].to_owned()));
             rest = &after[end + 1..];
         }
     }
     literal.push_str(rest);
-    pieces.push(Piece::Literal(literal));
+    pieces.push(TextPiece::Literal(literal));
     Some(pieces)
 }
 
@@ -48,19 +48,19 @@ mod tests {
 
     fn check(text: &str, expect: &str) {
         let pieces = split_references(text).unwrap();
-        let shown: Vec<String> = pieces
+        let rendered: Vec<String> = pieces
             .iter()
-            .filter(|piece| **piece != Piece::Literal(String::new()))
+            .filter(|piece| **piece != TextPiece::Literal(String::new()))
             .map(|piece| match piece {
-                Piece::Literal(literal) => literal.clone(),
-                Piece::Reference(reference) => format!("<{reference}>"),
+                TextPiece::Literal(literal) => literal.clone(),
+                TextPiece::Reference(reference) => format!("<{reference}>"),
             })
             .collect();
-        assert_eq!(shown.join("|"), expect, "{text:?}");
+        assert_eq!(rendered.join("|"), expect, "{text:?}");
     }
 
     #[test]
-    fn references_are_found_and_escapes_kept() {
+    fn splits_references_and_escapes() {
         check("", "");
         check("a${b.c}d", "a|<b.c>|d");
         check("${a}${b}", "<a>|<b>");
@@ -74,7 +74,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_literal_survives_printing(text in "[a${}]{0,12}", tail in any::<bool>()) {
+        fn literals_round_trip(text in "[a${}]{0,12}", tail in any::<bool>()) {
             let mut template = Template::literal(&text);
             if tail {
                 template.segments.push(Segment::AppName);
@@ -82,8 +82,8 @@ mod tests {
             let mut read = Template::default();
             for piece in split_references(&template.to_string()).unwrap() {
                 match piece {
-                    Piece::Literal(literal) => read.push_literal(&literal),
-                    Piece::Reference(reference) => {
+                    TextPiece::Literal(literal) => read.push_literal(&literal),
+                    TextPiece::Reference(reference) => {
                         prop_assert_eq!(reference, "app.name");
                         read.segments.push(Segment::AppName);
                     }
