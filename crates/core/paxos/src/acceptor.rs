@@ -23,31 +23,31 @@ impl fmt::Display for Ballot {
 
 /// What an acceptor must never forget.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Acceptor {
+pub struct AcceptorState {
     /// It accepts nothing in a smaller ballot.
     pub promised: Ballot,
     /// The value that it accepted last, and in which ballot.
     pub accepted: Option<(Ballot, Bytes)>,
 }
 
-impl Acceptor {
+impl AcceptorState {
     /// Promises a ballot, unless a larger one was promised.
     pub(crate) fn promise(&mut self, ballot: Ballot) -> bool {
-        let is_due = ballot >= self.promised;
-        if is_due {
+        let is_allowed = ballot >= self.promised;
+        if is_allowed {
             self.promised = ballot;
         }
-        is_due
+        is_allowed
     }
 
     /// Accepts a value, unless a larger ballot was promised.
     pub(crate) fn accept(&mut self, ballot: Ballot, value: Bytes) -> bool {
-        let is_due = ballot >= self.promised;
-        if is_due {
+        let is_allowed = ballot >= self.promised;
+        if is_allowed {
             self.promised = ballot;
             self.accepted = Some((ballot, value));
         }
-        is_due
+        is_allowed
     }
 }
 
@@ -64,7 +64,7 @@ impl Decode for Ballot {
     }
 }
 
-impl Encode for Acceptor {
+impl Encode for AcceptorState {
     fn encode(&self, out: &mut Vec<u8>) {
         self.promised.encode(out);
         self.accepted.is_some().encode(out);
@@ -75,7 +75,7 @@ impl Encode for Acceptor {
     }
 }
 
-impl Decode for Acceptor {
+impl Decode for AcceptorState {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let promised = Ballot::decode(input)?;
         let accepted = if bool::decode(input)? {

@@ -11,7 +11,7 @@
 //! 3. A value accepted by a majority in one ballot is *chosen*, for ever: every later majority
 //!    shares a member with that one, and tells of it.
 //!
-//! An acceptor answers only what its disk has kept ([`Output::Send`]'s `after`). Proposers that
+//! An acceptor answers only what its disk has kept ([`PaxosOutput::Send`]'s `after`). Proposers that
 //! meet retreat for a random time; without that they could go on for ever (Fischer, Lynch and
 //! Paterson, 1985).
 
@@ -23,5 +23,5 @@ mod acceptor;
 mod node;
 mod proposer;
 
-pub use acceptor::{Acceptor, Ballot};
-pub use node::{Input, Message, Node, Options, Output};
+pub use acceptor::{AcceptorState, Ballot};
+pub use node::{PaxosInput, PaxosMessage, PaxosNode, PaxosOptions, PaxosOutput};

@@ -5,23 +5,23 @@ use core::time::Duration;
 
 use synod_base::{Bytes, MemberId, Ticket, Time, Xoshiro256};
 
-use crate::proposer::{Attempt, Phase};
-use crate::{Acceptor, Ballot};
+use crate::proposer::{BallotAttempt, PaxosPhase};
+use crate::{AcceptorState, Ballot};
 
 /// What a member is made with.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct PaxosOptions {
     pub id: MemberId,
     /// Everyone, itself included.
     pub members: Vec<MemberId>,
     /// An attempt is given up and tried anew after between once and twice this.
-    pub retry: Duration,
+    pub retry_timeout: Duration,
 }
 
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Input {
-    /// This and all earlier [`Persist`](Output::Persist) are durable.
+pub enum PaxosInput {
+    /// This and all earlier [`Persist`](PaxosOutput::Persist) are durable.
     Durable {
         /// The newest one's ticket.
         ticket: Ticket,
@@ -32,15 +32,15 @@ pub enum Input {
     },
     Receive {
         from: MemberId,
-        message: Message,
+        message: PaxosMessage,
     },
-    /// Time has reached [`next_timeout`](Node::next_timeout).
+    /// Time has reached [`next_timeout`](PaxosNode::next_timeout).
     Timeout,
 }
 
 /// Something to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
+pub enum PaxosOutput {
     /// The value is chosen. Told once.
     Chosen { value: Bytes },
     /// Make the acceptor's memory durable.
@@ -48,13 +48,13 @@ pub enum Output {
         /// Names it. Tickets rise.
         ticket: Ticket,
         /// What to keep.
-        acceptor: Acceptor,
+        acceptor: AcceptorState,
     },
     /// Send a message, not before the disk has kept `after`.
     Send {
         /// To whom; may be the sender itself.
         to: MemberId,
-        message: Message,
+        message: PaxosMessage,
         /// What must be durable first.
         after: Option<Ticket>,
     },
@@ -62,7 +62,7 @@ pub enum Output {
 
 /// What members tell each other. Messages may be lost, reordered and duplicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Message {
+pub enum PaxosMessage {
     /// Phase 2a: accept this value in this ballot.
     Accept(Ballot, Bytes),
     /// Phase 2b: accepted.
@@ -78,32 +78,32 @@ pub enum Message {
 
 /// A member of a group that agrees on one value.
 #[derive(Clone, Debug)]
-pub struct Node {
-    options: Options,
-    random: Xoshiro256,
-    acceptor: Acceptor,
+pub struct PaxosNode {
+    options: PaxosOptions,
+    rng: Xoshiro256,
+    acceptor: AcceptorState,
     last_ticket: Ticket,
     /// What it wants to have chosen.
-    wish: Option<Bytes>,
-    attempt: Option<Attempt>,
+    proposal: Option<Bytes>,
+    attempt: Option<BallotAttempt>,
     retry_at: Option<Time>,
     /// The largest ballot heard of.
     highest: Ballot,
     chosen: Option<Bytes>,
-    outputs: Vec<Output>,
+    outputs: Vec<PaxosOutput>,
 }
 
-impl Node {
+impl PaxosNode {
     /// A member with what its disk remembers; nothing for a new one.
     #[must_use]
-    pub fn open(options: Options, seed: u64, remembered: Acceptor) -> Self {
-        let highest = remembered.promised;
+    pub fn open(options: PaxosOptions, seed: u64, restored: AcceptorState) -> Self {
+        let highest = restored.promised;
         Self {
             options,
-            random: Xoshiro256::new(seed),
-            acceptor: remembered,
+            rng: Xoshiro256::new(seed),
+            acceptor: restored,
             last_ticket: Ticket::ZERO,
-            wish: None,
+            proposal: None,
             attempt: None,
             retry_at: None,
             highest,
@@ -113,21 +113,21 @@ impl Node {
     }
 
     /// Takes one input and answers what it wants done, in order.
-    pub fn step(&mut self, now: Time, input: Input) -> Vec<Output> {
+    pub fn step(&mut self, now: Time, input: PaxosInput) -> Vec<PaxosOutput> {
         match input {
             // What had to wait says so itself; the acceptor keeps no books about it.
-            Input::Durable { .. } => {}
-            Input::Propose { value } => {
-                self.wish = Some(value);
+            PaxosInput::Durable { .. } => {}
+            PaxosInput::Propose { value } => {
+                self.proposal = Some(value);
                 // An attempt under way goes on: clients that ask again and again would otherwise
                 // restart it for ever.
                 if self.attempt.is_none() {
                     self.prepare(now);
                 }
             }
-            Input::Receive { from, message } => self.on_message(from, message),
-            Input::Timeout => {
-                if self.retry_at.is_some_and(|at| at <= now) {
+            PaxosInput::Receive { from, message } => self.on_message(from, message),
+            PaxosInput::Timeout => {
+                if self.retry_at.is_some_and(|deadline| deadline <= now) {
                     self.prepare(now);
                 }
             }
@@ -135,7 +135,7 @@ impl Node {
         core::mem::take(&mut self.outputs)
     }
 
-    /// When [`Input::Timeout`] is due, if ever.
+    /// When [`PaxosInput::Timeout`] is due, if ever.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         self.retry_at
@@ -149,48 +149,48 @@ impl Node {
 
     /// What the acceptor remembers, durable or not.
     #[must_use]
-    pub fn acceptor(&self) -> &Acceptor {
+    pub fn acceptor(&self) -> &AcceptorState {
         &self.acceptor
     }
 
     /// Starts an attempt. The member's own acceptor promises first, durably: that is what makes
     /// its ballots differ from those before a restart.
     fn prepare(&mut self, now: Time) {
-        if self.chosen.is_some() || self.wish.is_none() {
+        if self.chosen.is_some() || self.proposal.is_none() {
             self.retry_at = None;
             return;
         }
         let ballot = Ballot { round: self.highest.round + 1, member: self.options.id };
         self.highest = ballot;
         self.acceptor.promise(ballot);
-        let own = self.persist();
-        self.attempt = Some(Attempt::new(ballot));
-        self.broadcast(&Message::Prepare(ballot), Some(own));
-        let retry = u64::try_from(self.options.retry.as_nanos()).expect("a few seconds");
-        let wait = retry + self.random.below(retry.max(1));
+        let ticket = self.persist();
+        self.attempt = Some(BallotAttempt::new(ballot));
+        self.broadcast(&PaxosMessage::Prepare(ballot), Some(ticket));
+        let retry = u64::try_from(self.options.retry_timeout.as_nanos()).expect("a few seconds");
+        let wait = retry + self.rng.below(retry.max(1));
         self.retry_at = Some(now + Duration::from_nanos(wait));
     }
 
-    fn on_message(&mut self, from: MemberId, message: Message) {
+    fn on_message(&mut self, from: MemberId, message: PaxosMessage) {
         match message {
-            Message::Prepare(ballot) => self.on_prepare(from, ballot),
-            Message::Promise(ballot, accepted) => self.on_promise(from, ballot, accepted),
-            Message::Accept(ballot, value) => self.on_accept(from, ballot, value),
-            Message::Accepted(ballot) => self.on_accepted(from, ballot),
-            Message::Refuse(promised) => self.highest = self.highest.max(promised),
-            Message::Chosen(value) => self.choose(value),
+            PaxosMessage::Prepare(ballot) => self.on_prepare(from, ballot),
+            PaxosMessage::Promise(ballot, accepted) => self.on_promise(from, ballot, accepted),
+            PaxosMessage::Accept(ballot, value) => self.on_accept(from, ballot, value),
+            PaxosMessage::Accepted(ballot) => self.on_accepted(from, ballot),
+            PaxosMessage::Refuse(promised) => self.highest = self.highest.max(promised),
+            PaxosMessage::Chosen(value) => self.choose(value),
         }
     }
 
     fn on_prepare(&mut self, from: MemberId, ballot: Ballot) {
         if !self.acceptor.promise(ballot) {
             let promised = self.acceptor.promised;
-            return self.send(from, Message::Refuse(promised), None);
+            return self.send(from, PaxosMessage::Refuse(promised), None);
         }
         self.highest = self.highest.max(ballot);
         let ticket = self.persist();
         let accepted = self.acceptor.accepted.clone();
-        self.send(from, Message::Promise(ballot, accepted), Some(ticket));
+        self.send(from, PaxosMessage::Promise(ballot, accepted), Some(ticket));
     }
 
     fn on_promise(&mut self, from: MemberId, ballot: Ballot, accepted: Option<(Ballot, Bytes)>) {
@@ -198,31 +198,31 @@ impl Node {
         let Some(attempt) = self
             .attempt
             .as_mut()
-            .filter(|attempt| attempt.ballot == ballot && attempt.phase == Phase::Prepare)
+            .filter(|attempt| attempt.ballot == ballot && attempt.phase == PaxosPhase::Prepare)
         else {
             return;
         };
-        attempt.on_accepted_before(accepted);
-        attempt.answers.add(from);
-        if !attempt.answers.is_quorum(members) {
+        attempt.record_accepted(accepted);
+        attempt.replies.add(from);
+        if !attempt.replies.is_quorum(members) {
             return;
         }
-        let wish = self.wish.clone().expect("an attempt has a wish");
-        let value = attempt.value.take().map_or(wish, |(_, value)| value);
-        attempt.phase = Phase::Accept;
-        attempt.answers = Default::default();
+        let proposal = self.proposal.clone().expect("an attempt has a wish");
+        let value = attempt.value.take().map_or(proposal, |(_, value)| value);
+        attempt.phase = PaxosPhase::Accept;
+        attempt.replies = Default::default();
         attempt.value = Some((ballot, value.clone()));
-        self.broadcast(&Message::Accept(ballot, value), None);
+        self.broadcast(&PaxosMessage::Accept(ballot, value), None);
     }
 
     fn on_accept(&mut self, from: MemberId, ballot: Ballot, value: Bytes) {
         if !self.acceptor.accept(ballot, value) {
             let promised = self.acceptor.promised;
-            return self.send(from, Message::Refuse(promised), None);
+            return self.send(from, PaxosMessage::Refuse(promised), None);
         }
         self.highest = self.highest.max(ballot);
         let ticket = self.persist();
-        self.send(from, Message::Accepted(ballot), Some(ticket));
+        self.send(from, PaxosMessage::Accepted(ballot), Some(ticket));
     }
 
     fn on_accepted(&mut self, from: MemberId, ballot: Ballot) {
@@ -230,14 +230,14 @@ impl Node {
         let Some(attempt) = self
             .attempt
             .as_mut()
-            .filter(|attempt| attempt.ballot == ballot && attempt.phase == Phase::Accept)
+            .filter(|attempt| attempt.ballot == ballot && attempt.phase == PaxosPhase::Accept)
         else {
             return;
         };
-        attempt.answers.add(from);
-        if attempt.answers.is_quorum(members) {
+        attempt.replies.add(from);
+        if attempt.replies.is_quorum(members) {
             let (_, value) = attempt.value.clone().expect("phase 2 has a value");
-            self.broadcast(&Message::Chosen(value.clone()), None);
+            self.broadcast(&PaxosMessage::Chosen(value.clone()), None);
             self.choose(value);
         }
     }
@@ -247,24 +247,24 @@ impl Node {
         self.retry_at = None;
         if self.chosen.is_none() {
             self.chosen = Some(value.clone());
-            self.outputs.push(Output::Chosen { value });
+            self.outputs.push(PaxosOutput::Chosen { value });
         }
     }
 
     fn persist(&mut self) -> Ticket {
         self.last_ticket = self.last_ticket.next();
         let acceptor = self.acceptor.clone();
-        self.outputs.push(Output::Persist { ticket: self.last_ticket, acceptor });
+        self.outputs.push(PaxosOutput::Persist { ticket: self.last_ticket, acceptor });
         self.last_ticket
     }
 
-    fn broadcast(&mut self, message: &Message, after: Option<Ticket>) {
+    fn broadcast(&mut self, message: &PaxosMessage, after: Option<Ticket>) {
         for to in self.options.members.clone() {
             self.send(to, message.clone(), after);
         }
     }
 
-    fn send(&mut self, to: MemberId, message: Message, after: Option<Ticket>) {
-        self.outputs.push(Output::Send { to, message, after });
+    fn send(&mut self, to: MemberId, message: PaxosMessage, after: Option<Ticket>) {
+        self.outputs.push(PaxosOutput::Send { to, message, after });
     }
 }

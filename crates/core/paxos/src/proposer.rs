@@ -8,29 +8,29 @@ use crate::Ballot;
 
 /// An attempt under way.
 #[derive(Clone, Debug)]
-pub(crate) struct Attempt {
+pub(crate) struct BallotAttempt {
     pub(crate) ballot: Ballot,
     /// Who has answered in this phase.
-    pub(crate) answers: Answers,
+    pub(crate) replies: ReplySet,
     /// In phase 1, the accepted value of the highest ballot told so far; in phase 2, the value
     /// asked for.
     pub(crate) value: Option<(Ballot, Bytes)>,
-    pub(crate) phase: Phase,
+    pub(crate) phase: PaxosPhase,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum PaxosPhase {
     Prepare,
     Accept,
 }
 
 /// Members that have answered, each once.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Answers {
+pub(crate) struct ReplySet {
     members: BTreeSet<MemberId>,
 }
 
-impl Answers {
+impl ReplySet {
     pub(crate) fn add(&mut self, member: MemberId) {
         self.members.insert(member);
     }
@@ -41,13 +41,13 @@ impl Answers {
     }
 }
 
-impl Attempt {
+impl BallotAttempt {
     pub(crate) fn new(ballot: Ballot) -> Self {
-        Self { ballot, answers: Answers::default(), value: None, phase: Phase::Prepare }
+        Self { ballot, replies: ReplySet::default(), value: None, phase: PaxosPhase::Prepare }
     }
 
     /// A promise told what its acceptor had accepted.
-    pub(crate) fn on_accepted_before(&mut self, accepted: Option<(Ballot, Bytes)>) {
+    pub(crate) fn record_accepted(&mut self, accepted: Option<(Ballot, Bytes)>) {
         let Some((ballot, value)) = accepted else { return };
         if self.value.as_ref().is_none_or(|(highest, _)| ballot > *highest) {
             self.value = Some((ballot, value));

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use synod_base::{Bytes, LogIndex, MemberId, Revision, Time, decode_all, encode_to_vec};
-use synod_paxos::{Acceptor, Input, Message, Options, Output};
+use synod_paxos::{AcceptorState, PaxosInput, PaxosMessage, PaxosOptions, PaxosOutput};
 use synod_raft::Membership;
 use synod_record::{Call, EndMember, NodeId, Observation, OpId, Outcome, Read, Script, What};
 use synod_replica::{DiskJob, DiskLane};
@@ -21,8 +21,8 @@ use crate::network::CLIENTS;
 /// A member that agrees on one value.
 #[derive(Debug)]
 pub(crate) struct Node {
-    core: synod_paxos::Node,
-    outputs: Vec<Output>,
+    core: synod_paxos::PaxosNode,
+    outputs: Vec<PaxosOutput>,
     /// Who waits for the value.
     askers: Vec<NodeId>,
     /// Who is to be told it.
@@ -41,7 +41,7 @@ pub(crate) struct Propose(u64);
 pub(crate) struct Chosen(u64);
 
 impl Guest for Node {
-    type Message = Message;
+    type Message = PaxosMessage;
     type Ask = Propose;
     type Tell = Chosen;
     type Clients = Proposers;
@@ -53,17 +53,17 @@ impl Guest for Node {
         disk: &ModelDisk,
     ) -> Result<Self, OpenRefused> {
         let remembered = match disk.content(FileName::Format) {
-            Some(bytes) => decode_all::<Acceptor>(&bytes)
+            Some(bytes) => decode_all::<AcceptorState>(&bytes)
                 .map_err(|error| OpenRefused { reason: error.to_string(), is_forgetful: false })?,
-            None => Acceptor::default(),
+            None => AcceptorState::default(),
         };
-        let options = Options {
+        let options = PaxosOptions {
             id: setup.member,
             members: (1..=u64::from(setup.members)).map(MemberId::new).collect(),
-            retry: Duration::from_micros(setup.script.tuning.election_timeout_us),
+            retry_timeout: Duration::from_micros(setup.script.tuning.election_timeout_us),
         };
         let seed = setup.keyed.number(About::Open, setup.member.get(), setup.openings);
-        let core = synod_paxos::Node::open(options, seed, remembered);
+        let core = synod_paxos::PaxosNode::open(options, seed, remembered);
         let has_leftover = disk.files().contains(&FileName::FormatDraft);
         Ok(Self {
             core,
@@ -82,11 +82,11 @@ impl Guest for Node {
             }
             Take::Ask { client, ask: Propose(serial) } => {
                 self.askers.push(client);
-                Input::Propose { value: Bytes::from(&serial.to_le_bytes()) }
+                PaxosInput::Propose { value: Bytes::from(&serial.to_le_bytes()) }
             }
-            Take::DiskDone { ticket, .. } => Input::Durable { ticket },
-            Take::Receive { from, message } => Input::Receive { from, message: *message },
-            Take::Timeout => Input::Timeout,
+            Take::DiskDone { ticket, .. } => PaxosInput::Durable { ticket },
+            Take::Receive { from, message } => PaxosInput::Receive { from, message: *message },
+            Take::Timeout => PaxosInput::Timeout,
             Take::DiskFailed { reason } => {
                 self.failure = Some(reason);
                 return;
@@ -102,11 +102,11 @@ impl Guest for Node {
         }
         for output in self.outputs.drain(..) {
             effects.push(match output {
-                Output::Chosen { value } => {
+                PaxosOutput::Chosen { value } => {
                     self.tells.append(&mut self.askers);
                     Effect::Decided { value: serial(&value) }
                 }
-                Output::Persist { ticket, acceptor } => {
+                PaxosOutput::Persist { ticket, acceptor } => {
                     let mut ops = Vec::new();
                     if std::mem::take(&mut self.has_leftover) {
                         ops.push(DiskOp::Remove { file: FileName::FormatDraft });
@@ -115,7 +115,7 @@ impl Guest for Node {
                     ops.append(&mut keep(&acceptor));
                     Effect::Disk(DiskJob { lane: DiskLane::Log, ticket, ops })
                 }
-                Output::Send { to, message, after } => {
+                PaxosOutput::Send { to, message, after } => {
                     Effect::Send { to, message: Box::new(message), after }
                 }
             });
@@ -149,7 +149,7 @@ impl Guest for Node {
         None
     }
 
-    fn on_released(_: &mut Scene<'_>, _: MemberId, _: &Message) {}
+    fn on_released(_: &mut Scene<'_>, _: MemberId, _: &PaxosMessage) {}
 
     fn is_repeatable(_: &Packet<Self>) -> bool {
         true
@@ -161,15 +161,15 @@ impl Guest for Node {
             Packet::Ask(Propose(serial)) => 1 << 56 ^ serial,
             Packet::Tell(Chosen(serial)) => 2 << 56 ^ serial,
             Packet::Message(message) => match &**message {
-                Message::Accept(ballot, value) => 3 << 56 ^ of(ballot) ^ serial(value) << 20,
-                Message::Accepted(ballot) => 4 << 56 ^ of(ballot),
-                Message::Chosen(value) => 5 << 56 ^ serial(value),
-                Message::Prepare(ballot) => 6 << 56 ^ of(ballot),
-                Message::Promise(ballot, None) => 7 << 56 ^ of(ballot),
-                Message::Promise(ballot, Some((accepted, value))) => {
+                PaxosMessage::Accept(ballot, value) => 3 << 56 ^ of(ballot) ^ serial(value) << 20,
+                PaxosMessage::Accepted(ballot) => 4 << 56 ^ of(ballot),
+                PaxosMessage::Chosen(value) => 5 << 56 ^ serial(value),
+                PaxosMessage::Prepare(ballot) => 6 << 56 ^ of(ballot),
+                PaxosMessage::Promise(ballot, None) => 7 << 56 ^ of(ballot),
+                PaxosMessage::Promise(ballot, Some((accepted, value))) => {
                     8 << 56 ^ of(ballot) ^ of(accepted) << 20 ^ serial(value) << 40
                 }
-                Message::Refuse(ballot) => 9 << 56 ^ of(ballot),
+                PaxosMessage::Refuse(ballot) => 9 << 56 ^ of(ballot),
             },
         }
     }
@@ -179,22 +179,24 @@ impl Guest for Node {
             Packet::Ask(Propose(serial)) => format!("propose #{serial}"),
             Packet::Tell(Chosen(serial)) => format!("chosen #{serial}"),
             Packet::Message(message) => match &**message {
-                Message::Accept(ballot, value) => format!("accept b{ballot} #{}?", serial(value)),
-                Message::Accepted(ballot) => format!("accepted b{ballot}"),
-                Message::Chosen(value) => format!("chosen #{}", serial(value)),
-                Message::Prepare(ballot) => format!("prepare b{ballot}?"),
-                Message::Promise(ballot, None) => format!("promise b{ballot}"),
-                Message::Promise(ballot, Some((accepted, value))) => {
+                PaxosMessage::Accept(ballot, value) => {
+                    format!("accept b{ballot} #{}?", serial(value))
+                }
+                PaxosMessage::Accepted(ballot) => format!("accepted b{ballot}"),
+                PaxosMessage::Chosen(value) => format!("chosen #{}", serial(value)),
+                PaxosMessage::Prepare(ballot) => format!("prepare b{ballot}?"),
+                PaxosMessage::Promise(ballot, None) => format!("promise b{ballot}"),
+                PaxosMessage::Promise(ballot, Some((accepted, value))) => {
                     format!("promise b{ballot}, had #{} in b{accepted}", serial(value))
                 }
-                Message::Refuse(ballot) => format!("refuse, promised b{ballot}"),
+                PaxosMessage::Refuse(ballot) => format!("refuse, promised b{ballot}"),
             },
         }
     }
 }
 
 /// The acceptor's memory goes into a file that is replaced whole.
-fn keep(acceptor: &Acceptor) -> Vec<DiskOp> {
+fn keep(acceptor: &AcceptorState) -> Vec<DiskOp> {
     let (from, to) = (FileName::FormatDraft, FileName::Format);
     vec![
         DiskOp::Create { file: from, len: 0 },

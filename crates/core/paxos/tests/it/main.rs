@@ -5,48 +5,50 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use synod_base::{Bytes, MemberId, Ticket, Time, Xoshiro256, decode_all, encode_to_vec};
-use synod_paxos::{Acceptor, Input, Message, Node, Options, Output};
+use synod_paxos::{AcceptorState, PaxosInput, PaxosMessage, PaxosNode, PaxosOptions, PaxosOutput};
 
-struct Group {
-    random: Xoshiro256,
+struct PaxosGroup {
+    rng: Xoshiro256,
     now: Time,
-    nodes: Vec<Node>,
+    nodes: Vec<PaxosNode>,
     /// What each disk holds, and what it is asked to hold.
-    disks: Vec<(Acceptor, BTreeMap<Ticket, Acceptor>)>,
+    disks: Vec<(AcceptorState, BTreeMap<Ticket, AcceptorState>)>,
     /// Messages under way: from, to, content, and what must be durable at the sender.
-    messages: Vec<(usize, usize, Message, Option<Ticket>)>,
+    messages: Vec<(usize, usize, PaxosMessage, Option<Ticket>)>,
     chosen: Vec<Bytes>,
 }
 
-impl Group {
+impl PaxosGroup {
     fn new(seed: u64, members: usize) -> Self {
-        let mut random = Xoshiro256::new(seed);
+        let mut rng = Xoshiro256::new(seed);
         let nodes = (0..members)
-            .map(|at| Node::open(options(at, members), random.next_u64(), Acceptor::default()))
+            .map(|node| {
+                PaxosNode::open(options(node, members), rng.next_u64(), AcceptorState::default())
+            })
             .collect();
         let disks = vec![Default::default(); members];
-        Self { random, now: Time::ZERO, nodes, disks, messages: vec![], chosen: vec![] }
+        Self { rng, now: Time::ZERO, nodes, disks, messages: vec![], chosen: vec![] }
     }
 
-    fn step(&mut self, at: usize, input: Input) {
-        for output in self.nodes[at].step(self.now, input) {
+    fn step(&mut self, node: usize, input: PaxosInput) {
+        for output in self.nodes[node].step(self.now, input) {
             match output {
-                Output::Chosen { value } => self.chosen.push(value),
-                Output::Persist { ticket, acceptor } => {
-                    self.disks[at].1.insert(ticket, acceptor);
+                PaxosOutput::Chosen { value } => self.chosen.push(value),
+                PaxosOutput::Persist { ticket, acceptor } => {
+                    self.disks[node].1.insert(ticket, acceptor);
                 }
-                Output::Send { to, message, after } => {
-                    self.messages.push((at, index(to), message, after));
+                PaxosOutput::Send { to, message, after } => {
+                    self.messages.push((node, index(to), message, after));
                 }
             }
         }
     }
 
-    fn sync(&mut self, at: usize) {
-        if let Some((_, acceptor)) = self.disks[at].1.pop_last() {
-            self.disks[at].1.clear();
+    fn sync(&mut self, node: usize) {
+        if let Some((_, acceptor)) = self.disks[node].1.pop_last() {
+            self.disks[node].1.clear();
             // As it would be written: through its canonical bytes.
-            self.disks[at].0 = decode_all(&encode_to_vec(&acceptor)).expect("canonical");
+            self.disks[node].0 = decode_all(&encode_to_vec(&acceptor)).expect("canonical");
         }
     }
 
@@ -54,42 +56,42 @@ impl Group {
         if self.messages.is_empty() {
             return;
         }
-        let place = self.below(self.messages.len());
-        let (from, to, message, after) = self.messages[place].clone();
+        let slot = self.below(self.messages.len());
+        let (from, to, message, after) = self.messages[slot].clone();
         if after.is_some_and(|after| self.disks[from].1.contains_key(&after)) {
             return self.sync(from);
         }
-        if !self.random.chance(100_000) {
-            self.messages.swap_remove(place);
+        if !self.rng.chance(100_000) {
+            self.messages.swap_remove(slot);
         }
-        if !self.random.chance(chance_of_loss) {
-            self.step(to, Input::Receive { from: id(from), message });
+        if !self.rng.chance(chance_of_loss) {
+            self.step(to, PaxosInput::Receive { from: id(from), message });
         }
     }
 
-    fn crash(&mut self, at: usize) {
+    fn crash(&mut self, node: usize) {
         let members = self.nodes.len();
-        self.disks[at].1.clear();
-        let held = |message: &(usize, usize, Message, Option<Ticket>)| {
-            message.0 == at && message.3.is_some()
+        self.disks[node].1.clear();
+        let is_held = |message: &(usize, usize, PaxosMessage, Option<Ticket>)| {
+            message.0 == node && message.3.is_some()
         };
-        self.messages.retain(|message| !held(message));
-        let remembered = self.disks[at].0.clone();
-        self.nodes[at] = Node::open(options(at, members), self.random.next_u64(), remembered);
+        self.messages.retain(|message| !is_held(message));
+        let restored = self.disks[node].0.clone();
+        self.nodes[node] = PaxosNode::open(options(node, members), self.rng.next_u64(), restored);
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.random.below(bound as u64)).expect("small")
+        usize::try_from(self.rng.below(bound as u64)).expect("small")
     }
 }
 
-fn options(at: usize, members: usize) -> Options {
+fn options(node: usize, members: usize) -> PaxosOptions {
     let retry = Duration::from_millis(20);
-    Options { id: id(at), members: (0..members).map(id).collect(), retry }
+    PaxosOptions { id: id(node), members: (0..members).map(id).collect(), retry_timeout: retry }
 }
 
-fn id(at: usize) -> MemberId {
-    MemberId::new(at as u64 + 1)
+fn id(node: usize) -> MemberId {
+    MemberId::new(node as u64 + 1)
 }
 
 fn index(id: MemberId) -> usize {
@@ -97,22 +99,22 @@ fn index(id: MemberId) -> usize {
 }
 
 #[test]
-fn one_value_is_chosen_whatever_happens() {
+fn chooses_one_value_under_faults() {
     let mut decided = 0;
     for seed in 0..400 {
         let members = 1 + usize::try_from(seed % 5).expect("small");
-        let mut group = Group::new(seed, members);
+        let mut group = PaxosGroup::new(seed, members);
         for round in 0..600_u64 {
-            let at = group.below(members);
+            let node = group.below(members);
             group.now = group.now + Duration::from_millis(1);
-            match group.random.below(40) {
-                0 => group.crash(at),
+            match group.rng.below(40) {
+                0 => group.crash(node),
                 1 => {
-                    let value = Bytes::from(format!("{at} in {round}").as_str());
-                    group.step(at, Input::Propose { value });
+                    let value = Bytes::from(format!("{node} in {round}").as_str());
+                    group.step(node, PaxosInput::Propose { value });
                 }
-                2..=5 => group.sync(at),
-                6..=9 => group.step(at, Input::Timeout),
+                2..=5 => group.sync(node),
+                6..=9 => group.step(node, PaxosInput::Timeout),
                 _ => group.deliver(100_000),
             }
         }
@@ -123,20 +125,20 @@ fn one_value_is_chosen_whatever_happens() {
 }
 
 #[test]
-fn a_later_proposer_learns_the_value_chosen_before_it() {
-    let mut group = Group::new(7, 3);
-    group.step(0, Input::Propose { value: Bytes::from("first") });
+fn later_proposer_learns_chosen_value() {
+    let mut group = PaxosGroup::new(7, 3);
+    group.step(0, PaxosInput::Propose { value: Bytes::from("first") });
     while group.chosen.is_empty() {
         group.deliver(0);
     }
     group.messages.clear();
     group.chosen.clear();
     group.crash(2);
-    group.step(2, Input::Propose { value: Bytes::from("second") });
+    group.step(2, PaxosInput::Propose { value: Bytes::from("second") });
     while group.chosen.is_empty() {
         group.deliver(0);
         group.now = group.now + Duration::from_millis(1);
-        group.step(2, Input::Timeout);
+        group.step(2, PaxosInput::Timeout);
     }
     assert_eq!(group.chosen[0], Bytes::from("first"));
 }
