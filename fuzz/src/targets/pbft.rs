@@ -2,9 +2,10 @@
 
 use synod_base::{MemberId, Time, encode_to_vec};
 use synod_pbft::{
-    Batch, Certificate, Claim, Decision, Epoch, Evidence, Handover, Hash, Ledger, Member, Message,
-    NewView, Offer, Operation, Phase, PublicKey, Record, Reply, Request, Roster, Sequence,
-    Signature, SignedVote, Signer, Snapshot, Status, Verifier, View, ViewChange, Vote,
+    CommittedBatch, Epoch, Evidence, Handover, Hash, JournalRecord, Ledger, NewView, PbftMessage,
+    PbftOperation, PbftSnapshot, PbftStatus, PbftVote, PublicKey, QuorumCertificate, RequestBatch,
+    Roster, RosterMember, Sequence, Signature, SignatureClaim, SignedReply, SignedRequest,
+    SignedVote, Signer, SnapshotOffer, Verifier, View, ViewChange, VotePhase,
 };
 
 use super::codec;
@@ -14,10 +15,10 @@ pub(crate) const TARGET: Target = Target {
     name: "pbft",
     samples,
     read: |bytes| {
-        codec::read::<Message>(bytes);
-        codec::read::<Record>(bytes);
+        codec::read::<PbftMessage>(bytes);
+        codec::read::<JournalRecord>(bytes);
         codec::read::<Ledger>(bytes);
-        codec::read::<Reply>(bytes);
+        codec::read::<SignedReply>(bytes);
     },
     heap_per_byte: 32,
     heap_base: 4 << 10,
@@ -28,7 +29,7 @@ pub(crate) const TARGET: Target = Target {
 struct Nobody;
 
 impl Verifier for Nobody {
-    fn verify(&self, _: &Claim) -> bool {
+    fn verify(&self, _: &SignatureClaim) -> bool {
         false
     }
 }
@@ -45,13 +46,16 @@ impl Signer for Nobody {
 
 fn samples() -> Vec<Vec<u8>> {
     let (epoch, sequence, digest) = (Epoch::new(1), Sequence::new(3), Hash([4; 32]));
-    let vote = Vote { phase: Phase::Commit, epoch, view: View::new(2), sequence, digest };
-    let signed = SignedVote { vote, by: MemberId::new(1), signature: Nobody.sign(&digest) };
-    let certificate = Certificate { vote, signatures: vec![(signed.by, signed.signature)] };
-    let operations =
-        [Operation::Commands(vec!["put".into()]), Operation::Endorse { epoch, roster: roster() }];
-    let requests = operations.map(|it| Request::sign(&Nobody, digest, 5, Time::ZERO, it));
-    let batch = Batch::new(Time::ZERO, requests.to_vec());
+    let vote = PbftVote { phase: VotePhase::Commit, epoch, view: View::new(2), sequence, digest };
+    let signed = SignedVote { vote, voter: MemberId::new(1), signature: Nobody.sign(&digest) };
+    let certificate =
+        QuorumCertificate { vote, signatures: vec![(signed.voter, signed.signature)] };
+    let operations = [
+        PbftOperation::Commands(vec!["put".into()]),
+        PbftOperation::Endorse { epoch, roster: roster() },
+    ];
+    let requests = operations.map(|it| SignedRequest::sign(&Nobody, digest, 5, Time::ZERO, it));
+    let batch = RequestBatch::new(Time::ZERO, requests.to_vec());
     let change = ViewChange {
         signed,
         stable: Some(certificate.clone()),
@@ -59,34 +63,35 @@ fn samples() -> Vec<Vec<u8>> {
     };
     let new_view = NewView { signed, changes: vec![change], proposals: vec![signed] };
     let handover = Handover { certificate: certificate.clone(), ledger: digest, roster: roster() };
-    let snapshot = Snapshot { sequence, digest, size: 6, len: 7, file: "file".into() };
+    let snapshot = PbftSnapshot { sequence, digest, size: 6, len: 7, file: "file".into() };
     let messages = [
-        Message::Chunk { sequence, offset: 8, bytes: Some("chunk".into()) },
-        Message::Decisions(vec![Decision {
+        PbftMessage::Chunk { sequence, offset: 8, bytes: Some("chunk".into()) },
+        PbftMessage::Decisions(vec![CommittedBatch {
             certificate: certificate.clone(),
             batch: batch.clone(),
         }]),
-        Message::Evidence(Evidence { first: signed, second: signed }),
-        Message::Handover(handover.clone()),
-        Message::NewView(new_view.clone()),
-        Message::Offer(Offer { snapshot, signed }),
-        Message::PrePrepare { signed, batch: batch.clone() },
-        Message::Status(Status::default()),
+        PbftMessage::Evidence(Evidence { first: signed, second: signed }),
+        PbftMessage::Handover(handover.clone()),
+        PbftMessage::NewView(new_view.clone()),
+        PbftMessage::Offer(SnapshotOffer { snapshot, signed }),
+        PbftMessage::PrePrepare { signed, batch: batch.clone() },
+        PbftMessage::Status(PbftStatus::default()),
     ];
     let records = [
-        Record::Accepted { proposal: signed, batch: Some(batch) },
-        Record::Decided { certificate, batch: None },
-        Record::Handover(handover),
-        Record::NewView(new_view),
+        JournalRecord::Accepted { proposal: signed, batch: Some(batch) },
+        JournalRecord::Decided { certificate, batch: None },
+        JournalRecord::Handover(handover),
+        JournalRecord::NewView(new_view),
     ];
-    let reply = Reply { request: digest, result: "done".into(), path: vec![digest], root: signed };
+    let reply =
+        SignedReply { request: digest, result: "done".into(), path: vec![digest], root: signed };
     let others = [encode_to_vec(&Ledger::new(roster())), encode_to_vec(&reply)];
     let messages = messages.iter().map(encode_to_vec);
     messages.chain(records.iter().map(encode_to_vec)).chain(others).collect()
 }
 
 fn roster() -> Roster {
-    let member = |number: u8| Member {
+    let member = |number: u8| RosterMember {
         id: MemberId::new(number.into()),
         name: format!("n{number}"),
         key: PublicKey([number; 32]),

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use synod_cli_session::{Session, block_on};
 use synod_crypto::Ed25519;
 use synod_operation::{Failure, FailureKind};
-use synod_pbft::{Epoch, Evidence, Member};
+use synod_pbft::{Epoch, Evidence, RosterMember};
 use synod_pbft_client::Survey;
 use synod_pbft_client::evidence::{self, phase_name};
 use synod_term::{Exit, Output, Table};
@@ -135,7 +135,7 @@ pub(crate) fn table(survey: &Survey) -> Table<6> {
 }
 
 pub(crate) fn listing(survey: &Survey) -> Value {
-    let one = |(member, Evidence { first, second }): (&Member, &Evidence)| {
+    let one = |(member, Evidence { first, second }): (&RosterMember, &Evidence)| {
         json!({
             "member": member.name,
             "key": member.key.to_string(),
@@ -150,10 +150,10 @@ pub(crate) fn listing(survey: &Survey) -> Value {
 }
 
 /// Oldest first.
-fn convictions(survey: &Survey) -> Vec<(&Member, &Evidence)> {
+fn convictions(survey: &Survey) -> Vec<(&RosterMember, &Evidence)> {
     let all = survey.evidence.iter();
     let mut all: Vec<_> =
         all.filter_map(|it| Some((it.culprit(&Ed25519, &survey.epochs)?, it))).collect();
-    all.sort_by_key(|(_, it)| (it.first.vote.epoch, it.first.vote.sequence, it.first.by));
+    all.sort_by_key(|(_, it)| (it.first.vote.epoch, it.first.vote.sequence, it.first.voter));
     all
 }

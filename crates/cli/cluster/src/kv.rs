@@ -175,7 +175,7 @@ fn read_value(given: Option<&OsStr>, terminal: &Terminal) -> Result<Bytes> {
     if io::stdin().is_terminal() {
         terminal.say("type the value, and end it with Ctrl-D");
     }
-    let (mut value, max) = (Vec::new(), synod_pbft::Options::default().batch_bytes_max);
+    let (mut value, max) = (Vec::new(), synod_pbft::PbftOptions::default().batch_bytes_max);
     io::stdin().take(max as u64 + 1).read_to_end(&mut value).context("cannot read stdin")?;
     if value.len() > max {
         let message =

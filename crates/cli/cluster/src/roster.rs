@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use synod_cli_session::{Session, block_on};
 use synod_operation::{Failure, FailureKind};
-use synod_pbft::Epochs;
+use synod_pbft::EpochChain;
 use synod_sys::file::{Durability, replace};
 use synod_term::{Exit, Output};
 
@@ -92,12 +92,12 @@ async fn export(session: &Session, args: &RosterArgs, file: Option<&Path>) -> Re
 }
 
 /// A slip of the hand must not cost a secret key, or the roster of another cluster.
-fn check_replaceable(file: &Path, epochs: &Epochs) -> Result<()> {
+fn check_replaceable(file: &Path, epochs: &EpochChain) -> Result<()> {
     let found = match fs::metadata(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         found => found.with_context(|| format!("cannot write {}", file.display()))?,
     };
-    let is_ours = |old: Epochs| old.first().cluster == epochs.first().cluster;
+    let is_ours = |old: EpochChain| old.first().cluster == epochs.first().cluster;
     if found.is_file()
         && (found.len() == 0 || synod_pbft_client::read_roster(file).is_ok_and(is_ours))
     {

@@ -10,7 +10,7 @@ use clap::Args;
 use synod_client::roster::{read_roster, survey};
 use synod_crypto::ed25519::{KeyFileError, SigningKey};
 use synod_operation::{Failure, FailureKind};
-use synod_pbft::{Epochs, Refusal};
+use synod_pbft::{EpochChain, PbftRequestError};
 use synod_pbft_client::{OTHER_FOUNDERS, Options, Quorum, Survey};
 use synod_store::Error as StoreError;
 
@@ -41,7 +41,7 @@ impl RosterFileArgs {
         self.roster.as_deref().ok_or_else(|| Failure::new(FailureKind::Usage, message))
     }
 
-    pub(crate) fn read(&self) -> Result<Epochs, Failure> {
+    pub(crate) fn read(&self) -> Result<EpochChain, Failure> {
         read_roster(self.path()?)
     }
 
@@ -59,7 +59,7 @@ impl SigningArgs {
         SigningKey::read(path).map_err(key_failure)
     }
 
-    pub(crate) async fn connect(&self, epochs: Epochs) -> Result<Quorum, Failure> {
+    pub(crate) async fn connect(&self, epochs: EpochChain) -> Result<Quorum, Failure> {
         let mut options = Options::new(epochs, self.key()?);
         options.patience = self.wait;
         Quorum::connect(options).await.map_err(|error| store_failure(&error))
@@ -80,7 +80,7 @@ pub(crate) fn read_proof(path: &Path) -> Result<String, Failure> {
 
 /// Refuses a survey in which every answer may be a liar's.
 pub(crate) fn witnessed(survey: Survey) -> Result<Survey, Failure> {
-    let (answers, needed) = (survey.answers(), survey.epochs.current().roster.witnesses());
+    let (answers, needed) = (survey.answers(), survey.epochs.current().roster.weak_quorum());
     if answers >= needed {
         return Ok(survey);
     }
@@ -151,7 +151,7 @@ pub(crate) fn described(error: &StoreError) -> String {
 }
 
 fn is_clock(reason: &str) -> bool {
-    reason == Refusal::Clock.to_string()
+    reason == PbftRequestError::ClockSkew.to_string()
 }
 
 #[cfg(test)]
@@ -167,7 +167,11 @@ mod tests {
                 FailureKind::Unreachable,
                 "the store gave no",
             ),
-            (unreachable(Refusal::Clock.to_string()), FailureKind::Failed, "the request's time"),
+            (
+                unreachable(PbftRequestError::ClockSkew.to_string()),
+                FailureKind::Failed,
+                "the request's time",
+            ),
             (
                 StoreError::Denied { reason: OTHER_FOUNDERS.into() },
                 FailureKind::Usage,

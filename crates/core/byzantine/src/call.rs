@@ -9,7 +9,7 @@ use synod_keyspace::{
     AttachedKey, Command, CommandOutcome, Error, Event, KeyRange, KeyspaceStats, RangeRequest,
     RangeResponse, RequestOrigin,
 };
-use synod_pbft::Refusal;
+use synod_pbft::PbftRequestError;
 use thiserror::Error as ThisError;
 
 /// One of [`Operation::Commands`](synod_pbft::Operation::Commands), in its canonical bytes.
@@ -44,7 +44,7 @@ pub enum PbftResponse {
         count: u32,
         needed: u32,
     },
-    Rejected(Refusal),
+    Rejected(PbftRequestError),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use synod_keyspace::{
     RequestOrigin,
 };
 use synod_machine::Machine;
-use synod_pbft::{Access, Execution, Message, Operation, Verdict};
+use synod_pbft::{AccessLevel, BatchExecution, PbftMessage, PbftOperation, RequestVerdict};
 
 use crate::budget::{ReadBudgets, ReadUsage, estimated_size};
 use crate::call::{CallResult, LeaseTime, PbftCall, PbftCallError, PbftResponse};
@@ -54,7 +54,7 @@ pub(crate) struct BatchOutcome {
 
 /// One batch on its way through the state machine.
 struct BatchContext<'a> {
-    machine: &'a mut Machine<Message>,
+    machine: &'a mut Machine<PbftMessage>,
     deadlines: &'a mut LeaseDeadlines,
     now: Time,
     /// The agreed time.
@@ -75,8 +75,8 @@ impl BatchExecutor {
     pub(crate) fn execute(
         &mut self,
         now: Time,
-        machine: &mut Machine<Message>,
-        execution: &Execution,
+        machine: &mut Machine<PbftMessage>,
+        execution: &BatchExecution,
     ) -> BatchOutcome {
         self.bytes_since_snapshot += execution.size as u64 + BATCH_OVERHEAD_BYTES;
         let mut context =
@@ -86,7 +86,7 @@ impl BatchExecutor {
         }
         context.expire_leases();
         let mut budgets = ReadBudgets::default();
-        let respond = |(request, verdict): &(synod_pbft::Request, Verdict)| {
+        let respond = |(request, verdict): &(synod_pbft::SignedRequest, RequestVerdict)| {
             context.respond(budgets.usage_mut(request.client()), request.operation(), *verdict)
         };
         let responses = execution.requests.iter().map(respond).collect();
@@ -110,7 +110,7 @@ impl BatchExecutor {
 }
 
 /// A large state is not written again for every little that is written to it.
-fn snapshot_after_bytes(machine: &Machine<Message>) -> u64 {
+fn snapshot_after_bytes(machine: &Machine<PbftMessage>) -> u64 {
     let keyspaces = machine.keyspaces();
     let stats = keyspaces.names().filter_map(|(keyspace, _)| keyspaces.stats(keyspace).ok());
     let bytes: u64 = stats.map(|stats| stats.live_bytes + stats.history_bytes).sum();
@@ -138,16 +138,20 @@ impl BatchContext<'_> {
     fn respond(
         &mut self,
         usage: &mut ReadUsage,
-        operation: &Operation,
-        verdict: Verdict,
+        operation: &PbftOperation,
+        verdict: RequestVerdict,
     ) -> PbftResponse {
         match (verdict, operation) {
-            (Verdict::Admitted(access), Operation::Commands(calls)) => {
+            (RequestVerdict::Admitted(access), PbftOperation::Commands(calls)) => {
                 PbftResponse::Results(self.execute_calls(usage, access, calls))
             }
-            (Verdict::Admitted(_), Operation::Endorse { .. }) => PbftResponse::Results(Vec::new()),
-            (Verdict::Endorsed { count, needed }, _) => PbftResponse::Endorsed { count, needed },
-            (Verdict::Refused(reason), _) => PbftResponse::Rejected(reason),
+            (RequestVerdict::Admitted(_), PbftOperation::Endorse { .. }) => {
+                PbftResponse::Results(Vec::new())
+            }
+            (RequestVerdict::Endorsed { count, needed }, _) => {
+                PbftResponse::Endorsed { count, needed }
+            }
+            (RequestVerdict::Rejected(reason), _) => PbftResponse::Rejected(reason),
         }
     }
 
@@ -156,7 +160,7 @@ impl BatchContext<'_> {
     fn execute_calls(
         &mut self,
         usage: &mut ReadUsage,
-        access: Access,
+        access: AccessLevel,
         calls: &[Bytes],
     ) -> Vec<CallResult> {
         let mut bytes = 0;
@@ -184,7 +188,7 @@ impl BatchContext<'_> {
     fn execute_call(
         &mut self,
         usage: &mut ReadUsage,
-        access: Access,
+        access: AccessLevel,
         call: PbftCall,
     ) -> Result<CallResult, PbftCallError> {
         if let PbftCall::Apply { command: Command::CreateKeyspace { name, .. }, .. } = &call
@@ -192,7 +196,7 @@ impl BatchContext<'_> {
         {
             return Ok(CallResult::Applied(CommandOutcome::Keyspace { id, created: false }));
         }
-        if call.is_write() && access != Access::Write {
+        if call.is_write() && access != AccessLevel::Write {
             return Err(PbftCallError::ReadOnly);
         }
         let keyspaces = self.machine.keyspaces();

@@ -6,7 +6,7 @@ use synod_base::{Bytes, MemberId, Ticket, Time};
 use synod_machine::{
     DiskJobFailure, DiskLane, MachineQuery, ReadConsistency, RequestToken, WatchId,
 };
-use synod_pbft::{Message, Request};
+use synod_pbft::{PbftMessage, SignedRequest};
 
 use crate::call::PbftCall;
 
@@ -39,7 +39,7 @@ pub enum PbftReplicaInput {
     /// A client's signed request. Answered with [`Signed`](crate::PbftReplicaOutput::Signed).
     Order {
         token: RequestToken,
-        request: Request,
+        request: SignedRequest,
     },
     /// A read from one of this member's fronts.
     Query {
@@ -50,7 +50,7 @@ pub enum PbftReplicaInput {
     /// A message from a member that the transport has made sure of.
     Receive {
         from: MemberId,
-        message: Message,
+        message: PbftMessage,
     },
     /// A job of [`DiskLane::Snapshot`] failed.
     SnapshotFailed {

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use synod_base::{Encode, LogIndex, LogPosition, Term, Ticket, decode_all};
 use synod_machine::Machine;
-use synod_pbft::{Message, Record};
+use synod_pbft::{JournalRecord, PbftMessage};
 use synod_wal::{Entry, FileName};
 
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl JournalLog {
     pub(crate) fn read(
         base: LogIndex,
         entries: &[Entry],
-    ) -> Result<(Self, Vec<(Ticket, Record)>), JournalReadError> {
+    ) -> Result<(Self, Vec<(Ticket, JournalRecord)>), JournalReadError> {
         let mut needed = Ticket::ZERO.next();
         let mut records = Vec::with_capacity(entries.len());
         for Entry { position: LogPosition { index, .. }, payload } in entries {
@@ -67,9 +67,9 @@ impl JournalLog {
 
     pub(crate) fn append(
         &mut self,
-        machine: &mut Machine<Message>,
+        machine: &mut Machine<PbftMessage>,
         ticket: Ticket,
-        record: &Record,
+        record: &JournalRecord,
     ) {
         let mut payload = Vec::new();
         self.first_needed.encode(&mut payload);

@@ -14,7 +14,7 @@ use synod_keyspace::ApplyEffects;
 use synod_machine::{
     Error, LeaseStatus, Machine, MachineQuery, MachineResponse as Replied, RequestToken,
 };
-use synod_pbft::{Hash, Message, Operation, Pbft, Refusal, Request};
+use synod_pbft::{Hash, Pbft, PbftMessage, PbftOperation, PbftRequestError, SignedRequest};
 
 use crate::call::{CallResult, LeaseTime, PbftCall, PbftCallError, PbftResponse};
 use crate::options::PbftReplicaOptions;
@@ -51,7 +51,7 @@ enum LocalOperation {
 
 #[derive(Debug)]
 struct SentRequest {
-    request: Request,
+    request: SignedRequest,
     waiters: Vec<LocalWaiter>,
     since: Time,
     /// The protocol has taken it, and has sent it to the others.
@@ -123,7 +123,7 @@ impl LocalClient {
         options: &PbftReplicaOptions,
         now: Time,
         pbft: &Pbft,
-    ) -> Option<Request> {
+    ) -> Option<SignedRequest> {
         if self.in_flight.is_some() || (self.queue.is_empty() && !self.needs_time_advance) {
             return None;
         }
@@ -140,13 +140,13 @@ impl LocalClient {
             waiters.extend(self.queue.pop_front());
         }
         // After the clock was set back by much, the old session's timestamps would never be reached.
-        if self.timestamp > pbft.wall() + options.pbft.clock_skew_max {
+        if self.timestamp > pbft.wall_time() + options.pbft.clock_skew_max {
             (self.session, self.timestamp) = (self.session.wrapping_add(1), Time::ZERO);
         }
-        self.timestamp = pbft.wall().max(self.timestamp + Duration::from_nanos(1));
-        let (cluster, operation) = (pbft.epochs().first().cluster, Operation::Commands(calls));
+        self.timestamp = pbft.wall_time().max(self.timestamp + Duration::from_nanos(1));
+        let (cluster, operation) = (pbft.epochs().first().cluster, PbftOperation::Commands(calls));
         let request =
-            Request::sign(pbft.signer(), cluster, self.session, self.timestamp, operation);
+            SignedRequest::sign(pbft.signer(), cluster, self.session, self.timestamp, operation);
         self.needs_time_advance = false;
         self.in_flight =
             Some(SentRequest { request: request.clone(), waiters, since: now, is_accepted: false });
@@ -162,7 +162,7 @@ impl LocalClient {
     pub(crate) fn on_executed(
         &mut self,
         (now, agreed): (Time, Time),
-        machine: &mut Machine<Message>,
+        machine: &mut Machine<PbftMessage>,
         request: Hash,
         response: PbftResponse,
     ) {
@@ -188,16 +188,16 @@ impl LocalClient {
     /// This member has not taken a request, and so has not passed it on.
     pub(crate) fn on_rejected(
         &mut self,
-        machine: &mut Machine<Message>,
-        request: &Request,
-        reason: Refusal,
+        machine: &mut Machine<PbftMessage>,
+        request: &SignedRequest,
+        reason: PbftRequestError,
     ) {
         // Later refusals are of copies that somebody has sent, and say nothing of the outcome.
         let is_own = |sent: &mut SentRequest| !sent.is_accepted && sent.request == *request;
         let sent = self.in_flight.take_if(is_own);
         for waiter in sent.into_iter().flat_map(|sent| sent.waiters) {
             let error = match reason {
-                Refusal::Stranger => Error::Denied { reason: KEY_REMOVED.into() },
+                PbftRequestError::UnknownKey => Error::Denied { reason: KEY_REMOVED.into() },
                 _ => Error::Busy,
             };
             machine.reply(waiter.token, Err(error));
@@ -208,7 +208,7 @@ impl LocalClient {
     pub(crate) fn expire(
         &mut self,
         now: Time,
-        machine: &mut Machine<Message>,
+        machine: &mut Machine<PbftMessage>,
         timeout: Duration,
         unsent: &Error,
     ) {

@@ -10,7 +10,7 @@ use synod_machine::{
     BootstrapConfig, DirectoryImage, Machine, MachineLoader, RecoveredMachine, RecoveryReport,
     StoreDirectory, StoreIdentity,
 };
-use synod_pbft::{Epochs, Message, Pbft, Restored, Signer};
+use synod_pbft::{EpochChain, Pbft, PbftMessage, PbftStartState, Signer};
 use synod_wal::{FileName, OnDamage, RecoverError, Recovery};
 use thiserror::Error as ThisError;
 
@@ -23,7 +23,7 @@ use crate::snapshots::SnapshotAdapter;
 #[derive(Debug)]
 pub struct PbftCredentials {
     /// The first roster, and the handovers that the operator has given.
-    pub epochs: Epochs,
+    pub epochs: EpochChain,
     pub signer: Box<dyn Signer>,
 }
 
@@ -63,7 +63,7 @@ const REKEY_HINT: &str =
 
 /// The parts of a replica, as the directory has left them.
 pub(crate) struct RecoveredReplica {
-    pub(crate) machine: Machine<Message>,
+    pub(crate) machine: Machine<PbftMessage>,
     pub(crate) pbft: Pbft,
     pub(crate) journal: JournalLog,
     pub(crate) executor: BatchExecutor,
@@ -73,7 +73,7 @@ pub(crate) struct RecoveredReplica {
 
 /// The cluster's id in files and connections: the beginning of its first roster's digest.
 #[must_use]
-pub fn cluster_id(epochs: &Epochs) -> ClusterId {
+pub fn cluster_id(epochs: &EpochChain) -> ClusterId {
     let digest = epochs.first().cluster;
     ClusterId::new(u64::from_be_bytes(core::array::from_fn(|index| digest.0[index])))
 }
@@ -116,7 +116,7 @@ pub(crate) fn open(
     };
     let PbftCredentials { epochs, signer } = credentials;
     let restored =
-        Restored { id: identity.member, signer, epochs, snapshot, journal: records, wall };
+        PbftStartState { id: identity.member, signer, epochs, snapshot, journal: records, wall };
     let pbft = Pbft::open(now, options.pbft, restored);
     Ok(RecoveredReplica { machine, pbft, journal, executor, snapshots, report })
 }
@@ -125,7 +125,7 @@ impl PbftCredentials {
     /// A directory knows its member. The key may be one that only the journal's handovers list.
     fn identity(&self, stored: Option<StoreIdentity>) -> Result<StoreIdentity, PbftOpenError> {
         let cluster = cluster_id(&self.epochs);
-        let listed = self.epochs.current().roster.member_with(self.signer.public_key());
+        let listed = self.epochs.current().roster.member_by_key(self.signer.public_key());
         let listed: Option<MemberId> = listed.map(|member| member.id);
         match stored {
             None => Ok(StoreIdentity { cluster, member: listed.ok_or(PbftOpenError::UnknownKey)? }),

@@ -6,7 +6,7 @@ use core::time::Duration;
 #[derive(Clone, Copy, Debug)]
 pub struct PbftReplicaOptions {
     pub machine: synod_machine::MachineOptions,
-    pub pbft: synod_pbft::Options,
+    pub pbft: synod_pbft::PbftOptions,
     /// How long the member's own fronts wait for an answer.
     pub request_timeout: Duration,
     /// Bytes of the newest replies that are kept for clients which ask again.
@@ -20,7 +20,7 @@ impl Default for PbftReplicaOptions {
             synod_machine::MachineOptions { snapshot_after_bytes: 16 << 20, ..Default::default() };
         Self {
             machine,
-            pbft: synod_pbft::Options::default(),
+            pbft: synod_pbft::PbftOptions::default(),
             request_timeout: Duration::from_secs(7),
             replies_bytes_max: 32 << 20,
         }

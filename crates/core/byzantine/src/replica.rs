@@ -11,7 +11,9 @@ use synod_machine::{
     DirectoryImage, DiskLane, Error, Machine, MachineNotice, ReadConsistency, RecoveryReport,
     StoreIdentity,
 };
-use synod_pbft::{Event, Execution, Input as Told, Message, Output as Wanted, Pbft};
+use synod_pbft::{
+    BatchExecution, Pbft, PbftEvent, PbftInput as Told, PbftMessage, PbftOutput as Wanted,
+};
 
 use crate::executor::{BatchExecutor, BatchOutcome};
 use crate::input::PbftReplicaInput;
@@ -30,7 +32,7 @@ const EXECUTIONS_MAX: usize = 16;
 #[derive(Debug)]
 pub struct PbftReplica {
     options: PbftReplicaOptions,
-    machine: Machine<Message>,
+    machine: Machine<PbftMessage>,
     pbft: Pbft,
     journal: JournalLog,
     executor: BatchExecutor,
@@ -118,7 +120,8 @@ impl PbftReplica {
             self.run_protocol(now);
         }
         if mem::take(&mut self.is_sweep_due) {
-            let is_pending = |(client, session), digest| self.pbft.holds(client, session, digest);
+            let is_pending =
+                |(client, session), digest| self.pbft.is_pending(client, session, digest);
             self.replies.fail_dropped(is_pending, &mut self.outputs);
         }
         if self.machine.halted().is_none() {
@@ -177,11 +180,11 @@ impl PbftReplica {
                     self.machine.reply(token, Err(error));
                 }
             }
-            PbftReplicaInput::Clock { wall } => self.pbft.take(now, Told::Clock { wall }),
+            PbftReplicaInput::Clock { wall } => self.pbft.handle(now, Told::Clock { wall }),
             PbftReplicaInput::DiskDone { lane: DiskLane::Log, ticket } => {
                 self.machine.on_log_done(now, ticket);
                 if let Some(ticket) = self.journal.on_durable(ticket) {
-                    self.pbft.take(now, Told::Durable { ticket });
+                    self.pbft.handle(now, Told::Durable { ticket });
                 }
                 if self.journal.last_removable() > removable {
                     self.remove_old_files(now);
@@ -202,7 +205,7 @@ impl PbftReplica {
             }
             PbftReplicaInput::Order { token, request } => {
                 if self.replies.on_request(token, &request, &mut self.outputs) {
-                    self.pbft.take(now, Told::Request(request));
+                    self.pbft.handle(now, Told::Request(request));
                 }
             }
             PbftReplicaInput::Query {
@@ -214,7 +217,7 @@ impl PbftReplica {
             }
             PbftReplicaInput::Query { token, query, .. } => self.machine.serve(now, token, query),
             PbftReplicaInput::Receive { from, message } => {
-                self.pbft.take(now, Told::Receive { from, message });
+                self.pbft.handle(now, Told::Receive { from, message });
             }
             PbftReplicaInput::SnapshotFailed { ticket, failure } => {
                 self.machine.on_job_failed(now, ticket, failure, &|_| removable);
@@ -232,7 +235,7 @@ impl PbftReplica {
         if self.pbft.next_timeout() > now {
             return;
         }
-        self.pbft.take(now, Told::Timeout);
+        self.pbft.handle(now, Told::Timeout);
         self.local_client.expire(
             now,
             &mut self.machine,
@@ -240,7 +243,9 @@ impl PbftReplica {
             &Error::Busy,
         );
         self.is_sweep_due = true;
-        if let Some(deadline) = self.executor.next_expiry().filter(|at| *at <= self.pbft.wall()) {
+        if let Some(deadline) =
+            self.executor.next_expiry().filter(|at| *at <= self.pbft.wall_time())
+        {
             self.local_client.advance_time_to(now, deadline);
         }
     }
@@ -253,7 +258,7 @@ impl PbftReplica {
                 executions += 1;
             }
             if let Some(request) = self.local_client.next_request(&self.options, now, &self.pbft) {
-                self.pbft.take(now, Told::Submit(request));
+                self.pbft.handle(now, Told::Submit(request));
             }
             let outputs = self.pbft.flush(now);
             let is_done = outputs.is_empty();
@@ -285,13 +290,13 @@ impl PbftReplica {
             Some(ExecutionPause::Yield(_)) => {}
         }
         self.pause = None;
-        self.pbft.take(now, Told::Executed);
+        self.pbft.handle(now, Told::Executed);
         true
     }
 
     fn handle_output(&mut self, now: Time, output: Wanted) {
         match output {
-            Wanted::Event(Event::Diverged { sequence }) => self.halt(
+            Wanted::Event(PbftEvent::Diverged { sequence }) => self.halt(
                 now,
                 &format!(
                     "a quorum has signed another history up to batch {sequence} than this member has \
@@ -304,7 +309,7 @@ impl PbftReplica {
                 self.outputs.push(PbftReplicaOutput::Event(event));
             }
             Wanted::Execute(execution) => self.execute(now, execution),
-            Wanted::Forget { before } => self.journal.compact(before),
+            Wanted::Compact { before } => self.journal.compact(before),
             Wanted::InstallSnapshot(_) => {
                 let metadata = self.snapshots.install(now, &mut self.machine);
                 self.executor = BatchExecutor::new(metadata.deadlines);
@@ -312,15 +317,15 @@ impl PbftReplica {
                 self.remove_old_files(now);
             }
             // The machine was told the digest, and has kept the file already.
-            Wanted::KeepSnapshot(snapshot) => {
-                self.pbft.take(now, Told::SnapshotKept { sequence: snapshot.sequence, is_durable: true });
+            Wanted::PersistSnapshot(snapshot) => {
+                self.pbft.handle(now, Told::SnapshotPersisted { sequence: snapshot.sequence, is_durable: true });
             }
-            Wanted::Note { ticket, record } => self.journal.append(&mut self.machine, ticket, &record),
+            Wanted::Append { ticket, record } => self.journal.append(&mut self.machine, ticket, &record),
             Wanted::ReadSnapshot { to, sequence, offset, len } => match self.snapshots.position(sequence) {
                 Some(position) => self.machine.read_chunk(now, to, position, offset, len),
-                None => self.pbft.take(now, Told::SnapshotChunk { to, sequence, offset, bytes: None }),
+                None => self.pbft.handle(now, Told::SnapshotChunk { to, sequence, offset, bytes: None }),
             },
-            Wanted::Refused { request, refusal: reason } => {
+            Wanted::Rejected { request, reason } => {
                 self.local_client.on_rejected(&mut self.machine, &request, reason);
                 self.replies.on_rejected(&request, reason, &mut self.outputs);
             }
@@ -332,7 +337,7 @@ impl PbftReplica {
         }
     }
 
-    fn execute(&mut self, now: Time, execution: Execution) {
+    fn execute(&mut self, now: Time, execution: BatchExecution) {
         let BatchOutcome { responses, metadata } =
             self.executor.execute(now, &mut self.machine, &execution);
         self.pause =
@@ -381,7 +386,7 @@ impl PbftReplica {
                 MachineNotice::SnapshotWritten(meta) => {
                     let offered = self.snapshots.offer(&self.machine, &meta);
                     self.remove_old_files(now);
-                    offered.map(|(snapshot, _)| Told::SnapshotCut(snapshot))
+                    offered.map(|(snapshot, _)| Told::SnapshotCreated(snapshot))
                 }
                 // There are no streams, and the next snapshot takes the place of a damaged one.
                 MachineNotice::IncomingHeld { .. }
@@ -398,7 +403,7 @@ impl PbftReplica {
 
     fn forward_to_protocol(&mut self, now: Time, input: Option<Told>) {
         if let Some(input) = input {
-            self.pbft.take(now, input);
+            self.pbft.handle(now, input);
         }
     }
 

@@ -8,7 +8,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use synod_machine::RequestToken;
-use synod_pbft::{Hash, PublicKey, Refusal, Reply, Request, Signature};
+use synod_pbft::{Hash, PbftRequestError, PublicKey, Signature, SignedReply, SignedRequest};
 
 use crate::output::PbftReplicaOutput;
 
@@ -21,7 +21,7 @@ type ClientSessionKey = (PublicKey, u64);
 pub(crate) struct ReplyCache {
     /// By the request's digest. Anybody who has seen a request can send a copy with a wrong signature.
     waiting: BTreeMap<Hash, Vec<ReplyWaiter>>,
-    cached: BTreeMap<ClientSessionKey, Reply>,
+    cached: BTreeMap<ClientSessionKey, SignedReply>,
     /// The sessions and requests of kept replies, oldest first, with their bytes. Some have been replaced.
     eviction_queue: VecDeque<(ClientSessionKey, Hash, usize)>,
     bytes: usize,
@@ -39,7 +39,7 @@ impl ReplyCache {
     pub(crate) fn on_request(
         &mut self,
         token: RequestToken,
-        request: &Request,
+        request: &SignedRequest,
         outputs: &mut Vec<PbftReplicaOutput>,
     ) -> bool {
         let cached = self.cached.get(&session(request));
@@ -55,8 +55,8 @@ impl ReplyCache {
 
     pub(crate) fn on_executed(
         &mut self,
-        request: &Request,
-        reply: Reply,
+        request: &SignedRequest,
+        reply: SignedReply,
         bytes_max: usize,
         outputs: &mut Vec<PbftReplicaOutput>,
     ) {
@@ -79,8 +79,8 @@ impl ReplyCache {
 
     pub(crate) fn on_rejected(
         &mut self,
-        request: &Request,
-        reason: Refusal,
+        request: &SignedRequest,
+        reason: PbftRequestError,
         outputs: &mut Vec<PbftReplicaOutput>,
     ) {
         let Some(waiting) = self.waiting.get_mut(&request.digest()) else { return };
@@ -110,6 +110,6 @@ impl ReplyCache {
     }
 }
 
-fn session(request: &Request) -> ClientSessionKey {
+fn session(request: &SignedRequest) -> ClientSessionKey {
     (request.client(), request.session())
 }

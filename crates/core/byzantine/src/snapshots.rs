@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 
 use synod_base::{Bytes, LogPosition, MemberId, SnapshotMeta, Time, decode_all, encode_to_vec};
 use synod_machine::Machine;
-use synod_pbft::{Hash, Input, Message, Sequence, Snapshot};
+use synod_pbft::{Hash, PbftInput, PbftMessage, PbftSnapshot, Sequence};
 
 use crate::metadata::PbftMetadata;
 
@@ -17,16 +17,16 @@ pub(crate) struct SnapshotAdapter {
     /// The last entry of each snapshot that this member offers.
     offered: BTreeMap<Sequence, LogPosition>,
     /// The snapshot that is coming in, and its file.
-    incoming: Option<(Snapshot, SnapshotMeta)>,
+    incoming: Option<(PbftSnapshot, SnapshotMeta)>,
 }
 
 impl SnapshotAdapter {
     /// The machine has a durable snapshot. Answers it in the protocol's words, with its annex.
     pub(crate) fn offer(
         &mut self,
-        machine: &Machine<Message>,
+        machine: &Machine<PbftMessage>,
         meta: &SnapshotMeta,
-    ) -> Option<(Snapshot, PbftMetadata)> {
+    ) -> Option<(PbftSnapshot, PbftMetadata)> {
         let (snapshot, metadata) = describe(machine, meta)?;
         self.offered.insert(snapshot.sequence, meta.position);
         while self.offered.len() > OFFERED_MAX {
@@ -46,9 +46,9 @@ impl SnapshotAdapter {
         position: LogPosition,
         offset: u64,
         bytes: Option<Bytes>,
-    ) -> Option<Input> {
+    ) -> Option<PbftInput> {
         let (sequence, _) = self.offered.iter().find(|(_, offered)| **offered == position)?;
-        Some(Input::SnapshotChunk { to, sequence: *sequence, offset, bytes })
+        Some(PbftInput::SnapshotChunk { to, sequence: *sequence, offset, bytes })
     }
 
     /// Hands the machine the next bytes of a snapshot. It makes the file durable only if the state in it
@@ -56,13 +56,13 @@ impl SnapshotAdapter {
     pub(crate) fn write(
         &mut self,
         now: Time,
-        machine: &mut Machine<Message>,
-        snapshot: Snapshot,
+        machine: &mut Machine<PbftMessage>,
+        snapshot: PbftSnapshot,
         (offset, bytes): (u64, &[u8]),
-    ) -> Option<Input> {
+    ) -> Option<PbftInput> {
         let meta = decode_all::<SnapshotMeta>(&snapshot.file).ok();
         let Some(meta) = meta.filter(|meta| meta.len == snapshot.len) else {
-            return Some(Input::SnapshotRead { sequence: snapshot.sequence, found: None });
+            return Some(PbftInput::SnapshotRead { sequence: snapshot.sequence, contents: None });
         };
         machine.write_sealed_chunk(now, &meta, snapshot.digest.0, offset, bytes);
         self.incoming = Some((snapshot, meta));
@@ -72,13 +72,13 @@ impl SnapshotAdapter {
     /// The machine has kept the incoming snapshot, or has given it up.
     pub(crate) fn on_received(
         &self,
-        machine: &Machine<Message>,
+        machine: &Machine<PbftMessage>,
         is_persisted: bool,
-    ) -> Option<Input> {
+    ) -> Option<PbftInput> {
         let (snapshot, meta) = self.incoming.as_ref()?;
         let contents = describe(machine, meta).filter(|_| is_persisted);
         let contents = contents.map(|(persisted, metadata)| (persisted.digest, metadata.ledger));
-        Some(Input::SnapshotRead { sequence: snapshot.sequence, found: contents })
+        Some(PbftInput::SnapshotRead { sequence: snapshot.sequence, contents })
     }
 
     pub(crate) fn is_incoming(&self, position: LogPosition) -> bool {
@@ -86,17 +86,24 @@ impl SnapshotAdapter {
     }
 
     /// Replaces the machine's state by the snapshot that has come in, and answers its annex.
-    pub(crate) fn install(&mut self, now: Time, machine: &mut Machine<Message>) -> PbftMetadata {
+    pub(crate) fn install(
+        &mut self,
+        now: Time,
+        machine: &mut Machine<PbftMessage>,
+    ) -> PbftMetadata {
         let (_, meta) = self.incoming.take().expect("the protocol installs what it was told of");
         machine.install_snapshot(now, meta.position);
         self.offer(machine, &meta).expect("its annex was read before").1
     }
 }
 
-fn describe(machine: &Machine<Message>, meta: &SnapshotMeta) -> Option<(Snapshot, PbftMetadata)> {
+fn describe(
+    machine: &Machine<PbftMessage>,
+    meta: &SnapshotMeta,
+) -> Option<(PbftSnapshot, PbftMetadata)> {
     let seal = machine.seal(meta.position.index)?;
     let metadata: PbftMetadata = decode_all(&seal.metadata).ok()?;
-    let snapshot = Snapshot {
+    let snapshot = PbftSnapshot {
         sequence: metadata.ledger.sequence(),
         digest: Hash(seal.digest),
         size: seal.size,

@@ -6,27 +6,27 @@ use alloc::vec::Vec;
 use synod_base::{Decode, DecodeError, Encode, Reader, Time, fields};
 
 use crate::hash::Hash;
-use crate::request::Request;
-use crate::vote::Certificate;
+use crate::request::SignedRequest;
+use crate::vote::QuorumCertificate;
 
 /// Clones share their requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Batch {
+pub struct RequestBatch {
     time: Time,
-    requests: Arc<Vec<Request>>,
+    requests: Arc<Vec<SignedRequest>>,
     digest: Hash,
 }
 
 /// A batch with the commit votes of a quorum. It convinces a member that saw none of the voting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Decision {
-    pub certificate: Certificate,
-    pub batch: Batch,
+pub struct CommittedBatch {
+    pub certificate: QuorumCertificate,
+    pub batch: RequestBatch,
 }
 
-impl Batch {
+impl RequestBatch {
     #[must_use]
-    pub fn new(time: Time, requests: Vec<Request>) -> Self {
+    pub fn new(time: Time, requests: Vec<SignedRequest>) -> Self {
         let parts: Vec<_> =
             requests.iter().map(|request| (request.digest(), request.signature())).collect();
         Self { time, requests: Arc::new(requests), digest: Hash::of("batch", &(time, parts)) }
@@ -45,7 +45,7 @@ impl Batch {
     }
 
     #[must_use]
-    pub fn requests(&self) -> &[Request] {
+    pub fn requests(&self) -> &[SignedRequest] {
         &self.requests
     }
 
@@ -57,21 +57,21 @@ impl Batch {
     /// The encoded bytes of its requests.
     #[must_use]
     pub fn size(&self) -> usize {
-        self.requests.iter().map(Request::size).sum()
+        self.requests.iter().map(SignedRequest::size).sum()
     }
 }
 
-impl Encode for Batch {
+impl Encode for RequestBatch {
     fn encode(&self, out: &mut Vec<u8>) {
         self.time.encode(out);
         self.requests.encode(out);
     }
 }
 
-impl Decode for Batch {
+impl Decode for RequestBatch {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self::new(Time::decode(input)?, Vec::decode(input)?))
     }
 }
 
-fields!(Decision { certificate, batch });
+fields!(CommittedBatch { certificate, batch });

@@ -11,84 +11,84 @@ use alloc::collections::BTreeMap;
 
 use synod_base::MemberId;
 
-use crate::context::Context;
+use crate::context::PbftContext;
 use crate::epochs::Handover;
 use crate::hash::Hash;
 use crate::ledger::Ledger;
-use crate::message::Message;
+use crate::message::PbftMessage;
 use crate::numbers::Sequence;
-use crate::output::Event;
-use crate::record::Record;
+use crate::output::PbftEvent;
+use crate::record::JournalRecord;
 use crate::roster::Roster;
-use crate::tally::Tally;
-use crate::vote::{Certificate, Phase, SignedVote, Vote};
+use crate::tally::VoteTally;
+use crate::vote::{PbftVote, QuorumCertificate, SignedVote, VotePhase};
 
 /// The checkpoints of one epoch.
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
-    low: Sequence,
+    low_watermark: Sequence,
     window: u64,
     /// The proof of `low`; `None` at the start of the epoch.
-    stable: Option<Certificate>,
+    stable: Option<QuorumCertificate>,
     /// Votes between the watermarks.
-    tallies: BTreeMap<Sequence, Tally>,
+    tallies: BTreeMap<Sequence, VoteTally>,
     /// The newest checkpoint that this member has executed.
-    reached: Option<Vote>,
+    reached: Option<PbftVote>,
     /// The digest of the ledger and the next roster, if the epoch ends there.
-    ending: Option<(Hash, Roster)>,
+    epoch_end: Option<(Hash, Roster)>,
 }
 
 impl Checkpoints {
-    pub(crate) fn new(context: &Context) -> Self {
+    pub(crate) fn new(context: &PbftContext) -> Self {
         Self {
-            low: context.committee().start,
+            low_watermark: context.committee().start,
             window: context.options.window,
             stable: None,
             tallies: BTreeMap::new(),
             reached: None,
-            ending: None,
+            epoch_end: None,
         }
     }
 
     /// The low watermark.
-    pub(crate) fn low(&self) -> Sequence {
-        self.low
+    pub(crate) fn low_watermark(&self) -> Sequence {
+        self.low_watermark
     }
 
-    pub(crate) fn stable(&self) -> Option<&Certificate> {
+    pub(crate) fn stable(&self) -> Option<&QuorumCertificate> {
         self.stable.as_ref()
     }
 
     /// Whether h < n ≤ H.
     pub(crate) fn is_in_window(&self, sequence: Sequence) -> bool {
-        self.low < sequence && sequence <= self.low.plus(self.window)
+        self.low_watermark < sequence && sequence <= self.low_watermark.plus(self.window)
     }
 
     /// This member has executed up to a checkpoint. Its vote waits until the decisions are durable,
     /// since others will rely on it to have them.
-    pub(crate) fn on_reached(&mut self, context: &mut Context, ledger: &Ledger) {
-        let vote = ledger.checkpoint();
+    pub(crate) fn on_reached(&mut self, context: &mut PbftContext, ledger: &Ledger) {
+        let vote = ledger.checkpoint_vote();
         if vote.epoch != context.committee().epoch {
             return;
         }
         self.reached = Some(vote);
-        self.ending = ledger.ends_epoch().then(|| (ledger.digest(), ledger.roster().clone()));
-        self.compare(context);
-        if vote.sequence > self.low && context.is_voter() {
-            context.journal.promise(Message::Checkpoint(context.sign(vote)));
+        self.epoch_end = ledger.ends_epoch().then(|| (ledger.digest(), ledger.roster().clone()));
+        self.check_divergence(context);
+        if vote.sequence > self.low_watermark && context.is_voter() {
+            context.journal.send_when_durable(PbftMessage::Checkpoint(context.sign(vote)));
         }
     }
 
-    pub(crate) fn on_vote(&mut self, context: &mut Context, signed: SignedVote) {
+    pub(crate) fn on_vote(&mut self, context: &mut PbftContext, signed: SignedVote) {
         let sequence = signed.vote.sequence;
         if !self.is_in_window(sequence) {
             return;
         }
         let tally = self.tallies.entry(sequence).or_default();
         if let Some(evidence) = tally.contradiction(&signed) {
-            return context.convict(evidence);
+            return context.record_evidence(evidence);
         }
-        if tally.is_new(&signed) && context.is_signed(Phase::Checkpoint, &signed) {
+        if tally.is_new(&signed) && context.is_signed(VotePhase::Checkpoint, &signed) {
             tally.add(signed);
             let quorum = context.committee().roster.quorum();
             if let Some(certificate) = tally.certificate(signed.vote, quorum) {
@@ -98,9 +98,9 @@ impl Checkpoints {
     }
 
     /// Another member shows its stable checkpoint.
-    pub(crate) fn on_stable(&mut self, context: &mut Context, certificate: &Certificate) {
-        if certificate.vote.sequence > self.low
-            && context.is_certified(Phase::Checkpoint, certificate)
+    pub(crate) fn on_stable(&mut self, context: &mut PbftContext, certificate: &QuorumCertificate) {
+        if certificate.vote.sequence > self.low_watermark
+            && context.is_certified(VotePhase::Checkpoint, certificate)
         {
             self.adopt(context, certificate);
         }
@@ -108,49 +108,49 @@ impl Checkpoints {
 
     /// Moves the watermarks up to a checkpoint whose certificate holds. The member need not have
     /// executed that far: it can vote while it catches up.
-    pub(crate) fn adopt(&mut self, context: &mut Context, certificate: &Certificate) {
+    pub(crate) fn adopt(&mut self, context: &mut PbftContext, certificate: &QuorumCertificate) {
         if self.restore(certificate) {
-            context.note(Record::Stable(certificate.clone()));
-            self.compare(context);
+            context.append_record(JournalRecord::Stable(certificate.clone()));
+            self.check_divergence(context);
         }
     }
 
     /// Takes a stable checkpoint that the journal has. Answers whether it is newer.
-    pub(crate) fn restore(&mut self, certificate: &Certificate) -> bool {
-        let is_newer = certificate.vote.sequence > self.low;
+    pub(crate) fn restore(&mut self, certificate: &QuorumCertificate) -> bool {
+        let is_newer = certificate.vote.sequence > self.low_watermark;
         if is_newer {
-            self.low = certificate.vote.sequence;
+            self.low_watermark = certificate.vote.sequence;
             self.stable = Some(certificate.clone());
-            self.tallies = self.tallies.split_off(&self.low.next());
+            self.tallies = self.tallies.split_off(&self.low_watermark.next());
         }
         is_newer
     }
 
     /// The handover, once the checkpoint that ends the epoch is both executed and stable.
     pub(crate) fn handover(&self) -> Option<Handover> {
-        let (ledger, roster) = self.ending.as_ref()?;
+        let (ledger, roster) = self.epoch_end.as_ref()?;
         let certificate =
             self.stable.as_ref().filter(|stable| Some(stable.vote) == self.reached)?;
         Some(Handover { certificate: certificate.clone(), ledger: *ledger, roster: roster.clone() })
     }
 
     /// Sends again what a member lacks whose low watermark is `theirs`.
-    pub(crate) fn resend(&self, context: &mut Context, to: MemberId, theirs: Sequence) {
-        if let Some(stable) = self.stable.as_ref().filter(|_| theirs < self.low) {
-            context.send(to, Message::Stable(stable.clone()));
+    pub(crate) fn resend(&self, context: &mut PbftContext, to: MemberId, peer_low: Sequence) {
+        if let Some(stable) = self.stable.as_ref().filter(|_| peer_low < self.low_watermark) {
+            context.send(to, PbftMessage::Stable(stable.clone()));
         }
-        for tally in self.tallies.range(theirs.next()..).map(|(_, tally)| tally) {
-            if let Some(own) = tally.of(context.id) {
-                context.send(to, Message::Checkpoint(*own));
+        for tally in self.tallies.range(peer_low.next()..).map(|(_, tally)| tally) {
+            if let Some(own) = tally.get(context.id) {
+                context.send(to, PbftMessage::Checkpoint(*own));
             }
         }
     }
 
-    fn compare(&self, context: &mut Context) {
+    fn check_divergence(&self, context: &mut PbftContext) {
         if let (Some(own), Some(stable)) = (self.reached, &self.stable)
             && own.contradicts(&stable.vote)
         {
-            context.tell(Event::Diverged { sequence: own.sequence });
+            context.emit(PbftEvent::Diverged { sequence: own.sequence });
         }
     }
 }

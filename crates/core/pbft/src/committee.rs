@@ -8,10 +8,10 @@ use alloc::vec::Vec;
 use synod_base::MemberId;
 
 use crate::hash::Hash;
-use crate::keys::{Claim, Signature, Verifier};
+use crate::keys::{Signature, SignatureClaim, Verifier};
 use crate::numbers::{Epoch, Sequence};
 use crate::roster::Roster;
-use crate::vote::{Certificate, Phase, SignedVote, Vote};
+use crate::vote::{PbftVote, QuorumCertificate, SignedVote, VotePhase};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committee {
@@ -26,10 +26,17 @@ pub struct Committee {
 impl Committee {
     /// Whether a member has signed this vote of this epoch and phase.
     #[must_use]
-    pub fn is_signed(&self, verifier: &dyn Verifier, phase: Phase, signed: &SignedVote) -> bool {
+    pub fn is_signed(
+        &self,
+        verifier: &dyn Verifier,
+        phase: VotePhase,
+        signed: &SignedVote,
+    ) -> bool {
         let hash = signed.vote.hash(self.cluster);
-        self.is_about(phase, &signed.vote)
-            && self.claim(hash, signed.by, signed.signature).is_some_and(|it| verifier.verify(&it))
+        self.matches_epoch_and_phase(phase, &signed.vote)
+            && self
+                .claim(hash, signed.voter, signed.signature)
+                .is_some_and(|it| verifier.verify(&it))
     }
 
     /// Whether a quorum of members has signed this vote of this epoch and phase.
@@ -37,17 +44,24 @@ impl Committee {
     pub fn is_certified(
         &self,
         verifier: &dyn Verifier,
-        phase: Phase,
-        certificate: &Certificate,
+        phase: VotePhase,
+        certificate: &QuorumCertificate,
     ) -> bool {
         self.claims(phase, certificate).is_some_and(|claims| verifier.verify_all(&claims))
     }
 
     /// The signatures that must hold for a certificate to; `None` if it fails whatever they say.
-    pub(crate) fn claims(&self, phase: Phase, certificate: &Certificate) -> Option<Vec<Claim>> {
-        let Certificate { vote, signatures } = certificate;
+    pub(crate) fn claims(
+        &self,
+        phase: VotePhase,
+        certificate: &QuorumCertificate,
+    ) -> Option<Vec<SignatureClaim>> {
+        let QuorumCertificate { vote, signatures } = certificate;
         let is_distinct = signatures.is_sorted_by(|one, next| one.0 < next.0);
-        if !self.is_about(phase, vote) || !is_distinct || signatures.len() < self.roster.quorum() {
+        if !self.matches_epoch_and_phase(phase, vote)
+            || !is_distinct
+            || signatures.len() < self.roster.quorum()
+        {
             return None;
         }
         let hash = vote.hash(self.cluster);
@@ -55,11 +69,16 @@ impl Committee {
     }
 
     /// A signature counts for the member whose key the roster lists, whoever delivers it.
-    pub(crate) fn claim(&self, hash: Hash, by: MemberId, signature: Signature) -> Option<Claim> {
-        self.roster.member(by).map(|member| Claim { key: member.key, hash, signature })
+    pub(crate) fn claim(
+        &self,
+        hash: Hash,
+        voter: MemberId,
+        signature: Signature,
+    ) -> Option<SignatureClaim> {
+        self.roster.member(voter).map(|member| SignatureClaim { key: member.key, hash, signature })
     }
 
-    fn is_about(&self, phase: Phase, vote: &Vote) -> bool {
+    fn matches_epoch_and_phase(&self, phase: VotePhase, vote: &PbftVote) -> bool {
         vote.phase == phase && vote.epoch == self.epoch
     }
 }

@@ -7,34 +7,34 @@ use alloc::vec::Vec;
 use synod_base::{MemberId, Time};
 
 use crate::committee::Committee;
-use crate::epochs::Epochs;
+use crate::epochs::EpochChain;
 use crate::evidence::Evidence;
-use crate::journal::Journal;
+use crate::journal::JournalTracker;
 use crate::keys::{Signer, Verifier};
-use crate::message::Message;
+use crate::message::PbftMessage;
 use crate::numbers::Epoch;
-use crate::options::Options;
-use crate::output::{Event, Output, Outputs};
-use crate::record::Record;
-use crate::vote::{Certificate, Phase, SignedVote, Vote};
+use crate::options::PbftOptions;
+use crate::output::{PbftEvent, PbftOutput, PbftOutputs};
+use crate::record::JournalRecord;
+use crate::vote::{PbftVote, QuorumCertificate, SignedVote, VotePhase};
 
 #[derive(Debug)]
-pub(crate) struct Context {
-    pub(crate) options: Options,
+pub(crate) struct PbftContext {
+    pub(crate) options: PbftOptions,
     pub(crate) id: MemberId,
     pub(crate) signer: Box<dyn Signer>,
-    pub(crate) epochs: Epochs,
+    pub(crate) epochs: EpochChain,
     /// One piece against each member of an epoch is enough.
     pub(crate) evidence: BTreeMap<(Epoch, MemberId), Evidence>,
-    pub(crate) journal: Journal,
-    pub(crate) outputs: Outputs,
+    pub(crate) journal: JournalTracker,
+    pub(crate) outputs: PbftOutputs,
     pub(crate) now: Time,
     /// When the wall clock was last read, and what it said.
     pub(crate) clock: (Time, Time),
 }
 
-impl Context {
-    pub(crate) fn wall(&self) -> Time {
+impl PbftContext {
+    pub(crate) fn wall_time(&self) -> Time {
         self.clock.1 + self.now.since(self.clock.0)
     }
 
@@ -52,61 +52,64 @@ impl Context {
         listed.is_some_and(|member| member.key == self.signer.public_key())
     }
 
-    pub(crate) fn sign(&self, vote: Vote) -> SignedVote {
+    pub(crate) fn sign(&self, vote: PbftVote) -> SignedVote {
         let signature = self.signer.sign(&vote.hash(self.committee().cluster));
-        SignedVote { vote, by: self.id, signature }
+        SignedVote { vote, voter: self.id, signature }
     }
 
-    pub(crate) fn is_signed(&self, phase: Phase, signed: &SignedVote) -> bool {
+    pub(crate) fn is_signed(&self, phase: VotePhase, signed: &SignedVote) -> bool {
         self.committee().is_signed(self.verifier(), phase, signed)
     }
 
-    pub(crate) fn is_certified(&self, phase: Phase, certificate: &Certificate) -> bool {
+    pub(crate) fn is_certified(&self, phase: VotePhase, certificate: &QuorumCertificate) -> bool {
         self.committee().is_certified(self.verifier(), phase, certificate)
     }
 
-    pub(crate) fn note(&mut self, record: Record) {
+    pub(crate) fn append_record(&mut self, record: JournalRecord) {
         let ticket = self.journal.next_ticket();
         self.journal.add(ticket, &record);
-        self.outputs.push(Output::Note { ticket, record });
+        self.outputs.push(PbftOutput::Append { ticket, record });
     }
 
-    pub(crate) fn send(&mut self, to: MemberId, message: Message) {
-        self.outputs.push(Output::Send { to, message });
+    pub(crate) fn send(&mut self, to: MemberId, message: PbftMessage) {
+        self.outputs.push(PbftOutput::Send { to, message });
     }
 
     /// Sends to all other members of the current epoch.
-    pub(crate) fn broadcast(&mut self, message: &Message) {
+    pub(crate) fn broadcast(&mut self, message: &PbftMessage) {
         let members = self.epochs.current().roster.members().iter().map(|member| member.id);
         let others = members.filter(|member| *member != self.id);
-        self.outputs.extend(others.map(|to| Output::Send { to, message: message.clone() }));
+        self.outputs.extend(others.map(|to| PbftOutput::Send { to, message: message.clone() }));
     }
 
-    pub(crate) fn tell(&mut self, event: Event) {
-        self.outputs.push(Output::Event(event));
+    pub(crate) fn emit(&mut self, event: PbftEvent) {
+        self.outputs.push(PbftOutput::Event(event));
     }
 
     /// Keeps evidence and shows it to the others, if it is new and holds.
-    pub(crate) fn convict(&mut self, evidence: Evidence) {
-        let against = (evidence.first.vote.epoch, evidence.first.by);
-        if !self.evidence.contains_key(&against)
+    pub(crate) fn record_evidence(&mut self, evidence: Evidence) {
+        let key = (evidence.first.vote.epoch, evidence.first.voter);
+        if !self.evidence.contains_key(&key)
             && evidence.culprit(self.verifier(), &self.epochs).is_some()
         {
-            self.evidence.insert(against, evidence);
-            self.note(Record::Evidence(evidence));
-            self.broadcast(&Message::Evidence(evidence));
-            self.tell(Event::Equivocated { member: evidence.first.by });
+            self.evidence.insert(key, evidence);
+            self.append_record(JournalRecord::Evidence(evidence));
+            self.broadcast(&PbftMessage::Evidence(evidence));
+            self.emit(PbftEvent::Equivocated { member: evidence.first.voter });
         }
     }
 
-    pub(crate) fn is_convicted(&self, member: MemberId) -> bool {
+    pub(crate) fn has_equivocated(&self, member: MemberId) -> bool {
         self.evidence.contains_key(&(self.committee().epoch, member))
     }
 
     /// The records of handovers and evidence, which hold for ever.
-    pub(crate) fn lasting_records(&self) -> Vec<Record> {
+    pub(crate) fn permanent_records(&self) -> Vec<JournalRecord> {
         let handovers = self.epochs.handovers_from(Epoch::ZERO).iter().cloned();
         let evidence = self.evidence.values().copied();
-        handovers.map(Record::Handover).chain(evidence.map(Record::Evidence)).collect()
+        handovers
+            .map(JournalRecord::Handover)
+            .chain(evidence.map(JournalRecord::Evidence))
+            .collect()
     }
 }

@@ -9,40 +9,40 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use crate::batch::{Batch, Decision};
-use crate::context::Context;
+use crate::batch::{CommittedBatch, RequestBatch};
+use crate::context::PbftContext;
 use crate::hash::Hash;
-use crate::ledger::{Execution, Ledger};
-use crate::message::Message;
+use crate::ledger::{BatchExecution, Ledger};
+use crate::message::PbftMessage;
 use crate::numbers::Sequence;
-use crate::options::Options;
-use crate::record::Record;
-use crate::vote::{Certificate, Phase};
+use crate::options::PbftOptions;
+use crate::record::JournalRecord;
+use crate::vote::{QuorumCertificate, VotePhase};
 
 /// Windows of decisions that are kept above a gap. Later ones are fetched when the gap is closed.
 const WINDOWS_AHEAD_MAX: u64 = 16;
 
 /// Missing batches that are asked for at a time.
-const WANTED_MAX: usize = 8;
+const BATCH_FETCHES_MAX: usize = 8;
 
 /// Decisions in one message. The receiver checks all their signatures in one step.
-const SERVED_MAX: usize = 128;
+const DECISIONS_PER_MESSAGE_MAX: usize = 128;
 
 #[derive(Debug)]
-pub(crate) struct Decisions {
+pub(crate) struct DecisionLog {
     ledger: Ledger,
-    decided: BTreeMap<Sequence, Decided>,
+    decided: BTreeMap<Sequence, DecidedSlot>,
     /// The state machine has a batch and has not reported.
     is_executing: bool,
 }
 
 #[derive(Debug)]
-struct Decided {
-    certificate: Certificate,
-    batch: Option<Batch>,
+struct DecidedSlot {
+    certificate: QuorumCertificate,
+    batch: Option<RequestBatch>,
 }
 
-impl Decisions {
+impl DecisionLog {
     pub(crate) fn new(ledger: Ledger) -> Self {
         Self { ledger, decided: BTreeMap::new(), is_executing: false }
     }
@@ -63,77 +63,94 @@ impl Decisions {
         sequence <= self.executed() || self.decided.contains_key(&sequence)
     }
 
-    pub(crate) fn certificate(&self, sequence: Sequence) -> Option<&Certificate> {
+    pub(crate) fn certificate(&self, sequence: Sequence) -> Option<&QuorumCertificate> {
         self.decided.get(&sequence).map(|decided| &decided.certificate)
     }
 
-    pub(crate) fn batch(&self, sequence: Sequence, digest: Hash) -> Option<&Batch> {
+    pub(crate) fn batch(&self, sequence: Sequence, digest: Hash) -> Option<&RequestBatch> {
         self.decided.get(&sequence)?.batch.as_ref().filter(|batch| batch.digest() == digest)
     }
 
     /// A quorum has voted to commit. `batch` is the batch if the journal has it already.
     pub(crate) fn decide(
         &mut self,
-        context: &mut Context,
-        certificate: Certificate,
-        batch: Option<Batch>,
+        context: &mut PbftContext,
+        certificate: QuorumCertificate,
+        batch: Option<RequestBatch>,
     ) {
         let (sequence, digest) = (certificate.vote.sequence, certificate.vote.digest);
-        if self.is_decided(sequence) || !self.has_room_for(&context.options, sequence) {
+        if self.is_decided(sequence) || !self.can_buffer(&context.options, sequence) {
             return;
         }
-        context.note(Record::Decided { certificate: certificate.clone(), batch: None });
+        context.append_record(JournalRecord::Decided {
+            certificate: certificate.clone(),
+            batch: None,
+        });
         self.restore(certificate, batch);
         if self.batch(sequence, digest).is_none() {
-            context.broadcast(&Message::WantBody { sequence, digest });
+            context.broadcast(&PbftMessage::FetchBatch { sequence, digest });
         }
     }
 
     /// Takes a decision that the journal has.
-    pub(crate) fn restore(&mut self, certificate: Certificate, batch: Option<Batch>) {
-        let null = || Some(Batch::null()).filter(|null| null.digest() == certificate.vote.digest);
+    pub(crate) fn restore(&mut self, certificate: QuorumCertificate, batch: Option<RequestBatch>) {
+        let null =
+            || Some(RequestBatch::null()).filter(|null| null.digest() == certificate.vote.digest);
         let batch = batch.or_else(null);
-        self.decided.insert(certificate.vote.sequence, Decided { certificate, batch });
+        self.decided.insert(certificate.vote.sequence, DecidedSlot { certificate, batch });
     }
 
     /// Takes a batch if it is one that is decided and missing.
-    pub(crate) fn on_body(&mut self, context: &mut Context, sequence: Sequence, batch: &Batch) {
-        if let Some(Decided { certificate, batch: missing @ None }) =
+    pub(crate) fn on_batch(
+        &mut self,
+        context: &mut PbftContext,
+        sequence: Sequence,
+        batch: &RequestBatch,
+    ) {
+        if let Some(DecidedSlot { certificate, batch: missing @ None }) =
             self.decided.get_mut(&sequence)
             && certificate.vote.digest == batch.digest()
         {
             *missing = Some(batch.clone());
-            context
-                .note(Record::Decided { certificate: certificate.clone(), batch: missing.clone() });
+            context.append_record(JournalRecord::Decided {
+                certificate: certificate.clone(),
+                batch: missing.clone(),
+            });
         }
     }
 
     /// Takes decisions from another member, up to the first that does not hold. Answers whether one
     /// of them was new.
-    pub(crate) fn on_decisions(&mut self, context: &mut Context, decisions: Vec<Decision>) -> bool {
-        let mut is_news = false;
-        for Decision { certificate, batch } in decisions.into_iter().take(SERVED_MAX) {
+    pub(crate) fn on_decisions(
+        &mut self,
+        context: &mut PbftContext,
+        decisions: Vec<CommittedBatch>,
+    ) -> bool {
+        let mut any_new = false;
+        for CommittedBatch { certificate, batch } in
+            decisions.into_iter().take(DECISIONS_PER_MESSAGE_MAX)
+        {
             let sequence = certificate.vote.sequence;
             if !self.is_decided(sequence) {
-                let committee = context.epochs.of(sequence);
-                let holds = self.has_room_for(&context.options, sequence)
+                let committee = context.epochs.committee_for(sequence);
+                let is_valid = self.can_buffer(&context.options, sequence)
                     && certificate.vote.digest == batch.digest()
-                    && committee.is_certified(context.verifier(), Phase::Commit, &certificate);
-                if !holds {
+                    && committee.is_certified(context.verifier(), VotePhase::Commit, &certificate);
+                if !is_valid {
                     break;
                 }
-                let record = Record::Decided {
+                let record = JournalRecord::Decided {
                     certificate: certificate.clone(),
                     batch: Some(batch.clone()),
                 };
-                context.note(record);
+                context.append_record(record);
                 self.restore(certificate, Some(batch));
-                is_news = true;
+                any_new = true;
             } else {
-                self.on_body(context, sequence, &batch);
+                self.on_batch(context, sequence, &batch);
             }
         }
-        is_news
+        any_new
     }
 
     /// The last batch up to which nothing is missing.
@@ -146,33 +163,40 @@ impl Decisions {
     }
 
     /// The executed decisions that follow `after`, about a chunk of them. Empty if the first is gone.
-    pub(crate) fn after(&self, options: &Options, after: Sequence) -> Vec<Decision> {
-        let mut found = Vec::new();
+    pub(crate) fn after(&self, options: &PbftOptions, after: Sequence) -> Vec<CommittedBatch> {
+        let mut decisions = Vec::new();
         let (mut sequence, mut bytes) = (after.next(), 0);
         while sequence <= self.executed()
             && bytes < options.chunk_bytes as usize
-            && found.len() < SERVED_MAX
-            && let Some(Decided { certificate, batch: Some(batch) }) = self.decided.get(&sequence)
+            && decisions.len() < DECISIONS_PER_MESSAGE_MAX
+            && let Some(DecidedSlot { certificate, batch: Some(batch) }) =
+                self.decided.get(&sequence)
         {
             bytes += batch.size();
-            found.push(Decision { certificate: certificate.clone(), batch: batch.clone() });
+            decisions
+                .push(CommittedBatch { certificate: certificate.clone(), batch: batch.clone() });
             sequence = sequence.next();
         }
-        found
+        decisions
     }
 
     /// Asks again for the first batches that are decided and missing.
-    pub(crate) fn want_bodies(&self, context: &mut Context) {
+    pub(crate) fn fetch_missing_batches(&self, context: &mut PbftContext) {
         let ahead = self.decided.range(self.executed().next()..).map(|(_, decided)| decided);
-        for Decided { certificate, .. } in ahead.filter(|it| it.batch.is_none()).take(WANTED_MAX) {
+        for DecidedSlot { certificate, .. } in
+            ahead.filter(|it| it.batch.is_none()).take(BATCH_FETCHES_MAX)
+        {
             let (sequence, digest) = (certificate.vote.sequence, certificate.vote.digest);
-            context.broadcast(&Message::WantBody { sequence, digest });
+            context.broadcast(&PbftMessage::FetchBatch { sequence, digest });
         }
     }
 
     /// The next batch and what the ledger makes of it, if the state machine can take one. What the old
     /// members have ordered beyond the end of their epoch is never executed.
-    pub(crate) fn execute_next(&mut self, options: &Options) -> Option<(Batch, Execution)> {
+    pub(crate) fn execute_next(
+        &mut self,
+        options: &PbftOptions,
+    ) -> Option<(RequestBatch, BatchExecution)> {
         let next = self.decided.get(&self.executed().next())?;
         if self.is_executing || next.certificate.vote.epoch != self.ledger.epoch() {
             return None;
@@ -194,16 +218,16 @@ impl Decisions {
 
     /// Goes on from a snapshot's ledger.
     pub(crate) fn install(&mut self, ledger: Ledger) {
-        self.forget_until(ledger.sequence());
+        self.compact(ledger.sequence());
         self.ledger = ledger;
     }
 
     /// A snapshot stands for the batches up to this one.
-    pub(crate) fn forget_until(&mut self, sequence: Sequence) {
+    pub(crate) fn compact(&mut self, sequence: Sequence) {
         self.decided = self.decided.split_off(&sequence.next());
     }
 
-    fn has_room_for(&self, options: &Options, sequence: Sequence) -> bool {
+    fn can_buffer(&self, options: &PbftOptions, sequence: Sequence) -> bool {
         sequence <= self.executed().plus(WINDOWS_AHEAD_MAX * options.window)
     }
 }

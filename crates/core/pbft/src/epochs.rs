@@ -17,11 +17,11 @@ use crate::hash::Hash;
 use crate::keys::Verifier;
 use crate::numbers::{Epoch, Sequence};
 use crate::roster::Roster;
-use crate::vote::{Certificate, Phase};
+use crate::vote::{QuorumCertificate, VotePhase};
 
 /// Every epoch so far. Only checked handovers get in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Epochs {
+pub struct EpochChain {
     committees: Vec<Committee>,
     handovers: Vec<Handover>,
 }
@@ -30,13 +30,13 @@ pub struct Epochs {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handover {
     /// The epoch's last checkpoint.
-    pub certificate: Certificate,
+    pub certificate: QuorumCertificate,
     /// The digest of the ledger there.
     pub ledger: Hash,
     pub roster: Roster,
 }
 
-impl Epochs {
+impl EpochChain {
     #[must_use]
     pub fn new(founders: Roster) -> Self {
         let (cluster, epoch, start) = (founders.digest(), Epoch::ZERO, Sequence::ZERO);
@@ -61,7 +61,7 @@ impl Epochs {
 
     /// The committee that orders this batch, as far as is known.
     #[must_use]
-    pub fn of(&self, sequence: Sequence) -> &Committee {
+    pub fn committee_for(&self, sequence: Sequence) -> &Committee {
         let found = self.committees.iter().rfind(|committee| committee.start < sequence);
         found.unwrap_or(self.first())
     }
@@ -77,7 +77,7 @@ impl Epochs {
     pub fn extend(&mut self, verifier: &dyn Verifier, handover: &Handover) -> bool {
         let (current, vote) = (self.current(), handover.certificate.vote);
         let is_valid = vote.digest == checkpoint_digest(handover.ledger, Some(&handover.roster))
-            && current.is_certified(verifier, Phase::Checkpoint, &handover.certificate);
+            && current.is_certified(verifier, VotePhase::Checkpoint, &handover.certificate);
         if is_valid {
             self.committees.push(Committee {
                 cluster: current.cluster,

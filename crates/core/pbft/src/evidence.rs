@@ -5,10 +5,10 @@
 
 use synod_base::fields;
 
-use crate::epochs::Epochs;
+use crate::epochs::EpochChain;
 use crate::keys::Verifier;
-use crate::roster::Member;
-use crate::vote::{Phase, SignedVote};
+use crate::roster::RosterMember;
+use crate::vote::{SignedVote, VotePhase};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Evidence {
@@ -19,18 +19,22 @@ pub struct Evidence {
 impl Evidence {
     /// The member that this convicts; `None` if it proves nothing.
     #[must_use]
-    pub fn culprit<'a>(&self, verifier: &dyn Verifier, epochs: &'a Epochs) -> Option<&'a Member> {
+    pub fn culprit<'a>(
+        &self,
+        verifier: &dyn Verifier,
+        epochs: &'a EpochChain,
+    ) -> Option<&'a RosterMember> {
         let Self { first, second } = self;
         let committee = epochs.get(first.vote.epoch)?;
         let phase = first.vote.phase;
         // Releases may write one state in different bytes.
-        let is_binding = phase != Phase::State && phase != Phase::Reply;
+        let is_binding = phase != VotePhase::State && phase != VotePhase::Reply;
         let is_proof = is_binding
-            && first.by == second.by
+            && first.voter == second.voter
             && first.vote.contradicts(&second.vote)
             && committee.is_signed(verifier, phase, first)
             && committee.is_signed(verifier, phase, second);
-        committee.roster.member(first.by).filter(|_| is_proof)
+        committee.roster.member(first.voter).filter(|_| is_proof)
     }
 }
 

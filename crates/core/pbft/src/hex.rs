@@ -57,10 +57,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hex_has_exactly_two_digits_a_byte() {
+    fn requires_two_hex_digits_per_byte() {
         assert_eq!(from_hex("00fFa1"), Some([0, 0xff, 0xa1]));
-        for wrong in ["00ffa", "00ffa1b", "00ffag", "+0ffa1", "00ffä"] {
-            assert_eq!(from_hex::<3>(wrong), None, "{wrong}");
+        for invalid in ["00ffa", "00ffa1b", "00ffag", "+0ffa1", "00ffä"] {
+            assert_eq!(from_hex::<3>(invalid), None, "{invalid}");
         }
     }
 }

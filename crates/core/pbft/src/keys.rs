@@ -12,7 +12,7 @@ fixed_bytes!(Signature(64));
 
 /// The claim that the owner of a key has signed a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Claim {
+pub struct SignatureClaim {
     pub key: PublicKey,
     pub hash: Hash,
     pub signature: Signature,
@@ -21,10 +21,10 @@ pub struct Claim {
 /// Checks signatures. All members must agree on every signature, whether they check it alone or in
 /// a batch. Otherwise a client could make a request that splits them.
 pub trait Verifier: Debug + Send + Sync {
-    fn verify(&self, claim: &Claim) -> bool;
+    fn verify(&self, claim: &SignatureClaim) -> bool;
 
     /// Whether all claims hold.
-    fn verify_all(&self, claims: &[Claim]) -> bool {
+    fn verify_all(&self, claims: &[SignatureClaim]) -> bool {
         claims.iter().all(|claim| self.verify(claim))
     }
 }

@@ -15,15 +15,15 @@ use alloc::vec::Vec;
 use synod_base::{Decode, DecodeError, Encode, MemberId, Reader, Time, variants};
 use thiserror::Error as ThisError;
 
-use crate::batch::Batch;
+use crate::batch::RequestBatch;
 use crate::epochs::checkpoint_digest;
 use crate::hash::Hash;
 use crate::keys::PublicKey;
 use crate::numbers::{Epoch, Sequence, View};
-use crate::options::Options;
-use crate::request::{Operation, Request};
-use crate::roster::{Access, Roster};
-use crate::vote::{Phase, Vote};
+use crate::options::PbftOptions;
+use crate::request::{PbftOperation, SignedRequest};
+use crate::roster::{AccessLevel, Roster};
+use crate::vote::{PbftVote, VotePhase};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ledger {
@@ -36,12 +36,12 @@ pub struct Ledger {
     roster: Roster,
     /// The next roster that each member has last consented to.
     endorsements: BTreeMap<MemberId, Hash>,
-    clients: BTreeMap<PublicKey, Sessions>,
+    clients: BTreeMap<PublicKey, SessionTimestamps>,
 }
 
 /// The last timestamps of one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Sessions {
+struct SessionTimestamps {
     /// No forgotten session had a later one.
     floor: Time,
     last: BTreeMap<u64, Time>,
@@ -49,7 +49,7 @@ struct Sessions {
 
 /// A decided batch, ready for the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Execution {
+pub struct BatchExecution {
     pub sequence: Sequence,
     /// The batch's digest.
     pub digest: Hash,
@@ -58,7 +58,7 @@ pub struct Execution {
     /// The agreed time. It goes back only when the members' clocks were far ahead and have been set right.
     pub time: Time,
     /// The requests that count, in order.
-    pub requests: Vec<(Request, Verdict)>,
+    pub requests: Vec<(SignedRequest, RequestVerdict)>,
     /// The ledger after the batch, if that is a checkpoint. A snapshot may be cut only there, and
     /// holds this ledger.
     pub checkpoint: Option<Ledger>,
@@ -66,34 +66,34 @@ pub struct Execution {
 
 /// What the ledger makes of a request that counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RequestVerdict {
     /// Execute its commands, as far as this access goes.
-    Admitted(Access),
+    Admitted(AccessLevel),
     /// So many members consent to the roster now. It takes over when there are `needed`.
     Endorsed {
         count: u32,
         needed: u32,
     },
-    Refused(Refusal),
+    Rejected(PbftRequestError),
 }
 
 /// Why a request is not executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
-pub enum Refusal {
+pub enum PbftRequestError {
     #[error("too many requests of this key are waiting")]
     Busy,
     #[error("the request's time is too far from the cluster's; set the client's clock")]
-    Clock,
+    ClockSkew,
     #[error("the request's signature does not hold; is the roster that of this cluster?")]
-    Forged,
+    InvalidSignature,
     #[error("only a member's key can endorse a roster")]
-    NoMember,
+    NotMember,
     #[error("the roster has changed meanwhile, or the new one cannot follow it; try again")]
-    Roster,
+    RosterConflict,
     #[error("the session has had this request or a later one")]
     Stale,
     #[error("the roster does not list this key")]
-    Stranger,
+    UnknownKey,
     #[error("the request is longer than a batch may be")]
     TooLarge,
 }
@@ -153,10 +153,10 @@ impl Ledger {
     }
 
     /// The vote for a checkpoint here.
-    pub(crate) fn checkpoint(&self) -> Vote {
+    pub(crate) fn checkpoint_vote(&self) -> PbftVote {
         let next = self.ends_epoch().then_some(&self.roster);
-        Vote {
-            phase: Phase::Checkpoint,
+        PbftVote {
+            phase: VotePhase::Checkpoint,
             epoch: Epoch::new(self.epoch.get() - u64::from(self.ends_epoch())),
             view: View::ZERO,
             sequence: self.sequence,
@@ -165,24 +165,28 @@ impl Ledger {
     }
 
     /// Whether the request is later than all that its session has had.
-    pub(crate) fn is_new(&self, request: &Request) -> bool {
+    pub(crate) fn is_new(&self, request: &SignedRequest) -> bool {
         self.clients.get(&request.client()).is_none_or(|sessions| {
             request.timestamp() > *sessions.last.get(&request.session()).unwrap_or(&sessions.floor)
         })
     }
 
     /// Takes the next batch.
-    pub(crate) fn execute(&mut self, options: &Options, batch: &Batch) -> Execution {
+    pub(crate) fn execute(
+        &mut self,
+        options: &PbftOptions,
+        batch: &RequestBatch,
+    ) -> BatchExecution {
         self.sequence = self.sequence.next();
-        self.follow_clocks(options, batch.time());
+        self.update_time(options, batch.time());
         self.history = Hash::of("history", &(self.history, batch.digest()));
         let mut next = None;
         let mut requests = Vec::with_capacity(batch.requests().len());
         for request in batch.requests() {
             if let Some(access) = self.admit(options, request) {
                 let verdict = match request.operation() {
-                    Operation::Commands(_) => Verdict::Admitted(access),
-                    Operation::Endorse { epoch, roster } => {
+                    PbftOperation::Commands(_) => RequestVerdict::Admitted(access),
+                    PbftOperation::Endorse { epoch, roster } => {
                         self.endorse(request.client(), *epoch, roster, &mut next)
                     }
                 };
@@ -196,16 +200,16 @@ impl Ledger {
         let is_checkpoint =
             self.ends_epoch() || self.sequence.get().is_multiple_of(options.checkpoint_period);
         let checkpoint = is_checkpoint.then(|| {
-            self.forget_expired(options);
+            self.evict_expired_sessions(options);
             self.clone()
         });
         let (sequence, digest, time) = (self.sequence, batch.digest(), self.time);
-        Execution { sequence, digest, size: batch.size(), time, requests, checkpoint }
+        BatchExecution { sequence, digest, size: batch.size(), time, requests, checkpoint }
     }
 
     /// No primary can turn the time back by more than backups accept. A time that is further back shows that the
     /// honest members' clocks were set back, and holding on to the old time would refuse every request.
-    fn follow_clocks(&mut self, options: &Options, time: Time) {
+    fn update_time(&mut self, options: &PbftOptions, time: Time) {
         let is_set_back = self.time.since(time) > 2 * options.clock_skew_max + options.timeout_max;
         // The null request has no time.
         if time > self.time || (is_set_back && time != Time::ZERO) {
@@ -214,7 +218,7 @@ impl Ledger {
     }
 
     /// Remembers the request if it counts, and answers what its key may do.
-    fn admit(&mut self, options: &Options, request: &Request) -> Option<Access> {
+    fn admit(&mut self, options: &PbftOptions, request: &SignedRequest) -> Option<AccessLevel> {
         let access = self.roster.access(request.client())?;
         let timestamp = request.timestamp();
         let distance = self.time.since(timestamp).max(timestamp.since(self.time));
@@ -224,7 +228,7 @@ impl Ledger {
         let sessions = self.clients.entry(request.client()).or_default();
         sessions.last.insert(request.session(), timestamp);
         if sessions.last.len() > options.sessions_max {
-            sessions.forget_older_half();
+            sessions.evict_older_half();
         }
         Some(access)
     }
@@ -235,13 +239,13 @@ impl Ledger {
         epoch: Epoch,
         roster: &Roster,
         next: &mut Option<Roster>,
-    ) -> Verdict {
-        let Some(member) = self.roster.member_with(key) else {
-            return Verdict::Refused(Refusal::NoMember);
+    ) -> RequestVerdict {
+        let Some(member) = self.roster.member_by_key(key) else {
+            return RequestVerdict::Rejected(PbftRequestError::NotMember);
         };
-        let is_overtaken = epoch != self.epoch || next.as_ref().is_some_and(|next| next != roster);
-        if is_overtaken || self.roster.check_successor(roster).is_err() {
-            return Verdict::Refused(Refusal::Roster);
+        let is_superseded = epoch != self.epoch || next.as_ref().is_some_and(|next| next != roster);
+        if is_superseded || self.roster.check_successor(roster).is_err() {
+            return RequestVerdict::Rejected(PbftRequestError::RosterConflict);
         }
         let digest = roster.digest();
         self.endorsements.insert(member.id, digest);
@@ -250,15 +254,15 @@ impl Ledger {
         if count >= needed {
             *next = Some(roster.clone());
         }
-        Verdict::Endorsed { count: count as u32, needed: needed as u32 }
+        RequestVerdict::Endorsed { count: count as u32, needed: needed as u32 }
     }
 
     /// Forgets the old sessions of keys that have many. The others keep theirs, so that their floor does not rise
     /// while the clocks are wrong.
-    fn forget_expired(&mut self, options: &Options) {
+    fn evict_expired_sessions(&mut self, options: &PbftOptions) {
         let crowded =
             self.clients.values_mut().filter(|it| it.last.len() > options.sessions_max / 16);
-        for Sessions { floor, last } in crowded {
+        for SessionTimestamps { floor, last } in crowded {
             last.retain(|_, last| {
                 let is_expired = self.time.since(*last) > options.request_lifetime;
                 *floor = if is_expired { (*last).max(*floor) } else { *floor };
@@ -268,9 +272,9 @@ impl Ledger {
     }
 }
 
-impl Sessions {
+impl SessionTimestamps {
     /// A key with too many sessions harms only itself: the floor is its own.
-    fn forget_older_half(&mut self) {
+    fn evict_older_half(&mut self) {
         let mut timestamps: Vec<Time> = self.last.values().copied().collect();
         timestamps.sort_unstable();
         self.floor = self.floor.max(timestamps[(timestamps.len() - 1) / 2]);
@@ -278,8 +282,8 @@ impl Sessions {
     }
 }
 
-variants!(Refusal, "a refusal" {
-    0 => Busy, 1 => Clock, 2 => Forged, 3 => NoMember, 4 => Roster, 5 => Stale, 6 => Stranger,
+variants!(PbftRequestError, "a refusal" {
+    0 => Busy, 1 => ClockSkew, 2 => InvalidSignature, 3 => NotMember, 4 => RosterConflict, 5 => Stale, 6 => UnknownKey,
     7 => TooLarge,
 });
 
@@ -301,14 +305,14 @@ impl Decode for Ledger {
     }
 }
 
-impl Encode for Sessions {
+impl Encode for SessionTimestamps {
     fn encode(&self, out: &mut Vec<u8>) {
         self.floor.encode(out);
         encode_map(&self.last, out);
     }
 }
 
-impl Decode for Sessions {
+impl Decode for SessionTimestamps {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { floor: Time::decode(input)?, last: decode_map(input)? })
     }
@@ -325,10 +329,10 @@ fn encode_map<K: Encode, V: Encode>(map: &BTreeMap<K, V>, out: &mut Vec<u8>) {
 fn decode_map<K: Decode + Ord, V: Decode>(
     input: &mut Reader<'_>,
 ) -> Result<BTreeMap<K, V>, DecodeError> {
-    let at = input.clone();
+    let start = input.clone();
     let pairs = Vec::<(K, V)>::decode(input)?;
     if !pairs.is_sorted_by(|one, next| one.0 < next.0) {
-        return Err(at.error("keys that rise"));
+        return Err(start.error("keys that rise"));
     }
     Ok(pairs.into_iter().collect())
 }

@@ -3,7 +3,7 @@
 //!
 //! Of 3f + 1 members, f may do anything: lie, stay silent, or work together. The others still
 //! execute the same requests in the same order. [`Pbft`] is given time, requests, messages and
-//! completions as [`Input`]s and answers with [`Output`]s in order. It owns no clock, disk or
+//! completions as [`PbftInput`]s and answers with [`PbftOutput`]s in order. It owns no clock, disk or
 //! network, and signs through a [`Signer`].
 //!
 //! | to learn | read |
@@ -38,6 +38,7 @@ mod context;
 mod decisions;
 mod epochs;
 mod evidence;
+mod failure_detector;
 mod hash;
 mod hex;
 mod input;
@@ -54,37 +55,36 @@ mod pbft;
 mod peers;
 mod pending;
 mod record;
+mod recovery;
 mod reply;
 mod request;
-mod restored;
 mod roster;
 mod snapshot;
-mod suspicion;
 mod tally;
 mod transfer;
 mod view_change;
 mod views;
 mod vote;
 
-pub use batch::{Batch, Decision};
+pub use batch::{CommittedBatch, RequestBatch};
 pub use committee::Committee;
-pub use epochs::{Epochs, Handover};
+pub use epochs::{EpochChain, Handover};
 pub use evidence::Evidence;
 pub use hash::{Hash, Hasher};
-pub use input::Input;
-pub use keys::{Claim, PublicKey, Signature, Signer, Verifier};
-pub use ledger::{Execution, Ledger, Refusal, Verdict};
-pub use message::{Message, Status};
+pub use input::PbftInput;
+pub use keys::{PublicKey, Signature, SignatureClaim, Signer, Verifier};
+pub use ledger::{BatchExecution, Ledger, PbftRequestError, RequestVerdict};
+pub use message::{PbftMessage, PbftStatus};
 pub use numbers::{Epoch, Sequence, View};
-pub use options::Options;
-pub use output::{Event, Output, Outputs};
-pub use overview::{Overview, PeerOverview};
+pub use options::PbftOptions;
+pub use output::{PbftEvent, PbftOutput, PbftOutputs};
+pub use overview::{PbftOverview, PeerOverview};
 pub use pbft::Pbft;
-pub use record::Record;
-pub use reply::{Agreed, Replies, Reply};
-pub use request::{Operation, Request};
-pub use restored::Restored;
-pub use roster::{Access, Client, Member, Roster, RosterError};
-pub use snapshot::{Offer, Snapshot};
+pub use record::JournalRecord;
+pub use recovery::PbftStartState;
+pub use reply::{AgreedResult, ReplyCollector, SignedReply};
+pub use request::{PbftOperation, SignedRequest};
+pub use roster::{AccessLevel, Roster, RosterClient, RosterError, RosterMember};
+pub use snapshot::{PbftSnapshot, SnapshotOffer};
 pub use view_change::{NewView, ViewChange};
-pub use vote::{Certificate, Phase, SignedVote, Vote};
+pub use vote::{PbftVote, QuorumCertificate, SignedVote, VotePhase};

@@ -7,23 +7,23 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, fields, variants};
 
-use crate::batch::{Batch, Decision};
+use crate::batch::{CommittedBatch, RequestBatch};
 use crate::epochs::Handover;
 use crate::evidence::Evidence;
 use crate::hash::Hash;
 use crate::keys::Signature;
 use crate::numbers::{Epoch, Sequence, View};
-use crate::request::Request;
-use crate::snapshot::Offer;
+use crate::request::SignedRequest;
+use crate::snapshot::SnapshotOffer;
 use crate::view_change::{NewView, ViewChange};
-use crate::vote::{Certificate, SignedVote};
+use crate::vote::{QuorumCertificate, SignedVote};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Message {
+pub enum PbftMessage {
     /// Answers `WantBody`.
-    Body {
+    Batch {
         sequence: Sequence,
-        batch: Batch,
+        batch: RequestBatch,
     },
     Checkpoint(SignedVote),
     /// Answers `WantChunk`; without bytes if the snapshot is gone.
@@ -34,12 +34,12 @@ pub enum Message {
     },
     Commit(SignedVote),
     /// Answers `WantDecisions`.
-    Decisions(Vec<Decision>),
+    Decisions(Vec<CommittedBatch>),
     Evidence(Evidence),
     Handover(Handover),
     NewView(NewView),
     /// Answers `WantDecisions` when they are no longer kept.
-    Offer(Offer),
+    Offer(SnapshotOffer),
     /// `proposal` is the primary's signature of the same vote. A member that was told something else
     /// can convict the primary with it.
     Prepare {
@@ -48,30 +48,30 @@ pub enum Message {
     },
     PrePrepare {
         signed: SignedVote,
-        batch: Batch,
+        batch: RequestBatch,
     },
     /// A client's request, passed on.
-    Request(Request),
+    Request(SignedRequest),
     /// A stable checkpoint.
-    Stable(Certificate),
-    Status(Status),
+    Stable(QuorumCertificate),
+    Status(PbftStatus),
     ViewChange(ViewChange),
-    WantBody {
+    FetchBatch {
         sequence: Sequence,
         digest: Hash,
     },
-    WantChunk {
+    FetchChunk {
         sequence: Sequence,
         offset: u64,
     },
-    WantDecisions {
+    FetchDecisions {
         after: Sequence,
     },
 }
 
 /// Where a member stands. The others send again what it lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Status {
+pub struct PbftStatus {
     pub epoch: Epoch,
     pub view: View,
     /// Whether it has the view's beginning. Otherwise it waits for the new view.
@@ -79,13 +79,13 @@ pub struct Status {
     /// Whether it would like the next view.
     pub suspects: bool,
     /// Whether it has had work for a while, and has executed nothing.
-    pub is_stuck: bool,
+    pub is_stalled: bool,
     pub stable: Sequence,
     pub executed: Sequence,
 }
 
-fields!(Status { epoch, view, is_active, suspects, is_stuck, stable, executed });
-variants!(Message, "the kind of a message" {
+fields!(PbftStatus { epoch, view, is_active, suspects, is_stalled, stable, executed });
+variants!(PbftMessage, "the kind of a message" {
     0 => Request(request),
     1 => PrePrepare { signed, batch },
     2 => Prepare { signed, proposal },
@@ -97,11 +97,11 @@ variants!(Message, "the kind of a message" {
     8 => Handover(handover),
     9 => Evidence(evidence),
     10 => Status(status),
-    11 => WantBody { sequence, digest },
-    12 => Body { sequence, batch },
-    13 => WantDecisions { after },
+    11 => FetchBatch { sequence, digest },
+    12 => Batch { sequence, batch },
+    13 => FetchDecisions { after },
     14 => Decisions(decisions),
     15 => Offer(offer),
-    16 => WantChunk { sequence, offset },
+    16 => FetchChunk { sequence, offset },
     17 => Chunk { sequence, offset, bytes },
 });

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 /// All members of a cluster must have the same options: they decide what is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Options {
+pub struct PbftOptions {
     /// K: every so many batches there is a checkpoint.
     pub checkpoint_period: u64,
     /// k: how far above the stable checkpoint a member votes. At least three periods, since the
@@ -32,7 +32,7 @@ pub struct Options {
     pub chunk_bytes: u32,
 }
 
-impl Default for Options {
+impl Default for PbftOptions {
     fn default() -> Self {
         Self {
             checkpoint_period: 64,
@@ -51,7 +51,7 @@ impl Default for Options {
     }
 }
 
-impl Options {
+impl PbftOptions {
     /// How long something may be missing before it is sent again.
     pub(crate) fn resend_after(&self) -> Duration {
         self.timeout / 4

@@ -15,93 +15,93 @@ use core::time::Duration;
 
 use synod_base::MemberId;
 
-use crate::batch::Batch;
+use crate::batch::RequestBatch;
 use crate::checkpoints::Checkpoints;
-use crate::context::Context;
-use crate::decisions::Decisions;
+use crate::context::PbftContext;
+use crate::decisions::DecisionLog;
 use crate::hash::Hash;
-use crate::keys::{Claim, Signature};
-use crate::message::Message;
+use crate::keys::{Signature, SignatureClaim};
+use crate::message::PbftMessage;
 use crate::numbers::{Sequence, View};
-use crate::output::Event;
-use crate::pending::Pending;
-use crate::record::Record;
-use crate::tally::Tally;
-use crate::vote::{Certificate, Phase, SignedVote, Vote};
+use crate::output::PbftEvent;
+use crate::pending::RequestQueue;
+use crate::record::JournalRecord;
+use crate::tally::VoteTally;
+use crate::vote::{PbftVote, QuorumCertificate, SignedVote, VotePhase};
 
 /// The voting of one epoch, between the watermarks.
 #[derive(Debug, Default)]
-pub(crate) struct Ordering {
-    slots: BTreeMap<Sequence, Slot>,
+pub(crate) struct OrderingState {
+    slots: BTreeMap<Sequence, VotingSlot>,
     /// The numbers with a proposal of this view that are not decided.
-    open: BTreeSet<Sequence>,
+    in_flight: BTreeSet<Sequence>,
     /// The highest number with a proposal of this view.
-    last: Sequence,
+    last_proposed: Sequence,
     /// The view in which the operator was last told of the primary's clock.
     clock_warned: Option<View>,
 }
 
 /// What is known of one sequence number.
 #[derive(Debug, Default)]
-struct Slot {
+struct VotingSlot {
     /// The newest pre-prepare that this member has accepted.
     proposal: Option<SignedVote>,
     /// Every batch that it has voted for here. A later view may come back to any of them.
-    batches: Vec<Batch>,
-    prepares: Tally,
+    batches: Vec<RequestBatch>,
+    prepares: VoteTally,
     /// The newest prepared certificate.
-    prepared: Option<Certificate>,
-    commits: Tally,
+    prepared: Option<QuorumCertificate>,
+    commits: VoteTally,
 }
 
-/// [`Ordering`] with what it borrows for one step.
+/// [`OrderingState`] with what it borrows for one step.
 pub(crate) struct Orderer<'a> {
-    pub(crate) state: &'a mut Ordering,
-    pub(crate) context: &'a mut Context,
+    pub(crate) state: &'a mut OrderingState,
+    pub(crate) context: &'a mut PbftContext,
     pub(crate) checkpoints: &'a Checkpoints,
-    pub(crate) decisions: &'a mut Decisions,
-    pub(crate) pending: &'a mut Pending,
+    pub(crate) decisions: &'a mut DecisionLog,
+    pub(crate) pending: &'a mut RequestQueue,
     /// The view in which this member votes; `None` during a view change.
-    pub(crate) active: Option<View>,
+    pub(crate) active_view: Option<View>,
     /// How long a message may take, as far as this member has learned.
     pub(crate) timeout: Duration,
 }
 
-impl Ordering {
+impl OrderingState {
     /// Whether a proposal of this view is undecided.
     pub(crate) fn is_busy(&self) -> bool {
-        !self.open.is_empty()
+        !self.in_flight.is_empty()
     }
 
-    pub(crate) fn batch(&self, sequence: Sequence, digest: Hash) -> Option<&Batch> {
+    pub(crate) fn batch(&self, sequence: Sequence, digest: Hash) -> Option<&RequestBatch> {
         self.slots.get(&sequence)?.batch(digest)
     }
 
     /// The prepared certificates above the low watermark, for a view change.
-    pub(crate) fn prepared(&self, low: Sequence) -> Vec<Certificate> {
+    pub(crate) fn prepared(&self, low: Sequence) -> Vec<QuorumCertificate> {
         self.slots.range(low.next()..).filter_map(|(_, slot)| slot.prepared.clone()).collect()
     }
 
     pub(crate) fn on_view_ended(&mut self) {
-        self.open.clear();
-        self.last = Sequence::ZERO;
+        self.in_flight.clear();
+        self.last_proposed = Sequence::ZERO;
     }
 
     /// Drops what is below the low watermark, and notes what has been decided.
-    pub(crate) fn tidy(&mut self, low: Sequence, decisions: &Decisions) {
+    pub(crate) fn prune(&mut self, low: Sequence, decisions: &DecisionLog) {
         while self.slots.first_key_value().is_some_and(|(sequence, _)| *sequence <= low) {
             self.slots.pop_first();
         }
-        self.open.retain(|sequence| *sequence > low && !decisions.is_decided(*sequence));
+        self.in_flight.retain(|sequence| *sequence > low && !decisions.is_decided(*sequence));
     }
 
-    pub(crate) fn restore_accepted(&mut self, proposal: SignedVote, batch: Option<Batch>) {
+    pub(crate) fn restore_accepted(&mut self, proposal: SignedVote, batch: Option<RequestBatch>) {
         let slot = self.slots.entry(proposal.vote.sequence).or_default();
         slot.batches.extend(batch.filter(|batch| slot.batch(batch.digest()).is_none()));
         slot.proposal = Some(proposal);
     }
 
-    pub(crate) fn restore_prepared(&mut self, certificate: Certificate) {
+    pub(crate) fn restore_prepared(&mut self, certificate: QuorumCertificate) {
         let slot = self.slots.entry(certificate.vote.sequence).or_default();
         slot.prepared = Some(certificate);
     }
@@ -109,7 +109,7 @@ impl Ordering {
     /// Sends this member's votes of `view` again, for the batches above `executed`.
     pub(crate) fn resend(
         &self,
-        context: &mut Context,
+        context: &mut PbftContext,
         to: MemberId,
         view: View,
         executed: Sequence,
@@ -118,12 +118,12 @@ impl Ordering {
         for (_, slot) in self.slots.range(executed.next()..) {
             let Some(proposal) = slot.proposal_in(view) else { continue };
             let is_of_view = |own: &&SignedVote| own.vote.view == view;
-            if let Some(own) = slot.prepares.of(context.id).filter(is_of_view) {
-                context.send(to, slot.prepare(*own, proposal));
-                bytes += slot.batch(proposal.vote.digest).map_or(0, Batch::size);
+            if let Some(own) = slot.prepares.get(context.id).filter(is_of_view) {
+                context.send(to, slot.prepare_message(*own, proposal));
+                bytes += slot.batch(proposal.vote.digest).map_or(0, RequestBatch::size);
             }
-            if let Some(own) = slot.commits.of(context.id).filter(is_of_view) {
-                context.send(to, Message::Commit(*own));
+            if let Some(own) = slot.commits.get(context.id).filter(is_of_view) {
+                context.send(to, PbftMessage::Commit(*own));
             }
             if bytes >= context.options.batch_bytes_max {
                 break;
@@ -134,39 +134,40 @@ impl Ordering {
 
 impl Orderer<'_> {
     /// As the primary, proposes the requests that wait, while there is room. The numbers up to `taken` are decided.
-    pub(crate) fn propose(&mut self, taken: Sequence) {
-        let Some(view) = self.active.filter(|view| self.primary(*view) == self.context.id) else {
+    pub(crate) fn propose(&mut self, last_decided: Sequence) {
+        let Some(view) = self.active_view.filter(|view| self.primary(*view) == self.context.id)
+        else {
             return;
         };
         let options = self.context.options;
-        let low = self.checkpoints.low();
-        while self.state.open.len() < options.in_flight_max
+        let low = self.checkpoints.low_watermark();
+        while self.state.in_flight.len() < options.in_flight_max
             && self.pending.first_unproposed().is_some()
-            && let sequence = self.state.last.max(low).max(taken).next()
+            && let sequence = self.state.last_proposed.max(low).max(last_decided).next()
             && sequence <= low.plus(options.window - options.checkpoint_period)
         {
             let batch = self.pending.next_batch(self.context);
             let (epoch, digest) = (self.context.committee().epoch, batch.digest());
-            let vote = Vote { phase: Phase::Prepare, epoch, view, sequence, digest };
+            let vote = PbftVote { phase: VotePhase::Prepare, epoch, view, sequence, digest };
             self.accept(self.context.sign(vote), Some(batch));
         }
     }
 
-    pub(crate) fn on_pre_prepare(&mut self, signed: SignedVote, batch: Batch) {
-        let Vote { view, sequence, digest, .. } = signed.vote;
-        self.decisions.on_body(self.context, sequence, &batch);
-        if signed.by != self.primary(view) || digest != batch.digest() {
+    pub(crate) fn on_pre_prepare(&mut self, signed: SignedVote, batch: RequestBatch) {
+        let PbftVote { view, sequence, digest, .. } = signed.vote;
+        self.decisions.on_batch(self.context, sequence, &batch);
+        if signed.voter != self.primary(view) || digest != batch.digest() {
             return;
         }
         self.count_prepare(signed);
         let Some(slot) = self.state.slots.get(&sequence) else { return };
         // Only a vote with a good signature is counted, and only the primary's first in its view.
-        let is_first = slot.prepares.of(signed.by) == Some(&signed);
+        let is_first = slot.prepares.get(signed.voter) == Some(&signed);
         if is_first
-            && self.active == Some(view)
+            && self.active_view == Some(view)
             && slot.proposal_in(view).is_none()
             && self.is_timely(view, &batch)
-            && self.is_from_clients(&batch)
+            && self.has_valid_requests(&batch)
         {
             self.accept(signed, Some(batch));
         }
@@ -174,28 +175,30 @@ impl Orderer<'_> {
 
     pub(crate) fn on_prepare(&mut self, signed: SignedVote, proposal: Signature) {
         self.count_prepare(signed);
-        let by = self.primary(signed.vote.view);
-        let of_primary = SignedVote { vote: signed.vote, by, signature: proposal };
+        let voter = self.primary(signed.vote.view);
+        let primary_vote = SignedVote { vote: signed.vote, voter, signature: proposal };
         let Some(slot) = self.state.slots.get_mut(&signed.vote.sequence) else { return };
-        if slot.prepares.contradiction(&of_primary).is_some() || slot.prepares.is_new(&of_primary) {
-            self.count_prepare(of_primary);
+        if slot.prepares.contradiction(&primary_vote).is_some()
+            || slot.prepares.is_new(&primary_vote)
+        {
+            self.count_prepare(primary_vote);
         }
     }
 
     pub(crate) fn on_commit(&mut self, signed: SignedVote) {
-        let Vote { sequence, digest, .. } = signed.vote;
+        let PbftVote { sequence, digest, .. } = signed.vote;
         if !self.is_current(&signed.vote) {
             return;
         }
         let slot = self.state.slots.entry(sequence).or_default();
         if let Some(evidence) = slot.commits.contradiction(&signed) {
-            return self.context.convict(evidence);
+            return self.context.record_evidence(evidence);
         }
         // The own vote is kept even so, for members that have missed it.
-        let is_needed = !self.decisions.is_decided(sequence) || signed.by == self.context.id;
+        let is_needed = !self.decisions.is_decided(sequence) || signed.voter == self.context.id;
         if is_needed
             && slot.commits.is_new(&signed)
-            && self.context.is_signed(Phase::Commit, &signed)
+            && self.context.is_signed(VotePhase::Commit, &signed)
         {
             slot.commits.add(signed);
             let quorum = self.context.committee().roster.quorum();
@@ -208,7 +211,7 @@ impl Orderer<'_> {
     /// Accepts the pre-prepares with which a valid new view begins.
     pub(crate) fn on_new_view(&mut self, proposals: &[SignedVote]) {
         for proposal in proposals {
-            let Vote { view, sequence, .. } = proposal.vote;
+            let PbftVote { view, sequence, .. } = proposal.vote;
             let slot = self.state.slots.get(&sequence);
             let is_accepted = slot.is_some_and(|slot| slot.proposal_in(view).is_some());
             if self.checkpoints.is_in_window(sequence) && !is_accepted {
@@ -219,7 +222,7 @@ impl Orderer<'_> {
 
     /// After a start, casts the votes again that the journal shows for the active view.
     pub(crate) fn resume(&mut self) {
-        let Some(view) = self.active else { return };
+        let Some(view) = self.active_view else { return };
         let slots = self.state.slots.values();
         for proposal in slots.filter_map(|slot| slot.proposal_in(view)).collect::<Vec<_>>() {
             self.vote_for(proposal);
@@ -229,28 +232,28 @@ impl Orderer<'_> {
         }
     }
 
-    fn accept(&mut self, proposal: SignedVote, batch: Option<Batch>) {
-        self.context.note(Record::Accepted { proposal, batch: batch.clone() });
+    fn accept(&mut self, proposal: SignedVote, batch: Option<RequestBatch>) {
+        self.context.append_record(JournalRecord::Accepted { proposal, batch: batch.clone() });
         self.state.restore_accepted(proposal, batch);
         self.vote_for(proposal);
         self.commit_if_prepared(proposal.vote.sequence);
     }
 
     fn vote_for(&mut self, proposal: SignedVote) {
-        let Vote { sequence, digest, .. } = proposal.vote;
-        self.state.open.insert(sequence);
-        self.state.last = self.state.last.max(sequence);
+        let PbftVote { sequence, digest, .. } = proposal.vote;
+        self.state.in_flight.insert(sequence);
+        self.state.last_proposed = self.state.last_proposed.max(sequence);
         let slot = self.state.slots.entry(sequence).or_default();
         if let Some(batch) = slot.batch(digest) {
             self.pending.on_proposed(self.context, self.decisions.ledger(), batch);
         }
-        let own = if proposal.by == self.context.id {
+        let own = if proposal.voter == self.context.id {
             proposal
         } else {
             slot.prepares.add(proposal);
             self.context.sign(proposal.vote)
         };
-        self.context.journal.promise(slot.prepare(own, proposal));
+        self.context.journal.send_when_durable(slot.prepare_message(own, proposal));
     }
 
     fn count_prepare(&mut self, signed: SignedVote) {
@@ -259,12 +262,12 @@ impl Orderer<'_> {
         }
         let slot = self.state.slots.entry(signed.vote.sequence).or_default();
         if let Some(evidence) = slot.prepares.contradiction(&signed) {
-            return self.context.convict(evidence);
+            return self.context.record_evidence(evidence);
         }
-        let is_needed = !slot.is_prepared_in(signed.vote.view) || signed.by == self.context.id;
+        let is_needed = !slot.is_prepared_in(signed.vote.view) || signed.voter == self.context.id;
         if is_needed
             && slot.prepares.is_new(&signed)
-            && self.context.is_signed(Phase::Prepare, &signed)
+            && self.context.is_signed(VotePhase::Prepare, &signed)
         {
             slot.prepares.add(signed);
             self.commit_if_prepared(signed.vote.sequence);
@@ -272,48 +275,49 @@ impl Orderer<'_> {
     }
 
     fn commit_if_prepared(&mut self, sequence: Sequence) {
-        let (Some(view), Some(slot)) = (self.active, self.state.slots.get_mut(&sequence)) else {
+        let (Some(view), Some(slot)) = (self.active_view, self.state.slots.get_mut(&sequence))
+        else {
             return;
         };
         if let Some(proposal) = slot.proposal_in(view).filter(|_| !slot.is_prepared_in(view))
             && let quorum = self.context.committee().roster.quorum()
             && let Some(certificate) = slot.prepares.certificate(proposal.vote, quorum)
         {
-            self.context.note(Record::Prepared(certificate.clone()));
+            self.context.append_record(JournalRecord::Prepared(certificate.clone()));
             slot.prepared = Some(certificate);
             self.vote_to_commit(proposal.vote);
         }
     }
 
-    fn vote_to_commit(&mut self, prepared: Vote) {
-        let own = self.context.sign(Vote { phase: Phase::Commit, ..prepared });
-        self.context.journal.promise(Message::Commit(own));
+    fn vote_to_commit(&mut self, prepared: PbftVote) {
+        let own = self.context.sign(PbftVote { phase: VotePhase::Commit, ..prepared });
+        self.context.journal.send_when_durable(PbftMessage::Commit(own));
     }
 
     /// Whether the primary's time is near this member's (§4.6). A proposal may have been on its way for
     /// as long as messages take.
-    fn is_timely(&mut self, view: View, batch: &Batch) -> bool {
-        let (wall, skew) = (self.context.wall(), self.context.options.clock_skew_max);
+    fn is_timely(&mut self, view: View, batch: &RequestBatch) -> bool {
+        let (wall, skew) = (self.context.wall_time(), self.context.options.clock_skew_max);
         let is_timely = batch.time() <= wall + skew && wall <= batch.time() + skew + self.timeout;
         if !is_timely && self.state.clock_warned.replace(view) != Some(view) {
-            self.context.tell(Event::ClockDiffers { primary: self.primary(view) });
+            self.context.emit(PbftEvent::ClockSkew { primary: self.primary(view) });
         }
         is_timely
     }
 
     /// Whether clients of the roster have signed all requests. Otherwise a primary could make them up.
-    fn is_from_clients(&self, batch: &Batch) -> bool {
+    fn has_valid_requests(&self, batch: &RequestBatch) -> bool {
         let committee = self.context.committee();
         let requests = batch.requests().iter();
-        let unchecked = requests.clone().filter(|request| !self.pending.holds(request));
-        let claims: Vec<Claim> =
+        let unchecked = requests.clone().filter(|request| !self.pending.contains(request));
+        let claims: Vec<SignatureClaim> =
             unchecked.map(|request| request.claim(committee.cluster)).collect();
         batch.size() <= self.context.options.batch_bytes_max
             && requests.clone().all(|request| committee.roster.access(request.client()).is_some())
             && (claims.is_empty() || self.context.verifier().verify_all(&claims))
     }
 
-    fn is_current(&self, vote: &Vote) -> bool {
+    fn is_current(&self, vote: &PbftVote) -> bool {
         vote.epoch == self.context.committee().epoch && self.checkpoints.is_in_window(vote.sequence)
     }
 
@@ -322,8 +326,8 @@ impl Orderer<'_> {
     }
 }
 
-impl Slot {
-    fn batch(&self, digest: Hash) -> Option<&Batch> {
+impl VotingSlot {
+    fn batch(&self, digest: Hash) -> Option<&RequestBatch> {
         self.batches.iter().find(|batch| batch.digest() == digest)
     }
 
@@ -336,10 +340,10 @@ impl Slot {
     }
 
     /// The message with this member's prepare vote. The primary's brings the batch along.
-    fn prepare(&self, own: SignedVote, proposal: SignedVote) -> Message {
+    fn prepare_message(&self, own: SignedVote, proposal: SignedVote) -> PbftMessage {
         match self.batch(own.vote.digest).filter(|_| own == proposal) {
-            Some(batch) => Message::PrePrepare { signed: own, batch: batch.clone() },
-            None => Message::Prepare { signed: own, proposal: proposal.signature },
+            Some(batch) => PbftMessage::PrePrepare { signed: own, batch: batch.clone() },
+            None => PbftMessage::Prepare { signed: own, proposal: proposal.signature },
         }
     }
 }

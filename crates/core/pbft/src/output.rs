@@ -4,48 +4,48 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, MemberId, Ticket};
 
-use crate::ledger::{Execution, Refusal};
-use crate::message::Message;
+use crate::ledger::{BatchExecution, PbftRequestError};
+use crate::message::PbftMessage;
 use crate::numbers::{Epoch, Sequence, View};
-use crate::record::Record;
-use crate::request::Request;
-use crate::snapshot::Snapshot;
+use crate::record::JournalRecord;
+use crate::request::SignedRequest;
+use crate::snapshot::PbftSnapshot;
 
 /// What a step wants done, in order.
-pub type Outputs = Vec<Output>;
+pub type PbftOutputs = Vec<PbftOutput>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
+pub enum PbftOutput {
     /// Tell the operator.
-    Event(Event),
-    /// Execute a batch, then report [`Executed`](crate::Input::Executed). One is under way at a time.
-    Execute(Execution),
+    Event(PbftEvent),
+    /// Execute a batch, then report [`Executed`](crate::PbftInput::Executed). One is under way at a time.
+    Execute(BatchExecution),
     /// The journal's records before this one may go.
-    Forget { before: Ticket },
+    Compact { before: Ticket },
     /// Replace the state by that of the snapshot which was kept last.
-    InstallSnapshot(Snapshot),
+    InstallSnapshot(PbftSnapshot),
     /// The received file holds the state that f + 1 members vouch for. Make it durable under its real
-    /// name, and report [`SnapshotKept`](crate::Input::SnapshotKept). No other file may get that far.
-    KeepSnapshot(Snapshot),
-    /// Append a record to the journal and report [`Durable`](crate::Input::Durable). Tickets count
+    /// name, and report [`SnapshotKept`](crate::PbftInput::SnapshotPersisted). No other file may get that far.
+    PersistSnapshot(PbftSnapshot),
+    /// Append a record to the journal and report [`Durable`](crate::PbftInput::Durable). Tickets count
     /// the journal's records without gaps, also across restarts.
-    Note { ticket: Ticket, record: Record },
-    /// Read about `len` bytes of a snapshot and report [`SnapshotChunk`](crate::Input::SnapshotChunk).
+    Append { ticket: Ticket, record: JournalRecord },
+    /// Read about `len` bytes of a snapshot and report [`SnapshotChunk`](crate::PbftInput::SnapshotChunk).
     ReadSnapshot { to: MemberId, sequence: Sequence, offset: u64, len: u32 },
     /// This member does not take the request. Others may, and a forged copy has the digest of the real one.
-    Refused { request: Request, refusal: Refusal },
+    Rejected { request: SignedRequest, reason: PbftRequestError },
     /// Send a message now; whatever it promises is durable. It may be lost, reordered or repeated.
-    Send { to: MemberId, message: Message },
+    Send { to: MemberId, message: PbftMessage },
     /// Append bytes to the snapshot being received; at offset zero, begin it anew. After the last
-    /// bytes, report [`SnapshotRead`](crate::Input::SnapshotRead).
-    WriteSnapshot { snapshot: Snapshot, offset: u64, bytes: Bytes },
+    /// bytes, report [`SnapshotRead`](crate::PbftInput::SnapshotRead).
+    WriteSnapshot { snapshot: PbftSnapshot, offset: u64, bytes: Bytes },
 }
 
 /// What an operator should know of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum PbftEvent {
     /// The primary's clock, or this member's, is off by more than is allowed.
-    ClockDiffers {
+    ClockSkew {
         primary: MemberId,
     },
     /// A quorum has signed another history than this member has executed. More than f members
@@ -53,14 +53,14 @@ pub enum Event {
     Diverged {
         sequence: Sequence,
     },
-    EpochBegan {
+    EpochStarted {
         epoch: Epoch,
     },
     /// There is evidence against this member now.
     Equivocated {
         member: MemberId,
     },
-    ViewBegan {
+    ViewStarted {
         view: View,
         primary: MemberId,
     },
@@ -69,7 +69,7 @@ pub enum Event {
         view: View,
     },
     /// A member has sent a snapshot that is not the state it had signed for.
-    WrongSnapshot {
+    SnapshotMismatch {
         from: MemberId,
     },
 }

@@ -7,15 +7,15 @@ use synod_base::{MemberId, Time};
 
 use crate::evidence::Evidence;
 use crate::hash::Hash;
-use crate::message::Status;
-use crate::vote::Certificate;
+use crate::message::PbftStatus;
+use crate::vote::QuorumCertificate;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Overview {
+pub struct PbftOverview {
     pub id: MemberId,
     /// Whether the current roster lists it with the key that it has.
     pub is_voter: bool,
-    pub status: Status,
+    pub status: PbftStatus,
     pub primary: MemberId,
     /// The agreed time.
     pub time: Time,
@@ -26,9 +26,9 @@ pub struct Overview {
     /// Requests that wait to be executed.
     pub pending: usize,
     /// The proof of the stable checkpoint; `None` at the start of an epoch.
-    pub stable: Option<Certificate>,
+    pub stable: Option<QuorumCertificate>,
     /// The commit certificate of the last batch executed, if it is still kept.
-    pub committed: Option<Certificate>,
+    pub committed: Option<QuorumCertificate>,
     /// The digests of the next rosters that members have consented to.
     pub endorsements: Vec<(MemberId, Hash)>,
     pub evidence: Vec<Evidence>,
@@ -39,6 +39,6 @@ pub struct Overview {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerOverview {
     pub id: MemberId,
-    pub status: Status,
+    pub status: PbftStatus,
     pub silent_for: Duration,
 }

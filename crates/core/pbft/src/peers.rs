@@ -11,51 +11,51 @@ use core::time::Duration;
 
 use synod_base::{MemberId, Time};
 
-use crate::message::Status;
+use crate::message::PbftStatus;
 use crate::numbers::{Epoch, Sequence};
 use crate::overview::PeerOverview;
 use crate::roster::Roster;
 
 /// Questions of one member that are answered in a tick.
-const ANSWERS_MAX: u32 = 32;
+const FETCHES_PER_TICK_MAX: u32 = 32;
 
 #[derive(Debug, Default)]
-pub(crate) struct Peers {
-    peers: BTreeMap<MemberId, Peer>,
+pub(crate) struct PeerTracker {
+    peers: BTreeMap<MemberId, TrackedPeer>,
     /// Who was last asked for decisions.
-    asked: MemberId,
+    fetch_source: MemberId,
 }
 
 #[derive(Debug, Default)]
-struct Peer {
-    status: Status,
-    heard: Time,
+struct TrackedPeer {
+    status: PbftStatus,
+    last_seen: Time,
     /// How far it said it had executed at the last tick.
     executed_before: Sequence,
-    resent: Option<Time>,
-    answers: u32,
+    last_resend: Option<Time>,
+    fetches: u32,
 }
 
-impl Peers {
+impl PeerTracker {
     /// Notes a status. Answers whether the member may be sent again what it lacks.
     pub(crate) fn on_status(
         &mut self,
         now: Time,
         from: MemberId,
-        status: Status,
-        pause: Duration,
+        status: PbftStatus,
+        resend_interval: Duration,
     ) -> bool {
         let peer = self.peers.entry(from).or_default();
-        (peer.status, peer.heard) = (status, now);
-        let is_due = peer.resent.is_none_or(|resent| now.since(resent) >= pause);
+        (peer.status, peer.last_seen) = (status, now);
+        let is_due = peer.last_resend.is_none_or(|resent| now.since(resent) >= resend_interval);
         if is_due {
-            peer.resent = Some(now);
+            peer.last_resend = Some(now);
         }
         is_due
     }
 
     /// A member's last status, if it is in this epoch.
-    pub(crate) fn status(&self, member: MemberId, epoch: Epoch) -> Option<&Status> {
+    pub(crate) fn status(&self, member: MemberId, epoch: Epoch) -> Option<&PbftStatus> {
         self.peers.get(&member).map(|peer| &peer.status).filter(|status| status.epoch == epoch)
     }
 
@@ -64,32 +64,36 @@ impl Peers {
     pub(crate) fn executed(&self, roster: &Roster) -> Option<Sequence> {
         let mut all: Vec<Sequence> = self.peers.values().map(|peer| peer.status.executed).collect();
         all.sort_unstable();
-        all.iter().rev().nth(roster.faulty()).copied().filter(|_| all.len() + 1 >= roster.quorum())
+        all.iter()
+            .rev()
+            .nth(roster.max_faulty())
+            .copied()
+            .filter(|_| all.len() + 1 >= roster.quorum())
     }
 
     /// Whether another question of this member is answered in this tick. Its status must have come first.
-    pub(crate) fn may_answer(&mut self, member: MemberId) -> bool {
+    pub(crate) fn allow_fetch(&mut self, member: MemberId) -> bool {
         let Some(peer) = self.peers.get_mut(&member) else { return false };
-        peer.answers = peer.answers.saturating_add(1);
-        peer.answers <= ANSWERS_MAX
+        peer.fetches = peer.fetches.saturating_add(1);
+        peer.fetches <= FETCHES_PER_TICK_MAX
     }
 
     /// Answers whom to ask for decisions: a member that had more than `complete` a tick ago. They take
     /// turns, since a liar may claim what it never sends.
     pub(crate) fn on_tick(&mut self, complete: Sequence) -> Option<MemberId> {
-        let later = self.peers.range((Excluded(self.asked), Unbounded));
-        let mut in_turn = later.chain(self.peers.range(..=self.asked));
-        let next = in_turn.find(|(_, peer)| peer.executed_before > complete).map(|(id, _)| *id);
-        self.asked = next.unwrap_or(self.asked);
+        let later = self.peers.range((Excluded(self.fetch_source), Unbounded));
+        let mut round_robin = later.chain(self.peers.range(..=self.fetch_source));
+        let next = round_robin.find(|(_, peer)| peer.executed_before > complete).map(|(id, _)| *id);
+        self.fetch_source = next.unwrap_or(self.fetch_source);
         for peer in self.peers.values_mut() {
-            (peer.executed_before, peer.answers) = (peer.status.executed, 0);
+            (peer.executed_before, peer.fetches) = (peer.status.executed, 0);
         }
         next
     }
 
     /// Whether the member whose turn it is says that it has more than `complete`.
     pub(crate) fn has_more(&self, member: MemberId, complete: Sequence) -> bool {
-        member == self.asked
+        member == self.fetch_source
             && self.peers.get(&member).is_some_and(|peer| peer.executed_before > complete)
     }
 
@@ -98,11 +102,11 @@ impl Peers {
     }
 
     pub(crate) fn overview(&self, now: Time) -> Vec<PeerOverview> {
-        let of = |(id, peer): (&MemberId, &Peer)| PeerOverview {
+        let to_overview = |(id, peer): (&MemberId, &TrackedPeer)| PeerOverview {
             id: *id,
             status: peer.status,
-            silent_for: now.since(peer.heard),
+            silent_for: now.since(peer.last_seen),
         };
-        self.peers.iter().map(of).collect()
+        self.peers.iter().map(to_overview).collect()
     }
 }

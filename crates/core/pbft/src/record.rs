@@ -2,40 +2,40 @@
 
 use synod_base::variants;
 
-use crate::batch::Batch;
+use crate::batch::RequestBatch;
 use crate::epochs::Handover;
 use crate::evidence::Evidence;
 use crate::numbers::Sequence;
 use crate::view_change::{NewView, ViewChange};
-use crate::vote::{Certificate, SignedVote};
+use crate::vote::{QuorumCertificate, SignedVote};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Record {
+pub enum JournalRecord {
     /// The pre-prepare that it votes for. One from a new view comes without its batch.
     Accepted {
         proposal: SignedVote,
-        batch: Option<Batch>,
+        batch: Option<RequestBatch>,
     },
     /// A commit certificate. The batch is left out if an earlier record has it, or it is missing.
     Decided {
-        certificate: Certificate,
-        batch: Option<Batch>,
+        certificate: QuorumCertificate,
+        batch: Option<RequestBatch>,
     },
     Evidence(Evidence),
     Handover(Handover),
     /// The view in which it takes part.
     NewView(NewView),
     /// The certificate behind its commit vote.
-    Prepared(Certificate),
+    Prepared(QuorumCertificate),
     /// A stable checkpoint.
-    Stable(Certificate),
+    Stable(QuorumCertificate),
     /// A start. It makes everything durable that was read back before.
     Started,
     /// Its own view change.
     ViewChange(ViewChange),
 }
 
-impl Record {
+impl JournalRecord {
     /// The batch that it is about. The other records hold until they are replaced.
     pub(crate) fn sequence(&self) -> Option<Sequence> {
         match self {
@@ -53,7 +53,7 @@ impl Record {
     }
 }
 
-variants!(Record, "the kind of a journal record" {
+variants!(JournalRecord, "the kind of a journal record" {
     0 => Started,
     1 => Accepted { proposal, batch },
     2 => Prepared(certificate),

@@ -15,14 +15,14 @@ use crate::committee::Committee;
 use crate::hash::{Hash, Hasher};
 use crate::keys::{PublicKey, Signer, Verifier};
 use crate::numbers::{Sequence, View};
-use crate::vote::{Phase, SignedVote, Vote};
+use crate::vote::{PbftVote, SignedVote, VotePhase};
 
 /// A batch of 2^32 requests would need so many steps.
 const PATH_MAX: usize = 32;
 
 /// One member's answer to one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reply {
+pub struct SignedReply {
     /// The digest of the request, which covers its client and timestamp.
     pub request: Hash,
     pub result: Bytes,
@@ -33,48 +33,51 @@ pub struct Reply {
 
 /// The replies that a client has got to one request.
 #[derive(Debug)]
-pub struct Replies {
+pub struct ReplyCollector {
     request: Hash,
     /// What each member has signed: where the request was ordered, and its result.
-    said: BTreeMap<MemberId, (Sequence, Bytes)>,
+    results: BTreeMap<MemberId, (Sequence, Bytes)>,
     /// The key with which each has signed.
     keys: BTreeMap<MemberId, PublicKey>,
 }
 
 /// A result that at least one honest member stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Agreed {
+pub struct AgreedResult {
     pub sequence: Sequence,
     pub result: Bytes,
-    pub vouchers: Vec<MemberId>,
+    pub signers: Vec<MemberId>,
     /// Members that have signed something else, and so have lied.
     pub dissenters: Vec<MemberId>,
 }
 
-impl Reply {
+impl SignedReply {
     /// The replies to one batch, in the order of `results`: digests of requests and what came of them.
     #[must_use]
     pub fn sign_all(
         signer: &dyn Signer,
         committee: &Committee,
-        by: MemberId,
+        voter: MemberId,
         sequence: Sequence,
         results: Vec<(Hash, Bytes)>,
     ) -> Vec<Self> {
-        let leaves: Vec<Hash> = results.iter().map(|(request, it)| leaf(*request, it)).collect();
+        let leaves: Vec<Hash> =
+            results.iter().map(|(request, it)| leaf_hash(*request, it)).collect();
         let mut levels = vec![leaves];
         while let Some(level) = levels.last().filter(|level| level.len() > 1) {
-            let above = level.chunks(2).map(|pair| pair.iter().copied().reduce(node));
+            let above = level.chunks(2).map(|pair| pair.iter().copied().reduce(node_hash));
             levels.push(above.flatten().collect());
         }
         let Some(digest) = levels.last().and_then(|top| top.first()).copied() else {
             return Vec::new();
         };
-        let (phase, epoch) = (Phase::Reply, committee.epoch);
-        let vote = Vote { phase, epoch, view: View::ZERO, sequence, digest };
-        let root = SignedVote { vote, by, signature: signer.sign(&vote.hash(committee.cluster)) };
-        let reply = |(at, (request, result)): (usize, (Hash, Bytes))| {
-            let siblings = levels.iter().zip(0..).map(|(level, up)| level.get((at >> up) ^ 1));
+        let (phase, epoch) = (VotePhase::Reply, committee.epoch);
+        let vote = PbftVote { phase, epoch, view: View::ZERO, sequence, digest };
+        let root =
+            SignedVote { vote, voter, signature: signer.sign(&vote.hash(committee.cluster)) };
+        let reply = |(index, (request, result)): (usize, (Hash, Bytes))| {
+            let siblings =
+                levels.iter().zip(0..).map(|(level, height)| level.get((index >> height) ^ 1));
             Self { request, result, path: siblings.flatten().copied().collect(), root }
         };
         results.into_iter().enumerate().map(reply).collect()
@@ -84,21 +87,22 @@ impl Reply {
     /// be of another epoch: a member signs in the newest that it knows.
     #[must_use]
     pub fn is_signed(&self, verifier: &dyn Verifier, committee: &Committee) -> bool {
-        let SignedVote { vote, by, signature } = self.root;
-        let root = || self.path.iter().copied().fold(leaf(self.request, &self.result), node);
-        let claim = committee.claim(vote.hash(committee.cluster), by, signature);
-        vote.phase == Phase::Reply
+        let SignedVote { vote, voter, signature } = self.root;
+        let root =
+            || self.path.iter().copied().fold(leaf_hash(self.request, &self.result), node_hash);
+        let claim = committee.claim(vote.hash(committee.cluster), voter, signature);
+        vote.phase == VotePhase::Reply
             && self.path.len() <= PATH_MAX
             && vote.digest == root()
             && claim.is_some_and(|claim| verifier.verify(&claim))
     }
 }
 
-impl Replies {
+impl ReplyCollector {
     /// Waits for replies to the request with this digest.
     #[must_use]
     pub fn new(request: Hash) -> Self {
-        Self { request, said: BTreeMap::new(), keys: BTreeMap::new() }
+        Self { request, results: BTreeMap::new(), keys: BTreeMap::new() }
     }
 
     /// Takes a reply. Each member's first counts. Answers the result once f + 1 members agree on
@@ -107,30 +111,30 @@ impl Replies {
         &mut self,
         verifier: &dyn Verifier,
         committee: &Committee,
-        reply: &Reply,
-    ) -> Option<Agreed> {
+        reply: &SignedReply,
+    ) -> Option<AgreedResult> {
         // Only f of one roster may lie. Liars of two rosters together could be more.
         let key_of = |member: MemberId| committee.roster.member(member).map(|listed| listed.key);
-        self.said.retain(|member, _| self.keys.get(member).copied() == key_of(*member));
-        let by = reply.root.by;
+        self.results.retain(|member, _| self.keys.get(member).copied() == key_of(*member));
+        let voter = reply.root.voter;
         if reply.request == self.request
-            && !self.said.contains_key(&by)
+            && !self.results.contains_key(&voter)
             && reply.is_signed(verifier, committee)
         {
-            self.said.insert(by, (reply.root.vote.sequence, reply.result.clone()));
-            self.keys.extend(key_of(by).map(|key| (by, key)));
+            self.results.insert(voter, (reply.root.vote.sequence, reply.result.clone()));
+            self.keys.extend(key_of(voter).map(|key| (voter, key)));
         }
-        self.said.values().find_map(|said| {
-            let (vouchers, dissenters): (Vec<_>, _) =
-                self.said.keys().partition(|member| self.said[member] == *said);
-            let (sequence, result) = said.clone();
-            let is_enough = vouchers.len() >= committee.roster.witnesses();
-            is_enough.then_some(Agreed { sequence, result, vouchers, dissenters })
+        self.results.values().find_map(|candidate| {
+            let (signers, dissenters): (Vec<_>, _) =
+                self.results.keys().partition(|member| self.results[member] == *candidate);
+            let (sequence, result) = candidate.clone();
+            let is_enough = signers.len() >= committee.roster.weak_quorum();
+            is_enough.then_some(AgreedResult { sequence, result, signers, dissenters })
         })
     }
 }
 
-fn leaf(request: Hash, result: &[u8]) -> Hash {
+fn leaf_hash(request: Hash, result: &[u8]) -> Hash {
     let mut hasher = Hasher::new("reply");
     hasher.update(&request.0);
     hasher.update(result);
@@ -138,8 +142,8 @@ fn leaf(request: Hash, result: &[u8]) -> Hash {
 }
 
 /// The children are sorted, so that a path need not say on which side each sibling is.
-fn node(one: Hash, other: Hash) -> Hash {
+fn node_hash(one: Hash, other: Hash) -> Hash {
     Hash::of("replies", &(one.min(other), one.max(other)))
 }
 
-fields!(Reply { request, result, path, root });
+fields!(SignedReply { request, result, path, root });

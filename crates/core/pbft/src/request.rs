@@ -12,32 +12,32 @@ use synod_base::{
 };
 
 use crate::hash::{Hash, Hasher};
-use crate::keys::{Claim, PublicKey, Signature, Signer};
+use crate::keys::{PublicKey, Signature, SignatureClaim, Signer};
 use crate::numbers::Epoch;
 use crate::roster::Roster;
 
 /// A signed request. Whether the signature is good is another question. Clones share their bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request(Arc<Signed>);
+pub struct SignedRequest(Arc<RequestInner>);
 
 #[derive(Debug, PartialEq, Eq)]
-struct Signed {
-    content: Content,
+struct RequestInner {
+    content: RequestContent,
     signature: Signature,
     digest: Hash,
     size: usize,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Content {
+struct RequestContent {
     client: PublicKey,
     session: u64,
     timestamp: Time,
-    operation: Operation,
+    operation: PbftOperation,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum PbftOperation {
     /// Commands for the state machine, executed in this order. Without any, the request only
     /// makes its sender's member catch up and the agreed time move on.
     Commands(Vec<Bytes>),
@@ -45,7 +45,7 @@ pub enum Operation {
     Endorse { epoch: Epoch, roster: Roster },
 }
 
-impl Request {
+impl SignedRequest {
     /// `session` is a random number of the running program. `timestamp` is its wall clock, and must
     /// rise within the session.
     #[must_use]
@@ -54,19 +54,19 @@ impl Request {
         cluster: Hash,
         session: u64,
         timestamp: Time,
-        operation: Operation,
+        operation: PbftOperation,
     ) -> Self {
-        let content = Content { client: signer.public_key(), session, timestamp, operation };
+        let content = RequestContent { client: signer.public_key(), session, timestamp, operation };
         Self::new(content, |digest| signer.sign(&signed_hash(cluster, digest)))
     }
 
-    fn new(content: Content, signature: impl FnOnce(Hash) -> Signature) -> Self {
+    fn new(content: RequestContent, signature: impl FnOnce(Hash) -> Signature) -> Self {
         let bytes = encode_to_vec(&content);
         let mut hasher = Hasher::new("request");
         hasher.update(&bytes);
         let digest = hasher.finish();
         let size = bytes.len() + size_of::<Signature>();
-        Self(Arc::new(Signed { content, signature: signature(digest), digest, size }))
+        Self(Arc::new(RequestInner { content, signature: signature(digest), digest, size }))
     }
 
     #[must_use]
@@ -85,7 +85,7 @@ impl Request {
     }
 
     #[must_use]
-    pub fn operation(&self) -> &Operation {
+    pub fn operation(&self) -> &PbftOperation {
         &self.0.content.operation
     }
 
@@ -103,9 +103,9 @@ impl Request {
 
     /// What must hold for this to be the client's request to this cluster.
     #[must_use]
-    pub fn claim(&self, cluster: Hash) -> Claim {
+    pub fn claim(&self, cluster: Hash) -> SignatureClaim {
         let hash = signed_hash(cluster, self.digest());
-        Claim { key: self.client(), hash, signature: self.signature() }
+        SignatureClaim { key: self.client(), hash, signature: self.signature() }
     }
 
     #[must_use]
@@ -118,17 +118,17 @@ fn signed_hash(cluster: Hash, digest: Hash) -> Hash {
     Hash::of("signed request", &(cluster, digest))
 }
 
-fields!(Content { client, session, timestamp, operation });
-variants!(Operation, "an operation" { 0 => Commands(commands), 1 => Endorse { epoch, roster } });
+fields!(RequestContent { client, session, timestamp, operation });
+variants!(PbftOperation, "an operation" { 0 => Commands(commands), 1 => Endorse { epoch, roster } });
 
-impl Encode for Request {
+impl Encode for SignedRequest {
     fn encode(&self, out: &mut Vec<u8>) {
         self.0.content.encode(out);
         self.0.signature.encode(out);
     }
 }
 
-impl Decode for Request {
+impl Decode for SignedRequest {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (content, signature) = Decode::decode(input)?;
         Ok(Self::new(content, |_| signature))

@@ -20,12 +20,12 @@ use crate::numbers::View;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Roster {
     cluster: String,
-    members: Vec<Member>,
-    clients: Vec<Client>,
+    members: Vec<RosterMember>,
+    clients: Vec<RosterClient>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
+pub struct RosterMember {
     /// It stays when the member gets a new key.
     pub id: MemberId,
     pub name: String,
@@ -39,15 +39,15 @@ pub struct Member {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Client {
+pub struct RosterClient {
     pub name: String,
     pub key: PublicKey,
-    pub access: Access,
+    pub access: AccessLevel,
 }
 
 /// What the owner of a key may ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum AccessLevel {
     Read,
     Write,
 }
@@ -64,19 +64,19 @@ pub enum RosterError {
     )]
     MemberCount { count: usize },
     #[error("two {what} have the same {attribute}, {value}: give each its own")]
-    Shared { what: &'static str, attribute: &'static str, value: String },
+    Duplicate { what: &'static str, attribute: &'static str, value: String },
     #[error("one change may add one member's key and remove one; make several changes in a row")]
     TooManyChanges,
     #[error("the new roster is the same as the old one, or belongs to another cluster")]
     Unrelated,
 }
 
-impl Member {
+impl RosterMember {
     /// The id of the member with this name.
     #[must_use]
     pub fn id_of(name: &str) -> MemberId {
         let hash = Hash::of("member", &name.to_string());
-        MemberId::new(u64::from_le_bytes(core::array::from_fn(|at| hash.0[at])))
+        MemberId::new(u64::from_le_bytes(core::array::from_fn(|index| hash.0[index])))
     }
 }
 
@@ -90,8 +90,8 @@ impl Roster {
     /// When there are too few or too many, or two share a name or a key.
     pub fn new(
         cluster: String,
-        mut members: Vec<Member>,
-        mut clients: Vec<Client>,
+        mut members: Vec<RosterMember>,
+        mut clients: Vec<RosterClient>,
     ) -> Result<Self, RosterError> {
         if !(Self::MEMBERS_MIN..=Self::MEMBERS_MAX).contains(&members.len()) {
             return Err(RosterError::MemberCount { count: members.len() });
@@ -99,11 +99,11 @@ impl Roster {
         if clients.len() > Self::CLIENTS_MAX {
             return Err(RosterError::ClientCount { count: clients.len() });
         }
-        distinct("members", "name", members.iter().map(|member| &member.name))?;
-        distinct("members", "id", members.iter().map(|member| member.id))?;
-        distinct("members", "key", members.iter().map(|member| member.key))?;
-        distinct("clients", "name", clients.iter().map(|client| &client.name))?;
-        distinct("clients", "key", clients.iter().map(|client| client.key))?;
+        check_distinct("members", "name", members.iter().map(|member| &member.name))?;
+        check_distinct("members", "id", members.iter().map(|member| member.id))?;
+        check_distinct("members", "key", members.iter().map(|member| member.key))?;
+        check_distinct("clients", "name", clients.iter().map(|client| &client.name))?;
+        check_distinct("clients", "key", clients.iter().map(|client| client.key))?;
         members.sort_by(|one, other| one.name.cmp(&other.name));
         clients.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(Self { cluster, members, clients })
@@ -116,53 +116,53 @@ impl Roster {
     }
 
     #[must_use]
-    pub fn members(&self) -> &[Member] {
+    pub fn members(&self) -> &[RosterMember] {
         &self.members
     }
 
     #[must_use]
-    pub fn clients(&self) -> &[Client] {
+    pub fn clients(&self) -> &[RosterClient] {
         &self.clients
     }
 
     #[must_use]
-    pub fn member(&self, id: MemberId) -> Option<&Member> {
+    pub fn member(&self, id: MemberId) -> Option<&RosterMember> {
         self.members.iter().find(|member| member.id == id)
     }
 
     #[must_use]
-    pub fn member_with(&self, key: PublicKey) -> Option<&Member> {
+    pub fn member_by_key(&self, key: PublicKey) -> Option<&RosterMember> {
         self.members.iter().find(|member| member.key == key)
     }
 
     /// What a key may ask for. A member may read; it may write only if its key is a client's too.
     #[must_use]
-    pub fn access(&self, key: PublicKey) -> Option<Access> {
+    pub fn access(&self, key: PublicKey) -> Option<AccessLevel> {
         let client = self.clients.iter().find(|client| client.key == key);
-        client.map(|client| client.access).or(self.member_with(key).map(|_| Access::Read))
+        client.map(|client| client.access).or(self.member_by_key(key).map(|_| AccessLevel::Read))
     }
 
     /// f: how many members may be faulty.
     #[must_use]
-    pub fn faulty(&self) -> usize {
+    pub fn max_faulty(&self) -> usize {
         (self.members.len() - 1) / 3
     }
 
     /// f + 1: so many members include an honest one.
     #[must_use]
-    pub fn witnesses(&self) -> usize {
-        self.faulty() + 1
+    pub fn weak_quorum(&self) -> usize {
+        self.max_faulty() + 1
     }
 
     /// 2f + 1, or more where there are more than 3f + 1 members.
     #[must_use]
     pub fn quorum(&self) -> usize {
-        (self.members.len() + self.faulty() + 1).div_ceil(2)
+        (self.members.len() + self.max_faulty() + 1).div_ceil(2)
     }
 
     /// The members take turns in the order of their names.
     #[must_use]
-    pub fn primary(&self, view: View) -> &Member {
+    pub fn primary(&self, view: View) -> &RosterMember {
         &self.members[(view.get() % self.members.len() as u64) as usize]
     }
 
@@ -181,7 +181,7 @@ impl Roster {
             return Err(RosterError::Unrelated);
         }
         let only_in = |one: &Self, other: &Self| {
-            let stays = |member: &&Member| {
+            let stays = |member: &&RosterMember| {
                 other.member(member.id).is_some_and(|same| same.key == member.key)
             };
             one.members.len() - one.members.iter().filter(stays).count()
@@ -193,7 +193,7 @@ impl Roster {
     }
 }
 
-fn distinct<T: Ord + ToString>(
+fn check_distinct<T: Ord + ToString>(
     what: &'static str,
     attribute: &'static str,
     values: impl Iterator<Item = T>,
@@ -201,15 +201,15 @@ fn distinct<T: Ord + ToString>(
     let mut seen = BTreeSet::new();
     for value in values {
         if let Some(value) = seen.replace(value) {
-            return Err(RosterError::Shared { what, attribute, value: value.to_string() });
+            return Err(RosterError::Duplicate { what, attribute, value: value.to_string() });
         }
     }
     Ok(())
 }
 
-fields!(Member { id, name, key, peer_address, client_address, operator });
-fields!(Client { name, key, access });
-variants!(Access, "a client's access" { 0 => Read, 1 => Write });
+fields!(RosterMember { id, name, key, peer_address, client_address, operator });
+fields!(RosterClient { name, key, access });
+variants!(AccessLevel, "a client's access" { 0 => Read, 1 => Write });
 
 impl Encode for Roster {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -221,12 +221,13 @@ impl Encode for Roster {
 
 impl Decode for Roster {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         let cluster = String::decode(input)?;
-        let (members, clients) = (Vec::<Member>::decode(input)?, Vec::<Client>::decode(input)?);
+        let (members, clients) =
+            (Vec::<RosterMember>::decode(input)?, Vec::<RosterClient>::decode(input)?);
         let is_sorted = members.is_sorted_by_key(|member| &member.name)
             && clients.is_sorted_by_key(|client| &client.name);
         let roster = Self::new(cluster, members, clients).ok().filter(|_| is_sorted);
-        roster.ok_or(at.error("a roster"))
+        roster.ok_or(start.error("a roster"))
     }
 }

@@ -10,7 +10,7 @@ use crate::numbers::Sequence;
 use crate::vote::SignedVote;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Snapshot {
+pub struct PbftSnapshot {
     /// The checkpoint at which it was cut.
     pub sequence: Sequence,
     /// Covers the ledger and the state machine's state.
@@ -25,15 +25,15 @@ pub struct Snapshot {
 
 /// A member's word that a snapshot holds the agreed state, and that it can send it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Offer {
-    pub snapshot: Snapshot,
+pub struct SnapshotOffer {
+    pub snapshot: PbftSnapshot,
     pub signed: SignedVote,
 }
 
-impl Snapshot {
+impl PbftSnapshot {
     /// What offers of this state sign, whatever their files.
     #[must_use]
-    pub fn state(&self) -> Hash {
+    pub fn state_hash(&self) -> Hash {
         Hash::of("state", &(self.digest, self.size))
     }
 
@@ -43,5 +43,5 @@ impl Snapshot {
     }
 }
 
-fields!(Snapshot { sequence, digest, size, len, file });
-fields!(Offer { snapshot, signed });
+fields!(PbftSnapshot { sequence, digest, size, len, file });
+fields!(SnapshotOffer { snapshot, signed });

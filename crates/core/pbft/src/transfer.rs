@@ -10,78 +10,79 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, MemberId, Time};
 
-use crate::context::Context;
+use crate::context::PbftContext;
 use crate::hash::Hash;
 use crate::ledger::Ledger;
-use crate::message::Message;
+use crate::message::PbftMessage;
 use crate::numbers::{Sequence, View};
-use crate::output::{Event, Output};
-use crate::snapshot::{Offer, Snapshot};
-use crate::vote::{Phase, Vote};
+use crate::output::{PbftEvent, PbftOutput};
+use crate::snapshot::{PbftSnapshot, SnapshotOffer};
+use crate::vote::{PbftVote, VotePhase};
 
 /// Snapshots that a member offers. Members finish theirs at different times, and still share one.
-const HELD_MAX: usize = 2;
+const SNAPSHOTS_MAX: usize = 2;
 
 #[derive(Debug, Default)]
-pub(crate) struct Transfer {
+pub(crate) struct StateTransfer {
     /// This member's own snapshots, oldest first.
-    held: Vec<Snapshot>,
+    snapshots: Vec<PbftSnapshot>,
     /// The newest that each other member has signed for, oldest first.
-    offers: BTreeMap<MemberId, Vec<Snapshot>>,
-    fetch: Option<Fetch>,
+    offers: BTreeMap<MemberId, Vec<PbftSnapshot>>,
+    fetch: Option<SnapshotFetch>,
     /// Sources that have failed in this round.
     failed: BTreeSet<MemberId>,
     /// Rounds in which all sources have failed. Each makes the member twice as patient.
-    rounds: u32,
+    failed_rounds: u32,
 }
 
 #[derive(Debug)]
-struct Fetch {
+struct SnapshotFetch {
     from: MemberId,
-    snapshot: Snapshot,
-    began: Time,
-    stage: Stage,
+    snapshot: PbftSnapshot,
+    started: Time,
+    stage: FetchStage,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum FetchStage {
     Receiving {
         offset: u64,
-        heard: Time,
-        asked: Time,
+        last_received: Time,
+        last_requested: Time,
     },
     /// All bytes are here, and the state machine is reading them.
     Reading,
     /// The state is the right one, and is being made durable.
-    Keeping(Ledger),
+    Persisting(Ledger),
 }
 
-impl Transfer {
+impl StateTransfer {
     pub(crate) fn is_fetching(&self) -> bool {
         self.fetch.is_some()
     }
 
     /// This member has a new snapshot. Answers the older one of the two that it offers, if it has two.
-    pub(crate) fn hold(&mut self, snapshot: Snapshot) -> Option<Sequence> {
-        keep_newest(&mut self.held, snapshot);
-        (self.held.len() == HELD_MAX).then(|| self.held[0].sequence)
+    pub(crate) fn add_snapshot(&mut self, snapshot: PbftSnapshot) -> Option<Sequence> {
+        keep_newest(&mut self.snapshots, snapshot);
+        (self.snapshots.len() == SNAPSHOTS_MAX).then(|| self.snapshots[0].sequence)
     }
 
     /// Offers a member the snapshots that are beyond what it has.
-    pub(crate) fn offer(&self, context: &mut Context, to: MemberId, after: Sequence) {
-        for snapshot in self.held.iter().filter(|snapshot| snapshot.sequence > after) {
-            let signed = context.sign(vote(context, snapshot));
-            context.send(to, Message::Offer(Offer { snapshot: snapshot.clone(), signed }));
+    pub(crate) fn offer(&self, context: &mut PbftContext, to: MemberId, after: Sequence) {
+        for snapshot in self.snapshots.iter().filter(|snapshot| snapshot.sequence > after) {
+            let signed = context.sign(offer_vote(context, snapshot));
+            context
+                .send(to, PbftMessage::Offer(SnapshotOffer { snapshot: snapshot.clone(), signed }));
         }
     }
 
-    pub(crate) fn on_offer(&mut self, context: &Context, from: MemberId, offer: Offer) {
-        let Offer { snapshot, signed } = offer;
+    pub(crate) fn on_offer(&mut self, context: &PbftContext, from: MemberId, offer: SnapshotOffer) {
+        let SnapshotOffer { snapshot, signed } = offer;
         let offers = self.offers.entry(from).or_default();
         if !offers.contains(&snapshot)
             && snapshot.is_plausible()
-            && (signed.by, signed.vote) == (from, vote(context, &snapshot))
-            && context.is_signed(Phase::State, &signed)
+            && (signed.voter, signed.vote) == (from, offer_vote(context, &snapshot))
+            && context.is_signed(VotePhase::State, &signed)
         {
             keep_newest(offers, snapshot);
         }
@@ -92,149 +93,157 @@ impl Transfer {
         self.offers.clear();
     }
 
-    pub(crate) fn on_want_chunk(
+    pub(crate) fn on_fetch_chunk(
         &self,
-        context: &mut Context,
+        context: &mut PbftContext,
         to: MemberId,
         sequence: Sequence,
         offset: u64,
     ) {
-        if self.held.iter().any(|held| held.sequence == sequence && offset < held.len) {
+        if self.snapshots.iter().any(|local| local.sequence == sequence && offset < local.len) {
             let len = context.options.chunk_bytes;
-            context.outputs.push(Output::ReadSnapshot { to, sequence, offset, len });
+            context.outputs.push(PbftOutput::ReadSnapshot { to, sequence, offset, len });
         } else {
-            context.send(to, Message::Chunk { sequence, offset, bytes: None });
+            context.send(to, PbftMessage::Chunk { sequence, offset, bytes: None });
         }
     }
 
     pub(crate) fn on_chunk(
         &mut self,
-        context: &mut Context,
+        context: &mut PbftContext,
         from: MemberId,
-        place: (Sequence, u64),
+        position: (Sequence, u64),
         bytes: Option<Bytes>,
     ) {
         let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.from == from) else { return };
-        let Stage::Receiving { offset, .. } = fetch.stage else { return };
-        if place != (fetch.snapshot.sequence, offset) {
+        let FetchStage::Receiving { offset, .. } = fetch.stage else { return };
+        if position != (fetch.snapshot.sequence, offset) {
             return;
         }
-        let left = fetch.snapshot.len - offset;
-        let Some(bytes) = bytes.filter(|bytes| (1..=left).contains(&(bytes.len() as u64))) else {
-            return self.give_up_source();
+        let remaining = fetch.snapshot.len - offset;
+        let Some(bytes) = bytes.filter(|bytes| (1..=remaining).contains(&(bytes.len() as u64)))
+        else {
+            return self.abandon_source();
         };
         let end = offset + bytes.len() as u64;
         let snapshot = fetch.snapshot.clone();
-        context.outputs.push(Output::WriteSnapshot { snapshot, offset, bytes });
+        context.outputs.push(PbftOutput::WriteSnapshot { snapshot, offset, bytes });
         if end == fetch.snapshot.len {
-            fetch.stage = Stage::Reading;
+            fetch.stage = FetchStage::Reading;
         } else {
-            fetch.ask(context, end, context.now);
+            fetch.request_chunk(context, end, context.now);
         }
     }
 
     pub(crate) fn on_read(
         &mut self,
-        context: &mut Context,
+        context: &mut PbftContext,
         sequence: Sequence,
-        found: Option<(Hash, Ledger)>,
+        contents: Option<(Hash, Ledger)>,
     ) {
         let Some(fetch) = self.fetch.as_mut().filter(|it| it.snapshot.sequence == sequence) else {
             return;
         };
-        match found {
+        match contents {
             Some((digest, ledger)) if digest == fetch.snapshot.digest => {
-                context.outputs.push(Output::KeepSnapshot(fetch.snapshot.clone()));
-                fetch.stage = Stage::Keeping(ledger);
+                context.outputs.push(PbftOutput::PersistSnapshot(fetch.snapshot.clone()));
+                fetch.stage = FetchStage::Persisting(ledger);
             }
             Some(_) => {
-                context.tell(Event::WrongSnapshot { from: fetch.from });
-                self.give_up_source();
+                context.emit(PbftEvent::SnapshotMismatch { from: fetch.from });
+                self.abandon_source();
             }
-            None => self.give_up_source(),
+            None => self.abandon_source(),
         }
     }
 
     /// Ends the fetch. Answers the snapshot and its ledger if they are durable.
-    pub(crate) fn on_kept(
+    pub(crate) fn on_persisted(
         &mut self,
         sequence: Sequence,
         is_durable: bool,
-    ) -> Option<(Snapshot, Ledger)> {
+    ) -> Option<(PbftSnapshot, Ledger)> {
         let fetch = self.fetch.take_if(|fetch| fetch.snapshot.sequence == sequence)?;
-        let (Stage::Keeping(ledger), true) = (fetch.stage, is_durable) else { return None };
+        let (FetchStage::Persisting(ledger), true) = (fetch.stage, is_durable) else { return None };
         self.failed.clear();
-        self.rounds = 0;
+        self.failed_rounds = 0;
         Some((fetch.snapshot, ledger))
     }
 
     /// Asks again, gives up a source, or begins a fetch. `complete` is how far decisions take the member.
-    pub(crate) fn on_tick(&mut self, context: &mut Context, complete: Sequence) {
-        let patience = context.options.timeout.saturating_mul(2 << self.rounds.min(8));
+    pub(crate) fn on_tick(&mut self, context: &mut PbftContext, complete: Sequence) {
+        let timeout = context.options.timeout.saturating_mul(2 << self.failed_rounds.min(8));
         if let Some(fetch) = &mut self.fetch
-            && let Stage::Receiving { offset, heard, asked } = fetch.stage
+            && let FetchStage::Receiving { offset, last_received, last_requested } = fetch.stage
         {
             // A source has the time for one message, and for four chunks on average.
             let parts = offset / (4 * u64::from(context.options.chunk_bytes)) + 2;
-            let allowed = patience.saturating_mul(u32::try_from(parts).unwrap_or(u32::MAX));
+            let allowed = timeout.saturating_mul(u32::try_from(parts).unwrap_or(u32::MAX));
             if fetch.snapshot.sequence <= complete {
                 self.fetch = None;
-            } else if context.now.since(heard) > patience
-                || context.now.since(fetch.began) > allowed
+            } else if context.now.since(last_received) > timeout
+                || context.now.since(fetch.started) > allowed
             {
-                self.give_up_source();
-            } else if context.now.since(asked) >= patience / 4 {
-                fetch.ask(context, offset, heard);
+                self.abandon_source();
+            } else if context.now.since(last_requested) >= timeout / 4 {
+                fetch.request_chunk(context, offset, last_received);
             }
         }
         if self.fetch.is_none() {
-            self.begin(context, complete);
+            self.start_fetch(context, complete);
         }
     }
 
-    fn begin(&mut self, context: &mut Context, complete: Sequence) {
+    fn start_fetch(&mut self, context: &mut PbftContext, complete: Sequence) {
         let all = self.offers.iter().flat_map(|(from, offers)| offers.iter().map(|it| (*from, it)));
         let all = all.filter(|(_, snapshot)| snapshot.sequence > complete);
-        let is_vouched_for = |(_, snapshot): &(MemberId, &Snapshot)| {
-            let state = |of: &Snapshot| (of.sequence, of.digest, of.size);
+        let is_attested = |(_, snapshot): &(MemberId, &PbftSnapshot)| {
+            let state = |offered: &PbftSnapshot| (offered.sequence, offered.digest, offered.size);
             let same = all.clone().filter(|(_, other)| state(other) == state(snapshot));
-            same.count() >= context.committee().roster.witnesses()
+            same.count() >= context.committee().roster.weak_quorum()
         };
-        let sources: Vec<_> = all.clone().filter(is_vouched_for).collect();
+        let sources: Vec<_> = all.clone().filter(is_attested).collect();
         if !sources.is_empty() && sources.iter().all(|(from, _)| self.failed.contains(from)) {
             self.failed.clear();
-            self.rounds += 1;
+            self.failed_rounds += 1;
         }
         let untried = sources.into_iter().filter(|(from, _)| !self.failed.contains(from));
         if let Some((from, snapshot)) = untried.max_by_key(|(_, snapshot)| snapshot.sequence) {
-            let (snapshot, began) = (snapshot.clone(), context.now);
-            let mut fetch = Fetch { from, snapshot, began, stage: Stage::Reading };
-            fetch.ask(context, 0, began);
+            let (snapshot, started) = (snapshot.clone(), context.now);
+            let mut fetch = SnapshotFetch { from, snapshot, started, stage: FetchStage::Reading };
+            fetch.request_chunk(context, 0, started);
             self.fetch = Some(fetch);
         }
     }
 
-    fn give_up_source(&mut self) {
+    fn abandon_source(&mut self) {
         self.failed.extend(self.fetch.take().map(|fetch| fetch.from));
     }
 }
 
-impl Fetch {
-    fn ask(&mut self, context: &mut Context, offset: u64, heard: Time) {
-        self.stage = Stage::Receiving { offset, heard, asked: context.now };
-        context.send(self.from, Message::WantChunk { sequence: self.snapshot.sequence, offset });
+impl SnapshotFetch {
+    fn request_chunk(&mut self, context: &mut PbftContext, offset: u64, last_received: Time) {
+        self.stage = FetchStage::Receiving { offset, last_received, last_requested: context.now };
+        context
+            .send(self.from, PbftMessage::FetchChunk { sequence: self.snapshot.sequence, offset });
     }
 }
 
-fn vote(context: &Context, snapshot: &Snapshot) -> Vote {
+fn offer_vote(context: &PbftContext, snapshot: &PbftSnapshot) -> PbftVote {
     let (epoch, sequence) = (context.committee().epoch, snapshot.sequence);
-    Vote { phase: Phase::State, epoch, view: View::ZERO, sequence, digest: snapshot.state() }
+    PbftVote {
+        phase: VotePhase::State,
+        epoch,
+        view: View::ZERO,
+        sequence,
+        digest: snapshot.state_hash(),
+    }
 }
 
 /// A member has one snapshot for each checkpoint, so that it is counted once.
-fn keep_newest(snapshots: &mut Vec<Snapshot>, snapshot: Snapshot) {
+fn keep_newest(snapshots: &mut Vec<PbftSnapshot>, snapshot: PbftSnapshot) {
     snapshots.retain(|known| known.sequence != snapshot.sequence);
     snapshots.push(snapshot);
     snapshots.sort_by_key(|snapshot| snapshot.sequence);
-    snapshots.drain(..snapshots.len().saturating_sub(HELD_MAX));
+    snapshots.drain(..snapshots.len().saturating_sub(SNAPSHOTS_MAX));
 }

@@ -14,21 +14,21 @@ use alloc::vec::Vec;
 
 use synod_base::fields;
 
-use crate::batch::Batch;
+use crate::batch::RequestBatch;
 use crate::committee::Committee;
 use crate::hash::Hash;
-use crate::keys::{Claim, Verifier};
+use crate::keys::{SignatureClaim, Verifier};
 use crate::numbers::{Sequence, View};
-use crate::vote::{Certificate, Phase, SignedVote, Vote};
+use crate::vote::{PbftVote, QuorumCertificate, SignedVote, VotePhase};
 
 /// ⟨VIEW-CHANGE, v + 1, n, C, P, i⟩: a member has left the views before, and votes in them no more.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChange {
     pub signed: SignedVote,
     /// C: its stable checkpoint; `None` at the start of the epoch.
-    pub stable: Option<Certificate>,
+    pub stable: Option<QuorumCertificate>,
     /// P: for each batch above that checkpoint that it has prepared, the newest certificate.
-    pub prepared: Vec<Certificate>,
+    pub prepared: Vec<QuorumCertificate>,
 }
 
 /// ⟨NEW-VIEW, v + 1, V, O⟩: the primary begins its view.
@@ -47,12 +47,12 @@ impl ViewChange {
     pub fn vote(
         committee: &Committee,
         view: View,
-        stable: Option<&Certificate>,
-        prepared: &[Certificate],
-    ) -> Vote {
+        stable: Option<&QuorumCertificate>,
+        prepared: &[QuorumCertificate],
+    ) -> PbftVote {
         let digest = Hash::of("view change", &(stable.cloned(), prepared.to_vec()));
-        let (phase, epoch) = (Phase::ViewChange, committee.epoch);
-        Vote { phase, epoch, view, sequence: Sequence::ZERO, digest }
+        let (phase, epoch) = (VotePhase::ViewChange, committee.epoch);
+        PbftVote { phase, epoch, view, sequence: Sequence::ZERO, digest }
     }
 
     #[must_use]
@@ -63,29 +63,30 @@ impl ViewChange {
     /// Whether its member has signed it as it is. That says nothing of the certificates in it.
     pub(crate) fn is_signed(&self, verifier: &dyn Verifier, committee: &Committee) -> bool {
         let vote = Self::vote(committee, self.view(), self.stable.as_ref(), &self.prepared);
-        self.signed.vote == vote && committee.is_signed(verifier, Phase::ViewChange, &self.signed)
+        self.signed.vote == vote
+            && committee.is_signed(verifier, VotePhase::ViewChange, &self.signed)
     }
 
     /// Whether every certificate in it holds, and lies where an honest member can have one.
-    pub(crate) fn is_proven(
+    pub(crate) fn has_valid_certificates(
         &self,
         verifier: &dyn Verifier,
         committee: &Committee,
         window: u64,
     ) -> bool {
-        let low = self.low(committee);
-        let is_in_place = |Certificate { vote, .. }: &Certificate| {
+        let low = self.low_watermark(committee);
+        let is_in_range = |QuorumCertificate { vote, .. }: &QuorumCertificate| {
             vote.view < self.view() && low < vote.sequence && vote.sequence <= low.plus(window)
         };
-        let stable = self.stable.iter().map(|it| committee.claims(Phase::Checkpoint, it));
-        let prepared = self.prepared.iter().map(|it| committee.claims(Phase::Prepare, it));
+        let stable = self.stable.iter().map(|it| committee.claims(VotePhase::Checkpoint, it));
+        let prepared = self.prepared.iter().map(|it| committee.claims(VotePhase::Prepare, it));
         self.prepared.is_sorted_by(|one, next| one.vote.sequence < next.vote.sequence)
-            && self.prepared.iter().all(is_in_place)
+            && self.prepared.iter().all(is_in_range)
             && (stable.chain(prepared).collect::<Option<Vec<_>>>())
                 .is_some_and(|claims| verifier.verify_all(&claims.concat()))
     }
 
-    fn low(&self, committee: &Committee) -> Sequence {
+    fn low_watermark(&self, committee: &Committee) -> Sequence {
         self.stable.as_ref().map_or(committee.start, |stable| stable.vote.sequence)
     }
 }
@@ -93,29 +94,34 @@ impl ViewChange {
 impl NewView {
     /// What the primary signs that begins `view` from these view changes.
     #[must_use]
-    pub fn vote(committee: &Committee, view: View, changes: &[ViewChange]) -> Vote {
+    pub fn vote(committee: &Committee, view: View, changes: &[ViewChange]) -> PbftVote {
         let signed: Vec<SignedVote> = changes.iter().map(|change| change.signed).collect();
         let (phase, epoch, digest) =
-            (Phase::NewView, committee.epoch, Hash::of("new view", &signed));
-        Vote { phase, epoch, view, sequence: Sequence::ZERO, digest }
+            (VotePhase::NewView, committee.epoch, Hash::of("new view", &signed));
+        PbftVote { phase, epoch, view, sequence: Sequence::ZERO, digest }
     }
 
     /// The pre-prepares that `view` must begin with: one for each number from min-s + 1 to max-s. The
     /// view changes must be proven.
     #[must_use]
-    pub fn carried_over(committee: &Committee, view: View, changes: &[ViewChange]) -> Vec<Vote> {
-        let min = changes.iter().map(|change| change.low(committee)).max().unwrap_or_default();
-        let mut highest: BTreeMap<Sequence, Vote> = BTreeMap::new();
-        for Certificate { vote, .. } in changes.iter().flat_map(|change| &change.prepared) {
+    pub fn carried_over(
+        committee: &Committee,
+        view: View,
+        changes: &[ViewChange],
+    ) -> Vec<PbftVote> {
+        let min =
+            changes.iter().map(|change| change.low_watermark(committee)).max().unwrap_or_default();
+        let mut highest: BTreeMap<Sequence, PbftVote> = BTreeMap::new();
+        for QuorumCertificate { vote, .. } in changes.iter().flat_map(|change| &change.prepared) {
             if highest.get(&vote.sequence).is_none_or(|known| known.view < vote.view) {
                 highest.insert(vote.sequence, *vote);
             }
         }
         let max = highest.keys().next_back().copied().unwrap_or(min);
-        let null = Batch::null().digest();
+        let null = RequestBatch::null().digest();
         let propose = |sequence: Sequence| {
             let digest = highest.get(&sequence).map_or(null, |vote| vote.digest);
-            Vote { phase: Phase::Prepare, epoch: committee.epoch, view, sequence, digest }
+            PbftVote { phase: VotePhase::Prepare, epoch: committee.epoch, view, sequence, digest }
         };
         (min.next().get()..=max.get()).map(Sequence::new).map(propose).collect()
     }
@@ -126,7 +132,7 @@ impl NewView {
     }
 
     /// The highest stable checkpoint in it: min-s.
-    pub(crate) fn stable(&self) -> Option<&Certificate> {
+    pub(crate) fn stable(&self) -> Option<&QuorumCertificate> {
         let all = self.changes.iter().filter_map(|change| change.stable.as_ref());
         all.max_by_key(|stable| stable.vote.sequence)
     }
@@ -142,29 +148,29 @@ impl NewView {
         let is_sound = |change: &ViewChange| {
             change.view() == view
                 && change.is_signed(verifier, committee)
-                && change.is_proven(verifier, committee, window)
+                && change.has_valid_certificates(verifier, committee, window)
         };
-        self.signed.by == committee.roster.primary(view).id
+        self.signed.voter == committee.roster.primary(view).id
             && self.signed.vote == Self::vote(committee, view, changes)
-            && committee.is_signed(verifier, Phase::NewView, &self.signed)
+            && committee.is_signed(verifier, VotePhase::NewView, &self.signed)
             && changes.len() >= committee.roster.quorum()
-            && changes.is_sorted_by(|one, next| one.signed.by < next.signed.by)
+            && changes.is_sorted_by(|one, next| one.signed.voter < next.signed.voter)
             && changes.iter().all(is_sound)
-            && self.proposes_what_it_must(committee)
+            && self.has_required_proposals(committee)
             && self.has_signed_proposals(verifier, committee)
     }
 
-    fn proposes_what_it_must(&self, committee: &Committee) -> bool {
+    fn has_required_proposals(&self, committee: &Committee) -> bool {
         let proposed = self.proposals.iter().map(|proposal| proposal.vote);
         proposed.eq(Self::carried_over(committee, self.view(), &self.changes))
     }
 
     fn has_signed_proposals(&self, verifier: &dyn Verifier, committee: &Committee) -> bool {
-        let claim = |SignedVote { vote, by, signature }: &SignedVote| {
-            let claim = committee.claim(vote.hash(committee.cluster), *by, *signature);
-            claim.filter(|_| *by == self.signed.by)
+        let claim = |SignedVote { vote, voter, signature }: &SignedVote| {
+            let claim = committee.claim(vote.hash(committee.cluster), *voter, *signature);
+            claim.filter(|_| *voter == self.signed.voter)
         };
-        let claims: Option<Vec<Claim>> = self.proposals.iter().map(claim).collect();
+        let claims: Option<Vec<SignatureClaim>> = self.proposals.iter().map(claim).collect();
         claims.is_some_and(|claims| verifier.verify_all(&claims))
     }
 }

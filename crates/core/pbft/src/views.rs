@@ -12,20 +12,20 @@ use alloc::vec::Vec;
 
 use synod_base::MemberId;
 
-use crate::context::Context;
+use crate::context::PbftContext;
 use crate::evidence::Evidence;
-use crate::message::{Message, Status};
+use crate::message::{PbftMessage, PbftStatus};
 use crate::numbers::View;
-use crate::output::Event;
-use crate::record::Record;
+use crate::output::PbftEvent;
+use crate::record::JournalRecord;
 use crate::view_change::{NewView, ViewChange};
-use crate::vote::Certificate;
+use crate::vote::QuorumCertificate;
 
 /// The views of one epoch.
 #[derive(Debug, Default)]
-pub(crate) struct Views {
+pub(crate) struct ViewState {
     view: View,
-    stage: Stage,
+    stage: ViewStage,
     /// Whether the message in `stage` is durable, and may be sent again.
     is_durable: bool,
     /// The newest view change of each member, and whether its certificates hold, once that is known.
@@ -33,7 +33,7 @@ pub(crate) struct Views {
 }
 
 #[derive(Debug, Default)]
-enum Stage {
+enum ViewStage {
     /// View 0, which needs no beginning.
     #[default]
     First,
@@ -41,21 +41,21 @@ enum Stage {
     Changing(ViewChange),
 }
 
-impl Views {
+impl ViewState {
     pub(crate) fn view(&self) -> View {
         self.view
     }
 
     /// The view, unless its beginning is awaited.
     pub(crate) fn active(&self) -> Option<View> {
-        (!matches!(self.stage, Stage::Changing(_))).then_some(self.view)
+        (!matches!(self.stage, ViewStage::Changing(_))).then_some(self.view)
     }
 
     /// The message that began the active view.
-    pub(crate) fn beginning(&self) -> Option<&NewView> {
+    pub(crate) fn active_new_view(&self) -> Option<&NewView> {
         match &self.stage {
-            Stage::Active(new_view) => Some(new_view),
-            Stage::First | Stage::Changing(_) => None,
+            ViewStage::Active(new_view) => Some(new_view),
+            ViewStage::First | ViewStage::Changing(_) => None,
         }
     }
 
@@ -67,39 +67,41 @@ impl Views {
     /// Leaves for a later view, with the stable checkpoint and all prepared certificates above it.
     pub(crate) fn leave(
         &mut self,
-        context: &mut Context,
+        context: &mut PbftContext,
         view: View,
-        stable: Option<Certificate>,
-        prepared: Vec<Certificate>,
+        stable: Option<QuorumCertificate>,
+        prepared: Vec<QuorumCertificate>,
     ) {
         assert!(view > self.view, "views only rise");
         let vote = ViewChange::vote(context.committee(), view, stable.as_ref(), &prepared);
         let change = ViewChange { signed: context.sign(vote), stable, prepared };
-        context.note(Record::ViewChange(change.clone()));
-        context.journal.promise(Message::ViewChange(change.clone()));
-        context.tell(Event::ViewChanging { view });
-        self.enter(view, Stage::Changing(change));
+        context.append_record(JournalRecord::ViewChange(change.clone()));
+        context.journal.send_when_durable(PbftMessage::ViewChange(change.clone()));
+        context.emit(PbftEvent::ViewChanging { view });
+        self.enter(view, ViewStage::Changing(change));
     }
 
-    pub(crate) fn on_view_change(&mut self, context: &Context, change: ViewChange) {
-        let by = change.signed.by;
-        if change.view() > self.announced_by(by)
+    pub(crate) fn on_view_change(&mut self, context: &PbftContext, change: ViewChange) {
+        let voter = change.signed.voter;
+        if change.view() > self.announced_by(voter)
             && change.is_signed(context.verifier(), context.committee())
         {
-            self.changes.insert(by, (change, None));
+            self.changes.insert(voter, (change, None));
         }
     }
 
     /// As the primary of the awaited view, makes its beginning if a quorum has sent what it takes.
-    pub(crate) fn make_new_view(&mut self, context: &Context) -> Option<NewView> {
+    pub(crate) fn make_new_view(&mut self, context: &PbftContext) -> Option<NewView> {
         let (view, committee) = (self.view, context.committee());
         if self.active().is_some() || committee.roster.primary(view).id != context.id {
             return None;
         }
         let mut changes = Vec::new();
-        for (change, is_proven) in self.changes.values_mut().filter(|it| it.0.view() == view) {
-            let prove = || change.is_proven(context.verifier(), committee, context.options.window);
-            if changes.len() < committee.roster.quorum() && *is_proven.get_or_insert_with(prove) {
+        for (change, is_valid) in self.changes.values_mut().filter(|it| it.0.view() == view) {
+            let verify = || {
+                change.has_valid_certificates(context.verifier(), committee, context.options.window)
+            };
+            if changes.len() < committee.roster.quorum() && *is_valid.get_or_insert_with(verify) {
                 changes.push(&*change);
             }
         }
@@ -114,78 +116,79 @@ impl Views {
     }
 
     /// Whether this begins the awaited view or a later one, and is valid.
-    pub(crate) fn accepts(&self, context: &mut Context, new_view: &NewView) -> bool {
-        if let Some(known) = self.beginning()
+    pub(crate) fn accepts(&self, context: &mut PbftContext, new_view: &NewView) -> bool {
+        if let Some(known) = self.active_new_view()
             && known.signed.vote.contradicts(&new_view.signed.vote)
         {
-            context.convict(Evidence { first: known.signed, second: new_view.signed });
+            context.record_evidence(Evidence { first: known.signed, second: new_view.signed });
         }
         self.is_ahead(new_view)
             && new_view.is_valid(context.verifier(), context.committee(), context.options.window)
     }
 
-    pub(crate) fn begin(&mut self, context: &mut Context, new_view: NewView) {
-        let (view, primary) = (new_view.view(), new_view.signed.by);
-        context.note(Record::NewView(new_view.clone()));
+    pub(crate) fn start(&mut self, context: &mut PbftContext, new_view: NewView) {
+        let (view, primary) = (new_view.view(), new_view.signed.voter);
+        context.append_record(JournalRecord::NewView(new_view.clone()));
         if primary == context.id {
-            context.journal.promise(Message::NewView(new_view.clone()));
+            context.journal.send_when_durable(PbftMessage::NewView(new_view.clone()));
         }
-        context.tell(Event::ViewBegan { view, primary });
-        self.enter(view, Stage::Active(new_view));
+        context.emit(PbftEvent::ViewStarted { view, primary });
+        self.enter(view, ViewStage::Active(new_view));
         // Another member's word needs no disk of ours.
         self.is_durable = primary != context.id;
     }
 
     /// One of this member's messages has become durable.
-    pub(crate) fn on_released(&mut self, message: &Message) {
+    pub(crate) fn on_released(&mut self, message: &PbftMessage) {
         self.is_durable |= match (message, &self.stage) {
-            (Message::NewView(sent), Stage::Active(own)) => sent.signed == own.signed,
-            (Message::ViewChange(sent), Stage::Changing(own)) => sent.signed == own.signed,
+            (PbftMessage::NewView(sent), ViewStage::Active(own)) => sent.signed == own.signed,
+            (PbftMessage::ViewChange(sent), ViewStage::Changing(own)) => sent.signed == own.signed,
             _ => false,
         };
     }
 
     /// Sends again what a member lacks that is not active in this view.
-    pub(crate) fn resend(&self, context: &mut Context, to: MemberId, theirs: &Status) {
-        let is_behind = theirs.view < self.view || (theirs.view == self.view && !theirs.is_active);
+    pub(crate) fn resend(&self, context: &mut PbftContext, to: MemberId, peer_status: &PbftStatus) {
+        let is_behind = peer_status.view < self.view
+            || (peer_status.view == self.view && !peer_status.is_active);
         if let Some(message) = self.message().filter(|_| is_behind && self.is_durable) {
             context.send(to, message);
         }
     }
 
     /// The record from which a start finds this view again.
-    pub(crate) fn record(&self) -> Option<Record> {
+    pub(crate) fn record(&self) -> Option<JournalRecord> {
         match &self.stage {
-            Stage::First => None,
-            Stage::Active(new_view) => Some(Record::NewView(new_view.clone())),
-            Stage::Changing(change) => Some(Record::ViewChange(change.clone())),
+            ViewStage::First => None,
+            ViewStage::Active(new_view) => Some(JournalRecord::NewView(new_view.clone())),
+            ViewStage::Changing(change) => Some(JournalRecord::ViewChange(change.clone())),
         }
     }
 
     pub(crate) fn restore_new_view(&mut self, new_view: NewView) {
         if self.is_ahead(&new_view) {
-            self.enter(new_view.view(), Stage::Active(new_view));
+            self.enter(new_view.view(), ViewStage::Active(new_view));
         }
     }
 
     pub(crate) fn restore_view_change(&mut self, change: ViewChange) {
         if change.view() > self.view {
-            self.enter(change.view(), Stage::Changing(change));
+            self.enter(change.view(), ViewStage::Changing(change));
         }
     }
 
     /// After a start, says again how it came into this view.
-    pub(crate) fn resume(&self, context: &mut Context) {
+    pub(crate) fn resume(&self, context: &mut PbftContext) {
         if let Some(message) = self.message() {
-            context.journal.promise(message);
+            context.journal.send_when_durable(message);
         }
     }
 
-    fn message(&self) -> Option<Message> {
+    fn message(&self) -> Option<PbftMessage> {
         match &self.stage {
-            Stage::First => None,
-            Stage::Active(new_view) => Some(Message::NewView(new_view.clone())),
-            Stage::Changing(change) => Some(Message::ViewChange(change.clone())),
+            ViewStage::First => None,
+            ViewStage::Active(new_view) => Some(PbftMessage::NewView(new_view.clone())),
+            ViewStage::Changing(change) => Some(PbftMessage::ViewChange(change.clone())),
         }
     }
 
@@ -193,7 +196,7 @@ impl Views {
         new_view.view() > self.view || (new_view.view() == self.view && self.active().is_none())
     }
 
-    fn enter(&mut self, view: View, stage: Stage) {
+    fn enter(&mut self, view: View, stage: ViewStage) {
         (self.view, self.stage, self.is_durable) = (view, stage, false);
     }
 }

@@ -12,8 +12,8 @@ use crate::keys::Signature;
 use crate::numbers::{Epoch, Sequence, View};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Vote {
-    pub phase: Phase,
+pub struct PbftVote {
+    pub phase: VotePhase,
     pub epoch: Epoch,
     /// Zero in phases that do not depend on the primary.
     pub view: View,
@@ -23,7 +23,7 @@ pub struct Vote {
 
 /// What a vote's digest is the digest of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub enum VotePhase {
     /// The ledger after this batch (§4.3).
     Checkpoint,
     /// A batch that the voter knows to be prepared (§4.2).
@@ -42,19 +42,19 @@ pub enum Phase {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SignedVote {
-    pub vote: Vote,
-    pub by: MemberId,
+    pub vote: PbftVote,
+    pub voter: MemberId,
     pub signature: Signature,
 }
 
 /// One vote with the signatures of a quorum, in the order of the members' ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Certificate {
-    pub vote: Vote,
+pub struct QuorumCertificate {
+    pub vote: PbftVote,
     pub signatures: Vec<(MemberId, Signature)>,
 }
 
-impl Vote {
+impl PbftVote {
     /// What is signed.
     #[must_use]
     pub fn hash(&self, cluster: Hash) -> Hash {
@@ -68,9 +68,9 @@ impl Vote {
     }
 }
 
-fields!(Vote { phase, epoch, view, sequence, digest });
-fields!(SignedVote { vote, by, signature });
-fields!(Certificate { vote, signatures });
-variants!(Phase, "the phase of a vote" {
+fields!(PbftVote { phase, epoch, view, sequence, digest });
+fields!(SignedVote { vote, voter, signature });
+fields!(QuorumCertificate { vote, signatures });
+variants!(VotePhase, "the phase of a vote" {
     0 => Prepare, 1 => Commit, 2 => Checkpoint, 3 => ViewChange, 4 => NewView, 5 => State, 6 => Reply,
 });

@@ -2,7 +2,7 @@
 //!
 //! The same key signs TLS handshakes. Those texts are longer than a hash, so neither passes for the other.
 
-use synod_pbft::{Claim, Hash, PublicKey, Signature, Signer, Verifier};
+use synod_pbft::{Hash, PublicKey, Signature, SignatureClaim, Signer, Verifier};
 
 use crate::ed25519::{self, SigningKey};
 
@@ -11,21 +11,21 @@ use crate::ed25519::{self, SigningKey};
 pub struct Ed25519;
 
 impl Verifier for Ed25519 {
-    fn verify(&self, claim: &Claim) -> bool {
+    fn verify(&self, claim: &SignatureClaim) -> bool {
         ed25519::verify(&claim.key.0, &claim.hash.0, &claim.signature.0)
     }
 
-    fn verify_all(&self, claims: &[Claim]) -> bool {
+    fn verify_all(&self, claims: &[SignatureClaim]) -> bool {
         ed25519::verify_all(claims.iter().map(|it| (&it.key.0, it.hash.0, &it.signature.0)))
     }
 }
 
 impl Verifier for SigningKey {
-    fn verify(&self, claim: &Claim) -> bool {
+    fn verify(&self, claim: &SignatureClaim) -> bool {
         Ed25519.verify(claim)
     }
 
-    fn verify_all(&self, claims: &[Claim]) -> bool {
+    fn verify_all(&self, claims: &[SignatureClaim]) -> bool {
         Ed25519.verify_all(claims)
     }
 }

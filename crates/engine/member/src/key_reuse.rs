@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use synod_base::MemberId;
 use synod_crypto::ed25519::SigningKey;
-use synod_pbft::{Certificate, Claim, Hash, Message, PublicKey, Signature, Signer, Verifier};
+use synod_pbft::{
+    Hash, PbftMessage, PublicKey, QuorumCertificate, Signature, SignatureClaim, Signer, Verifier,
+};
 
 /// Detection ends after this many signatures, which bounds its memory.
 const SIGNATURES_MAX: usize = 4096;
@@ -31,19 +33,25 @@ impl TrackingSigner {
     }
 
     /// Returns whether `message` proves that another process has voted with this key.
-    pub(crate) fn proves_reuse(&self, cluster: Hash, own: MemberId, message: &Message) -> bool {
-        let untracked = |certificate: &Certificate| {
+    pub(crate) fn proves_reuse(&self, cluster: Hash, own: MemberId, message: &PbftMessage) -> bool {
+        let untracked = |certificate: &QuorumCertificate| {
             let signed = self.signed();
             let signed = signed.as_ref()?;
             let (_, signature) = *certificate.signatures.iter().find(|(by, _)| *by == own)?;
             let hash = certificate.vote.hash(cluster);
-            (!signed.contains(&hash)).then(|| Claim { key: self.public_key(), hash, signature })
+            (!signed.contains(&hash)).then(|| SignatureClaim {
+                key: self.public_key(),
+                hash,
+                signature,
+            })
         };
         // At most one signature per message is verified, since a peer can send many forged ones.
         let claim = match message {
-            Message::Decisions(all) => all.iter().rev().find_map(|it| untracked(&it.certificate)),
-            Message::Handover(handover) => untracked(&handover.certificate),
-            Message::Stable(certificate) => untracked(certificate),
+            PbftMessage::Decisions(all) => {
+                all.iter().rev().find_map(|it| untracked(&it.certificate))
+            }
+            PbftMessage::Handover(handover) => untracked(&handover.certificate),
+            PbftMessage::Stable(certificate) => untracked(certificate),
             _ => None,
         };
         claim.is_some_and(|claim| self.verify(&claim))
@@ -55,11 +63,11 @@ impl TrackingSigner {
 }
 
 impl Verifier for TrackingSigner {
-    fn verify(&self, claim: &Claim) -> bool {
+    fn verify(&self, claim: &SignatureClaim) -> bool {
         self.key.verify(claim)
     }
 
-    fn verify_all(&self, claims: &[Claim]) -> bool {
+    fn verify_all(&self, claims: &[SignatureClaim]) -> bool {
         self.key.verify_all(claims)
     }
 }
@@ -83,7 +91,7 @@ impl Signer for TrackingSigner {
 
 #[cfg(test)]
 mod tests {
-    use synod_pbft::{Phase, Vote};
+    use synod_pbft::{PbftVote, VotePhase};
 
     use super::*;
 
@@ -91,10 +99,11 @@ mod tests {
     fn only_a_valid_signature_from_another_process_proves_reuse() {
         let (cluster, own) = (Hash([1; 32]), MemberId::new(1));
         let (epoch, view, sequence) = Default::default();
-        let vote = Vote { phase: Phase::Checkpoint, epoch, view, sequence, digest: cluster };
+        let vote =
+            PbftVote { phase: VotePhase::Checkpoint, epoch, view, sequence, digest: cluster };
         let signed_by = |signer: &dyn Signer| {
             let signatures = vec![(own, signer.sign(&vote.hash(cluster)))];
-            Message::Stable(Certificate { vote, signatures })
+            PbftMessage::Stable(QuorumCertificate { vote, signatures })
         };
         let [key, other_key] = [(); 2].map(|()| SigningKey::generate().unwrap());
         let signer = TrackingSigner::new(key.clone());

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use synod_base::MemberId;
-use synod_pbft::{Agreed, Refusal, Replies, Reply, Request};
+use synod_pbft::{AgreedResult, PbftRequestError, ReplyCollector, SignedReply, SignedRequest};
 use synod_remote::wire::{self, Call};
 use synod_store::BoxFuture;
 use tokio::time::Instant;
@@ -28,22 +28,22 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const STALE_GRACE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Ballot {
-    request: Request,
+    request: SignedRequest,
     members: Arc<Members>,
     circle: Arc<Circle>,
     /// Each gives the index of its seat.
     asks: FuturesUnordered<BoxFuture<'static, (usize, Said)>>,
-    replies: Replies,
+    replies: ReplyCollector,
     /// The last reply, refusal or failure on each member's connection.
-    received: BTreeMap<MemberId, Reply>,
-    refusals: BTreeMap<MemberId, Refusal>,
+    received: BTreeMap<MemberId, SignedReply>,
+    refusals: BTreeMap<MemberId, PbftRequestError>,
     failures: BTreeMap<MemberId, String>,
 }
 
 /// A request with a result. Members that have not replied yet still may.
 pub(crate) struct Decided {
     ballot: Ballot,
-    pub(crate) agreed: Agreed,
+    pub(crate) agreed: AgreedResult,
 }
 
 /// Which late replies have their signatures checked.
@@ -58,7 +58,7 @@ impl Ballot {
     /// Sends the request, and waits for its result.
     pub(crate) async fn hold(
         members: &Arc<Members>,
-        request: Request,
+        request: SignedRequest,
         deadline: Instant,
     ) -> Result<Decided, Defeat> {
         let mut circles = members.circles();
@@ -87,14 +87,14 @@ impl Ballot {
         }
     }
 
-    fn new(members: Arc<Members>, circle: Arc<Circle>, request: Request) -> Self {
+    fn new(members: Arc<Members>, circle: Arc<Circle>, request: SignedRequest) -> Self {
         let ask = |(at, seat): (usize, &Seat)| -> BoxFuture<'static, _> {
             let asked = seat.link.ask(Call::Order(request.clone()));
             Box::pin(async move { (at, asked.await) })
         };
         Self {
             asks: circle.seats.iter().enumerate().map(ask).collect(),
-            replies: Replies::new(request.digest()),
+            replies: ReplyCollector::new(request.digest()),
             received: BTreeMap::new(),
             refusals: BTreeMap::new(),
             failures: BTreeMap::new(),
@@ -104,7 +104,7 @@ impl Ballot {
         }
     }
 
-    fn on_said(&mut self, at: usize, said: Said) -> Option<Agreed> {
+    fn on_said(&mut self, at: usize, said: Said) -> Option<AgreedResult> {
         let id = self.circle.seats[at].id;
         self.refusals.remove(&id);
         match said {
@@ -121,7 +121,7 @@ impl Ballot {
         None
     }
 
-    fn on_reply(&mut self, at: usize, reply: Reply) -> Option<Agreed> {
+    fn on_reply(&mut self, at: usize, reply: SignedReply) -> Option<AgreedResult> {
         let (seat, committee) = (&self.circle.seats[at], self.circle.committee());
         if reply.root.vote.epoch > committee.epoch {
             seat.nudge();
@@ -132,7 +132,7 @@ impl Ballot {
     }
 
     /// Asks the new roster, and counts the replies so far by its keys.
-    fn on_roster(&mut self, circle: &Arc<Circle>) -> Option<Agreed> {
+    fn on_roster(&mut self, circle: &Arc<Circle>) -> Option<AgreedResult> {
         let received = std::mem::take(&mut self.received);
         *self = Self::new(Arc::clone(&self.members), Arc::clone(circle), self.request.clone());
         let add = |_, reply| self.replies.add(&Roots, circle.committee(), reply);
@@ -144,10 +144,10 @@ impl Ballot {
     fn give_up(&self) -> Defeat {
         let troubles = self.circle.troubles(|id| {
             let replied = self.received.get(&id).map(|_| "replied".to_owned());
-            let refused = self.refusals.get(&id).map(Refusal::to_string);
+            let refused = self.refusals.get(&id).map(PbftRequestError::to_string);
             replied.or(refused).or_else(|| self.failures.get(&id).cloned())
         });
-        let needed = self.circle.committee().roster.witnesses();
+        let needed = self.circle.committee().roster.weak_quorum();
         let reason = format!("fewer than {needed} members have signed one result ({troubles})");
         match refusals::is_stale(&self.circle, &self.refusals) {
             true => Defeat::Stale(reason),
@@ -155,7 +155,7 @@ impl Ballot {
         }
     }
 
-    fn note_liars(&self, agreed: &Agreed) {
+    fn note_liars(&self, agreed: &AgreedResult) {
         for member in self.circle.names(&agreed.dissenters) {
             if self.members.liars().insert(member.clone()) {
                 tracing::warn!(member, "a member has signed a result that others contradict");
@@ -169,7 +169,7 @@ impl Decided {
         &self.ballot.circle
     }
 
-    pub(crate) fn request(&self) -> &Request {
+    pub(crate) fn request(&self) -> &SignedRequest {
         &self.ballot.request
     }
 
@@ -191,7 +191,7 @@ impl Decided {
     }
 
     /// One good reply of each voucher that has signed in an epoch that the client knows.
-    pub(crate) fn proofs(&self) -> Vec<Reply> {
+    pub(crate) fn proofs(&self) -> Vec<SignedReply> {
         let committee = self.circle().committee();
         let proofs = self.ballot.received.values().filter(|reply| {
             self.confirms(reply)
@@ -199,11 +199,11 @@ impl Decided {
                 && reply.root.vote.epoch <= committee.epoch
                 && reply.is_signed(&Roots, committee)
         });
-        let by_signer: BTreeMap<_, _> = proofs.map(|it| (it.root.by, it.clone())).collect();
+        let by_signer: BTreeMap<_, _> = proofs.map(|it| (it.root.voter, it.clone())).collect();
         by_signer.into_values().collect()
     }
 
-    fn confirms(&self, reply: &Reply) -> bool {
+    fn confirms(&self, reply: &SignedReply) -> bool {
         reply.root.vote.sequence == self.agreed.sequence && reply.result == self.agreed.result
     }
 }

@@ -81,7 +81,7 @@ async fn ring(
 async fn reached(circle: &Circle, keyspace: KeyspaceId, known: Revision) -> Revision {
     let hints: FuturesUnordered<_> =
         circle.seats.iter().map(|seat| hint(&seat.link, keyspace, known)).collect();
-    let first: Vec<_> = hints.take(circle.committee().roster.witnesses()).collect().await;
+    let first: Vec<_> = hints.take(circle.committee().roster.weak_quorum()).collect().await;
     first.into_iter().min().expect("a roster has members")
 }
 

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use synod_crypto::Ed25519;
 use synod_pbft::{
-    Epoch, Epochs, Evidence, Handover, Hash, Phase, PublicKey, Sequence, SignedVote, View,
+    Epoch, EpochChain, Evidence, Handover, Hash, PublicKey, Sequence, SignedVote, View, VotePhase,
 };
 use thiserror::Error as ThisError;
 
@@ -24,7 +24,7 @@ pub struct Conviction {
     pub epoch: Epoch,
     pub view: View,
     pub sequence: Sequence,
-    pub phase: Phase,
+    pub phase: VotePhase,
     pub digests: [Hash; 2],
 }
 
@@ -65,7 +65,7 @@ struct Readable {
 
 /// A file that anyone with the founders' roster can check.
 #[must_use]
-pub fn to_json(evidence: &Evidence, epochs: &Epochs) -> String {
+pub fn to_json(evidence: &Evidence, epochs: &EpochChain) -> String {
     let handovers = epochs.handovers_from(Epoch::ZERO).iter();
     let earlier = handovers.filter(|it| it.certificate.vote.epoch < evidence.first.vote.epoch);
     let file = File {
@@ -81,7 +81,7 @@ pub fn to_json(evidence: &Evidence, epochs: &Epochs) -> String {
 ///
 /// # Errors
 /// When it is no such file, proves nothing, or has a readable field that was changed.
-pub fn verify(json: &str, trusted: &Epochs) -> Result<Conviction, EvidenceError> {
+pub fn verify(json: &str, trusted: &EpochChain) -> Result<Conviction, EvidenceError> {
     let file: File = serde_json::from_str(json)
         .map_err(|error| EvidenceError::Malformed { problem: tame(&error) })?;
     if file.format != FORMAT {
@@ -104,7 +104,7 @@ pub fn verify(json: &str, trusted: &Epochs) -> Result<Conviction, EvidenceError>
 
 /// What the evidence proves, if anything.
 #[must_use]
-pub fn convict(evidence: &Evidence, epochs: &Epochs) -> Option<Conviction> {
+pub fn convict(evidence: &Evidence, epochs: &EpochChain) -> Option<Conviction> {
     let (member, vote) = (evidence.culprit(&Ed25519, epochs)?, evidence.first.vote);
     Some(Conviction {
         member: member.name.clone(),
@@ -119,20 +119,20 @@ pub fn convict(evidence: &Evidence, epochs: &Epochs) -> Option<Conviction> {
 
 /// The word for a phase in files and tables.
 #[must_use]
-pub fn phase_name(phase: Phase) -> &'static str {
+pub fn phase_name(phase: VotePhase) -> &'static str {
     match phase {
-        Phase::Checkpoint => "checkpoint",
-        Phase::Commit => "commit",
-        Phase::NewView => "new-view",
-        Phase::Prepare => "prepare",
-        Phase::Reply => "reply",
-        Phase::State => "state",
-        Phase::ViewChange => "view-change",
+        VotePhase::Checkpoint => "checkpoint",
+        VotePhase::Commit => "commit",
+        VotePhase::NewView => "new-view",
+        VotePhase::Prepare => "prepare",
+        VotePhase::Reply => "reply",
+        VotePhase::State => "state",
+        VotePhase::ViewChange => "view-change",
     }
 }
 
 impl Readable {
-    fn of(conviction: &Conviction, epochs: &Epochs) -> Self {
+    fn of(conviction: &Conviction, epochs: &EpochChain) -> Self {
         Self {
             cluster: epochs.first().roster.cluster().to_owned(),
             member: conviction.member.clone(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use synod_base::MemberId;
 use synod_crypto::Ed25519;
-use synod_pbft::{Committee, Epochs, Handover, Member};
+use synod_pbft::{Committee, EpochChain, Handover, RosterMember};
 use synod_remote::wire::{Call, Reply, Standing};
 use synod_store::{ChangeError, Error};
 use synod_task::{TaskKind, Tasks};
@@ -39,7 +39,7 @@ pub(crate) struct Members {
 /// The epochs that are known, and a seat for each member of the last.
 #[derive(Debug)]
 pub(crate) struct Circle {
-    pub(crate) epochs: Epochs,
+    pub(crate) epochs: EpochChain,
     pub(crate) seats: Vec<Seat>,
 }
 
@@ -62,7 +62,7 @@ enum Serves {
 
 impl Members {
     /// Begins to connect to all members.
-    pub(crate) fn start(epochs: Epochs, tasks: Tasks) -> Arc<Self> {
+    pub(crate) fn start(epochs: EpochChain, tasks: Tasks) -> Arc<Self> {
         let circle = watch::Sender::new(Arc::new(Circle { epochs, seats: Vec::new() }));
         let (stores, liars) = (watch::Sender::default(), Mutex::default());
         let members = Arc::new(Self { circle, stores, liars, tasks });
@@ -109,9 +109,9 @@ impl Members {
     }
 
     /// The circle of `epochs`. Members that stay where they are keep their connections.
-    fn seat(self: &Arc<Self>, old: &Circle, epochs: Epochs) -> Arc<Circle> {
+    fn seat(self: &Arc<Self>, old: &Circle, epochs: EpochChain) -> Arc<Circle> {
         let mut leaving = old.seats.clone();
-        let seat = |member: &Member| {
+        let seat = |member: &RosterMember| {
             let stays = |seat: &Seat| seat.id == member.id && seat.address == member.client_address;
             let kept = leaving.iter().position(stays).map(|at| leaving.swap_remove(at));
             kept.unwrap_or_else(|| self.new_seat(member))
@@ -121,7 +121,7 @@ impl Members {
         Arc::new(Circle { epochs, seats })
     }
 
-    fn new_seat(self: &Arc<Self>, member: &Member) -> Seat {
+    fn new_seat(self: &Arc<Self>, member: &RosterMember) -> Seat {
         let seat = Seat {
             id: member.id,
             link: Link::default(),
@@ -196,7 +196,7 @@ impl Circle {
 
     /// For an error: what each member has `said`, or why it is not connected.
     pub(crate) fn troubles(&self, said: impl Fn(MemberId) -> Option<String>) -> String {
-        let line = |(member, seat): (&Member, &Seat)| {
+        let line = |(member, seat): (&RosterMember, &Seat)| {
             let trouble = said(seat.id).or_else(|| seat.link.trouble());
             format!("{}: {}", member.name, trouble.as_deref().unwrap_or("no answer"))
         };
@@ -210,10 +210,10 @@ impl Circle {
         let roster = &self.committee().roster;
         if count(Serves::Ours) >= roster.quorum() {
             Some(Ok(()))
-        } else if count(Serves::Raft) >= roster.witnesses() {
+        } else if count(Serves::Raft) >= roster.weak_quorum() {
             let what = "signed requests: it runs Raft, so connect without a roster";
             Some(Err(Error::Unsupported { what: what.into() }))
-        } else if count(Serves::Another) >= roster.witnesses() {
+        } else if count(Serves::Another) >= roster.weak_quorum() {
             Some(Err(Error::Denied { reason: OTHER_FOUNDERS.into() }))
         } else {
             None

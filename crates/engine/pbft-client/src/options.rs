@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use synod_crypto::ed25519::SigningKey;
-use synod_pbft::Epochs;
+use synod_pbft::EpochChain;
 use synod_task::Tasks;
 
 /// Longer than a few view changes take.
@@ -13,7 +13,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 #[must_use]
 pub struct Options {
     /// The founders, and the later rosters that are known.
-    pub epochs: Epochs,
+    pub epochs: EpochChain,
     /// A key that the roster lists.
     pub key: SigningKey,
     /// How long a call waits for f + 1 members to agree.
@@ -24,7 +24,7 @@ pub struct Options {
 
 impl Options {
     /// The usual patience, and a task tree of the client's own.
-    pub fn new(epochs: Epochs, key: SigningKey) -> Self {
+    pub fn new(epochs: EpochChain, key: SigningKey) -> Self {
         Self { epochs, key, patience: PATIENCE, tasks: Tasks::new() }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use synod_base::{Bytes, KeyspaceId, Revision, encode_to_vec};
 use synod_byzantine::{CallResult, PbftCall, PbftResponse};
 use synod_crypto::ed25519::is_weak;
-use synod_pbft::{Epoch, Epochs, Operation, Roster};
+use synod_pbft::{Epoch, EpochChain, PbftOperation, Roster};
 use synod_store::{BoxFuture, Error};
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{mpsc, oneshot};
@@ -77,7 +77,7 @@ impl Quorum {
 
     /// The rosters that are known by now.
     #[must_use]
-    pub fn epochs(&self) -> Epochs {
+    pub fn epochs(&self) -> EpochChain {
         self.0.members.circle().epochs.clone()
     }
 
@@ -124,7 +124,8 @@ impl Quorum {
         let circle = self.0.members.circle();
         let epoch = circle.committee().epoch;
         check_next(&circle.committee().roster, &next).map_err(|reason| Error::Denied { reason })?;
-        let decided = self.order_alone(Operation::Endorse { epoch, roster: next }, true).await?;
+        let decided =
+            self.order_alone(PbftOperation::Endorse { epoch, roster: next }, true).await?;
         let PbftResponse::Endorsed { count, needed } = session::response(&decided)? else {
             return Err(astray());
         };
@@ -153,7 +154,7 @@ impl Quorum {
     }
 
     pub(crate) async fn call_alone(&self, call: &PbftCall) -> Result<Decided, Error> {
-        self.order_alone(Operation::Commands(vec![encode(call)?]), call.is_write()).await
+        self.order_alone(PbftOperation::Commands(vec![encode(call)?]), call.is_write()).await
     }
 
     /// Asks the members for handovers until one ends `epoch`.
@@ -166,7 +167,11 @@ impl Quorum {
         }
     }
 
-    async fn order_alone(&self, operation: Operation, is_write: bool) -> Result<Decided, Error> {
+    async fn order_alone(
+        &self,
+        operation: PbftOperation,
+        is_write: bool,
+    ) -> Result<Decided, Error> {
         self.submit(|deadline, decided| Job::Alone { operation, is_write, deadline, decided }).await
     }
 

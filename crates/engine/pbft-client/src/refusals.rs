@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use synod_base::MemberId;
-use synod_pbft::Refusal;
+use synod_pbft::PbftRequestError;
 use synod_store::Error;
 
 use crate::members::Circle;
@@ -23,7 +23,7 @@ use crate::members::Circle;
 pub(crate) enum Defeat {
     Clock,
     /// It cannot be executed.
-    Denied(Refusal),
+    Denied(PbftRequestError),
     /// It will not be executed from now on. The text says what each member has said.
     Stale(String),
     Undecided(String),
@@ -32,26 +32,35 @@ pub(crate) enum Defeat {
 impl Defeat {
     pub(crate) fn error(&self, is_write: bool) -> Error {
         match self {
-            Self::Clock if is_write => Error::Unknown { reason: Refusal::Clock.to_string() },
-            Self::Clock => Error::Denied { reason: Refusal::Clock.to_string() },
+            Self::Clock if is_write => {
+                Error::Unknown { reason: PbftRequestError::ClockSkew.to_string() }
+            }
+            Self::Clock => Error::Denied { reason: PbftRequestError::ClockSkew.to_string() },
             Self::Denied(refusal) => Error::Denied { reason: refusal.to_string() },
             Self::Stale(why) | Self::Undecided(why) => Error::Unknown { reason: why.clone() },
         }
     }
 }
 
-pub(crate) fn defeat(circle: &Circle, refusals: &BTreeMap<MemberId, Refusal>) -> Option<Defeat> {
+pub(crate) fn defeat(
+    circle: &Circle,
+    refusals: &BTreeMap<MemberId, PbftRequestError>,
+) -> Option<Defeat> {
     let quorum = circle.committee().roster.quorum();
-    let is_common = |refusal: &Refusal| count(refusals, *refusal) >= quorum;
-    let lasting = [Refusal::Forged, Refusal::Stranger, Refusal::TooLarge];
+    let is_common = |refusal: &PbftRequestError| count(refusals, *refusal) >= quorum;
+    let lasting = [
+        PbftRequestError::InvalidSignature,
+        PbftRequestError::UnknownKey,
+        PbftRequestError::TooLarge,
+    ];
     let denied = lasting.into_iter().find(is_common).map(Defeat::Denied);
-    denied.or_else(|| is_common(&Refusal::Clock).then_some(Defeat::Clock))
+    denied.or_else(|| is_common(&PbftRequestError::ClockSkew).then_some(Defeat::Clock))
 }
 
-pub(crate) fn is_stale(circle: &Circle, refusals: &BTreeMap<MemberId, Refusal>) -> bool {
-    count(refusals, Refusal::Stale) >= circle.committee().roster.witnesses()
+pub(crate) fn is_stale(circle: &Circle, refusals: &BTreeMap<MemberId, PbftRequestError>) -> bool {
+    count(refusals, PbftRequestError::Stale) >= circle.committee().roster.weak_quorum()
 }
 
-fn count(refusals: &BTreeMap<MemberId, Refusal>, kind: Refusal) -> usize {
+fn count(refusals: &BTreeMap<MemberId, PbftRequestError>, kind: PbftRequestError) -> usize {
     refusals.values().filter(|refusal| **refusal == kind).count()
 }

@@ -26,7 +26,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use synod_crypto::Ed25519;
-use synod_pbft::{Client, Epochs, Handover, Member, Roster, RosterError};
+use synod_pbft::{EpochChain, Handover, Roster, RosterClient, RosterError, RosterMember};
 use thiserror::Error as ThisError;
 
 pub use write::write_roster;
@@ -36,8 +36,8 @@ pub use write::write_roster;
 pub struct RosterFile {
     path: PathBuf,
     cluster: String,
-    members: Vec<Member>,
-    clients: Vec<Client>,
+    members: Vec<RosterMember>,
+    clients: Vec<RosterClient>,
     handovers: Vec<Handover>,
 }
 
@@ -65,7 +65,7 @@ pub enum RosterFileError {
 /// # Errors
 /// As [`RosterFile::read`] and [`RosterFile::epochs`], and when the newest roster lists an address
 /// twice.
-pub fn read_roster(path: &Path) -> Result<Epochs, RosterFileError> {
+pub fn read_roster(path: &Path) -> Result<EpochChain, RosterFileError> {
     let epochs = RosterFile::read(path)?.epochs()?;
     match shared_address(&epochs.current().roster) {
         Some(problem) => Err(RosterFileError::Address { path: path.to_owned(), problem }),
@@ -112,7 +112,7 @@ impl RosterFile {
 
     /// The members of the tables, by name. There is at least one, and each has its own key.
     #[must_use]
-    pub fn members(&self) -> &[Member] {
+    pub fn members(&self) -> &[RosterMember] {
         &self.members
     }
 
@@ -124,12 +124,12 @@ impl RosterFile {
     ///
     /// # Errors
     /// When PBFT cannot run with so many members, or a handover does not hold.
-    pub fn epochs(&self) -> Result<Epochs, RosterFileError> {
+    pub fn epochs(&self) -> Result<EpochChain, RosterFileError> {
         let path = || self.path.clone();
         let founders =
             Roster::new(self.cluster.clone(), self.members.clone(), self.clients.clone())
                 .map_err(|problem| RosterFileError::Roster { path: path(), problem })?;
-        let mut epochs = Epochs::new(founders);
+        let mut epochs = EpochChain::new(founders);
         match self.handovers.iter().position(|handover| !epochs.extend(&Ed25519, handover)) {
             Some(at) => Err(RosterFileError::Handover { path: path(), number: at + 1 }),
             None => Ok(epochs),

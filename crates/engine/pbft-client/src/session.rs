@@ -7,7 +7,7 @@ use std::time::Duration;
 use synod_base::{Bytes, Time, decode_all};
 use synod_byzantine::{CallResult, PbftCallError, PbftResponse};
 use synod_crypto::ed25519::SigningKey;
-use synod_pbft::{Operation, Request};
+use synod_pbft::{PbftOperation, SignedRequest};
 use synod_store::Error;
 use synod_sys::clock::unix_time;
 use synod_task::{TaskKind, Tasks};
@@ -37,7 +37,7 @@ const HEARING: TaskKind = TaskKind::errand("quorum-hearing");
 pub(crate) enum Job {
     /// A request of its own, whose caller takes the replies.
     Alone {
-        operation: Operation,
+        operation: PbftOperation,
         is_write: bool,
         deadline: Instant,
         decided: oneshot::Sender<Result<Decided, Error>>,
@@ -68,7 +68,7 @@ pub(crate) struct Session {
 
 /// The longest call, in its canonical bytes.
 pub(crate) fn call_bytes_max() -> usize {
-    synod_pbft::Options::default().batch_bytes_max - HEAD_BYTES - LENGTH_BYTES
+    synod_pbft::PbftOptions::default().batch_bytes_max - HEAD_BYTES - LENGTH_BYTES
 }
 
 /// The answers to a request of `count` calls.
@@ -152,7 +152,7 @@ impl Session {
     }
 
     async fn order_calls(&mut self, calls: Vec<CallJob>) {
-        let commands = Operation::Commands(calls.iter().map(|job| job.call.clone()).collect());
+        let commands = PbftOperation::Commands(calls.iter().map(|job| job.call.clone()).collect());
         let deadline = calls.iter().map(|job| job.deadline).max().expect("there is a first");
         let are_many = calls.len() > 1;
         match self.order(commands, deadline).await {
@@ -168,10 +168,14 @@ impl Session {
         }
     }
 
-    async fn order(&mut self, operation: Operation, deadline: Instant) -> Result<Decided, Defeat> {
+    async fn order(
+        &mut self,
+        operation: PbftOperation,
+        deadline: Instant,
+    ) -> Result<Decided, Defeat> {
         self.last = wall_clock().max(Time::from_nanos(self.last.as_nanos() + 1));
         let cluster = self.members.circle().committee().cluster;
-        let request = Request::sign(&self.key, cluster, self.id, self.last, operation);
+        let request = SignedRequest::sign(&self.key, cluster, self.id, self.last, operation);
         let outcome = Ballot::hold(&self.members, request, deadline).await;
         if matches!(outcome, Err(Defeat::Clock)) {
             // If the clock is set back, only a new session can follow it.

@@ -9,7 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use synod_crypto::Ed25519;
-use synod_pbft::{Certificate, Hash, Member, Overview, Sequence, Status, View};
+use synod_pbft::{Hash, PbftOverview, PbftStatus, QuorumCertificate, RosterMember, Sequence, View};
 
 use crate::Survey;
 
@@ -56,7 +56,7 @@ impl Survey {
     }
 
     #[must_use]
-    pub fn condition(&self, member: &Member) -> Condition {
+    pub fn condition(&self, member: &RosterMember) -> Condition {
         let found = self.members.iter().find(|(one, _)| one.id == member.id);
         let Some((_, Ok(overview))) = found else { return Condition::Silent };
         let (committee, status) = (self.epochs.current(), overview.status);
@@ -76,7 +76,7 @@ impl Survey {
 
     /// For how long f + 1 other members have heard nothing from this one.
     #[must_use]
-    pub fn unheard_for(&self, member: &Member) -> Option<Duration> {
+    pub fn unheard_for(&self, member: &RosterMember) -> Option<Duration> {
         let peers =
             self.overviews().filter_map(|it| it.peers.iter().find(|peer| peer.id == member.id));
         self.witnessed(peers.map(|peer| peer.silent_for))
@@ -84,7 +84,7 @@ impl Survey {
 
     /// Whether there is evidence against the key that the member has now.
     #[must_use]
-    pub fn is_convicted(&self, member: &Member) -> bool {
+    pub fn is_convicted(&self, member: &RosterMember) -> bool {
         let mut culprits = self.evidence.iter().filter_map(|it| it.culprit(&Ed25519, &self.epochs));
         culprits.any(|culprit| culprit.key == member.key)
     }
@@ -96,7 +96,7 @@ impl Survey {
     }
 
     #[must_use]
-    pub fn is_sound(&self, member: &Member) -> bool {
+    pub fn is_sound(&self, member: &RosterMember) -> bool {
         use Condition::{Backup, ChangingView, Primary};
         matches!(self.condition(member), Backup | ChangingView | Primary)
             && !self.is_convicted(member)
@@ -104,13 +104,13 @@ impl Survey {
 
     /// The newest commit certificate that any member shows.
     #[must_use]
-    pub fn committed(&self) -> Option<&Certificate> {
+    pub fn committed(&self) -> Option<&QuorumCertificate> {
         newest(self.overviews().filter_map(|overview| overview.committed.as_ref()))
     }
 
     /// The newest certificate of a checkpoint. An epoch begins with the one that ended the last.
     #[must_use]
-    pub fn stable(&self) -> Option<&Certificate> {
+    pub fn stable(&self) -> Option<&QuorumCertificate> {
         let handovers = self.epochs.handovers_from(self.epochs.first().epoch);
         let shown = self.overviews().filter_map(|overview| overview.stable.as_ref());
         newest(shown.chain(handovers.last().map(|handover| &handover.certificate)))
@@ -122,12 +122,12 @@ impl Survey {
         let roster = &self.epochs.current().roster;
         let mut by_roster = BTreeMap::<Hash, Vec<String>>::new();
         for member in roster.members() {
-            let reported = |overview: &Overview| {
+            let reported = |overview: &PbftOverview| {
                 overview.endorsements.iter().find(|(by, _)| *by == member.id).map(|(_, next)| *next)
             };
             let reports: Vec<Hash> = self.current().filter_map(reported).collect();
             let is_witnessed = |next: &&Hash| {
-                reports.iter().filter(|other| other == next).count() >= roster.witnesses()
+                reports.iter().filter(|other| other == next).count() >= roster.weak_quorum()
             };
             if let Some(next) = reports.iter().find(is_witnessed) {
                 by_roster.entry(*next).or_default().push(member.name.clone());
@@ -136,7 +136,7 @@ impl Survey {
         by_roster.into_iter().map(|(roster, members)| Endorsement { roster, members }).collect()
     }
 
-    fn is_behind(&self, status: Status) -> bool {
+    fn is_behind(&self, status: PbftStatus) -> bool {
         status.epoch < self.epochs.current().epoch
             || self.view().is_some_and(|view| status.view < view)
             || self.executed().is_some_and(|executed| status.executed.plus(LAG_MAX) < executed)
@@ -146,20 +146,22 @@ impl Survey {
     fn witnessed<T: Copy + Ord>(&self, numbers: impl Iterator<Item = T>) -> Option<T> {
         let mut numbers: Vec<T> = numbers.collect();
         numbers.sort_unstable_by_key(|number| Reverse(*number));
-        numbers.get(self.epochs.current().roster.faulty()).copied()
+        numbers.get(self.epochs.current().roster.max_faulty()).copied()
     }
 
-    fn overviews(&self) -> impl Iterator<Item = &Overview> {
+    fn overviews(&self) -> impl Iterator<Item = &PbftOverview> {
         self.members.iter().filter_map(|(_, said)| said.as_ref().ok())
     }
 
     /// The overviews of members that are in the current epoch.
-    fn current(&self) -> impl Iterator<Item = &Overview> {
+    fn current(&self) -> impl Iterator<Item = &PbftOverview> {
         self.overviews().filter(|overview| overview.status.epoch == self.epochs.current().epoch)
     }
 }
 
-fn newest<'a>(certificates: impl Iterator<Item = &'a Certificate>) -> Option<&'a Certificate> {
+fn newest<'a>(
+    certificates: impl Iterator<Item = &'a QuorumCertificate>,
+) -> Option<&'a QuorumCertificate> {
     certificates.max_by_key(|certificate| (certificate.vote.epoch, certificate.vote.sequence))
 }
 
@@ -179,7 +181,7 @@ impl fmt::Display for Condition {
 #[cfg(test)]
 mod tests {
     use synod_base::Time;
-    use synod_pbft::{Epochs, PublicKey, Roster};
+    use synod_pbft::{EpochChain, PublicKey, Roster};
 
     use super::*;
     use Condition::{Backup, Behind, ChangingView, NoVoter, Primary, Silent};
@@ -188,8 +190,8 @@ mod tests {
     fn healthy() -> Survey {
         let member = |number: u8| {
             let name = format!("n{number}");
-            Member {
-                id: Member::id_of(&name),
+            RosterMember {
+                id: RosterMember::id_of(&name),
                 key: PublicKey([number; 32]),
                 peer_address: format!("{name}:1"),
                 client_address: format!("{name}:2"),
@@ -197,12 +199,12 @@ mod tests {
                 name,
             }
         };
-        let members: Vec<Member> = (1..=4).map(member).collect();
+        let members: Vec<RosterMember> = (1..=4).map(member).collect();
         let (view, executed) = (View::new(1), Sequence::new(100));
-        let overview = |member: &Member| Overview {
+        let overview = |member: &RosterMember| PbftOverview {
             id: member.id,
             is_voter: true,
-            status: Status { view, executed, is_active: true, ..Status::default() },
+            status: PbftStatus { view, executed, is_active: true, ..PbftStatus::default() },
             primary: members[1].id,
             time: Time::ZERO,
             wall: Time::ZERO,
@@ -216,10 +218,10 @@ mod tests {
         };
         let roster = Roster::new("test".into(), members.clone(), Vec::new()).unwrap();
         let members = members.iter().map(|member| (member.clone(), Ok(overview(member)))).collect();
-        Survey { epochs: Epochs::new(roster), members, evidence: Vec::new() }
+        Survey { epochs: EpochChain::new(roster), members, evidence: Vec::new() }
     }
 
-    fn said(survey: &mut Survey, at: usize) -> &mut Overview {
+    fn said(survey: &mut Survey, at: usize) -> &mut PbftOverview {
         survey.members[at].1.as_mut().unwrap()
     }
 
@@ -253,7 +255,7 @@ mod tests {
     #[test]
     fn an_endorsement_counts_when_an_honest_member_reports_it() {
         let mut survey = healthy();
-        let (roster, by) = (Hash([7; 32]), Member::id_of("n3"));
+        let (roster, by) = (Hash([7; 32]), RosterMember::id_of("n3"));
         said(&mut survey, 0).endorsements = vec![(by, roster); 2];
         assert_eq!(survey.endorsements(), []);
         said(&mut survey, 1).endorsements = vec![(by, roster)];

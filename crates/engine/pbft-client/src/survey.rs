@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use synod_crypto::Ed25519;
-use synod_pbft::{Certificate, Epochs, Evidence, Member, Overview, Phase};
+use synod_pbft::{EpochChain, Evidence, PbftOverview, QuorumCertificate, RosterMember, VotePhase};
 use synod_remote::Security;
 use synod_remote::wire::{Call, Reply, Standing};
 use tokio::time::Instant;
@@ -18,18 +18,18 @@ const EVIDENCE_MAX: usize = 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survey {
     /// The newest that any member could prove.
-    pub epochs: Epochs,
+    pub epochs: EpochChain,
     /// The members of the newest roster, by name. An overview's certificates and evidence hold; the rest
     /// is that member's word.
-    pub members: Vec<(Member, Result<Overview, String>)>,
+    pub members: Vec<(RosterMember, Result<PbftOverview, String>)>,
     /// Checked, and each proof once.
     pub evidence: Vec<Evidence>,
 }
 
 /// Each member has `patience` to answer.
-pub async fn survey(mut epochs: Epochs, patience: Duration) -> Survey {
+pub async fn survey(mut epochs: EpochChain, patience: Duration) -> Survey {
     let (mut asked, mut visits) = (Vec::new(), FuturesUnordered::new());
-    let mut heard: Vec<(Member, Result<Overview, String>)> = Vec::new();
+    let mut heard: Vec<(RosterMember, Result<PbftOverview, String>)> = Vec::new();
     let members = loop {
         let roster = epochs.current().roster.members();
         for member in roster {
@@ -38,7 +38,7 @@ pub async fn survey(mut epochs: Epochs, patience: Duration) -> Survey {
                 visits.push(visit(member.clone(), epochs.clone(), Instant::now() + patience));
             }
         }
-        let find = |member: &Member| heard.iter().find(|(other, _)| other == member).cloned();
+        let find = |member: &RosterMember| heard.iter().find(|(other, _)| other == member).cloned();
         if let Some(members) = roster.iter().map(find).collect::<Option<Vec<_>>>() {
             break members;
         }
@@ -53,10 +53,10 @@ pub async fn survey(mut epochs: Epochs, patience: Duration) -> Survey {
 }
 
 async fn visit(
-    member: Member,
-    mut epochs: Epochs,
+    member: RosterMember,
+    mut epochs: EpochChain,
     deadline: Instant,
-) -> (Member, Result<Overview, String>, Epochs) {
+) -> (RosterMember, Result<PbftOverview, String>, EpochChain) {
     let overview = fetch(&member, &mut epochs, deadline).await;
     let checked = overview.and_then(|overview| check(&member, &epochs, overview));
     (member, checked, epochs)
@@ -64,10 +64,10 @@ async fn visit(
 
 /// Extends `epochs` by the member's handovers.
 async fn fetch(
-    member: &Member,
-    epochs: &mut Epochs,
+    member: &RosterMember,
+    epochs: &mut EpochChain,
     deadline: Instant,
-) -> Result<Overview, String> {
+) -> Result<PbftOverview, String> {
     loop {
         let call = Call::Overview(epochs.current().epoch);
         let left = Duration::from_millis((deadline - Instant::now()).as_millis() as u64 + 1);
@@ -88,8 +88,12 @@ async fn fetch(
     }
 }
 
-fn check(member: &Member, epochs: &Epochs, overview: Overview) -> Result<Overview, String> {
-    let holds = |phase, certificate: &Option<Certificate>| {
+fn check(
+    member: &RosterMember,
+    epochs: &EpochChain,
+    overview: PbftOverview,
+) -> Result<PbftOverview, String> {
+    let holds = |phase, certificate: &Option<QuorumCertificate>| {
         certificate.as_ref().is_none_or(|certificate| {
             let committee = epochs.get(certificate.vote.epoch);
             committee.is_some_and(|it| it.is_certified(&Ed25519, phase, certificate))
@@ -97,9 +101,9 @@ fn check(member: &Member, epochs: &Epochs, overview: Overview) -> Result<Overvie
     };
     let problem = if overview.id != member.id {
         "another member answers at its address"
-    } else if !holds(Phase::Checkpoint, &overview.stable) {
+    } else if !holds(VotePhase::Checkpoint, &overview.stable) {
         "it shows a checkpoint certificate that does not hold"
-    } else if !holds(Phase::Commit, &overview.committed) {
+    } else if !holds(VotePhase::Commit, &overview.committed) {
         "it shows a commit certificate that does not hold"
     } else if overview.evidence.len() > EVIDENCE_MAX
         || overview.evidence.iter().any(|it| it.culprit(&Ed25519, epochs).is_none())

@@ -22,7 +22,7 @@ impl<T> Vouched<T> {
         Self {
             value,
             sequence: agreed.sequence,
-            vouchers: circle.names(&agreed.vouchers),
+            vouchers: circle.names(&agreed.signers),
             dissenters: circle.names(&agreed.dissenters),
         }
     }

@@ -16,7 +16,7 @@ use axum::routing::get;
 use http::{HeaderMap, HeaderValue, header};
 use parking_lot::Mutex;
 use synod_api::{ConsoleLink, ConsoleRole, ConsoleUser};
-use synod_pbft::Epochs;
+use synod_pbft::EpochChain;
 use synod_pbft_client::survey;
 use synod_task::Tasks;
 
@@ -30,7 +30,7 @@ use page::QuorumPage;
 const MEMBER_WITHIN: Duration = Duration::from_secs(2);
 
 /// The newest rosters seen. The members of the first one may all have left.
-type Known = Arc<Mutex<Epochs>>;
+type Known = Arc<Mutex<EpochChain>>;
 
 pub struct QuorumConsole {
     known: Known,
@@ -42,7 +42,7 @@ impl QuorumConsole {
     ///
     /// # Errors
     /// When the directory can't be used.
-    pub fn open(epochs: Epochs, directory: &Path) -> io::Result<Self> {
+    pub fn open(epochs: EpochChain, directory: &Path) -> io::Result<Self> {
         Ok(Self { known: Arc::new(Mutex::new(epochs)), grants: Arc::new(Grants::open(directory)?) })
     }
 
@@ -77,7 +77,7 @@ async fn show(State(known): State<Known>, headers: HeaderMap) -> Response {
     response
 }
 
-fn remember(known: &Known, seen: &Epochs) {
+fn remember(known: &Known, seen: &EpochChain) {
     let mut known = known.lock();
     if seen.current().epoch > known.current().epoch {
         known.clone_from(seen);

@@ -8,7 +8,7 @@ use synod_store::{
 
 /// The longest frame that a party takes: a request that fills a batch, and the call around it.
 pub(crate) fn frame_max() -> usize {
-    synod_pbft::Options::default().batch_bytes_max + 64
+    synod_pbft::PbftOptions::default().batch_bytes_max + 64
 }
 
 pub(crate) async fn reply(

@@ -13,7 +13,7 @@ use synod_datadir::{DataDir, start_failure};
 use synod_member::party::{PartyMember, PartyOptions};
 use synod_operation::Failure;
 use synod_party::Party as _;
-use synod_pbft::{Epochs, Member, PublicKey, Roster};
+use synod_pbft::{EpochChain, PublicKey, Roster, RosterMember};
 use synod_task::Tasks;
 
 use crate::config::{Config, Listen, usage};
@@ -23,7 +23,7 @@ use crate::fronts::{Fronts, bind};
 #[derive(Debug)]
 pub struct Party {
     pub name: String,
-    epochs: Epochs,
+    epochs: EpochChain,
     key: SigningKey,
     listen_peer: SocketAddr,
     listen_native: Vec<Listen>,
@@ -41,8 +41,8 @@ impl Party {
         let epochs = synod_pbft_client::read_roster(roster).map_err(explained)?;
         let key = read_key(key_file)?;
         let public = PublicKey(key.public_key());
-        let Some(Member { name, peer_address, client_address, .. }) =
-            epochs.current().roster.member_with(public)
+        let Some(RosterMember { name, peer_address, client_address, .. }) =
+            epochs.current().roster.member_by_key(public)
         else {
             return Err(usage(format!(
                 "{} lists no member with the key in {} ({public}); if the member was added or given this \

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use synod_crypto::ed25519::SigningKey;
-use synod_pbft::{Access, Client, Epochs, Member, Roster, Signer};
+use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
 use synod_pbft_client::{Options, Survey, survey, write_roster};
 
 /// The fewest of which one may fail.
@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_millis(800);
 
 pub(crate) struct Parties {
     folder: PathBuf,
-    epochs: Epochs,
+    epochs: EpochChain,
     client: SigningKey,
 }
 
@@ -29,17 +29,18 @@ pub(crate) struct Founder {
 impl Parties {
     /// Writes keys and roster into `folder`. The members may write too, for their etcd fronts.
     pub(crate) fn found(folder: &Path, founders: Vec<Founder>) -> anyhow::Result<Self> {
-        let writer = |name: &str, key| Client { name: name.into(), key, access: Access::Write };
+        let writer =
+            |name: &str, key| RosterClient { name: name.into(), key, access: AccessLevel::Write };
         let client = SigningKey::generate()?;
         let (mut members, mut clients) =
             (vec![], vec![writer("load", Signer::public_key(&client))]);
         for Founder { name, peer, native } in founders {
             let secret = SigningKey::generate()?;
             secret.write_new(&key_file(folder, &name))?;
-            let (id, key) = (Member::id_of(&name), Signer::public_key(&secret));
+            let (id, key) = (RosterMember::id_of(&name), Signer::public_key(&secret));
             clients.push(writer(&name, key));
             let operator = String::new();
-            members.push(Member {
+            members.push(RosterMember {
                 id,
                 name,
                 key,
@@ -48,7 +49,7 @@ impl Parties {
                 operator,
             });
         }
-        let epochs = Epochs::new(Roster::new("torture".into(), members, clients)?);
+        let epochs = EpochChain::new(Roster::new("torture".into(), members, clients)?);
         std::fs::write(roster_file(folder), write_roster(&epochs))?;
         Ok(Self { folder: folder.to_owned(), epochs, client })
     }

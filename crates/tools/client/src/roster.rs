@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use anyhow::Result;
 use synod_operation::{Failure, FailureKind};
-use synod_pbft::Epochs;
+use synod_pbft::EpochChain;
 use synod_pbft_client::Survey;
 
 /// How long a member may take to say how it stands, which it knows by itself.
 const SURVEY_MAX: Duration = Duration::from_secs(3);
 
-pub fn read_roster(path: &Path) -> Result<Epochs, Failure> {
+pub fn read_roster(path: &Path) -> Result<EpochChain, Failure> {
     synod_pbft_client::read_roster(path)
         .map_err(|error| Failure::from_error(FailureKind::Usage, error))
 }
 
-pub async fn survey(epochs: Epochs) -> Survey {
+pub async fn survey(epochs: EpochChain) -> Survey {
     synod_pbft_client::survey(epochs, SURVEY_MAX).await
 }

@@ -13,7 +13,9 @@ use synod_crypto::ed25519::SigningKey;
 use synod_etcd_proto::etcdserverpb::cluster_client::ClusterClient;
 use synod_etcd_proto::etcdserverpb::kv_client::KvClient;
 use synod_etcd_proto::etcdserverpb::{MemberListRequest, PutRequest, RangeRequest};
-use synod_pbft::{Epoch, Evidence, Hash, Member, Phase, Sequence, SignedVote, Signer, View, Vote};
+use synod_pbft::{
+    Epoch, Evidence, Hash, PbftVote, RosterMember, Sequence, SignedVote, Signer, View, VotePhase,
+};
 use tonic::transport::Endpoint;
 
 use crate::console::Link;
@@ -64,7 +66,7 @@ fn answers_are_vouched_for_and_outlive_the_primary() {
     assert_eq!(fs::read(parties.path("stranger.key")).unwrap(), secret);
 
     let shown = parties.json("reader", "roster show");
-    assert_eq!(shown["members"][0]["id"], Member::id_of("n1").to_string());
+    assert_eq!(shown["members"][0]["id"], RosterMember::id_of("n1").to_string());
     let primary = shown["primary"].as_str().unwrap();
     parties.fleet.kill(primary);
     assert_eq!(parties.json("writer", "kv delete a/2")["deleted"], 1);
@@ -241,8 +243,8 @@ fn evidence_convicts_offline_until_it_is_changed() {
     let epochs = synod_pbft_client::read_roster(&parties.path("roster.toml")).unwrap();
     let key = SigningKey::read(&parties.path("n3.key")).unwrap();
     let signed = |digest| {
-        let vote = Vote {
-            phase: Phase::Prepare,
+        let vote = PbftVote {
+            phase: VotePhase::Prepare,
             epoch: Epoch::ZERO,
             view: View::new(2),
             sequence: Sequence::new(7),
@@ -250,7 +252,7 @@ fn evidence_convicts_offline_until_it_is_changed() {
         };
         SignedVote {
             vote,
-            by: Member::id_of("n3"),
+            voter: RosterMember::id_of("n3"),
             signature: Signer::sign(&key, &vote.hash(epochs.first().cluster)),
         }
     };

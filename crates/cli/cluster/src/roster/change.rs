@@ -4,7 +4,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use synod_crypto::ed25519::is_weak;
 use synod_datadir::is_address;
 use synod_operation::{Failure, FailureKind};
-use synod_pbft::{Access, Client, Epoch, Epochs, Member, PublicKey, Roster};
+use synod_pbft::{AccessLevel, Epoch, EpochChain, PublicKey, Roster, RosterClient, RosterMember};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Change {
@@ -93,14 +93,14 @@ pub(super) enum Allowed {
 
 /// The lists of the next roster, while they are changed.
 struct Draft<'a> {
-    epochs: &'a Epochs,
-    members: Vec<Member>,
-    clients: Vec<Client>,
+    epochs: &'a EpochChain,
+    members: Vec<RosterMember>,
+    clients: Vec<RosterClient>,
 }
 
 impl Change {
     /// The current roster with this change. It is the current one if the change is in force.
-    pub(super) fn applied(&self, epochs: &Epochs) -> Result<Roster, Failure> {
+    pub(super) fn applied(&self, epochs: &EpochChain) -> Result<Roster, Failure> {
         let current = &epochs.current().roster;
         let (members, clients) = (current.members().to_vec(), current.clients().to_vec());
         let mut draft = Draft { epochs, members, clients };
@@ -115,7 +115,7 @@ impl Change {
                 member.client_address = client.as_ref().unwrap_or(&member.client_address).clone();
             }
             Self::AddClient { name, key, access } => {
-                draft.add_client(Client {
+                draft.add_client(RosterClient {
                     name: name.clone(),
                     key: *key,
                     access: (*access).into(),
@@ -161,10 +161,10 @@ impl Change {
 }
 
 impl Draft<'_> {
-    fn add_member(&mut self, new: Member) -> Result<(), Failure> {
+    fn add_member(&mut self, new: RosterMember) -> Result<(), Failure> {
         match self.members.iter().find(|member| member.name == new.name) {
             Some(member) if *member == new => {}
-            Some(Member { name, .. }) => {
+            Some(RosterMember { name, .. }) => {
                 let reason = format!(
                     "{name} is a member already, with another key, address or operator; `synod roster \
                      set-key`, `set-address` or `replace-member` changes it"
@@ -187,7 +187,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    fn replace_member(&mut self, old: &str, new: Member) -> Result<(), Failure> {
+    fn replace_member(&mut self, old: &str, new: RosterMember) -> Result<(), Failure> {
         // A member may be replaced under its own name.
         if old != new.name || !self.members.contains(&new) {
             self.remove_member(old)?;
@@ -213,10 +213,10 @@ impl Draft<'_> {
         Ok(())
     }
 
-    fn add_client(&mut self, new: Client) -> Result<(), Failure> {
+    fn add_client(&mut self, new: RosterClient) -> Result<(), Failure> {
         match self.clients.iter().find(|client| client.name == new.name) {
             Some(client) if *client == new => {}
-            Some(Client { name, .. }) => {
+            Some(RosterClient { name, .. }) => {
                 let reason = format!(
                     "{name} is a client already, with another key or access; `synod roster \
                      remove-client` makes room"
@@ -240,7 +240,7 @@ impl Draft<'_> {
     fn check_new_keys(&self) -> Result<(), Failure> {
         let current = &self.epochs.current().roster;
         let keys = self.members.iter().map(|member| member.key);
-        for key in keys.filter(|key| current.member_with(*key).is_none()) {
+        for key in keys.filter(|key| current.member_by_key(*key).is_none()) {
             let problem = match current.clients().iter().find(|client| client.key == key) {
                 Some(client) => format!("is that of the client {}", client.name),
                 None if self.ever(|roster| roster.access(key).is_some()) => {
@@ -255,7 +255,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    fn member(&mut self, name: &str) -> Result<&mut Member, Failure> {
+    fn member(&mut self, name: &str) -> Result<&mut RosterMember, Failure> {
         let found = self.members.iter_mut().find(|member| member.name == name);
         found.ok_or_else(|| unknown("member", name))
     }
@@ -268,9 +268,9 @@ impl Draft<'_> {
 }
 
 impl NewMember {
-    fn member(&self) -> Member {
-        Member {
-            id: Member::id_of(&self.name),
+    fn member(&self) -> RosterMember {
+        RosterMember {
+            id: RosterMember::id_of(&self.name),
             name: self.name.clone(),
             key: self.key,
             peer_address: self.peer.clone(),
@@ -280,7 +280,7 @@ impl NewMember {
     }
 }
 
-impl From<Allowed> for Access {
+impl From<Allowed> for AccessLevel {
     fn from(allowed: Allowed) -> Self {
         match allowed {
             Allowed::Read => Self::Read,
@@ -331,19 +331,20 @@ mod tests {
     }
 
     /// So many members, of which n1 may write.
-    fn founders(count: u8) -> Epochs {
+    fn founders(count: u8) -> EpochChain {
         let members = (1..=count).map(|number| new(number).member()).collect();
-        let front = Client { name: "front".into(), key: new(1).key, access: Access::Write };
-        Epochs::new(Roster::new("test".into(), members, vec![front]).unwrap())
+        let front =
+            RosterClient { name: "front".into(), key: new(1).key, access: AccessLevel::Write };
+        EpochChain::new(Roster::new("test".into(), members, vec![front]).unwrap())
     }
 
     #[test]
     fn a_retired_key_keeps_no_right_to_write() {
         let (epochs, key) = (founders(5), PublicKey([9; 32]));
         for (change, access) in [
-            (Change::SetKey { name: "n1".into(), key }, Some(Access::Write)),
+            (Change::SetKey { name: "n1".into(), key }, Some(AccessLevel::Write)),
             (Change::RemoveMember { name: "n1".into() }, None),
-            (Change::ReplaceMember { old: "n1".into(), new: new(9) }, Some(Access::Read)),
+            (Change::ReplaceMember { old: "n1".into(), new: new(9) }, Some(AccessLevel::Read)),
         ] {
             let next = change.applied(&epochs).unwrap();
             assert_eq!((next.access(new(1).key), next.access(key)), (None, access), "{change:?}");
@@ -354,8 +355,9 @@ mod tests {
     #[test]
     fn the_key_of_a_client_becomes_no_members() {
         let members = (1..=4).map(|number| new(number).member()).collect();
-        let client = Client { name: "billing".into(), key: new(9).key, access: Access::Read };
-        let epochs = Epochs::new(Roster::new("test".into(), members, vec![client]).unwrap());
+        let client =
+            RosterClient { name: "billing".into(), key: new(9).key, access: AccessLevel::Read };
+        let epochs = EpochChain::new(Roster::new("test".into(), members, vec![client]).unwrap());
         for change in [
             Change::AddMember(new(9)),
             Change::ReplaceMember { old: "n1".into(), new: new(9) },

@@ -5,7 +5,7 @@ use serde_json::json;
 use synod_cli_session::Session;
 use synod_client::roster::survey;
 use synod_operation::{Failure, FailureKind};
-use synod_pbft::{Epochs, Hash, Member, PublicKey, Roster};
+use synod_pbft::{EpochChain, Hash, PublicKey, Roster, RosterMember};
 use synod_pbft_client::{Condition, Endorsed, Endorsement, Survey};
 use synod_term::{Exit, Output};
 
@@ -50,9 +50,9 @@ pub(super) async fn run(session: &Session, args: &RosterArgs, change: &Change) -
 }
 
 /// The name of the member whose key signs.
-fn own_name<'a>(args: &RosterArgs, epochs: &'a Epochs) -> Result<&'a str, Failure> {
+fn own_name<'a>(args: &RosterArgs, epochs: &'a EpochChain) -> Result<&'a str, Failure> {
     let key = PublicKey(args.signing.key()?.public_key());
-    let Some(member) = epochs.current().roster.member_with(key) else {
+    let Some(member) = epochs.current().roster.member_by_key(key) else {
         let message = format!(
             "nothing was endorsed: the key {key} is no member's. Each operator runs this command with \
              the --signing-key of its own member"
@@ -65,7 +65,7 @@ fn own_name<'a>(args: &RosterArgs, epochs: &'a Epochs) -> Result<&'a str, Failur
 /// A store without a quorum cannot take a change back. Only members that run as `next` lists them count.
 fn check_quorum(survey: &Survey, next: &Roster) -> Result<(), Failure> {
     let current = &survey.epochs.current().roster;
-    let absence = |member: &Member| {
+    let absence = |member: &RosterMember| {
         let why = match (current.member(member.id), survey.condition(member)) {
             (None, _) => "is new",
             (Some(now), _) if now != member => "must be restarted after the change",
@@ -118,7 +118,7 @@ fn rivals(under_way: &[Endorsement], own: &str, next: Hash) -> Vec<String> {
 async fn endorse(
     args: &RosterArgs,
     change: &Change,
-    epochs: Epochs,
+    epochs: EpochChain,
     next: &Roster,
 ) -> Result<Standing> {
     let quorum = args.signing.connect(epochs.clone()).await?;
@@ -138,7 +138,7 @@ async fn endorse(
     }
 }
 
-fn is_in_force(change: &Change, epochs: &Epochs) -> bool {
+fn is_in_force(change: &Change, epochs: &EpochChain) -> bool {
     change.applied(epochs).is_ok_and(|next| next == epochs.current().roster)
 }
 

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 use synod_cli_session::Session;
-use synod_pbft::{Access, Client, Member, Overview, View};
+use synod_pbft::{AccessLevel, PbftOverview, RosterClient, RosterMember, View};
 use synod_pbft_client::{Condition, Endorsement, Survey};
 use synod_term::{Cell, Exit, Output, Table, Terminal, Tone};
 
@@ -35,7 +35,7 @@ fn text(survey: &Survey, terminal: &Terminal) -> String {
         committee.cluster,
         committee.epoch,
         roster.members().len(),
-        roster.faulty(),
+        roster.max_faulty(),
         roster.quorum()
     );
     let mut parts = vec![head, members(survey).lines(terminal, usize::MAX).join("\n")];
@@ -85,7 +85,7 @@ fn state(condition: Condition) -> Cell {
     Cell::toned(condition.to_string(), tone)
 }
 
-fn note(survey: &Survey, member: &Member, said: &Result<Overview, String>) -> String {
+fn note(survey: &Survey, member: &RosterMember, said: &Result<PbftOverview, String>) -> String {
     let lied = survey.is_convicted(member).then(|| "has lied".to_owned());
     let unheard = survey.unheard_for(member).filter(|time| time.as_secs() > 0);
     let unheard =
@@ -97,9 +97,9 @@ fn note(survey: &Survey, member: &Member, said: &Result<Overview, String>) -> St
         .join("; ")
 }
 
-fn clients(clients: &[Client]) -> Table<3> {
+fn clients(clients: &[RosterClient]) -> Table<3> {
     let mut table = Table::new(["CLIENT", "ACCESS", "KEY"]);
-    for Client { name, key, access } in clients {
+    for RosterClient { name, key, access } in clients {
         table.row([name.as_str().into(), word(*access).into(), format!("{key:?}").into()]);
     }
     table
@@ -114,24 +114,24 @@ fn endorsements(under_way: &[Endorsement], needed: usize) -> Table<3> {
     table
 }
 
-fn word(access: Access) -> &'static str {
+fn word(access: AccessLevel) -> &'static str {
     match access {
-        Access::Read => "read",
-        Access::Write => "write",
+        AccessLevel::Read => "read",
+        AccessLevel::Write => "write",
     }
 }
 
 fn json(survey: &Survey) -> Value {
     let committee = survey.epochs.current();
     let roster = &committee.roster;
-    let client = |Client { name, key, access }: &Client| json!({ "name": name, "key": key.to_string(), "access": word(*access) });
+    let client = |RosterClient { name, key, access }: &RosterClient| json!({ "name": name, "key": key.to_string(), "access": word(*access) });
     let endorsement =
         |Endorsement { roster, members }| json!({ "roster": roster.to_string(), "by": members });
     json!({
         "cluster": roster.cluster(),
         "id": committee.cluster.to_string(),
         "epoch": committee.epoch.get(),
-        "f": roster.faulty(),
+        "f": roster.max_faulty(),
         "quorum": roster.quorum(),
         "view": survey.view().map(View::get),
         "primary": survey.view().map(|view| &roster.primary(view).name),
@@ -142,7 +142,11 @@ fn json(survey: &Survey) -> Value {
     })
 }
 
-fn member_json(survey: &Survey, member: &Member, said: &Result<Overview, String>) -> Value {
+fn member_json(
+    survey: &Survey,
+    member: &RosterMember,
+    said: &Result<PbftOverview, String>,
+) -> Value {
     let status = said.as_ref().ok().map(|overview| overview.status);
     json!({
         "name": member.name,

@@ -8,7 +8,7 @@ use synod_byzantine::{
 };
 use synod_keyspace::{Command, CommandOutcome, DeleteRange, KeyRange, Op, RangeRequest, Txn};
 use synod_machine::{Error, MachineQuery, MachineResponse as Replied, ReadConsistency};
-use synod_pbft::{Operation, Refusal, Request};
+use synod_pbft::{PbftOperation, PbftRequestError, SignedRequest};
 
 use crate::cluster::{KEYS, READER, ReplicaCluster, WRITER, XorKey, apply, put, range};
 
@@ -36,7 +36,10 @@ fn enforces_roster_access() {
     cluster.signed_replies.clear();
     cluster.send(&request);
     cluster.run(usize::MAX);
-    assert_eq!(Vec::from_iter(cluster.signed_replies.values()), [&Some(Err(Refusal::Stranger)); 4]);
+    assert_eq!(
+        Vec::from_iter(cluster.signed_replies.values()),
+        [&Some(Err(PbftRequestError::UnknownKey)); 4]
+    );
     assert_eq!(cluster.get("a"), None);
 }
 
@@ -47,7 +50,7 @@ fn invalid_calls_fail_individually() {
     let calls = [apply(Command::RaiseFeatures { level: 99 }), apply(retention), put("a", "1")];
     let mut calls = calls.map(|call| Bytes::from(encode_to_vec(&call))).to_vec();
     calls.insert(0, "noise".into());
-    let request = cluster.request(WRITER, Operation::Commands(calls));
+    let request = cluster.request(WRITER, PbftOperation::Commands(calls));
     let PbftResponse::Results(results) = cluster.order(&request) else { panic!() };
     let failures =
         [PbftCallError::Malformed, PbftCallError::Unsupported, PbftCallError::Unsupported];
@@ -77,13 +80,13 @@ fn forged_copy_does_not_affect_real_request() {
     let request = cluster.request_with_calls(WRITER, &[put("a", "1")]);
     let mut bytes = encode_to_vec(&request);
     *bytes.last_mut().expect("it ends with its signature") ^= 1;
-    let copy: Request = decode_all(&bytes).expect("it reads");
+    let copy: SignedRequest = decode_all(&bytes).expect("it reads");
     cluster.send(&request);
     cluster.send(&copy);
     cluster.run(usize::MAX);
     let results = Vec::from_iter(cluster.signed_replies.values().flatten());
     assert!(results[..4].iter().all(|result| result.is_ok()), "{results:?}");
-    assert_eq!(results[4..], [&Err(Refusal::Forged); 4]);
+    assert_eq!(results[4..], [&Err(PbftRequestError::InvalidSignature); 4]);
 }
 
 #[test]
@@ -167,7 +170,13 @@ fn releases_waiter_of_superseded_request() {
     let cluster_id = cluster.epochs.first().cluster;
     for nanos in [1, 2] {
         let time = cluster.now + Duration::from_nanos(nanos);
-        cluster.send(&Request::sign(&READER, cluster_id, 7, time, Operation::Commands(Vec::new())));
+        cluster.send(&SignedRequest::sign(
+            &READER,
+            cluster_id,
+            7,
+            time,
+            PbftOperation::Commands(Vec::new()),
+        ));
     }
     cluster.run_for(Duration::from_millis(200));
     assert_eq!(Vec::from_iter(cluster.signed_replies.values()), [&None]);

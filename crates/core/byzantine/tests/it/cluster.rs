@@ -13,8 +13,9 @@ use synod_machine::{
     DirectoryImage, DiskJob, ImageReadError, MachineOutput as OfMachine, RequestToken,
 };
 use synod_pbft::{
-    Access, Claim, Client, Epochs, Hash, Member, Message, Operation, PublicKey, Refusal, Replies,
-    Reply, Request, Roster, Signature, Signer, Verifier,
+    AccessLevel, EpochChain, Hash, PbftMessage, PbftOperation, PbftRequestError, PublicKey,
+    ReplyCollector, Roster, RosterClient, RosterMember, Signature, SignatureClaim, SignedReply,
+    SignedRequest, Signer, Verifier,
 };
 use synod_wal::{FileName, ModelDisk};
 
@@ -29,7 +30,7 @@ pub(crate) const READER: XorKey = XorKey(101);
 pub(crate) struct XorKey(pub(crate) u8);
 
 impl Verifier for XorKey {
-    fn verify(&self, claim: &Claim) -> bool {
+    fn verify(&self, claim: &SignatureClaim) -> bool {
         Self(claim.key.0[0]).sign(&claim.hash) == claim.signature
     }
 }
@@ -50,7 +51,7 @@ pub(crate) fn id(number: u8) -> MemberId {
 
 /// Members with these numbers and keys. The first may write for its fronts.
 pub(crate) fn roster(numbers: impl IntoIterator<Item = u8>) -> Roster {
-    let member = |number| Member {
+    let member = |number| RosterMember {
         id: id(number),
         name: format!("n{number}"),
         key: XorKey(number).public_key(),
@@ -58,12 +59,16 @@ pub(crate) fn roster(numbers: impl IntoIterator<Item = u8>) -> Roster {
         client_address: String::new(),
         operator: String::new(),
     };
-    let client = |(key, access): (XorKey, _)| Client {
+    let client = |(key, access): (XorKey, _)| RosterClient {
         name: format!("c{}", key.0),
         key: key.public_key(),
         access,
     };
-    let clients = [(WRITER, Access::Write), (READER, Access::Read), (XorKey(1), Access::Write)];
+    let clients = [
+        (WRITER, AccessLevel::Write),
+        (READER, AccessLevel::Read),
+        (XorKey(1), AccessLevel::Write),
+    ];
     let members = numbers.into_iter().map(member).collect();
     Roster::new("test".into(), members, clients.map(client).into()).expect("it is a roster")
 }
@@ -113,17 +118,18 @@ enum QueuedWork {
 }
 
 /// Changes or drops what one member sends to another.
-type MessageFilter = Box<dyn FnMut(MemberId, MemberId, Message) -> Option<Message>>;
+type MessageFilter = Box<dyn FnMut(MemberId, MemberId, PbftMessage) -> Option<PbftMessage>>;
 
 pub(crate) struct ReplicaCluster {
     pub(crate) now: Time,
     pub(crate) options: PbftReplicaOptions,
-    pub(crate) epochs: Epochs,
+    pub(crate) epochs: EpochChain,
     pub(crate) running: BTreeMap<MemberId, PbftReplica>,
     pub(crate) disks: BTreeMap<MemberId, ModelDisk>,
     pub(crate) filter: MessageFilter,
     work: VecDeque<(MemberId, QueuedWork)>,
-    pub(crate) signed_replies: BTreeMap<RequestToken, Option<Result<Reply, Refusal>>>,
+    pub(crate) signed_replies:
+        BTreeMap<RequestToken, Option<Result<SignedReply, PbftRequestError>>>,
     pub(crate) local_results:
         BTreeMap<RequestToken, Result<synod_machine::MachineResponse, synod_machine::Error>>,
     last_token: u64,
@@ -136,7 +142,7 @@ impl ReplicaCluster {
         let mut cluster = Self {
             now: Time::ZERO + Duration::from_secs(1000),
             options: options(),
-            epochs: Epochs::new(roster(1..=4)),
+            epochs: EpochChain::new(roster(1..=4)),
             running: BTreeMap::new(),
             disks: BTreeMap::new(),
             filter: Box::new(|_, _, message| Some(message)),
@@ -184,9 +190,9 @@ impl ReplicaCluster {
         self.work.push_back((id(number), QueuedWork::Input(input)));
     }
 
-    pub(crate) fn request(&mut self, key: XorKey, operation: Operation) -> Request {
+    pub(crate) fn request(&mut self, key: XorKey, operation: PbftOperation) -> SignedRequest {
         let session = self.token().get();
-        Request::sign(
+        SignedRequest::sign(
             &key,
             self.epochs.first().cluster,
             session,
@@ -195,13 +201,13 @@ impl ReplicaCluster {
         )
     }
 
-    pub(crate) fn request_with_calls(&mut self, key: XorKey, calls: &[PbftCall]) -> Request {
+    pub(crate) fn request_with_calls(&mut self, key: XorKey, calls: &[PbftCall]) -> SignedRequest {
         let calls = calls.iter().map(|call| Bytes::from(encode_to_vec(call)));
-        self.request(key, Operation::Commands(calls.collect()))
+        self.request(key, PbftOperation::Commands(calls.collect()))
     }
 
     /// Sends a request to all members that run.
-    pub(crate) fn send(&mut self, request: &Request) {
+    pub(crate) fn send(&mut self, request: &SignedRequest) {
         for member in self.running.keys().copied().collect::<Vec<_>>() {
             let input = PbftReplicaInput::Order { token: self.token(), request: request.clone() };
             self.work.push_back((member, QueuedWork::Input(input)));
@@ -209,8 +215,8 @@ impl ReplicaCluster {
     }
 
     /// What f + 1 members have signed for a request, if they have.
-    pub(crate) fn agreed(&self, request: &Request) -> Option<PbftResponse> {
-        let mut replies = Replies::new(request.digest());
+    pub(crate) fn agreed(&self, request: &SignedRequest) -> Option<PbftResponse> {
+        let mut replies = ReplyCollector::new(request.digest());
         let signed = self.signed_replies.values().flatten().flatten();
         let agreed =
             signed.filter_map(|it| replies.add(&WRITER, self.epochs.current(), it)).last()?;
@@ -218,7 +224,7 @@ impl ReplicaCluster {
         Some(decode_all(&agreed.result).expect("members sign responses"))
     }
 
-    pub(crate) fn order(&mut self, request: &Request) -> PbftResponse {
+    pub(crate) fn order(&mut self, request: &SignedRequest) -> PbftResponse {
         self.signed_replies.clear();
         self.send(request);
         self.run_until("a result", |cluster| cluster.agreed(request).is_some());
@@ -327,7 +333,7 @@ impl ReplicaCluster {
                 };
                 self.work.extend((self.filter)(member, to, sent).map(|it| (to, input(it))));
             }
-            PbftReplicaOutput::Event(event @ synod_pbft::Event::Equivocated { .. }) => {
+            PbftReplicaOutput::Event(event @ synod_pbft::PbftEvent::Equivocated { .. }) => {
                 panic!("{event:?}")
             }
             PbftReplicaOutput::Signed { token, result } => {

@@ -2,7 +2,7 @@
 
 use synod_base::Xoshiro256;
 use synod_byzantine::PbftOpenError;
-use synod_pbft::Epochs;
+use synod_pbft::EpochChain;
 use synod_wal::FileName;
 
 use crate::cluster::{ReplicaCluster, WRITER, id, put, roster};
@@ -91,6 +91,6 @@ fn rejects_directory_of_other_member_or_cluster() {
     assert_eq!(cluster.start(9), Err(PbftOpenError::UnknownKey));
     cluster.disks.insert(id(3), cluster.disks[&id(2)].clone());
     assert_eq!(cluster.start(3), Err(PbftOpenError::OtherMember));
-    cluster.epochs = Epochs::new(roster(1..=5));
+    cluster.epochs = EpochChain::new(roster(1..=5));
     assert_eq!(cluster.start(2), Err(PbftOpenError::OtherCluster));
 }

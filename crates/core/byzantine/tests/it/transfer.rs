@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use synod_base::{Bytes, MemberId};
 use synod_byzantine::PbftResponse;
-use synod_pbft::{Epoch, Message, Offer, Operation};
+use synod_pbft::{Epoch, PbftMessage, PbftOperation, SnapshotOffer};
 use synod_wal::FileName;
 
 use crate::cluster::{ReplicaCluster, WRITER, XorKey, id, put, roster};
@@ -16,7 +16,7 @@ fn watch_chunks(cluster: &mut ReplicaCluster) -> Rc<RefCell<BTreeSet<MemberId>>>
     let sources = Rc::new(RefCell::new(BTreeSet::new()));
     let seen = Rc::clone(&sources);
     cluster.filter = Box::new(move |from, _, message| {
-        if matches!(message, Message::Chunk { bytes: Some(_), .. }) {
+        if matches!(message, PbftMessage::Chunk { bytes: Some(_), .. }) {
             seen.borrow_mut().insert(from);
         }
         Some(message)
@@ -69,7 +69,8 @@ fn rejects_snapshot_of_different_state() {
     other.converge();
 
     // The member that is asked first signs for the true state, and sends the other cluster's file.
-    let is_chunk = |(_, message): &&(MemberId, Message)| matches!(message, Message::Chunk { .. });
+    let is_chunk =
+        |(_, message): &&(MemberId, PbftMessage)| matches!(message, PbftMessage::Chunk { .. });
     let liar = sent.borrow().iter().find(is_chunk).expect("a snapshot was fetched").0;
     let mut cluster = run("k");
     let forged_chunks = Rc::new(RefCell::new(0));
@@ -91,17 +92,18 @@ fn rejects_snapshot_of_different_state() {
 }
 
 /// Puts the file of `theirs` into a message about the same place. Answers whether that was a chunk.
-fn swap_file(message: &mut Message, foreign: &Message) -> bool {
+fn swap_file(message: &mut PbftMessage, foreign: &PbftMessage) -> bool {
     match (message, foreign) {
-        (Message::Offer(Offer { snapshot, .. }), Message::Offer(Offer { snapshot: other, .. }))
-            if snapshot.sequence == other.sequence =>
-        {
+        (
+            PbftMessage::Offer(SnapshotOffer { snapshot, .. }),
+            PbftMessage::Offer(SnapshotOffer { snapshot: other, .. }),
+        ) if snapshot.sequence == other.sequence => {
             (snapshot.file, snapshot.len) = (Bytes::clone(&other.file), other.len);
             false
         }
         (
-            Message::Chunk { offset, bytes, .. },
-            Message::Chunk { offset: other_offset, bytes: other, .. },
+            PbftMessage::Chunk { offset, bytes, .. },
+            PbftMessage::Chunk { offset: other_offset, bytes: other, .. },
         ) if offset == other_offset => {
             bytes.clone_from(other);
             true
@@ -115,7 +117,7 @@ fn added_member_fetches_state_and_votes() {
     let mut cluster = ReplicaCluster::new();
     cluster.write_many("k");
     for number in 1..=3 {
-        let endorse = Operation::Endorse { epoch: Epoch::ZERO, roster: roster(1..=5) };
+        let endorse = PbftOperation::Endorse { epoch: Epoch::ZERO, roster: roster(1..=5) };
         let request = cluster.request(XorKey(number), endorse);
         assert_eq!(
             cluster.order(&request),

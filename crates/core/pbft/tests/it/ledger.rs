@@ -2,41 +2,51 @@
 
 use synod_base::Time;
 use synod_pbft::{
-    Access, Batch, Decision, Epoch, Execution, Input, Message, Operation, Options, Output, Pbft,
-    Phase, Refusal, Request, Roster, Verdict, View, Vote,
+    AccessLevel, BatchExecution, CommittedBatch, Epoch, Pbft, PbftInput, PbftMessage,
+    PbftOperation, PbftOptions, PbftOutput, PbftRequestError, PbftVote, RequestBatch,
+    RequestVerdict, Roster, SignedRequest, View, VotePhase,
 };
 
-use crate::parties::{CLIENT, Key, after, certificate, founders, id, open, roster};
+use crate::fixtures::{CLIENT, FakeKey, after, certificate, founders, id, open, roster};
 
 /// A member that is told decisions, so that a test can put anything into a batch.
-struct Follower(Pbft);
+struct PassiveMember(Pbft);
 
-impl Follower {
+impl PassiveMember {
     fn new() -> Self {
-        Self(open(4, Options { checkpoint_period: 4, sessions_max: 4, ..Options::default() }))
+        Self(open(
+            4,
+            PbftOptions { checkpoint_period: 4, sessions_max: 4, ..PbftOptions::default() },
+        ))
     }
 
-    fn execute(&mut self, second: u64, requests: &[Request]) -> Execution {
-        let batch = Batch::new(after(second), requests.to_vec());
+    fn execute(&mut self, second: u64, requests: &[SignedRequest]) -> BatchExecution {
+        let batch = RequestBatch::new(after(second), requests.to_vec());
         let (sequence, digest) = (self.0.status().executed.next(), batch.digest());
-        let vote =
-            Vote { phase: Phase::Commit, epoch: Epoch::ZERO, view: View::ZERO, sequence, digest };
-        let message = Message::Decisions(vec![Decision { certificate: certificate(vote), batch }]);
-        self.0.take(Time::ZERO, Input::Executed);
-        let outputs = self.0.step(Time::ZERO, Input::Receive { from: id(1), message });
+        let vote = PbftVote {
+            phase: VotePhase::Commit,
+            epoch: Epoch::ZERO,
+            view: View::ZERO,
+            sequence,
+            digest,
+        };
+        let message =
+            PbftMessage::Decisions(vec![CommittedBatch { certificate: certificate(vote), batch }]);
+        self.0.handle(Time::ZERO, PbftInput::Executed);
+        let outputs = self.0.step(Time::ZERO, PbftInput::Receive { from: id(1), message });
         let execution = outputs.into_iter().find_map(|output| match output {
-            Output::Execute(execution) => Some(execution),
+            PbftOutput::Execute(execution) => Some(execution),
             _ => None,
         });
         execution.expect("a decided batch is executed")
     }
 
-    fn verdicts(&mut self, second: u64, requests: &[Request]) -> Vec<Verdict> {
+    fn verdicts(&mut self, second: u64, requests: &[SignedRequest]) -> Vec<RequestVerdict> {
         self.execute(second, requests).requests.iter().map(|(_, verdict)| *verdict).collect()
     }
 
     /// The sessions of the requests that count.
-    fn counted(&mut self, second: u64, requests: &[Request]) -> Vec<u64> {
+    fn admitted(&mut self, second: u64, requests: &[SignedRequest]) -> Vec<u64> {
         self.execute(second, requests)
             .requests
             .iter()
@@ -45,31 +55,37 @@ impl Follower {
     }
 }
 
-fn request_of(key: Key, session: u64, second: u64) -> Request {
-    Request::sign(&key, founders().cluster, session, after(second), Operation::Commands(Vec::new()))
+fn request_from(key: FakeKey, session: u64, second: u64) -> SignedRequest {
+    SignedRequest::sign(
+        &key,
+        founders().cluster,
+        session,
+        after(second),
+        PbftOperation::Commands(Vec::new()),
+    )
 }
 
-fn request(session: u64, second: u64) -> Request {
-    request_of(CLIENT, session, second)
+fn request(session: u64, second: u64) -> SignedRequest {
+    request_from(CLIENT, session, second)
 }
 
-fn endorse(key: Key, second: u64, epoch: u64, roster: Roster) -> Request {
-    let operation = Operation::Endorse { epoch: Epoch::new(epoch), roster };
-    Request::sign(&key, founders().cluster, 1, after(second), operation)
+fn endorse(key: FakeKey, second: u64, epoch: u64, roster: Roster) -> SignedRequest {
+    let operation = PbftOperation::Endorse { epoch: Epoch::new(epoch), roster };
+    SignedRequest::sign(&key, founders().cluster, 1, after(second), operation)
 }
 
 #[test]
-fn a_request_counts_once_and_only_after_the_last_of_its_session() {
-    let mut member = Follower::new();
-    assert_eq!(member.counted(5, &[request(1, 5), request(1, 5), request(2, 5)]), [1, 2]);
-    assert_eq!(member.counted(6, &[request(1, 5), request(1, 4), request(2, 6)]), [2]);
+fn ignores_duplicate_and_stale_requests() {
+    let mut member = PassiveMember::new();
+    assert_eq!(member.admitted(5, &[request(1, 5), request(1, 5), request(2, 5)]), [1, 2]);
+    assert_eq!(member.admitted(6, &[request(1, 5), request(1, 4), request(2, 6)]), [2]);
 }
 
 #[test]
-fn a_request_counts_only_near_the_agreed_time_which_no_primary_turns_back() {
-    let mut member = Follower::new();
+fn admits_requests_only_near_agreed_time() {
+    let mut member = PassiveMember::new();
     let requests = [request(1, 79), request(2, 80), request(3, 320), request(4, 321)];
-    assert_eq!(member.counted(200, &requests), [2, 3]);
+    assert_eq!(member.admitted(200, &requests), [2, 3]);
     let execution = member.execute(166, &requests[..1]);
     assert_eq!((execution.time, execution.requests), (after(200), Vec::new()));
     // No backup accepts a time that is so old, unless its own clock has been set back.
@@ -77,64 +93,72 @@ fn a_request_counts_only_near_the_agreed_time_which_no_primary_turns_back() {
 }
 
 #[test]
-fn an_expired_session_is_forgotten_and_its_request_still_does_not_count_again() {
-    let mut member = Follower::new();
-    let mut size_after = |second, requests: &[Request]| {
+fn evicts_expired_session_without_allowing_replay() {
+    let mut member = PassiveMember::new();
+    let mut size_after = |second, requests: &[SignedRequest]| {
         let last = (0..4).map(|_| member.execute(second, requests)).last();
         let ledger = last.and_then(|execution| execution.checkpoint).expect("every fourth is one");
         synod_base::encode_to_vec(&ledger).len()
     };
     let remembered = size_after(1, &[request(1, 1)]);
     assert!(size_after(122, &[]) < remembered);
-    assert_eq!(member.counted(1, &[request(1, 1)]), [0; 0]);
+    assert_eq!(member.admitted(1, &[request(1, 1)]), [0; 0]);
 }
 
 #[test]
-fn sessions_that_are_crowded_out_cannot_be_replayed_and_hinder_no_other_key() {
-    let mut member = Follower::new();
-    let requests: Vec<Request> = (1..=5).map(|session| request(session, 10 + session)).collect();
-    assert_eq!(member.counted(20, &requests), [1, 2, 3, 4, 5]);
-    assert_eq!(member.counted(20, &requests), [0; 0]);
+fn session_overflow_prevents_replay_and_spares_other_keys() {
+    let mut member = PassiveMember::new();
+    let requests: Vec<SignedRequest> =
+        (1..=5).map(|session| request(session, 10 + session)).collect();
+    assert_eq!(member.admitted(20, &requests), [1, 2, 3, 4, 5]);
+    assert_eq!(member.admitted(20, &requests), [0; 0]);
     assert_eq!(
-        member.counted(20, &[request(6, 12), request(1, 20), request_of(Key(2), 7, 12)]),
+        member.admitted(20, &[request(6, 12), request(1, 20), request_from(FakeKey(2), 7, 12)]),
         [1, 7]
     );
 }
 
 #[test]
-fn clients_have_their_access_members_read_and_strangers_do_not_count() {
-    let requests = [CLIENT, Key(1), Key(50)].map(|key| request_of(key, 1, 0));
-    let verdicts = Follower::new().verdicts(0, &requests);
-    assert_eq!(verdicts, [Access::Write, Access::Read].map(Verdict::Admitted));
+fn grants_access_by_roster() {
+    let requests = [CLIENT, FakeKey(1), FakeKey(50)].map(|key| request_from(key, 1, 0));
+    let verdicts = PassiveMember::new().verdicts(0, &requests);
+    assert_eq!(verdicts, [AccessLevel::Write, AccessLevel::Read].map(RequestVerdict::Admitted));
 }
 
 #[test]
-fn a_quorum_of_endorsements_of_one_roster_ends_the_epoch() {
-    let mut member = Follower::new();
-    let endorsed = |count| Verdict::Endorsed { count, needed: 3 };
+fn endorsement_quorum_ends_epoch() {
+    let mut member = PassiveMember::new();
+    let endorsed = |count| RequestVerdict::Endorsed { count, needed: 3 };
     let first = [
-        endorse(Key(1), 1, 0, roster(1..=5)),
-        endorse(Key(1), 2, 0, roster(1..=5)),
-        endorse(Key(2), 1, 0, roster(2..=5)),
-        endorse(Key(3), 1, 0, roster(1..=5)),
+        endorse(FakeKey(1), 1, 0, roster(1..=5)),
+        endorse(FakeKey(1), 2, 0, roster(1..=5)),
+        endorse(FakeKey(2), 1, 0, roster(2..=5)),
+        endorse(FakeKey(3), 1, 0, roster(1..=5)),
     ];
     assert_eq!(member.verdicts(2, &first), [1, 1, 1, 2].map(endorsed));
 
-    let last = [endorse(Key(2), 3, 0, roster(1..=5)), endorse(Key(4), 3, 0, roster(2..=5))];
-    let Execution { requests, checkpoint, .. } = member.execute(3, &last);
-    assert_eq!([requests[0].1, requests[1].1], [endorsed(3), Verdict::Refused(Refusal::Roster)]);
+    let last = [endorse(FakeKey(2), 3, 0, roster(1..=5)), endorse(FakeKey(4), 3, 0, roster(2..=5))];
+    let BatchExecution { requests, checkpoint, .. } = member.execute(3, &last);
+    assert_eq!(
+        [requests[0].1, requests[1].1],
+        [endorsed(3), RequestVerdict::Rejected(PbftRequestError::RosterConflict)]
+    );
     assert!(
         checkpoint.is_some_and(|ledger| ledger.ends_epoch() && ledger.epoch() == Epoch::new(1))
     );
 }
 
 #[test]
-fn an_endorsement_needs_a_member_this_epoch_and_a_roster_that_can_follow() {
+fn rejects_invalid_endorsements() {
     let requests = [
         endorse(CLIENT, 1, 0, roster(1..=5)),
-        endorse(Key(1), 1, 1, roster(1..=5)),
-        endorse(Key(2), 1, 0, roster(1..=6)),
+        endorse(FakeKey(1), 1, 1, roster(1..=5)),
+        endorse(FakeKey(2), 1, 0, roster(1..=6)),
     ];
-    let refusals = [Refusal::NoMember, Refusal::Roster, Refusal::Roster];
-    assert_eq!(Follower::new().verdicts(1, &requests), refusals.map(Verdict::Refused));
+    let reasons = [
+        PbftRequestError::NotMember,
+        PbftRequestError::RosterConflict,
+        PbftRequestError::RosterConflict,
+    ];
+    assert_eq!(PassiveMember::new().verdicts(1, &requests), reasons.map(RequestVerdict::Rejected));
 }

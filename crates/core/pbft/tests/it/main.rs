@@ -3,9 +3,9 @@
 
 mod cluster;
 mod codec;
+mod fixtures;
 mod journal;
 mod ledger;
-mod parties;
 mod replies;
 mod roster;
 mod views;

@@ -1,15 +1,15 @@
 //! Quorums, and which rosters there can be.
 
-use synod_pbft::{Member, Roster, RosterError, Signer};
+use synod_pbft::{Roster, RosterError, RosterMember, Signer};
 
-use crate::parties::{Key, member, roster};
+use crate::fixtures::{FakeKey, member, roster};
 
 #[test]
-fn two_quorums_share_an_honest_member_and_the_honest_make_one() {
+fn quorums_intersect_and_are_reachable() {
     let mut sizes = Vec::new();
     for count in 4..=16 {
         let roster = roster(1..=count);
-        let (all, faulty, quorum) = (usize::from(count), roster.faulty(), roster.quorum());
+        let (all, faulty, quorum) = (usize::from(count), roster.max_faulty(), roster.quorum());
         assert!(2 * quorum - all > faulty && quorum <= all - faulty, "{all}");
         sizes.push((faulty, quorum));
     }
@@ -19,19 +19,22 @@ fn two_quorums_share_an_honest_member_and_the_honest_make_one() {
 }
 
 #[test]
-fn a_roster_has_4_to_16_members_with_keys_of_their_own() {
-    let new = |members: Vec<Member>| Roster::new("test".into(), members, Vec::new());
+fn rejects_bad_member_count_and_duplicate_keys() {
+    let new = |members: Vec<RosterMember>| Roster::new("test".into(), members, Vec::new());
     for count in [3, 17] {
-        let refused = new((1..=count).map(member).collect());
-        assert_eq!(refused, Err(RosterError::MemberCount { count: count.into() }));
+        let rejected = new((1..=count).map(member).collect());
+        assert_eq!(rejected, Err(RosterError::MemberCount { count: count.into() }));
     }
-    let copy = Member { key: Key(1).public_key(), ..member(4) };
-    let refused = new((1..=3).map(member).chain([copy]).collect());
-    assert!(matches!(refused, Err(RosterError::Shared { attribute: "key", .. })), "{refused:?}");
+    let copy = RosterMember { key: FakeKey(1).public_key(), ..member(4) };
+    let rejected = new((1..=3).map(member).chain([copy]).collect());
+    assert!(
+        matches!(rejected, Err(RosterError::Duplicate { attribute: "key", .. })),
+        "{rejected:?}"
+    );
 }
 
 #[test]
-fn one_change_adds_one_member_and_removes_one_at_most() {
+fn successor_adds_and_removes_at_most_one_member() {
     let old = roster(1..=5);
     for next in [1..=4, 1..=6, 2..=6] {
         assert_eq!(old.check_successor(&roster(next)), Ok(()));

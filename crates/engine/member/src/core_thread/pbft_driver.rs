@@ -12,7 +12,7 @@ use synod_byzantine::{
 };
 use synod_machine::{Error, MachineQuery, OpenWatchRequest, ReadConsistency, RequestToken};
 use synod_net::{Frame, Handle};
-use synod_pbft::{Event, Message, Refusal, Reply, Roster};
+use synod_pbft::{PbftEvent, PbftMessage, PbftRequestError, Roster, SignedReply};
 use synod_replica::{Input, Output, Outputs};
 use synod_store::MemberStatus;
 
@@ -27,7 +27,7 @@ pub(crate) struct Driver {
     peers: Handle,
     group: GroupId,
     /// Clients that wait for a signed reply.
-    orders: HashMap<RequestToken, (Answer<Result<Reply, Refusal>>, Place)>,
+    orders: HashMap<RequestToken, (Answer<Result<SignedReply, PbftRequestError>>, Place)>,
     last_order: u64,
     /// Answers to what the replica was never asked.
     refusals: Outputs,
@@ -125,7 +125,7 @@ impl Driver {
         }
     }
 
-    fn check_key_reuse(&self, message: &Message) {
+    fn check_key_reuse(&self, message: &PbftMessage) {
         let cluster = self.replica.pbft().epochs().first().cluster;
         if self.signer.proves_reuse(cluster, self.replica.identity().member, message) {
             self.signer.stop_tracking();
@@ -137,27 +137,29 @@ impl Driver {
         }
     }
 
-    fn on_event(&self, event: Event) {
+    fn on_event(&self, event: PbftEvent) {
         match event {
-            Event::ClockDiffers { primary } => tracing::warn!(
+            PbftEvent::ClockSkew { primary } => tracing::warn!(
                 primary = self.name(primary),
                 "a proposal is refused: it came late, or this member's clock or the primary's is wrong"
             ),
             // The replica halts, and says why.
-            Event::Diverged { .. } => {}
-            Event::EpochBegan { epoch } => {
+            PbftEvent::Diverged { .. } => {}
+            PbftEvent::EpochStarted { epoch } => {
                 tracing::info!(%epoch, "a new roster is in force");
                 self.follow_roster();
             }
-            Event::Equivocated { member } => tracing::error!(
+            PbftEvent::Equivocated { member } => tracing::error!(
                 member = self.name(member),
                 "a member has signed contradicting votes; `synod evidence list` shows the proof"
             ),
-            Event::ViewBegan { view, primary } => {
+            PbftEvent::ViewStarted { view, primary } => {
                 tracing::info!(%view, primary = self.name(primary), "a new view has begun");
             }
-            Event::ViewChanging { view } => tracing::info!(%view, "the primary is being replaced"),
-            Event::WrongSnapshot { from } => tracing::error!(
+            PbftEvent::ViewChanging { view } => {
+                tracing::info!(%view, "the primary is being replaced")
+            }
+            PbftEvent::SnapshotMismatch { from } => tracing::error!(
                 member = self.name(from),
                 "a member has sent another snapshot than it had signed for"
             ),

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use synod_base::MemberId;
-use synod_pbft::{Epochs, Message, Overview, Refusal, Reply, Request};
+use synod_pbft::{
+    EpochChain, PbftMessage, PbftOverview, PbftRequestError, SignedReply, SignedRequest,
+};
 use synod_store::MemberStatus;
 
 use crate::core_thread::mailbox::{Answer, Place};
@@ -12,10 +14,10 @@ use crate::core_thread::mailbox::{Answer, Place};
 #[derive(Debug)]
 pub(crate) enum ToParty {
     /// A client's signed request.
-    Order(Request, Answer<Result<Reply, Refusal>>, Place),
-    Overview(Answer<(Overview, Epochs)>, Place),
+    Order(SignedRequest, Answer<Result<SignedReply, PbftRequestError>>, Place),
+    Overview(Answer<(PbftOverview, EpochChain)>, Place),
     /// Messages of another member, in order.
-    Receive(MemberId, Vec<Message>, Share),
+    Receive(MemberId, Vec<PbftMessage>, Share),
     Status(Answer<MemberStatus>, Place),
 }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use synod_base::MemberId;
 use synod_party::Party;
-use synod_pbft::{Epochs, Member, Overview, Refusal, Reply, Request};
+use synod_pbft::{
+    EpochChain, PbftOverview, PbftRequestError, RosterMember, SignedReply, SignedRequest,
+};
 use synod_store::{
     BoxFuture, ChangeError, Cluster, Consistency, Error, Measured, MemberInfo, MemberStatus,
     NewMember, SnapshotStream, Watched,
@@ -41,11 +43,14 @@ impl PartyCluster {
 }
 
 impl Party for PartyCluster {
-    fn order(&self, request: Request) -> BoxFuture<'_, Result<Result<Reply, Refusal>, Error>> {
+    fn order(
+        &self,
+        request: SignedRequest,
+    ) -> BoxFuture<'_, Result<Result<SignedReply, PbftRequestError>, Error>> {
         Box::pin(self.ask(|answer, place| ToParty::Order(request, answer, place)))
     }
 
-    fn overview(&self) -> BoxFuture<'_, Result<(Overview, Epochs), Error>> {
+    fn overview(&self) -> BoxFuture<'_, Result<(PbftOverview, EpochChain), Error>> {
         Box::pin(self.ask(ToParty::Overview))
     }
 }
@@ -70,7 +75,7 @@ impl Cluster for PartyCluster {
     fn members(&self, _consistency: Consistency) -> BoxFuture<'_, Result<Vec<MemberInfo>, Error>> {
         Box::pin(async move {
             let (overview, epochs) = self.overview().await?;
-            let info = |member: &Member| MemberInfo {
+            let info = |member: &RosterMember| MemberInfo {
                 id: member.id,
                 name: member.name.clone(),
                 peer_urls: vec![format!("https://{}", member.peer_address)],

@@ -9,7 +9,7 @@ use synod_byzantine::{PbftCredentials, PbftReplica};
 use synod_crypto::MemberIdentity;
 use synod_crypto::ed25519::SigningKey;
 use synod_net::{Security, Transport};
-use synod_pbft::Epochs;
+use synod_pbft::EpochChain;
 use synod_replica::{Outputs, StoreIdentity};
 use synod_sys::lock::LockFile;
 use synod_task::Tasks;
@@ -36,7 +36,7 @@ pub struct PartyOptions {
     pub data_dir: PathBuf,
     pub key: SigningKey,
     /// The first roster, and the handovers that the operator has given.
-    pub epochs: Epochs,
+    pub epochs: EpochChain,
     /// Where it listens for the other members.
     pub listen_peer: SocketAddr,
     /// Where it serves the etcd API, for that API's list of members.
@@ -63,7 +63,7 @@ impl PartyOptions {
     pub fn new(
         data_dir: impl Into<PathBuf>,
         key: SigningKey,
-        epochs: Epochs,
+        epochs: EpochChain,
         listen_peer: SocketAddr,
     ) -> Self {
         let (replica, tasks) = (synod_byzantine::PbftReplicaOptions::default(), Tasks::new());

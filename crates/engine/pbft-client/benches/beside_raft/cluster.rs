@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 use synod_crypto::ed25519::SigningKey;
-use synod_pbft::{Access, Client, Epochs, Member, Roster, Signer};
+use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
 use synod_pbft_client::{Options, Quorum, survey, write_roster};
 use synod_remote::Remote;
 use synod_store::{Cluster as _, Store};
@@ -99,7 +99,7 @@ impl Cluster {
             let members = survey(options.epochs.clone(), Duration::from_secs(5)).await.members;
             let primaries: Vec<_> =
                 members.iter().flat_map(|(_, it)| it).map(|it| it.primary).collect();
-            let leads = |(member, _): &(Member, _)| primaries == [member.id; 4];
+            let leads = |(member, _): &(RosterMember, _)| primaries == [member.id; 4];
             match members.iter().position(leads) {
                 Some(place) => return Ok(place),
                 None => tokio::time::sleep(Duration::from_millis(100)).await,
@@ -165,8 +165,8 @@ fn found(places: &[Place], dir: &Path) -> anyhow::Result<Options> {
     for place in places {
         let key = SigningKey::generate()?;
         key.write_new(&dir.join(&place.name).with_extension("key"))?;
-        members.push(Member {
-            id: Member::id_of(&place.name),
+        members.push(RosterMember {
+            id: RosterMember::id_of(&place.name),
             name: place.name.clone(),
             key: Signer::public_key(&key),
             peer_address: place.peer.clone(),
@@ -175,9 +175,12 @@ fn found(places: &[Place], dir: &Path) -> anyhow::Result<Options> {
         });
     }
     let key = SigningKey::generate()?;
-    let client =
-        Client { name: "bench".into(), key: Signer::public_key(&key), access: Access::Write };
-    let epochs = Epochs::new(Roster::new("bench".into(), members, vec![client])?);
+    let client = RosterClient {
+        name: "bench".into(),
+        key: Signer::public_key(&key),
+        access: AccessLevel::Write,
+    };
+    let epochs = EpochChain::new(Roster::new("bench".into(), members, vec![client])?);
     fs::write(dir.join("roster.toml"), write_roster(&epochs))?;
     Ok(Options::new(epochs, key))
 }

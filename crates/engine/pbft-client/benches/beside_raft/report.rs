@@ -60,7 +60,7 @@ impl fmt::Display for Report {
                 writeln!(f, "{name:<26}{rate:>9.0}{p50_ms:>9.1}{p99_ms:>9.1}  {target}")?;
             }
         }
-        let timeout = synod_pbft::Options::default().timeout;
+        let timeout = synod_pbft::PbftOptions::default().timeout;
         let past = median(self.outages.iter().map(Duration::as_secs_f64)) - timeout.as_secs_f64();
         let met = verdict(past <= VIEW_CHANGE_S_MAX);
         writeln!(

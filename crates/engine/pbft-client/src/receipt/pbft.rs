@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use synod_base::{Bytes, KeyspaceId, decode_all};
 use synod_byzantine::{CallResult, PbftCall, PbftResponse};
 use synod_crypto::Ed25519;
-use synod_pbft::{Committee, Epoch, Epochs, Handover, Operation, Reply, Request, Verifier};
+use synod_pbft::{
+    Committee, Epoch, EpochChain, Handover, PbftOperation, SignedReply, SignedRequest, Verifier,
+};
 use synod_store::{Error, KeyRange, RangeRequest, RangeResponse};
 use tokio::time::Instant;
 
@@ -22,8 +24,8 @@ const LINGER: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Proof {
-    request: Packed<Request>,
-    replies: Vec<Packed<Reply>>,
+    request: Packed<SignedRequest>,
+    replies: Vec<Packed<SignedReply>>,
     /// From the founders to the roster of the signers.
     handovers: Vec<Packed<Handover>>,
 }
@@ -61,16 +63,16 @@ impl Proof {
         }
     }
 
-    pub(super) fn verify(&self, trusted: &Epochs) -> Result<Verified, ReceiptError> {
+    pub(super) fn verify(&self, trusted: &EpochChain) -> Result<Verified, ReceiptError> {
         let committee = self.committee(trusted)?;
         let request = &self.request.0;
         if !Ed25519.verify(&request.claim(committee.cluster)) {
             return Err(unproven("its request is not signed for this cluster"));
         }
         let signers = self.signers(&committee)?;
-        let Reply { result, root, .. } = &self.replies[0].0;
+        let SignedReply { result, root, .. } = &self.replies[0].0;
         // The keys of members that have left must not speak for what came after them.
-        if trusted.of(root.vote.sequence).epoch > committee.epoch {
+        if trusted.committee_for(root.vote.sequence).epoch > committee.epoch {
             return Err(unproven("its signers had handed over before its position"));
         }
         let (keyspace, key) =
@@ -92,8 +94,8 @@ impl Proof {
     }
 
     /// The committee to which the handovers lead from the trusted founders.
-    fn committee(&self, trusted: &Epochs) -> Result<Committee, ReceiptError> {
-        let mut epochs = Epochs::new(trusted.first().roster.clone());
+    fn committee(&self, trusted: &EpochChain) -> Result<Committee, ReceiptError> {
+        let mut epochs = EpochChain::new(trusted.first().roster.clone());
         for Packed(handover) in &self.handovers {
             if !epochs.extend(&Ed25519, handover) {
                 return Err(unproven("a handover is not signed by the roster before it"));
@@ -107,7 +109,8 @@ impl Proof {
 
     /// The names of the members that have replied, if all say the same and they are enough.
     fn signers(&self, committee: &Committee) -> Result<Vec<String>, ReceiptError> {
-        let said = |reply: &Reply| (reply.request, reply.root.vote.sequence, reply.result.clone());
+        let said =
+            |reply: &SignedReply| (reply.request, reply.root.vote.sequence, reply.result.clone());
         for Packed(reply) in &self.replies {
             if reply.request != self.request.0.digest() || said(reply) != said(&self.replies[0].0) {
                 return Err(unproven("its replies are not one result of its request"));
@@ -116,10 +119,10 @@ impl Proof {
                 return Err(unproven("a reply is not signed by a member"));
             }
         }
-        let has_signed = |id| self.replies.iter().any(|Packed(reply)| reply.root.by == id);
+        let has_signed = |id| self.replies.iter().any(|Packed(reply)| reply.root.voter == id);
         let members = committee.roster.members().iter().filter(|member| has_signed(member.id));
         let signers: Vec<_> = members.map(|member| member.name.clone()).collect();
-        let (count, needed) = (signers.len(), committee.roster.witnesses());
+        let (count, needed) = (signers.len(), committee.roster.weak_quorum());
         match count >= needed {
             true => Ok(signers),
             false => Err(unproven(&format!("it needs {needed} signers and has {count}"))),
@@ -129,8 +132,8 @@ impl Proof {
 
 /// The key that the request reads plainly. A filter, or a read without values, would make a key look
 /// absent or empty.
-fn read_key(request: &Request) -> Option<(KeyspaceId, Bytes)> {
-    let Operation::Commands(calls) = request.operation() else { return None };
+fn read_key(request: &SignedRequest) -> Option<(KeyspaceId, Bytes)> {
+    let PbftOperation::Commands(calls) = request.operation() else { return None };
     let [call] = &calls[..] else { return None };
     let PbftCall::Range(read) = decode_all(call).ok()? else { return None };
     let KeyRange::Key(key) = &read.range else { return None };

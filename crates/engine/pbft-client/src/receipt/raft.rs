@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use synod_base::{Bytes, KeyspaceId, Revision};
 use synod_crypto::Ed25519;
-use synod_pbft::{Member, Signature, Verifier};
+use synod_pbft::{RosterMember, Signature, Verifier};
 use synod_remote::Security;
 use synod_remote::wire::{Call, Reply, SignedStatement, Statement};
 use synod_store::Error;
@@ -51,7 +51,7 @@ impl Question<'_> {
         let ask = async |member| (member, self.ask(member, revision).await);
         let mut asks: FuturesUnordered<_> = self.roster.members().iter().map(ask).collect();
         let (mut signed, mut troubles) = (Vec::new(), Vec::new());
-        while let Some((Member { name, .. }, answer)) = asks.next().await {
+        while let Some((RosterMember { name, .. }, answer)) = asks.next().await {
             troubles.push(format!("{name}: {}", answer.as_ref().err().map_or("signed", |it| it)));
             let Ok(SignedStatement { statement, signature }) = answer else { continue };
             signed.push((name, statement.clone(), signature));
@@ -70,7 +70,7 @@ impl Question<'_> {
 
     async fn ask(
         &self,
-        member: &Member,
+        member: &RosterMember,
         revision: Option<Revision>,
     ) -> Result<SignedStatement, String> {
         let call = Call::Attest { keyspace: self.keyspace, key: self.key.clone(), revision };

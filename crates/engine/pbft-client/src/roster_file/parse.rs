@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use synod_crypto::ed25519::is_weak;
-use synod_pbft::{Access, Client, Handover, Member, PublicKey};
+use synod_pbft::{AccessLevel, Handover, PublicKey, RosterClient, RosterMember};
 use synod_toml::{Entry, Node};
 
 use super::RosterFile;
@@ -46,10 +46,10 @@ pub(super) fn file(path: &Path, text: &str) -> Result<RosterFile, Mistake> {
     })
 }
 
-fn member(table: &Table<'_>) -> Result<Member, Mistake> {
+fn member(table: &Table<'_>) -> Result<RosterMember, Mistake> {
     table.allow(&["key", "peer", "client", "operator"])?;
-    Ok(Member {
-        id: Member::id_of(table.name),
+    Ok(RosterMember {
+        id: RosterMember::id_of(table.name),
         name: table.name.to_owned(),
         key: table.key()?,
         peer_address: table.address("peer")?,
@@ -58,14 +58,14 @@ fn member(table: &Table<'_>) -> Result<Member, Mistake> {
     })
 }
 
-fn client(table: &Table<'_>) -> Result<Client, Mistake> {
+fn client(table: &Table<'_>) -> Result<RosterClient, Mistake> {
     table.allow(&["key", "access"])?;
     let access = match table.required("access")? {
-        "read" => Access::Read,
-        "write" => Access::Write,
+        "read" => AccessLevel::Read,
+        "write" => AccessLevel::Write,
         _ => return Err(table.mistake("access", "must be \"read\" or \"write\"")),
     };
-    Ok(Client { name: table.name.to_owned(), key: table.key()?, access })
+    Ok(RosterClient { name: table.name.to_owned(), key: table.key()?, access })
 }
 
 fn handovers(root: &Table<'_>) -> Result<Vec<Handover>, Mistake> {

@@ -1,12 +1,12 @@
 //! Writes a roster file.
 
-use synod_pbft::{Access, Client, Epoch, Epochs, Member};
+use synod_pbft::{AccessLevel, Epoch, EpochChain, RosterClient, RosterMember};
 
 use crate::text::pack;
 
 /// The text of a file from which [`read_roster`](super::read_roster) gets the same epochs.
 #[must_use]
-pub fn write_roster(epochs: &Epochs) -> String {
+pub fn write_roster(epochs: &EpochChain) -> String {
     let founders = &epochs.first().roster;
     let mut text = format!("cluster = {}\n", quoted(founders.cluster()));
     let handovers = epochs.handovers_from(Epoch::ZERO);
@@ -21,7 +21,7 @@ pub fn write_roster(epochs: &Epochs) -> String {
     text
 }
 
-fn member(member: &Member) -> String {
+fn member(member: &RosterMember) -> String {
     let mut table = format!(
         "\n[member.{}]\nkey = \"{}\"\npeer = {}\nclient = {}\n",
         name(&member.name),
@@ -35,10 +35,10 @@ fn member(member: &Member) -> String {
     table
 }
 
-fn client(client: &Client) -> String {
+fn client(client: &RosterClient) -> String {
     let access = match client.access {
-        Access::Read => "read",
-        Access::Write => "write",
+        AccessLevel::Read => "read",
+        AccessLevel::Write => "write",
     };
     format!("\n[client.{}]\nkey = \"{}\"\naccess = \"{access}\"\n", name(&client.name), client.key)
 }

@@ -6,7 +6,7 @@ use synod_base::{
     Bytes, Decode, DecodeError, Encode, KeyspaceId, LeaseId, MemberId, Reader, Revision,
 };
 use synod_keyspace::{Command, RangeRequest, RequestOrigin};
-use synod_pbft::{Epoch, Request};
+use synod_pbft::{Epoch, SignedRequest};
 use synod_store::{Consistency, NewMember, RecordsRequest, WatchRequest};
 
 /// A message to a member.
@@ -59,7 +59,7 @@ pub enum Call {
     /// Who belongs to the cluster.
     Members(Consistency),
     /// Under PBFT: has a signed request ordered.
-    Order(Request),
+    Order(SignedRequest),
     /// Under PBFT: how the member stands, and the handovers from this epoch on.
     Overview(Epoch),
     /// Gives a learner a vote.

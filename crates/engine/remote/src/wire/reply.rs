@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use synod_base::{Bytes, Decode, DecodeError, Encode, LeaseId, MemberId, Reader, Revision};
 use synod_keyspace::{AttachedKey, CommandOutcome, Event, KeyspaceStats, RangeResponse};
-use synod_pbft::Refusal;
+use synod_pbft::PbftRequestError;
 use synod_store::{ChangeError, Error, LeaseStatus, MemberInfo, MemberStatus, RecordsResponse};
 
 use super::{SignedStatement, Standing};
@@ -58,7 +58,7 @@ pub enum Reply {
     /// The keyspace has reached this revision.
     Beyond(Revision),
     /// The member does not take the signed request. Others may.
-    Declined(Refusal),
+    Declined(PbftRequestError),
     /// Nothing to tell beyond that it was done.
     Done,
     /// How a lease stands.
@@ -71,7 +71,7 @@ pub enum Reply {
     /// All members.
     Members(Vec<MemberInfo>),
     /// What came of a signed request.
-    Ordered(Box<synod_pbft::Reply>),
+    Ordered(Box<synod_pbft::SignedReply>),
     /// What was read.
     Range(RangeResponse),
     /// Records of streams.

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use synod_base::{Decode, DecodeError, Encode, Reader};
-use synod_pbft::{Epoch, Epochs, Handover, Hash, Overview, PeerOverview};
+use synod_pbft::{Epoch, EpochChain, Handover, Hash, PbftOverview, PeerOverview};
 
 /// How a member stands. Only its certificates, evidence and handovers can be checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// The digest of the founders' roster.
     pub cluster: Hash,
-    pub overview: Overview,
+    pub overview: PbftOverview,
     /// The first handovers from the epoch that was asked for.
     pub handovers: Vec<Handover>,
 }
@@ -21,7 +21,7 @@ impl Standing {
 
     /// For a client that knows the epochs up to `known`.
     #[must_use]
-    pub fn new(overview: Overview, epochs: &Epochs, known: Epoch) -> Self {
+    pub fn new(overview: PbftOverview, epochs: &EpochChain, known: Epoch) -> Self {
         let handovers = epochs.handovers_from(known).iter().take(Self::HANDOVERS_MAX);
         Self { cluster: epochs.first().cluster, overview, handovers: handovers.cloned().collect() }
     }
@@ -45,7 +45,7 @@ impl Decode for Standing {
     }
 }
 
-fn encode_overview(overview: &Overview, out: &mut Vec<u8>) {
+fn encode_overview(overview: &PbftOverview, out: &mut Vec<u8>) {
     overview.id.encode(out);
     overview.is_voter.encode(out);
     overview.status.encode(out);
@@ -62,13 +62,13 @@ fn encode_overview(overview: &Overview, out: &mut Vec<u8>) {
     peers.collect::<Vec<_>>().encode(out);
 }
 
-fn decode_overview(input: &mut Reader<'_>) -> Result<Overview, DecodeError> {
+fn decode_overview(input: &mut Reader<'_>) -> Result<PbftOverview, DecodeError> {
     let peer = |((id, status), silent_for)| PeerOverview {
         id,
         status,
         silent_for: Duration::from_nanos(silent_for),
     };
-    Ok(Overview {
+    Ok(PbftOverview {
         id: Decode::decode(input)?,
         is_voter: Decode::decode(input)?,
         status: Decode::decode(input)?,

@@ -1,7 +1,7 @@
 //! What a member of a Raft store signs for a receipt.
 
 use synod_base::{Bytes, ClusterId, KeyspaceId, Revision, fields};
-use synod_pbft::{Claim, Hash, PublicKey, Signature, Signer};
+use synod_pbft::{Hash, PublicKey, Signature, SignatureClaim, Signer};
 
 /// What a key held at one revision. All members of a cluster make the same statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,8 +28,8 @@ impl Statement {
 
     /// What must hold for the owner of `key` to have made this statement.
     #[must_use]
-    pub fn claim(&self, key: PublicKey, signature: Signature) -> Claim {
-        Claim { key, hash: self.hash(), signature }
+    pub fn claim(&self, key: PublicKey, signature: Signature) -> SignatureClaim {
+        SignatureClaim { key, hash: self.hash(), signature }
     }
 
     fn hash(&self) -> Hash {

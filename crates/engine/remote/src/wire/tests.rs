@@ -9,7 +9,7 @@ use synod_base::{
 use synod_keyspace::{
     AttachedKey, Command, CommandOutcome, KeyspaceStats, OnExpiry, RangeResponse,
 };
-use synod_pbft::{Epoch, Refusal, Signature};
+use synod_pbft::{Epoch, PbftRequestError, Signature};
 use synod_store::{
     Capabilities, ChangeError, Consistency, Error, Event, KeyRange, KeyValue, LeaseStatus,
     MemberInfo, MemberStatus, NewMember, Op, Put, RangeRequest, RecordSelector, RecordsRequest,
@@ -167,7 +167,7 @@ fn messages_to_clients() -> Vec<(ToClient, String)> {
     let statement = Statement { cluster, keyspace: SYNOD, key: "k".into(), revision, found };
     let statement_hex = format!("{ID} 01000000 01000000 6b {ID} 01 01000000 76 {ID}");
     let replies = [
-        (Reply::Declined(Refusal::Clock), "10 01".into()),
+        (Reply::Declined(PbftRequestError::ClockSkew), "10 01".into()),
         (Reply::Beyond(revision), format!("12 {ID}")),
         (
             Reply::Attested(SignedStatement { statement, signature: Signature([0; 64]) }),

@@ -2,7 +2,9 @@
 
 use askama::Template;
 use synod_crypto::Ed25519;
-use synod_pbft::{Certificate, Committee, Epochs, Evidence, Member, Overview, View, Vote};
+use synod_pbft::{
+    Committee, EpochChain, Evidence, PbftOverview, PbftVote, QuorumCertificate, RosterMember, View,
+};
 use synod_pbft_client::evidence::phase_name;
 use synod_pbft_client::{Endorsement, Survey};
 use synod_text::truncate;
@@ -27,7 +29,7 @@ pub(super) struct QuorumPage<'a> {
 }
 
 struct Row<'a> {
-    member: &'a Member,
+    member: &'a RosterMember,
     stand: Stand,
     reason: String,
     is_convicted: bool,
@@ -38,16 +40,16 @@ struct Row<'a> {
 /// A certificate whose signatures hold.
 struct Signed<'a> {
     title: &'static str,
-    vote: Vote,
+    vote: PbftVote,
     /// Each member of the vote's epoch, and whether it has signed.
     signers: Vec<(&'a str, bool)>,
 }
 
 struct Lie<'a> {
-    member: &'a Member,
+    member: &'a RosterMember,
     phase: &'static str,
-    vote: Vote,
-    other: Vote,
+    vote: PbftVote,
+    other: PbftVote,
 }
 
 impl<'a> QuorumPage<'a> {
@@ -79,13 +81,13 @@ fn verdict(survey: &Survey) -> (&'static str, String) {
         None => ("bad", format!("{counted}, and {} are needed", roster.quorum())),
         Some(0) => ("busy", format!("{counted}; no other may fail")),
         Some(more) if sound < all => ("busy", format!("{counted}; {more} more may fail")),
-        Some(_) => ("good", format!("{counted}; {} may fail or lie", roster.faulty())),
+        Some(_) => ("good", format!("{counted}; {} may fail or lie", roster.max_faulty())),
     }
 }
 
 impl<'a> Row<'a> {
-    fn of(survey: &Survey, member: &'a Member, said: &Result<Overview, String>) -> Self {
-        let figures = |Overview { status, pending, .. }: &Overview| {
+    fn of(survey: &Survey, member: &'a RosterMember, said: &Result<PbftOverview, String>) -> Self {
+        let figures = |PbftOverview { status, pending, .. }: &PbftOverview| {
             [status.view.get(), status.executed.get(), status.stable.get(), *pending as u64]
                 .map(Count)
         };
@@ -100,17 +102,21 @@ impl<'a> Row<'a> {
 }
 
 impl<'a> Signed<'a> {
-    fn of(title: &'static str, certificate: &Certificate, epochs: &'a Epochs) -> Option<Self> {
+    fn of(
+        title: &'static str,
+        certificate: &QuorumCertificate,
+        epochs: &'a EpochChain,
+    ) -> Option<Self> {
         let members = epochs.get(certificate.vote.epoch)?.roster.members();
         let has_signed =
-            |member: &Member| certificate.signatures.iter().any(|(by, _)| *by == member.id);
+            |member: &RosterMember| certificate.signatures.iter().any(|(by, _)| *by == member.id);
         let signers = members.iter().map(|member| (&*member.name, has_signed(member))).collect();
         Some(Self { title, vote: certificate.vote, signers })
     }
 }
 
 impl<'a> Lie<'a> {
-    fn of(evidence: &Evidence, epochs: &'a Epochs) -> Option<Self> {
+    fn of(evidence: &Evidence, epochs: &'a EpochChain) -> Option<Self> {
         let member = evidence.culprit(&Ed25519, epochs)?;
         Some(Self {
             member,

@@ -11,7 +11,7 @@ use synod_etcd_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use synod_etcd_proto::etcdserverpb::{MemberListRequest, PutRequest, StatusRequest};
 use synod_etcd_store::EtcdStore;
 use synod_member::party::{PartyMember, PartyOptions};
-use synod_pbft::{Epochs, Member, Roster, Signer};
+use synod_pbft::{EpochChain, Roster, RosterMember, Signer};
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_store::Error;
 use synod_task::Tasks;
@@ -26,8 +26,8 @@ async fn start(directory: &TempDir, tasks: &Tasks) -> (Vec<PartyMember>, Front) 
     let member = |seed: u8| {
         let peer = synod_testkit::reserved_address_on([127, 0, 1, seed].into());
         let (name, address) = (format!("m{seed}"), peer.to_string());
-        Member {
-            id: Member::id_of(&name),
+        RosterMember {
+            id: RosterMember::id_of(&name),
             name,
             key: Signer::public_key(&key(seed)),
             peer_address: address.clone(),
@@ -36,10 +36,10 @@ async fn start(directory: &TempDir, tasks: &Tasks) -> (Vec<PartyMember>, Front) 
         }
     };
     let roster = Roster::new("test".into(), (1..=4).map(member).collect(), Vec::new()).unwrap();
-    let open = |(member, seed): (&Member, u8)| {
+    let open = |(member, seed): (&RosterMember, u8)| {
         let (dir, peer) = (directory.path().join(&member.name), member.peer_address.parse());
         let mut options =
-            PartyOptions::new(dir, key(seed), Epochs::new(roster.clone()), peer.unwrap());
+            PartyOptions::new(dir, key(seed), EpochChain::new(roster.clone()), peer.unwrap());
         options.replica.machine.segment_bytes = 8 << 20;
         PartyMember::open(options).unwrap()
     };

@@ -10,7 +10,10 @@ use synod_base::{Bytes, Time, decode_all, encode_to_vec};
 use synod_byzantine::{CallResult, PbftCall, PbftCallError, PbftResponse};
 use synod_keyspace::{Command, CommandOutcome};
 use synod_party::Party;
-use synod_pbft::{Epochs, Evidence, Hash, Operation, Overview, Refusal, Reply, Request, Sequence};
+use synod_pbft::{
+    EpochChain, Evidence, Hash, PbftOperation, PbftOverview, PbftRequestError, Sequence,
+    SignedReply, SignedRequest,
+};
 use synod_pbft_client::Quorum;
 use synod_serve::Listener;
 use synod_store::{
@@ -30,7 +33,7 @@ pub(crate) enum Manner {
     Lying,
     /// Passes its lie off as that of this other member.
     Posing(u8),
-    Refusing(Refusal),
+    Refusing(PbftRequestError),
     /// Sends its reply to the first request, whatever is asked.
     Replaying,
     /// Says nothing until its manner changes.
@@ -38,7 +41,7 @@ pub(crate) enum Manner {
 }
 
 pub(crate) struct Fakes {
-    pub(crate) epochs: Epochs,
+    pub(crate) epochs: EpochChain,
     pub(crate) parties: Vec<Fake>,
     pub(crate) book: Arc<Book>,
 }
@@ -47,13 +50,13 @@ pub(crate) struct Fakes {
 pub(crate) struct Book {
     store: Arc<MemoryStore>,
     results: tokio::sync::Mutex<BTreeMap<Hash, (Sequence, Bytes)>>,
-    pub(crate) requests: Mutex<Vec<Request>>,
+    pub(crate) requests: Mutex<Vec<SignedRequest>>,
 }
 
 #[derive(Clone)]
 pub(crate) struct Fake {
     seed: u8,
-    epochs: Epochs,
+    epochs: EpochChain,
     book: Arc<Book>,
     manner: watch::Sender<Manner>,
     /// How many requests it is silent about.
@@ -67,7 +70,7 @@ impl Fakes {
     pub(crate) async fn start(manners: [Manner; 4]) -> Self {
         let listeners = [listen().await, listen().await, listen().await, listen().await];
         let members = listeners.iter().zip(1..).map(|((_, at), seed)| member(seed, *at, *at));
-        let epochs = Epochs::new(roster(members.collect()));
+        let epochs = EpochChain::new(roster(members.collect()));
         let store = Arc::new(MemoryStore::new());
         let book = Arc::new(Book { store, results: <_>::default(), requests: <_>::default() });
         let mut parties = Vec::new();
@@ -105,10 +108,10 @@ impl Fakes {
 }
 
 impl Book {
-    async fn execute(&self, request: &Request) -> (Sequence, Bytes) {
+    async fn execute(&self, request: &SignedRequest) -> (Sequence, Bytes) {
         let mut results = self.results.lock().await;
         if !results.contains_key(&request.digest()) {
-            let Operation::Commands(calls) = request.operation() else { panic!("{request:?}") };
+            let PbftOperation::Commands(calls) = request.operation() else { panic!("{request:?}") };
             let mut answers = Vec::new();
             for call in calls {
                 let room = PbftResponse::BYTES_MAX.saturating_sub(encode_to_vec(&answers).len());
@@ -160,10 +163,11 @@ impl Fake {
         id(self.seed)
     }
 
-    fn sign(&self, by: u8, request: Hash, (sequence, result): (Sequence, Bytes)) -> Reply {
+    fn sign(&self, by: u8, request: Hash, (sequence, result): (Sequence, Bytes)) -> SignedReply {
         // Another client's result stands beside it, so that the reply has a path.
         let results = vec![(request, result), (Hash::ZERO, Bytes::default())];
-        Reply::sign_all(&key(self.seed), self.epochs.current(), id(by), sequence, results).remove(0)
+        SignedReply::sign_all(&key(self.seed), self.epochs.current(), id(by), sequence, results)
+            .remove(0)
     }
 
     async fn manner(&self) -> Manner {
@@ -180,11 +184,14 @@ impl Fake {
 }
 
 fn id(seed: u8) -> MemberId {
-    synod_pbft::Member::id_of(&format!("m{seed}"))
+    synod_pbft::RosterMember::id_of(&format!("m{seed}"))
 }
 
 impl Party for Fake {
-    fn order(&self, request: Request) -> BoxFuture<'_, Result<Result<Reply, Refusal>, Error>> {
+    fn order(
+        &self,
+        request: SignedRequest,
+    ) -> BoxFuture<'_, Result<Result<SignedReply, PbftRequestError>, Error>> {
         Box::pin(async move {
             let manner = self.manner().await;
             if let Manner::Refusing(refusal) = manner {
@@ -205,8 +212,8 @@ impl Party for Fake {
         })
     }
 
-    fn overview(&self) -> BoxFuture<'_, Result<(Overview, Epochs), Error>> {
-        let overview = Overview {
+    fn overview(&self) -> BoxFuture<'_, Result<(PbftOverview, EpochChain), Error>> {
+        let overview = PbftOverview {
             id: self.id(),
             is_voter: true,
             status: <_>::default(),

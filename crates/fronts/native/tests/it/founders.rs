@@ -8,7 +8,7 @@ use std::time::Duration;
 use synod_crypto::ed25519::SigningKey;
 use synod_native::Front;
 use synod_party::Party;
-use synod_pbft::{Access, Client, Epochs, Member, Roster, Signer};
+use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
 use synod_pbft_client::{Options, RosterFile, write_roster};
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_store::{Op, Put, SYNOD, Store, Txn};
@@ -22,10 +22,10 @@ pub(crate) fn key(seed: u8) -> SigningKey {
 }
 
 /// The member `m<seed>`, with the key of that seed.
-pub(crate) fn member(seed: u8, peer: SocketAddr, client: SocketAddr) -> Member {
+pub(crate) fn member(seed: u8, peer: SocketAddr, client: SocketAddr) -> RosterMember {
     let name = format!("m{seed}");
-    Member {
-        id: Member::id_of(&name),
+    RosterMember {
+        id: RosterMember::id_of(&name),
         name,
         key: Signer::public_key(&key(seed)),
         peer_address: peer.to_string(),
@@ -34,22 +34,22 @@ pub(crate) fn member(seed: u8, peer: SocketAddr, client: SocketAddr) -> Member {
     }
 }
 
-pub(crate) fn roster(members: Vec<Member>) -> Roster {
-    let client = |(name, seed, access): (&str, _, _)| Client {
+pub(crate) fn roster(members: Vec<RosterMember>) -> Roster {
+    let client = |(name, seed, access): (&str, _, _)| RosterClient {
         name: name.into(),
         key: Signer::public_key(&key(seed)),
         access,
     };
-    let clients = [("reader", READER, Access::Read), ("writer", WRITER, Access::Write)];
+    let clients = [("reader", READER, AccessLevel::Read), ("writer", WRITER, AccessLevel::Write)];
     Roster::new("test".into(), members, clients.map(client).into()).unwrap()
 }
 
-pub(crate) fn file(epochs: &Epochs) -> RosterFile {
+pub(crate) fn file(epochs: &EpochChain) -> RosterFile {
     RosterFile::parse(Path::new("roster.toml"), &write_roster(epochs)).unwrap()
 }
 
 /// So patient that only a broken client runs out of time.
-pub(crate) fn options(epochs: &Epochs, seed: u8) -> Options {
+pub(crate) fn options(epochs: &EpochChain, seed: u8) -> Options {
     Options { patience: Duration::from_secs(60), ..Options::new(epochs.clone(), key(seed)) }
 }
 

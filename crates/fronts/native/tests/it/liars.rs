@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use synod_base::decode_all;
 use synod_byzantine::{CallResult, PbftCall};
-use synod_pbft::{Epochs, Refusal};
+use synod_pbft::{EpochChain, PbftRequestError};
 use synod_pbft_client::Quorum;
 use synod_remote::dial::dial;
 use synod_remote::wire::{self, ToClient, ToMember, push_frame};
@@ -74,7 +74,9 @@ async fn replies_to_an_earlier_request_do_not_count() {
 
 #[tokio::test]
 async fn only_a_lasting_refusal_of_a_quorum_says_that_nothing_was_done() {
-    let [busy, clock, stranger] = [Refusal::Busy, Refusal::Clock, Refusal::Stranger].map(Refusing);
+    let [busy, clock, stranger] =
+        [PbftRequestError::Busy, PbftRequestError::ClockSkew, PbftRequestError::UnknownKey]
+            .map(Refusing);
     for (manners, is_denied, told) in [
         ([stranger, stranger, stranger, Silent], true, "does not list this key"),
         ([stranger, stranger, Silent, Silent], false, "m2: the roster does not list this key"),
@@ -95,7 +97,7 @@ async fn a_member_that_has_refused_is_asked_again() {
     let (client, party) = (fakes.client().await, &fakes.parties[1]);
     let refuse_once = async {
         party.holds(1).await;
-        party.turn(Refusing(Refusal::Busy));
+        party.turn(Refusing(PbftRequestError::Busy));
         party.holds(0).await;
         party.turn(Honest);
     };
@@ -189,7 +191,7 @@ async fn the_roster_of_another_store_is_noticed_at_once() {
     let (fakes, raft) = (Fakes::start([Honest; 4]).await, Subject::start().await);
     let connect = async |address| {
         let members = (5..9).map(|seed| member(seed, address, address)).collect();
-        Quorum::connect(options(&Epochs::new(roster(members)), WRITER)).await.unwrap_err()
+        Quorum::connect(options(&EpochChain::new(roster(members)), WRITER)).await.unwrap_err()
     };
     let error = connect(fakes.parties[0].address).await;
     assert!(error.to_string().contains("founded with another roster"), "{error}");

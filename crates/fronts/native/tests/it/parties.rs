@@ -6,7 +6,7 @@ use std::time::Duration;
 use synod_base::encode_to_vec;
 use synod_byzantine::PbftCall;
 use synod_member::party::{PartyMember, PartyOptions};
-use synod_pbft::{Epoch, Epochs, Member, Reply, Signer};
+use synod_pbft::{Epoch, EpochChain, RosterMember, SignedReply, Signer};
 use synod_pbft_client::receipt::{self, Receipt};
 use synod_pbft_client::{Endorsed, Quorum, survey};
 use synod_serve::Listener;
@@ -22,7 +22,7 @@ use crate::proofs::{packed, unpacked};
 const LONG: Duration = Duration::from_secs(60);
 
 struct Parties {
-    epochs: Epochs,
+    epochs: EpochChain,
     running: Vec<Running>,
     directory: TempDir,
 }
@@ -39,7 +39,7 @@ impl Drop for Running {
 }
 
 /// A new member's entry, and the listener of its native port.
-async fn candidate(seed: u8) -> (Member, Listener) {
+async fn candidate(seed: u8) -> (RosterMember, Listener) {
     let peer = synod_testkit::reserved_address_on([127, 0, 1, seed].into());
     let (listener, native) = listen().await;
     (member(seed, peer, native), listener)
@@ -51,7 +51,7 @@ impl Parties {
         for seed in 1..=4 {
             founders.push(candidate(seed).await);
         }
-        let epochs = Epochs::new(roster(founders.iter().map(|(it, _)| it.clone()).collect()));
+        let epochs = EpochChain::new(roster(founders.iter().map(|(it, _)| it.clone()).collect()));
         let directory = tempfile::tempdir().unwrap();
         let mut parties = Self { epochs: epochs.clone(), running: Vec::new(), directory };
         for ((_, listener), seed) in founders.into_iter().zip(1..) {
@@ -60,8 +60,8 @@ impl Parties {
         parties
     }
 
-    async fn run(&mut self, seed: u8, epochs: &Epochs, listener: Listener) {
-        let entry = epochs.current().roster.member_with(Signer::public_key(&key(seed))).unwrap();
+    async fn run(&mut self, seed: u8, epochs: &EpochChain, listener: Listener) {
+        let entry = epochs.current().roster.member_by_key(Signer::public_key(&key(seed))).unwrap();
         let (dir, peer) = (self.directory.path().join(&entry.name), entry.peer_address.parse());
         let mut options = PartyOptions::new(dir, key(seed), epochs.clone(), peer.unwrap());
         // The usual ones take 64 MiB of disk for a log of a few entries.
@@ -90,7 +90,7 @@ impl Parties {
             epochs = client.epochs();
         }
         self.run(seed, &epochs, listener).await;
-        let id = Member::id_of(&format!("m{leaving}"));
+        let id = RosterMember::id_of(&format!("m{leaving}"));
         self.running.retain(|running| running.member.identity().member != id);
     }
 }
@@ -184,13 +184,13 @@ async fn clients_and_receipts_follow_the_roster_until_one_founder_is_left() {
     // Two founders that have left sign the old result for a later position.
     let mut json: serde_json::Value = serde_json::from_str(&old.to_json()).unwrap();
     let replies = &mut json["proof"]["pbft"]["replies"];
-    let Reply { request, result, .. } = unpacked(&replies[0]);
+    let SignedReply { request, result, .. } = unpacked(&replies[0]);
     let late = found.epochs.current().start.next();
     *replies = [1, 2]
         .map(|seed| {
             let (by, results) =
-                (Member::id_of(&format!("m{seed}")), vec![(request, result.clone())]);
-            packed(&Reply::sign_all(&key(seed), parties.epochs.first(), by, late, results)[0])
+                (RosterMember::id_of(&format!("m{seed}")), vec![(request, result.clone())]);
+            packed(&SignedReply::sign_all(&key(seed), parties.epochs.first(), by, late, results)[0])
         })
         .into();
     let forged = Receipt::from_json(&json.to_string()).unwrap().verify(&file(&found.epochs));

@@ -13,7 +13,8 @@ use synod_crypto::ed25519::to_hex;
 use synod_native::Front;
 use synod_party::Party;
 use synod_pbft::{
-    Epoch, Epochs, Evidence, Hash, Member, Phase, Sequence, SignedVote, Signer, View, Vote,
+    Epoch, EpochChain, Evidence, Hash, PbftVote, RosterMember, Sequence, SignedVote, Signer, View,
+    VotePhase,
 };
 use synod_pbft_client::evidence::{self, EvidenceError};
 use synod_pbft_client::receipt::{self, Consensus, Receipt, ReceiptError, Verified};
@@ -170,12 +171,13 @@ async fn under_raft_a_receipt_needs_a_majority() {
 }
 
 /// Two votes in the name of `m1`, signed with the key of `seed`.
-fn equivocation(epochs: &Epochs, seed: u8) -> Evidence {
+fn equivocation(epochs: &EpochChain, seed: u8) -> Evidence {
     let [first, second] = [1, 2].map(|byte| {
         let (epoch, view, sequence) = (Epoch::ZERO, View::new(3), Sequence::new(7));
-        let vote = Vote { phase: Phase::Prepare, epoch, view, sequence, digest: Hash([byte; 32]) };
+        let vote =
+            PbftVote { phase: VotePhase::Prepare, epoch, view, sequence, digest: Hash([byte; 32]) };
         let signature = Signer::sign(&key(seed), &vote.hash(epochs.first().cluster));
-        SignedVote { vote, by: Member::id_of("m1"), signature }
+        SignedVote { vote, voter: RosterMember::id_of("m1"), signature }
     });
     Evidence { first, second }
 }

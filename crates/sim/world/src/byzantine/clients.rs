@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use synod_base::Time;
-use synod_pbft::{Epochs, Replies, Reply, Request};
+use synod_pbft::{EpochChain, ReplyCollector, SignedReply, SignedRequest};
 use synod_record::{Call, NodeId, Script, What};
 
 use super::keys::{Checker, Key};
@@ -19,7 +19,7 @@ pub(super) struct Clients(Vec<Client>);
 
 struct Client {
     node: NodeId,
-    epochs: Epochs,
+    epochs: EpochChain,
     queue: VecDeque<Command>,
     /// The call under way, or the last one: replies that come late may still show a liar.
     call: Option<Asked>,
@@ -29,13 +29,13 @@ struct Client {
 
 struct Asked {
     command: Command,
-    request: Request,
-    replies: Replies,
+    request: SignedRequest,
+    replies: ReplyCollector,
     is_answered: bool,
 }
 
 impl Clients {
-    pub(super) fn new(script: &Script, founders: &Epochs) -> Self {
+    pub(super) fn new(script: &Script, founders: &EpochChain) -> Self {
         let client = |node| Client {
             node,
             epochs: founders.clone(),
@@ -118,9 +118,9 @@ impl Client {
         let last = self.call.as_ref().map_or(Time::ZERO, |call| call.request.timestamp());
         let timestamp = stage.wall().max(last + Duration::from_nanos(1));
         let (key, cluster) = (Key::new(self.node, 0), self.epochs.first().cluster);
-        let request = Request::sign(&key, cluster, 1, timestamp, operation(command));
+        let request = SignedRequest::sign(&key, cluster, 1, timestamp, operation(command));
         stage.cause = stage.tell(self.node, || What::Invoked { label: labels::request(&request) });
-        let replies = Replies::new(request.digest());
+        let replies = ReplyCollector::new(request.digest());
         self.call = Some(Asked { command, request, replies, is_answered: false });
     }
 
@@ -143,7 +143,7 @@ impl Client {
         stage.after(wait.max(stage.options.tick), timer);
     }
 
-    fn on_reply(&mut self, stage: &mut Stage<'_>, oracles: &Oracles, reply: &Reply) {
+    fn on_reply(&mut self, stage: &mut Stage<'_>, oracles: &Oracles, reply: &SignedReply) {
         let Some(call) = &mut self.call else { return };
         let Some(agreed) = call.replies.add(&Checker, self.epochs.current(), reply) else { return };
         if !std::mem::replace(&mut call.is_answered, true) {

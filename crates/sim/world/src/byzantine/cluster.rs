@@ -1,6 +1,6 @@
 //! A run: what happens, one thing after the other.
 
-use synod_pbft::Epochs;
+use synod_pbft::EpochChain;
 use synod_record::{EndState, Fault, NodeId, Operator as Order, Script, What};
 
 use super::clients::Clients;
@@ -24,7 +24,7 @@ const QUEUED_MAX: usize = 200_000;
 
 pub(super) struct Cluster<'r> {
     pub(super) stage: Stage<'r>,
-    pub(super) founders: Epochs,
+    pub(super) founders: EpochChain,
     pub(super) hosts: Vec<Host>,
     pub(super) clients: Clients,
     pub(super) faulty_client: FaultyClient,
@@ -47,7 +47,7 @@ pub(crate) fn run(script: &Script, recording: Recording) -> Run {
 
 impl<'r> Cluster<'r> {
     fn new(script: &'r Script, tells: bool) -> Self {
-        let founders = Epochs::new(settings::founders(script));
+        let founders = EpochChain::new(settings::founders(script));
         let count = founders.first().roster.members().len();
         let adds = script.faults.iter().filter(|it| it.what == Fault::Operator(Order::Add));
         let members_max = count + adds.count();

@@ -1,14 +1,14 @@
 //! A member's disk: the journal, of which a crash may take what is not durable, and snapshots.
 
 use synod_base::{Bytes, Ticket, Time, Xoshiro256, decode_all, encode_to_vec};
-use synod_pbft::{Record, Sequence};
+use synod_pbft::{JournalRecord, Sequence};
 use synod_record::Keep;
 
 use super::registers::Image;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
-    journal: Vec<(Ticket, Record)>,
+    journal: Vec<(Ticket, JournalRecord)>,
     durable: Ticket,
     /// The two newest durable snapshots, oldest first.
     images: Vec<Image>,
@@ -18,7 +18,7 @@ pub(super) struct Disk {
 
 impl Disk {
     /// Answers whether the ticket follows the last one.
-    pub(super) fn append(&mut self, ticket: Ticket, record: Record) -> bool {
+    pub(super) fn append(&mut self, ticket: Ticket, record: JournalRecord) -> bool {
         let is_next = ticket == self.last().next();
         self.journal.push((ticket, record));
         is_next
@@ -33,7 +33,7 @@ impl Disk {
     }
 
     /// Makes the journal durable up to a ticket, and answers the records that were not before.
-    pub(super) fn sync(&mut self, ticket: Ticket) -> &[(Ticket, Record)] {
+    pub(super) fn sync(&mut self, ticket: Ticket) -> &[(Ticket, JournalRecord)] {
         let fresh = self.count_until(self.durable)..self.count_until(ticket);
         self.durable = ticket;
         &self.journal[fresh]
@@ -56,7 +56,7 @@ impl Disk {
     }
 
     /// The journal as a start reads it, through the codec.
-    pub(super) fn read_back(&self) -> Vec<(Ticket, Record)> {
+    pub(super) fn read_back(&self) -> Vec<(Ticket, JournalRecord)> {
         let read = |record| decode_all(&encode_to_vec(record)).expect("a record reads back");
         self.journal.iter().map(|(ticket, record)| (*ticket, read(record))).collect()
     }

@@ -4,7 +4,8 @@ use std::mem;
 
 use synod_base::{Bytes, Ticket};
 use synod_pbft::{
-    Epoch, Epochs, Execution, Input, Output, Pbft, Record, Request, Restored, Snapshot,
+    BatchExecution, Epoch, EpochChain, JournalRecord, Pbft, PbftInput, PbftOutput, PbftSnapshot,
+    PbftStartState, SignedRequest,
 };
 use synod_record::{NodeId, Violation, What};
 
@@ -23,21 +24,21 @@ pub(super) struct Driver<'a, 'r> {
     pub(super) liars: &'a mut Liars,
     pub(super) oracles: &'a mut Oracles,
     /// The first roster.
-    pub(super) founders: &'a Epochs,
+    pub(super) founders: &'a EpochChain,
 }
 
 impl Driver<'_, '_> {
     pub(super) fn on_job(&mut self, job: Job) {
         match job {
-            Job::Cut(image) => self.keep(*image, Input::SnapshotCut),
+            Job::Cut(image) => self.keep(*image, PbftInput::SnapshotCreated),
             Job::Executed(replies) => {
                 self.process().is_executing = false;
                 replies.into_iter().for_each(|(to, reply)| self.send(to, Packet::Reply(reply)));
-                self.host.deliver(self.stage, Input::Executed);
+                self.host.deliver(self.stage, PbftInput::Executed);
             }
             Job::Input(input) => self.host.deliver(self.stage, *input),
-            Job::Kept(image) => self.keep(*image, |Snapshot { sequence, .. }| {
-                Input::SnapshotKept { sequence, is_durable: true }
+            Job::Kept(image) => self.keep(*image, |PbftSnapshot { sequence, .. }| {
+                PbftInput::SnapshotPersisted { sequence, is_durable: true }
             }),
             Job::Open => self.open(),
             Job::Step => self.step(),
@@ -45,7 +46,7 @@ impl Driver<'_, '_> {
             Job::Timer => {
                 self.process().has_timer = false;
                 self.liars.on_tick(self.stage, self.host);
-                self.host.deliver(self.stage, Input::Timeout);
+                self.host.deliver(self.stage, PbftInput::Timeout);
             }
         }
     }
@@ -57,7 +58,8 @@ impl Driver<'_, '_> {
         }
         match packet {
             Packet::Message(message) => {
-                self.host.deliver(self.stage, Input::Receive { from: settings::id(from), message });
+                self.host
+                    .deliver(self.stage, PbftInput::Receive { from: settings::id(from), message });
             }
             Packet::Request { request, epoch, is_alone } => {
                 self.on_request(from, request, epoch, is_alone);
@@ -66,7 +68,7 @@ impl Driver<'_, '_> {
         }
     }
 
-    fn on_request(&mut self, client: NodeId, request: Request, epoch: Epoch, is_alone: bool) {
+    fn on_request(&mut self, client: NodeId, request: SignedRequest, epoch: Epoch, is_alone: bool) {
         for handover in self.process().pbft.epochs().handovers_from(epoch).to_vec() {
             self.send(client, Packet::Handover(handover));
         }
@@ -76,7 +78,8 @@ impl Driver<'_, '_> {
                 self.send(client, Packet::Reply(reply));
             }
         } else {
-            let input = if is_alone { Input::Submit(request) } else { Input::Request(request) };
+            let input =
+                if is_alone { PbftInput::Submit(request) } else { PbftInput::Request(request) };
             self.host.deliver(self.stage, input);
         }
     }
@@ -89,7 +92,7 @@ impl Driver<'_, '_> {
         let newest = host.disk.images().last();
         let state = newest.map(|image| image.read().expect("only good snapshots are kept"));
         let (ledger, registers) = state.unzip();
-        let restored = Restored {
+        let restored = PbftStartState {
             id: settings::id(host.number),
             signer: Box::new(host.key),
             epochs: self.founders.clone(),
@@ -115,8 +118,8 @@ impl Driver<'_, '_> {
         process.is_due = false;
         self.stage.stats.steps += 1;
         for (input, cause) in process.inbox.drain(..) {
-            let is_clock = matches!(input, Input::Clock { .. });
-            process.pbft.take(local, if is_clock { Input::Clock { wall } } else { input });
+            let is_clock = matches!(input, PbftInput::Clock { .. });
+            process.pbft.handle(local, if is_clock { PbftInput::Clock { wall } } else { input });
             self.stage.cause = cause.or(self.stage.cause);
             self.stage.stats.inputs += 1;
         }
@@ -130,38 +133,38 @@ impl Driver<'_, '_> {
         self.sync();
     }
 
-    fn on_output(&mut self, output: Output) {
+    fn on_output(&mut self, output: PbftOutput) {
         match output {
-            Output::Event(event) => {
+            PbftOutput::Event(event) => {
                 self.tell(|| labels::event(event));
                 self.watch(|oracles, number| oracles.on_event(number, event));
             }
-            Output::Execute(execution) => self.execute(&execution),
-            Output::Forget { before } => self.host.disk.forget(before),
-            Output::InstallSnapshot(snapshot) => self.install(&snapshot),
-            Output::KeepSnapshot(_) => {
+            PbftOutput::Execute(execution) => self.execute(&execution),
+            PbftOutput::Compact { before } => self.host.disk.forget(before),
+            PbftOutput::InstallSnapshot(snapshot) => self.install(&snapshot),
+            PbftOutput::PersistSnapshot(_) => {
                 let image = self.process().received.clone().expect("a snapshot was read");
                 let done = self.host.disk_done(self.stage);
                 self.host.schedule(self.stage, done, Job::Kept(Box::new(image)));
             }
-            Output::Note { ticket, record } => self.note(ticket, record),
-            Output::ReadSnapshot { to, sequence, offset, len } => {
+            PbftOutput::Append { ticket, record } => self.note(ticket, record),
+            PbftOutput::ReadSnapshot { to, sequence, offset, len } => {
                 let bytes = self.host.disk.chunk(sequence, offset, len);
-                self.report(Input::SnapshotChunk { to, sequence, offset, bytes });
+                self.report(PbftInput::SnapshotChunk { to, sequence, offset, bytes });
             }
             // Clients ask again whatever the reason.
-            Output::Refused { .. } => {}
-            Output::Send { to, message } => {
+            PbftOutput::Rejected { .. } => {}
+            PbftOutput::Send { to, message } => {
                 self.watch(|oracles, number| oracles.on_sent(number, &message));
                 self.send(settings::number(to), Packet::Message(message));
             }
-            Output::WriteSnapshot { snapshot, offset, bytes } => {
+            PbftOutput::WriteSnapshot { snapshot, offset, bytes } => {
                 self.write(&snapshot, offset, &bytes);
             }
         }
     }
 
-    fn note(&mut self, ticket: Ticket, record: Record) {
+    fn note(&mut self, ticket: Ticket, record: JournalRecord) {
         self.watch(|oracles, number| oracles.on_noted(number, &record));
         if !self.host.disk.append(ticket, record) {
             self.fail("durability", "has left a gap in its journal's tickets");
@@ -182,11 +185,11 @@ impl Driver<'_, '_> {
             self.oracles.on_durable(number, record);
         }
         self.process().is_syncing = false;
-        self.host.deliver(self.stage, Input::Durable { ticket });
+        self.host.deliver(self.stage, PbftInput::Durable { ticket });
         self.sync();
     }
 
-    fn execute(&mut self, execution: &Execution) {
+    fn execute(&mut self, execution: &BatchExecution) {
         let sequence = execution.sequence;
         self.tell(|| format!("executes #{sequence} {}", labels::short(execution.digest)));
         if mem::replace(&mut self.process().is_executing, true) {
@@ -203,7 +206,7 @@ impl Driver<'_, '_> {
         self.cut(execution);
     }
 
-    fn cut(&mut self, execution: &Execution) {
+    fn cut(&mut self, execution: &BatchExecution) {
         let Some(ledger) = &execution.checkpoint else { return };
         let (after_bytes, padding) =
             (self.stage.script.tuning.snapshot_after_bytes, self.host.number as u8);
@@ -215,13 +218,13 @@ impl Driver<'_, '_> {
         self.host.schedule(self.stage, done, Job::Cut(Box::new(image)));
     }
 
-    fn keep(&mut self, image: Image, report: impl FnOnce(Snapshot) -> Input) {
+    fn keep(&mut self, image: Image, report: impl FnOnce(PbftSnapshot) -> PbftInput) {
         self.watch(|oracles, number| oracles.on_kept(number, &image.snapshot));
         self.host.deliver(self.stage, report(image.snapshot.clone()));
         self.host.disk.keep(image);
     }
 
-    fn write(&mut self, snapshot: &Snapshot, offset: u64, bytes: &Bytes) {
+    fn write(&mut self, snapshot: &PbftSnapshot, offset: u64, bytes: &Bytes) {
         let process = self.process();
         process.receiving.truncate(offset as usize);
         process.receiving.extend_from_slice(bytes);
@@ -230,11 +233,11 @@ impl Driver<'_, '_> {
             process.received = Image::new(sequence, mem::take(&mut process.receiving));
             let read = |image: &Image| Some((image.snapshot.digest, image.read()?.0));
             let found = process.received.as_ref().and_then(read);
-            self.report(Input::SnapshotRead { sequence, found });
+            self.report(PbftInput::SnapshotRead { sequence, contents: found });
         }
     }
 
-    fn install(&mut self, snapshot: &Snapshot) {
+    fn install(&mut self, snapshot: &PbftSnapshot) {
         self.tell(|| format!("installs #{}", snapshot.sequence));
         let process = self.process();
         let state = process.received.take().and_then(|image| image.read());
@@ -243,7 +246,7 @@ impl Driver<'_, '_> {
     }
 
     /// The state machine answers after a while.
-    fn report(&mut self, input: Input) {
+    fn report(&mut self, input: PbftInput) {
         let done = self.host.work_done(self.stage);
         self.host.schedule(self.stage, done, Job::Input(Box::new(input)));
     }

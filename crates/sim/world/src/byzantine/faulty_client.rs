@@ -1,7 +1,7 @@
 //! A client that the roster lists, and that works with the liars. It never waits for a reply.
 
 use synod_base::Time;
-use synod_pbft::{Committee, Request, Signer};
+use synod_pbft::{Committee, SignedRequest, Signer};
 use synod_record::Trick;
 
 use super::keys::{Impostor, Key};
@@ -41,7 +41,7 @@ impl FaultyClient {
         let forger = Impostor { own: Key::new(node, 1), victim: key.public_key() };
         let mut dice = stage.keyed.dice(About::Client, u64::from(node), self.rounds);
         let sign = |signer: &dyn Signer, session, timestamp, value| {
-            Request::sign(
+            SignedRequest::sign(
                 signer,
                 committee.cluster,
                 session,

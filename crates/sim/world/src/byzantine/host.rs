@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use synod_base::Time;
-use synod_pbft::{Input, Pbft};
+use synod_pbft::{Pbft, PbftInput};
 use synod_record::{EventId, NodeId};
 
 use super::disk::Disk;
@@ -38,7 +38,7 @@ pub(super) struct Host {
 pub(super) struct Process {
     pub(super) pbft: Pbft,
     pub(super) registers: Registers,
-    pub(super) inbox: Vec<(Input, Option<EventId>)>,
+    pub(super) inbox: Vec<(PbftInput, Option<EventId>)>,
     pub(super) is_due: bool,
     pub(super) is_syncing: bool,
     pub(super) is_executing: bool,
@@ -76,7 +76,7 @@ impl Host {
     }
 
     /// Puts an input before the process. Inputs gather for a moment, and share a flush.
-    pub(super) fn deliver(&mut self, stage: &mut Stage<'_>, input: Input) {
+    pub(super) fn deliver(&mut self, stage: &mut Stage<'_>, input: PbftInput) {
         let Some(process) = &mut self.process else { return };
         process.inbox.push((input, stage.cause));
         if !std::mem::replace(&mut process.is_due, true) {
@@ -88,7 +88,7 @@ impl Host {
     pub(super) fn set_clock(&mut self, stage: &mut Stage<'_>, clock: Clock) {
         self.clock = clock;
         // The step fills in the time, which has moved on by then.
-        self.deliver(stage, Input::Clock { wall: Time::ZERO });
+        self.deliver(stage, PbftInput::Clock { wall: Time::ZERO });
     }
 
     /// When a job of the disk ends that begins now.

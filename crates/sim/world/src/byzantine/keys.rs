@@ -3,7 +3,7 @@
 //! A signature is the signed hash followed by the signer's key. Nobody forges one, because the liars
 //! get a [`Key`] only for themselves.
 
-use synod_pbft::{Claim, Hash, PublicKey, Signature, Signer, Verifier};
+use synod_pbft::{Hash, PublicKey, Signature, SignatureClaim, Signer, Verifier};
 use synod_record::NodeId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,13 +40,13 @@ pub(super) fn owner(key: PublicKey) -> NodeId {
 }
 
 impl Verifier for Checker {
-    fn verify(&self, claim: &Claim) -> bool {
+    fn verify(&self, claim: &SignatureClaim) -> bool {
         claim.signature.0[..32] == claim.hash.0 && claim.signature.0[32..] == claim.key.0
     }
 }
 
 impl Verifier for Key {
-    fn verify(&self, claim: &Claim) -> bool {
+    fn verify(&self, claim: &SignatureClaim) -> bool {
         Checker.verify(claim)
     }
 }
@@ -65,7 +65,7 @@ impl Signer for Key {
 }
 
 impl Verifier for Impostor {
-    fn verify(&self, claim: &Claim) -> bool {
+    fn verify(&self, claim: &SignatureClaim) -> bool {
         Checker.verify(claim)
     }
 }

@@ -2,7 +2,7 @@
 //! digest at sequence number 7.
 
 use synod_base::decode_all;
-use synod_pbft::{Epoch, Event, Hash, Message, Operation, Request, Vote};
+use synod_pbft::{Epoch, Hash, PbftEvent, PbftMessage, PbftOperation, PbftVote, SignedRequest};
 
 use super::registers::Command;
 use super::stage::Packet;
@@ -16,36 +16,40 @@ pub(super) fn of(packet: &Packet) -> String {
     }
 }
 
-fn message(message: &Message) -> String {
+fn message(message: &PbftMessage) -> String {
     match message {
-        Message::Body { sequence, batch } => format!("body #{sequence} {}", short(batch.digest())),
-        Message::Checkpoint(signed) => format!("checkpoint #{}", signed.vote.sequence),
-        Message::Chunk { sequence, offset, .. } => format!("chunk #{sequence}+{offset}"),
-        Message::Commit(signed) => format!("commit {}", vote(&signed.vote)),
-        Message::Decisions(all) => {
+        PbftMessage::Batch { sequence, batch } => {
+            format!("body #{sequence} {}", short(batch.digest()))
+        }
+        PbftMessage::Checkpoint(signed) => format!("checkpoint #{}", signed.vote.sequence),
+        PbftMessage::Chunk { sequence, offset, .. } => format!("chunk #{sequence}+{offset}"),
+        PbftMessage::Commit(signed) => format!("commit {}", vote(&signed.vote)),
+        PbftMessage::Decisions(all) => {
             let first = all.first().map_or(String::new(), |first| vote(&first.certificate.vote));
             format!("{} decided {first}", all.len())
         }
-        Message::Evidence(evidence) => format!("evidence n{}", evidence.first.by.get()),
-        Message::Handover(handover) => format!("end of e{}", handover.certificate.vote.epoch),
-        Message::NewView(new) => format!("new v{} +{}", new.view(), new.proposals.len()),
-        Message::Offer(offer) => format!("offer #{}", offer.snapshot.sequence),
-        Message::Prepare { signed, .. } => format!("prepare {}", vote(&signed.vote)),
-        Message::PrePrepare { signed, .. } => format!("propose {}", vote(&signed.vote)),
-        Message::Request(asked) => request(asked),
-        Message::Stable(stable) => format!("stable #{}", stable.vote.sequence),
-        Message::Status(status) => {
+        PbftMessage::Evidence(evidence) => format!("evidence n{}", evidence.first.voter.get()),
+        PbftMessage::Handover(handover) => format!("end of e{}", handover.certificate.vote.epoch),
+        PbftMessage::NewView(new) => format!("new v{} +{}", new.view(), new.proposals.len()),
+        PbftMessage::Offer(offer) => format!("offer #{}", offer.snapshot.sequence),
+        PbftMessage::Prepare { signed, .. } => format!("prepare {}", vote(&signed.vote)),
+        PbftMessage::PrePrepare { signed, .. } => format!("propose {}", vote(&signed.vote)),
+        PbftMessage::Request(asked) => request(asked),
+        PbftMessage::Stable(stable) => format!("stable #{}", stable.vote.sequence),
+        PbftMessage::Status(status) => {
             let wish = if status.suspects { " suspects" } else { "" };
             format!("at v{} #{}{wish}", status.view, status.executed)
         }
-        Message::ViewChange(change) => format!("to v{} +{}", change.view(), change.prepared.len()),
-        Message::WantBody { sequence, .. } => format!("body #{sequence}?"),
-        Message::WantChunk { sequence, offset } => format!("chunk #{sequence}+{offset}?"),
-        Message::WantDecisions { after } => format!("after #{after}?"),
+        PbftMessage::ViewChange(change) => {
+            format!("to v{} +{}", change.view(), change.prepared.len())
+        }
+        PbftMessage::FetchBatch { sequence, .. } => format!("body #{sequence}?"),
+        PbftMessage::FetchChunk { sequence, offset } => format!("chunk #{sequence}+{offset}?"),
+        PbftMessage::FetchDecisions { after } => format!("after #{after}?"),
     }
 }
 
-pub(super) fn vote(vote: &Vote) -> String {
+pub(super) fn vote(vote: &PbftVote) -> String {
     let epoch = if vote.epoch == Epoch::ZERO { String::new() } else { format!("e{} ", vote.epoch) };
     format!("{epoch}v{} #{} {}", vote.view, vote.sequence, short(vote.digest))
 }
@@ -54,16 +58,16 @@ pub(super) fn short(digest: Hash) -> String {
     format!("{:02x}{:02x}", digest.0[0], digest.0[1])
 }
 
-pub(super) fn request(request: &Request) -> String {
+pub(super) fn request(request: &SignedRequest) -> String {
     match request.operation() {
-        Operation::Commands(commands) => {
+        PbftOperation::Commands(commands) => {
             match commands.first().and_then(|bytes| decode_all::<Command>(bytes).ok()) {
                 Some((key, Some(value))) => format!("put k{key}={value}"),
                 Some((key, None)) => format!("get k{key}"),
                 None => "nothing".into(),
             }
         }
-        Operation::Endorse { epoch, .. } => format!("endorse after e{epoch}"),
+        PbftOperation::Endorse { epoch, .. } => format!("endorse after e{epoch}"),
     }
 }
 
@@ -71,15 +75,15 @@ pub(super) fn result(bytes: &[u8]) -> String {
     decode_all::<u64>(bytes).map_or_else(|_| "done".into(), |value| format!("was {value}"))
 }
 
-pub(super) fn event(event: Event) -> String {
+pub(super) fn event(event: PbftEvent) -> String {
     match event {
-        Event::ClockDiffers { primary } => format!("clock differs from n{}", primary.get()),
-        Event::Diverged { sequence } => format!("diverged at #{sequence}"),
-        Event::EpochBegan { epoch } => format!("epoch {epoch}"),
-        Event::Equivocated { member } => format!("convicts n{}", member.get()),
-        Event::ViewBegan { view, primary } => format!("view {view} under n{}", primary.get()),
-        Event::ViewChanging { view } => format!("leaves for v{view}"),
-        Event::WrongSnapshot { from } => format!("wrong snapshot from n{}", from.get()),
+        PbftEvent::ClockSkew { primary } => format!("clock differs from n{}", primary.get()),
+        PbftEvent::Diverged { sequence } => format!("diverged at #{sequence}"),
+        PbftEvent::EpochStarted { epoch } => format!("epoch {epoch}"),
+        PbftEvent::Equivocated { member } => format!("convicts n{}", member.get()),
+        PbftEvent::ViewStarted { view, primary } => format!("view {view} under n{}", primary.get()),
+        PbftEvent::ViewChanging { view } => format!("leaves for v{view}"),
+        PbftEvent::SnapshotMismatch { from } => format!("wrong snapshot from n{}", from.get()),
     }
 }
 
@@ -88,12 +92,14 @@ pub(super) fn fingerprint(packet: &Packet) -> u64 {
     let head = |digest: Hash| u64::from_le_bytes(std::array::from_fn(|at| digest.0[at]));
     match packet {
         Packet::Message(
-            Message::Checkpoint(signed)
-            | Message::Commit(signed)
-            | Message::Prepare { signed, .. }
-            | Message::PrePrepare { signed, .. },
+            PbftMessage::Checkpoint(signed)
+            | PbftMessage::Commit(signed)
+            | PbftMessage::Prepare { signed, .. }
+            | PbftMessage::PrePrepare { signed, .. },
         ) => head(signed.vote.digest),
-        Packet::Message(Message::Status(status)) => status.view.get() << 20 ^ status.executed.get(),
+        Packet::Message(PbftMessage::Status(status)) => {
+            status.view.get() << 20 ^ status.executed.get()
+        }
         Packet::Reply(reply) => head(reply.root.vote.digest),
         Packet::Request { request, .. } => head(request.digest()),
         Packet::Handover(_) | Packet::Message(_) => 0,

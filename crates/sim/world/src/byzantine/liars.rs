@@ -14,7 +14,7 @@ mod snapshots;
 mod view_changes;
 
 use synod_base::Xoshiro256;
-use synod_pbft::Message;
+use synod_pbft::PbftMessage;
 use synod_record::{Lie, NodeId};
 
 use super::host::Host;
@@ -76,7 +76,7 @@ impl Liars {
         let is_from_outside = !self.includes(from);
         let Some((mut plot, lies)) = self.plot(stage, host) else { return true };
         match packet {
-            Packet::Message(Message::Request(request)) | Packet::Request { request, .. } => {
+            Packet::Message(PbftMessage::Request(request)) | Packet::Request { request, .. } => {
                 let client = keys::owner(request.client());
                 let mut is_heard = true;
                 for lie in lies {
@@ -88,8 +88,8 @@ impl Liars {
                 }
                 return is_heard;
             }
-            Packet::Message(Message::Evidence(evidence)) => {
-                return !plot.cabal.includes(evidence.first.by);
+            Packet::Message(PbftMessage::Evidence(evidence)) => {
+                return !plot.cabal.includes(evidence.first.voter);
             }
             Packet::Message(message) if is_from_outside => plot.cabal.learn(message),
             _ => {}
@@ -101,7 +101,7 @@ impl Liars {
     pub(super) fn send(&mut self, stage: &mut Stage<'_>, host: &Host, to: NodeId, packet: Packet) {
         let Some((mut plot, mut lies)) = self.plot(stage, host) else { return };
         match packet {
-            Packet::Message(Message::Evidence(it)) if plot.cabal.includes(it.first.by) => {}
+            Packet::Message(PbftMessage::Evidence(it)) if plot.cabal.includes(it.first.voter) => {}
             Packet::Message(message) => {
                 plot.cabal.learn(&message);
                 let alter = |message, lie| alter(&mut plot, lie, to, message);
@@ -144,16 +144,26 @@ impl Liars {
 }
 
 /// What one lie makes of a message; `None` if it does not leave.
-fn alter(plot: &mut Plot<'_, '_>, lie: &Lie, to: NodeId, message: Message) -> Option<Message> {
+fn alter(
+    plot: &mut Plot<'_, '_>,
+    lie: &Lie,
+    to: NodeId,
+    message: PbftMessage,
+) -> Option<PbftMessage> {
     Some(match (lie, message) {
         (Lie::Silent { to: shunned }, _) if shunned.contains(&to) => return None,
-        (Lie::WithholdCommits, Message::Commit(_) | Message::Decisions(_))
-        | (Lie::WithholdPrepares, Message::Prepare { .. }) => return None,
-        (Lie::Boast, Message::Status(status)) => Message::Status(noise::boast(plot, status)),
-        (Lie::Complain, Message::Status(status)) => {
-            Message::Status(synod_pbft::Status { suspects: true, ..status })
+        (Lie::WithholdCommits, PbftMessage::Commit(_) | PbftMessage::Decisions(_))
+        | (Lie::WithholdPrepares, PbftMessage::Prepare { .. }) => return None,
+        (Lie::Boast, PbftMessage::Status(status)) => {
+            PbftMessage::Status(noise::boast(plot, status))
         }
-        (Lie::Delay { by_us }, message @ (Message::NewView(_) | Message::PrePrepare { .. })) => {
+        (Lie::Complain, PbftMessage::Status(status)) => {
+            PbftMessage::Status(synod_pbft::PbftStatus { suspects: true, ..status })
+        }
+        (
+            Lie::Delay { by_us },
+            message @ (PbftMessage::NewView(_) | PbftMessage::PrePrepare { .. }),
+        ) => {
             plot.held_us = *by_us;
             message
         }
@@ -161,18 +171,20 @@ fn alter(plot: &mut Plot<'_, '_>, lie: &Lie, to: NodeId, message: Message) -> Op
             proposals::equivocate(plot, to, deceived.contains(&to), message)
         }
         (Lie::Garble, message) => noise::garble(plot, message)?,
-        (Lie::WrongCertificates, Message::Handover(handover)) => {
+        (Lie::WrongCertificates, PbftMessage::Handover(handover)) => {
             certificates::outlast(plot, to, &handover);
-            Message::Handover(handover)
+            PbftMessage::Handover(handover)
         }
-        (Lie::WrongNewView, Message::NewView(new_view)) => {
-            Message::NewView(view_changes::new_view(plot, to, new_view))
+        (Lie::WrongNewView, PbftMessage::NewView(new_view)) => {
+            PbftMessage::NewView(view_changes::new_view(plot, to, new_view))
         }
         (Lie::WrongSnapshots, message) => snapshots::alter(plot, message)?,
-        (Lie::WrongViewChange, Message::ViewChange(change)) => {
-            Message::ViewChange(view_changes::view_change(plot, change))
+        (Lie::WrongViewChange, PbftMessage::ViewChange(change)) => {
+            PbftMessage::ViewChange(view_changes::view_change(plot, change))
         }
-        (lie, Message::PrePrepare { signed, batch }) => proposals::alter(plot, lie, signed, batch),
+        (lie, PbftMessage::PrePrepare { signed, batch }) => {
+            proposals::alter(plot, lie, signed, batch)
+        }
         (_, message) => message,
     })
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use synod_pbft::{Committee, Input, Member, Operation, Request, Roster};
+use synod_pbft::{Committee, PbftInput, PbftOperation, Roster, RosterMember, SignedRequest};
 use synod_record::{Keep, NodeId, Operator as Order, What};
 
 use super::cluster::Cluster;
@@ -24,7 +24,7 @@ struct Change {
     order: Order,
     before: Committee,
     roster: Roster,
-    endorsements: BTreeMap<NodeId, Request>,
+    endorsements: BTreeMap<NodeId, SignedRequest>,
 }
 
 impl Operator {
@@ -75,11 +75,11 @@ impl Cluster<'_> {
             Order::Remove { member } => drop(members.remove(place(member)?)),
             _ => return None,
         }
-        let is_liar = |member: &&Member| self.liars.includes(settings::number(member.id));
+        let is_liar = |member: &&RosterMember| self.liars.includes(settings::number(member.id));
         let liars = members.iter().filter(is_liar).count();
         let (cluster, clients) = (before.roster.cluster().into(), before.roster.clients().to_vec());
         let roster =
-            Roster::new(cluster, members, clients).ok().filter(|it| liars <= it.faulty())?;
+            Roster::new(cluster, members, clients).ok().filter(|it| liars <= it.max_faulty())?;
         if order == Order::Add {
             self.add_host(added);
         }
@@ -94,10 +94,10 @@ impl Cluster<'_> {
             let host = &mut self.hosts[place];
             let request = change.endorsements.entry(number).or_insert_with(|| {
                 let (epoch, roster) = (change.before.epoch, change.roster.clone());
-                let operation = Operation::Endorse { epoch, roster };
-                Request::sign(&host.key, change.before.cluster, 1, wall, operation)
+                let operation = PbftOperation::Endorse { epoch, roster };
+                SignedRequest::sign(&host.key, change.before.cluster, 1, wall, operation)
             });
-            host.deliver(&mut self.stage, Input::Submit(request.clone()));
+            host.deliver(&mut self.stage, PbftInput::Submit(request.clone()));
         }
     }
 

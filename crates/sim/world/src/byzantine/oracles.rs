@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use synod_base::{Bytes, MemberId, Time};
 use synod_pbft::{
-    Agreed, Committee, Epoch, Epochs, Event, Execution, Hash, Message, Options, Record, Request,
-    Sequence, Snapshot, Status,
+    AgreedResult, BatchExecution, Committee, Epoch, EpochChain, Hash, JournalRecord, PbftEvent,
+    PbftMessage, PbftOptions, PbftSnapshot, PbftStatus, Sequence, SignedRequest,
 };
 use synod_record::{NodeId, Script, Violation};
 
@@ -33,10 +33,10 @@ use votes::Voter;
 type Verdict = Result<(), Violation>;
 
 pub(super) struct Oracles {
-    options: Options,
+    options: PbftOptions,
     liars: BTreeSet<NodeId>,
     /// Every epoch that an honest member has begun.
-    epochs: Epochs,
+    epochs: EpochChain,
     history: History,
     /// `None` with more than f liars. The run then goes on to the harm itself.
     lemmas: Option<Lemmas>,
@@ -50,13 +50,13 @@ pub(super) fn broken(oracle: &'static str, node: NodeId, what: &str) -> Verdict 
 }
 
 impl Oracles {
-    pub(super) fn new(script: &Script, options: Options, founders: &Epochs) -> Self {
+    pub(super) fn new(script: &Script, options: PbftOptions, founders: &EpochChain) -> Self {
         let liars = script.liars();
         Self {
             options,
             epochs: founders.clone(),
             history: History::new(founders.first().cluster, options.clock_skew_max),
-            lemmas: (liars.len() <= founders.first().roster.faulty()).then(Lemmas::default),
+            lemmas: (liars.len() <= founders.first().roster.max_faulty()).then(Lemmas::default),
             voters: BTreeMap::new(),
             liars,
         }
@@ -77,29 +77,34 @@ impl Oracles {
         self.voters.get(&member).map_or(Epoch::ZERO, Voter::durable_epoch)
     }
 
-    pub(super) fn on_started(&mut self, member: NodeId, status: &Status) -> Verdict {
+    pub(super) fn on_started(&mut self, member: NodeId, status: &PbftStatus) -> Verdict {
         self.history.goes_on_after(member, status.executed);
         self.voter(member).on_started(status)
     }
 
-    pub(super) fn on_stepped(&mut self, member: NodeId, status: &Status, wall: Time) -> Verdict {
+    pub(super) fn on_stepped(
+        &mut self,
+        member: NodeId,
+        status: &PbftStatus,
+        wall: Time,
+    ) -> Verdict {
         self.history.on_clock(wall);
         self.voter(member).on_stepped(status)
     }
 
-    pub(super) fn on_noted(&mut self, member: NodeId, record: &Record) -> Verdict {
-        if let Record::Handover(handover) = record {
+    pub(super) fn on_noted(&mut self, member: NodeId, record: &JournalRecord) -> Verdict {
+        if let JournalRecord::Handover(handover) = record {
             self.epochs.extend(&Checker, handover);
         }
         let Some(lemmas) = &mut self.lemmas else { return Ok(()) };
         lemmas.on_noted(member, record, &self.epochs, &self.liars)
     }
 
-    pub(super) fn on_durable(&mut self, member: NodeId, record: &Record) {
+    pub(super) fn on_durable(&mut self, member: NodeId, record: &JournalRecord) {
         self.voter(member).on_durable(record);
     }
 
-    pub(super) fn on_sent(&mut self, member: NodeId, message: &Message) -> Verdict {
+    pub(super) fn on_sent(&mut self, member: NodeId, message: &PbftMessage) -> Verdict {
         let (Some(vote), Some(lemmas)) = (self.voter(member).on_sent(message)?, &mut self.lemmas)
         else {
             return Ok(());
@@ -110,34 +115,33 @@ impl Oracles {
     pub(super) fn on_executed(
         &mut self,
         member: NodeId,
-        execution: &Execution,
+        execution: &BatchExecution,
         results: &[(Hash, Bytes)],
     ) -> Verdict {
         self.history.on_executed(member, execution, results)
     }
 
-    pub(super) fn on_cut(&mut self, member: NodeId, snapshot: &Snapshot) -> Verdict {
+    pub(super) fn on_cut(&mut self, member: NodeId, snapshot: &PbftSnapshot) -> Verdict {
         self.history.on_cut(member, snapshot)
     }
 
-    pub(super) fn on_kept(&mut self, member: NodeId, snapshot: &Snapshot) -> Verdict {
+    pub(super) fn on_kept(&mut self, member: NodeId, snapshot: &PbftSnapshot) -> Verdict {
         self.voter(member).on_kept(snapshot.sequence);
         self.history.check_state(member, snapshot)
     }
 
-    pub(super) fn on_installed(&mut self, member: NodeId, snapshot: &Snapshot) -> Verdict {
+    pub(super) fn on_installed(&mut self, member: NodeId, snapshot: &PbftSnapshot) -> Verdict {
         self.history.goes_on_after(member, snapshot.sequence);
         self.history.check_state(member, snapshot)
     }
 
-    pub(super) fn on_event(&self, member: NodeId, event: Event) -> Verdict {
+    pub(super) fn on_event(&self, member: NodeId, event: PbftEvent) -> Verdict {
         match event {
-            Event::Diverged { sequence } => {
+            PbftEvent::Diverged { sequence } => {
                 broken("agreement", member, &format!("differs from a quorum at #{sequence}"))
             }
-            Event::Equivocated { member: accused } | Event::WrongSnapshot { from: accused } => {
-                self.check_accused(member, accused)
-            }
+            PbftEvent::Equivocated { member: accused }
+            | PbftEvent::SnapshotMismatch { from: accused } => self.check_accused(member, accused),
             _ => Ok(()),
         }
     }
@@ -145,8 +149,8 @@ impl Oracles {
     pub(super) fn on_accepted(
         &self,
         client: NodeId,
-        request: &Request,
-        agreed: &Agreed,
+        request: &SignedRequest,
+        agreed: &AgreedResult,
     ) -> Verdict {
         self.history.on_accepted(client, request, agreed)?;
         agreed.dissenters.iter().try_for_each(|accused| self.check_accused(client, *accused))

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use synod_base::{Bytes, decode_all, encode_to_vec};
 use synod_pbft::{
-    Execution, Hash, Hasher, Ledger, Operation, PublicKey, Request, Sequence, Snapshot, Verdict,
+    BatchExecution, Hash, Hasher, Ledger, PbftOperation, PbftSnapshot, PublicKey, RequestVerdict,
+    Sequence, SignedRequest,
 };
 
 const COUNT: usize = 4;
@@ -29,17 +30,17 @@ pub(super) struct Registers {
 /// A snapshot and its file.
 #[derive(Clone, Debug)]
 pub(super) struct Image {
-    pub(super) snapshot: Snapshot,
+    pub(super) snapshot: PbftSnapshot,
     pub(super) file: Bytes,
 }
 
-pub(super) fn operation(command: Command) -> Operation {
-    Operation::Commands(vec![encode_to_vec(&command).into()])
+pub(super) fn operation(command: Command) -> PbftOperation {
+    PbftOperation::Commands(vec![encode_to_vec(&command).into()])
 }
 
 impl Registers {
     /// The digests of the requests, each with its result.
-    pub(super) fn execute(&mut self, execution: &Execution) -> Vec<(Hash, Bytes)> {
+    pub(super) fn execute(&mut self, execution: &BatchExecution) -> Vec<(Hash, Bytes)> {
         // Empty batches take room too.
         self.uncut += 32;
         let mut results = Vec::new();
@@ -53,8 +54,9 @@ impl Registers {
         results
     }
 
-    fn apply(&mut self, request: &Request, verdict: Verdict) -> Bytes {
-        let (Operation::Commands(commands), Verdict::Admitted(_)) = (request.operation(), verdict)
+    fn apply(&mut self, request: &SignedRequest, verdict: RequestVerdict) -> Bytes {
+        let (PbftOperation::Commands(commands), RequestVerdict::Admitted(_)) =
+            (request.operation(), verdict)
         else {
             return Bytes::default();
         };
@@ -68,7 +70,7 @@ impl Registers {
     }
 
     /// Where this request was executed and with what result, if it is its client's last.
-    pub(super) fn answer(&self, request: &Request) -> Option<&(Sequence, Bytes)> {
+    pub(super) fn answer(&self, request: &SignedRequest) -> Option<&(Sequence, Bytes)> {
         let (digest, answer) = self.answers.get(&request.client())?;
         (*digest == request.digest()).then_some(answer)
     }
@@ -95,7 +97,7 @@ impl Image {
         let mut hasher = Hasher::new("registers");
         hasher.update(state);
         let (digest, size, len) = (hasher.finish(), state.len() as u64, file.len() as u64);
-        let snapshot = Snapshot { sequence, digest, size, len, file: Bytes::default() };
+        let snapshot = PbftSnapshot { sequence, digest, size, len, file: Bytes::default() };
         Some(Self { snapshot, file: file.into() })
     }
 

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use synod_base::MemberId;
-use synod_pbft::{Access, Client, Member, Options, Roster, Signer};
+use synod_pbft::{AccessLevel, PbftOptions, Roster, RosterClient, RosterMember, Signer};
 use synod_record::{NodeId, Script};
 
 use super::keys::Key;
 use crate::network::CLIENTS;
 
-pub(super) fn options(script: &Script) -> Options {
+pub(super) fn options(script: &Script) -> PbftOptions {
     let tuning = &script.tuning;
     let timeout = Duration::from_micros(tuning.election_timeout_us.max(100));
-    Options {
+    PbftOptions {
         checkpoint_period: 4,
         window: 12 + script.seed % 5,
         in_flight_max: tuning.in_flight_max.max(1) as usize,
@@ -38,18 +38,18 @@ pub(super) fn clients(script: &Script) -> usize {
 pub(super) fn founders(script: &Script) -> Roster {
     let count = (script.members as usize).clamp(Roster::MEMBERS_MIN, Roster::MEMBERS_MAX);
     let members = (1..).take(count).map(|number| member(number, Key::new(number, 0)));
-    let client = |node: NodeId| Client {
+    let client = |node: NodeId| RosterClient {
         name: format!("c{}", node - CLIENTS),
         key: Key::new(node, 0).public_key(),
-        access: Access::Write,
+        access: AccessLevel::Write,
     };
     let clients = (CLIENTS..).take(clients(script).min(Roster::CLIENTS_MAX)).map(client);
     Roster::new("lab".into(), members.collect(), clients.collect()).expect("all are distinct")
 }
 
 /// The names sort like the numbers, so n1 is the first primary.
-pub(super) fn member(number: NodeId, key: Key) -> Member {
-    Member {
+pub(super) fn member(number: NodeId, key: Key) -> RosterMember {
+    RosterMember {
         id: id(number),
         name: format!("n{number:02}"),
         key: key.public_key(),

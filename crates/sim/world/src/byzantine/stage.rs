@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use synod_base::{Ticket, Time};
-use synod_pbft::{Epoch, Handover, Input, Message, Options, Reply, Request};
+use synod_pbft::{
+    Epoch, Handover, PbftInput, PbftMessage, PbftOptions, SignedReply, SignedRequest,
+};
 use synod_record::{EventId, Fate, FateOf, MessageKey, NodeId, Script, Violation, What};
 
 use super::registers::Image;
@@ -18,7 +20,7 @@ use crate::tape::Tape;
 
 pub(super) struct Stage<'r> {
     pub(super) script: &'r Script,
-    pub(super) options: Options,
+    pub(super) options: PbftOptions,
     pub(super) keyed: Keyed,
     pub(super) now: Time,
     pub(super) network: Network,
@@ -35,11 +37,11 @@ pub(super) struct Stage<'r> {
 pub(super) enum Packet {
     /// For a client whose roster is out of date.
     Handover(Handover),
-    Message(Message),
-    Reply(Reply),
+    Message(PbftMessage),
+    Reply(SignedReply),
     /// `epoch` is the newest that the client knows. A request that `is_alone` goes to no other member.
     Request {
-        request: Request,
+        request: SignedRequest,
         epoch: Epoch,
         is_alone: bool,
     },
@@ -76,8 +78,8 @@ pub(super) enum Job {
     /// A snapshot of the own state has become durable.
     Cut(Box<Image>),
     /// A batch is executed; its replies leave.
-    Executed(Vec<(NodeId, Reply)>),
-    Input(Box<Input>),
+    Executed(Vec<(NodeId, SignedReply)>),
+    Input(Box<PbftInput>),
     /// A received snapshot has become durable.
     Kept(Box<Image>),
     Open,

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use synod_base::MemberId;
 use synod_pbft::{
-    Batch, Certificate, Committee, Epoch, Hash, Message, Phase, Request, Sequence, Signature,
-    SignedVote, Signer, View, Vote,
+    Committee, Epoch, Hash, PbftMessage, PbftVote, QuorumCertificate, RequestBatch, Sequence,
+    Signature, SignedRequest, SignedVote, Signer, View, VotePhase,
 };
 use synod_record::NodeId;
 
@@ -18,15 +18,15 @@ type Place = (Epoch, Sequence, View, u8, Hash);
 pub(super) struct Cabal {
     members: BTreeSet<NodeId>,
     /// The signatures of each vote, in the order of places and views.
-    votes: BTreeMap<Place, (Vote, BTreeMap<MemberId, Signature>)>,
-    batches: BTreeMap<Hash, Batch>,
+    votes: BTreeMap<Place, (PbftVote, BTreeMap<MemberId, Signature>)>,
+    batches: BTreeMap<Hash, RequestBatch>,
     /// The first request that was proposed.
-    pub(super) oldest_request: Option<Request>,
+    pub(super) oldest_request: Option<SignedRequest>,
     /// For the digest of a batch, the one that the deceived get in its place.
     pub(super) forks: BTreeMap<Hash, Hash>,
     /// Messages to replay: all that are rare, and a sample of the others.
-    pub(super) rare: Vec<Message>,
-    pub(super) common: Vec<Message>,
+    pub(super) rare: Vec<PbftMessage>,
+    pub(super) common: Vec<PbftMessage>,
     heard: u64,
 }
 
@@ -49,21 +49,21 @@ impl Cabal {
     }
 
     /// Takes note of a message that the production code has made.
-    pub(super) fn learn(&mut self, message: &Message) {
+    pub(super) fn learn(&mut self, message: &PbftMessage) {
         match message {
-            Message::Checkpoint(signed)
-            | Message::Commit(signed)
-            | Message::Prepare { signed, .. } => self.count(signed),
-            Message::PrePrepare { signed, batch } => {
+            PbftMessage::Checkpoint(signed)
+            | PbftMessage::Commit(signed)
+            | PbftMessage::Prepare { signed, .. } => self.count(signed),
+            PbftMessage::PrePrepare { signed, batch } => {
                 self.count(signed);
                 self.batches.entry(batch.digest()).or_insert_with(|| batch.clone());
                 self.oldest_request =
                     self.oldest_request.take().or(batch.requests().first().cloned());
             }
-            Message::Handover(_)
-            | Message::NewView(_)
-            | Message::Offer(_)
-            | Message::ViewChange(_)
+            PbftMessage::Handover(_)
+            | PbftMessage::NewView(_)
+            | PbftMessage::Offer(_)
+            | PbftMessage::ViewChange(_)
                 if self.rare.last() != Some(message) =>
             {
                 self.rare.push(message.clone());
@@ -76,21 +76,21 @@ impl Cabal {
         }
     }
 
-    fn count(&mut self, SignedVote { vote, by, signature }: &SignedVote) {
+    fn count(&mut self, SignedVote { vote, voter: by, signature }: &SignedVote) {
         let place = (vote.epoch, vote.sequence, vote.view, vote.phase as u8, vote.digest);
         self.votes.entry(place).or_insert((*vote, BTreeMap::new())).1.insert(*by, *signature);
     }
 
-    pub(super) fn batch(&self, digest: Hash) -> Option<&Batch> {
+    pub(super) fn batch(&self, digest: Hash) -> Option<&RequestBatch> {
         self.batches.get(&digest)
     }
 
     /// The vote of every liar in the committee.
-    pub(super) fn sign_all(&self, committee: &Committee, vote: Vote) -> Vec<SignedVote> {
+    pub(super) fn sign_all(&self, committee: &Committee, vote: PbftVote) -> Vec<SignedVote> {
         let hash = vote.hash(committee.cluster);
         let liars = committee.roster.members().iter().filter(|member| self.includes(member.id));
         liars
-            .map(|it| SignedVote { vote, by: it.id, signature: Key::behind(it.key).sign(&hash) })
+            .map(|it| SignedVote { vote, voter: it.id, signature: Key::behind(it.key).sign(&hash) })
             .collect()
     }
 
@@ -99,18 +99,18 @@ impl Cabal {
     pub(super) fn certificates<'a>(
         &'a self,
         committee: &'a Committee,
-        phase: Phase,
+        phase: VotePhase,
         after: Sequence,
-    ) -> impl Iterator<Item = Certificate> + 'a {
+    ) -> impl Iterator<Item = QuorumCertificate> + 'a {
         let first = (committee.epoch, after.next(), View::ZERO, 0, Hash::ZERO);
         let votes = self.votes.range(first..).map(|(_, known)| known);
         let votes = votes.take_while(|(vote, _)| vote.epoch == committee.epoch);
         votes.filter(move |(vote, _)| vote.phase == phase).filter_map(|(vote, heard)| {
             let mut all = heard.clone();
-            all.extend(self.sign_all(committee, *vote).iter().map(|it| (it.by, it.signature)));
+            all.extend(self.sign_all(committee, *vote).iter().map(|it| (it.voter, it.signature)));
             let signatures: Vec<_> = all.into_iter().collect();
             let is_enough = signatures.len() >= committee.roster.quorum();
-            is_enough.then_some(Certificate { vote: *vote, signatures })
+            is_enough.then_some(QuorumCertificate { vote: *vote, signatures })
         })
     }
 }

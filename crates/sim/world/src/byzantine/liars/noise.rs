@@ -1,7 +1,9 @@
 //! Lies without a plan: floods, replays, random bytes and wild claims.
 
 use synod_base::{decode_all, encode_to_vec};
-use synod_pbft::{Epoch, Hash, Message, Phase, Sequence, Status, View, ViewChange, Vote};
+use synod_pbft::{
+    Epoch, Hash, PbftMessage, PbftStatus, PbftVote, Sequence, View, ViewChange, VotePhase,
+};
 
 use super::plot::Plot;
 
@@ -11,16 +13,16 @@ pub(super) fn flood(plot: &mut Plot<'_, '_>) {
     let status = plot.pbft.status();
     let mut far = || 1 + (plot.dice.next_u64() >> plot.dice.below(64)) / 2;
     let (sequence, view) = (status.stable.plus(far()), status.view.plus(far()));
-    let vote = |phase| Vote { view, ..plot.vote(phase, sequence, Hash::ZERO) };
-    let prepare = plot.sign(vote(Phase::Prepare));
+    let vote = |phase| PbftVote { view, ..plot.vote(phase, sequence, Hash::ZERO) };
+    let prepare = plot.sign(vote(VotePhase::Prepare));
     let signed = plot.sign(ViewChange::vote(plot.committee, view, None, &[]));
     let messages = [
-        Message::Prepare { signed: prepare, proposal: prepare.signature },
-        Message::Commit(plot.sign(vote(Phase::Commit))),
-        Message::Checkpoint(plot.sign(vote(Phase::Checkpoint))),
-        Message::ViewChange(ViewChange { signed, stable: None, prepared: Vec::new() }),
-        Message::WantDecisions { after: status.stable },
-        Message::WantChunk { sequence: status.stable, offset: sequence.get() },
+        PbftMessage::Prepare { signed: prepare, proposal: prepare.signature },
+        PbftMessage::Commit(plot.sign(vote(VotePhase::Commit))),
+        PbftMessage::Checkpoint(plot.sign(vote(VotePhase::Checkpoint))),
+        PbftMessage::ViewChange(ViewChange { signed, stable: None, prepared: Vec::new() }),
+        PbftMessage::FetchDecisions { after: status.stable },
+        PbftMessage::FetchChunk { sequence: status.stable, offset: sequence.get() },
     ];
     messages.into_iter().for_each(|message| plot.send(to, message));
 }
@@ -36,7 +38,7 @@ pub(super) fn replay(plot: &mut Plot<'_, '_>) {
 }
 
 /// Changes a byte in every fourth message. What no longer decodes is lost.
-pub(super) fn garble(plot: &mut Plot<'_, '_>, message: Message) -> Option<Message> {
+pub(super) fn garble(plot: &mut Plot<'_, '_>, message: PbftMessage) -> Option<PbftMessage> {
     if !plot.dice.chance(250_000) {
         return Some(message);
     }
@@ -46,7 +48,7 @@ pub(super) fn garble(plot: &mut Plot<'_, '_>, message: Message) -> Option<Messag
     decode_all(&bytes).ok()
 }
 
-pub(super) fn boast(plot: &mut Plot<'_, '_>, status: Status) -> Status {
+pub(super) fn boast(plot: &mut Plot<'_, '_>, status: PbftStatus) -> PbftStatus {
     let dice = &mut *plot.dice;
     let mut claim = |truth: u64| match dice.below(8) {
         0 => 0,
@@ -55,13 +57,13 @@ pub(super) fn boast(plot: &mut Plot<'_, '_>, status: Status) -> Status {
         3 => u64::MAX,
         _ => truth,
     };
-    Status {
+    PbftStatus {
         epoch: Epoch::new(claim(status.epoch.get())),
         view: View::new(claim(status.view.get())),
         stable: Sequence::new(claim(status.stable.get())),
         executed: Sequence::new(claim(status.executed.get())),
         is_active: dice.chance(500_000),
         suspects: dice.chance(500_000),
-        is_stuck: dice.chance(500_000),
+        is_stalled: dice.chance(500_000),
     }
 }

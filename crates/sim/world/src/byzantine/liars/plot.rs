@@ -2,7 +2,8 @@
 
 use synod_base::{MemberId, Time, Xoshiro256};
 use synod_pbft::{
-    Batch, Certificate, Committee, Hash, Message, Pbft, Phase, Sequence, SignedVote, Signer, Vote,
+    Committee, Hash, Pbft, PbftMessage, PbftVote, QuorumCertificate, RequestBatch, Sequence,
+    SignedVote, Signer, VotePhase,
 };
 use synod_record::NodeId;
 
@@ -32,29 +33,35 @@ impl Plot<'_, '_> {
         self.stage.wall()
     }
 
-    pub(super) fn sign(&self, vote: Vote) -> SignedVote {
+    pub(super) fn sign(&self, vote: PbftVote) -> SignedVote {
         let signature = self.host.key.sign(&vote.hash(self.committee.cluster));
-        SignedVote { vote, by: self.id(), signature }
+        SignedVote { vote, voter: self.id(), signature }
     }
 
     /// A vote in the liar's view.
-    pub(super) fn vote(&self, phase: Phase, sequence: Sequence, digest: Hash) -> Vote {
-        Vote { phase, epoch: self.committee.epoch, view: self.pbft.status().view, sequence, digest }
+    pub(super) fn vote(&self, phase: VotePhase, sequence: Sequence, digest: Hash) -> PbftVote {
+        PbftVote {
+            phase,
+            epoch: self.committee.epoch,
+            view: self.pbft.status().view,
+            sequence,
+            digest,
+        }
     }
 
     /// A certificate that only the liars have signed, once each or over and over up to a quorum.
-    pub(super) fn own_certificate(&self, vote: Vote, is_padded: bool) -> Certificate {
+    pub(super) fn own_certificate(&self, vote: PbftVote, is_padded: bool) -> QuorumCertificate {
         let own = self.cabal.sign_all(self.committee, vote);
         let count = if is_padded { self.committee.roster.quorum() } else { own.len() };
         let mut signatures: Vec<_> =
-            own.iter().cycle().take(count).map(|it| (it.by, it.signature)).collect();
+            own.iter().cycle().take(count).map(|it| (it.voter, it.signature)).collect();
         signatures.sort_unstable();
-        Certificate { vote, signatures }
+        QuorumCertificate { vote, signatures }
     }
 
     /// A valid batch that nobody else would propose.
-    pub(super) fn empty_batch(&self) -> Batch {
-        Batch::new(self.wall(), Vec::new())
+    pub(super) fn empty_batch(&self) -> RequestBatch {
+        RequestBatch::new(self.wall(), Vec::new())
     }
 
     /// A number that most members have not decided yet.
@@ -80,7 +87,7 @@ impl Plot<'_, '_> {
         self.pick(&self.honest())
     }
 
-    pub(super) fn send(&mut self, to: NodeId, message: Message) {
+    pub(super) fn send(&mut self, to: NodeId, message: PbftMessage) {
         self.send_packet(to, Packet::Message(message));
     }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use synod_pbft::{Batch, Message, Phase, Request, Sequence, SignedVote, Signer, Vote};
+use synod_pbft::{
+    PbftMessage, PbftVote, RequestBatch, Sequence, SignedRequest, SignedVote, Signer, VotePhase,
+};
 use synod_record::{Lie, NodeId};
 
 use super::plot::{Plot, junk};
@@ -11,9 +13,14 @@ use crate::byzantine::registers::operation;
 use crate::network::CLIENTS;
 
 /// What a lie makes of the liar's own pre-prepare.
-pub(super) fn alter(plot: &Plot<'_, '_>, lie: &Lie, signed: SignedVote, batch: Batch) -> Message {
+pub(super) fn alter(
+    plot: &Plot<'_, '_>,
+    lie: &Lie,
+    signed: SignedVote,
+    batch: RequestBatch,
+) -> PbftMessage {
     let (vote, time, requests) = (signed.vote, batch.time(), batch.requests());
-    let with = |more: &[Request]| Batch::new(time, [requests, more].concat());
+    let with = |more: &[SignedRequest]| RequestBatch::new(time, [requests, more].concat());
     match lie {
         Lie::Invent => {
             let forger = Impostor { own: plot.host.key, victim: Key::new(CLIENTS, 0).public_key() };
@@ -21,29 +28,34 @@ pub(super) fn alter(plot: &Plot<'_, '_>, lie: &Lie, signed: SignedVote, batch: B
             propose(
                 plot,
                 vote,
-                with(&[Request::sign(&forger, plot.committee.cluster, 9, time, put)]),
+                with(&[SignedRequest::sign(&forger, plot.committee.cluster, 9, time, put)]),
             )
         }
         Lie::Jump { by } => {
-            propose(plot, Vote { sequence: vote.sequence.plus(*by), ..vote }, batch)
+            propose(plot, PbftVote { sequence: vote.sequence.plus(*by), ..vote }, batch)
         }
-        Lie::Misdate { by_us } => {
-            propose(plot, vote, Batch::new(time + Duration::from_micros(*by_us), requests.to_vec()))
-        }
+        Lie::Misdate { by_us } => propose(
+            plot,
+            vote,
+            RequestBatch::new(time + Duration::from_micros(*by_us), requests.to_vec()),
+        ),
         Lie::Mismatch => {
-            let signed = plot.sign(Vote { digest: junk(vote.digest), ..vote });
-            Message::PrePrepare { signed, batch }
+            let signed = plot.sign(PbftVote { digest: junk(vote.digest), ..vote });
+            PbftMessage::PrePrepare { signed, batch }
         }
         Lie::Repeat => {
             let again = plot.cabal.oldest_request.iter().chain(requests.first()).cloned();
             propose(plot, vote, with(&again.collect::<Vec<_>>()))
         }
-        _ => Message::PrePrepare { signed, batch },
+        _ => PbftMessage::PrePrepare { signed, batch },
     }
 }
 
-fn propose(plot: &Plot<'_, '_>, vote: Vote, batch: Batch) -> Message {
-    Message::PrePrepare { signed: plot.sign(Vote { digest: batch.digest(), ..vote }), batch }
+fn propose(plot: &Plot<'_, '_>, vote: PbftVote, batch: RequestBatch) -> PbftMessage {
+    PbftMessage::PrePrepare {
+        signed: plot.sign(PbftVote { digest: batch.digest(), ..vote }),
+        batch,
+    }
 }
 
 /// The deceived get a batch without the first request, and votes for that. With each proposal go the
@@ -52,36 +64,37 @@ pub(super) fn equivocate(
     plot: &mut Plot<'_, '_>,
     to: NodeId,
     is_deceived: bool,
-    message: Message,
-) -> Message {
+    message: PbftMessage,
+) -> PbftMessage {
     let message = if is_deceived { fork(plot, message) } else { message };
-    if let Message::PrePrepare { signed: proposed, .. } = &message {
+    if let PbftMessage::PrePrepare { signed: proposed, .. } = &message {
         for signed in plot.cabal.sign_all(plot.committee, proposed.vote) {
-            if signed.by != proposed.by {
-                plot.send(to, Message::Prepare { signed, proposal: proposed.signature });
+            if signed.voter != proposed.voter {
+                plot.send(to, PbftMessage::Prepare { signed, proposal: proposed.signature });
             }
         }
-        let commit = Vote { phase: Phase::Commit, ..proposed.vote };
+        let commit = PbftVote { phase: VotePhase::Commit, ..proposed.vote };
         for signed in plot.cabal.sign_all(plot.committee, commit) {
-            plot.send(to, Message::Commit(signed));
+            plot.send(to, PbftMessage::Commit(signed));
         }
     }
     message
 }
 
-fn fork(plot: &mut Plot<'_, '_>, message: Message) -> Message {
-    let other = |plot: &Plot<'_, '_>, vote: Vote| {
+fn fork(plot: &mut Plot<'_, '_>, message: PbftMessage) -> PbftMessage {
+    let other = |plot: &Plot<'_, '_>, vote: PbftVote| {
         let digest = plot.cabal.forks.get(&vote.digest).copied().unwrap_or(junk(vote.digest));
-        plot.sign(Vote { digest, ..vote })
+        plot.sign(PbftVote { digest, ..vote })
     };
     match message {
-        Message::Checkpoint(signed) => Message::Checkpoint(other(plot, signed.vote)),
-        Message::Commit(signed) => Message::Commit(other(plot, signed.vote)),
-        Message::Prepare { signed, proposal } => {
-            Message::Prepare { signed: other(plot, signed.vote), proposal }
+        PbftMessage::Checkpoint(signed) => PbftMessage::Checkpoint(other(plot, signed.vote)),
+        PbftMessage::Commit(signed) => PbftMessage::Commit(other(plot, signed.vote)),
+        PbftMessage::Prepare { signed, proposal } => {
+            PbftMessage::Prepare { signed: other(plot, signed.vote), proposal }
         }
-        Message::PrePrepare { signed, batch } => {
-            let fork = Batch::new(batch.time(), batch.requests().iter().skip(1).cloned().collect());
+        PbftMessage::PrePrepare { signed, batch } => {
+            let fork =
+                RequestBatch::new(batch.time(), batch.requests().iter().skip(1).cloned().collect());
             plot.cabal.forks.insert(batch.digest(), fork.digest());
             propose(plot, signed.vote, fork)
         }
@@ -97,8 +110,8 @@ pub(super) fn usurp(plot: &mut Plot<'_, '_>) {
     let own = later.find(|view| ahead > 0 && roster.primary(*view).id == plot.id());
     let sequence = Sequence::new((status.executed.get() + plot.dice.below(4)).saturating_sub(1));
     let batch = plot.empty_batch();
-    let vote = plot.vote(Phase::Prepare, sequence, batch.digest());
-    let message = propose(plot, Vote { view: own.unwrap_or(status.view), ..vote }, batch);
+    let vote = plot.vote(VotePhase::Prepare, sequence, batch.digest());
+    let message = propose(plot, PbftVote { view: own.unwrap_or(status.view), ..vote }, batch);
     for to in plot.honest() {
         plot.send(to, message.clone());
     }

@@ -1,7 +1,7 @@
 //! Lies in state transfer.
 
 use synod_base::Bytes;
-use synod_pbft::{Message, Offer, Phase, Sequence, Snapshot, View, Vote};
+use synod_pbft::{PbftMessage, PbftSnapshot, PbftVote, Sequence, SnapshotOffer, View, VotePhase};
 
 use super::plot::Plot;
 use crate::byzantine::registers::Image;
@@ -34,9 +34,9 @@ pub(super) fn advertise(plot: &mut Plot<'_, '_>) {
     }
 }
 
-pub(super) fn alter(plot: &Plot<'_, '_>, message: Message) -> Option<Message> {
+pub(super) fn alter(plot: &Plot<'_, '_>, message: PbftMessage) -> Option<PbftMessage> {
     match message {
-        Message::Chunk { sequence, offset, bytes: Some(bytes) } => {
+        PbftMessage::Chunk { sequence, offset, bytes: Some(bytes) } => {
             let bytes: Bytes = match way(plot, sequence) {
                 Way::Forge | Way::Swap => {
                     forged(plot, sequence)?.file.get(offset as usize..)?.get(..bytes.len())?.into()
@@ -44,21 +44,24 @@ pub(super) fn alter(plot: &Plot<'_, '_>, message: Message) -> Option<Message> {
                 Way::Stall => return None,
                 Way::Trickle => bytes.get(..1)?.into(),
             };
-            Some(Message::Chunk { sequence, offset, bytes: Some(bytes) })
+            Some(PbftMessage::Chunk { sequence, offset, bytes: Some(bytes) })
         }
-        Message::Decisions(_) => None,
-        Message::Offer(real) => offer(plot, real.snapshot.sequence),
+        PbftMessage::Decisions(_) => None,
+        PbftMessage::Offer(real) => offer(plot, real.snapshot.sequence),
         message => Some(message),
     }
 }
 
-fn offer(plot: &Plot<'_, '_>, sequence: Sequence) -> Option<Message> {
-    let snapshot: Snapshot = match way(plot, sequence) {
+fn offer(plot: &Plot<'_, '_>, sequence: Sequence) -> Option<PbftMessage> {
+    let snapshot: PbftSnapshot = match way(plot, sequence) {
         Way::Forge => forged(plot, sequence)?.snapshot,
         _ => plot.host.disk.image(sequence)?.snapshot.clone(),
     };
-    let vote = Vote { view: View::ZERO, ..plot.vote(Phase::State, sequence, snapshot.state()) };
-    Some(Message::Offer(Offer { snapshot, signed: plot.sign(vote) }))
+    let vote = PbftVote {
+        view: View::ZERO,
+        ..plot.vote(VotePhase::State, sequence, snapshot.state_hash())
+    };
+    Some(PbftMessage::Offer(SnapshotOffer { snapshot, signed: plot.sign(vote) }))
 }
 
 /// The snapshot with another value in the last register.

@@ -1,6 +1,6 @@
 //! Wrong view changes and wrong new views.
 
-use synod_pbft::{Batch, Certificate, NewView, Phase, View, ViewChange, Vote};
+use synod_pbft::{NewView, PbftVote, QuorumCertificate, RequestBatch, View, ViewChange, VotePhase};
 use synod_record::NodeId;
 
 use super::plot::{Plot, junk};
@@ -13,9 +13,9 @@ pub(super) fn view_change(plot: &mut Plot<'_, '_>, change: ViewChange) -> ViewCh
         1 => signed(plot, view, stable, Vec::new()),
         // Certificates of the last view that no honest member has signed.
         2 => {
-            let forge = |real: &Certificate| {
+            let forge = |real: &QuorumCertificate| {
                 let (view, digest) = (View::new(view.get() - 1), junk(real.vote.digest));
-                plot.own_certificate(Vote { view, digest, ..real.vote }, view.get() % 2 == 0)
+                plot.own_certificate(PbftVote { view, digest, ..real.vote }, view.get() % 2 == 0)
             };
             signed(plot, view, stable, change.prepared.iter().map(forge).collect())
         }
@@ -35,9 +35,9 @@ pub(super) fn view_change(plot: &mut Plot<'_, '_>, change: ViewChange) -> ViewCh
 }
 
 /// For each number in the window, the true certificate of the earliest view.
-fn oldest(plot: &Plot<'_, '_>, view: View, low: synod_pbft::Sequence) -> Vec<Certificate> {
+fn oldest(plot: &Plot<'_, '_>, view: View, low: synod_pbft::Sequence) -> Vec<QuorumCertificate> {
     let high = low.plus(plot.stage.options.window);
-    let all = plot.cabal.certificates(plot.committee, Phase::Prepare, low);
+    let all = plot.cabal.certificates(plot.committee, VotePhase::Prepare, low);
     let mut prepared: Vec<_> =
         all.take_while(|it| it.vote.sequence <= high).filter(|it| it.vote.view < view).collect();
     prepared.dedup_by_key(|it| it.vote.sequence);
@@ -47,15 +47,15 @@ fn oldest(plot: &Plot<'_, '_>, view: View, low: synod_pbft::Sequence) -> Vec<Cer
 fn signed(
     plot: &Plot<'_, '_>,
     view: View,
-    stable: Option<Certificate>,
-    prepared: Vec<Certificate>,
+    stable: Option<QuorumCertificate>,
+    prepared: Vec<QuorumCertificate>,
 ) -> ViewChange {
     let signed = plot.sign(ViewChange::vote(plot.committee, view, stable.as_ref(), &prepared));
     ViewChange { signed, stable, prepared }
 }
 
 pub(super) fn new_view(plot: &mut Plot<'_, '_>, to: NodeId, new_view: NewView) -> NewView {
-    if new_view.signed.by != plot.id() {
+    if new_view.signed.voter != plot.id() {
         return new_view;
     }
     let (view, mut changes) = (new_view.view(), new_view.changes);
@@ -70,7 +70,7 @@ pub(super) fn new_view(plot: &mut Plot<'_, '_>, to: NodeId, new_view: NewView) -
         3 if to.is_multiple_of(2) => {
             changes
                 .iter_mut()
-                .filter(|it| it.signed.by == plot.id())
+                .filter(|it| it.signed.voter == plot.id())
                 .for_each(|it| *it = blank.clone());
         }
         _ => {}
@@ -78,7 +78,7 @@ pub(super) fn new_view(plot: &mut Plot<'_, '_>, to: NodeId, new_view: NewView) -
     let mut votes = NewView::carried_over(plot.committee, view, &changes);
     match way {
         4 => votes.clear(),
-        5 | 6 => votes.iter_mut().for_each(|vote| vote.digest = Batch::null().digest()),
+        5 | 6 => votes.iter_mut().for_each(|vote| vote.digest = RequestBatch::null().digest()),
         _ => {}
     }
     let proposals = votes.into_iter().map(|vote| plot.sign(vote)).collect();

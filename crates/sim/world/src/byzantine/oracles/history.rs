@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use synod_base::{Bytes, Time};
-use synod_pbft::{Agreed, Execution, Hash, PublicKey, Request, Sequence, Snapshot, Verifier};
+use synod_pbft::{
+    AgreedResult, BatchExecution, Hash, PbftSnapshot, PublicKey, Sequence, SignedRequest, Verifier,
+};
 use synod_record::{NodeId, Violation};
 
 use super::{Verdict, broken};
@@ -63,7 +65,7 @@ impl History {
     pub(super) fn on_executed(
         &mut self,
         member: NodeId,
-        execution: &Execution,
+        execution: &BatchExecution,
         results: &[(Hash, Bytes)],
     ) -> Verdict {
         let sequence = execution.sequence;
@@ -87,7 +89,12 @@ impl History {
         Ok(())
     }
 
-    fn extend(&mut self, by: NodeId, execution: &Execution, results: &[(Hash, Bytes)]) -> Verdict {
+    fn extend(
+        &mut self,
+        by: NodeId,
+        execution: &BatchExecution,
+        results: &[(Hash, Bytes)],
+    ) -> Verdict {
         let sequence = execution.sequence;
         if execution.time > self.wall + self.skew_max {
             return broken("agreed-time", by, &format!("executes #{sequence} in the future"));
@@ -107,12 +114,12 @@ impl History {
         Ok(())
     }
 
-    pub(super) fn on_cut(&mut self, member: NodeId, snapshot: &Snapshot) -> Verdict {
+    pub(super) fn on_cut(&mut self, member: NodeId, snapshot: &PbftSnapshot) -> Verdict {
         self.states.entry(snapshot.sequence).or_insert(snapshot.digest);
         self.check_state(member, snapshot)
     }
 
-    pub(super) fn check_state(&self, member: NodeId, snapshot: &Snapshot) -> Verdict {
+    pub(super) fn check_state(&self, member: NodeId, snapshot: &PbftSnapshot) -> Verdict {
         if self.states.get(&snapshot.sequence) == Some(&snapshot.digest) {
             return Ok(());
         }
@@ -122,8 +129,8 @@ impl History {
     pub(super) fn on_accepted(
         &self,
         client: NodeId,
-        request: &Request,
-        agreed: &Agreed,
+        request: &SignedRequest,
+        agreed: &AgreedResult,
     ) -> Verdict {
         let truth = match self.results.get(&request.digest()) {
             Some((at, result)) if (*at, result) == (agreed.sequence, &agreed.result) => {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_pbft::{Epoch, Epochs, Hash, Phase, Record, Sequence, View, Vote};
+use synod_pbft::{Epoch, EpochChain, Hash, JournalRecord, PbftVote, Sequence, View, VotePhase};
 use synod_record::NodeId;
 
 use super::{Verdict, broken};
@@ -19,19 +19,19 @@ struct Slot {
     /// What honest members have prepared in each view.
     prepared: BTreeMap<View, Hash>,
     /// Their prepare votes.
-    accepted: Vec<(NodeId, Vote)>,
+    accepted: Vec<(NodeId, PbftVote)>,
     /// The decision of the earliest view.
-    decided: Option<Vote>,
+    decided: Option<PbftVote>,
     /// The honest members that have signed a checkpoint here, or were about to.
     reached: BTreeSet<NodeId>,
 }
 
 impl Lemmas {
-    pub(super) fn on_vote(&mut self, member: NodeId, vote: Vote) -> Verdict {
+    pub(super) fn on_vote(&mut self, member: NodeId, vote: PbftVote) -> Verdict {
         let slot = self.slot(&vote);
         match vote.phase {
-            Phase::Checkpoint => _ = slot.reached.insert(member),
-            Phase::Prepare => slot.accepted.push((member, vote)),
+            VotePhase::Checkpoint => _ = slot.reached.insert(member),
+            VotePhase::Prepare => slot.accepted.push((member, vote)),
             _ => return Ok(()),
         }
         slot.check_decided_stays()
@@ -40,20 +40,20 @@ impl Lemmas {
     pub(super) fn on_noted(
         &mut self,
         member: NodeId,
-        record: &Record,
-        epochs: &Epochs,
+        record: &JournalRecord,
+        epochs: &EpochChain,
         liars: &BTreeSet<NodeId>,
     ) -> Verdict {
         match record {
-            Record::Decided { certificate, .. } => {
+            JournalRecord::Decided { certificate, .. } => {
                 let (vote, slot) = (certificate.vote, self.slot(&certificate.vote));
                 slot.decided = slot.decided.filter(|known| known.view <= vote.view).or(Some(vote));
                 slot.check_decided_stays()
             }
-            Record::Prepared(prepared) => {
+            JournalRecord::Prepared(prepared) => {
                 self.slot(&prepared.vote).on_prepared(member, prepared.vote)
             }
-            Record::Stable(stable) => {
+            JournalRecord::Stable(stable) => {
                 let roster = &epochs.get(stable.vote.epoch).unwrap_or(epochs.current()).roster;
                 let liars = settings::numbers(roster).filter(|it| liars.contains(it)).count();
                 let honest = self.slot(&stable.vote).reached.len();
@@ -68,14 +68,14 @@ impl Lemmas {
         }
     }
 
-    fn slot(&mut self, vote: &Vote) -> &mut Slot {
+    fn slot(&mut self, vote: &PbftVote) -> &mut Slot {
         self.slots.entry((vote.epoch, vote.sequence)).or_default()
     }
 }
 
 impl Slot {
     /// At most one batch is prepared at a number in a view.
-    fn on_prepared(&mut self, member: NodeId, vote: Vote) -> Verdict {
+    fn on_prepared(&mut self, member: NodeId, vote: PbftVote) -> Verdict {
         let first = *self.prepared.entry(vote.view).or_insert(vote.digest);
         if first == vote.digest {
             return Ok(());
@@ -87,7 +87,7 @@ impl Slot {
     /// No later view gets an honest vote for another batch than the one decided.
     fn check_decided_stays(&self) -> Verdict {
         let Some(decided) = self.decided else { return Ok(()) };
-        let differs = |vote: &Vote| vote.view > decided.view && vote.digest != decided.digest;
+        let differs = |vote: &PbftVote| vote.view > decided.view && vote.digest != decided.digest;
         let Some((member, vote)) = self.accepted.iter().find(|(_, vote)| differs(vote)) else {
             return Ok(());
         };

@@ -4,7 +4,7 @@
 
 use std::fmt::{self, Write};
 
-use synod_pbft::{Options, Pbft};
+use synod_pbft::{Pbft, PbftOptions};
 use synod_record::NodeId;
 
 use super::{Verdict, broken};
@@ -28,7 +28,7 @@ impl Write for Census {
     }
 }
 
-pub(in crate::byzantine) fn check(member: NodeId, pbft: &Pbft, options: &Options) -> Verdict {
+pub(in crate::byzantine) fn check(member: NodeId, pbft: &Pbft, options: &PbftOptions) -> Verdict {
     let mut census = Census::default();
     write!(census, "{pbft:?}").expect("counting does not fail");
     let (roster, window) = (&pbft.epochs().current().roster, options.window as usize);

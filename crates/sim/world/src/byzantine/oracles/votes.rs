@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use synod_base::MemberId;
 use synod_pbft::{
-    Certificate, Epoch, Hash, Message, Phase, Record, Sequence, SignedVote, Status, View,
-    ViewChange, Vote,
+    Epoch, Hash, JournalRecord, PbftMessage, PbftStatus, PbftVote, QuorumCertificate, Sequence,
+    SignedVote, View, ViewChange, VotePhase,
 };
 use synod_record::{NodeId, Violation};
 
@@ -28,10 +28,10 @@ pub(super) struct Voter {
     sent: BTreeMap<Place, Hash>,
     /// The newest view in which it has sent a vote.
     voted_in: (Epoch, View),
-    status: Status,
+    status: PbftStatus,
 }
 
-fn place(vote: &Vote) -> Place {
+fn place(vote: &PbftVote) -> Place {
     (vote.epoch, vote.phase as u8, vote.sequence, vote.view)
 }
 
@@ -47,7 +47,7 @@ impl Voter {
             snapshot: Sequence::ZERO,
             sent: BTreeMap::new(),
             voted_in: (Epoch::ZERO, View::ZERO),
-            status: Status::default(),
+            status: PbftStatus::default(),
         }
     }
 
@@ -56,12 +56,12 @@ impl Voter {
     }
 
     /// A start may forget a view only if no vote of that view has left.
-    pub(super) fn on_started(&mut self, status: &Status) -> Verdict {
+    pub(super) fn on_started(&mut self, status: &PbftStatus) -> Verdict {
         (self.status.epoch, self.status.view) = self.voted_in;
         self.on_stepped(status)
     }
 
-    pub(super) fn on_stepped(&mut self, status: &Status) -> Verdict {
+    pub(super) fn on_stepped(&mut self, status: &PbftStatus) -> Verdict {
         let before = std::mem::replace(&mut self.status, *status);
         self.check_rises((before.epoch, before.view), (status.epoch, status.view))
     }
@@ -70,48 +70,50 @@ impl Voter {
         self.snapshot = self.snapshot.max(snapshot);
     }
 
-    pub(super) fn on_durable(&mut self, record: &Record) {
-        let mut add = |vote: Vote| self.durable.insert((place(&vote), vote.digest));
+    pub(super) fn on_durable(&mut self, record: &JournalRecord) {
+        let mut add = |vote: PbftVote| self.durable.insert((place(&vote), vote.digest));
         match record {
-            Record::Accepted { proposal, .. } => _ = add(proposal.vote),
-            Record::Decided { certificate, .. } => {
+            JournalRecord::Accepted { proposal, .. } => _ = add(proposal.vote),
+            JournalRecord::Decided { certificate, .. } => {
                 self.decided.insert(certificate.vote.sequence);
             }
-            Record::Handover(handover) => {
+            JournalRecord::Handover(handover) => {
                 self.durable_epoch = self.durable_epoch.max(handover.certificate.vote.epoch.next());
             }
-            Record::NewView(new_view) => {
+            JournalRecord::NewView(new_view) => {
                 add(new_view.signed.vote);
                 new_view.proposals.iter().for_each(|proposal| _ = add(proposal.vote));
             }
-            Record::Prepared(prepared) => _ = add(Vote { phase: Phase::Commit, ..prepared.vote }),
-            Record::ViewChange(change) => _ = add(change.signed.vote),
-            Record::Evidence(_) | Record::Stable(_) | Record::Started => {}
+            JournalRecord::Prepared(prepared) => {
+                _ = add(PbftVote { phase: VotePhase::Commit, ..prepared.vote })
+            }
+            JournalRecord::ViewChange(change) => _ = add(change.signed.vote),
+            JournalRecord::Evidence(_) | JournalRecord::Stable(_) | JournalRecord::Started => {}
         }
     }
 
     /// Answers the member's vote in the message, the first time that it leaves.
-    pub(super) fn on_sent(&mut self, message: &Message) -> Result<Option<Vote>, Violation> {
+    pub(super) fn on_sent(&mut self, message: &PbftMessage) -> Result<Option<PbftVote>, Violation> {
         let signed = match message {
-            Message::Checkpoint(signed)
-            | Message::Commit(signed)
-            | Message::Prepare { signed, .. }
-            | Message::PrePrepare { signed, .. } => signed,
-            Message::NewView(new_view) => &new_view.signed,
-            Message::ViewChange(change) => &change.signed,
+            PbftMessage::Checkpoint(signed)
+            | PbftMessage::Commit(signed)
+            | PbftMessage::Prepare { signed, .. }
+            | PbftMessage::PrePrepare { signed, .. } => signed,
+            PbftMessage::NewView(new_view) => &new_view.signed,
+            PbftMessage::ViewChange(change) => &change.signed,
             _ => return Ok(None),
         };
-        let SignedVote { vote, by, .. } = *signed;
+        let SignedVote { vote, voter: by, .. } = *signed;
         if by != self.id || !self.record(&vote)? {
             return Ok(None);
         }
         self.check_durable(&vote)?;
-        if vote.phase != Phase::Checkpoint {
+        if vote.phase != VotePhase::Checkpoint {
             let before = std::mem::replace(&mut self.voted_in, (vote.epoch, vote.view));
             self.check_rises(before, self.voted_in)?;
         }
         match message {
-            Message::ViewChange(change) => self.check_shows_all(change)?,
+            PbftMessage::ViewChange(change) => self.check_shows_all(change)?,
             _ if vote.epoch == self.status.epoch => self.check_window(&vote)?,
             _ => {}
         }
@@ -119,7 +121,7 @@ impl Voter {
     }
 
     /// Answers whether the vote is new.
-    fn record(&mut self, vote: &Vote) -> Result<bool, Violation> {
+    fn record(&mut self, vote: &PbftVote) -> Result<bool, Violation> {
         match self.sent.insert(place(vote), vote.digest) {
             Some(before) if before != vote.digest => {
                 let what = format!("signs {} after {}", named(vote), labels::short(before));
@@ -129,9 +131,9 @@ impl Voter {
         }
     }
 
-    fn check_durable(&self, vote: &Vote) -> Verdict {
+    fn check_durable(&self, vote: &PbftVote) -> Verdict {
         let is_durable = match vote.phase {
-            Phase::Checkpoint => {
+            VotePhase::Checkpoint => {
                 let mut beyond = self.snapshot.next().get()..=vote.sequence.get();
                 beyond.all(|sequence| self.decided.contains(&Sequence::new(sequence)))
             }
@@ -152,9 +154,9 @@ impl Voter {
     }
 
     /// It may execute beyond its window, but not order there (§4.3).
-    fn check_window(&self, vote: &Vote) -> Verdict {
+    fn check_window(&self, vote: &PbftVote) -> Verdict {
         let high = self.status.stable.plus(self.window);
-        if vote.phase == Phase::Checkpoint || vote.sequence <= high {
+        if vote.phase == VotePhase::Checkpoint || vote.sequence <= high {
             return Ok(());
         }
         broken("watermarks", self.number, &format!("sends {} above #{high}", named(vote)))
@@ -162,11 +164,12 @@ impl Voter {
 
     /// A view change has a certificate for each commit vote above its checkpoint (§4.4).
     fn check_shows_all(&self, change: &ViewChange) -> Verdict {
-        let (epoch, commit) = (change.signed.vote.epoch, Phase::Commit as u8);
+        let (epoch, commit) = (change.signed.vote.epoch, VotePhase::Commit as u8);
         let low = change.stable.as_ref().map_or(Sequence::ZERO, |stable| stable.vote.sequence);
         let commits = self.sent.range((epoch, commit, low.next(), View::ZERO)..).map(|it| *it.0);
         for (_, _, sequence, view) in commits.take_while(|it| (it.0, it.1) == (epoch, commit)) {
-            let shows = |it: &Certificate| it.vote.sequence == sequence && it.vote.view >= view;
+            let shows =
+                |it: &QuorumCertificate| it.vote.sequence == sequence && it.vote.view >= view;
             if !change.prepared.iter().any(shows) {
                 let what = format!("leaves its view and hides its commit of v{view} #{sequence}");
                 return broken("view-change", self.number, &what);
@@ -176,6 +179,6 @@ impl Voter {
     }
 }
 
-fn named(vote: &Vote) -> String {
+fn named(vote: &PbftVote) -> String {
     format!("{:?} {}", vote.phase, labels::vote(vote))
 }

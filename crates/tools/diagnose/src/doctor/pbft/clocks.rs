@@ -70,7 +70,7 @@ impl<'a> Clocks<'a> {
 }
 
 fn skew_max() -> Duration {
-    synod_pbft::Options::default().clock_skew_max
+    synod_pbft::PbftOptions::default().clock_skew_max
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use synod_pbft::{Access, Member, Roster};
+use synod_pbft::{AccessLevel, Roster, RosterMember};
 use synod_toml::Node;
 
 use crate::doctor::Finding;
@@ -19,7 +19,7 @@ type Groups<'a> = BTreeMap<String, BTreeSet<&'a str>>;
 
 /// The addresses of each member's host, in the roster's order; none if its name does not resolve.
 pub(super) async fn resolve(roster: &Roster) -> Vec<Vec<IpAddr>> {
-    let lookup = async |member: &Member| {
+    let lookup = async |member: &RosterMember| {
         let found =
             tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host(&member.peer_address)).await;
         found.into_iter().flatten().flatten().map(|address| address.ip().to_canonical()).collect()
@@ -71,10 +71,10 @@ pub(super) fn operators(roster: &Roster) -> Finding {
 
 pub(super) fn keys(roster: &Roster) -> Finding {
     let shared = roster.clients().iter().filter_map(|client| {
-        let (member, name) = (&roster.member_with(client.key)?.name, &client.name);
+        let (member, name) = (&roster.member_by_key(client.key)?.name, &client.name);
         Some(match client.access {
-            Access::Write => format!("{member} shares its key with the client {name}, so {member} alone can write whatever it likes"),
-            Access::Read => format!("{member} shares its key with the client {name}, so that client can vote as {member}"),
+            AccessLevel::Write => format!("{member} shares its key with the client {name}, so {member} alone can write whatever it likes"),
+            AccessLevel::Read => format!("{member} shares its key with the client {name}, so that client can vote as {member}"),
         })
     });
     match &*shared.collect::<Vec<_>>() {
@@ -115,7 +115,7 @@ fn shared(
         groups.iter().filter(|(_, names)| names.len() > 1).map(|(it, names)| (names, it)).collect();
     let largest = crowds.keys().map(|names| names.len()).max()?;
     let told = crowds.iter().map(|(names, it)| format!("{} share the {what} {it}", listed(names)));
-    let (told, f) = (told.collect::<Vec<_>>().join("; "), roster.faulty());
+    let (told, f) = (told.collect::<Vec<_>>().join("; "), roster.max_faulty());
     Some(if largest > f {
         Finding::bad(
             check,
@@ -137,17 +137,17 @@ fn listed(names: &BTreeSet<&str>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use synod_pbft::{Client, PublicKey};
+    use synod_pbft::{PublicKey, RosterClient};
 
     use super::*;
     use crate::doctor::State;
 
     /// One member for each of these operators.
-    fn roster(operators: &[&str], clients: Vec<Client>) -> Roster {
+    fn roster(operators: &[&str], clients: Vec<RosterClient>) -> Roster {
         let member = |(number, operator): (u8, &&str)| {
             let name = format!("n{number}");
-            Member {
-                id: Member::id_of(&name),
+            RosterMember {
+                id: RosterMember::id_of(&name),
                 key: PublicKey([number; 32]),
                 peer_address: format!("{name}.example:1"),
                 client_address: format!("{name}.example:2"),
@@ -192,10 +192,10 @@ mod tests {
     #[test]
     fn a_member_that_is_a_writing_client_is_named() {
         let check = |number| {
-            let client = Client {
+            let client = RosterClient {
                 name: "front".into(),
                 key: PublicKey([number; 32]),
-                access: Access::Write,
+                access: AccessLevel::Write,
             };
             keys(&roster(&[""; 4], vec![client]))
         };

@@ -20,26 +20,26 @@ use core::time::Duration;
 
 use synod_base::{Backoff, Time};
 
-use crate::options::Options;
+use crate::options::PbftOptions;
 
 /// Shorter waits for a proposal are not held against the primary.
 const LONG_WAIT: Duration = Duration::from_millis(25);
 
 #[derive(Debug)]
-pub(crate) struct Suspicion {
+pub(crate) struct FailureDetector {
     /// View changes that quick requests have not made up for.
     doublings: u32,
     /// When the active view began, or when a quorum had left for the awaited one.
-    since: Option<Time>,
-    pace: Pace,
+    timer_start: Option<Time>,
+    pace: PaceMonitor,
 }
 
 /// How a backup has spent a period of two timeouts.
 #[derive(Debug)]
-struct Pace {
-    began: Time,
+struct PaceMonitor {
+    period_start: Time,
     /// Since when it has requests, and no proposal is undecided.
-    waits_since: Option<Time>,
+    waiting_since: Option<Time>,
     /// The long waits that have ended in this period, and their sum.
     waits: u32,
     waited: Duration,
@@ -47,81 +47,92 @@ struct Pace {
     is_slow: bool,
 }
 
-impl Suspicion {
+impl FailureDetector {
     pub(crate) fn new(now: Time) -> Self {
-        Self { doublings: 0, since: Some(now), pace: Pace::new(now) }
+        Self { doublings: 0, timer_start: Some(now), pace: PaceMonitor::new(now) }
     }
 
-    pub(crate) fn timeout(&self, options: &Options) -> Duration {
+    pub(crate) fn timeout(&self, options: &PbftOptions) -> Duration {
         Backoff::new(options.timeout, options.timeout_max).delay(self.doublings)
     }
 
-    pub(crate) fn on_view_left(&mut self, options: &Options) {
+    pub(crate) fn on_view_left(&mut self, options: &PbftOptions) {
         if self.timeout(options) < options.timeout_max {
             self.doublings = (self.doublings + 1).min(31);
         }
-        self.since = None;
+        self.timer_start = None;
     }
 
     pub(crate) fn on_quorum_left(&mut self, now: Time) {
-        self.since.get_or_insert(now);
+        self.timer_start.get_or_insert(now);
     }
 
-    pub(crate) fn on_view_began(&mut self, now: Time) {
-        self.since = Some(now);
-        self.pace = Pace::new(now);
+    pub(crate) fn on_view_started(&mut self, now: Time) {
+        self.timer_start = Some(now);
+        self.pace = PaceMonitor::new(now);
     }
 
     /// A batch was executed, and the oldest request had waited so long.
-    pub(crate) fn on_executed(&mut self, options: &Options, waited: Duration) {
+    pub(crate) fn on_executed(&mut self, options: &PbftOptions, waited: Duration) {
         if waited < self.timeout(options) / 4 {
             self.doublings = self.doublings.saturating_sub(1);
         }
     }
 
     /// Notes whether the member waits for a proposal. Answers whether it has just begun to.
-    pub(crate) fn on_waiting(&mut self, options: &Options, now: Time, is_waiting: bool) -> bool {
+    pub(crate) fn on_waiting(
+        &mut self,
+        options: &PbftOptions,
+        now: Time,
+        is_waiting: bool,
+    ) -> bool {
         self.pace.observe(now, is_waiting, 2 * options.timeout)
     }
 
     /// Whether the primary of the active view fails. `oldest` is when the oldest request arrived.
     pub(crate) fn suspects_primary(
         &self,
-        options: &Options,
+        options: &PbftOptions,
         now: Time,
         oldest: Option<Time>,
     ) -> bool {
-        let waits_since = oldest.map(|arrived| arrived.max(self.since.unwrap_or(now)));
+        let waits_since = oldest.map(|arrived| arrived.max(self.timer_start.unwrap_or(now)));
         self.pace.is_slow
             || waits_since.is_some_and(|since| now.since(since) >= self.timeout(options))
     }
 
     /// Whether the awaited view is overdue.
-    pub(crate) fn suspects_successor(&self, options: &Options, now: Time) -> bool {
-        self.since.is_some_and(|since| now.since(since) >= self.timeout(options))
+    pub(crate) fn suspects_next_primary(&self, options: &PbftOptions, now: Time) -> bool {
+        self.timer_start.is_some_and(|since| now.since(since) >= self.timeout(options))
     }
 }
 
-impl Pace {
+impl PaceMonitor {
     fn new(now: Time) -> Self {
-        Self { began: now, waits_since: None, waits: 0, waited: Duration::ZERO, is_slow: false }
+        Self {
+            period_start: now,
+            waiting_since: None,
+            waits: 0,
+            waited: Duration::ZERO,
+            is_slow: false,
+        }
     }
 
     fn observe(&mut self, now: Time, is_waiting: bool, period: Duration) -> bool {
-        let ended = self.waits_since.take_if(|_| !is_waiting).map(|since| now.since(since));
+        let ended = self.waiting_since.take_if(|_| !is_waiting).map(|since| now.since(since));
         if let Some(wait) = ended.filter(|wait| *wait >= LONG_WAIT) {
             (self.waits, self.waited) = (self.waits + 1, self.waited + wait);
         }
-        let spent = now.since(self.began);
+        let spent = now.since(self.period_start);
         if spent >= period {
             // One long wait is a matter for the timeout.
             let is_slow = self.waits > 1 && self.waited > spent / 2;
-            *self = Self { is_slow, waits_since: self.waits_since, ..Self::new(now) };
+            *self = Self { is_slow, waiting_since: self.waiting_since, ..Self::new(now) };
         }
-        let begins = is_waiting && self.waits_since.is_none();
-        if begins {
-            self.waits_since = Some(now);
+        let starts_waiting = is_waiting && self.waiting_since.is_none();
+        if starts_waiting {
+            self.waiting_since = Some(now);
         }
-        begins
+        starts_waiting
     }
 }
