@@ -8,7 +8,7 @@ pub struct Incarnation(u64);
 
 /// Why a member is none any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ExclusionReason {
     /// The cluster goes on without it.
     Removed,
     /// It has come back without what it had promised.
@@ -29,7 +29,7 @@ impl Incarnation {
 
     /// A new life, from a random number.
     #[must_use]
-    pub const fn begin(random: u64) -> Self {
+    pub const fn from_random(random: u64) -> Self {
         Self(if random > Self::REMOVED.0 { random } else { random + 2 })
     }
 
@@ -40,26 +40,26 @@ impl Incarnation {
 
     /// What stands in the place of an incarnation that has ended so.
     #[must_use]
-    pub const fn ended(verdict: Verdict) -> Self {
-        match verdict {
-            Verdict::Removed => Self::REMOVED,
-            Verdict::Replaced => Self::LOST,
+    pub const fn tombstone(reason: ExclusionReason) -> Self {
+        match reason {
+            ExclusionReason::Removed => Self::REMOVED,
+            ExclusionReason::Replaced => Self::LOST,
         }
     }
 
     /// How it ended, if it did.
     #[must_use]
-    pub const fn end(self) -> Option<Verdict> {
+    pub const fn exclusion(self) -> Option<ExclusionReason> {
         match self {
-            Self::LOST => Some(Verdict::Replaced),
-            Self::REMOVED => Some(Verdict::Removed),
+            Self::LOST => Some(ExclusionReason::Replaced),
+            Self::REMOVED => Some(ExclusionReason::Removed),
             _ => None,
         }
     }
 
     /// Why one that is known by this incarnation and comes with another is refused.
-    pub(crate) fn verdict(self) -> Verdict {
-        if self == Self::REMOVED { Verdict::Removed } else { Verdict::Replaced }
+    pub(crate) fn mismatch_reason(self) -> ExclusionReason {
+        if self == Self::REMOVED { ExclusionReason::Removed } else { ExclusionReason::Replaced }
     }
 }
 

@@ -16,19 +16,19 @@ use alloc::collections::BTreeSet;
 use synod_base::{LogPosition, MemberId};
 use synod_raft::{Body, Message};
 
-use crate::{Reach, Report};
+use crate::{MemberProgress, ProgressReport};
 
 /// The default is that of a directory that is no copy: it restricts nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Probation {
-    is_open: bool,
+    is_active: bool,
     /// Where the log of a sole voter's copy ended.
-    sole_from: Option<LogPosition>,
-    awaited: BTreeSet<MemberId>,
+    sole_voter_log_end: Option<LogPosition>,
+    pending_voters: BTreeSet<MemberId>,
     /// The member itself, and those that have reported or were removed.
-    excused: BTreeSet<MemberId>,
+    resolved: BTreeSet<MemberId>,
     /// The most that an awaited voter has reported of itself.
-    bar: Reach,
+    required: MemberProgress,
 }
 
 impl Probation {
@@ -36,64 +36,66 @@ impl Probation {
     pub(crate) fn new(member: MemberId, mut voters: BTreeSet<MemberId>, end: LogPosition) -> Self {
         let is_sole = voters.remove(&member) && voters.is_empty();
         Self {
-            is_open: is_sole || !voters.is_empty(),
-            sole_from: is_sole.then_some(end),
-            awaited: voters,
-            excused: [member].into(),
-            bar: Reach::default(),
+            is_active: is_sole || !voters.is_empty(),
+            sole_voter_log_end: is_sole.then_some(end),
+            pending_voters: voters,
+            resolved: [member].into(),
+            required: MemberProgress::default(),
         }
     }
 
-    pub(crate) fn is_open(&self) -> bool {
-        self.is_open
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_active
     }
 
-    pub(crate) fn awaited(&self) -> &BTreeSet<MemberId> {
-        &self.awaited
+    pub(crate) fn pending_voters(&self) -> &BTreeSet<MemberId> {
+        &self.pending_voters
     }
 
-    pub(crate) fn sole_from(&self) -> Option<LogPosition> {
-        self.sole_from
+    pub(crate) fn sole_voter_log_end(&self) -> Option<LogPosition> {
+        self.sole_voter_log_end
     }
 
     /// Only a voter's first report raises the bar: the member has promised nothing since it started.
-    pub(crate) fn on_report(&mut self, from: MemberId, report: &Report) {
+    pub(crate) fn on_report(&mut self, from: MemberId, report: &ProgressReport) {
         self.end_as_sole_voter();
-        if self.awaited.is_empty() {
+        if self.pending_voters.is_empty() {
             return;
         }
-        self.awaited.extend(&report.voters);
-        self.excuse(report.removed.iter().copied());
-        if self.awaited.contains(&from) {
-            self.bar = self.bar.join(report.reach);
-            self.excuse([from]);
+        self.pending_voters.extend(&report.voters);
+        self.stop_waiting_for(report.removed.iter().copied());
+        if self.pending_voters.contains(&from) {
+            self.required = self.required.join(report.progress);
+            self.stop_waiting_for([from]);
         }
     }
 
-    pub(crate) fn excuse(&mut self, members: impl IntoIterator<Item = MemberId>) {
-        self.excused.extend(members);
-        self.awaited.retain(|awaited| !self.excused.contains(awaited));
+    pub(crate) fn stop_waiting_for(&mut self, members: impl IntoIterator<Item = MemberId>) {
+        self.resolved.extend(members);
+        self.pending_voters.retain(|voter| !self.resolved.contains(voter));
     }
 
     pub(crate) fn end_as_sole_voter(&mut self) {
-        self.is_open &= self.sole_from.take().is_none();
+        self.is_active &= self.sole_voter_log_end.take().is_none();
     }
 
     /// The member's disk holds the log up to `position`. Returns whether that ends the probation.
     pub(crate) fn on_durable(&mut self, position: LogPosition) -> bool {
-        let has_heard_all = self.awaited.is_empty() && self.sole_from.is_none();
-        let ends = self.is_open && has_heard_all && position >= self.bar.position;
-        self.is_open &= !ends;
+        let all_reported = self.pending_voters.is_empty() && self.sole_voter_log_end.is_none();
+        let ends = self.is_active && all_reported && position >= self.required.position;
+        self.is_active &= !ends;
         ends
     }
 
     /// Whether the member may send or receive `message`.
     pub(crate) fn allows(&self, message: &Message) -> bool {
-        let is_new_enough = |last| !self.is_open || last >= self.bar.position;
+        let is_new_enough = |last| !self.is_active || last >= self.required.position;
         match message.body {
-            _ if !self.awaited.is_empty() => false,
+            _ if !self.pending_voters.is_empty() => false,
             Body::PreVote { last } => is_new_enough(last),
-            Body::RequestVote { last, .. } => is_new_enough(last) && message.term > self.bar.term,
+            Body::RequestVote { last, .. } => {
+                is_new_enough(last) && message.term > self.required.term
+            }
             _ => true,
         }
     }
@@ -106,17 +108,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_waits_for_the_voters_of_today() {
+    fn waits_for_current_voters() {
         let ids = |ids: &[u64]| ids.iter().copied().map(MemberId::new).collect::<BTreeSet<_>>();
         let (voters, removed) = (Vec::from_iter(ids(&[1, 2, 4])), Vec::from_iter(ids(&[3])));
-        let report = Report { voters, removed, ..Report::default() };
+        let report = ProgressReport { voters, removed, ..ProgressReport::default() };
         let mut probation = Probation::new(MemberId::new(1), ids(&[1, 2, 3]), LogPosition::ZERO);
-        let lagging = Report { voters: Vec::from_iter(ids(&[1, 2, 3])), ..Report::default() };
+        let lagging =
+            ProgressReport { voters: Vec::from_iter(ids(&[1, 2, 3])), ..ProgressReport::default() };
         probation.on_report(MemberId::new(2), &lagging);
-        assert_eq!(*probation.awaited(), ids(&[3]));
+        assert_eq!(*probation.pending_voters(), ids(&[3]));
         probation.on_report(MemberId::new(2), &report);
-        assert_eq!(*probation.awaited(), ids(&[4]));
+        assert_eq!(*probation.pending_voters(), ids(&[4]));
         probation.on_report(MemberId::new(4), &lagging);
-        assert_eq!(*probation.awaited(), ids(&[]));
+        assert_eq!(*probation.pending_voters(), ids(&[]));
     }
 }

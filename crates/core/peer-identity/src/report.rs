@@ -4,15 +4,15 @@ use alloc::vec::Vec;
 
 use synod_base::{Decode, DecodeError, Encode, MemberId, Reader};
 
-use crate::Reach;
+use crate::MemberProgress;
 
 /// What a member tells another one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct ProgressReport {
     /// Its term, and its last entry or the last that it knows to have lost. Its disk may not have them yet.
-    pub reach: Reach,
+    pub progress: MemberProgress,
     /// Its note on itself is among them.
-    pub notes: Vec<(MemberId, Reach)>,
+    pub watermarks: Vec<(MemberId, MemberProgress)>,
     /// The voters of its newest membership.
     pub voters: Vec<MemberId>,
     /// The members that it knows to be removed for good.
@@ -21,13 +21,13 @@ pub struct Report {
 
 /// A member has less than it once had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GoneBack {
+pub struct RollbackError {
     pub member: MemberId,
-    pub has: Reach,
-    pub had: Reach,
+    pub actual: MemberProgress,
+    pub expected: MemberProgress,
 }
 
-impl Report {
+impl ProgressReport {
     /// Compares the note on `member` with that member's `own` report, which it made after this one.
     ///
     /// A member that knows the noted index to be committed has lost nothing, even if the note names a later term
@@ -35,49 +35,54 @@ impl Report {
     ///
     /// # Errors
     /// When it has less.
-    pub fn judge(&self, member: MemberId, own: &Self) -> Result<(), GoneBack> {
-        let Some(had) = self.note_on(member) else { return Ok(()) };
-        let has = own.reach;
-        let committed = own.note_on(member).unwrap_or_default().position.index;
-        let has_entry = has.position >= had.position || committed >= had.position.index;
-        if has.term >= had.term && has_entry { Ok(()) } else { Err(GoneBack { member, has, had }) }
+    pub fn check_rollback(&self, member: MemberId, own: &Self) -> Result<(), RollbackError> {
+        let Some(expected) = self.watermark_for(member) else { return Ok(()) };
+        let actual = own.progress;
+        let committed = own.watermark_for(member).unwrap_or_default().position.index;
+        let has_entry =
+            actual.position >= expected.position || committed >= expected.position.index;
+        if actual.term >= expected.term && has_entry {
+            Ok(())
+        } else {
+            Err(RollbackError { member, actual, expected })
+        }
     }
 
-    fn note_on(&self, member: MemberId) -> Option<Reach> {
-        self.notes.iter().find(|(noted, _)| *noted == member).map(|(_, note)| *note)
+    fn watermark_for(&self, member: MemberId) -> Option<MemberProgress> {
+        self.watermarks.iter().find(|(id, _)| *id == member).map(|(_, watermark)| *watermark)
     }
 }
 
-impl Encode for Report {
+impl Encode for ProgressReport {
     fn encode(&self, out: &mut Vec<u8>) {
-        self.reach.encode(out);
-        self.notes.encode(out);
+        self.progress.encode(out);
+        self.watermarks.encode(out);
         self.voters.encode(out);
         self.removed.encode(out);
     }
 }
 
-impl Decode for Report {
+impl Decode for ProgressReport {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
-            reach: Decode::decode(input)?,
-            notes: Decode::decode(input)?,
+            progress: Decode::decode(input)?,
+            watermarks: Decode::decode(input)?,
             voters: Decode::decode(input)?,
             removed: Decode::decode(input)?,
         })
     }
 }
 
-impl Encode for GoneBack {
+impl Encode for RollbackError {
     fn encode(&self, out: &mut Vec<u8>) {
-        (self.member, (self.has, self.had)).encode(out);
+        (self.member, (self.actual, self.expected)).encode(out);
     }
 }
 
-impl Decode for GoneBack {
+impl Decode for RollbackError {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (member, (has, had)) = Decode::decode(input)?;
-        Ok(Self { member, has, had })
+        let (member, (actual, expected)) = Decode::decode(input)?;
+        Ok(Self { member, actual, expected })
     }
 }
 
@@ -90,22 +95,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_has_gone_back_unless_it_has_the_noted_term_and_entry() {
+    fn detects_progress_below_watermark() {
         let member = MemberId::new(1);
         let entry = |(term, index)| LogPosition::new(Term::new(term), LogIndex::new(index));
-        let noting =
-            |at| Report { notes: vec![(member, Reach::of_entry(entry(at)))], ..Report::default() };
+        let report_with_watermark = |position| ProgressReport {
+            watermarks: vec![(member, MemberProgress::from_entry(entry(position)))],
+            ..ProgressReport::default()
+        };
         // Its term, its last entry, the last that it knows to be committed, and whether it is refused.
-        for (term, last, committed, is_refused) in [
+        for (term, last, committed, is_rejected) in [
             (3, (3, 30), (0, 0), false),
             (3, (3, 29), (3, 29), true),
             (3, (2, 50), (2, 10), true),
             (3, (2, 30), (2, 30), false),
             (2, (2, 30), (2, 30), true),
         ] {
-            let reach = Reach { term: Term::new(term), position: entry(last) };
-            let judged = noting((3, 30)).judge(member, &Report { reach, ..noting(committed) });
-            assert_eq!(judged.is_err(), is_refused, "{term}, {last:?}, {committed:?}");
+            let progress = MemberProgress { term: Term::new(term), position: entry(last) };
+            let result = report_with_watermark((3, 30)).check_rollback(
+                member,
+                &ProgressReport { progress, ..report_with_watermark(committed) },
+            );
+            assert_eq!(result.is_err(), is_rejected, "{term}, {last:?}, {committed:?}");
         }
     }
 }

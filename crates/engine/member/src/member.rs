@@ -8,7 +8,7 @@ use std::{fmt, io};
 use synod_base::MemberId;
 use synod_crypto::{ClusterCa, MemberIdentity};
 use synod_net::{BindError, Notebook, Security, Transport};
-use synod_peer_identity::{Memory, Reach};
+use synod_peer_identity::{MemberProgress, RollbackDetector};
 use synod_raft::Role;
 use synod_replica::{FlightRecorder, RecoveryReport, Replica, StoreIdentity};
 use synod_store::CertificateEnd;
@@ -446,9 +446,9 @@ fn open_notebook(
     is_moved: bool,
 ) -> io::Result<Arc<Notebook>> {
     let voters = voters(replica.identity().member, replica.raft().membership(), told);
-    let remember = |notes: &[(MemberId, Reach)]| {
+    let remember = |notes: &[(MemberId, MemberProgress)]| {
         notes.iter().for_each(|(_, note)| replica.recall_committed(note.position));
-        Memory::new(replica.raft(), notes)
+        RollbackDetector::new(replica.raft(), notes)
     };
     Notebook::open(data_dir, voters, is_moved, remember).map(Arc::new)
 }

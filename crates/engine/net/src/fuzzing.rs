@@ -2,7 +2,7 @@
 
 use synod_base::{ClusterId, GroupId, MemberId, decode_all, encode_to_vec};
 use synod_crypto::MemberIdentity;
-use synod_peer_identity::{GoneBack, Incarnation, Reach, Report};
+use synod_peer_identity::{Incarnation, MemberProgress, ProgressReport, RollbackError};
 
 use crate::frame::{Frame, HEADER_BYTES, Header, Kind, PAYLOAD_BYTES_MAX};
 use crate::hello::{Hello, Refusal, Welcome, decode_answer, encode_answer};
@@ -19,10 +19,10 @@ pub fn samples() -> Vec<Vec<u8>> {
     let mut frame = Frame::new();
     frame.copy(&hello);
     frame.seal(Kind::Hello, 0, GroupId::default());
-    let reach = Reach::default();
-    let report = Report {
-        reach,
-        notes: vec![(member, reach)],
+    let reach = MemberProgress::default();
+    let report = ProgressReport {
+        progress: reach,
+        watermarks: vec![(member, reach)],
         voters: vec![MemberId::new(1)],
         removed: vec![MemberId::new(3)],
     };
@@ -33,7 +33,11 @@ pub fn samples() -> Vec<Vec<u8>> {
         encode_answer(&Err(Refusal::Removed(member))),
         encode_answer(&Err(Refusal::Replaced(member))),
         encode_answer(&Err(Refusal::Unfit("reason".into()))),
-        encode_answer(&Err(Refusal::GoneBack(GoneBack { member, has: reach, had: reach }))),
+        encode_answer(&Err(Refusal::GoneBack(RollbackError {
+            member,
+            actual: reach,
+            expected: reach,
+        }))),
         encode_answer(&Err(Refusal::Twice(member))),
         encode_to_vec(&Statement { run: 7, report }),
     ]

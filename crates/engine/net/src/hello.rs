@@ -2,7 +2,7 @@
 
 use synod_base::{ClusterId, Decode, DecodeError, Encode, MemberId, Reader, encode_to_vec};
 use synod_crypto::MemberIdentity;
-use synod_peer_identity::{GoneBack, Incarnation, Verdict};
+use synod_peer_identity::{ExclusionReason, Incarnation, RollbackError};
 
 use crate::frame::VERSION;
 
@@ -51,9 +51,9 @@ pub(crate) enum Refusal {
          {has}, and the member had reached {had}; unless the member runs elsewhere, remove it (`synod \
          member remove {member}`), then move the directory aside and start a new one {JOINING}. Keep \
          the directory if it has served clients since [SYN-0017]",
-        member = .0.member, has = .0.has, had = .0.had
+        member = .0.member, has = .0.actual, had = .0.expected
     )]
-    GoneBack(GoneBack),
+    GoneBack(RollbackError),
     /// The cluster goes on without the member.
     #[error(
         "member {0} was removed from the cluster for good; to run a new one here, empty the data \
@@ -81,10 +81,10 @@ pub(crate) enum Refusal {
 
 impl Refusal {
     /// Why a member is refused for good.
-    pub(crate) fn of(member: MemberId, verdict: Verdict) -> Self {
+    pub(crate) fn of(member: MemberId, verdict: ExclusionReason) -> Self {
         match verdict {
-            Verdict::Removed => Self::Removed(member),
-            Verdict::Replaced => Self::Replaced(member),
+            ExclusionReason::Removed => Self::Removed(member),
+            ExclusionReason::Replaced => Self::Replaced(member),
         }
     }
 
@@ -107,10 +107,10 @@ impl Refusal {
     }
 
     /// What it says for good of `member`, if it is about that one.
-    pub(crate) fn verdict_on(&self, member: MemberId) -> Option<Verdict> {
+    pub(crate) fn verdict_on(&self, member: MemberId) -> Option<ExclusionReason> {
         match self {
-            Self::Removed(refused) if *refused == member => Some(Verdict::Removed),
-            Self::Replaced(refused) if *refused == member => Some(Verdict::Replaced),
+            Self::Removed(refused) if *refused == member => Some(ExclusionReason::Removed),
+            Self::Replaced(refused) if *refused == member => Some(ExclusionReason::Replaced),
             _ => None,
         }
     }

@@ -8,7 +8,8 @@ use std::sync::{Mutex, MutexGuard};
 
 use synod_base::MemberId;
 use synod_peer_identity::{
-    Acquaintances, GoneBack, Incarnation, Judgement, Opinions, Standing, Verdict,
+    ExclusionReason, ExclusionReports, Incarnation, KnownIncarnations, LocalMembership,
+    PeerAdmission, RollbackError,
 };
 use synod_sys::file::{Durability, replace};
 
@@ -23,8 +24,8 @@ pub(crate) struct Incarnations {
     own: Incarnation,
     file: Option<PathBuf>,
     /// As they are in the file.
-    known: Mutex<Acquaintances>,
-    opinions: Mutex<Opinions>,
+    known: Mutex<KnownIncarnations>,
+    opinions: Mutex<ExclusionReports>,
     /// Peers that were refused for missing data, and have not been accepted since.
     refused: Mutex<BTreeSet<MemberId>>,
 }
@@ -37,9 +38,9 @@ impl Incarnations {
         let written = file.as_deref().map_or_else(|| Ok(BTreeMap::new()), read)?;
         let is_known = written.contains_key(&member);
         let random = u64::from_le_bytes(synod_sys::random::bytes()?);
-        let known = Acquaintances::new(member, written, Incarnation::begin(random));
+        let known = KnownIncarnations::new(member, written, Incarnation::from_random(random));
         let own = known.own();
-        if let Some(verdict) = own.end() {
+        if let Some(verdict) = own.exclusion() {
             return Err(io::Error::other(Refusal::of(member, verdict)));
         }
         if !is_known {
@@ -67,7 +68,7 @@ impl Incarnations {
 
     /// The one that was met of `member`, if any was.
     pub(crate) fn of(&self, member: MemberId) -> Option<Incarnation> {
-        self.known().of(member)
+        self.known().get(member)
     }
 
     /// Whether to talk to `caller`, who knows this member by `met`. One that takes it for another is
@@ -78,12 +79,12 @@ impl Incarnations {
         incarnation: Incarnation,
         met: Option<Incarnation>,
     ) -> Result<(), Refusal> {
-        let judged = self.known().judge(caller, incarnation, met);
+        let judged = self.known().check_peer(caller, incarnation, met);
         match judged {
-            Judgement::Known => Ok(()),
-            Judgement::New => self.meet(caller, incarnation),
-            Judgement::Refused(verdict) => Err(self.refuse(caller, verdict)),
-            Judgement::Doubts(verdict) => {
+            PeerAdmission::Known => Ok(()),
+            PeerAdmission::New => self.meet(caller, incarnation),
+            PeerAdmission::Rejected(verdict) => Err(self.refuse(caller, verdict)),
+            PeerAdmission::ClaimsExclusion(verdict) => {
                 self.opinions().on_claim(caller, verdict);
                 Err(Refusal::of(self.member, verdict))
             }
@@ -94,9 +95,9 @@ impl Incarnations {
     /// so before anything that it says can count. That takes a sync, once per member.
     pub(crate) fn meet(&self, member: MemberId, met: Incarnation) -> Result<(), Refusal> {
         let mut known = self.known();
-        match known.recognise(member, met) {
+        match known.verify(member, met) {
             Ok(true) => return Ok(()),
-            Ok(false) => known.meet(member, met),
+            Ok(false) => known.insert(member, met),
             Err(verdict) => return Err(self.refuse(member, verdict)),
         }
         write(self.file.as_deref(), &known).map_err(|error| {
@@ -105,7 +106,7 @@ impl Incarnations {
         })
     }
 
-    fn refuse(&self, peer: MemberId, verdict: Verdict) -> Refusal {
+    fn refuse(&self, peer: MemberId, verdict: ExclusionReason) -> Refusal {
         let refusal = Refusal::of(peer, verdict);
         self.record_refusal(&refusal);
         refusal
@@ -113,7 +114,7 @@ impl Incarnations {
 
     /// Records a peer that is refused for missing data, for `synod doctor`.
     pub(crate) fn record_refusal(&self, refusal: &Refusal) {
-        if let Refusal::GoneBack(GoneBack { member, .. }) | Refusal::Replaced(member) = refusal
+        if let Refusal::GoneBack(RollbackError { member, .. }) | Refusal::Replaced(member) = refusal
             && *member != self.member
         {
             self.refused().insert(*member);
@@ -127,7 +128,7 @@ impl Incarnations {
     /// These members were removed. What this one is itself, the others tell it.
     pub(crate) fn remove(&self, members: &BTreeSet<MemberId>) {
         let mut known = self.known();
-        if known.remove(members) {
+        if known.mark_removed(members) {
             self.note(&known);
         }
     }
@@ -135,21 +136,22 @@ impl Incarnations {
     /// The members that are known to be removed.
     pub(crate) fn removed(&self) -> BTreeSet<MemberId> {
         let known = self.known();
-        let removed = known.iter().filter(|(_, met)| met.end() == Some(Verdict::Removed));
+        let removed =
+            known.iter().filter(|(_, met)| met.exclusion() == Some(ExclusionReason::Removed));
         removed.map(|(member, _)| member).collect()
     }
 
     /// What `peer`, which was asked, says of this member.
-    pub(crate) fn on_answer(&self, peer: MemberId, answer: Option<Verdict>) {
-        self.opinions().on_answer(peer, answer);
+    pub(crate) fn on_answer(&self, peer: MemberId, answer: Option<ExclusionReason>) {
+        self.opinions().on_response(peer, answer);
     }
 
     /// Why this member is none any more, if it has to believe that. From then on its directory can't be
     /// opened.
-    pub(crate) fn conclude(&self, standing: &Standing<'_>) -> Option<Refusal> {
-        let verdict = self.opinions().verdict(standing)?;
+    pub(crate) fn conclude(&self, standing: &LocalMembership<'_>) -> Option<Refusal> {
+        let verdict = self.opinions().decide(standing)?;
         let mut known = self.known();
-        if known.give_up(verdict) {
+        if known.exclude_self(verdict) {
             self.note(&known);
         }
         Some(Refusal::of(self.member, verdict))
@@ -158,23 +160,23 @@ impl Incarnations {
     /// This member has gone back in time. From now on its directory can't be opened.
     pub(crate) fn give_up_as_replaced(&self) {
         let mut known = self.known();
-        if known.give_up(Verdict::Replaced) {
+        if known.exclude_self(ExclusionReason::Replaced) {
             self.note(&known);
         }
     }
 
     /// Holds for this process also where it can't be written.
-    fn note(&self, known: &Acquaintances) {
+    fn note(&self, known: &KnownIncarnations) {
         if let Err(error) = write(self.file.as_deref(), known) {
             tracing::warn!(%error, "who is no member any more can't be written down");
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, Acquaintances> {
+    fn known(&self) -> MutexGuard<'_, KnownIncarnations> {
         self.known.lock().expect("nobody panics with it")
     }
 
-    fn opinions(&self) -> MutexGuard<'_, Opinions> {
+    fn opinions(&self) -> MutexGuard<'_, ExclusionReports> {
         self.opinions.lock().expect("nobody panics with it")
     }
 }
@@ -184,7 +186,7 @@ impl Incarnations {
 /// # Errors
 /// When the directory can't be read.
 pub fn refusal(member: MemberId, directory: &Path) -> io::Result<Option<String>> {
-    let verdict = read(&directory.join(FILE_NAME))?.get(&member).and_then(|own| own.end());
+    let verdict = read(&directory.join(FILE_NAME))?.get(&member).and_then(|own| own.exclusion());
     Ok(verdict.map(|verdict| Refusal::of(member, verdict).to_string()))
 }
 
@@ -204,7 +206,7 @@ fn read(file: &Path) -> io::Result<BTreeMap<MemberId, Incarnation>> {
     text.lines().map(|line| parse(line).ok_or_else(|| wrong(line))).collect()
 }
 
-fn write(file: Option<&Path>, known: &Acquaintances) -> io::Result<()> {
+fn write(file: Option<&Path>, known: &KnownIncarnations) -> io::Result<()> {
     let Some(file) = file else { return Ok(()) };
     let line = |(member, incarnation): (MemberId, Incarnation)| {
         format!("{member} {:016x}\n", incarnation.get())
@@ -237,16 +239,18 @@ mod tests {
         }
         first.remove(&BTreeSet::from([OWN, OTHER]));
         for known in [&first, &open().unwrap()] {
-            for incarnation in [FIRST, Incarnation::ended(Verdict::Removed)] {
+            for incarnation in [FIRST, Incarnation::tombstone(ExclusionReason::Removed)] {
                 assert_eq!(known.meet(OTHER, incarnation), Err(Refusal::Removed(OTHER)));
             }
         }
         let voters = [OWN, OTHER];
-        let standing = Standing { member: OWN, voters: &voters, is_blank: false, is_new: false };
+        let standing =
+            LocalMembership { member: OWN, voters: &voters, is_log_empty: false, is_new: false };
         assert_eq!(first.conclude(&standing), None);
-        for (verdict, reason) in
-            [(Verdict::Replaced, "was lost or replaced"), (Verdict::Removed, "was removed")]
-        {
+        for (verdict, reason) in [
+            (ExclusionReason::Replaced, "was lost or replaced"),
+            (ExclusionReason::Removed, "was removed"),
+        ] {
             first.on_answer(OTHER, Some(verdict));
             assert_eq!(first.conclude(&standing), Some(Refusal::of(OWN, verdict)));
             assert!(open().unwrap_err().to_string().contains(reason));

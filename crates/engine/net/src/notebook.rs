@@ -1,4 +1,4 @@
-//! A member's [`Memory`], shared by its core and its connections and kept in its data directory.
+//! A member's [`RollbackDetector`], shared by its core and its connections and kept in its data directory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use synod_base::MemberId;
-use synod_peer_identity::{Memory, Reach, Runs, Sighting};
+use synod_peer_identity::{CloneCheck, CloneDetector, MemberProgress, RollbackDetector};
 use synod_serve::Limit;
 use tokio::sync::{Notify, watch};
 
@@ -30,7 +30,7 @@ pub struct Notebook {
     directory: PathBuf,
     /// Tells this process from others that run as the same member.
     run: u64,
-    memory: Mutex<Memory>,
+    memory: Mutex<RollbackDetector>,
     news: Notify,
     /// Changes when the notes are to be passed on.
     edition: watch::Sender<()>,
@@ -48,7 +48,7 @@ struct Files {
 /// The processes that run as another member.
 #[derive(Default)]
 struct Other {
-    runs: Runs,
+    runs: CloneDetector,
     /// The run that this member is connected to, at the known address.
     resident: Option<u64>,
     seen_twice: Option<Instant>,
@@ -64,14 +64,14 @@ impl Notebook {
         directory: &Path,
         voters: Vec<MemberId>,
         is_moved: bool,
-        remember: impl FnOnce(&[(MemberId, Reach)]) -> Memory,
+        remember: impl FnOnce(&[(MemberId, MemberProgress)]) -> RollbackDetector,
     ) -> io::Result<Self> {
         let (notes, noted) = NotesFile::open(directory);
         let mut memory = remember(&noted);
         let origin = birthmark::read(directory)?;
         match (origin, is_moved) {
-            (Origin::Copy, false) => memory.begin_probation(voters, None),
-            (Origin::SoleCopy(end), false) => memory.begin_probation(voters, Some(end)),
+            (Origin::Copy, false) => memory.start_probation(voters, None),
+            (Origin::SoleCopy(end), false) => memory.start_probation(voters, Some(end)),
             (Origin::Copy | Origin::SoleCopy(_), true) => {
                 tracing::info!("the data directory is a copy, and --moved vouches for it");
             }
@@ -80,7 +80,7 @@ impl Notebook {
             ),
             (_, false) => {}
         }
-        if origin == Origin::Copy && memory.sole_from().is_some() {
+        if origin == Origin::Copy && memory.sole_voter_log_end().is_some() {
             tracing::warn!(
                 "the data directory is a copy, and its member is the only voter, so it serves at once. \
                  If the copy is old, stop the member: later writes and members are missing [SYN-0018]"
@@ -99,13 +99,13 @@ impl Notebook {
     }
 
     /// Works on the memory. What is new in it afterwards is passed on and written down soon.
-    pub fn with<T>(&self, work: impl FnOnce(&mut Memory) -> T) -> T {
+    pub fn with<T>(&self, work: impl FnOnce(&mut RollbackDetector) -> T) -> T {
         let mut memory = lock(&self.memory);
         let result = work(&mut memory);
-        if memory.take_news() {
+        if memory.take_dirty() {
             self.news.notify_one();
         }
-        if let Some(entry) = memory.take_loss() {
+        if let Some(entry) = memory.take_lost_entry() {
             tracing::error!(
                 "the cluster has lost committed writes: a member once had entry {entry}, and the \
                  leader's log has none such. Most voters got old data back; a member that still has \
@@ -151,7 +151,7 @@ impl Notebook {
 
     fn awaited(&self) -> Option<String> {
         let awaited: Vec<_> =
-            lock(&self.memory).awaited().iter().map(MemberId::to_string).collect();
+            lock(&self.memory).pending_voters().iter().map(MemberId::to_string).collect();
         (!awaited.is_empty()).then(|| awaited.join(", "))
     }
 
@@ -169,7 +169,7 @@ impl Notebook {
     fn write(&self, files: &mut Files) -> io::Result<()> {
         let (notes, is_on_probation, sole_from) = {
             let memory = lock(&self.memory);
-            (memory.notes().collect(), memory.is_on_probation(), memory.sole_from())
+            (memory.watermarks().collect(), memory.is_on_probation(), memory.sole_voter_log_end())
         };
         if !is_on_probation && files.origin != Origin::Original {
             birthmark::write(&self.directory)?;
@@ -187,17 +187,17 @@ impl Notebook {
         *lock(&self.files) = None;
     }
 
-    /// As [`Runs::turn`].
+    /// As [`CloneDetector::generation`].
     pub(crate) fn turn(&self, member: MemberId) -> u64 {
-        lock(&self.others).entry(member).or_default().runs.turn()
+        lock(&self.others).entry(member).or_default().runs.generation()
     }
 
-    /// As [`Runs::on_call`].
-    pub(crate) fn on_call(&self, member: MemberId, turn: u64, run: u64) -> Sighting {
+    /// As [`CloneDetector::on_connect`].
+    pub(crate) fn on_call(&self, member: MemberId, turn: u64, run: u64) -> CloneCheck {
         let mut others = lock(&self.others);
         let other = others.entry(member).or_default();
-        let sighting = other.runs.on_call(turn, run, other.resident);
-        if matches!(sighting, Sighting::Impostor | Sighting::Twin) {
+        let sighting = other.runs.on_connect(turn, run, other.resident);
+        if matches!(sighting, CloneCheck::RejectedClone | CloneCheck::AcceptedClone) {
             other.seen_twice = Some(Instant::now());
         }
         sighting

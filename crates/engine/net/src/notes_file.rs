@@ -9,7 +9,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use synod_base::{Decode, MemberId, Reader, checksum, encode_to_vec};
-use synod_peer_identity::Reach;
+use synod_peer_identity::MemberProgress;
 
 const FILE_NAME: &str = "notes";
 const SLOT_BYTES: usize = 4096;
@@ -20,7 +20,7 @@ const NOTES_MAX: usize = SLOT_BYTES / 32 - 1;
 /// Seeds the checksum: a slot of another version is not read.
 const VERSION: u64 = 1;
 
-pub(crate) type Notes = Vec<(MemberId, Reach)>;
+pub(crate) type Notes = Vec<(MemberId, MemberProgress)>;
 
 #[derive(Debug)]
 pub(crate) struct NotesFile {

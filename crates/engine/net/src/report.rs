@@ -13,7 +13,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 
 use synod_base::MemberId;
-use synod_peer_identity::{Report, Sighting};
+use synod_peer_identity::{CloneCheck, ProgressReport};
 
 use crate::dial::{self, DialError, Link, within};
 use crate::frame::Kind;
@@ -58,15 +58,15 @@ impl Reporter {
         own.send(writer).await?;
         let theirs = Statement::receive(inbox).await?;
         let has_twin = match self.notebook.on_call(caller, turn, theirs.run) {
-            Sighting::Impostor => return Ok(Err(Refusal::Twice(caller))),
-            Sighting::Overtaken => {
+            CloneCheck::RejectedClone => return Ok(Err(Refusal::Twice(caller))),
+            CloneCheck::Superseded => {
                 let reason = format!("another process has just called as member {caller}");
                 return Ok(Err(Refusal::Unfit(reason)));
             }
-            Sighting::Single => false,
-            Sighting::Twin => true,
+            CloneCheck::Unique => false,
+            CloneCheck::AcceptedClone => true,
         };
-        let judged = own.report.judge(caller, &theirs.report).map_err(Refusal::GoneBack);
+        let judged = own.report.check_rollback(caller, &theirs.report).map_err(Refusal::GoneBack);
         let judged = judged.inspect_err(|refusal| self.incarnations.record_refusal(refusal));
         Ok(judged.and_then(|()| self.hear(caller, &theirs.report)).map(|()| has_twin))
     }
@@ -74,17 +74,21 @@ impl Reporter {
     /// Takes a statement of the member that answers at the known address of `callee`.
     pub(crate) fn on_statement(&self, callee: MemberId, theirs: &Statement) -> Result<(), Refusal> {
         self.hear(callee, &theirs.report)?;
-        self.notebook.with(|memory| memory.adopt(&theirs.report.notes));
+        self.notebook.with(|memory| memory.merge(&theirs.report.watermarks));
         self.notebook.set_resident(callee, Some(theirs.run));
         self.incarnations.refused().remove(&callee);
         Ok(())
     }
 
-    fn hear(&self, from: MemberId, report: &Report) -> Result<(), Refusal> {
+    fn hear(&self, from: MemberId, report: &ProgressReport) -> Result<(), Refusal> {
         let (heard, was_last, was_sole) = self.notebook.with(|memory| {
             let (has_waited, was_sole) =
-                (!memory.awaited().is_empty(), memory.sole_from().is_some());
-            (memory.hear(from, report), has_waited && memory.awaited().is_empty(), was_sole)
+                (!memory.pending_voters().is_empty(), memory.sole_voter_log_end().is_some());
+            (
+                memory.on_report(from, report),
+                has_waited && memory.pending_voters().is_empty(),
+                was_sole,
+            )
         });
         if was_sole && heard.is_ok() {
             // The other member is about to learn of more than the copy began with.
@@ -104,7 +108,7 @@ impl Reporter {
         if !has_gone_back && *refusal != Refusal::Twice(own) {
             return;
         }
-        self.notebook.with(synod_peer_identity::Memory::silence);
+        self.notebook.with(synod_peer_identity::RollbackDetector::fence);
         // A twin's directory is as good as the other's, and may be needed in its place.
         if has_gone_back {
             self.incarnations.give_up_as_replaced();

@@ -3,7 +3,7 @@
 use std::io;
 
 use synod_base::{Decode, DecodeError, Encode, GroupId, Reader, decode_all};
-use synod_peer_identity::Report;
+use synod_peer_identity::ProgressReport;
 use tokio::io::AsyncWriteExt;
 
 use crate::dial;
@@ -15,7 +15,7 @@ use crate::outbox::Writer;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Statement {
     pub(crate) run: u64,
-    pub(crate) report: Report,
+    pub(crate) report: ProgressReport,
 }
 
 impl Statement {

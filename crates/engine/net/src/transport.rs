@@ -11,7 +11,7 @@ use std::time::Duration;
 use synod_base::{GroupId, MemberId};
 use synod_crypto::ed25519::{PublicKey, SigningKey};
 use synod_crypto::{Trust, member_client, member_server};
-use synod_peer_identity::Standing;
+use synod_peer_identity::LocalMembership;
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_task::{TaskKind, Tasks};
 use tokio::runtime;
@@ -363,7 +363,7 @@ impl Handle {
     /// words that say what to do. Its data directory can't be opened again. Under [`Security::Keys`] it
     /// believes nobody.
     #[must_use]
-    pub fn conclude(&self, standing: &Standing<'_>) -> Option<String> {
+    pub fn conclude(&self, standing: &LocalMembership<'_>) -> Option<String> {
         self.0.incarnations.as_ref()?.conclude(standing).map(|refusal| refusal.to_string())
     }
 
@@ -400,7 +400,8 @@ impl Handle {
     #[must_use]
     pub fn awaited(&self) -> Vec<MemberId> {
         let notebook = self.0.reporter.as_ref().map(|reporter| &reporter.notebook);
-        let awaited = notebook.map(|notebook| notebook.with(|memory| memory.awaited().clone()));
+        let awaited =
+            notebook.map(|notebook| notebook.with(|memory| memory.pending_voters().clone()));
         awaited.into_iter().flatten().collect()
     }
 

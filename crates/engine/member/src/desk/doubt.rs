@@ -4,7 +4,7 @@
 //! itself, and ends if it has to believe them.
 
 use synod_base::MemberId;
-use synod_peer_identity::Standing;
+use synod_peer_identity::LocalMembership;
 
 use crate::core_thread::mailbox::Message;
 use crate::desk::Desk;
@@ -27,7 +27,12 @@ impl Desk {
         let member = view.status.id;
         let is_blank = view.status.last.index == synod_base::LogIndex::ZERO;
         let voters = voters(member, &view.membership, &self.start.told);
-        let standing = Standing { member, voters: &voters, is_blank, is_new: self.start.is_new };
+        let standing = LocalMembership {
+            member,
+            voters: &voters,
+            is_log_empty: is_blank,
+            is_new: self.start.is_new,
+        };
         let Some(reason) = self.leader.peers().and_then(|peers| peers.conclude(&standing)) else {
             return;
         };

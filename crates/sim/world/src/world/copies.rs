@@ -12,7 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use synod_base::{LogPosition, MemberId, Ticket, Time};
-use synod_peer_identity::{Acquaintances, Memory, Reach, Report, Runs, Sighting, Verdict};
+use synod_peer_identity::{
+    CloneCheck, CloneDetector, ExclusionReason, KnownIncarnations, MemberProgress, ProgressReport,
+    RollbackDetector,
+};
 use synod_raft::{Membership, Raft};
 use synod_record::{Fault, Keep, Observation, Script, What};
 use synod_wal::ModelDisk;
@@ -33,9 +36,9 @@ pub(crate) struct Notebooks(Vec<Notebook>);
 #[derive(Debug, Default)]
 struct Notebook {
     /// Of the member's latest life.
-    memory: Option<Memory>,
-    runs: BTreeMap<u32, Runs>,
-    written: Vec<(MemberId, Reach)>,
+    memory: Option<RollbackDetector>,
+    runs: BTreeMap<u32, CloneDetector>,
+    written: Vec<(MemberId, MemberProgress)>,
     published: Time,
     /// Its files have other inodes than the directory has noted.
     is_copy: bool,
@@ -49,10 +52,10 @@ struct Notebook {
 #[derive(Debug)]
 struct Kept {
     disk: ModelDisk,
-    known: Option<Acquaintances>,
-    written: Vec<(MemberId, Reach)>,
+    known: Option<KnownIncarnations>,
+    written: Vec<(MemberId, MemberProgress)>,
     membership: Membership,
-    reach: Reach,
+    reach: MemberProgress,
 }
 
 /// The leader at the time when a member was put back.
@@ -74,7 +77,7 @@ impl Notebooks {
         &mut self.0[number as usize - 1]
     }
 
-    fn memory(&mut self, number: u32) -> Option<&mut Memory> {
+    fn memory(&mut self, number: u32) -> Option<&mut RollbackDetector> {
         self.0.get_mut(number as usize - 1)?.memory.as_mut()
     }
 
@@ -131,10 +134,10 @@ impl<G: Guest> World<'_, G> {
         let Some(notebook) = self.notebooks.0.get_mut(place) else { return };
         notebook.written.iter().for_each(|(_, note)| guest.recall_committed(note.position));
         let Some(raft) = guest.raft() else { return };
-        let mut memory = Memory::new(raft, &notebook.written);
+        let mut memory = RollbackDetector::new(raft, &notebook.written);
         if notebook.is_copy {
             let membership = raft.membership();
-            memory.begin_probation([membership.voters(), membership.outgoing()].concat(), None);
+            memory.start_probation([membership.voters(), membership.outgoing()].concat(), None);
         }
         notebook.memory = Some(memory);
         notebook.runs.clear();
@@ -143,17 +146,17 @@ impl<G: Guest> World<'_, G> {
     /// What a member that is up does now and then.
     pub(crate) fn keep_notes(&mut self, number: u32) {
         let Some(memory) = self.notebooks.memory(number) else { return };
-        if let Some(entry) = memory.take_loss() {
+        if let Some(entry) = memory.take_lost_entry() {
             let what = format!("n{number} says that the cluster has lost entry {entry}");
             return self.hub.fail("expelled", vec![number], what);
         }
         let is_lost = |id: &MemberId| self.members.iter().any(|at| at.id() == *id && at.is_lost);
-        if memory.awaited().iter().any(is_lost) {
+        if memory.pending_voters().iter().any(is_lost) {
             // That voter never comes. The operator vouches only for a member that has caught up before.
             if self.meetings.is_forgetful(number) {
-                return self.end(number, Verdict::Replaced);
+                return self.end(number, ExclusionReason::Replaced);
             }
-            memory.begin_probation([], None);
+            memory.start_probation([], None);
         }
         if self.member(number).damaged.is_none() {
             self.meetings.set_forgetful(number, false);
@@ -169,7 +172,7 @@ impl<G: Guest> World<'_, G> {
         let (epoch, notebook) = (self.epoch_of(number), self.notebooks.of(number));
         let memory = notebook.memory.as_ref().expect("it has entered");
         let report = memory.report();
-        notebook.written = memory.notes().collect();
+        notebook.written = memory.watermarks().collect();
         notebook.is_copy &= memory.is_on_probation();
         notebook.published = self.hub.now;
         for witness in self.notebooks.0.iter_mut().filter_map(|at| at.witness.as_mut()) {
@@ -183,14 +186,14 @@ impl<G: Guest> World<'_, G> {
     }
 
     /// Returns whether the member lives on.
-    fn hear(&mut self, number: u32, from: u32, report: &Report, has_called: bool) -> bool {
+    fn hear(&mut self, number: u32, from: u32, report: &ProgressReport, has_called: bool) -> bool {
         let memory = self.notebooks.memory(number).expect("it has entered");
-        if memory.hear(MemberId::new(from.into()), report).is_err() {
-            self.end(number, Verdict::Replaced);
+        if memory.on_report(MemberId::new(from.into()), report).is_err() {
+            self.end(number, ExclusionReason::Replaced);
             return false;
         }
         if has_called {
-            memory.adopt(&report.notes);
+            memory.merge(&report.watermarks);
         }
         true
     }
@@ -199,7 +202,7 @@ impl<G: Guest> World<'_, G> {
     pub(crate) fn exchange_reports(&mut self, from: u32, to: u32) -> bool {
         let mut report = |number| self.notebooks.memory(number).map(|memory| memory.report());
         let (Some(callers), Some(callees)) = (report(from), report(to)) else { return true };
-        if self.sight(from, to, self.epoch_of(from).into()) == Sighting::Impostor {
+        if self.sight(from, to, self.epoch_of(from).into()) == CloneCheck::RejectedClone {
             let what = format!("n{to} refuses n{from} in the place of its clone");
             self.hub.fail("expelled", vec![from, to], what);
         }
@@ -223,10 +226,10 @@ impl<G: Guest> World<'_, G> {
     }
 
     /// `run` calls `to` as the member `from`.
-    fn sight(&mut self, from: u32, to: u32, run: u64) -> Sighting {
+    fn sight(&mut self, from: u32, to: u32, run: u64) -> CloneCheck {
         let resident = self.is_connected(to, from).then(|| self.epoch_of(from).into());
         let runs = self.notebooks.of(to).runs.entry(from).or_default();
-        runs.on_call(runs.turn(), run, resident)
+        runs.on_connect(runs.generation(), run, resident)
     }
 
     /// A clone at another address gets no messages. It only takes its original's connections.
@@ -236,7 +239,7 @@ impl<G: Guest> World<'_, G> {
             if self.notebooks.of(number).clone.is_none() || !is_beside {
                 continue;
             }
-            if self.sight(number, other, CLONE) == Sighting::Impostor {
+            if self.sight(number, other, CLONE) == CloneCheck::RejectedClone {
                 self.notebooks.of(number).clone = None;
                 self.hub.tell(number, None, || What::Fault { label: "clone is refused".into() });
                 return;
@@ -270,7 +273,7 @@ impl<G: Guest> World<'_, G> {
         let (id, mut disk) = (member.id(), member.drive.model.clone());
         disk.crash(|| true);
         let (known, notebook) = (self.meetings.known(number).clone(), self.notebooks.of(number));
-        let reach = notebook.memory.as_ref().expect("it has entered").report().reach;
+        let reach = notebook.memory.as_ref().expect("it has entered").report().progress;
         let written = notebook.written.clone();
         notebook.kept = Some(Kept { disk, known, written, membership, reach });
         self.hub.observe(&Observation::Copied { member: id });
@@ -311,12 +314,13 @@ impl<G: Guest> World<'_, G> {
         true
     }
 
-    fn is_remembered_by_all(&self, number: u32, reach: Reach) -> bool {
+    fn is_remembered_by_all(&self, number: u32, reach: MemberProgress) -> bool {
         let id = MemberId::new(number.into());
         let mut others = self.members.iter().zip(&self.notebooks.0);
         others.all(|(member, notebook)| {
-            let is_more =
-                |(noted, had): &(MemberId, Reach)| *noted == id && had.position > reach.position;
+            let is_more = |(noted, had): &(MemberId, MemberProgress)| {
+                *noted == id && had.position > reach.position
+            };
             member.number == number || member.is_lost || notebook.written.iter().any(is_more)
         })
     }

@@ -10,7 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use synod_base::{LogIndex, MemberId, Time};
-use synod_peer_identity::{Acquaintances, Incarnation, Judgement, Opinions, Standing, Verdict};
+use synod_peer_identity::{
+    ExclusionReason, ExclusionReports, Incarnation, KnownIncarnations, LocalMembership,
+    PeerAdmission,
+};
 use synod_record::{Fault, Keep, Observation, Script, What};
 
 use crate::drive::Drive;
@@ -42,14 +45,14 @@ pub(crate) struct Meetings {
 #[derive(Debug, Default)]
 struct Place {
     /// In its directory; `None` in an empty one.
-    known: Option<Acquaintances>,
-    opinions: Opinions,
+    known: Option<KnownIncarnations>,
+    opinions: ExclusionReports,
     /// Its directory was empty when it was opened.
     is_new: bool,
     /// It came back without its data or with old data, under its old id.
     is_forgetful: bool,
     /// As it was before it was edited.
-    original: Option<Acquaintances>,
+    original: Option<KnownIncarnations>,
 }
 
 impl Meetings {
@@ -74,7 +77,7 @@ impl Meetings {
     }
 
     /// Whom the directory of a member says that it has met.
-    pub(crate) fn known(&mut self, number: u32) -> &mut Option<Acquaintances> {
+    pub(crate) fn known(&mut self, number: u32) -> &mut Option<KnownIncarnations> {
         &mut self.place(number).known
     }
 
@@ -114,8 +117,9 @@ impl<G: Guest> World<'_, G> {
         let random = self.hub.keyed.number(About::Open, u64::from(number) << 32, epoch.into());
         let place = self.meetings.place(number);
         place.is_new = place.known.is_none();
-        place.opinions = Opinions::default();
-        let begin = || Acquaintances::new(id, BTreeMap::new(), Incarnation::begin(random));
+        place.opinions = ExclusionReports::default();
+        let begin =
+            || KnownIncarnations::new(id, BTreeMap::new(), Incarnation::from_random(random));
         place.known.get_or_insert_with(begin);
         self.hub.after_us(0, Happening::Knock { member: number, epoch });
     }
@@ -170,7 +174,7 @@ impl<G: Guest> World<'_, G> {
             self.meetings.removed.iter().filter(is_gone).map(|(id, _)| *id).collect();
         self.meetings.gone.extend(&gone);
         if let Some(known) = &mut self.meetings.place(number).known
-            && known.remove(&gone)
+            && known.mark_removed(&gone)
         {
             let is_kept =
                 |from: u32, to| to != number || !gone.contains(&MemberId::new(from.into()));
@@ -183,27 +187,27 @@ impl<G: Guest> World<'_, G> {
         let (caller, callee) = (self.member(from).id(), self.member(to).id());
         let lives = (self.epoch_of(from), self.epoch_of(to));
         let calling = self.meetings.place(from).known.as_ref().expect("it has entered");
-        let (incarnation, met) = (calling.own(), calling.of(callee));
-        if met.and_then(Incarnation::end).is_some() {
+        let (incarnation, met) = (calling.own(), calling.get(callee));
+        if met.and_then(Incarnation::exclusion).is_some() {
             return;
         }
         let called = self.meetings.place(to).known.as_mut().expect("it has entered");
         let own = called.own();
-        match called.judge(caller, incarnation, met) {
-            Judgement::Known | Judgement::New => {
-                called.meet(caller, incarnation);
+        match called.check_peer(caller, incarnation, met) {
+            PeerAdmission::Known | PeerAdmission::New => {
+                called.insert(caller, incarnation);
                 let place = self.meetings.place(from);
-                place.known.as_mut().expect("it has entered").meet(callee, own);
-                place.opinions.on_answer(callee, None);
+                place.known.as_mut().expect("it has entered").insert(callee, own);
+                place.opinions.on_response(callee, None);
                 if self.exchange_reports(from, to) {
                     self.meetings.connections.insert((from, to), lives);
                 }
             }
-            Judgement::Refused(verdict) => {
-                self.meetings.place(from).opinions.on_answer(callee, Some(verdict));
+            PeerAdmission::Rejected(verdict) => {
+                self.meetings.place(from).opinions.on_response(callee, Some(verdict));
                 self.doubt(from);
             }
-            Judgement::Doubts(verdict) => {
+            PeerAdmission::ClaimsExclusion(verdict) => {
                 self.meetings.place(to).opinions.on_claim(caller, verdict);
                 self.doubt(to);
             }
@@ -224,13 +228,18 @@ impl<G: Guest> World<'_, G> {
         voters.dedup();
         let is_blank = guest.standing().last == LogIndex::ZERO;
         let place = self.meetings.place(number);
-        let standing = Standing { member, voters: &voters, is_blank, is_new: place.is_new };
-        if let Some(verdict) = place.opinions.verdict(&standing) {
+        let standing = LocalMembership {
+            member,
+            voters: &voters,
+            is_log_empty: is_blank,
+            is_new: place.is_new,
+        };
+        if let Some(verdict) = place.opinions.decide(&standing) {
             self.end(number, verdict);
         }
     }
 
-    pub(crate) fn end(&mut self, number: u32, verdict: Verdict) {
+    pub(crate) fn end(&mut self, number: u32, verdict: ExclusionReason) {
         let id = self.member(number).id();
         let is_forgetful = self.meetings.place(number).is_forgetful;
         if !is_forgetful && !self.meetings.gone.contains(&id) {
@@ -239,7 +248,7 @@ impl<G: Guest> World<'_, G> {
         }
         self.hub.tell(number, None, || What::Fault { label: format!("ends: {verdict:?}") });
         let place = self.meetings.place(number);
-        place.known.as_mut().expect("it has entered").give_up(verdict);
+        place.known.as_mut().expect("it has entered").exclude_self(verdict);
         self.crash(number, Keep::All, is_forgetful);
         self.lose(number);
         if is_forgetful {
@@ -251,10 +260,10 @@ impl<G: Guest> World<'_, G> {
     /// must have met it: whoever has not can't tell.
     pub(crate) fn reborn(&mut self, number: u32, down_us: u64) -> bool {
         let id = self.member(number).id();
-        let own = self.meetings.place(number).known.as_ref().map(Acquaintances::own);
+        let own = self.meetings.place(number).known.as_ref().map(KnownIncarnations::own);
         let has_met = |other: &crate::member::Member<G>| {
             let known = self.meetings.places[other.number as usize - 1].known.as_ref();
-            other.is_lost || other.number == number || known.and_then(|known| known.of(id)) == own
+            other.is_lost || other.number == number || known.and_then(|known| known.get(id)) == own
         };
         let is_founder = self.members[number as usize - 1].is_founder;
         if !is_founder || own.is_none() || !self.members.iter().all(has_met) {
@@ -329,11 +338,12 @@ impl<G: Guest> World<'_, G> {
 }
 
 /// The same member's, which takes all others for other ones.
-fn forged(known: &Acquaintances) -> Acquaintances {
+fn forged(known: &KnownIncarnations) -> KnownIncarnations {
     let (member, own) = (known.member(), known.own());
     let other = |(id, met): (MemberId, Incarnation)| {
-        let met = if id == member { own } else { Incarnation::begin(met.get().wrapping_add(5)) };
+        let met =
+            if id == member { own } else { Incarnation::from_random(met.get().wrapping_add(5)) };
         (id, met)
     };
-    Acquaintances::new(member, known.iter().map(other).collect(), own)
+    KnownIncarnations::new(member, known.iter().map(other).collect(), own)
 }

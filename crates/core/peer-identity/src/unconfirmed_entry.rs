@@ -8,28 +8,28 @@ use synod_raft::Raft;
 
 /// A noted entry that the member's own log has yet to confirm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Hearsay(Option<LogPosition>);
+pub(crate) struct UnconfirmedEntry(Option<LogPosition>);
 
-impl Hearsay {
+impl UnconfirmedEntry {
     /// An entry of a later term does not take the place of an earlier one: it may come from the leader that lacks it.
-    pub(crate) fn on_note(&mut self, noted: LogPosition) {
-        if self.0.is_none_or(|heard| heard.term == noted.term && heard < noted) {
-            self.0 = Some(noted);
+    pub(crate) fn track(&mut self, position: LogPosition) {
+        if self.0.is_none_or(|pending| pending.term == position.term && pending < position) {
+            self.0 = Some(position);
         }
     }
 
     /// Returns the entry, once, if the member's committed log has no room for it.
-    pub(crate) fn compare(&mut self, raft: &Raft) -> Option<LogPosition> {
-        let (heard, commit) = (self.0?, raft.status().commit);
+    pub(crate) fn take_if_lost(&mut self, raft: &Raft) -> Option<LogPosition> {
+        let (pending, commit) = (self.0?, raft.status().commit);
         // An entry that has left memory can't be compared any more.
-        let own = raft.position_of(commit.min(heard.index));
+        let own = raft.position_of(commit.min(pending.index));
         let is_lost = own.is_some_and(|own| {
-            own.term > heard.term || own.index == heard.index && own.term != heard.term
+            own.term > pending.term || own.index == pending.index && own.term != pending.term
         });
-        if is_lost || commit >= heard.index {
+        if is_lost || commit >= pending.index {
             self.0 = None;
         }
-        is_lost.then_some(heard)
+        is_lost.then_some(pending)
     }
 }
 
@@ -59,15 +59,21 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_lost_when_a_later_term_is_committed_in_its_place() {
+    fn detects_entry_overwritten_by_later_term() {
         for (committed, is_lost) in
             [((2, 10), false), ((2, 30), false), ((3, 31), false), ((3, 11), true), ((3, 30), true)]
         {
-            let mut hearsay = Hearsay::default();
-            [(2, 20), (2, 30), (3, 50)].into_iter().for_each(|at| hearsay.on_note(entry(at)));
+            let mut unconfirmed = UnconfirmedEntry::default();
+            [(2, 20), (2, 30), (3, 50)]
+                .into_iter()
+                .for_each(|position| unconfirmed.track(entry(position)));
             let raft = committed_up_to(entry(committed));
-            assert_eq!(hearsay.compare(&raft), is_lost.then(|| entry((2, 30))), "{committed:?}");
-            assert_eq!(hearsay.compare(&raft), None);
+            assert_eq!(
+                unconfirmed.take_if_lost(&raft),
+                is_lost.then(|| entry((2, 30))),
+                "{committed:?}"
+            );
+            assert_eq!(unconfirmed.take_if_lost(&raft), None);
         }
     }
 }

@@ -7,15 +7,15 @@ use synod_base::{Decode, DecodeError, Encode, LogPosition, Reader, Term};
 
 /// A term, and a position in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reach {
+pub struct MemberProgress {
     pub term: Term,
     pub position: LogPosition,
 }
 
-impl Reach {
+impl MemberProgress {
     /// A disk that holds an entry also holds the entry's term.
     #[must_use]
-    pub const fn of_entry(position: LogPosition) -> Self {
+    pub const fn from_entry(position: LogPosition) -> Self {
         Self { term: position.term, position }
     }
 
@@ -32,19 +32,19 @@ impl Reach {
     }
 }
 
-impl fmt::Display for Reach {
+impl fmt::Display for MemberProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "term {}, entry {}", self.term, self.position)
     }
 }
 
-impl Encode for Reach {
+impl Encode for MemberProgress {
     fn encode(&self, out: &mut Vec<u8>) {
         (self.term, self.position).encode(out);
     }
 }
 
-impl Decode for Reach {
+impl Decode for MemberProgress {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { term: Decode::decode(input)?, position: Decode::decode(input)? })
     }

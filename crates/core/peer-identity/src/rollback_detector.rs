@@ -20,84 +20,88 @@ use core::cmp::Reverse;
 use synod_base::{LogIndex, LogPosition, MemberId, Membership};
 use synod_raft::{Body, Message, Raft};
 
-use crate::hearsay::Hearsay;
 use crate::probation::Probation;
-use crate::{GoneBack, Reach, Report};
+use crate::unconfirmed_entry::UnconfirmedEntry;
+use crate::{MemberProgress, ProgressReport, RollbackError};
 
 /// What one member knows of how far it and the others have come.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Memory {
+pub struct RollbackDetector {
     member: MemberId,
-    reach: Reach,
+    progress: MemberProgress,
     /// Where its log ended on the disk when it started.
-    found: LogPosition,
+    initial_log_end: LogPosition,
     membership: Membership,
     /// The member's own note is among them, for the others to take over.
-    notes: BTreeMap<MemberId, Reach>,
+    watermarks: BTreeMap<MemberId, MemberProgress>,
     removed: BTreeSet<MemberId>,
     probation: Probation,
-    hearsay: Hearsay,
-    lost: Option<LogPosition>,
-    is_silenced: bool,
-    has_news: bool,
+    unconfirmed: UnconfirmedEntry,
+    lost_entry: Option<LogPosition>,
+    is_fenced: bool,
+    is_dirty: bool,
 }
 
-impl Memory {
+impl RollbackDetector {
     /// The memory of a member that has just opened its log, with the `notes` that it had written down.
     #[must_use]
-    pub fn new(raft: &Raft, notes: &[(MemberId, Reach)]) -> Self {
-        let mut memory = Self {
+    pub fn new(raft: &Raft, watermarks: &[(MemberId, MemberProgress)]) -> Self {
+        let mut detector = Self {
             member: raft.status().id,
-            reach: Reach::default(),
-            found: raft.position_of(raft.status().durable).unwrap_or_default(),
+            progress: MemberProgress::default(),
+            initial_log_end: raft.position_of(raft.status().durable).unwrap_or_default(),
             membership: raft.membership().clone(),
-            notes: BTreeMap::new(),
+            watermarks: BTreeMap::new(),
             removed: BTreeSet::new(),
             probation: Probation::default(),
-            hearsay: Hearsay::default(),
-            lost: None,
-            is_silenced: false,
-            has_news: false,
+            unconfirmed: UnconfirmedEntry::default(),
+            lost_entry: None,
+            is_fenced: false,
+            is_dirty: false,
         };
-        memory.observe(raft, false);
+        detector.observe(raft, false);
         // A copy of a running member's directory can have newer notes than its log.
-        let (own, last) = (memory.member, raft.status().last);
-        let is_true = |(member, note): &&(MemberId, Reach)| *member != own || note.position <= last;
-        let mut notes: Vec<_> = notes.iter().filter(is_true).collect();
+        let (own, last) = (detector.member, raft.status().last);
+        let is_valid = |(member, watermark): &&(MemberId, MemberProgress)| {
+            *member != own || watermark.position <= last
+        };
+        let mut watermarks: Vec<_> = watermarks.iter().filter(is_valid).collect();
         // The newest is the one to look out for.
-        notes.sort_by_key(|(_, note)| Reverse(note.position));
-        notes.into_iter().for_each(|(member, note)| memory.note(*member, *note));
-        memory
+        watermarks.sort_by_key(|(_, watermark)| Reverse(watermark.position));
+        watermarks
+            .into_iter()
+            .for_each(|(member, watermark)| detector.raise_watermark(*member, *watermark));
+        detector
     }
 
     /// The member's directory is a copy. The member takes no part until the other `voters` have reported.
-    /// `sole_from` is what an earlier start of this copy answered to [`sole_from`](Self::sole_from).
-    pub fn begin_probation(
+    /// `sole_from` is what an earlier start of this copy answered to [`sole_from`](Self::sole_voter_log_end).
+    pub fn start_probation(
         &mut self,
         voters: impl IntoIterator<Item = MemberId>,
-        sole_from: Option<LogPosition>,
+        sole_voter_log_end: Option<LogPosition>,
     ) {
-        let end = sole_from.unwrap_or(self.found);
+        let end = sole_voter_log_end.unwrap_or(self.initial_log_end);
         self.probation = Probation::new(self.member, voters.into_iter().collect(), end);
     }
 
     /// Where the log of a sole voter's copy ended, while it has heard no report. That has to outlast restarts. Once it
     /// is over, the directory has to be marked as the original before a note leaves.
     #[must_use]
-    pub fn sole_from(&self) -> Option<LogPosition> {
-        self.probation.sole_from()
+    pub fn sole_voter_log_end(&self) -> Option<LogPosition> {
+        self.probation.sole_voter_log_end()
     }
 
     /// Whether the directory is a copy that may still lack something that the member has promised.
     #[must_use]
     pub fn is_on_probation(&self) -> bool {
-        self.probation.is_open()
+        self.probation.is_active()
     }
 
     /// The voters that a copy still waits for.
     #[must_use]
-    pub fn awaited(&self) -> &BTreeSet<MemberId> {
-        self.probation.awaited()
+    pub fn pending_voters(&self) -> &BTreeSet<MemberId> {
+        self.probation.pending_voters()
     }
 
     /// Looks at the member's Raft after a step, before any message of that step leaves.
@@ -106,36 +110,40 @@ impl Memory {
     /// killed process may have left in the page cache only.
     pub fn observe(&mut self, raft: &Raft, is_synced: bool) {
         let status = raft.status();
-        self.reach = Reach { term: status.term, position: status.last.max(status.unknown) };
+        self.progress =
+            MemberProgress { term: status.term, position: status.last.max(status.unknown) };
         if self.membership != *raft.membership() {
             self.membership = raft.membership().clone();
             // A voter of release 0.1.0 never reports.
             if self.membership.voters().len() > 1 {
                 self.probation.end_as_sole_voter();
-                self.has_news = true;
+                self.is_dirty = true;
             }
         }
-        self.lost = self.hearsay.compare(raft).or(self.lost);
+        self.lost_entry = self.unconfirmed.take_if_lost(raft).or(self.lost_entry);
         if !is_synced {
             return;
         }
         let committed =
-            |held: LogIndex| raft.position_of(held.min(status.commit)).unwrap_or_default();
-        self.note(self.member, Reach::of_entry(committed(status.durable)));
+            |index: LogIndex| raft.position_of(index.min(status.commit)).unwrap_or_default();
+        self.raise_watermark(self.member, MemberProgress::from_entry(committed(status.durable)));
         for (member, progress) in raft.progress() {
             if progress.matched > LogIndex::ZERO {
                 let position = committed(progress.matched);
-                self.note(member, Reach { term: status.term, position });
+                self.raise_watermark(member, MemberProgress { term: status.term, position });
             }
         }
         let durable = raft.position_of(status.durable).unwrap_or_default();
-        self.has_news |= self.probation.on_durable(durable);
+        self.is_dirty |= self.probation.on_durable(durable);
     }
 
     /// Whether Raft may see a message that has arrived. A granted vote is noted: it was durable before it left.
     pub fn admit(&mut self, from: MemberId, message: &Message) -> bool {
         if matches!(message.body, Body::VoteResponse { granted: true }) {
-            self.note(from, Reach { term: message.term, position: LogPosition::ZERO });
+            self.raise_watermark(
+                from,
+                MemberProgress { term: message.term, position: LogPosition::ZERO },
+            );
         }
         self.allows(message)
     }
@@ -143,86 +151,99 @@ impl Memory {
     /// Whether a message of Raft's may leave.
     #[must_use]
     pub fn allows(&self, message: &Message) -> bool {
-        !self.is_silenced && self.probation.allows(message)
+        !self.is_fenced && self.probation.allows(message)
     }
 
     #[must_use]
-    pub fn report(&self) -> Report {
-        Report {
-            reach: self.reach,
-            notes: self.notes().collect(),
+    pub fn report(&self) -> ProgressReport {
+        ProgressReport {
+            progress: self.progress,
+            watermarks: self.watermarks().collect(),
             voters: [self.membership.voters(), self.membership.outgoing()].concat(),
             removed: self.removed.iter().copied().collect(),
         }
     }
 
     /// The notes, to be written down. Each names a committed entry.
-    pub fn notes(&self) -> impl Iterator<Item = (MemberId, Reach)> {
-        self.notes.iter().map(|(member, note)| (*member, *note))
+    pub fn watermarks(&self) -> impl Iterator<Item = (MemberId, MemberProgress)> {
+        self.watermarks.iter().map(|(member, watermark)| (*member, *watermark))
     }
 
     /// Compares this member with what `from` remembers of it.
     ///
     /// # Errors
     /// When this member has gone back. It is silent from then on.
-    pub fn hear(&mut self, from: MemberId, report: &Report) -> Result<(), GoneBack> {
-        let judged = report.judge(self.member, &self.report());
-        judged.and_then(|()| self.judge_sole_voter(report)).inspect_err(|_| self.silence())?;
+    pub fn on_report(
+        &mut self,
+        from: MemberId,
+        report: &ProgressReport,
+    ) -> Result<(), RollbackError> {
+        let result = report.check_rollback(self.member, &self.report());
+        result.and_then(|()| self.check_sole_voter(report)).inspect_err(|_| self.fence())?;
         self.probation.on_report(from, report);
         Ok(())
     }
 
     /// A sole voter elects itself at once, so its term and last entry look newer than any note, however old it is.
-    fn judge_sole_voter(&self, report: &Report) -> Result<(), GoneBack> {
-        let (member, has) = (self.member, self.reach);
+    fn check_sole_voter(&self, report: &ProgressReport) -> Result<(), RollbackError> {
+        let (member, actual) = (self.member, self.progress);
         // It has had every committed entry, whoever the note is on.
-        let had = report.notes.iter().fold(Reach::default(), |had, (_, note)| had.join(*note));
-        if let Some(end) = self.sole_from().filter(|end| *end < had.position) {
-            return Err(GoneBack { member, has: Reach::of_entry(end), had });
+        let expected = report
+            .watermarks
+            .iter()
+            .fold(MemberProgress::default(), |expected, (_, watermark)| expected.join(*watermark));
+        if let Some(end) = self.sole_voter_log_end().filter(|end| *end < expected.position) {
+            return Err(RollbackError {
+                member,
+                actual: MemberProgress::from_entry(end),
+                expected,
+            });
         }
-        match self.membership.is_only_voter(member) && has.position.index < had.position.index {
-            true => Err(GoneBack { member, has, had }),
+        match self.membership.is_only_voter(member)
+            && actual.position.index < expected.position.index
+        {
+            true => Err(RollbackError { member, actual, expected }),
             false => Ok(()),
         }
     }
 
     /// Takes over the notes on others, from a member that this one has called at its known address.
-    pub fn adopt(&mut self, notes: &[(MemberId, Reach)]) {
+    pub fn merge(&mut self, watermarks: &[(MemberId, MemberProgress)]) {
         let own = self.member;
-        for (member, note) in notes.iter().filter(|(member, _)| *member != own) {
-            self.note(*member, *note);
+        for (member, watermark) in watermarks.iter().filter(|(member, _)| *member != own) {
+            self.raise_watermark(*member, *watermark);
         }
     }
 
     /// Forgets members that were removed for good.
     pub fn remove(&mut self, members: &BTreeSet<MemberId>) {
-        self.has_news |= !members.is_subset(&self.removed);
+        self.is_dirty |= !members.is_subset(&self.removed);
         self.removed.extend(members);
-        self.probation.excuse(members.iter().copied());
-        self.notes.retain(|member, _| !members.contains(member));
+        self.probation.stop_waiting_for(members.iter().copied());
+        self.watermarks.retain(|member, _| !members.contains(member));
     }
 
     /// The member was refused: no message of Raft's passes any more.
-    pub fn silence(&mut self) {
-        self.is_silenced = true;
+    pub fn fence(&mut self) {
+        self.is_fenced = true;
     }
 
     /// Whether a note has risen or the probation has ended since this was asked last.
-    pub fn take_news(&mut self) -> bool {
-        core::mem::take(&mut self.has_news)
+    pub fn take_dirty(&mut self) -> bool {
+        core::mem::take(&mut self.is_dirty)
     }
 
     /// A committed entry that the cluster has lost, if one was found since this was asked last.
-    pub fn take_loss(&mut self) -> Option<LogPosition> {
-        self.lost.take()
+    pub fn take_lost_entry(&mut self) -> Option<LogPosition> {
+        self.lost_entry.take()
     }
 
-    fn note(&mut self, member: MemberId, reach: Reach) {
-        let noted = self.notes.get(&member).copied().unwrap_or_default();
-        if !noted.covers(reach) && !self.removed.contains(&member) {
-            self.notes.insert(member, noted.join(reach));
-            self.hearsay.on_note(reach.position);
-            self.has_news = true;
+    fn raise_watermark(&mut self, member: MemberId, progress: MemberProgress) {
+        let current = self.watermarks.get(&member).copied().unwrap_or_default();
+        if !current.covers(progress) && !self.removed.contains(&member) {
+            self.watermarks.insert(member, current.join(progress));
+            self.unconfirmed.track(progress.position);
+            self.is_dirty = true;
         }
     }
 }

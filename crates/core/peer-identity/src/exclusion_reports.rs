@@ -1,0 +1,194 @@
+//! What others say of a member, and what the member makes of it.
+
+use alloc::collections::BTreeMap;
+
+use synod_base::MemberId;
+
+use crate::ExclusionReason;
+
+/// So many that came unasked must say the same before a founder that has only just begun believes them.
+const CLAIMS_MIN: usize = 2;
+
+/// What others say of a member. Each counts once, with what it said last.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExclusionReports {
+    /// Of those that the member asked: `None` for one that talks to it.
+    responses: BTreeMap<MemberId, Option<ExclusionReason>>,
+    /// Of those that came and said it unasked.
+    claims: BTreeMap<MemberId, ExclusionReason>,
+}
+
+/// What a member knows by itself of its place in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LocalMembership<'a> {
+    pub member: MemberId,
+    /// The voters that it knows: by its log or, before it has any, by what it was told.
+    pub voters: &'a [MemberId],
+    /// Its log is empty: it has agreed with nobody on anything yet.
+    pub is_log_empty: bool,
+    /// Its directory was empty when the process began.
+    pub is_new: bool,
+}
+
+impl ExclusionReports {
+    /// The member asked `voter`, at its known address, which talks to it or says why it does not.
+    pub fn on_response(&mut self, voter: MemberId, response: Option<ExclusionReason>) {
+        self.responses.insert(voter, response);
+    }
+
+    /// `caller` came and said so. That is no answer: whoever comes may be anybody.
+    pub fn on_claim(&mut self, peer: MemberId, reason: ExclusionReason) {
+        self.claims.insert(peer, reason);
+    }
+
+    /// Whether the member has to believe that it is none any more. Until then it works on.
+    ///
+    /// | the member | ends when |
+    /// |---|---|
+    /// | is a founder that has only just begun | one voter that it asked says so, or two that came |
+    /// | knows other voters | most of these say so |
+    /// | knows none | never |
+    ///
+    /// A founder has only just begun as long as its log is empty or, if it founds a cluster alone, until it is
+    /// started again. It has nothing to lose yet, and may be about to found an empty cluster in the place of one
+    /// whose members know its former self: some of them are strangers to it.
+    #[must_use]
+    pub fn decide(&self, local: &LocalMembership<'_>) -> Option<ExclusionReason> {
+        let others = || local.voters.iter().filter(|voter| **voter != local.member);
+        let count = others().count();
+        let rejections =
+            || others().filter_map(|voter| self.responses.get(voter).copied().flatten());
+        let is_voter = local.voters.contains(&local.member);
+        if is_voter && (local.is_log_empty || count == 0 && local.is_new) {
+            return most_common(rejections(), 1)
+                .or_else(|| most_common(self.claims.values().copied(), CLAIMS_MIN));
+        }
+        most_common(rejections(), count / 2 + 1)
+    }
+}
+
+/// What is said most often, if so many say something.
+fn most_common(
+    reasons: impl Iterator<Item = ExclusionReason>,
+    needed: usize,
+) -> Option<ExclusionReason> {
+    let (mut removed, mut replaced) = (0, 0);
+    reasons.for_each(|reason| match reason {
+        ExclusionReason::Removed => removed += 1,
+        ExclusionReason::Replaced => replaced += 1,
+    });
+    let reason =
+        if removed >= replaced { ExclusionReason::Removed } else { ExclusionReason::Replaced };
+    (removed + replaced >= needed).then_some(reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use super::*;
+
+    const OWN: MemberId = MemberId::new(1);
+    const RESPONSES: [Option<Option<ExclusionReason>>; 4] = [
+        None,
+        Some(None),
+        Some(Some(ExclusionReason::Removed)),
+        Some(Some(ExclusionReason::Replaced)),
+    ];
+
+    /// All answers that up to five others may have given, `None` for one that was not reached.
+    fn all_responses(others: u32) -> impl Iterator<Item = Vec<Option<Option<ExclusionReason>>>> {
+        (0..4_usize.pow(others)).map(move |number| {
+            (0..others).map(|digit| RESPONSES[number / 4_usize.pow(digit) % 4]).collect()
+        })
+    }
+
+    #[test]
+    fn excludes_member_rejected_by_majority() {
+        for others in 1..=5 {
+            let mut voters: Vec<MemberId> = (2..).take(others).map(MemberId::new).collect();
+            for is_voter in [true, false] {
+                if is_voter {
+                    voters.push(OWN);
+                }
+                for responses in all_responses(others as u32) {
+                    let mut reports = ExclusionReports::default();
+                    for (voter, response) in voters.iter().zip(&responses) {
+                        response.iter().for_each(|response| reports.on_response(*voter, *response));
+                        // What is said unasked changes nothing, whoever says it.
+                        reports.on_claim(*voter, ExclusionReason::Removed);
+                        reports
+                            .on_claim(MemberId::new(voter.get() + 100), ExclusionReason::Replaced);
+                    }
+                    let count = |wanted| {
+                        responses.iter().filter(|response| **response == Some(Some(wanted))).count()
+                    };
+                    let rejections =
+                        count(ExclusionReason::Removed) + count(ExclusionReason::Replaced);
+                    for is_new in [true, false] {
+                        let local = LocalMembership {
+                            member: OWN,
+                            voters: &voters,
+                            is_log_empty: false,
+                            is_new,
+                        };
+                        let reason = reports.decide(&local);
+                        assert_eq!(reason.is_some(), rejections * 2 > others, "{responses:?}");
+                        let is_reported = reason.is_none_or(|reason| count(reason) > 0);
+                        assert!(is_reported, "{responses:?}: {reason:?}, which nobody said");
+                        // One that was added has founded nothing, though its log is empty.
+                        let with_empty_log =
+                            reports.decide(&LocalMembership { is_log_empty: true, ..local });
+                        assert_eq!(with_empty_log.is_some(), is_voter || rejections * 2 > others);
+                    }
+                }
+                voters.retain(|voter| *voter != OWN);
+            }
+        }
+    }
+
+    #[test]
+    fn one_rejection_excludes_bootstrapping_member() {
+        let voters = [OWN, MemberId::new(2), MemberId::new(3)];
+        let local =
+            LocalMembership { member: OWN, voters: &voters, is_log_empty: true, is_new: true };
+        for responses in all_responses(2) {
+            let mut reports = ExclusionReports::default();
+            for (voter, response) in voters[1..].iter().zip(&responses) {
+                response.iter().for_each(|response| reports.on_response(*voter, *response));
+            }
+            reports.on_claim(voters[1], ExclusionReason::Removed);
+            let is_rejected = responses.iter().any(|response| matches!(response, Some(Some(_))));
+            assert_eq!(reports.decide(&local).is_some(), is_rejected, "{responses:?}");
+        }
+    }
+
+    #[test]
+    fn two_claims_exclude_sole_voter_only_on_first_start() {
+        let mut reports = ExclusionReports::default();
+        for claims in 0..4 {
+            for (voters, is_new) in [(&[OWN][..], true), (&[OWN], false), (&[], true), (&[], false)]
+            {
+                let local = LocalMembership { member: OWN, voters, is_log_empty: false, is_new };
+                let is_excluded = claims >= 2 && is_new && !voters.is_empty();
+                assert_eq!(reports.decide(&local).is_some(), is_excluded, "{claims} {local:?}");
+            }
+            // The same one says it again and again.
+            for _ in 0..3 {
+                reports.on_claim(MemberId::new(10 + claims), ExclusionReason::Replaced);
+            }
+        }
+    }
+
+    #[test]
+    fn uses_latest_response() {
+        let voters = [OWN, MemberId::new(2)];
+        let local =
+            LocalMembership { member: OWN, voters: &voters, is_log_empty: false, is_new: false };
+        let mut reports = ExclusionReports::default();
+        reports.on_response(voters[1], Some(ExclusionReason::Removed));
+        assert_eq!(reports.decide(&local), Some(ExclusionReason::Removed));
+        reports.on_response(voters[1], None);
+        assert_eq!(reports.decide(&local), None);
+    }
+}
