@@ -503,7 +503,7 @@ impl Goal {
                     let state = service.summary.state;
                     matches!(state, ServiceState::Done | ServiceState::Ready)
                         && u32::try_from(service.serving().count())
-                            .is_ok_and(|there| there == service.summary.wanted)
+                            .is_ok_and(|there| there == service.summary.desired)
                 }
                 (Self::Replaced, None) => false,
             };
@@ -607,7 +607,7 @@ fn is_patient(status: &AppStatus, name: &str) -> bool {
         return false;
     };
     let is_hopeless = |report: &InstanceReport| {
-        let Instance { not_before_ms, previous, .. } = &report.instance;
+        let Instance { not_before_ms, previous_exit: previous, .. } = &report.instance;
         let cause = previous.as_ref().map(|exit| &exit.cause);
         *not_before_ms == NEVER_MS || matches!(cause, Some(ExitCause::StartFailed(_)))
     };

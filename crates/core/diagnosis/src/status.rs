@@ -48,7 +48,10 @@ impl ServiceFacts {
     /// How its last run that failed ended, unless it is well again.
     pub(crate) fn last_failure(&self) -> Option<&Exit> {
         let exits = self.instances.iter().flat_map(|(instance, status)| {
-            [status.as_ref().and_then(|status| status.exit.as_ref()), instance.previous.as_ref()]
+            [
+                status.as_ref().and_then(|status| status.exit.as_ref()),
+                instance.previous_exit.as_ref(),
+            ]
         });
         let failures = exits.flatten().filter(|exit| exit.failure && !self.is_healthy());
         failures.max_by_key(|exit| exit.at_ms)

@@ -1,6 +1,6 @@
 //! The walk from a service that is not well to what is to blame.
 
-use synod_placement::{Accepted, Exit, ExitCause, unmet};
+use synod_placement::{Exit, ExitCause, VersionRequirement, unmet_reason};
 
 use crate::output::{RuleMatch, fatal_match, last_error, last_match, most_relevant_line};
 use crate::root_cause::RootCause;
@@ -62,7 +62,9 @@ impl<'a> DependencyWalk<'a> {
         for need in needs {
             let name = (service.name().0, need.service.as_str());
             let other = self.facts.services.iter().find(|other| other.name() == name);
-            let reason = other.and_then(|other| unmet(need, Some(&other.summary), Accepted::Any));
+            let reason = other.and_then(|other| {
+                unmet_reason(need, Some(&other.summary), VersionRequirement::Any)
+            });
             if let (Some(other), Some(reason)) = (other, reason)
                 && let Some(mut root_cause) = self.visit(other, true)
             {

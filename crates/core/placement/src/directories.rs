@@ -6,7 +6,7 @@
 //! would. Nothing is renamed, so whoever has a directory open keeps it.
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Directories {
+pub struct DataDirectories {
     /// What instances work on that take requests.
     pub current: u32,
     /// What a second instance fills, while a rebuild is under way.
@@ -18,25 +18,25 @@ pub struct Directories {
     /// The greatest number that was ever given. None is given twice.
     pub newest: u32,
     /// Why the last rebuild came to nothing.
-    pub given_up: Option<String>,
+    pub abort_reason: Option<String>,
 }
 
-impl Directories {
+impl DataDirectories {
     /// Begins a rebuild, unless one is under way. `is_taken` says whether there is something of that number
     /// already, which is then of somebody else.
-    pub fn begin(&mut self, is_taken: impl Fn(u32) -> bool) -> Option<u32> {
+    pub fn start_rebuild(&mut self, is_taken: impl Fn(u32) -> bool) -> Option<u32> {
         if self.next.is_some() {
             return None;
         }
         // What is gone need not be remembered.
         self.unneeded.retain(|number| is_taken(*number));
         let number = (self.newest + 1..).find(|number| !is_taken(*number))?;
-        (self.next, self.newest, self.given_up) = (Some(number), number, None);
+        (self.next, self.newest, self.abort_reason) = (Some(number), number, None);
         Some(number)
     }
 
     /// Makes the directory of the rebuild the current one. `false` when it is not that one which is under way.
-    pub fn finish(&mut self, number: u32) -> bool {
+    pub fn finish_rebuild(&mut self, number: u32) -> bool {
         if self.next != Some(number) {
             return false;
         }
@@ -47,10 +47,10 @@ impl Directories {
     }
 
     /// Ends a rebuild that is under way, and remembers why. What was current stays so.
-    pub fn give_up(&mut self, why: &str) -> bool {
+    pub fn abort_rebuild(&mut self, reason: &str) -> bool {
         let Some(number) = self.next.take() else { return false };
         self.unneeded.push(number);
-        self.given_up = Some(why.to_owned());
+        self.abort_reason = Some(reason.to_owned());
         true
     }
 
@@ -67,16 +67,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_directory_before_the_current_one_stays() {
-        let mut directories = Directories::default();
-        assert_eq!(directories.begin(|_| false), Some(1));
-        assert_eq!(directories.begin(|_| false), None, "one at a time");
-        assert!(!directories.finish(2) && directories.finish(1));
+    fn keeps_one_previous_directory() {
+        let mut directories = DataDirectories::default();
+        assert_eq!(directories.start_rebuild(|_| false), Some(1));
+        assert_eq!(directories.start_rebuild(|_| false), None, "one at a time");
+        assert!(!directories.finish_rebuild(2) && directories.finish_rebuild(1));
         assert_eq!((directories.current, directories.previous), (1, Some(0)));
         assert!(directories.unneeded.is_empty());
 
-        directories.begin(|_| false);
-        directories.finish(2);
+        directories.start_rebuild(|_| false);
+        directories.finish_rebuild(2);
         assert_eq!((directories.current, directories.previous), (2, Some(1)));
         assert_eq!(directories.unneeded, [0]);
         assert_eq!(directories.prune(), Some(1));
@@ -85,20 +85,24 @@ mod tests {
     }
 
     #[test]
-    fn no_number_is_given_twice_nor_one_that_somebody_else_has() {
-        let mut directories = Directories::default();
-        assert_eq!(directories.begin(|number| number == 1), Some(2), "somebody keeps a copy there");
-        assert!(directories.give_up("it was changed"));
-        assert!(!directories.give_up("again"));
+    fn skips_used_and_existing_numbers() {
+        let mut directories = DataDirectories::default();
+        assert_eq!(
+            directories.start_rebuild(|number| number == 1),
+            Some(2),
+            "somebody keeps a copy there"
+        );
+        assert!(directories.abort_rebuild("it was changed"));
+        assert!(!directories.abort_rebuild("again"));
         assert_eq!((directories.current, directories.next), (0, None));
         assert_eq!(
-            (directories.unneeded.as_slice(), directories.given_up.as_deref()),
+            (directories.unneeded.as_slice(), directories.abort_reason.as_deref()),
             (&[2][..], Some("it was changed"))
         );
         // Deleted meanwhile.
-        assert_eq!(directories.begin(|_| false), Some(3));
+        assert_eq!(directories.start_rebuild(|_| false), Some(3));
         assert_eq!(
-            (directories.unneeded.as_slice(), directories.given_up.as_deref()),
+            (directories.unneeded.as_slice(), directories.abort_reason.as_deref()),
             (&[][..], None)
         );
     }

@@ -18,16 +18,16 @@ pub struct Instance {
     pub version: String,
     /// The job's `restart_nonce` that it runs.
     pub restart_nonce: u64,
-    /// The number of the directory that it owns, if its service has data; see [`Directories`](crate::Directories).
+    /// The number of the directory that it owns, if its service has data; see [`DataDirectories`](crate::DataDirectories).
     pub directory: u32,
     /// The node it is placed on; `None` while no node fits.
     pub node: Option<String>,
     /// What should become of it.
     pub desired: Desired,
     /// Whether it gets no requests, but runs on in case that its successor fails.
-    pub rests: bool,
+    pub on_standby: bool,
     /// Why it is not started yet, a reason a line; empty once `desired` is `Run`.
-    pub waits: Vec<String>,
+    pub wait_reasons: Vec<String>,
     /// Failures in a row in this slot before this instance.
     pub failures: u32,
     /// How many instances of the same version in this slot ended by themselves before this one.
@@ -37,7 +37,7 @@ pub struct Instance {
     /// When it was made, in milliseconds since the Unix epoch.
     pub created_ms: u64,
     /// How the instance before it in this slot ended.
-    pub previous: Option<Exit>,
+    pub previous_exit: Option<Exit>,
 }
 
 impl Instance {
@@ -79,7 +79,7 @@ pub struct InstanceStatus {
     /// When it first was ready, in milliseconds since the Unix epoch. Until then it is still starting.
     pub ready_ms: Option<u64>,
     /// Whether one that follows a crash runs from the files that were applied: nobody had written them since.
-    pub as_applied: bool,
+    pub files_unchanged: bool,
     pub exit: Option<Exit>,
 }
 
@@ -105,7 +105,7 @@ pub struct Exit {
     /// When, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// Whether it ended while no agent was there, as in a reboot.
-    pub unseen: bool,
+    pub unobserved: bool,
 }
 
 /// Why an instance ended.
@@ -130,7 +130,7 @@ impl fmt::Display for ExitCause {
         match self {
             Self::Code(code) => write!(f, "exited with code {code}"),
             Self::OutOfMemory => f.write_str("was killed for want of memory"),
-            Self::Probe(answer) => write!(f, "failed a probe: {answer}"),
+            Self::Probe(result) => write!(f, "failed a probe: {result}"),
             Self::ShimLost => f.write_str("lost its shim, as in a reboot"),
             Self::Signal(signal) => write!(f, "died of signal {signal}"),
             Self::StartFailed(reason) => write!(f, "could not be started: {reason}"),

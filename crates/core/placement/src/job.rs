@@ -2,7 +2,7 @@
 
 use synod_spec::Service;
 
-use crate::Directories;
+use crate::DataDirectories;
 
 /// One service of an app, as the store keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,13 +14,13 @@ pub struct Job {
     /// Advanced by a restart, also one for edited files. Instances of a smaller one are replaced.
     pub restart_nonce: u64,
     /// The `restart_nonce` of the last restart that somebody asked for, who wants the instances before it to end.
-    pub asked_nonce: u64,
+    pub manual_restart_nonce: u64,
     /// What should become of it.
     pub state: JobState,
     /// What its instances find around them; `None` for the environment of the daemon that starts them.
-    pub surroundings: Option<Surroundings>,
+    pub environment: Option<Surroundings>,
     /// Which directories its instances own, if `spec` has data.
-    pub directories: Directories,
+    pub directories: DataDirectories,
 }
 
 /// The surroundings of whoever applied the manifest: the environment, above all. A node keeps them, and
@@ -39,13 +39,13 @@ impl Surroundings {
 
     /// The environment of whichever daemon runs on `node`.
     #[must_use]
-    pub fn of_daemon(node: &str) -> Self {
+    pub fn daemon(node: &str) -> Self {
         Self { id: Self::DAEMON.to_owned(), node: node.to_owned() }
     }
 
-    /// Whether this came from [`Surroundings::of_daemon`], and so refers to no saved environment.
+    /// Whether this came from [`Surroundings::daemon`], and so refers to no saved environment.
     #[must_use]
-    pub fn is_of_daemon(&self) -> bool {
+    pub fn is_daemon(&self) -> bool {
         self.id == Self::DAEMON
     }
 }

@@ -10,20 +10,20 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeFailure {
     /// It answered that it is not well.
-    Declined,
+    Unhealthy,
     /// It takes no connections.
     Refused,
     /// It did not answer in time, or could not be asked.
-    Silent,
+    NoResponse,
 }
 
 /// Whether an instance that failed a probe and was ready before takes requests all the same. `others`
 /// of the service's `all` instances that were ready take requests beside it.
 #[must_use]
-pub fn is_last_resort(failure: ProbeFailure, others: usize, all: usize) -> bool {
+pub fn is_last_resort(failure: ProbeFailure, others: usize, total: usize) -> bool {
     match failure {
-        ProbeFailure::Declined | ProbeFailure::Refused => false,
-        ProbeFailure::Silent => others * 2 < all,
+        ProbeFailure::Unhealthy | ProbeFailure::Refused => false,
+        ProbeFailure::NoResponse => others * 2 < total,
     }
 }
 
@@ -32,27 +32,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_declines_or_refuses_gets_no_requests_even_if_it_is_the_last() {
-        for failure in [ProbeFailure::Declined, ProbeFailure::Refused] {
+    fn unhealthy_or_refusing_instance_never_serves() {
+        for failure in [ProbeFailure::Unhealthy, ProbeFailure::Refused] {
             assert!(!is_last_resort(failure, 0, 1));
         }
     }
 
     #[test]
-    fn however_many_are_silent_half_of_them_take_requests_and_nothing_flaps() {
-        for all in 1..10_usize {
-            let mut serve = vec![true; all];
+    fn half_of_unresponsive_instances_serve_without_flapping() {
+        for total in 1..10_usize {
+            let mut serving = vec![true; total];
             let mut round = || {
-                for at in 0..all {
-                    let others = serve.iter().filter(|serves| **serves).count();
-                    let others = others - usize::from(serve[at]);
-                    serve[at] = is_last_resort(ProbeFailure::Silent, others, all);
+                for index in 0..total {
+                    let others = serving.iter().filter(|serves| **serves).count();
+                    let others = others - usize::from(serving[index]);
+                    serving[index] = is_last_resort(ProbeFailure::NoResponse, others, total);
                 }
-                serve.clone()
+                serving.clone()
             };
             let first = round();
-            assert_eq!(first.iter().filter(|serves| **serves).count(), all.div_ceil(2));
-            assert_eq!(round(), first, "{all}");
+            assert_eq!(first.iter().filter(|serves| **serves).count(), total.div_ceil(2));
+            assert_eq!(round(), first, "{total}");
         }
     }
 }

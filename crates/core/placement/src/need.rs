@@ -6,11 +6,11 @@ use crate::{JobSummary, ServiceState};
 
 /// Which versions of a needed service will do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Accepted {
+pub enum VersionRequirement {
     /// Any that takes requests: what ran before goes on with what there is.
     Any,
     /// The one that is wanted now: what is new may rely on what is new with it.
-    Wanted,
+    Current,
 }
 
 /// Why `need` does not hold yet, in one line; `None` when it holds. `summary` is how the needed
@@ -18,27 +18,31 @@ pub enum Accepted {
 ///
 /// A task that is done holds under every condition: it is never readier than that.
 #[must_use]
-pub fn unmet(need: &Need, summary: Option<&JobSummary>, accepted: Accepted) -> Option<String> {
+pub fn unmet_reason(
+    need: &Need,
+    summary: Option<&JobSummary>,
+    requirement: VersionRequirement,
+) -> Option<String> {
     let name = &need.service;
     let Some(summary) = summary else {
         return Some(format!("{name} does not exist"));
     };
-    let JobSummary { state, wanted, running, ready, .. } = summary;
+    let JobSummary { state, desired, running, ready, .. } = summary;
     let done = *state == ServiceState::Done;
-    let up = *wanted > 0;
-    let (holds, gate) = match need.condition {
+    let should_run = *desired > 0;
+    let (is_met, condition) = match need.condition {
         NeedCondition::Done => (done, "done".to_owned()),
         NeedCondition::Ready => {
-            (done || up && ready >= wanted, format!("ready ({ready} of {wanted})"))
+            (done || should_run && ready >= desired, format!("ready ({ready} of {desired})"))
         }
         NeedCondition::Started => {
-            (done || up && running >= wanted, format!("started ({running} of {wanted})"))
+            (done || should_run && running >= desired, format!("started ({running} of {desired})"))
         }
     };
-    if holds && *state == ServiceState::Updating && accepted == Accepted::Wanted {
+    if is_met && *state == ServiceState::Updating && requirement == VersionRequirement::Current {
         return Some(format!("{name} is being updated"));
     }
-    if holds {
+    if is_met {
         return None;
     }
     let kind = if summary.kind == Kind::Task { "task " } else { "" };
@@ -47,7 +51,7 @@ pub fn unmet(need: &Need, summary: Option<&JobSummary>, accepted: Accepted) -> O
         // Only what failed is quoted: a probe's last answer may change with every question, and
         // each change would be a write here.
         (ServiceState::Failed, Some(reason)) => format!("{kind}{name} failed: {reason}"),
-        _ => format!("{kind}{name} is not {gate}"),
+        _ => format!("{kind}{name} is not {condition}"),
     })
 }
 
@@ -66,21 +70,21 @@ mod tests {
             service: "stock".into(),
             kind,
             state,
-            wanted: 2,
+            desired: 2,
             running: 2,
             ready: if state == ServiceState::Ready { 2 } else { 1 },
             reason: reason.map(Into::into),
         };
         let need = Need { service: "stock".into(), condition };
-        let strict = unmet(&need, Some(&summary), Accepted::Wanted);
+        let strict = unmet_reason(&need, Some(&summary), VersionRequirement::Current);
         if state != ServiceState::Updating {
-            assert_eq!(unmet(&need, Some(&summary), Accepted::Any), strict);
+            assert_eq!(unmet_reason(&need, Some(&summary), VersionRequirement::Any), strict);
         }
         strict
     }
 
     #[test]
-    fn the_reason_names_what_is_missing_and_how_much() {
+    fn reason_names_unmet_need() {
         use NeedCondition::{Done, Ready, Started};
         use ServiceState as S;
         assert_eq!(check(Ready, S::Ready, None), None);

@@ -42,7 +42,7 @@ impl NodeLoad {
 
     /// How many of them belong to the service.
     #[must_use]
-    pub fn of(&self, app: &str, service: &str) -> u32 {
+    pub fn instance_count(&self, app: &str, service: &str) -> u32 {
         let key = (app.to_owned(), service.to_owned());
         self.instances.get(&key).copied().unwrap_or(0)
     }

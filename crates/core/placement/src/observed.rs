@@ -4,14 +4,14 @@ use crate::{Desired, ExitCause, Instance, InstanceStatus, Job, Phase};
 
 /// An instance together with what its agent says of it, if it said anything yet.
 #[derive(Clone, Copy, Debug)]
-pub struct Observed<'a> {
+pub struct ObservedInstance<'a> {
     /// What is wanted.
     pub instance: &'a Instance,
     /// What is.
     pub status: Option<&'a InstanceStatus>,
 }
 
-impl Observed<'_> {
+impl ObservedInstance<'_> {
     /// Whether it runs what the job asks for now.
     #[must_use]
     pub fn is_current(&self, job: &Job) -> bool {
@@ -23,7 +23,7 @@ impl Observed<'_> {
 
     /// Whether it fills the directory of a rebuild, beside the instances that take requests.
     #[must_use]
-    pub fn is_filling(&self, job: &Job) -> bool {
+    pub fn is_rebuilding(&self, job: &Job) -> bool {
         job.directories.next == Some(self.instance.directory)
     }
 
@@ -54,8 +54,8 @@ impl Observed<'_> {
     /// that phase when the gateway has let go of it. So does one that rests say that it does.
     #[must_use]
     pub fn may_serve(&self) -> bool {
-        let is_aside = self.status.is_some_and(|status| status.standby.is_some());
-        self.is_in(Phase::Running) && !is_aside || self.is_in(Phase::Draining)
+        let is_standby = self.status.is_some_and(|status| status.standby.is_some());
+        self.is_in(Phase::Running) && !is_standby || self.is_in(Phase::Draining)
     }
 
     /// Whether it ended by itself and well.

@@ -10,7 +10,7 @@ use crate::NodeLoad;
 
 /// What is asked for: room for one instance of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
+pub struct PlacementRequest {
     pub app: String,
     pub service: String,
     /// The only node that will do, if there is one.
@@ -19,7 +19,7 @@ pub struct Request {
 
 /// Why no node fits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reasons {
+pub struct PlacementError {
     /// How many nodes were looked at.
     pub nodes: u32,
     /// How many take no new instances.
@@ -27,44 +27,47 @@ pub struct Reasons {
     /// How many have no room left.
     pub full: u32,
     /// How many are not the one that was asked for.
-    pub others: u32,
+    pub wrong_node: u32,
 }
 
-impl fmt::Display for Reasons {
+impl fmt::Display for PlacementError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.nodes == 0 {
             return f.write_str("no node is there");
         }
-        if self.others == self.nodes {
+        if self.wrong_node == self.nodes {
             let text = "the node where `synod up` was called is away; `synod up` on another takes the app over, but not its `data`";
             return f.write_str(text);
         }
         write!(f, "0 of {} nodes fit: ", self.nodes)?;
-        let others = (self.others, "not where `synod up` was called");
-        let parts = [(self.not_eligible, "not eligible"), (self.full, "full"), others];
+        let wrong_node = (self.wrong_node, "not where `synod up` was called");
+        let parts = [(self.not_eligible, "not eligible"), (self.full, "full"), wrong_node];
         let parts = parts.iter().filter(|(count, _)| *count > 0);
-        let parts: Vec<_> = parts.map(|(count, what)| format!("{count} {what}")).collect();
+        let parts: Vec<_> = parts.map(|(count, reason)| format!("{count} {reason}")).collect();
         f.write_str(&parts.join(", "))
     }
 }
 
 /// Finds a node for each request in turn; those before it in the batch take up room.
 #[must_use]
-pub fn place(batch: &[Request], nodes: &[NodeLoad]) -> Vec<Result<String, Reasons>> {
+pub fn place(
+    batch: &[PlacementRequest],
+    nodes: &[NodeLoad],
+) -> Vec<Result<String, PlacementError>> {
     let mut nodes = nodes.to_vec();
     batch.iter().map(|request| place_one(request, &mut nodes)).collect()
 }
 
-fn place_one(request: &Request, nodes: &mut [NodeLoad]) -> Result<String, Reasons> {
-    let mut reasons = Reasons::default();
+fn place_one(request: &PlacementRequest, nodes: &mut [NodeLoad]) -> Result<String, PlacementError> {
+    let mut reasons = PlacementError::default();
     let mut best: Option<&mut NodeLoad> = None;
     let rank = |load: &NodeLoad| {
-        (load.of(&request.app, &request.service), load.used(), load.node.name.clone())
+        (load.instance_count(&request.app, &request.service), load.used(), load.node.name.clone())
     };
     for load in nodes {
         reasons.nodes += 1;
         if request.node.as_ref().is_some_and(|node| *node != load.node.name) {
-            reasons.others += 1;
+            reasons.wrong_node += 1;
         } else if !load.node.eligible {
             reasons.not_eligible += 1;
         } else if load.used() >= load.node.capacity {
@@ -90,34 +93,37 @@ mod tests {
         NodeLoad::new(Node { name: name.into(), eligible, capacity, attributes })
     }
 
-    fn ask(service: &str) -> Request {
-        Request { app: "shop".into(), service: service.into(), node: None }
+    fn request(service: &str) -> PlacementRequest {
+        PlacementRequest { app: "shop".into(), service: service.into(), node: None }
     }
 
     #[test]
-    fn a_service_spreads_before_the_load_evens_out() {
+    fn spreads_service_before_balancing_load() {
         let mut busy = node("a", true, 9);
         for _ in 0..3 {
             busy.add("shop", "other");
         }
-        let placed =
-            place(&[ask("order"), ask("order"), ask("order")], &[busy, node("b", true, 9)]);
+        let placed = place(
+            &[request("order"), request("order"), request("order")],
+            &[busy, node("b", true, 9)],
+        );
         assert_eq!(placed, [Ok("b".into()), Ok("a".into()), Ok("b".into())]);
     }
 
     #[test]
-    fn a_batch_never_overfills_a_node() {
-        let placed = place(&[ask("order"), ask("stock")], &[node("a", true, 1)]);
-        let full = Reasons { nodes: 1, not_eligible: 0, full: 1, others: 0 };
+    fn batch_respects_capacity() {
+        let placed = place(&[request("order"), request("stock")], &[node("a", true, 1)]);
+        let full = PlacementError { nodes: 1, not_eligible: 0, full: 1, wrong_node: 0 };
         assert_eq!(placed, [Ok("a".into()), Err(full)]);
     }
 
     #[test]
-    fn what_belongs_to_a_node_waits_for_that_one() {
-        let here = |node: &str| Request { node: Some(node.into()), ..ask("order") };
+    fn pinned_instance_waits_for_its_node() {
+        let pinned = |node: &str| PlacementRequest { node: Some(node.into()), ..request("order") };
         let nodes = [node("a", true, 5), node("b", true, 1)];
-        let placed = place(&[here("b"), here("b"), here("c")], &nodes);
-        let reasons: Vec<_> = placed[1..].iter().map(|one| one.clone().unwrap_err()).collect();
+        let placed = place(&[pinned("b"), pinned("b"), pinned("c")], &nodes);
+        let reasons: Vec<_> =
+            placed[1..].iter().map(|result| result.clone().unwrap_err()).collect();
         assert_eq!(placed[0], Ok("b".into()));
         assert_eq!(
             reasons[0].to_string(),
@@ -127,11 +133,11 @@ mod tests {
     }
 
     #[test]
-    fn every_node_turned_away_is_counted_by_its_reason() {
+    fn counts_rejected_nodes_by_reason() {
         let nodes = [node("a", false, 5), node("b", true, 0)];
-        let reasons = place(&[ask("order")], &nodes).remove(0).unwrap_err();
+        let reasons = place(&[request("order")], &nodes).remove(0).unwrap_err();
         assert_eq!(reasons.to_string(), "0 of 2 nodes fit: 1 not eligible, 1 full");
-        let none = place(&[ask("order")], &[]).remove(0).unwrap_err();
+        let none = place(&[request("order")], &[]).remove(0).unwrap_err();
         assert_eq!(none.to_string(), "no node is there");
     }
 }

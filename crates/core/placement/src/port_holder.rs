@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Instance, Job, JobState, Observed};
+use crate::{Instance, Job, JobState, ObservedInstance};
 
 /// A fixed port of a service that an instance of another one still has. It does not want it any more: the
 /// services of an app have no fixed port in common.
@@ -13,24 +13,24 @@ pub struct PortHolder {
 }
 
 /// Between the port and its holder in the reason of whoever waits.
-const BELONGS: &str = " still belongs to ";
+const HOLDER_SEPARATOR: &str = " still belongs to ";
 
 impl PortHolder {
     /// Who has ports that `job` is to have, among the instances of its app. Each of those comes with its own job,
     /// if that is still there.
     #[must_use]
-    pub fn all<'a>(
+    pub fn find_all<'a>(
         job: &Job,
-        instances: impl Iterator<Item = (Observed<'a>, Option<&'a Job>)>,
+        instances: impl Iterator<Item = (ObservedInstance<'a>, Option<&'a Job>)>,
     ) -> Vec<Self> {
         let fixed: Vec<u16> = job.spec.ports.iter().filter_map(|port| port.number).collect();
         if fixed.is_empty() {
             return Vec::new();
         }
-        let others = instances.filter(|(Observed { instance, .. }, its_job)| {
-            instance.service != job.spec.name && is_outdated(instance, *its_job)
+        let others = instances.filter(|(ObservedInstance { instance, .. }, other_job)| {
+            instance.service != job.spec.name && is_outdated(instance, *other_job)
         });
-        let held = others.flat_map(|(Observed { instance, status }, _)| {
+        let held = others.flat_map(|(ObservedInstance { instance, status }, _)| {
             let status = status.filter(|status| status.exit.is_none());
             let numbers = status.into_iter().flat_map(|status| status.ports.values().copied());
             numbers.map(|number| Self { number, service: instance.service.clone() })
@@ -40,9 +40,9 @@ impl PortHolder {
 
     /// The ports that `service` has to give up for a held instance: none unless that waits for `holders` alone.
     #[must_use]
-    pub fn claimed(holders: &[Self], held: &Instance, service: &str) -> Vec<u16> {
+    pub fn ports_to_release(holders: &[Self], held: &Instance, service: &str) -> Vec<u16> {
         let reasons: Vec<_> = holders.iter().map(ToString::to_string).collect();
-        if held.waits != reasons {
+        if held.wait_reasons != reasons {
             return Vec::new();
         }
         let own = holders.iter().filter(|holder| holder.service == service);
@@ -51,15 +51,17 @@ impl PortHolder {
 
     /// Whether such a port keeps a held instance, as its reasons say.
     #[must_use]
-    pub fn keeps(held: &Instance) -> bool {
-        held.waits.iter().any(|reason| reason.starts_with("port ") && reason.contains(BELONGS))
+    pub fn blocks(held: &Instance) -> bool {
+        held.wait_reasons
+            .iter()
+            .any(|reason| reason.starts_with("port ") && reason.contains(HOLDER_SEPARATOR))
     }
 }
 
 impl fmt::Display for PortHolder {
     /// Why an instance that is to have the port waits.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "port {}{BELONGS}{}", self.number, self.service)
+        write!(f, "port {}{HOLDER_SEPARATOR}{}", self.number, self.service)
     }
 }
 

@@ -2,8 +2,8 @@
 
 use synod_spec::Kind;
 
-use crate::backoff::{NEVER_MS, backoff, given_up, show};
-use crate::{Desired, Instance, Job, JobState, Observed, Phase};
+use crate::backoff::{NEVER_MS, backoff, format_delay, given_up_message};
+use crate::{Desired, Instance, Job, JobState, ObservedInstance, Phase};
 
 /// How a service stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub struct JobSummary {
     /// The short answer.
     pub state: ServiceState,
     /// How many slots should be filled.
-    pub wanted: u32,
+    pub desired: u32,
     /// In how many slots an instance runs.
     pub running: u32,
     /// In how many slots an instance takes requests; for a task, in how many it is done.
@@ -69,67 +69,68 @@ impl std::fmt::Display for ServiceState {
 
 /// How the job stands, from its instances.
 #[must_use]
-pub fn summary(job: &Job, instances: &[Observed<'_>]) -> JobSummary {
-    let wanted = if job.state == JobState::Run { job.spec.instances } else { 0 };
+pub fn summary(job: &Job, instances: &[ObservedInstance<'_>]) -> JobSummary {
+    let desired = if job.state == JobState::Run { job.spec.instances } else { 0 };
     // A rebuild changes nothing about how the service stands. All have to end where none is wanted.
-    let serving = instances.iter().filter(|observed| wanted == 0 || !observed.is_filling(job));
+    let serving = instances.iter().filter(|observed| desired == 0 || !observed.is_rebuilding(job));
     let instances: &[_] = &serving.copied().collect::<Vec<_>>();
-    let mut all = JobSummary {
+    let mut summary = JobSummary {
         app: job.app.clone(),
         service: job.spec.name.clone(),
         kind: job.spec.kind,
         state: ServiceState::Stopped,
-        wanted,
+        desired,
         running: 0,
         ready: 0,
         reason: None,
     };
-    if wanted == 0 {
-        let is_left = |i: &&Observed<'_>| !i.is_exited() && i.instance.desired != Desired::Hold;
-        for left in instances.iter().filter(is_left) {
-            all.state = ServiceState::Stopping;
-            all.reason = all.reason.or_else(|| left.status?.reason.clone());
+    if desired == 0 {
+        let is_alive =
+            |i: &&ObservedInstance<'_>| !i.is_exited() && i.instance.desired != Desired::Hold;
+        for observed in instances.iter().filter(is_alive) {
+            summary.state = ServiceState::Stopping;
+            summary.reason = summary.reason.or_else(|| observed.status?.reason.clone());
         }
-        return all;
+        return summary;
     }
-    let slots: Vec<_> = (0..wanted).map(|slot| SlotSummary::new(job, instances, slot)).collect();
+    let slots: Vec<_> = (0..desired).map(|slot| SlotSummary::new(job, instances, slot)).collect();
     let count = |test: fn(&SlotSummary) -> bool| {
         u32::try_from(slots.iter().filter(|slot| test(slot)).count()).unwrap_or(u32::MAX)
     };
-    all.running = count(|slot| slot.running);
-    all.ready = count(|slot| slot.progress == Progress::Ready);
+    summary.running = count(|slot| slot.running);
+    summary.ready = count(|slot| slot.progress == SlotProgress::Ready);
     let outdated = instances.iter().any(|i| !i.is_current(job) && i.may_serve());
-    all.state = match slots.iter().map(|slot| slot.progress).min().expect("wanted is not 0") {
-        Progress::Ready if job.spec.kind == Kind::Task => ServiceState::Done,
-        Progress::Ready if slots.iter().all(|slot| slot.current) && !outdated => {
+    summary.state = match slots.iter().map(|slot| slot.progress).min().expect("wanted is not 0") {
+        SlotProgress::Ready if job.spec.kind == Kind::Task => ServiceState::Done,
+        SlotProgress::Ready if slots.iter().all(|slot| slot.current) && !outdated => {
             ServiceState::Ready
         }
-        Progress::Ready => ServiceState::Updating,
-        Progress::Failed if all.ready == 0 => ServiceState::Failed,
-        Progress::Failed => ServiceState::Degraded,
-        Progress::Running if job.spec.kind == Kind::Task => ServiceState::Running,
-        Progress::Running => ServiceState::Unready,
-        Progress::Held if slots.iter().all(|slot| slot.progress == Progress::Held) => {
+        SlotProgress::Ready => ServiceState::Updating,
+        SlotProgress::Failed if summary.ready == 0 => ServiceState::Failed,
+        SlotProgress::Failed => ServiceState::Degraded,
+        SlotProgress::Running if job.spec.kind == Kind::Task => ServiceState::Running,
+        SlotProgress::Running => ServiceState::Unready,
+        SlotProgress::Held if slots.iter().all(|slot| slot.progress == SlotProgress::Held) => {
             ServiceState::Pending
         }
-        Progress::Held | Progress::Starting => ServiceState::Starting,
+        SlotProgress::Held | SlotProgress::Starting => ServiceState::Starting,
     };
     let worst = slots.into_iter().filter(|slot| slot.reason.is_some());
-    all.reason = worst.min_by_key(|slot| slot.progress).and_then(|slot| slot.reason);
-    if all.state == ServiceState::Updating {
-        all.reason = all.reason.or_else(|| serves_yet(job, instances));
+    summary.reason = worst.min_by_key(|slot| slot.progress).and_then(|slot| slot.reason);
+    if summary.state == ServiceState::Updating {
+        summary.reason = summary.reason.or_else(|| update_reason(job, instances));
     }
-    all
+    summary
 }
 
 /// The instance of an earlier version that takes requests, and until when.
-fn serves_yet(job: &Job, instances: &[Observed<'_>]) -> Option<String> {
-    let mut earlier = instances.iter().filter(|i| !i.is_current(job) && i.may_serve());
-    let earlier = earlier.next()?.instance;
-    let slot = instances.iter().filter(|i| i.instance.slot == earlier.slot);
-    let has_next = slot.filter(|i| i.is_current(job)).any(Observed::is_ready);
-    let id = &earlier.id;
-    Some(if has_next || earlier.desired == Desired::Stop {
+fn update_reason(job: &Job, instances: &[ObservedInstance<'_>]) -> Option<String> {
+    let mut old = instances.iter().filter(|i| !i.is_current(job) && i.may_serve());
+    let old = old.next()?.instance;
+    let slot = instances.iter().filter(|i| i.instance.slot == old.slot);
+    let has_next = slot.filter(|i| i.is_current(job)).any(ObservedInstance::is_ready);
+    let id = &old.id;
+    Some(if has_next || old.desired == Desired::Stop {
         format!("{id} is ending")
     } else {
         format!("{id} serves until the new one is ready")
@@ -138,7 +139,7 @@ fn serves_yet(job: &Job, instances: &[Observed<'_>]) -> Option<String> {
 
 /// How far a slot is; the service is as far as the least of its slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Progress {
+enum SlotProgress {
     Failed,
     Held,
     Starting,
@@ -147,7 +148,7 @@ enum Progress {
 }
 
 struct SlotSummary {
-    progress: Progress,
+    progress: SlotProgress,
     running: bool,
     /// What is ready is of the version that is wanted.
     current: bool,
@@ -155,61 +156,61 @@ struct SlotSummary {
 }
 
 impl SlotSummary {
-    fn new(job: &Job, instances: &[Observed<'_>], slot: u32) -> Self {
-        let here = || instances.iter().filter(|observed| observed.instance.slot == slot);
-        let current = || here().filter(|observed| observed.is_current(job));
-        let running = here().any(Observed::is_running);
-        let is_ready = |observed: &Observed<'_>| match job.spec.kind {
+    fn new(job: &Job, instances: &[ObservedInstance<'_>], slot: u32) -> Self {
+        let in_slot = || instances.iter().filter(|observed| observed.instance.slot == slot);
+        let current = || in_slot().filter(|observed| observed.is_current(job));
+        let running = in_slot().any(ObservedInstance::is_running);
+        let is_ready = |observed: &ObservedInstance<'_>| match job.spec.kind {
             Kind::Service => observed.is_ready(),
             Kind::Task => observed.is_current(job) && observed.is_done(),
         };
         let newest = current().max_by_key(|observed| observed.instance.serial());
         let (progress, reason) = match newest {
             Some(newest) => progress(job, *newest),
-            None => (Progress::Held, None),
+            None => (SlotProgress::Held, None),
         };
-        let up = if here().any(is_ready) { Progress::Ready } else { progress };
-        Self { progress: up, running, current: current().any(is_ready), reason }
+        let slot_progress = if in_slot().any(is_ready) { SlotProgress::Ready } else { progress };
+        Self { progress: slot_progress, running, current: current().any(is_ready), reason }
     }
 }
 
 /// How far the newest instance of a slot is, and why not further.
-fn progress(job: &Job, newest: Observed<'_>) -> (Progress, Option<String>) {
-    let Observed { instance, status } = newest;
+fn progress(job: &Job, newest: ObservedInstance<'_>) -> (SlotProgress, Option<String>) {
+    let ObservedInstance { instance, status } = newest;
     if newest.is_exited() {
         return match newest.failure() {
-            Some(cause) => (Progress::Failed, Some(cause.to_string())),
-            None => (Progress::Held, None),
+            Some(cause) => (SlotProgress::Failed, Some(cause.to_string())),
+            None => (SlotProgress::Held, None),
         };
     }
     if instance.desired == Desired::Hold {
-        let failed = retry(job, instance);
-        let waits = (!instance.waits.is_empty()).then(|| instance.waits.join("; "));
+        let failed = retry_message(job, instance);
+        let waits = (!instance.wait_reasons.is_empty()).then(|| instance.wait_reasons.join("; "));
         return match failed {
-            Some(failed) => (Progress::Failed, Some(failed)),
-            None => (Progress::Held, waits),
+            Some(failed) => (SlotProgress::Failed, Some(failed)),
+            None => (SlotProgress::Held, waits),
         };
     }
     let reason = status.and_then(|status| status.reason.clone()).or_else(|| {
-        let previous = instance.previous.as_ref().filter(|exit| exit.failure)?;
+        let previous = instance.previous_exit.as_ref().filter(|exit| exit.failure)?;
         (instance.failures > 0).then(|| format!("the run before {}", previous.cause))
     });
     match status.map(|status| status.phase) {
-        None | Some(Phase::Starting) => (Progress::Starting, reason),
+        None | Some(Phase::Starting) => (SlotProgress::Starting, reason),
         // It runs and has yet to say that it takes requests.
         Some(Phase::Running) if job.spec.kind == Kind::Service && !newest.has_served() => {
-            (Progress::Starting, reason)
+            (SlotProgress::Starting, reason)
         }
-        Some(_) => (Progress::Running, reason.filter(|_| !newest.is_ready())),
+        Some(_) => (SlotProgress::Running, reason.filter(|_| !newest.is_ready())),
     }
 }
 
 /// What failed in the slot and when it is tried again, in words that stay true while time passes.
-pub(crate) fn retry(job: &Job, held: &Instance) -> Option<String> {
-    let exit = held.previous.as_ref().filter(|exit| exit.failure && held.not_before_ms > 0)?;
+pub(crate) fn retry_message(job: &Job, held: &Instance) -> Option<String> {
+    let exit = held.previous_exit.as_ref().filter(|exit| exit.failure && held.not_before_ms > 0)?;
     if held.not_before_ms == NEVER_MS {
-        return Some(format!("{}, {}", exit.cause, given_up(held.failures)));
+        return Some(format!("{}, {}", exit.cause, given_up_message(held.failures)));
     }
-    let wait = show(backoff(&job.spec.restart, held.failures));
+    let wait = format_delay(backoff(&job.spec.restart, held.failures));
     Some(format!("{}, retried after {wait}", exit.cause))
 }

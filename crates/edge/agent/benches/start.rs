@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use synod_agent::{Agent, AgentOptions, GatewayProgress};
 use synod_jobs::{AppRecord, AppState, keys};
-use synod_placement::{Desired, Directories, Instance, InstanceStatus, Job, JobState, Phase};
+use synod_placement::{DataDirectories, Desired, Instance, InstanceStatus, Job, JobState, Phase};
 use synod_spec::{App, Health, Kind, Restart, Segment, Service, Stop, Template};
 use synod_store::{
     DeleteRange, KeyRange, Op, Put, Revision, SYNOD, Store, Txn, Watch, WatchRequest,
@@ -122,9 +122,9 @@ async fn declare_app(store: &MemoryStore) {
         version: "1".into(),
         restart_nonce: 0,
         state: JobState::Run,
-        surroundings: None,
-        directories: Directories::default(),
-        asked_nonce: 0,
+        environment: None,
+        directories: DataDirectories::default(),
+        manual_restart_nonce: 0,
     };
     put(store, &keys::app("bench"), &record).await;
     put(store, &keys::job("bench", "web"), &job).await;
@@ -146,13 +146,13 @@ fn instance(serial: u64, desired: Desired) -> Instance {
         directory: 0,
         node: Some("local".into()),
         desired,
-        rests: false,
-        waits: Vec::new(),
+        on_standby: false,
+        wait_reasons: Vec::new(),
         failures: 0,
         restarts: 0,
         not_before_ms: 0,
         created_ms: serial,
-        previous: None,
+        previous_exit: None,
     }
 }
 

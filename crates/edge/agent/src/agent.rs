@@ -375,7 +375,7 @@ impl Agent {
 fn wanted(assignment: &Assignment) -> Wanted {
     match assignment.instance.desired {
         Desired::Run if assignment.is_filling() => Wanted::Fill,
-        Desired::Run if assignment.instance.rests => Wanted::Rest,
+        Desired::Run if assignment.instance.on_standby => Wanted::Rest,
         Desired::Run => Wanted::Run,
         Desired::Stop if assignment.may_finish() => Wanted::Finish,
         Desired::Hold | Desired::Stop => Wanted::Stop,

@@ -191,7 +191,7 @@ impl Prober {
                     self.say(|verdict| {
                         verdict.ready = if is_lost { serves } else { verdict.ready };
                         verdict.reason = self.reason("ready", &trouble, verdict);
-                        verdict.heard |= trouble.failure == ProbeFailure::Declined;
+                        verdict.heard |= trouble.failure == ProbeFailure::Unhealthy;
                     });
                     if self.verdict.borrow().ready { Taken::Slowly } else { Taken::Not }
                 }

@@ -232,7 +232,7 @@ fn moments(status: &AppStatus) -> BTreeMap<(String, u32, u64, &'static str), Str
                 false => format!("ended as it should: it {}", exit.cause),
             };
             let own = report.status.as_ref().and_then(|status| status.exit.as_ref());
-            for exit in own.into_iter().chain(&report.instance.previous) {
+            for exit in own.into_iter().chain(&report.instance.previous_exit) {
                 add(exit.at_ms, "exited", ended(exit));
             }
             if let Some(ready_ms) = report.status.as_ref().and_then(|status| status.ready_ms) {
@@ -262,13 +262,13 @@ mod tests {
             directory: 0,
             node: None,
             desired: Desired::Run,
-            rests: false,
-            waits: Vec::new(),
+            on_standby: false,
+            wait_reasons: Vec::new(),
             failures: 0,
             restarts: 0,
             not_before_ms: 0,
             created_ms: 0,
-            previous,
+            previous_exit: previous,
         };
         let service = ServiceStatus {
             name: "web".into(),
@@ -279,7 +279,7 @@ mod tests {
                 service: "web".into(),
                 kind: Kind::Service,
                 state: ServiceState::Ready,
-                wanted: 1,
+                desired: 1,
                 running: 1,
                 ready: 1,
                 reason: None,
@@ -322,8 +322,9 @@ mod tests {
 
     #[test]
     fn an_exit_is_told_once_and_a_deployment_names_what_changed() {
-        let exit =
-            |at_ms| Some(Exit { cause: ExitCause::Code(3), failure: true, at_ms, unseen: false });
+        let exit = |at_ms| {
+            Some(Exit { cause: ExitCause::Code(3), failure: true, at_ms, unobserved: false })
+        };
         let told = |before: Option<&AppStatus>, after: Option<&AppStatus>| -> Vec<_> {
             changes("shop", before, after, 9)
                 .into_iter()

@@ -130,7 +130,7 @@ impl Projections {
             directory: path(directories.current),
             previous: directories.previous.map(path),
             rebuild,
-            given_up: directories.given_up.clone(),
+            given_up: directories.abort_reason.clone(),
             removed_before: self.removed_before(&app.name).await?,
         })
     }
@@ -200,7 +200,8 @@ fn waits(service: &ServiceStatus, directory: u32) -> Option<String> {
         return None;
     }
     let reason = status.and_then(|status| status.reason.clone());
-    let reason = reason.or_else(|| (!instance.waits.is_empty()).then(|| instance.waits.join("; ")));
+    let reason = reason
+        .or_else(|| (!instance.wait_reasons.is_empty()).then(|| instance.wait_reasons.join("; ")));
     Some(
         reason.map_or_else(
             || format!("{} starts", instance.id),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use synod_controller::Follow;
-use synod_placement::{Instance, InstanceStatus, Job, JobState, Observed};
+use synod_placement::{Instance, InstanceStatus, Job, JobState, ObservedInstance};
 use synod_spec::Kind;
 use synod_store::{Error as StoreError, Store};
 
@@ -29,7 +29,7 @@ impl Assignment {
     /// replaced: one that does not run yet need not be started.
     #[must_use]
     pub fn is_current(&self) -> bool {
-        let observed = Observed { instance: &self.instance, status: None };
+        let observed = ObservedInstance { instance: &self.instance, status: None };
         observed.is_current(&self.job) || self.is_filling()
     }
 
@@ -41,7 +41,7 @@ impl Assignment {
         job.spec.kind == Kind::Task
             && job.state == JobState::Run
             && self.instance.slot < job.spec.instances
-            && self.instance.restart_nonce >= job.asked_nonce
+            && self.instance.restart_nonce >= job.manual_restart_nonce
             && !self.is_current()
     }
 
@@ -188,7 +188,7 @@ impl Assignments {
 
     fn read_surroundings(&self) -> BTreeSet<String> {
         let jobs = self.mirror.apps.values().flat_map(|state| state.jobs.values());
-        let all = jobs.filter_map(|job| job.value.surroundings.as_ref());
+        let all = jobs.filter_map(|job| job.value.environment.as_ref());
         all.filter(|one| one.node == self.node).map(|one| one.id.clone()).collect()
     }
 

@@ -51,7 +51,7 @@ pub(crate) fn surround(
     let made = |job: &Job| (job.version.clone(), job.restart_nonce);
     let is_new = made(old) != made(job);
     let is_replaced = old.state != JobState::Run || is_new;
-    let known = old.surroundings.as_ref();
+    let known = old.environment.as_ref();
     let known = known.filter(|known| !moves && caller.is_none_or(|caller| caller.has(known)));
     let reasons = if moves {
         vec!["the node".to_owned()]
@@ -65,12 +65,12 @@ pub(crate) fn surround(
     }
     // Instances that run with the daemon's environment, as those of 0.1.0 do, get the caller's variables at their
     // next start. They must not lose the daemon's, since the plan reports no change.
-    let has_daemons = old.surroundings.as_ref().is_none_or(Surroundings::is_of_daemon);
+    let has_daemons = old.environment.as_ref().is_none_or(Surroundings::is_daemon);
     let merged = caller
         .filter(|_| has_daemons)
         .map(|caller| caller.with_daemon_environment().surroundings());
     let stays = merged.or(known).filter(|_| !is_replaced && reasons.is_empty());
-    job.surroundings = stays.cloned().or(job.surroundings.take());
+    job.environment = stays.cloned().or(job.environment.take());
     reasons
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn surround_anew(
 ) -> Option<Job> {
     let Some(caller) = caller else { return job };
     let job = job.unwrap_or_else(|| old.clone());
-    Some(Job { surroundings: Some(caller.surroundings().clone()), ..job })
+    Some(Job { environment: Some(caller.surroundings().clone()), ..job })
 }
 
 /// What has changed around the caller and does not reach the services that stay as they are.
@@ -97,10 +97,8 @@ pub(crate) fn passed_over(
     let stay = there.values().map(|job| &job.value).filter(|job| stays(&job.spec.name));
     let stay = stay.filter(|job| job.state == JobState::Run);
     // Most were made by the same `up`.
-    let known: BTreeMap<&str, &Surroundings> = stay
-        .filter_map(|job| job.surroundings.as_ref())
-        .map(|one| (one.id.as_str(), one))
-        .collect();
+    let known: BTreeMap<&str, &Surroundings> =
+        stay.filter_map(|job| job.environment.as_ref()).map(|one| (one.id.as_str(), one)).collect();
     let names: BTreeSet<String> = known.into_values().flat_map(|old| caller.unlike(old)).collect();
     names.into_iter().collect()
 }

@@ -19,19 +19,19 @@ impl MirroredApp {
     fn home_surroundings(&self) -> Option<&Surroundings> {
         let jobs = self.jobs.values().map(|job| &job.value);
         // Stopped and removed jobs may still name the node that the app has left.
-        let pinned = jobs.filter(|job| job.surroundings.is_some());
-        pinned.min_by_key(|job| job.state != JobState::Run)?.surroundings.as_ref()
+        let pinned = jobs.filter(|job| job.environment.is_some());
+        pinned.min_by_key(|job| job.state != JobState::Run)?.environment.as_ref()
     }
 
     /// The surroundings for jobs that are applied on `node` without any. They keep the app on one node.
     pub(crate) fn default_surroundings(&self, node: &str) -> Surroundings {
         let elsewhere = self.home_surroundings().filter(|home| home.node != node);
-        elsewhere.cloned().unwrap_or_else(|| Surroundings::of_daemon(node))
+        elsewhere.cloned().unwrap_or_else(|| Surroundings::daemon(node))
     }
 
     /// A node other than `node` on which the job runs.
     pub(crate) fn other_node<'a>(&'a self, job: &'a Job, node: &str) -> Option<&'a str> {
-        if let Some(surroundings) = &job.surroundings {
+        if let Some(surroundings) = &job.environment {
             return Some(surroundings.node.as_str()).filter(|other| *other != node);
         }
         let instances = self.instances_of(&job.spec.name).into_iter();

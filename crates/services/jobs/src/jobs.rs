@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use synod_controller::list;
 use synod_keyspace::Error as Refusal;
-use synod_placement::{Directories, Job, JobState};
+use synod_placement::{DataDirectories, Job, JobState};
 use synod_spec::App;
 use synod_store::{
     BoxFuture, Compare, CompareOp, Consistency, Error as StoreError, KeyCheck, KeyRange, Op, Put,
@@ -163,7 +163,7 @@ impl Jobs {
                 };
                 if is_meant {
                     job.restart_nonce += 1;
-                    job.asked_nonce = job.restart_nonce;
+                    job.manual_restart_nonce = job.restart_nonce;
                     job.state = JobState::Run;
                     run_from(job, record, files)?;
                     restarted.push(job.spec.name.clone());
@@ -283,8 +283,8 @@ impl Jobs {
             // A task works on the directory of the service that it prepares.
             let shares = |job: &&Stored<Job>| job.value.spec.data == spec.data;
             if let Some(owner) = snapshot.found.jobs.values().find(shares) {
-                let Directories { current, newest, .. } = owner.value.directories;
-                let shared = Directories { current, newest, ..Directories::default() };
+                let DataDirectories { current, newest, .. } = owner.value.directories;
+                let shared = DataDirectories { current, newest, ..DataDirectories::default() };
                 snapshot.directories.insert(spec.name.clone(), shared);
                 continue;
             }
@@ -310,7 +310,7 @@ impl Jobs {
         let Some(caller) = &self.caller else { return Ok(()) };
         for caller in [&**caller, caller.with_daemon_environment()] {
             let own = Some(caller.surroundings());
-            if desire.jobs.iter().any(|job| job.surroundings.as_ref() == own) {
+            if desire.jobs.iter().any(|job| job.environment.as_ref() == own) {
                 let kept = caller.keep().await;
                 kept.map_err(|error| ApplyError::Unkept { reason: error.to_string() })?;
             }
@@ -364,7 +364,7 @@ struct Snapshot {
     found: MirroredApp,
     revision: Revision,
     /// Those of services without a job, by name.
-    directories: BTreeMap<String, Directories>,
+    directories: BTreeMap<String, DataDirectories>,
 }
 
 /// A transaction in the making: all that it was reckoned from must still be so.

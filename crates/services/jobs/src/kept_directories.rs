@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use synod_controller::Unreadable;
-use synod_placement::{Directories, Job};
+use synod_placement::{DataDirectories, Job};
 use synod_spec::{Service, Template};
 
 use crate::format::{Record, Stored};
@@ -13,7 +13,7 @@ use crate::format::{Record, Stored};
 pub(crate) struct KeptDirectories {
     /// What the manifest named.
     pub(crate) data: Template,
-    pub(crate) directories: Directories,
+    pub(crate) directories: DataDirectories,
 }
 
 impl Stored for KeptDirectories {
@@ -26,7 +26,7 @@ impl Stored for KeptDirectories {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Form {
     data: <Template as Record>::Form,
-    directories: <Directories as Record>::Form,
+    directories: <DataDirectories as Record>::Form,
 }
 
 impl Record for KeptDirectories {
@@ -37,33 +37,34 @@ impl Record for KeptDirectories {
     }
 
     fn from_form(Form { data, directories }: Form) -> Self {
-        let (data, directories) = (Template::from_form(data), Directories::from_form(directories));
+        let (data, directories) =
+            (Template::from_form(data), DataDirectories::from_form(directories));
         Self { data, directories }
     }
 }
 
 impl KeptDirectories {
     /// Those of a service that begins anew. A rebuild that was under way then is not gone on with.
-    pub(crate) fn of(self, spec: &Service) -> Directories {
+    pub(crate) fn of(self, spec: &Service) -> DataDirectories {
         if spec.data.as_ref() != Some(&self.data) {
-            return Directories::default();
+            return DataDirectories::default();
         }
         let mut directories = self.directories;
-        directories.give_up("the service was taken down meanwhile");
+        directories.abort_rebuild("the service was taken down meanwhile");
         directories
     }
 }
 
 /// Those of a job that takes the place of `old`. Rows that the old program made are of no use to a new one, so
 /// that a rebuild which is under way comes to nothing when the service changes.
-pub(crate) fn succeed(job: &Job, old: &Job) -> Directories {
+pub(crate) fn succeed(job: &Job, old: &Job) -> DataDirectories {
     if job.spec.data != old.spec.data {
-        return Directories::default();
+        return DataDirectories::default();
     }
     let mut directories = old.directories.clone();
     let made = |job: &Job| (job.version.clone(), job.restart_nonce, job.spec.instances);
     if made(job) != made(old) {
-        directories.give_up("the service was changed meanwhile");
+        directories.abort_rebuild("the service was changed meanwhile");
     }
     directories
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use synod_controller::{Follow, News, list};
-use synod_placement::{Instance, InstanceStatus, Job, Node, Observed, summary};
+use synod_placement::{Instance, InstanceStatus, Job, Node, ObservedInstance, summary};
 use synod_store::{Error as StoreError, EventKind, KeyRange, KeyValue, Revision, SYNOD, Store};
 
 use crate::format;
@@ -159,11 +159,11 @@ impl MirroredApp {
     }
 
     /// The instances of a service, oldest first within a slot.
-    pub(crate) fn instances_of(&self, service: &str) -> Vec<Observed<'_>> {
+    pub(crate) fn instances_of(&self, service: &str) -> Vec<ObservedInstance<'_>> {
         let all = self.instances.values().map(|instance| &*instance.value);
         let of = all.filter(|instance| instance.service == service);
-        let observed =
-            of.map(|instance| Observed { instance, status: self.statuses.get(&instance.id) });
+        let observed = of
+            .map(|instance| ObservedInstance { instance, status: self.statuses.get(&instance.id) });
         let mut observed: Vec<_> = observed.collect();
         observed.sort_by_key(|observed| (observed.instance.slot, observed.instance.serial()));
         observed
@@ -210,7 +210,7 @@ impl MirroredApp {
 
     fn service(&self, name: &str, job: &Job) -> ServiceStatus {
         let observed = self.instances_of(name);
-        let report = |observed: &Observed<'_>| InstanceReport {
+        let report = |observed: &ObservedInstance<'_>| InstanceReport {
             instance: observed.instance.clone(),
             status: observed.status.cloned(),
         };

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use synod_placement::{
-    Desired, Directories, Instance, InstanceStatus, JobState, JobSummary, Phase,
+    DataDirectories, Desired, Instance, InstanceStatus, JobState, JobSummary, Phase,
 };
 use synod_spec::{Kind, Need, Port, Route};
 
@@ -89,8 +89,8 @@ pub struct ServiceStatus {
     pub ports: Vec<Port>,
     /// Which directories its instances own, if it has data.
     #[serde(default, with = "crate::format", skip_serializing_if = "is_as_named")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<Directories>"))]
-    pub directories: Directories,
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<DataDirectories>"))]
+    pub directories: DataDirectories,
     /// Advanced by each restart, also one for edited files. It is no part of an answer.
     #[serde(skip)]
     pub restart_nonce: u64,
@@ -98,8 +98,8 @@ pub struct ServiceStatus {
     pub instances: Vec<InstanceReport>,
 }
 
-fn is_as_named(directories: &Directories) -> bool {
-    *directories == Directories::default()
+fn is_as_named(directories: &DataDirectories) -> bool {
+    *directories == DataDirectories::default()
 }
 
 /// An instance and what its agent says of it.
@@ -126,7 +126,7 @@ impl InstanceReport {
         let InstanceReport { instance, status } = self;
         let Some(status) = status else {
             return match instance.desired {
-                Desired::Hold => ("waiting", Some(instance.waits.join("; "))),
+                Desired::Hold => ("waiting", Some(instance.wait_reasons.join("; "))),
                 Desired::Run => ("starting", None),
                 Desired::Stop => ("stopping", None),
             };

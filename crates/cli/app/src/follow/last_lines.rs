@@ -123,7 +123,7 @@ fn has_failed(report: &InstanceReport) -> bool {
 /// Whether it stands in for one that failed, and is not ready. One that ends was told of long ago.
 fn follows_failure(report: &InstanceReport) -> bool {
     let InstanceReport { instance, status } = report;
-    let has_failed = instance.previous.as_ref().is_some_and(|exit| {
+    let has_failed = instance.previous_exit.as_ref().is_some_and(|exit| {
         // One that could not be started has printed nothing.
         exit.failure && !matches!(exit.cause, ExitCause::StartFailed(_))
     });

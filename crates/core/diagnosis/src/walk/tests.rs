@@ -10,7 +10,7 @@ pub(crate) fn service(name: &str, state: ServiceState) -> ServiceFacts {
         service: name.into(),
         kind: Kind::Service,
         state,
-        wanted: 1,
+        desired: 1,
         running: 0,
         ready: u32::from(state == ServiceState::Ready),
         reason: None,
@@ -37,7 +37,7 @@ pub(crate) fn service(name: &str, state: ServiceState) -> ServiceFacts {
 
 /// One whose last run ended so.
 fn failed(name: &str, cause: ExitCause, printed: &[&str]) -> ServiceFacts {
-    let exit = Exit { cause, failure: true, at_ms: 100, unseen: false };
+    let exit = Exit { cause, failure: true, at_ms: 100, unobserved: false };
     let instance = Instance {
         id: format!("{name}-0-7"),
         app: "shop".into(),
@@ -48,13 +48,13 @@ fn failed(name: &str, cause: ExitCause, printed: &[&str]) -> ServiceFacts {
         directory: 0,
         node: None,
         desired: Desired::Hold,
-        rests: false,
-        waits: Vec::new(),
+        on_standby: false,
+        wait_reasons: Vec::new(),
         failures: 3,
         restarts: 3,
         not_before_ms: 0,
         created_ms: 0,
-        previous: Some(exit),
+        previous_exit: Some(exit),
     };
     ServiceFacts {
         instances: vec![(instance, None)],
@@ -219,7 +219,7 @@ fn describes_each_exit_cause() {
 fn distinguishes_wrong_port_from_slow_start() {
     let mut web = failed("web", ExitCause::Code(1), &[]);
     web.summary.state = ServiceState::Starting;
-    web.instances[0].0.previous = None;
+    web.instances[0].0.previous_exit = None;
     web.instances[0].1 = Some(InstanceStatus {
         id: "web-0-7".into(),
         phase: Phase::Running,
@@ -230,7 +230,7 @@ fn distinguishes_wrong_port_from_slow_start() {
         ports: [("http".into(), 4000)].into(),
         started_ms: Some(1),
         ready_ms: None,
-        as_applied: true,
+        files_unchanged: true,
         exit: None,
     });
     let problem = |web: &ServiceFacts| {

@@ -1,14 +1,14 @@
-//! An app of several jobs, each in a [`World`] of its own: they need each other, and fixed ports move
+//! An app of several jobs, each in a [`JobModel`] of its own: they need each other, and fixed ports move
 //! between them. Each plan is checked against `promises`.
 
-mod promises;
+mod invariants;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use synod_placement::{Desired, Job, JobState, Phase, PortHolder};
 use synod_spec::{Kind, Need, NeedCondition, Port, Protocol};
 
-use crate::world::{End, World, job};
+use crate::model::{JobModel, SimulatedExit, job};
 
 /// The services that a manifest may have. Each may need those before it.
 pub(crate) const SERVICES: [(&str, Kind); 4] = [
@@ -22,14 +22,14 @@ const PORTS: [u16; 2] = [8080, 9090];
 
 /// What an `up` asks for. Services go by their index in [`SERVICES`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Manifest {
-    pub(crate) services: [Option<Entry>; 4],
+pub(crate) struct ModelManifest {
+    pub(crate) services: [Option<ModelService>; 4],
     /// The service that has each fixed port.
     pub(crate) owners: [Option<usize>; 2],
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct ModelService {
     pub(crate) instances: u32,
     pub(crate) needs: [bool; 3],
     /// Whether its program differs from the one that was applied before.
@@ -37,20 +37,20 @@ pub(crate) struct Entry {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct App {
-    pub(crate) worlds: BTreeMap<&'static str, World>,
+pub(crate) struct AppModel {
+    pub(crate) jobs: BTreeMap<&'static str, JobModel>,
     /// A service whose wanted version fails at each start.
     pub(crate) broken: Option<&'static str>,
     versions: u64,
     /// The fixed ports that the instances of each version listen on.
-    listens: BTreeMap<String, Vec<u16>>,
+    ports_by_version: BTreeMap<String, Vec<u16>>,
     /// Version, restart nonce and slot of all that was ever told to run.
     has_run: BTreeSet<(String, u64, u32)>,
     /// The services whose needs held when they were last reconciled.
-    unhindered: BTreeSet<&'static str>,
+    unblocked: BTreeSet<&'static str>,
 }
 
-impl Manifest {
+impl ModelManifest {
     fn job(&self, index: usize) -> Option<Job> {
         let ((name, kind), entry) = (SERVICES[index], self.services[index]?);
         let mut job = job(kind, entry.instances, None);
@@ -61,7 +61,9 @@ impl Manifest {
             job.spec.ports.push(Port { name, number: Some(*number), protocol: Protocol::Http });
             job.spec.instances = 1;
         }
-        for needed in (0..index).filter(|at| entry.needs[*at] && self.services[*at].is_some()) {
+        for needed in
+            (0..index).filter(|other| entry.needs[*other] && self.services[*other].is_some())
+        {
             let (service, kind) = SERVICES[needed];
             let condition =
                 if kind == Kind::Task { NeedCondition::Done } else { NeedCondition::Ready };
@@ -71,19 +73,19 @@ impl Manifest {
     }
 }
 
-impl App {
-    pub(crate) fn apply(&mut self, manifest: &Manifest) {
+impl AppModel {
+    pub(crate) fn apply(&mut self, manifest: &ModelManifest) {
         for (index, (name, _)) in SERVICES.into_iter().enumerate() {
             let Some(job) = manifest.job(index) else {
-                self.worlds.entry(name).and_modify(|world| world.job.state = JobState::Remove);
+                self.jobs.entry(name).and_modify(|model| model.job.state = JobState::Remove);
                 continue;
             };
-            let is_new = !self.worlds.contains_key(name);
-            let world = self.worlds.entry(name).or_insert_with(|| World::new(job.clone()));
-            let has_other_ports = world.job.spec.ports != job.spec.ports;
+            let is_new = !self.jobs.contains_key(name);
+            let model = self.jobs.entry(name).or_insert_with(|| JobModel::new(job.clone()));
+            let has_other_ports = model.job.spec.ports != job.spec.ports;
             // Two instances may share a slot at the moment when the service gets a fixed port.
-            world.reached &= !has_other_ports;
-            (world.job.spec, world.job.state) = (job.spec, JobState::Run);
+            model.strict_checks &= !has_other_ports;
+            (model.job.spec, model.job.state) = (job.spec, JobState::Run);
             if is_new || has_other_ports || manifest.services[index].is_some_and(|e| e.is_edited) {
                 self.edit(name);
             }
@@ -92,52 +94,58 @@ impl App {
 
     /// Gives the service a new version.
     pub(crate) fn edit(&mut self, name: &str) {
-        let job = &mut self.worlds.get_mut(name).expect("the app has it").job;
+        let job = &mut self.jobs.get_mut(name).expect("the app has it").job;
         self.versions += 1;
         job.version = format!("v{}", self.versions);
-        self.listens.insert(job.version.clone(), fixed_ports(job));
+        self.ports_by_version.insert(job.version.clone(), fixed_ports(job));
     }
 
-    pub(crate) fn pass(&mut self, ms: u64) {
-        self.worlds.values_mut().for_each(|world| world.now_ms += ms);
+    pub(crate) fn advance_time(&mut self, ms: u64) {
+        self.jobs.values_mut().for_each(|model| model.now_ms += ms);
     }
 
     /// Reconciles one job, and checks the plan. Returns whether it changed something.
     pub(crate) fn reconcile(&mut self, name: &'static str) -> bool {
-        let Some(mut world) = self.worlds.get(name).cloned() else { return false };
-        let needs = world.job.spec.needs.iter().filter_map(|need| {
-            Some((need.service.clone(), self.worlds.get(need.service.as_str())?.summary()))
+        let Some(mut model) = self.jobs.get(name).cloned() else { return false };
+        let needs = model.job.spec.needs.iter().filter_map(|need| {
+            Some((need.service.clone(), self.jobs.get(need.service.as_str())?.summary()))
         });
-        world.needs = needs.collect();
-        world.dependents = self.stopping_dependents(name);
-        world.ports_taken = self.holders(&world.job);
-        world.ports_claimed = self.claimed(name);
-        let plan = world.step();
-        promises::check_plan(self, &self.worlds[name], &plan);
-        promises::check_summary(&world);
-        self.unhindered.remove(name);
-        self.unhindered.extend(promises::needs_hold(self, &world.job, false).then_some(name));
-        let told = world.instances.values().filter(|instance| instance.desired != Desired::Hold);
-        self.has_run.extend(told.map(|one| (one.version.clone(), one.restart_nonce, one.slot)));
-        if world.job_gone {
-            self.worlds.remove(name);
+        model.needs = needs.collect();
+        model.dependents = self.stopping_dependents(name);
+        model.port_holders = self.holders(&model.job);
+        model.ports_to_release = self.ports_to_release(name);
+        let plan = model.step();
+        invariants::check_plan(self, &self.jobs[name], &plan);
+        invariants::check_summary(&model);
+        self.unblocked.remove(name);
+        self.unblocked.extend(invariants::needs_met(self, &model.job, false).then_some(name));
+        let started = model.instances.values().filter(|instance| instance.desired != Desired::Hold);
+        self.has_run.extend(
+            started
+                .map(|instance| (instance.version.clone(), instance.restart_nonce, instance.slot)),
+        );
+        if model.job_removed {
+            self.jobs.remove(name);
         } else {
-            self.worlds.insert(name, world);
+            self.jobs.insert(name, model);
         }
         !plan.actions.is_empty()
     }
 
     fn holders(&self, job: &Job) -> Vec<PortHolder> {
-        let all = self.worlds.values().flat_map(|world| {
-            world.observed().into_iter().map(|observed| (observed, Some(&world.job)))
+        let all = self.jobs.values().flat_map(|model| {
+            model.observed().into_iter().map(|observed| (observed, Some(&model.job)))
         });
-        PortHolder::all(job, all)
+        PortHolder::find_all(job, all)
     }
 
-    fn claimed(&self, name: &str) -> Vec<u16> {
-        let claims = self.worlds.values().flat_map(|world| {
-            let holders = self.holders(&world.job);
-            world.instances.values().flat_map(move |held| PortHolder::claimed(&holders, held, name))
+    fn ports_to_release(&self, name: &str) -> Vec<u16> {
+        let claims = self.jobs.values().flat_map(|model| {
+            let holders = self.holders(&model.job);
+            model
+                .instances
+                .values()
+                .flat_map(move |held| PortHolder::ports_to_release(&holders, held, name))
         });
         claims.collect()
     }
@@ -147,10 +155,10 @@ impl App {
         let mut reached = vec![name];
         let mut stopping = Vec::new();
         for (other, _) in SERVICES {
-            let Some(world) = self.worlds.get(other) else { continue };
-            if world.job.spec.needs.iter().any(|need| reached.contains(&need.service.as_str())) {
+            let Some(model) = self.jobs.get(other) else { continue };
+            if model.job.spec.needs.iter().any(|need| reached.contains(&need.service.as_str())) {
                 reached.push(other);
-                let stops = world.job.state != JobState::Run && !world.instances.is_empty();
+                let stops = model.job.state != JobState::Run && !model.instances.is_empty();
                 stopping.extend(stops.then(|| other.to_owned()));
             }
         }
@@ -159,21 +167,22 @@ impl App {
 
     /// Whether a process listens on the port.
     fn is_taken(&self, number: u16) -> bool {
-        self.worlds.values().any(|world| listens(world, number))
+        self.jobs.values().any(|model| listens(model, number))
     }
 
     /// Lets the agent take one step with an instance. It starts none whose port is taken.
-    pub(crate) fn agent(&mut self, name: &str, id: &str, end: Option<End>) {
-        let world = &self.worlds[name];
-        let instance = &world.instances[id];
-        let is_start = instance.desired == Desired::Run && !world.statuses.contains_key(id);
-        let ports = if is_start { self.listens[&instance.version].clone() } else { Vec::new() };
+    pub(crate) fn step_agent(&mut self, name: &str, id: &str, end: Option<SimulatedExit>) {
+        let model = &self.jobs[name];
+        let instance = &model.instances[id];
+        let is_start = instance.desired == Desired::Run && !model.statuses.contains_key(id);
+        let ports =
+            if is_start { self.ports_by_version[&instance.version].clone() } else { Vec::new() };
         if ports.iter().any(|number| self.is_taken(*number)) {
             return;
         }
-        let world = self.worlds.get_mut(name).expect("the app has it");
-        world.agent(id, end);
-        if let Some(status) = world.statuses.get_mut(id) {
+        let model = self.jobs.get_mut(name).expect("the app has it");
+        model.step_agent(id, end);
+        if let Some(status) = model.statuses.get_mut(id) {
             status.ports.extend(ports.into_iter().map(|number| (number.to_string(), number)));
         }
     }
@@ -184,30 +193,30 @@ impl App {
         let mut has_changed = false;
         for (name, kind) in SERVICES {
             has_changed |= self.reconcile(name);
-            let Some(before) = self.worlds.get(name).cloned() else { continue };
+            let Some(before) = self.jobs.get(name).cloned() else { continue };
             for observed in before.observed() {
                 let is_broken = self.broken == Some(name) && observed.is_current(&before.job);
-                let end = if is_broken { End::Failed } else { End::Good };
+                let end = if is_broken { SimulatedExit::Failed } else { SimulatedExit::Success };
                 let ends = observed.is_running() && (is_broken || kind == Kind::Task);
-                self.agent(name, &observed.instance.id, ends.then_some(end));
+                self.step_agent(name, &observed.instance.id, ends.then_some(end));
             }
-            has_changed |= self.worlds[name].statuses != before.statuses;
+            has_changed |= self.jobs[name].statuses != before.statuses;
         }
         has_changed
     }
 
     /// Goes on in rounds until `is_over` holds, or until nothing more happens.
-    pub(crate) fn run_until(&mut self, is_over: impl Fn(&Self) -> bool) {
+    pub(crate) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) {
         for _ in 0..300 {
-            if is_over(self) {
+            if is_done(self) {
                 return;
             }
             if self.round() {
                 continue;
             }
-            let waits = self.worlds.values().filter_map(|w| Some(w.wake_at_ms? - w.now_ms));
+            let waits = self.jobs.values().filter_map(|w| Some(w.wake_at_ms? - w.now_ms));
             let Some(wait_ms) = waits.min() else { return };
-            self.pass(wait_ms);
+            self.advance_time(wait_ms);
         }
         panic!("it does not come to rest: {self:#?}");
     }
@@ -215,7 +224,7 @@ impl App {
     /// Checks that the app becomes what the last manifest asks for.
     pub(crate) fn assert_converges(&mut self) {
         self.run_until(|_| false);
-        self.worlds.values().for_each(World::assert_ideal);
+        self.jobs.values().for_each(JobModel::assert_converged);
     }
 }
 
@@ -223,7 +232,7 @@ fn fixed_ports(job: &Job) -> Vec<u16> {
     job.spec.ports.iter().filter_map(|port| port.number).collect()
 }
 
-fn listens(world: &World, number: u16) -> bool {
-    let mut running = world.statuses.values().filter(|status| status.phase != Phase::Exited);
+fn listens(model: &JobModel, number: u16) -> bool {
+    let mut running = model.statuses.values().filter(|status| status.phase != Phase::Exited);
     running.any(|status| status.ports.values().any(|port| *port == number))
 }

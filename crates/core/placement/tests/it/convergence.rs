@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use synod_placement::{
-    Desired, Directories, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, Phase,
+    DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, Phase,
 };
 use synod_spec::{Kind, Segment, Template};
 
-use crate::world::{End, World, job};
+use crate::model::{JobModel, SimulatedExit, job};
 
 #[derive(Clone, Copy, Debug)]
-enum Happening {
+enum JobModelEvent {
     /// The agent takes a step with the instance of that number; with an end, it ends instead.
-    Agent(usize, Option<End>),
+    Agent(usize, Option<SimulatedExit>),
     NewVersion,
     NodeGone,
     NodeJoins,
-    Rebuild(Step),
+    Rebuild(RebuildStep),
     Reconcile,
     Restart,
     Scale(u32),
@@ -27,29 +27,27 @@ enum Happening {
 
 /// A step of a rebuild.
 #[derive(Clone, Copy, Debug)]
-enum Step {
-    Begin,
+enum RebuildStep {
+    Start,
     Finish,
-    GiveUp,
+    Abort,
 }
 
-fn happening() -> impl Strategy<Value = Happening> {
-    let end =
-        prop_oneof![3 => Just(None), 2 => Just(Some(End::Failed)), 1 => Just(Some(End::Good))];
+fn any_event() -> impl Strategy<Value = JobModelEvent> {
+    let end = prop_oneof![3 => Just(None), 2 => Just(Some(SimulatedExit::Failed)), 1 => Just(Some(SimulatedExit::Success))];
     let state = prop_oneof![4 => Just(JobState::Run), 1 => Just(JobState::Stop)];
-    let step =
-        prop_oneof![4 => Just(Step::Begin), 2 => Just(Step::Finish), 1 => Just(Step::GiveUp)];
+    let step = prop_oneof![4 => Just(RebuildStep::Start), 2 => Just(RebuildStep::Finish), 1 => Just(RebuildStep::Abort)];
     prop_oneof![
-        12 => (0_usize..12, end).prop_map(|(at, end)| Happening::Agent(at, end)),
-        1 => Just(Happening::NewVersion),
-        1 => Just(Happening::NodeGone),
-        1 => Just(Happening::NodeJoins),
-        3 => step.prop_map(Happening::Rebuild),
-        12 => Just(Happening::Reconcile),
-        1 => Just(Happening::Restart),
-        1 => (0_u32..5).prop_map(Happening::Scale),
-        1 => state.prop_map(Happening::State),
-        4 => prop_oneof![1_u64..3_000, 15_000_u64..30_000].prop_map(Happening::Time),
+        12 => (0_usize..12, end).prop_map(|(index, end)| JobModelEvent::Agent(index, end)),
+        1 => Just(JobModelEvent::NewVersion),
+        1 => Just(JobModelEvent::NodeGone),
+        1 => Just(JobModelEvent::NodeJoins),
+        3 => step.prop_map(JobModelEvent::Rebuild),
+        12 => Just(JobModelEvent::Reconcile),
+        1 => Just(JobModelEvent::Restart),
+        1 => (0_u32..5).prop_map(JobModelEvent::Scale),
+        1 => state.prop_map(JobModelEvent::State),
+        4 => prop_oneof![1_u64..3_000, 15_000_u64..30_000].prop_map(JobModelEvent::Time),
     ]
 }
 
@@ -69,48 +67,48 @@ pub(crate) fn read_model() -> Job {
     model
 }
 
-fn happen(world: &mut World, happening: Happening) {
-    match happening {
-        Happening::Agent(at, end) => {
-            let id = world.instances.keys().nth(at % world.instances.len().max(1)).cloned();
+fn apply_event(model: &mut JobModel, event: JobModelEvent) {
+    match event {
+        JobModelEvent::Agent(index, end) => {
+            let id = model.instances.keys().nth(index % model.instances.len().max(1)).cloned();
             if let Some(id) = id {
-                world.agent(&id, end);
+                model.step_agent(&id, end);
             }
         }
-        Happening::NewVersion => {
-            world.job.version = format!("v{}", world.serial);
-            world.job.directories.give_up("it was changed");
+        JobModelEvent::NewVersion => {
+            model.job.version = format!("v{}", model.serial);
+            model.job.directories.abort_rebuild("it was changed");
         }
-        Happening::NodeGone => drop(world.nodes.pop_last()),
-        Happening::NodeJoins => {
-            world.serial += 1;
-            world.join(&format!("n{}", world.serial), 3);
+        JobModelEvent::NodeGone => drop(model.nodes.pop_last()),
+        JobModelEvent::NodeJoins => {
+            model.serial += 1;
+            model.add_node(&format!("n{}", model.serial), 3);
         }
-        Happening::Rebuild(step) if world.job.spec.data.is_some() => {
-            let directories = &mut world.job.directories;
+        JobModelEvent::Rebuild(step) if model.job.spec.data.is_some() => {
+            let directories = &mut model.job.directories;
             match (step, directories.next) {
-                (Step::Begin, _) => drop(directories.begin(|_| false)),
-                (Step::Finish, Some(next)) => drop(directories.finish(next)),
-                (Step::GiveUp, _) => drop(directories.give_up("nobody wants it")),
-                (Step::Finish, None) => {}
+                (RebuildStep::Start, _) => drop(directories.start_rebuild(|_| false)),
+                (RebuildStep::Finish, Some(next)) => drop(directories.finish_rebuild(next)),
+                (RebuildStep::Abort, _) => drop(directories.abort_rebuild("nobody wants it")),
+                (RebuildStep::Finish, None) => {}
             }
         }
-        Happening::Rebuild(_) => {}
-        Happening::Reconcile => drop(world.step()),
-        Happening::Restart => world.job.restart_nonce += 1,
-        Happening::Scale(instances) => {
-            world.job.spec.instances = instances;
-            world.job.directories.give_up("it was changed");
+        JobModelEvent::Rebuild(_) => {}
+        JobModelEvent::Reconcile => drop(model.step()),
+        JobModelEvent::Restart => model.job.restart_nonce += 1,
+        JobModelEvent::Scale(instances) => {
+            model.job.spec.instances = instances;
+            model.job.directories.abort_rebuild("it was changed");
         }
-        Happening::State(state) => world.job.state = state,
-        Happening::Time(ms) => world.now_ms += ms,
+        JobModelEvent::State(state) => model.job.state = state,
+        JobModelEvent::Time(ms) => model.now_ms += ms,
     }
 }
 
 fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
     let node = prop_oneof![Just(None), Just(Some("a")), Just(Some("b")), Just(Some("gone"))];
     let desired = prop_oneof![Just(Desired::Hold), Just(Desired::Run), Just(Desired::Stop)];
-    let made =
+    let fields =
         (0_u32..6, 0_u64..500, 1_u8..3, 0_u64..2, node, desired, 0_u32..4, 0_u64..9_000, 0_u32..4);
     let phase = prop_oneof![
         Just(Phase::Starting),
@@ -120,9 +118,9 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
         Just(Phase::Exited),
     ];
     let status = proptest::option::of((phase, any::<bool>(), proptest::option::of(any::<bool>())));
-    (made, status).prop_map(|(made, status)| {
+    (fields, status).prop_map(|(fields, status)| {
         let (slot, serial, version, restart_nonce, node, desired, failures, backoff, directory) =
-            made;
+            fields;
         let id = format!("order-{slot}-{serial}");
         let instance = Instance {
             id: id.clone(),
@@ -134,19 +132,19 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
             directory,
             node: node.map(Into::into),
             desired,
-            rests: false,
-            waits: vec!["left over".into()],
+            on_standby: false,
+            wait_reasons: vec!["left over".into()],
             failures,
             restarts: 0,
             not_before_ms: 995_000 + backoff,
             created_ms: 900_000,
-            previous: None,
+            previous_exit: None,
         };
         let status = status.map(|(phase, ready, failure)| InstanceStatus {
             id,
             phase,
             ready: ready && phase == Phase::Running,
-            as_applied: false,
+            files_unchanged: false,
             standby: None,
             reason: None,
             pid: None,
@@ -157,7 +155,7 @@ fn any_instance() -> impl Strategy<Value = (Instance, Option<InstanceStatus>)> {
                 cause: ExitCause::Code(1),
                 failure,
                 at_ms: 990_000,
-                unseen: false,
+                unobserved: false,
             }),
         });
         (instance, status)
@@ -168,55 +166,55 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_leftovers_become_what_the_job_asks_for(
+    fn converges_from_any_state(
         job in any_job(),
         state in prop_oneof![3 => Just(JobState::Run), 1 => Just(JobState::Stop), 1 => Just(JobState::Remove)],
         left in proptest::collection::vec(any_instance(), 0..12),
         next in prop_oneof![Just(None), Just(Some(2))],
     ) {
-        let mut world = World::new(job);
-        world.join("b", 100);
-        world.job.state = state;
-        if world.job.spec.data.is_some() {
-            world.job.directories = Directories { current: 1, next, newest: 2, ..Directories::default() };
+        let mut model = JobModel::new(job);
+        model.add_node("b", 100);
+        model.job.state = state;
+        if model.job.spec.data.is_some() {
+            model.job.directories = DataDirectories { current: 1, next, newest: 2, ..DataDirectories::default() };
         }
-        world.reached = false;
+        model.strict_checks = false;
         for (instance, status) in left {
-            world.statuses.extend(status.map(|status| (instance.id.clone(), status)));
-            world.instances.insert(instance.id.clone(), instance);
+            model.statuses.extend(status.map(|status| (instance.id.clone(), status)));
+            model.instances.insert(instance.id.clone(), instance);
         }
-        world.settle();
-        world.assert_ideal();
+        model.settle();
+        model.assert_converged();
     }
 
     #[test]
-    fn after_any_mishaps_the_job_gets_what_it_asks_for(
+    fn converges_after_any_events(
         job in any_job(),
-        happenings in proptest::collection::vec(happening(), 0..120),
+        events in proptest::collection::vec(any_event(), 0..120),
     ) {
-        let mut world = World::new(job);
-        for happening in happenings {
-            happen(&mut world, happening);
+        let mut model = JobModel::new(job);
+        for event in events {
+            apply_event(&mut model, event);
         }
-        world.join("spare", 100);
-        world.settle();
-        world.assert_ideal();
+        model.add_node("spare", 100);
+        model.settle();
+        model.assert_converged();
     }
 
     #[test]
-    fn a_plan_carried_out_leaves_nothing_to_plan(
+    fn applied_plan_leaves_nothing_to_do(
         job in any_job(),
-        happenings in proptest::collection::vec(happening(), 0..120),
+        events in proptest::collection::vec(any_event(), 0..120),
     ) {
-        let mut world = World::new(job);
-        for happening in happenings {
-            happen(&mut world, happening);
-            if !world.step().actions.is_empty() {
+        let mut model = JobModel::new(job);
+        for event in events {
+            apply_event(&mut model, event);
+            if !model.step().actions.is_empty() {
                 // What fills a directory waits until what serves is seen to.
-                if world.job.directories.next.is_some() {
-                    world.step();
+                if model.job.directories.next.is_some() {
+                    model.step();
                 }
-                let again = world.step();
+                let again = model.step();
                 prop_assert!(again.actions.is_empty(), "{:?}", again.actions);
             }
         }

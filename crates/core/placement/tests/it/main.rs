@@ -3,8 +3,8 @@
 mod app;
 mod app_convergence;
 mod convergence;
+mod model;
 mod order;
 mod rebuilding;
 mod rolling;
 mod scenarios;
-mod world;

@@ -1,54 +1,54 @@
 //! What stops in which order, and what goes away when.
 
-use synod_placement::{Action, JobState, ServiceState};
+use synod_placement::{JobState, ReconcileAction, ServiceState};
 use synod_spec::Kind;
 
-use crate::world::{World, job};
+use crate::model::{JobModel, job};
 
 #[test]
-fn a_needed_service_stops_only_after_those_that_need_it() {
-    let mut world = World::new(job(Kind::Service, 2, None));
-    world.settle();
-    world.job.state = JobState::Remove;
-    world.dependents = vec!["web".into()];
-    assert!(world.step().actions.is_empty());
-    assert_eq!(world.ready(), 2);
-    world.dependents.clear();
-    world.settle();
-    world.assert_ideal();
-    assert!(world.job_gone);
+fn stops_after_dependents() {
+    let mut model = JobModel::new(job(Kind::Service, 2, None));
+    model.settle();
+    model.job.state = JobState::Remove;
+    model.dependents = vec!["web".into()];
+    assert!(model.step().actions.is_empty());
+    assert_eq!(model.ready_count(), 2);
+    model.dependents.clear();
+    model.settle();
+    model.assert_converged();
+    assert!(model.job_removed);
 }
 
 #[test]
-fn a_job_without_instances_still_waits_for_its_dependents() {
-    let mut world = World::new(job(Kind::Task, 1, None));
-    world.job.state = JobState::Remove;
-    world.dependents = vec!["web".into()];
-    assert!(world.step().actions.is_empty());
-    world.dependents.clear();
-    assert_eq!(world.step().actions, [Action::RemoveJob]);
+fn empty_job_waits_for_dependents() {
+    let mut model = JobModel::new(job(Kind::Task, 1, None));
+    model.job.state = JobState::Remove;
+    model.dependents = vec!["web".into()];
+    assert!(model.step().actions.is_empty());
+    model.dependents.clear();
+    assert_eq!(model.step().actions, [ReconcileAction::RemoveJob]);
 }
 
 #[test]
-fn scaling_down_takes_the_highest_slots() {
-    let mut world = World::new(job(Kind::Service, 4, None));
-    world.settle();
-    let kept: Vec<_> = world.instances.keys().take(2).cloned().collect();
-    world.job.spec.instances = 2;
-    world.settle();
-    assert_eq!(world.instances.keys().cloned().collect::<Vec<_>>(), kept);
+fn scaling_down_removes_highest_slots() {
+    let mut model = JobModel::new(job(Kind::Service, 4, None));
+    model.settle();
+    let kept: Vec<_> = model.instances.keys().take(2).cloned().collect();
+    model.job.spec.instances = 2;
+    model.settle();
+    assert_eq!(model.instances.keys().cloned().collect::<Vec<_>>(), kept);
 }
 
 #[test]
-fn a_stopped_job_keeps_nothing_but_itself() {
-    let mut world = World::new(job(Kind::Service, 2, None));
-    world.settle();
-    world.job.state = JobState::Stop;
-    world.step();
-    world.statuses.values_mut().for_each(|status| status.reason = Some("why".into()));
-    let stopping = world.summary();
+fn stopped_job_remains_without_instances() {
+    let mut model = JobModel::new(job(Kind::Service, 2, None));
+    model.settle();
+    model.job.state = JobState::Stop;
+    model.step();
+    model.statuses.values_mut().for_each(|status| status.reason = Some("why".into()));
+    let stopping = model.summary();
     assert_eq!((stopping.state, stopping.reason.as_deref()), (ServiceState::Stopping, Some("why")));
-    world.settle();
-    assert!(world.instances.is_empty() && !world.job_gone);
-    assert_eq!(world.summary().state, ServiceState::Stopped);
+    model.settle();
+    assert!(model.instances.is_empty() && !model.job_removed);
+    assert_eq!(model.summary().state, ServiceState::Stopped);
 }

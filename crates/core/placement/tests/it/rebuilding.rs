@@ -4,18 +4,18 @@ use proptest::prelude::*;
 use synod_placement::{Desired, JobState, ServiceState};
 
 use crate::convergence::read_model;
-use crate::world::{End, World};
+use crate::model::{JobModel, SimulatedExit};
 
-fn rebuilding() -> World {
-    let mut world = World::new(read_model());
-    world.settle();
-    assert_eq!(world.job.directories.begin(|_| false), Some(1));
-    world
+fn rebuilding() -> JobModel {
+    let mut model = JobModel::new(read_model());
+    model.settle();
+    assert_eq!(model.job.directories.start_rebuild(|_| false), Some(1));
+    model
 }
 
 /// The id of the instance that owns this directory.
-fn owner(world: &World, directory: u32) -> String {
-    let mut owners = world.instances.values().filter(|one| one.directory == directory);
+fn owner(model: &JobModel, directory: u32) -> String {
+    let mut owners = model.instances.values().filter(|instance| instance.directory == directory);
     owners.next().expect("somebody owns it").id.clone()
 }
 
@@ -23,69 +23,69 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn somebody_serves_from_the_first_step_of_a_rebuild_to_the_last(
+    fn serves_throughout_rebuild(
         steps in proptest::collection::vec((0_usize..4, any::<bool>()), 0..80),
         finish_at in 0_usize..80,
     ) {
-        let mut world = rebuilding();
-        for (count, (at, fails)) in steps.into_iter().enumerate() {
+        let mut model = rebuilding();
+        for (count, (index, fails)) in steps.into_iter().enumerate() {
             if count == finish_at {
-                prop_assert!(world.job.directories.finish(1));
+                prop_assert!(model.job.directories.finish_rebuild(1));
             }
-            world.step();
-            prop_assert!(world.ready() >= 1, "{world:#?}");
-            world.now_ms += 300;
-            let id = world.instances.keys().nth(at % world.instances.len()).cloned().unwrap();
+            model.step();
+            prop_assert!(model.ready_count() >= 1, "{model:#?}");
+            model.now_ms += 300;
+            let id = model.instances.keys().nth(index % model.instances.len()).cloned().unwrap();
             // What serves stays well; the other one may fail at any time before it serves.
-            let serves = world.statuses.get(&id).is_some_and(|status| status.ready);
-            world.agent(&id, (fails && !serves).then_some(End::Failed));
+            let serves = model.statuses.get(&id).is_some_and(|status| status.ready);
+            model.step_agent(&id, (fails && !serves).then_some(SimulatedExit::Failed));
         }
-        world.settle();
-        world.assert_ideal();
+        model.settle();
+        model.assert_converged();
     }
 }
 
 #[test]
-fn the_new_directory_takes_over_once_its_instance_takes_requests() {
-    let mut world = rebuilding();
-    world.settle();
-    world.assert_ideal();
-    assert_eq!(world.summary().state, ServiceState::Ready, "the rebuild is nobody's business");
-    let (old, new) = (owner(&world, 0), owner(&world, 1));
+fn new_directory_takes_over_when_ready() {
+    let mut model = rebuilding();
+    model.settle();
+    model.assert_converged();
+    assert_eq!(model.summary().state, ServiceState::Ready, "the rebuild is nobody's business");
+    let (old, new) = (owner(&model, 0), owner(&model, 1));
 
-    world.job.directories.finish(1);
-    assert!(world.step().actions.is_empty(), "it does not take requests yet");
-    assert_eq!(world.summary().state, ServiceState::Updating);
-    world.agent(&new, None);
-    world.step();
-    assert_eq!(world.instances[&old].desired, Desired::Stop);
-    world.settle();
-    world.assert_ideal();
-    assert_eq!(owner(&world, 1), new, "it goes on as it is");
+    model.job.directories.finish_rebuild(1);
+    assert!(model.step().actions.is_empty(), "it does not take requests yet");
+    assert_eq!(model.summary().state, ServiceState::Updating);
+    model.step_agent(&new, None);
+    model.step();
+    assert_eq!(model.instances[&old].desired, Desired::Stop);
+    model.settle();
+    model.assert_converged();
+    assert_eq!(owner(&model, 1), new, "it goes on as it is");
 }
 
 #[test]
-fn a_rebuild_that_is_given_up_costs_the_serving_instance_nothing() {
-    let mut world = rebuilding();
-    world.settle();
-    let (old, new) = (owner(&world, 0), owner(&world, 1));
-    world.job.directories.give_up("it was changed");
-    world.step();
-    assert_eq!(world.instances[&new].desired, Desired::Stop);
-    world.settle();
-    world.assert_ideal();
-    assert_eq!(owner(&world, 0), old);
+fn aborted_rebuild_keeps_serving_instance() {
+    let mut model = rebuilding();
+    model.settle();
+    let (old, new) = (owner(&model, 0), owner(&model, 1));
+    model.job.directories.abort_rebuild("it was changed");
+    model.step();
+    assert_eq!(model.instances[&new].desired, Desired::Stop);
+    model.settle();
+    model.assert_converged();
+    assert_eq!(owner(&model, 0), old);
 }
 
 #[test]
-fn a_stopped_service_goes_on_with_its_rebuild_when_it_starts() {
-    let mut world = rebuilding();
-    world.settle();
-    world.job.state = JobState::Stop;
-    world.settle();
-    assert!(world.instances.is_empty());
-    world.job.state = JobState::Run;
-    world.settle();
-    world.assert_ideal();
-    assert_eq!(world.instances.len(), 2);
+fn rebuild_resumes_after_stop() {
+    let mut model = rebuilding();
+    model.settle();
+    model.job.state = JobState::Stop;
+    model.settle();
+    assert!(model.instances.is_empty());
+    model.job.state = JobState::Run;
+    model.settle();
+    model.assert_converged();
+    assert_eq!(model.instances.len(), 2);
 }

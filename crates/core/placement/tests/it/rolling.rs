@@ -4,11 +4,11 @@ use proptest::prelude::*;
 use synod_placement::{Desired, JobSummary, Phase, ServiceState};
 use synod_spec::{Kind, Need, NeedCondition};
 
-use crate::world::{End, World, job};
+use crate::model::{JobModel, SimulatedExit, job};
 
 /// How the new version behaves at each step of its agent.
-fn behaviour() -> impl Strategy<Value = Vec<(usize, Option<End>)>> {
-    let end = prop_oneof![3 => Just(None), 1 => Just(Some(End::Failed))];
+fn agent_steps() -> impl Strategy<Value = Vec<(usize, Option<SimulatedExit>)>> {
+    let end = prop_oneof![3 => Just(None), 1 => Just(Some(SimulatedExit::Failed))];
     proptest::collection::vec((0_usize..8, end), 0..150)
 }
 
@@ -16,354 +16,354 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn start_first_keeps_every_wanted_instance_ready(
-        wanted in 1_u32..5,
-        steps in behaviour(),
+    fn start_first_keeps_all_slots_ready(
+        desired in 1_u32..5,
+        steps in agent_steps(),
     ) {
-        let mut world = World::new(job(Kind::Service, wanted, None));
-        world.settle();
-        world.job.version = "v2".into();
-        for (at, end) in steps {
-            world.step();
-            prop_assert!(world.ready() >= wanted as usize, "{world:#?}");
-            world.now_ms += 300;
-            let id = world.instances.keys().nth(at % world.instances.len()).cloned().unwrap();
+        let mut model = JobModel::new(job(Kind::Service, desired, None));
+        model.settle();
+        model.job.version = "v2".into();
+        for (index, end) in steps {
+            model.step();
+            prop_assert!(model.ready_count() >= desired as usize, "{model:#?}");
+            model.now_ms += 300;
+            let id = model.instances.keys().nth(index % model.instances.len()).cloned().unwrap();
             // What serves stays well; what is new may fail before it serves.
-            let serves = world.statuses.get(&id).is_some_and(|status| status.ready);
-            world.agent(&id, end.filter(|_| !serves));
+            let serves = model.statuses.get(&id).is_some_and(|status| status.ready);
+            model.step_agent(&id, end.filter(|_| !serves));
         }
-        world.settle();
-        world.assert_ideal();
+        model.settle();
+        model.assert_converged();
     }
 
     #[test]
-    fn stop_first_gives_up_one_slot_at_a_time(
-        wanted in 1_u32..5,
-        steps in behaviour(),
+    fn stop_first_replaces_one_slot_at_a_time(
+        desired in 1_u32..5,
+        steps in agent_steps(),
     ) {
-        let mut world = World::new(job(Kind::Service, wanted, Some(8080)));
-        world.settle();
-        world.job.version = "v2".into();
-        for (at, end) in steps {
-            world.step();
-            prop_assert!(world.ready() + 1 >= wanted as usize, "{world:#?}");
-            world.now_ms += 300;
-            let id = world.instances.keys().nth(at % world.instances.len()).cloned();
+        let mut model = JobModel::new(job(Kind::Service, desired, Some(8080)));
+        model.settle();
+        model.job.version = "v2".into();
+        for (index, end) in steps {
+            model.step();
+            prop_assert!(model.ready_count() + 1 >= desired as usize, "{model:#?}");
+            model.now_ms += 300;
+            let id = model.instances.keys().nth(index % model.instances.len()).cloned();
             if let Some(id) = id {
-                let serves = world.statuses.get(&id).is_some_and(|status| status.ready);
-                world.agent(&id, end.filter(|_| !serves));
+                let serves = model.statuses.get(&id).is_some_and(|status| status.ready);
+                model.step_agent(&id, end.filter(|_| !serves));
             }
         }
-        world.settle();
-        world.assert_ideal();
+        model.settle();
+        model.assert_converged();
     }
 }
 
 #[test]
-fn a_stuck_version_is_superseded_while_the_last_good_one_serves() {
-    let mut world = World::new(job(Kind::Service, 1, None));
-    world.settle();
-    world.job.version = "stuck".into();
-    world.step();
-    let stuck = world.instances.values().find(|i| i.version == "stuck").unwrap().id.clone();
-    world.agent(&stuck, None);
-    assert_eq!(world.summary().state, ServiceState::Updating);
-    world.job.version = "good".into();
-    world.step();
-    assert_eq!(world.instances[&stuck].desired, Desired::Stop);
-    assert!(world.instances.values().any(|i| i.version == "v1" && i.desired == Desired::Run));
-    world.settle();
-    world.assert_ideal();
+fn replaces_stuck_version_while_old_one_serves() {
+    let mut model = JobModel::new(job(Kind::Service, 1, None));
+    model.settle();
+    model.job.version = "stuck".into();
+    model.step();
+    let stuck = model.instances.values().find(|i| i.version == "stuck").unwrap().id.clone();
+    model.step_agent(&stuck, None);
+    assert_eq!(model.summary().state, ServiceState::Updating);
+    model.job.version = "good".into();
+    model.step();
+    assert_eq!(model.instances[&stuck].desired, Desired::Stop);
+    assert!(model.instances.values().any(|i| i.version == "v1" && i.desired == Desired::Run));
+    model.settle();
+    model.assert_converged();
 }
 
 #[test]
-fn an_update_is_over_when_the_gateway_has_let_go_of_the_old_version() {
-    let mut world = World::new(job(Kind::Service, 1, None));
-    world.settle();
-    let old = world.instances.keys().next().unwrap().clone();
-    world.job.version = "v2".into();
-    world.step();
-    let new = world.instances.keys().find(|id| **id != old).unwrap().clone();
-    let yet = format!("{old} serves until the new one is ready");
-    assert_eq!(world.summary().reason, Some(yet));
-    while !world.statuses.get(&new).is_some_and(|status| status.ready) {
-        world.agent(&new, None);
+fn update_finishes_when_old_version_is_drained() {
+    let mut model = JobModel::new(job(Kind::Service, 1, None));
+    model.settle();
+    let old = model.instances.keys().next().unwrap().clone();
+    model.job.version = "v2".into();
+    model.step();
+    let new = model.instances.keys().find(|id| **id != old).unwrap().clone();
+    let reason = format!("{old} serves until the new one is ready");
+    assert_eq!(model.summary().reason, Some(reason));
+    while !model.statuses.get(&new).is_some_and(|status| status.ready) {
+        model.step_agent(&new, None);
     }
-    assert_eq!(world.summary().state, ServiceState::Updating, "both serve");
-    world.step();
-    assert_eq!(world.summary().state, ServiceState::Updating, "the gateway may use it yet");
-    world.agent(&old, None);
-    assert_eq!(world.summary().state, ServiceState::Ready, "nobody waits for one that rests");
-    world.now_ms = world.wake_at_ms.unwrap();
-    world.step();
-    world.agent(&old, None);
-    assert_eq!(world.statuses[&old].phase, Phase::Draining);
-    assert_eq!(world.summary().state, ServiceState::Updating, "the gateway may use it yet");
-    assert_eq!(world.summary().reason, Some(format!("{old} is ending")));
-    world.agent(&old, None);
-    assert_eq!(world.statuses[&old].phase, Phase::Stopping);
-    assert_eq!(world.summary().state, ServiceState::Ready);
+    assert_eq!(model.summary().state, ServiceState::Updating, "both serve");
+    model.step();
+    assert_eq!(model.summary().state, ServiceState::Updating, "the gateway may use it yet");
+    model.step_agent(&old, None);
+    assert_eq!(model.summary().state, ServiceState::Ready, "nobody waits for one that rests");
+    model.now_ms = model.wake_at_ms.unwrap();
+    model.step();
+    model.step_agent(&old, None);
+    assert_eq!(model.statuses[&old].phase, Phase::Draining);
+    assert_eq!(model.summary().state, ServiceState::Updating, "the gateway may use it yet");
+    assert_eq!(model.summary().reason, Some(format!("{old} is ending")));
+    model.step_agent(&old, None);
+    assert_eq!(model.statuses[&old].phase, Phase::Stopping);
+    assert_eq!(model.summary().state, ServiceState::Ready);
 }
 
 /// An update whose new instance has just become ready. Names the old one, which rests, and the new one.
-fn with_one_that_rests() -> (World, String, String) {
-    let mut world = World::new(job(Kind::Service, 1, None));
-    world.settle();
-    let old = world.instances.keys().next().unwrap().clone();
-    world.job.version = "v2".into();
-    world.step();
-    let new = world.instances.keys().find(|id| **id != old).unwrap().clone();
-    while !world.statuses.get(&new).is_some_and(|status| status.ready) {
-        world.agent(&new, None);
+fn update_until_standby() -> (JobModel, String, String) {
+    let mut model = JobModel::new(job(Kind::Service, 1, None));
+    model.settle();
+    let old = model.instances.keys().next().unwrap().clone();
+    model.job.version = "v2".into();
+    model.step();
+    let new = model.instances.keys().find(|id| **id != old).unwrap().clone();
+    while !model.statuses.get(&new).is_some_and(|status| status.ready) {
+        model.step_agent(&new, None);
     }
-    world.step();
-    world.agent(&old, None);
-    assert!(!world.statuses[&old].ready && world.instances[&old].desired == Desired::Run);
-    (world, old, new)
+    model.step();
+    model.step_agent(&old, None);
+    assert!(!model.statuses[&old].ready && model.instances[&old].desired == Desired::Run);
+    (model, old, new)
 }
 
 #[test]
-fn a_version_that_fails_right_after_it_was_ready_gives_the_requests_back() {
-    let (mut world, old, new) = with_one_that_rests();
-    world.agent(&new, Some(End::Failed));
-    world.step();
-    world.agent(&old, None);
-    assert!(world.statuses[&old].ready);
-    world.settle();
-    world.assert_ideal();
+fn standby_serves_again_after_early_failure() {
+    let (mut model, old, new) = update_until_standby();
+    model.step_agent(&new, Some(SimulatedExit::Failed));
+    model.step();
+    model.step_agent(&old, None);
+    assert!(model.statuses[&old].ready);
+    model.settle();
+    model.assert_converged();
 }
 
 #[test]
-fn a_change_that_is_taken_back_at_once_has_the_one_that_rests_serve_again() {
-    let (mut world, old, _) = with_one_that_rests();
-    world.job.version = world.instances[&old].version.clone();
-    world.settle();
-    world.assert_ideal();
-    assert!(world.statuses[&old].ready && world.instances.keys().eq([&old]));
+fn standby_serves_again_after_revert() {
+    let (mut model, old, _) = update_until_standby();
+    model.job.version = model.instances[&old].version.clone();
+    model.settle();
+    model.assert_converged();
+    assert!(model.statuses[&old].ready && model.instances.keys().eq([&old]));
 }
 
 #[test]
-fn what_somebody_restarts_ends_as_soon_as_the_next_one_is_ready() {
-    let mut world = World::new(job(Kind::Service, 1, None));
-    world.settle();
-    let old = world.instances.keys().next().unwrap().clone();
-    world.job.restart_nonce += 1;
-    world.job.asked_nonce = world.job.restart_nonce;
-    while world.ready() < 2 {
-        world.step();
-        world
+fn manual_restart_skips_standby() {
+    let mut model = JobModel::new(job(Kind::Service, 1, None));
+    model.settle();
+    let old = model.instances.keys().next().unwrap().clone();
+    model.job.restart_nonce += 1;
+    model.job.manual_restart_nonce = model.job.restart_nonce;
+    while model.ready_count() < 2 {
+        model.step();
+        model
             .instances
             .keys()
             .cloned()
             .collect::<Vec<_>>()
             .iter()
-            .for_each(|id| world.agent(id, None));
+            .for_each(|id| model.step_agent(id, None));
     }
-    world.step();
-    assert_eq!(world.instances[&old].desired, Desired::Stop);
+    model.step();
+    assert_eq!(model.instances[&old].desired, Desired::Stop);
 }
 
 #[test]
-fn after_a_failure_the_new_version_has_to_last_before_the_old_one_ends() {
-    let mut world = World::new(job(Kind::Service, 1, None));
-    world.settle();
-    let old = world.instances.keys().next().unwrap().clone();
-    world.job.version = "v2".into();
-    world.step();
-    let newest = |world: &World| world.instances.keys().find(|id| **id != old).unwrap().clone();
-    let new = newest(&world);
-    world.agent(&new, None);
-    world.agent(&new, Some(End::Failed));
-    world.step();
-    world.now_ms = world.wake_at_ms.unwrap();
-    world.step();
-    let next = newest(&world);
-    while !world.statuses.get(&next).is_some_and(|status| status.ready) {
-        world.agent(&next, None);
+fn failed_version_must_stabilize_before_old_one_stops() {
+    let mut model = JobModel::new(job(Kind::Service, 1, None));
+    model.settle();
+    let old = model.instances.keys().next().unwrap().clone();
+    model.job.version = "v2".into();
+    model.step();
+    let newest = |model: &JobModel| model.instances.keys().find(|id| **id != old).unwrap().clone();
+    let new = newest(&model);
+    model.step_agent(&new, None);
+    model.step_agent(&new, Some(SimulatedExit::Failed));
+    model.step();
+    model.now_ms = model.wake_at_ms.unwrap();
+    model.step();
+    let next = newest(&model);
+    while !model.statuses.get(&next).is_some_and(|status| status.ready) {
+        model.step_agent(&next, None);
     }
-    world.step();
-    assert_eq!(world.instances[&old].desired, Desired::Run, "it may fail as the one before did");
-    world.now_ms = world.wake_at_ms.unwrap();
-    world.step();
-    assert_eq!(world.instances[&old].desired, Desired::Stop);
+    model.step();
+    assert_eq!(model.instances[&old].desired, Desired::Run, "it may fail as the one before did");
+    model.now_ms = model.wake_at_ms.unwrap();
+    model.step();
+    assert_eq!(model.instances[&old].desired, Desired::Stop);
 }
 
 #[test]
-fn an_instance_that_does_not_serve_is_replaced_at_once() {
-    let mut world = World::new(job(Kind::Service, 3, None));
-    world.step();
-    world.job.version = "v2".into();
-    world.step();
-    let old = world.instances.values().filter(|i| i.version == "v1");
+fn replaces_unready_instances_at_once() {
+    let mut model = JobModel::new(job(Kind::Service, 3, None));
+    model.step();
+    model.job.version = "v2".into();
+    model.step();
+    let old = model.instances.values().filter(|i| i.version == "v1");
     assert!(old.clone().count() == 3 && { old }.all(|i| i.desired == Desired::Stop));
-    assert_eq!(world.instances.values().filter(|i| i.version == "v2").count(), 3);
+    assert_eq!(model.instances.values().filter(|i| i.version == "v2").count(), 3);
 }
 
 #[test]
-fn what_stops_first_serves_until_its_successor_lacks_nothing_else() {
+fn stop_first_serves_until_successor_is_unblocked() {
     let mut shop = job(Kind::Service, 2, Some(8080));
     let condition = NeedCondition::Done;
     shop.spec.needs = vec![Need { service: "migrate".into(), condition }];
-    let mut world = World::new(shop);
+    let mut model = JobModel::new(shop);
     let task = job(Kind::Task, 1, None);
-    let done = JobSummary { service: "migrate".into(), ..World::new(task).summary() };
+    let done = JobSummary { service: "migrate".into(), ..JobModel::new(task).summary() };
     let done = JobSummary { state: ServiceState::Done, ready: 1, ..done };
-    world.needs.insert("migrate".into(), done.clone());
-    world.settle();
+    model.needs.insert("migrate".into(), done.clone());
+    model.settle();
 
     let running = JobSummary { state: ServiceState::Running, ready: 0, ..done.clone() };
-    world.needs.insert("migrate".into(), running);
-    world.job.version = "v2".into();
-    world.settle();
-    assert_eq!(world.ready(), 2, "nobody has ended");
-    assert_eq!(world.summary().state, ServiceState::Updating);
-    assert_eq!(world.summary().reason.unwrap(), "task migrate is not done");
-    world.needs.insert("migrate".into(), done);
-    world.settle();
-    world.assert_ideal();
+    model.needs.insert("migrate".into(), running);
+    model.job.version = "v2".into();
+    model.settle();
+    assert_eq!(model.ready_count(), 2, "nobody has ended");
+    assert_eq!(model.summary().state, ServiceState::Updating);
+    assert_eq!(model.summary().reason.unwrap(), "task migrate is not done");
+    model.needs.insert("migrate".into(), done);
+    model.settle();
+    model.assert_converged();
 }
 
 #[test]
-fn a_database_ends_for_the_task_that_prepares_its_directory() {
+fn service_stops_for_task_that_needs_its_directory() {
     let mut database = job(Kind::Service, 1, None);
     let condition = NeedCondition::Done;
     database.spec.needs = vec![Need { service: "init".into(), condition }];
-    let mut world = World::new(database);
+    let mut model = JobModel::new(database);
     let task = job(Kind::Task, 1, None);
-    let init = JobSummary { service: "init".into(), ..World::new(task).summary() };
+    let init = JobSummary { service: "init".into(), ..JobModel::new(task).summary() };
     let done = JobSummary { state: ServiceState::Done, ready: 1, ..init.clone() };
-    world.needs.insert("init".into(), done.clone());
-    world.settle();
-    assert_eq!(world.ready(), 1);
+    model.needs.insert("init".into(), done.clone());
+    model.settle();
+    assert_eq!(model.ready_count(), 1);
 
-    world.needs.insert("init".into(), JobSummary { state: ServiceState::Starting, ..init });
-    world.lends_data = true;
-    world.settle();
-    assert!(!world.instances.values().any(|instance| world.occupies(instance)));
-    assert_eq!(world.summary().reason.unwrap(), "task init is not done");
+    model.needs.insert("init".into(), JobSummary { state: ServiceState::Starting, ..init });
+    model.must_release_data = true;
+    model.settle();
+    assert!(!model.instances.values().any(|instance| model.uses_capacity(instance)));
+    assert_eq!(model.summary().reason.unwrap(), "task init is not done");
 
-    world.needs.insert("init".into(), done);
-    world.lends_data = false;
-    world.settle();
-    world.assert_ideal();
+    model.needs.insert("init".into(), done);
+    model.must_release_data = false;
+    model.settle();
+    model.assert_converged();
 }
 
 #[test]
-fn a_fixed_port_is_free_before_it_is_taken_again() {
-    let mut world = World::new(job(Kind::Service, 1, Some(8080)));
-    world.settle();
-    let old = world.instances.keys().next().unwrap().clone();
-    world.job.version = "v2".into();
-    world.step();
+fn fixed_port_is_released_before_reuse() {
+    let mut model = JobModel::new(job(Kind::Service, 1, Some(8080)));
+    model.settle();
+    let old = model.instances.keys().next().unwrap().clone();
+    model.job.version = "v2".into();
+    model.step();
     for phase in [Phase::Draining, Phase::Stopping] {
-        world.agent(&old, None);
-        assert_eq!(world.statuses[&old].phase, phase);
-        assert!(world.step().actions.is_empty(), "the port is still taken");
+        model.step_agent(&old, None);
+        assert_eq!(model.statuses[&old].phase, phase);
+        assert!(model.step().actions.is_empty(), "the port is still taken");
     }
-    world.agent(&old, None);
-    world.step();
-    assert_eq!(world.instances.values().next().unwrap().version, "v2");
+    model.step_agent(&old, None);
+    model.step();
+    assert_eq!(model.instances.values().next().unwrap().version, "v2");
 }
 
 #[test]
-fn a_task_that_is_under_way_ends_before_its_new_version_starts() {
-    let mut world = World::new(job(Kind::Task, 1, None));
-    world.step();
-    let old = world.instances.keys().next().unwrap().clone();
-    world.agent(&old, None);
-    world.job.version = "v2".into();
-    world.step();
-    assert_eq!(world.instances[&old].desired, Desired::Run);
-    let reason = world.summary().reason.unwrap();
+fn running_task_finishes_before_update() {
+    let mut model = JobModel::new(job(Kind::Task, 1, None));
+    model.step();
+    let old = model.instances.keys().next().unwrap().clone();
+    model.step_agent(&old, None);
+    model.job.version = "v2".into();
+    model.step();
+    assert_eq!(model.instances[&old].desired, Desired::Run);
+    let reason = model.summary().reason.unwrap();
     assert!(reason.contains("has not ended") && reason.contains("synod restart order"), "{reason}");
 
     // Whoever asks for a restart means the run that is under way.
-    let mut restarted = world.clone();
+    let mut restarted = model.clone();
     restarted.job.restart_nonce += 1;
-    restarted.job.asked_nonce = restarted.job.restart_nonce;
+    restarted.job.manual_restart_nonce = restarted.job.restart_nonce;
     restarted.step();
     assert_eq!(restarted.instances[&old].desired, Desired::Stop);
     restarted.settle();
-    restarted.assert_ideal();
+    restarted.assert_converged();
 
-    world.agent(&old, Some(End::Good));
-    world.settle();
-    world.assert_ideal();
+    model.step_agent(&old, Some(SimulatedExit::Success));
+    model.settle();
+    model.assert_converged();
 }
 
 #[test]
-fn what_is_new_waits_for_the_new_version_of_what_it_needs_and_a_restart_does_not() {
+fn only_new_version_waits_for_dependency_update() {
     let mut shop = job(Kind::Service, 1, None);
     let condition = NeedCondition::Ready;
     shop.spec.needs = vec![Need { service: "stock".into(), condition }];
-    let mut world = World::new(shop);
-    let mut stock = JobSummary { service: "stock".into(), ..world.summary() };
+    let mut model = JobModel::new(shop);
+    let mut stock = JobSummary { service: "stock".into(), ..model.summary() };
     (stock.state, stock.ready) = (ServiceState::Ready, 1);
-    world.needs.insert("stock".into(), stock.clone());
-    world.settle();
+    model.needs.insert("stock".into(), stock.clone());
+    model.settle();
 
     stock.state = ServiceState::Updating;
-    world.needs.insert("stock".into(), stock.clone());
-    let first = world.instances.keys().next().unwrap().clone();
-    world.agent(&first, Some(End::Failed));
-    world.settle();
-    assert_eq!(world.ready(), 1, "a crash is mended during an update elsewhere");
+    model.needs.insert("stock".into(), stock.clone());
+    let first = model.instances.keys().next().unwrap().clone();
+    model.step_agent(&first, Some(SimulatedExit::Failed));
+    model.settle();
+    assert_eq!(model.ready_count(), 1, "a crash is mended during an update elsewhere");
 
-    world.job.version = "v2".into();
-    world.settle();
-    assert_eq!(world.summary().reason.unwrap(), "stock is being updated");
+    model.job.version = "v2".into();
+    model.settle();
+    assert_eq!(model.summary().reason.unwrap(), "stock is being updated");
     stock.state = ServiceState::Ready;
-    world.needs.insert("stock".into(), stock);
-    world.settle();
-    world.assert_ideal();
+    model.needs.insert("stock".into(), stock);
+    model.settle();
+    model.assert_converged();
 }
 
 #[test]
-fn an_old_instance_that_misses_a_probe_stays_until_the_new_one_is_ready() {
-    let mut world = World::new(job(Kind::Service, 2, None));
-    world.settle();
-    let old: Vec<_> = world.instances.keys().cloned().collect();
-    world.job.version = "v2".into();
+fn unready_old_instance_stays_until_replaced() {
+    let mut model = JobModel::new(job(Kind::Service, 2, None));
+    model.settle();
+    let old: Vec<_> = model.instances.keys().cloned().collect();
+    model.job.version = "v2".into();
     // The one that has stopped answering is replaced first.
-    world.statuses.get_mut(&old[1]).unwrap().ready = false;
-    world.step();
-    let new = world.instances.values().find(|instance| instance.version == "v2").unwrap();
+    model.statuses.get_mut(&old[1]).unwrap().ready = false;
+    model.step();
+    let new = model.instances.values().find(|instance| instance.version == "v2").unwrap();
     let (new, slot) = (new.id.clone(), new.slot);
-    assert_eq!(slot, world.instances[&old[1]].slot);
-    world.agent(&new, None);
-    world.step();
-    assert_eq!(old.iter().filter(|id| world.instances[*id].desired == Desired::Run).count(), 2);
-    world.agent(&new, None);
-    world.step();
-    assert_eq!(world.instances[&old[1]].desired, Desired::Stop);
-    world.settle();
-    world.assert_ideal();
+    assert_eq!(slot, model.instances[&old[1]].slot);
+    model.step_agent(&new, None);
+    model.step();
+    assert_eq!(old.iter().filter(|id| model.instances[*id].desired == Desired::Run).count(), 2);
+    model.step_agent(&new, None);
+    model.step();
+    assert_eq!(model.instances[&old[1]].desired, Desired::Stop);
+    model.settle();
+    model.assert_converged();
 }
 
 #[test]
-fn a_task_is_left_to_finish_also_for_an_edited_script() {
-    let mut world = World::new(job(Kind::Task, 1, None));
-    world.step();
-    let old = world.instances.keys().next().unwrap().clone();
-    world.agent(&old, None);
-    world.job.restart_nonce += 1;
-    world.step();
-    assert_eq!(world.instances[&old].desired, Desired::Run);
+fn file_edit_does_not_interrupt_task() {
+    let mut model = JobModel::new(job(Kind::Task, 1, None));
+    model.step();
+    let old = model.instances.keys().next().unwrap().clone();
+    model.step_agent(&old, None);
+    model.job.restart_nonce += 1;
+    model.step();
+    assert_eq!(model.instances[&old].desired, Desired::Run);
 }
 
 #[test]
-fn a_service_that_crashes_comes_back_although_the_next_migration_fails() {
+fn crashed_service_restarts_despite_failed_migration() {
     let mut web = job(Kind::Service, 1, None);
     web.spec.needs = vec![Need { service: "migrate".into(), condition: NeedCondition::Done }];
-    let mut world = World::new(web);
+    let mut model = JobModel::new(web);
     let (service, kind, state) = ("migrate".into(), Kind::Task, ServiceState::Done);
-    let done = JobSummary { service, kind, state, ..world.summary() };
-    world.needs.insert("migrate".into(), done.clone());
-    world.settle();
+    let done = JobSummary { service, kind, state, ..model.summary() };
+    model.needs.insert("migrate".into(), done.clone());
+    model.settle();
 
-    world.needs.insert("migrate".into(), JobSummary { state: ServiceState::Failed, ..done });
-    let first = world.instances.keys().next().unwrap().clone();
-    world.agent(&first, Some(End::Failed));
-    world.settle();
-    assert_eq!(world.ready(), 1);
+    model.needs.insert("migrate".into(), JobSummary { state: ServiceState::Failed, ..done });
+    let first = model.instances.keys().next().unwrap().clone();
+    model.step_agent(&first, Some(SimulatedExit::Failed));
+    model.settle();
+    assert_eq!(model.ready_count(), 1);
 }

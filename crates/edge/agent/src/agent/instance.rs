@@ -118,7 +118,7 @@ impl InstanceTask {
             id: id.to_owned(),
             phase: Phase::Starting,
             ready: false,
-            as_applied: false,
+            files_unchanged: false,
             standby: None,
             reason: None,
             pid: None,
@@ -153,7 +153,7 @@ impl InstanceTask {
         match self.launch(&assignment).await {
             Ok((link, status, record)) => {
                 if assignment.instance.restarts > 0 {
-                    self.status.as_applied = runs_as_applied(&assignment).await;
+                    self.status.files_unchanged = runs_as_applied(&assignment).await;
                 }
                 let entry = RegistryEntry::new(self.context.clone(), &record, false);
                 self.run(link, status, &record, entry, Before::default()).await;
@@ -411,7 +411,7 @@ impl InstanceTask {
         let well = matches!(&exit.cause, ExitCause::Code(code)
             if record.service.restart.ok_exit.contains(code));
         let failure = !exit.asked && !well;
-        Exit { failure, cause: exit.cause, at_ms: exit.at_ms, unseen: false }
+        Exit { failure, cause: exit.cause, at_ms: exit.at_ms, unobserved: false }
     }
 
     /// The end, in the status.

@@ -220,11 +220,11 @@ impl Target {
 impl Trouble {
     /// The instance answered, and not well.
     pub(super) fn declined(text: String) -> Self {
-        Self { failure: ProbeFailure::Declined, text }
+        Self { failure: ProbeFailure::Unhealthy, text }
     }
 
     /// It could not be asked, or said nothing.
     pub(super) fn unasked(text: String) -> Self {
-        Self { failure: ProbeFailure::Silent, text }
+        Self { failure: ProbeFailure::NoResponse, text }
     }
 }

@@ -106,14 +106,14 @@ mod tests {
         let [first, second] = ["web-0-1", "web-1-2"].map(|id| roster.enter("shop", ("web", 0), id));
         let other = roster.enter("shop", ("order", 0), "order-0-3");
         other.passed();
-        assert!(!first.failed(ProbeFailure::Silent), "it never was ready");
+        assert!(!first.failed(ProbeFailure::NoResponse), "it never was ready");
         first.passed();
-        assert!(first.failed(ProbeFailure::Silent), "it is the only one");
+        assert!(first.failed(ProbeFailure::NoResponse), "it is the only one");
         second.passed();
-        assert!(!first.failed(ProbeFailure::Silent));
-        assert!(second.failed(ProbeFailure::Silent), "the other one is withdrawn");
+        assert!(!first.failed(ProbeFailure::NoResponse));
+        assert!(second.failed(ProbeFailure::NoResponse), "the other one is withdrawn");
         assert!(!second.failed(ProbeFailure::Refused));
-        assert!(first.failed(ProbeFailure::Silent), "it is needed again");
+        assert!(first.failed(ProbeFailure::NoResponse), "it is needed again");
         drop(first);
         assert_eq!(roster.entries().len(), 2);
     }

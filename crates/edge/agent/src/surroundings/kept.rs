@@ -78,7 +78,7 @@ impl KeptSurroundings {
     /// # Errors
     /// When its surroundings are gone, or can't be read.
     pub(crate) fn of(&self, job: Option<&Surroundings>) -> io::Result<Arc<CallerEnvironment>> {
-        match job.filter(|surroundings| !surroundings.is_of_daemon()) {
+        match job.filter(|surroundings| !surroundings.is_daemon()) {
             Some(surroundings) => Ok(Arc::new(self.read(&surroundings.id)?)),
             None => Ok(self.own.clone()),
         }
@@ -88,7 +88,7 @@ impl KeptSurroundings {
     /// kept no longer, or on another node.
     #[must_use]
     pub fn named(&self, job: &Job) -> BTreeMap<String, String> {
-        let Ok(caller) = self.of(job.surroundings.as_ref()) else { return BTreeMap::new() };
+        let Ok(caller) = self.of(job.environment.as_ref()) else { return BTreeMap::new() };
         let referred = references(&job.spec).filter_map(|one| Some((one.name, caller.value(one)?)));
         let all = referred.chain(caller.added(&job.spec.name));
         all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
@@ -240,7 +240,7 @@ mod tests {
                 let request = RangeRequest::new(SYNOD, KeyRange::key(keys::job("a", "s")));
                 let found = store.range(request, Consistency::Linearizable).await.unwrap();
                 let job: Job = keys::decode(&found.kvs[0]).unwrap();
-                kept.of(job.surroundings.as_ref()).unwrap()
+                kept.of(job.environment.as_ref()).unwrap()
             };
             let jobs = Jobs::new(store.clone());
             let first = if names_node { jobs.on_node("n") } else { jobs.clone() };

@@ -178,7 +178,7 @@ async fn killing_the_instance_ends_all_of_it_and_is_recorded() {
     let status = world.until_running("web-0-1").await;
     kill(status.pid.unwrap());
     let exit = world.until_exited("web-0-1").await.exit.unwrap();
-    assert_eq!((exit.cause, exit.failure, exit.unseen), (ExitCause::Signal(9), true, false));
+    assert_eq!((exit.cause, exit.failure, exit.unobserved), (ExitCause::Signal(9), true, false));
     assert!(!family.iter().any(Process::is_running));
     world.end().await;
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use synod_agent::offline;
-use synod_placement::{Desired, Directories, ExitCause, Instance, InstanceStatus, Phase};
+use synod_placement::{DataDirectories, Desired, ExitCause, Instance, InstanceStatus, Phase};
 use synod_spec::Service;
 use synod_sys::ownership::OwnedDirectory;
 
@@ -111,8 +111,8 @@ async fn who_fills_another_directory_takes_requests_once_that_is_the_current_one
     world.assign("web-0-1", &web).await;
     world.until("web-0-1", |status| status.ready).await;
 
-    let mut directories = Directories::default();
-    directories.begin(|_| false);
+    let mut directories = DataDirectories::default();
+    directories.start_rebuild(|_| false);
     world.set_directories(&web, directories.clone()).await;
     let second = Instance { directory: 1, ..instance("web-0-2", "web", Desired::Run) };
     world.write_instance(&second).await;
@@ -121,7 +121,7 @@ async fn who_fills_another_directory_takes_requests_once_that_is_the_current_one
     assert!(status.reason.is_some_and(|reason| reason.contains("fills another directory")));
     world.until_printed(&format!("has {}.1", dir.display())).await;
 
-    directories.finish(1);
+    directories.finish_rebuild(1);
     world.set_directories(&web, directories.clone()).await;
     world.until("web-0-2", |status| status.ready && status.standby.is_none()).await;
 

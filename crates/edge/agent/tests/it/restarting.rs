@@ -89,7 +89,7 @@ async fn an_end_without_a_daemon_is_not_lost() {
 
     world.start_agent();
     let exit = world.until_exited("web-0-1").await.exit.unwrap();
-    assert_eq!((exit.cause, exit.failure, exit.unseen), (ExitCause::Code(9), true, true));
+    assert_eq!((exit.cause, exit.failure, exit.unobserved), (ExitCause::Code(9), true, true));
     world.end().await;
 }
 

@@ -217,7 +217,7 @@ async fn what_is_held_or_stopped_is_not_started() {
     let world = World::new().await;
     let service = world.command(&["sh", "-c", "echo started"]);
     let mut held = instance("web-0-1", "web", Desired::Hold);
-    held.waits = vec!["stock is not ready".into()];
+    held.wait_reasons = vec!["stock is not ready".into()];
     world.assign_as("web-0-2", &service, Desired::Stop).await;
     world.write_instance(&held).await;
     let exit = world.until_exited("web-0-2").await.exit.unwrap();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use synod_agent::{Agent, AgentOptions, GatewayProgress, offline};
 use synod_jobs::{AppRecord, AppState, keys};
 use synod_logs::{LogLine, LogQuery, LogReader, SegmentLimits, Stream};
-use synod_placement::{Desired, Directories, Instance, InstanceStatus, Job, JobState, Phase};
+use synod_placement::{DataDirectories, Desired, Instance, InstanceStatus, Job, JobState, Phase};
 use synod_spec::{
     App, Health, Kind, Port, Probe, ProbeAction, Protocol, Restart, Segment, Service, Stop,
     Template,
@@ -161,7 +161,7 @@ impl World {
     }
 
     /// Changes which directories the instances of a service own.
-    pub(crate) async fn set_directories(&self, service: &Service, directories: Directories) {
+    pub(crate) async fn set_directories(&self, service: &Service, directories: DataDirectories) {
         let job = Job { directories, ..job(service) };
         let op = put(&keys::job(APP, &service.name), &job);
         self.store.txn(Txn::new(vec![op])).await.unwrap();
@@ -334,9 +334,9 @@ fn job(service: &Service) -> Job {
         version: "1".into(),
         restart_nonce: 0,
         state: JobState::Run,
-        surroundings: None,
-        directories: Directories::default(),
-        asked_nonce: 0,
+        environment: None,
+        directories: DataDirectories::default(),
+        manual_restart_nonce: 0,
     }
 }
 
@@ -351,13 +351,13 @@ pub(crate) fn instance(id: &str, service: &str, desired: Desired) -> Instance {
         directory: 0,
         node: Some("local".into()),
         desired,
-        rests: false,
-        waits: Vec::new(),
+        on_standby: false,
+        wait_reasons: Vec::new(),
         failures: 0,
         restarts: 0,
         not_before_ms: 0,
         created_ms: 1,
-        previous: None,
+        previous_exit: None,
     }
 }
 

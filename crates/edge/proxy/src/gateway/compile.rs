@@ -315,8 +315,8 @@ fn why(instance: &Instance, status: Option<&InstanceStatus>) -> String {
     let id = &instance.id;
     match (instance.desired, status) {
         (Desired::Stop, _) => format!("{id} is stopping"),
-        (Desired::Hold, _) if instance.waits.is_empty() => format!("{id} is about to start"),
-        (Desired::Hold, _) => match instance.waits.join(", ") {
+        (Desired::Hold, _) if instance.wait_reasons.is_empty() => format!("{id} is about to start"),
+        (Desired::Hold, _) => match instance.wait_reasons.join(", ") {
             waits if waits.starts_with("restarts") => format!("{id} {waits}"),
             waits => format!("{id} waits: {waits}"),
         },

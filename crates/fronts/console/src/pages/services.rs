@@ -97,7 +97,7 @@ pub(super) fn rows(frame: &Frame, traffic: &Traffic) -> Vec<Row> {
             name: summary.service.clone(),
             stand: if is_failing { Stand::of("failing") } else { Stand::of(summary.state) },
             reason: summary.reason.clone().unwrap_or_default(),
-            ready: format!("{}/{}", summary.ready, summary.wanted),
+            ready: format!("{}/{}", summary.ready, summary.desired),
             is_task: summary.kind == Kind::Task,
             spark: if course.all().requests > 0.0 {
                 spark(frame.window, &rates[0], &rates[1])
@@ -238,7 +238,7 @@ impl Instance {
             text: format!(":{port}"),
             url: speaks_http(service, name).then(|| format!("http://127.0.0.1:{port}")),
         };
-        let before = instance.previous.as_ref().filter(|exit| exit.failure);
+        let before = instance.previous_exit.as_ref().filter(|exit| exit.failure);
         let before =
             before.map(|exit| format!("the one before {} at {}", exit.cause, At::ms(exit.at_ms)));
         Self {

@@ -54,7 +54,7 @@ fn standby(service: &ServiceStatus, directory: u32, to: &Listener) -> Option<Soc
 fn has_two(service: &ServiceStatus) -> bool {
     let current = service.directories.current;
     service.instances.iter().any(|InstanceReport { instance, status }| {
-        let observed = synod_placement::Observed { instance, status: status.as_ref() };
+        let observed = synod_placement::ObservedInstance { instance, status: status.as_ref() };
         instance.directory < current && observed.may_serve()
     })
 }

@@ -24,7 +24,7 @@ async fn rebuilding(lines: &str) -> (World, Jobs) {
     (world, jobs)
 }
 
-async fn directories(jobs: &Jobs) -> synod_placement::Directories {
+async fn directories(jobs: &Jobs) -> synod_placement::DataDirectories {
     let status = jobs.status("shop").await.unwrap();
     status.services.into_iter().find(|one| one.name == "list").unwrap().directories
 }

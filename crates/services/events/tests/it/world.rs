@@ -146,20 +146,20 @@ impl World {
             directory,
             node: Some("here".into()),
             desired: Desired::Run,
-            rests: false,
-            waits: Vec::new(),
+            on_standby: false,
+            wait_reasons: Vec::new(),
             failures: 0,
             restarts: self.crashes,
             not_before_ms: 0,
             created_ms: 1,
-            previous: None,
+            previous_exit: None,
         };
         let key = keys::instance("shop", &id);
         let value = keys::encode(&key, &instance).unwrap();
         self.store.txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, value))])).await.unwrap();
         let is_standby = phase == Phase::Running && !ready;
         let status = InstanceStatus {
-            as_applied: false,
+            files_unchanged: false,
             id,
             phase,
             ready,

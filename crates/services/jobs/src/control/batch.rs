@@ -1,6 +1,6 @@
 //! Actions as one transaction.
 
-use synod_placement::{Action, Desired, Instance, Job};
+use synod_placement::{Desired, Instance, Job, ReconcileAction};
 use synod_store::{Compare, DeleteRange, KeyCheck, KeyRange, Op, Put, SYNOD};
 
 use crate::jobs::unchanged;
@@ -42,37 +42,37 @@ impl Batch {
         app: &str,
         service: &str,
         state: &MirroredApp,
-        action: Action,
+        action: ReconcileAction,
     ) -> Result<(), Corrupt> {
         match action {
-            Action::Create(instance) => {
+            ReconcileAction::Create(instance) => {
                 let range = KeyRange::key(keys::instance(app, &instance.id));
                 let compare = Compare { keyspace: SYNOD, range, check: KeyCheck::Absent };
                 self.compares.push(compare);
                 self.write(&instance)
             }
-            Action::Hold { id, waits } => {
-                self.edit(app, state, &id, |instance| instance.waits = waits)
+            ReconcileAction::Hold { id, wait_reasons: waits } => {
+                self.edit(app, state, &id, |instance| instance.wait_reasons = waits)
             }
-            Action::Remove { id } => {
+            ReconcileAction::Remove { id } => {
                 self.guard_instance(app, state, &id);
                 self.delete(KeyRange::key(keys::instance(app, &id)));
                 self.delete(KeyRange::key(keys::status(app, &id)));
                 Ok(())
             }
-            Action::RemoveJob => {
+            ReconcileAction::RemoveJob => {
                 self.delete(KeyRange::key(keys::job(app, service)));
                 state.jobs.get(service).map_or(Ok(()), |job| self.keep_directories(&job.value))
             }
-            Action::Rest { id, rests } => {
-                self.edit(app, state, &id, |instance| instance.rests = rests)
+            ReconcileAction::SetStandby { id, on_standby: rests } => {
+                self.edit(app, state, &id, |instance| instance.on_standby = rests)
             }
-            Action::Run { id, node } => self.edit(app, state, &id, |instance| {
+            ReconcileAction::Run { id, node } => self.edit(app, state, &id, |instance| {
                 instance.desired = Desired::Run;
                 instance.node = Some(node);
-                instance.waits.clear();
+                instance.wait_reasons.clear();
             }),
-            Action::Stop { id } => {
+            ReconcileAction::Stop { id } => {
                 self.edit(app, state, &id, |instance| instance.desired = Desired::Stop)
             }
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use synod_placement::{Desired, Instance, Job, Observed, PortHolder};
+use synod_placement::{Desired, Instance, Job, ObservedInstance, PortHolder};
 
 use crate::mirror::MirroredApp;
 
@@ -11,10 +11,10 @@ use crate::mirror::MirroredApp;
 pub(super) fn taken(state: &MirroredApp, job: &Job) -> Vec<PortHolder> {
     let instances = state.instances.values().map(|stored| {
         let instance = &*stored.value;
-        let observed = Observed { instance, status: state.statuses.get(&instance.id) };
+        let observed = ObservedInstance { instance, status: state.statuses.get(&instance.id) };
         (observed, state.jobs.get(&instance.service).map(|job| &*job.value))
     });
-    PortHolder::all(job, instances)
+    PortHolder::find_all(job, instances)
 }
 
 /// The ports of `service` for which alone an instance of another one waits.
@@ -22,7 +22,7 @@ pub(super) fn claimed(state: &MirroredApp, service: &str) -> Vec<u16> {
     let mut claimed = Vec::new();
     for waiting in waiting(state) {
         let Some(job) = state.jobs.get(&waiting.service) else { continue };
-        claimed.extend(PortHolder::claimed(&taken(state, &job.value), waiting, service));
+        claimed.extend(PortHolder::ports_to_release(&taken(state, &job.value), waiting, service));
     }
     claimed
 }
@@ -41,5 +41,5 @@ pub(super) fn concerned(state: &MirroredApp) -> BTreeSet<String> {
 
 fn waiting(state: &MirroredApp) -> impl Iterator<Item = &Instance> {
     let held = state.instances.values().map(|instance| &*instance.value);
-    held.filter(|instance| instance.desired == Desired::Hold && PortHolder::keeps(instance))
+    held.filter(|instance| instance.desired == Desired::Hold && PortHolder::blocks(instance))
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use synod_controller::{Epoch, Follow, Interrupt, News};
 use synod_placement::{
-    Action, Desired, JobState, JobSummary, Node, NodeLoad, Observed, Plan, ServiceState, View,
-    reconcile, summary,
+    Desired, JobState, JobSummary, JobView, Node, NodeLoad, ObservedInstance, ReconcileAction,
+    ReconcilePlan, ServiceState, reconcile, summary,
 };
 use synod_spec::{Kind, Service};
 use synod_store::{Error as StoreError, EventKind, KeyValue, Store};
@@ -240,12 +240,12 @@ impl<'a> Reign<'a> {
                 Some((need.service.clone(), summary))
             });
             let needs = needs.collect();
-            let view = View {
+            let view = JobView {
                 job: &job.value,
                 instances,
-                lends_data: lends_data(state, &job.value.spec, &needs),
-                ports_taken: ports::taken(state, &job.value),
-                ports_claimed: ports::claimed(state, service),
+                must_release_data: lends_data(state, &job.value.spec, &needs),
+                port_holders: ports::taken(state, &job.value),
+                ports_to_release: ports::claimed(state, service),
                 needs,
                 dependents: stopping_dependents(state, service),
                 nodes,
@@ -253,7 +253,7 @@ impl<'a> Reign<'a> {
             };
             reconcile(&view, now_ms)
         };
-        let Plan { actions, wake_at_ms, wants_room } = plan;
+        let ReconcilePlan { actions, wake_at_ms, needs_capacity: wants_room } = plan;
         match wake_at_ms {
             Some(at_ms) => {
                 let wait = Duration::from_millis(at_ms.saturating_sub(now_ms));
@@ -274,7 +274,13 @@ impl<'a> Reign<'a> {
         }
     }
 
-    fn add(&mut self, batch: &mut Batch, state: &MirroredApp, name: &JobName, action: Action) {
+    fn add(
+        &mut self,
+        batch: &mut Batch,
+        state: &MirroredApp,
+        name: &JobName,
+        action: ReconcileAction,
+    ) {
         let (app, service) = name;
         tracing::debug!(app, service, ?action, "reconcile");
         if let Err(error) = batch.act(app, service, state, action) {
@@ -285,16 +291,18 @@ impl<'a> Reign<'a> {
     /// Ends instances that belong to no job.
     fn remove_orphans(&mut self, batch: &mut Batch, state: &MirroredApp, name: &JobName) {
         for orphan in state.instances_of(&name.1) {
-            let Observed { instance, .. } = orphan;
+            let ObservedInstance { instance, .. } = orphan;
             if !batch.has_room() {
                 return self.mark(name.clone());
             }
             let id = instance.id.clone();
             let is_gone = orphan.is_exited() || instance.desired == Desired::Hold;
             let action = match instance.desired {
-                _ if is_gone || !self.is_there(instance.node.as_deref()) => Action::Remove { id },
+                _ if is_gone || !self.is_there(instance.node.as_deref()) => {
+                    ReconcileAction::Remove { id }
+                }
                 Desired::Stop => continue,
-                _ => Action::Stop { id },
+                _ => ReconcileAction::Stop { id },
             };
             self.add(batch, state, name, action);
         }
@@ -346,7 +354,7 @@ impl<'a> Reign<'a> {
                     }
                 }
                 let status = state.statuses.get(&instance.id);
-                if !(Observed { instance, status }.is_exited())
+                if !(ObservedInstance { instance, status }.is_exited())
                     && let Some(load) = loads.get_mut(name)
                 {
                     load.add(&instance.app, &instance.service);
@@ -393,10 +401,10 @@ fn lends_data(state: &MirroredApp, spec: &Service, needs: &BTreeMap<String, JobS
 }
 
 /// Takes up the room that an action will need.
-fn occupy(nodes: &mut [NodeLoad], app: &str, service: &str, action: &Action) {
+fn occupy(nodes: &mut [NodeLoad], app: &str, service: &str, action: &ReconcileAction) {
     let node = match action {
-        Action::Create(instance) => instance.node.as_ref(),
-        Action::Run { node, .. } => Some(node),
+        ReconcileAction::Create(instance) => instance.node.as_ref(),
+        ReconcileAction::Run { node, .. } => Some(node),
         _ => None,
     };
     if let Some(load) = nodes.iter_mut().find(|load| Some(&load.node.name) == node) {

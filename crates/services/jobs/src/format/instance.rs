@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use synod_controller::Unreadable;
 use synod_placement::{
-    Desired, Directories, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, Node, Phase,
-    Surroundings,
+    DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, Node,
+    Phase, Surroundings,
 };
 use synod_spec::Service;
 
@@ -47,13 +47,15 @@ fields!(Job {
     version: String,
     restart_nonce: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
-    asked_nonce: u64,
+    #[serde(rename = "asked_nonce")]
+    manual_restart_nonce: u64,
     state: JobState,
     // The first release passes over it, and gives instances the environment of its daemon as ever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    surroundings: Option<Surroundings>,
+    #[serde(rename = "surroundings")]
+    environment: Option<Surroundings>,
     #[serde(default, skip_serializing_if = "is_as_named")]
-    directories: Directories,
+    directories: DataDirectories,
 });
 
 fn is_as_named(form: &DirectoriesForm) -> bool {
@@ -77,17 +79,18 @@ pub struct DirectoriesForm {
     given_up: Option<String>,
 }
 
-impl Record for Directories {
+impl Record for DataDirectories {
     type Form = DirectoriesForm;
 
     fn to_form(&self) -> DirectoriesForm {
-        let Self { current, next, previous, unneeded, newest, given_up } = self.clone();
+        let Self { current, next, previous, unneeded, newest, abort_reason: given_up } =
+            self.clone();
         DirectoriesForm { current, next, previous, unneeded, newest, given_up }
     }
 
     fn from_form(form: DirectoriesForm) -> Self {
         let DirectoriesForm { current, next, previous, unneeded, newest, given_up } = form;
-        Self { current, next, previous, unneeded, newest, given_up }
+        Self { current, next, previous, unneeded, newest, abort_reason: given_up }
     }
 }
 
@@ -112,14 +115,17 @@ fields!(Instance {
     desired: Desired,
     // An earlier release passes over it, and leaves it among those that serve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    rests: bool,
-    waits: Vec<String>,
+    #[serde(rename = "rests")]
+    on_standby: bool,
+    #[serde(rename = "waits")]
+    wait_reasons: Vec<String>,
     failures: u32,
     #[serde(default, skip_serializing_if = "is_none")]
     restarts: u32,
     not_before_ms: u64,
     created_ms: u64,
-    previous: Option<Exit>,
+    #[serde(rename = "previous")]
+    previous_exit: Option<Exit>,
 });
 
 fn is_zero(nonce: &u64) -> bool {
@@ -149,7 +155,8 @@ fields!(InstanceStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ready_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    as_applied: bool,
+    #[serde(rename = "as_applied")]
+    files_unchanged: bool,
     exit: Option<Exit>,
 });
 
@@ -166,7 +173,8 @@ fields!(Exit {
     failure: bool,
     at_ms: u64,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    unseen: bool,
+    #[serde(rename = "unseen")]
+    unobserved: bool,
 });
 
 /// Why an instance ended.

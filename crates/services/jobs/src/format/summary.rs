@@ -10,7 +10,8 @@ fields!(JobSummary {
     service: String,
     kind: Kind,
     state: ServiceState,
-    wanted: u32,
+    #[serde(rename = "wanted")]
+    desired: u32,
     running: u32,
     ready: u32,
     reason: Option<String>,

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use synod_placement::{Desired, Directories, Instance, Job, JobState, Observed, Surroundings};
+use synod_placement::{
+    DataDirectories, Desired, Instance, Job, JobState, ObservedInstance, Surroundings,
+};
 use synod_spec::{App, Need, Service};
 use synod_store::Revision;
 
@@ -207,10 +209,10 @@ fn service(
         spec: spec.clone(),
         version: version(spec, build)?,
         restart_nonce: old.map_or(0, |old| old.value.restart_nonce),
-        asked_nonce: old.map_or(0, |old| old.value.asked_nonce),
+        manual_restart_nonce: old.map_or(0, |old| old.value.manual_restart_nonce),
         state: JobState::Run,
-        surroundings: target.cloned(),
-        directories: Directories::default(),
+        environment: target.cloned(),
+        directories: DataDirectories::default(),
     };
     let Some(old) = old.map(|old| &*old.value) else {
         return Ok((Change::Create, Some(job)));
@@ -220,7 +222,7 @@ fn service(
         // Who stopped it may run it in a debugger. It starts later as it is known from now on.
         let is_same = old.spec == *spec;
         job.state = JobState::Stop;
-        job.surroundings = if is_same { old.surroundings.clone() } else { job.surroundings };
+        job.environment = if is_same { old.environment.clone() } else { job.environment };
         return Ok((Change::Unchanged, Some(job).filter(|job| job != old)));
     }
     let file = changed_file(apply, record, &spec.name);
@@ -235,7 +237,7 @@ fn service(
     if *old == job {
         return Ok((Change::Unchanged, None));
     }
-    if *old == (Job { surroundings: old.surroundings.clone(), ..job.clone() }) {
+    if *old == (Job { environment: old.environment.clone(), ..job.clone() }) {
         // Only for instances that are yet to come.
         return Ok((Change::Unchanged, Some(job)));
     }
@@ -291,11 +293,11 @@ fn new_address<'a>(
 
 /// The instances of a service that failed and wait, as if they never had: so they start at once.
 fn tried_anew(found: &MirroredApp, service: &str) -> Vec<(Instance, Revision)> {
-    let is_failing = |observed: &Observed<'_>| {
-        let Observed { instance, .. } = observed;
+    let is_failing = |observed: &ObservedInstance<'_>| {
+        let ObservedInstance { instance, .. } = observed;
         let has_failed = instance.failures > 0 || instance.not_before_ms > 0;
         has_failed
-            && !instance.rests
+            && !instance.on_standby
             && !observed.is_ready()
             && !observed.is_done()
             && instance.desired != Desired::Stop
@@ -312,10 +314,10 @@ fn tried_anew(found: &MirroredApp, service: &str) -> Vec<(Instance, Revision)> {
 /// When the first instance of a service was started of those that follow one that ended by itself, and may run from
 /// other files than were applied.
 fn started_anew(found: &MirroredApp, service: &str) -> Option<u64> {
-    let is_anew = |observed: &Observed<'_>| {
+    let is_anew = |observed: &ObservedInstance<'_>| {
         observed.instance.restarts > 0 && observed.instance.desired == Desired::Run
     };
     let anew = found.instances_of(service).into_iter().filter(is_anew);
     let statuses = anew.filter_map(|observed| observed.status);
-    statuses.filter(|status| !status.as_applied).filter_map(|status| status.started_ms).min()
+    statuses.filter(|status| !status.files_unchanged).filter_map(|status| status.started_ms).min()
 }

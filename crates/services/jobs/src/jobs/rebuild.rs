@@ -33,14 +33,14 @@ impl Jobs {
             if let Some(reason) = obstacle(&record.app, job) {
                 return Err(refuse(reason));
             }
-            let home = job.surroundings.as_ref().map(|surroundings| &surroundings.node);
+            let home = job.environment.as_ref().map(|surroundings| &surroundings.node);
             if let Some(home) = home.filter(|home| *home != node) {
                 return Err(refuse(format!("it runs on node {home}; ask the daemon there")));
             }
             let spec = &job.spec;
             let is_taken =
                 |number| spec.numbered_data_dir(0, number).is_none_or(|path| is_there(&path));
-            begun = job.directories.begin(is_taken).ok_or_else(|| {
+            begun = job.directories.start_rebuild(is_taken).ok_or_else(|| {
                 refuse("a rebuild is under way; `synod projection abort` ends it".to_owned())
             })?;
             Ok(())
@@ -64,7 +64,7 @@ impl Jobs {
         let snapshot = self.read(app).await?;
         let Some(old) = snapshot.found.jobs.get(service) else { return Ok(false) };
         let mut job = (*old.value).clone();
-        if job.state != JobState::Run || !job.directories.finish(number) {
+        if job.state != JobState::Run || !job.directories.finish_rebuild(number) {
             return Ok(false);
         }
         let mut change = Change::of(app, &snapshot);
@@ -87,7 +87,7 @@ impl Jobs {
         let mut was_under_way = false;
         self.change(app, |_, jobs| {
             let index = find(jobs, service)?;
-            was_under_way = jobs[index].directories.give_up(why);
+            was_under_way = jobs[index].directories.abort_rebuild(why);
             Ok(())
         })
         .await?;

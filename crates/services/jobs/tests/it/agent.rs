@@ -101,7 +101,7 @@ impl Acting {
             cause: ExitCause::Code(code),
             failure: code != 0,
             at_ms: self.at_ms,
-            unseen: false,
+            unobserved: false,
         });
         let fixed = of.job.spec.ports.iter();
         let fixed = fixed.filter_map(|port| Some((port.name.clone(), port.number?)));
@@ -109,7 +109,7 @@ impl Acting {
             id: of.instance.id.clone(),
             phase,
             ready,
-            as_applied: false,
+            files_unchanged: false,
             standby: None,
             reason: None,
             pid: Some(1),

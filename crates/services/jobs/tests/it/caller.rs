@@ -79,7 +79,7 @@ async fn job(cluster: &Cluster) -> Job {
 }
 
 fn id(job: &Job) -> &str {
-    job.surroundings.as_ref().map_or("", |surroundings| &surroundings.id)
+    job.environment.as_ref().map_or("", |surroundings| &surroundings.id)
 }
 
 #[tokio::test(start_paused = true)]
@@ -89,7 +89,7 @@ async fn only_what_replaces_a_service_changes_its_surroundings() {
     // As an earlier release left it, or a script that sends no environment.
     cluster.jobs.apply(&app("shop", [order.clone()])).await.unwrap();
     let before = job(&cluster).await;
-    assert_eq!(before.surroundings, None);
+    assert_eq!(before.environment, None);
 
     let (plan, filled, kept) = apply(&cluster, &order, Around::new("a", "laptop")).await;
     assert!(plan.is_empty() && kept, "it is for instances that are yet to come: {plan}");
@@ -122,7 +122,7 @@ async fn only_what_replaces_a_service_changes_its_surroundings() {
     order.run.pop();
     let script = app("shop", [order.clone()]);
     cluster.jobs.apply(&script).await.unwrap();
-    assert_eq!(job(&cluster).await.surroundings, None, "who sends none gets the daemon's");
+    assert_eq!(job(&cluster).await.environment, None, "who sends none gets the daemon's");
 }
 
 /// What others need runs until they are gone, and an `up` in that time keeps it.
@@ -162,7 +162,9 @@ async fn what_failed_is_tried_anew_with_what_its_caller_has_now() {
     apply(&cluster, &order, Around::new("without", "laptop")).await;
     let waits = |status: &AppStatus| {
         let instances = &status.services[0].instances;
-        instances.iter().any(|report| report.instance.waits.join("").contains("restarts after 60s"))
+        instances
+            .iter()
+            .any(|report| report.instance.wait_reasons.join("").contains("restarts after 60s"))
     };
     cluster.until("shop", waits).await;
     let (_, job, kept) = apply(&cluster, &order, Around::new("with", "laptop")).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use synod_jobs::{AppStatus, Apply, ChangeError};
-use synod_placement::Directories;
+use synod_placement::DataDirectories;
 use synod_spec::{Listener, OnDead, Service, StartAt, Subscription};
 
 use crate::agent::Agent;
@@ -35,7 +35,7 @@ fn shop(list: Service) -> Apply {
     apply
 }
 
-async fn directories(cluster: &Cluster) -> Directories {
+async fn directories(cluster: &Cluster) -> DataDirectories {
     let status = cluster.jobs.status("shop").await.unwrap();
     status.services.iter().find(|one| one.name == "list").unwrap().directories.clone()
 }
@@ -66,7 +66,7 @@ async fn what_a_rebuild_made_outlives_the_app_and_a_change_ends_one_that_is_unde
     cluster.jobs.apply(&shop(changed.clone())).await.unwrap();
     let now = directories(&cluster).await;
     assert_eq!((now.current, now.next, now.unneeded.as_slice()), (1, None, &[2][..]));
-    assert!(now.given_up.unwrap().contains("was changed"));
+    assert!(now.abort_reason.unwrap().contains("was changed"));
 
     begin().await.unwrap();
     cluster.jobs.down("shop").await.unwrap();
@@ -74,11 +74,11 @@ async fn what_a_rebuild_made_outlives_the_app_and_a_change_ends_one_that_is_unde
     cluster.jobs.apply(&shop(changed.clone())).await.unwrap();
     let now = directories(&cluster).await;
     assert_eq!((now.current, now.next, now.newest), (1, None, 3));
-    assert!(now.given_up.unwrap().contains("taken down"));
+    assert!(now.abort_reason.unwrap().contains("taken down"));
 
     changed.data = Some(text("/elsewhere"));
     cluster.jobs.apply(&shop(changed)).await.unwrap();
-    assert_eq!(directories(&cluster).await, Directories::default());
+    assert_eq!(directories(&cluster).await, DataDirectories::default());
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,7 +29,7 @@ async fn an_app_comes_up_in_the_order_of_its_needs_and_goes_in_the_reverse() {
     assert_eq!(agent.did(), ["start stock", "start seed", "start order", "start web"]);
     assert_eq!(cluster.keys("status/").await.len(), 4);
     let reports = status.services.iter().flat_map(|service| &service.instances);
-    assert!(reports.clone().all(|report| report.instance.waits.is_empty()));
+    assert!(reports.clone().all(|report| report.instance.wait_reasons.is_empty()));
     agent.diary.lock().unwrap().clear();
     cluster.jobs.down("shop").await.unwrap();
     cluster.until_gone("shop").await;
@@ -50,7 +50,7 @@ async fn what_waits_says_for_what() {
     let line = "task seed failed: exited with code 3, retried after 1s";
     let says = |status: &synod_jobs::AppStatus| {
         let web = status.services.iter().find(|service| service.name == "web").unwrap();
-        web.instances.iter().any(|report| report.instance.waits == [line])
+        web.instances.iter().any(|report| report.instance.wait_reasons == [line])
     };
     cluster.until("shop", says).await;
     let started = cluster.now_ms();
@@ -74,7 +74,7 @@ async fn a_clock_that_is_set_back_stretches_no_wait() {
     cluster.jobs.apply(&app("shop", [service("web")])).await.unwrap();
     let waits = |status: &synod_jobs::AppStatus| {
         let web = status.services.iter().flat_map(|service| &service.instances);
-        web.clone().any(|report| !report.instance.waits.is_empty())
+        web.clone().any(|report| !report.instance.wait_reasons.is_empty())
     };
     cluster.until("shop", waits).await;
     set_back_ms.store(900_000, Ordering::Relaxed);
@@ -259,7 +259,10 @@ async fn an_apply_tries_what_failed_at_once_and_also_what_was_given_up() {
     let waits_long = |status: &synod_jobs::AppStatus| {
         let waits = |service: &str, text: &str| {
             let service = status.services.iter().find(|one| one.name == service).unwrap();
-            service.instances.iter().any(|report| report.instance.waits.join("").contains(text))
+            service
+                .instances
+                .iter()
+                .any(|report| report.instance.wait_reasons.join("").contains(text))
         };
         waits("web", "restarts after 60s") && waits("seed", "given up after 3 tries")
     };
@@ -291,16 +294,16 @@ async fn an_apply_leaves_alone_what_rests() {
         directory: 0,
         node: None,
         desired: Desired::Run,
-        rests: false,
-        waits: Vec::new(),
+        on_standby: false,
+        wait_reasons: Vec::new(),
         failures: 1,
         restarts: 1,
         not_before_ms: 0,
         created_ms: 0,
-        previous: None,
+        previous_exit: None,
     };
     for rests in [false, true] {
-        old.rests = rests;
+        old.on_standby = rests;
         let key = keys::instance("shop", &old.id);
         let value = keys::encode(&key, &old).unwrap();
         cluster.store.txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, value))])).await.unwrap();

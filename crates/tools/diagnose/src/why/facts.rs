@@ -175,7 +175,7 @@ pub async fn without_daemon(data_dir: &DataDir, what: Option<&str>) -> Result<Ve
                     service,
                     kind: Kind::Service,
                     state: if is_running { ServiceState::Running } else { ServiceState::Stopped },
-                    wanted: 0,
+                    desired: 0,
                     running: 0,
                     ready: 0,
                     reason: None,

@@ -115,7 +115,7 @@ fn crashes(service: &ServiceFacts, exits: &[Event]) -> Vec<InstanceCrash> {
     let told = told.map(|exit| InstanceCrash { at_ms: exit.at_us / 1000, text: exit.text.clone() });
     let last = service.instances.iter().flat_map(|(instance, status)| {
         let own = status.as_ref().and_then(|status| status.exit.as_ref());
-        let exits = own.into_iter().chain(&instance.previous).filter(|exit| exit.failure);
+        let exits = own.into_iter().chain(&instance.previous_exit).filter(|exit| exit.failure);
         exits.map(move |exit| InstanceCrash {
             at_ms: exit.at_ms,
             text: format!("{name}/{} {}", instance.slot, exit.cause),

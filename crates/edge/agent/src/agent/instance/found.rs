@@ -40,7 +40,7 @@ impl InstanceTask {
                 };
                 self.clear(&record.remains).await;
                 entry.leave().await;
-                self.finish(Exit { unseen: true, ..self.exit(&record, exit) });
+                self.finish(Exit { unobserved: true, ..self.exit(&record, exit) });
             }
         }
     }
@@ -74,7 +74,7 @@ impl InstanceTask {
         }
         // It ran, and does no more: instances never start twice.
         let (cause, at_ms) = (ExitCause::ShimLost, now_ms());
-        self.finish(Exit { cause, failure: true, at_ms, unseen: true });
+        self.finish(Exit { cause, failure: true, at_ms, unobserved: true });
     }
 
     async fn find(&self) -> Option<Remains> {

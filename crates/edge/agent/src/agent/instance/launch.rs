@@ -78,7 +78,7 @@ impl InstanceTask {
     ) -> Result<Option<(ShimSpec, AssignmentRecord, Arc<CallerEnvironment>)>, StartError> {
         let service = &assignment.job.spec;
         let Some(ports) = self.take_ports(&service.ports).await? else { return Ok(None) };
-        let around = self.context.surroundings.of(assignment.job.surroundings.as_ref());
+        let around = self.context.surroundings.of(assignment.job.environment.as_ref());
         let around = around.map_err(StartError::NoSurroundings)?;
         let user = run_as.map(|run_as| &run_as.user);
         let Some((command, mut environment)) =
@@ -278,13 +278,18 @@ fn find(
 
 fn failed(error: &impl std::fmt::Display) -> Exit {
     let reason = one_line(&error.to_string());
-    Exit { cause: ExitCause::StartFailed(reason), failure: true, at_ms: now_ms(), unseen: false }
+    Exit {
+        cause: ExitCause::StartFailed(reason),
+        failure: true,
+        at_ms: now_ms(),
+        unobserved: false,
+    }
 }
 
 /// The end of an instance that was stopped before it was started.
 fn not_started() -> Exit {
     let never = ExitCause::StartFailed("it was stopped before it was started".into());
-    Exit { cause: never, failure: false, at_ms: lost().at_ms, unseen: false }
+    Exit { cause: never, failure: false, at_ms: lost().at_ms, unobserved: false }
 }
 
 fn millis(duration: Duration) -> u64 {
