@@ -14,7 +14,7 @@
 use alloc::collections::BTreeSet;
 
 use synod_base::{LogPosition, MemberId};
-use synod_raft::{Body, Message};
+use synod_raft::{MessageBody, RaftMessage};
 
 use crate::{MemberProgress, ProgressReport};
 
@@ -88,12 +88,12 @@ impl Probation {
     }
 
     /// Whether the member may send or receive `message`.
-    pub(crate) fn allows(&self, message: &Message) -> bool {
+    pub(crate) fn allows(&self, message: &RaftMessage) -> bool {
         let is_new_enough = |last| !self.is_active || last >= self.required.position;
         match message.body {
             _ if !self.pending_voters.is_empty() => false,
-            Body::PreVote { last } => is_new_enough(last),
-            Body::RequestVote { last, .. } => {
+            MessageBody::PreVote { last } => is_new_enough(last),
+            MessageBody::RequestVote { last, .. } => {
                 is_new_enough(last) && message.term > self.required.term
             }
             _ => true,

@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use synod_base::{LogIndex, LogPosition, MemberId, Membership};
-use synod_raft::{Body, Message, Raft};
+use synod_raft::{MessageBody, Raft, RaftMessage};
 
 use crate::probation::Probation;
 use crate::unconfirmed_entry::UnconfirmedEntry;
@@ -111,7 +111,7 @@ impl RollbackDetector {
     pub fn observe(&mut self, raft: &Raft, is_synced: bool) {
         let status = raft.status();
         self.progress =
-            MemberProgress { term: status.term, position: status.last.max(status.unknown) };
+            MemberProgress { term: status.term, position: status.last.max(status.lost_up_to) };
         if self.membership != *raft.membership() {
             self.membership = raft.membership().clone();
             // A voter of release 0.1.0 never reports.
@@ -138,8 +138,8 @@ impl RollbackDetector {
     }
 
     /// Whether Raft may see a message that has arrived. A granted vote is noted: it was durable before it left.
-    pub fn admit(&mut self, from: MemberId, message: &Message) -> bool {
-        if matches!(message.body, Body::VoteResponse { granted: true }) {
+    pub fn admit(&mut self, from: MemberId, message: &RaftMessage) -> bool {
+        if matches!(message.body, MessageBody::VoteResponse { granted: true }) {
             self.raise_watermark(
                 from,
                 MemberProgress { term: message.term, position: LogPosition::ZERO },
@@ -150,7 +150,7 @@ impl RollbackDetector {
 
     /// Whether a message of Raft's may leave.
     #[must_use]
-    pub fn allows(&self, message: &Message) -> bool {
+    pub fn allows(&self, message: &RaftMessage) -> bool {
         !self.is_fenced && self.probation.allows(message)
     }
 

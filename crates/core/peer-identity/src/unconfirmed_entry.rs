@@ -38,7 +38,7 @@ mod tests {
     use alloc::vec::Vec;
 
     use synod_base::{HardState, LogIndex, MemberId, Membership, Term, Time};
-    use synod_raft::{Options, Restored};
+    use synod_raft::{RaftOptions, RestoredState};
 
     use super::*;
 
@@ -47,15 +47,15 @@ mod tests {
     }
 
     fn committed_up_to(last: LogPosition) -> Raft {
-        let restored = Restored {
+        let restored = RestoredState {
             id: MemberId::new(1),
             hard_state: HardState { term: last.term, vote: None },
             snapshot: None,
             membership: Membership::new([1, 2, 3].map(MemberId::new)),
             entries: Vec::new(),
-            unknown: LogPosition::ZERO,
+            lost_up_to: LogPosition::ZERO,
         };
-        Raft::open_at(Time::ZERO, Options::default(), 0, restored, last).0
+        Raft::open_at(Time::ZERO, RaftOptions::default(), 0, restored, last).0
     }
 
     #[test]

@@ -9,31 +9,31 @@ use divan::counter::ItemsCount;
 
 use synod_base::{Bytes, HardState, LogIndex, LogPosition, MemberId, Ticket, Time};
 use synod_raft::{
-    AppendOutcome, Body, Input, Membership, Message, Options, Output, Outputs, Raft, Restored,
-    Role, SnapshotMeta, Token,
+    AppendOutcome, Membership, MessageBody, Raft, RaftInput, RaftMessage, RaftOptions, RaftOutput,
+    RaftOutputs, RaftRole, RaftToken, RestoredState, SnapshotMeta,
 };
 
 fn main() {
     divan::main();
 }
 
-fn answer(raft: &mut Raft, from: u64, body: Body) {
+fn receive(raft: &mut Raft, from: u64, body: MessageBody) {
     let term = match &body {
-        Body::PreVoteResponse { .. } => raft.status().term.next(),
+        MessageBody::PreVoteResponse { .. } => raft.status().term.next(),
         _ => raft.status().term,
     };
     let from = MemberId::new(from);
-    raft.take(Time::ZERO, Input::Receive { from, message: Message { term, body } });
+    raft.handle(Time::ZERO, RaftInput::Receive { from, message: RaftMessage { term, body } });
 }
 
-fn matched(raft: &mut Raft, from: u64, last: LogIndex) {
+fn receive_ack(raft: &mut Raft, from: u64, last: LogIndex) {
     let outcome = AppendOutcome::Matched { last };
-    answer(raft, from, Body::AppendResponse { outcome, round: 1 });
+    receive(raft, from, MessageBody::AppendResponse { outcome, round: 1 });
 }
 
-fn ticket(outputs: &Outputs) -> Option<Ticket> {
+fn persist_ticket(outputs: &RaftOutputs) -> Option<Ticket> {
     outputs.iter().find_map(|output| match output {
-        Output::Persist(persist) => Some(persist.ticket),
+        RaftOutput::Persist(persist) => Some(persist.ticket),
         _ => None,
     })
 }
@@ -43,51 +43,51 @@ fn membership() -> Membership {
 }
 
 fn leader() -> Raft {
-    let restored = Restored {
+    let restored = RestoredState {
         id: MemberId::new(1),
         hard_state: HardState::default(),
         snapshot: None,
         membership: membership(),
         entries: Vec::new(),
-        unknown: LogPosition::ZERO,
+        lost_up_to: LogPosition::ZERO,
     };
-    let (mut raft, _) = Raft::open(Time::ZERO, Options::default(), 1, restored);
-    let _ = raft.step(raft.next_timeout().expect("it waits for a leader"), Input::Timeout);
-    answer(&mut raft, 2, Body::PreVoteResponse { granted: true });
-    answer(&mut raft, 2, Body::VoteResponse { granted: true });
+    let (mut raft, _) = Raft::open(Time::ZERO, RaftOptions::default(), 1, restored);
+    let _ = raft.step(raft.next_timeout().expect("it waits for a leader"), RaftInput::Timeout);
+    receive(&mut raft, 2, MessageBody::PreVoteResponse { granted: true });
+    receive(&mut raft, 2, MessageBody::VoteResponse { granted: true });
     let outputs = raft.flush(Time::ZERO);
-    assert_eq!(raft.status().role, Role::Leader);
-    settle(&mut raft, &outputs);
+    assert_eq!(raft.status().role, RaftRole::Leader);
+    commit_all(&mut raft, &outputs);
     raft
 }
 
 /// Everyone has everything, and it is applied. Returns how many inputs that took.
-fn settle(raft: &mut Raft, outputs: &Outputs) -> usize {
+fn commit_all(raft: &mut Raft, outputs: &RaftOutputs) -> usize {
     let last = raft.status().last.index;
-    let ticket = ticket(outputs).expect("there are new entries");
-    raft.take(Time::ZERO, Input::Durable { ticket });
-    matched(raft, 2, last);
-    matched(raft, 3, last);
+    let ticket = persist_ticket(outputs).expect("there are new entries");
+    raft.handle(Time::ZERO, RaftInput::Durable { ticket });
+    receive_ack(raft, 2, last);
+    receive_ack(raft, 3, last);
     let outputs = raft.flush(Time::ZERO);
-    assert!(outputs.iter().any(|output| matches!(output, Output::Apply { .. })));
-    raft.take(Time::ZERO, Input::Applied { index: last });
+    assert!(outputs.iter().any(|output| matches!(output, RaftOutput::Apply { .. })));
+    raft.handle(Time::ZERO, RaftInput::Applied { index: last });
     divan::black_box(raft.flush(Time::ZERO));
     4
 }
 
 /// A batch of commands, and now and then a snapshot so that memory stays bounded.
-fn batch(raft: &mut Raft, command: &Bytes, size: usize) -> usize {
+fn run_batch(raft: &mut Raft, command: &Bytes, size: usize) -> usize {
     for number in 0..size {
-        let token = Token::new(number as u64);
-        raft.take(Time::ZERO, Input::Propose { token, command: command.clone() });
+        let token = RaftToken::new(number as u64);
+        raft.handle(Time::ZERO, RaftInput::Propose { token, command: command.clone() });
     }
     let outputs = raft.flush(Time::ZERO);
-    let inputs = size + settle(raft, &outputs);
+    let inputs = size + commit_all(raft, &outputs);
     let status = raft.status();
     if status.applied.get() > status.snapshot.index.get() + 100_000 {
         let snapshot =
             SnapshotMeta { position: status.last, membership: membership(), len: 1, checksum: 0 };
-        raft.take(Time::ZERO, Input::SnapshotCut { snapshot });
+        raft.handle(Time::ZERO, RaftInput::SnapshotCreated { snapshot });
     }
     inputs
 }
@@ -96,5 +96,5 @@ fn batch(raft: &mut Raft, command: &Bytes, size: usize) -> usize {
 fn leader_inputs(bencher: Bencher<'_, '_>, size: usize) {
     let mut raft = leader();
     let command = Bytes::from(vec![7; 128]);
-    bencher.counter(ItemsCount::new(size + 4)).bench_local(|| batch(&mut raft, &command, size));
+    bencher.counter(ItemsCount::new(size + 4)).bench_local(|| run_batch(&mut raft, &command, size));
 }

@@ -8,12 +8,12 @@ use alloc::vec::Vec;
 
 use synod_base::{LogIndex, mark};
 
-use crate::log::Log;
-use crate::{Entry, Options};
+use crate::log::MemoryLog;
+use crate::{LogEntry, RaftOptions};
 
 /// How far the state machine is, and what is under way to it.
 #[derive(Debug)]
-pub(crate) struct Applying {
+pub(crate) struct ApplyWindow {
     applied: LogIndex,
     sent: LogIndex,
     /// Last entry and bytes of each batch under way.
@@ -21,7 +21,7 @@ pub(crate) struct Applying {
     bytes: usize,
 }
 
-impl Applying {
+impl ApplyWindow {
     pub(crate) const fn new(applied: LogIndex) -> Self {
         Self { applied, sent: applied, batches: VecDeque::new(), bytes: 0 }
     }
@@ -55,20 +55,20 @@ impl Applying {
     pub(crate) fn next_batch(
         &mut self,
         until: LogIndex,
-        log: &Log,
-        options: &Options,
-    ) -> Option<Vec<Entry>> {
+        log: &MemoryLog,
+        options: &RaftOptions,
+    ) -> Option<Vec<LogEntry>> {
         if self.sent >= until {
             return None;
         }
-        let room = options.apply_bytes_max.saturating_sub(self.bytes);
+        let free_bytes = options.apply_bytes_max.saturating_sub(self.bytes);
         let next = log.entry(self.sent.next());
         let next = next.expect("entries not applied yet are in memory");
-        if next.payload.size() > room && !self.batches.is_empty() {
+        if next.payload.size() > free_bytes && !self.batches.is_empty() {
             mark!(RaftApplyHeldBack);
             return None;
         }
-        let (entries, bytes) = log.copy(self.sent.next(), until, room);
+        let (entries, bytes) = log.copy(self.sent.next(), until, free_bytes);
         self.sent = entries.last().expect("a copy is never empty").index();
         self.batches.push_back((self.sent, bytes));
         self.bytes += bytes;

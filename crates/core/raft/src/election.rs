@@ -11,28 +11,28 @@ use core::time::Duration;
 
 use synod_base::{LogPosition, MemberId, Term, mark};
 
-use crate::context::Context;
-use crate::journal::Journal;
-use crate::read::Reads;
-use crate::role::{Following, Leading, RoleState, Votes};
-use crate::timers::Timer;
-use crate::{Body, Message, Output, Payload};
+use crate::context::RaftContext;
+use crate::journal::RaftJournal;
+use crate::read::ReadQueue;
+use crate::role::{FollowerState, LeaderState, RoleState, VoteTally};
+use crate::timers::RaftTimer;
+use crate::{EntryPayload, MessageBody, RaftMessage, RaftOutput};
 
 /// Changes the member's role. No other handler does.
-pub(crate) struct Elector<'a> {
+pub(crate) struct ElectionHandler<'a> {
     pub(crate) role: &'a mut RoleState,
     /// How long the member waits for a leader: between one and two election timeouts.
-    pub(crate) wait: &'a mut Duration,
+    pub(crate) randomized_timeout: &'a mut Duration,
     /// A leader that steps down hands its reads back.
-    pub(crate) reads: &'a mut Reads,
-    pub(crate) journal: &'a mut Journal,
-    pub(crate) context: &'a mut Context,
+    pub(crate) reads: &'a mut ReadQueue,
+    pub(crate) journal: &'a mut RaftJournal,
+    pub(crate) context: &'a mut RaftContext,
 }
 
 /// Whether a step has made the member the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
-pub(crate) enum Outcome {
+pub(crate) enum ElectionOutcome {
     Elected,
     NotElected,
 }
@@ -40,49 +40,50 @@ pub(crate) enum Outcome {
 /// What the member makes of a peer that speaks as the leader of the present term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
-pub(crate) enum Claim {
+pub(crate) enum LeaderClaim {
     /// The term has another leader.
-    Absurd,
+    Invalid,
     /// The member follows that peer already.
     Known,
     /// The member follows that peer from now on.
     New,
 }
 
-impl Elector<'_> {
+impl ElectionHandler<'_> {
     /// The only voter of a cluster waits for nobody.
-    pub(crate) fn start(&mut self) -> Outcome {
-        self.wait_for_leader();
+    pub(crate) fn start(&mut self) -> ElectionOutcome {
+        self.reset_election_timer();
         if self.journal.membership().is_only_voter(self.context.id) && self.can_campaign() {
             return self.pre_campaign();
         }
-        Outcome::NotElected
+        ElectionOutcome::NotElected
     }
 
-    pub(crate) fn on_election_timeout(&mut self) -> Outcome {
-        if self.role.leading().is_some() {
-            return Outcome::NotElected;
+    pub(crate) fn on_election_timeout(&mut self) -> ElectionOutcome {
+        if self.role.as_leader().is_some() {
+            return ElectionOutcome::NotElected;
         }
-        self.wait_for_leader();
+        self.reset_election_timer();
         if !self.can_campaign() {
             self.step_down();
-            return Outcome::NotElected;
+            return ElectionOutcome::NotElected;
         }
         self.pre_campaign()
     }
 
     pub(crate) fn on_pre_vote(&mut self, from: MemberId, term: Term, last: LogPosition) {
         if self.grants_pre_vote(term, last) {
-            let message = Message { term, body: Body::PreVoteResponse { granted: true } };
-            let after = self.journal.ticket_of_term();
-            self.context.out.push(Output::Send { to: from, message, after });
+            let message =
+                RaftMessage { term, body: MessageBody::PreVoteResponse { granted: true } };
+            let after = self.journal.term_ticket();
+            self.context.outputs.push(RaftOutput::Send { to: from, message, after });
         } else {
             mark!(RaftPreVoteRefused);
-            self.context.send(self.journal, from, Body::PreVoteResponse { granted: false });
+            self.context.send(self.journal, from, MessageBody::PreVoteResponse { granted: false });
         }
     }
 
-    pub(crate) fn on_pre_vote_granted(&mut self, from: MemberId, term: Term) -> Outcome {
+    pub(crate) fn on_pre_vote_granted(&mut self, from: MemberId, term: Term) -> ElectionOutcome {
         match self.role {
             RoleState::PreCandidate(votes) if term == self.journal.term().next() => {
                 votes.grant(from);
@@ -92,95 +93,100 @@ impl Elector<'_> {
             }
             _ => mark!(RaftMessageStale),
         }
-        Outcome::NotElected
+        ElectionOutcome::NotElected
     }
 
     /// A refusal in the present term. (In a newer one, the term alone ended the campaign.)
-    pub(crate) fn on_pre_vote_refused(&mut self, from: MemberId) {
+    pub(crate) fn on_pre_vote_rejected(&mut self, from: MemberId) {
         if let RoleState::PreCandidate(votes) = self.role {
-            votes.refuse(from);
-            self.give_up_if_lost();
+            votes.reject(from);
+            self.step_down_if_lost();
         }
     }
 
     pub(crate) fn on_request_vote(&mut self, from: MemberId, last: LogPosition) {
-        let is_free = match self.journal.vote() {
+        let can_vote = match self.journal.vote() {
             Some(vote) => vote == from,
             None => self.role.leader(self.context.id).is_none(),
         };
         // Not asked: whether this member believes to have a vote. One that was just made a voter
         // may not know it yet.
-        if !(is_free && self.is_up_to_date(last)) {
+        if !(can_vote && self.is_up_to_date(last)) {
             mark!(RaftVoteRefused);
-            return self.context.send(self.journal, from, Body::VoteResponse { granted: false });
+            return self.context.send(
+                self.journal,
+                from,
+                MessageBody::VoteResponse { granted: false },
+            );
         }
         if self.journal.vote().is_none() {
             self.journal.vote_for(from);
         }
-        self.wait_for_leader();
-        self.context.send(self.journal, from, Body::VoteResponse { granted: true });
+        self.reset_election_timer();
+        self.context.send(self.journal, from, MessageBody::VoteResponse { granted: true });
     }
 
-    pub(crate) fn on_vote_response(&mut self, from: MemberId, granted: bool) -> Outcome {
+    pub(crate) fn on_vote_response(&mut self, from: MemberId, granted: bool) -> ElectionOutcome {
         match self.role {
             RoleState::Candidate(votes) if granted => {
                 votes.grant(from);
                 if votes.is_won(self.journal.membership()) {
-                    return self.lead();
+                    return self.become_leader();
                 }
             }
             RoleState::Candidate(votes) => {
-                votes.refuse(from);
-                self.give_up_if_lost();
+                votes.reject(from);
+                self.step_down_if_lost();
             }
             _ => mark!(RaftMessageStale),
         }
-        Outcome::NotElected
+        ElectionOutcome::NotElected
     }
 
     /// The leader hands over to this member.
-    pub(crate) fn on_timeout_now(&mut self, from: MemberId) -> Outcome {
+    pub(crate) fn on_timeout_now(&mut self, from: MemberId) -> ElectionOutcome {
         match self.role {
-            RoleState::Follower(following) if following.leader == Some(from) => {
+            RoleState::Follower(follower_state) if follower_state.leader == Some(from) => {
                 // The leader repeats this with each heartbeat. When it has stopped, it has given up.
-                following.campaigns_until = Some(self.context.now + self.context.patience());
+                follower_state.transfer_deadline =
+                    Some(self.context.now + self.context.reply_timeout());
                 self.campaign_if_durable()
             }
             _ => {
                 mark!(RaftMessageStale);
-                Outcome::NotElected
+                ElectionOutcome::NotElected
             }
         }
     }
 
     /// A member that was handed leadership may have waited for this write.
-    pub(crate) fn on_durable(&mut self) -> Outcome {
-        let is_heir = matches!(self.role, RoleState::Follower(following)
-            if following.campaigns_until.is_some_and(|until| self.context.now < until));
-        if is_heir { self.campaign_if_durable() } else { Outcome::NotElected }
+    pub(crate) fn on_durable(&mut self) -> ElectionOutcome {
+        let is_transfer_target = matches!(self.role, RoleState::Follower(follower_state)
+            if follower_state.transfer_deadline.is_some_and(|until| self.context.now < until));
+        if is_transfer_target { self.campaign_if_durable() } else { ElectionOutcome::NotElected }
     }
 
     /// A peer speaks as the leader of the present term.
-    pub(crate) fn follow(&mut self, leader: MemberId) -> Claim {
+    pub(crate) fn follow(&mut self, leader: MemberId) -> LeaderClaim {
         let claim = match self.role {
-            RoleState::Follower(following) if following.leader == Some(leader) => {
-                following.heard = self.context.now;
-                Claim::Known
+            RoleState::Follower(follower_state) if follower_state.leader == Some(leader) => {
+                follower_state.last_contact = self.context.now;
+                LeaderClaim::Known
             }
-            RoleState::Follower(Following { leader: Some(_), .. }) | RoleState::Leader(_) => {
-                return Claim::Absurd;
+            RoleState::Follower(FollowerState { leader: Some(_), .. }) | RoleState::Leader(_) => {
+                return LeaderClaim::Invalid;
             }
             RoleState::Candidate(_) | RoleState::Follower(_) | RoleState::PreCandidate(_) => {
                 mark!(RaftLeaderFollowed);
-                *self.role = RoleState::Follower(Following {
+                *self.role = RoleState::Follower(FollowerState {
                     leader: Some(leader),
-                    heard: self.context.now,
-                    campaigns_until: None,
+                    last_contact: self.context.now,
+                    transfer_deadline: None,
                 });
-                Claim::New
+                LeaderClaim::New
             }
         };
-        self.context.start_timer(Timer::Election, *self.wait);
+        self.context.start_timer(RaftTimer::Election, *self.randomized_timeout);
         claim
     }
 
@@ -190,14 +196,14 @@ impl Elector<'_> {
         let was_follower = matches!(self.role, RoleState::Follower(_));
         self.step_down();
         // A follower's wait goes on: a rival's term alone is no sign of a leader.
-        if !was_follower || !self.context.timers.is_set(Timer::Election) {
-            self.wait_for_leader();
+        if !was_follower || !self.context.timers.is_set(RaftTimer::Election) {
+            self.reset_election_timer();
         }
     }
 
     /// A leader that has reached no quorum for an election timeout is none any more.
     pub(crate) fn check_quorum(&mut self) {
-        if !self.role.has_authority(self.journal, self.context) {
+        if !self.role.is_confirmed_leader(self.journal, self.context) {
             mark!(RaftAuthorityLost);
             self.resign();
         }
@@ -206,14 +212,15 @@ impl Elector<'_> {
     /// Gives up leadership or a campaign, and waits for a leader.
     pub(crate) fn resign(&mut self) {
         self.step_down();
-        self.wait_for_leader();
+        self.reset_election_timer();
     }
 
     /// Whether it hears a leader, itself included: then no other is needed.
-    pub(crate) fn hears_leader(&self) -> bool {
+    pub(crate) fn has_live_leader(&self) -> bool {
         match &*self.role {
-            RoleState::Follower(following) => {
-                following.leader.is_some() && self.context.is_recent(following.heard)
+            RoleState::Follower(follower_state) => {
+                follower_state.leader.is_some()
+                    && self.context.is_recent(follower_state.last_contact)
             }
             RoleState::Leader(_) => true,
             RoleState::Candidate(_) | RoleState::PreCandidate(_) => false,
@@ -221,12 +228,12 @@ impl Elector<'_> {
     }
 
     fn grants_pre_vote(&self, term: Term, last: LogPosition) -> bool {
-        term > self.journal.term() && !self.hears_leader() && self.is_up_to_date(last)
+        term > self.journal.term() && !self.has_live_leader() && self.is_up_to_date(last)
     }
 
     /// Whether a candidate's log has everything that this member may have acknowledged.
     fn is_up_to_date(&self, candidate: LogPosition) -> bool {
-        let own = self.journal.last().max(self.journal.unknown());
+        let own = self.journal.last().max(self.journal.lost_up_to());
         candidate >= own
     }
 
@@ -236,52 +243,52 @@ impl Elector<'_> {
         // A removal that is not known to be committed may need this member's log to be (thesis
         // §4.2.2): nobody else may have the entry.
         let memberships = [self.journal.membership(), self.journal.committed_membership()];
-        let is_needed = memberships.iter().any(|membership| membership.is_voter(self.context.id));
-        is_needed && self.journal.last() >= self.journal.unknown()
+        let is_voter = memberships.iter().any(|membership| membership.is_voter(self.context.id));
+        is_voter && self.journal.last() >= self.journal.lost_up_to()
     }
 
     /// Asks whether a campaign would succeed.
-    fn pre_campaign(&mut self) -> Outcome {
+    fn pre_campaign(&mut self) -> ElectionOutcome {
         self.step_down();
-        let votes = Votes::new(self.context.id);
+        let votes = VoteTally::new(self.context.id);
         if votes.is_won(self.journal.membership()) {
             return self.campaign(false);
         }
         mark!(RaftPreCampaign);
         *self.role = RoleState::PreCandidate(votes);
-        let body = Body::PreVote { last: self.journal.last() };
-        self.send_to_voters(&Message { term: self.journal.term().next(), body });
-        Outcome::NotElected
+        let body = MessageBody::PreVote { last: self.journal.last() };
+        self.send_to_voters(&RaftMessage { term: self.journal.term().next(), body });
+        ElectionOutcome::NotElected
     }
 
     /// The target of a transfer has acknowledged what is durable; what is not, it may still lose.
-    fn campaign_if_durable(&mut self) -> Outcome {
+    fn campaign_if_durable(&mut self) -> ElectionOutcome {
         if self.journal.durable() == self.journal.last().index && self.can_campaign() {
             mark!(RaftTransferCampaign);
             return self.campaign(true);
         }
-        Outcome::NotElected
+        ElectionOutcome::NotElected
     }
 
     /// Enters a new term and asks for votes.
-    fn campaign(&mut self, is_transfer: bool) -> Outcome {
+    fn campaign(&mut self, is_transfer: bool) -> ElectionOutcome {
         self.resign();
         self.journal.enter_term(self.journal.term().next());
         self.journal.vote_for(self.context.id);
         // Its own vote counts at once: nothing that it says in this term leaves before the disk
         // has kept the vote.
-        let votes = Votes::new(self.context.id);
+        let votes = VoteTally::new(self.context.id);
         if votes.is_won(self.journal.membership()) {
-            return self.lead();
+            return self.become_leader();
         }
         mark!(RaftCampaign);
         *self.role = RoleState::Candidate(votes);
-        let body = Body::RequestVote { last: self.journal.last(), is_transfer };
-        self.send_to_voters(&Message { term: self.journal.term(), body });
-        Outcome::NotElected
+        let body = MessageBody::RequestVote { last: self.journal.last(), is_transfer };
+        self.send_to_voters(&RaftMessage { term: self.journal.term(), body });
+        ElectionOutcome::NotElected
     }
 
-    fn give_up_if_lost(&mut self) {
+    fn step_down_if_lost(&mut self) {
         if let RoleState::Candidate(votes) | RoleState::PreCandidate(votes) = self.role
             && votes.is_lost(self.journal.membership())
         {
@@ -290,38 +297,38 @@ impl Elector<'_> {
         }
     }
 
-    fn lead(&mut self) -> Outcome {
+    fn become_leader(&mut self) -> ElectionOutcome {
         mark!(RaftElected);
-        self.context.timers.clear(Timer::Election);
-        let mut leading = Leading::new(self.journal, self.context);
-        leading.append(self.journal, Payload::Noop);
-        *self.role = RoleState::Leader(leading);
-        Outcome::Elected
+        self.context.timers.clear(RaftTimer::Election);
+        let mut leader_state = LeaderState::new(self.journal, self.context);
+        leader_state.append(self.journal, EntryPayload::Noop);
+        *self.role = RoleState::Leader(leader_state);
+        ElectionOutcome::Elected
     }
 
     /// Becomes a follower without a leader.
     fn step_down(&mut self) {
-        let role = core::mem::replace(self.role, RoleState::Follower(Following::default()));
-        self.context.timers.clear(Timer::Heartbeat);
-        if role.leading().is_some() {
+        let role = core::mem::replace(self.role, RoleState::Follower(FollowerState::default()));
+        self.context.timers.clear(RaftTimer::Heartbeat);
+        if role.as_leader().is_some() {
             mark!(RaftSteppedDown);
             self.reads.on_stepped_down();
         }
     }
 
     /// Draws a new wait, and waits.
-    fn wait_for_leader(&mut self) {
+    fn reset_election_timer(&mut self) {
         let timeout = self.context.options.election_timeout;
         let nanos = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX / 4).max(1);
-        *self.wait = timeout + Duration::from_nanos(self.context.random.below(nanos));
-        self.context.start_timer(Timer::Election, *self.wait);
+        *self.randomized_timeout = timeout + Duration::from_nanos(self.context.rng.below(nanos));
+        self.context.start_timer(RaftTimer::Election, *self.randomized_timeout);
     }
 
-    fn send_to_voters(&mut self, message: &Message) {
-        let (membership, after) = (self.journal.membership(), self.journal.ticket_of_term());
+    fn send_to_voters(&mut self, message: &RaftMessage) {
+        let (membership, after) = (self.journal.membership(), self.journal.term_ticket());
         for to in membership.members() {
             if to != self.context.id && membership.is_voter(to) {
-                self.context.out.push(Output::Send { to, message: message.clone(), after });
+                self.context.outputs.push(RaftOutput::Send { to, message: message.clone(), after });
             }
         }
     }

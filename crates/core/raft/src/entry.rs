@@ -4,35 +4,35 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, Decode, DecodeError, Encode, LogIndex, LogPosition, Reader, Term};
 
-use crate::{Membership, Token};
+use crate::{Membership, RaftToken};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct LogEntry {
     /// Its place, and the term that made it.
     pub position: LogPosition,
-    pub payload: Payload,
+    pub payload: EntryPayload,
 }
 
 /// A command for the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Command {
+pub struct RaftCommand {
     /// By it the member that proposed the command knows it again; zero when nobody waits for it.
-    pub token: Token,
+    pub token: RaftToken,
     pub bytes: Bytes,
 }
 
 /// What an entry says. The canonical bytes are those of the log and of peer messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Payload {
+pub enum EntryPayload {
     /// A command for the state machine.
-    Command(Command),
+    Command(RaftCommand),
     /// Who belongs to the cluster from here on, effective as soon as it is appended (Raft §6).
     Membership(Membership),
     /// Nothing: a new leader's first entry (Raft §8).
     Noop,
 }
 
-impl Entry {
+impl LogEntry {
     #[must_use]
     pub const fn index(&self) -> LogIndex {
         self.position.index
@@ -45,7 +45,7 @@ impl Entry {
     }
 }
 
-impl Payload {
+impl EntryPayload {
     /// Bytes that it takes in the log and on the wire, roughly.
     #[must_use]
     pub fn size(&self) -> usize {
@@ -57,10 +57,10 @@ impl Payload {
     }
 }
 
-impl Encode for Payload {
+impl Encode for EntryPayload {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Command(Command { token, bytes }) => {
+            Self::Command(RaftCommand { token, bytes }) => {
                 0u8.encode(out);
                 token.get().encode(out);
                 out.extend_from_slice(bytes);
@@ -75,18 +75,18 @@ impl Encode for Payload {
 }
 
 /// A payload fills its input: a command has no length of its own.
-impl Decode for Payload {
+impl Decode for EntryPayload {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         match u8::decode(input)? {
             0 => {
-                let token = Token::new(u64::decode(input)?);
+                let token = RaftToken::new(u64::decode(input)?);
                 let bytes = Bytes::from(input.take(input.remaining())?);
-                Ok(Self::Command(Command { token, bytes }))
+                Ok(Self::Command(RaftCommand { token, bytes }))
             }
             1 => Membership::decode(input).map(Self::Membership),
             2 => Ok(Self::Noop),
-            _ => Err(at.error("the kind of an entry")),
+            _ => Err(start.error("the kind of an entry")),
         }
     }
 }

@@ -19,29 +19,29 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, MemberId, Term, Time, Xoshiro256, mark};
 
-use crate::context::Context;
-use crate::journal::Journal;
-use crate::pace::Pace;
+use crate::context::RaftContext;
+use crate::deadline::NEVER;
+use crate::journal::RaftJournal;
+use crate::pacer::Pacer;
 use crate::role::RoleState;
-use crate::waiting::NEVER;
-use crate::{Body, Command, Entry, Options, Payload, Refusal, Token};
+use crate::{EntryPayload, LogEntry, MessageBody, RaftCommand, RaftError, RaftOptions, RaftToken};
 
 /// What this member was given to propose, and has not seen in the log yet.
 #[derive(Debug)]
-pub(crate) struct Proposals {
+pub(crate) struct ProposalQueue {
     /// Handed to a leader, which may be this member. They come back in this order: terms never
     /// fall, and each leader keeps the order.
-    placed: VecDeque<Proposal>,
+    submitted: VecDeque<QueuedProposal>,
     /// Handed to nobody who could still do them.
-    waiting: VecDeque<Proposal>,
-    placed_bytes: usize,
+    waiting: VecDeque<QueuedProposal>,
+    submitted_bytes: usize,
     waiting_bytes: usize,
-    stream: Stream,
+    stream: ForwardStream,
 }
 
 #[derive(Debug)]
-struct Proposal {
-    command: Command,
+struct QueuedProposal {
+    command: RaftCommand,
     /// The term in which it was handed to the leader.
     term: Term,
     /// When whoever waits is answered in any case; [`NEVER`] once that has happened.
@@ -50,7 +50,7 @@ struct Proposal {
 
 /// Commands on their way from here to the leader of one term, by number.
 #[derive(Debug)]
-struct Stream {
+struct ForwardStream {
     /// Nobody else's, nor that of an earlier life.
     id: u64,
     term: Term,
@@ -59,68 +59,68 @@ struct Stream {
     /// The next to send.
     next: u64,
     /// What was missing when the member last went back, and when that was.
-    gone_back: (u64, Time),
+    last_resend: (u64, Time),
     /// The first that had not been seen in the log when that was last looked at.
-    looked: u64,
+    last_checked: u64,
     /// What the link to the leader bears. Commands are timed until they are seen in the log.
-    pace: Pace,
+    pacer: Pacer,
 }
 
 /// Gives proposals a place in the log, here or at the leader.
-pub(crate) struct Forwarder<'a> {
-    pub(crate) proposals: &'a mut Proposals,
+pub(crate) struct ProposalForwarder<'a> {
+    pub(crate) proposals: &'a mut ProposalQueue,
     pub(crate) role: &'a mut RoleState,
-    pub(crate) is_handing_over: bool,
-    pub(crate) journal: &'a mut Journal,
-    pub(crate) context: &'a mut Context,
+    pub(crate) is_transferring: bool,
+    pub(crate) journal: &'a mut RaftJournal,
+    pub(crate) context: &'a mut RaftContext,
 }
 
-impl Proposals {
-    pub(crate) fn new(random: &mut Xoshiro256) -> Self {
+impl ProposalQueue {
+    pub(crate) fn new(rng: &mut Xoshiro256) -> Self {
         Self {
-            placed: VecDeque::new(),
+            submitted: VecDeque::new(),
             waiting: VecDeque::new(),
-            placed_bytes: 0,
+            submitted_bytes: 0,
             waiting_bytes: 0,
-            stream: Stream::new(random),
+            stream: ForwardStream::new(rng),
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.placed.is_empty() && self.waiting.is_empty()
+        self.submitted.is_empty() && self.waiting.is_empty()
     }
 
-    fn place(&mut self, proposal: Proposal) {
-        self.placed_bytes += proposal.command.bytes.len();
-        self.placed.push_back(proposal);
+    fn push_submitted(&mut self, proposal: QueuedProposal) {
+        self.submitted_bytes += proposal.command.bytes.len();
+        self.submitted.push_back(proposal);
     }
 
-    fn take_waiting(&mut self) -> Option<Proposal> {
+    fn pop_waiting(&mut self) -> Option<QueuedProposal> {
         let proposal = self.waiting.pop_front()?;
         self.waiting_bytes -= proposal.command.bytes.len();
         Some(proposal)
     }
 
     /// The state machine is given this entry, the next in the log.
-    pub(crate) fn on_entry(&mut self, entry: &Entry) {
-        let Some(first) = self.placed.front() else { return };
+    pub(crate) fn on_entry(&mut self, entry: &LogEntry) {
+        let Some(first) = self.submitted.front() else { return };
         if first.term < entry.term() {
-            self.propose_again(entry.term());
+            self.requeue_before(entry.term());
         }
-        if let Payload::Command(command) = &entry.payload
-            && self.placed.front().is_some_and(|first| first.command.token == command.token)
-            && let Some(done) = self.placed.pop_front()
+        if let EntryPayload::Command(command) = &entry.payload
+            && self.submitted.front().is_some_and(|first| first.command.token == command.token)
+            && let Some(done) = self.submitted.pop_front()
         {
-            self.placed_bytes -= done.command.bytes.len();
+            self.submitted_bytes -= done.command.bytes.len();
         }
     }
 
     /// What was handed to leaders before this term was not done and will not be.
-    fn propose_again(&mut self, term: Term) {
-        let count = self.placed.partition_point(|proposal| proposal.term < term);
-        for proposal in self.placed.drain(..count).rev() {
+    fn requeue_before(&mut self, term: Term) {
+        let count = self.submitted.partition_point(|proposal| proposal.term < term);
+        for proposal in self.submitted.drain(..count).rev() {
             let bytes = proposal.command.bytes.len();
-            self.placed_bytes -= bytes;
+            self.submitted_bytes -= bytes;
             if proposal.deadline != NEVER {
                 mark!(RaftProposedAgain);
                 self.waiting_bytes += bytes;
@@ -130,71 +130,83 @@ impl Proposals {
     }
 
     /// Where those begin that have numbers in the stream, and the number of the first.
-    fn unseen(&self) -> (usize, u64) {
-        let Stream { term, count, .. } = self.stream;
-        let older = self.placed.partition_point(|proposal| proposal.term < term);
+    fn first_unapplied(&self) -> (usize, u64) {
+        let ForwardStream { term, count, .. } = self.stream;
+        let older = self.submitted.partition_point(|proposal| proposal.term < term);
         // More of this term there are only if a peer claims to lead in a term that was this
         // member's: its own come first, and have no numbers.
-        let same = self.placed.len() - older;
-        let numbered = usize::try_from(count).map_or(same, |count| count.min(same));
-        (self.placed.len() - numbered, count - numbered as u64)
+        let in_term = self.submitted.len() - older;
+        let numbered = usize::try_from(count).map_or(in_term, |count| count.min(in_term));
+        (self.submitted.len() - numbered, count - numbered as u64)
     }
 }
 
-impl Stream {
-    fn new(random: &mut Xoshiro256) -> Self {
-        Self::in_term(random.next_u64(), Term::ZERO)
+impl ForwardStream {
+    fn new(rng: &mut Xoshiro256) -> Self {
+        Self::in_term(rng.next_u64(), Term::ZERO)
     }
 
     const fn in_term(id: u64, term: Term) -> Self {
-        Self { id, term, count: 0, next: 0, gone_back: (0, Time::ZERO), looked: 0, pace: Pace::NEW }
+        Self {
+            id,
+            term,
+            count: 0,
+            next: 0,
+            last_resend: (0, Time::ZERO),
+            last_checked: 0,
+            pacer: Pacer::NEW,
+        }
     }
 }
 
-impl Forwarder<'_> {
-    pub(crate) fn on_propose(&mut self, token: Token, bytes: Bytes) {
-        let command = Command { token, bytes };
-        let deadline = self.context.start_waiting();
-        let proposal = Proposal { command, term: self.journal.term(), deadline };
-        if self.proposals.waiting.is_empty() && self.has_room(&proposal.command.bytes) {
+impl ProposalForwarder<'_> {
+    pub(crate) fn on_propose(&mut self, token: RaftToken, bytes: Bytes) {
+        let command = RaftCommand { token, bytes };
+        let deadline = self.context.new_deadline();
+        let proposal = QueuedProposal { command, term: self.journal.term(), deadline };
+        if self.proposals.waiting.is_empty() && self.can_append(&proposal.command.bytes) {
             return self.append_proposal(proposal);
         }
         if self.proposals.waiting_bytes >= self.context.options.uncommitted_bytes_max {
             mark!(RaftProposalBusy);
-            return self.context.refuse(token, Refusal::Busy);
+            return self.context.reject(token, RaftError::Busy);
         }
         self.proposals.waiting_bytes += proposal.command.bytes.len();
         self.proposals.waiting.push_back(proposal);
     }
 
     /// A command that nobody but this leader may propose.
-    pub(crate) fn on_propose_own(&mut self, bytes: Bytes) {
-        if self.has_room(&bytes) {
-            self.append(Command { token: Token::new(0), bytes });
+    pub(crate) fn on_propose_local(&mut self, bytes: Bytes) {
+        if self.can_append(&bytes) {
+            self.append(RaftCommand { token: RaftToken::new(0), bytes });
         }
     }
 
     /// Gives what waits a place in the log, or to the leader.
     pub(crate) fn flush(&mut self) {
-        let (_, unseen) = self.proposals.unseen();
-        self.proposals.stream.pace.on_answered(unseen, self.context.now, &self.context.options);
-        let Proposals { waiting, stream, .. } = &*self.proposals;
+        let (_, first_unapplied) = self.proposals.first_unapplied();
+        self.proposals.stream.pacer.on_acked(
+            first_unapplied,
+            self.context.now,
+            &self.context.options,
+        );
+        let ProposalQueue { waiting, stream, .. } = &*self.proposals;
         if waiting.is_empty() && stream.next == stream.count {
             return;
         }
         match self.leader() {
             Some(leader) if leader == self.context.id => {
                 while let Some(first) = self.proposals.waiting.front()
-                    && self.has_room(&first.command.bytes)
+                    && self.can_append(&first.command.bytes)
                 {
-                    let proposal = self.proposals.take_waiting().expect("there is a first");
+                    let proposal = self.proposals.pop_waiting().expect("there is a first");
                     self.append_proposal(proposal);
                 }
             }
             Some(leader) => {
-                self.number_waiting();
+                self.assign_sequence_numbers();
                 self.send_stream(leader);
-                self.context.repeat_later();
+                self.context.schedule_retry();
             }
             None => {}
         }
@@ -206,24 +218,28 @@ impl Forwarder<'_> {
         from: MemberId,
         stream: u64,
         first: u64,
-        commands: Vec<Command>,
+        commands: Vec<RaftCommand>,
     ) {
-        let Some(leading) = self.role.leading_mut() else {
+        let Some(leader_state) = self.role.as_leader_mut() else {
             mark!(RaftForwardMisdirected);
             return;
         };
-        if leading.progress.get(from).is_none() {
+        if leader_state.progress.get(from).is_none() {
             mark!(RaftForwardOfStranger);
             return;
         }
-        let mut next = *leading.forwarded.entry(stream).or_default();
+        let mut next = *leader_state.forwarded.entry(stream).or_default();
         if first > next {
             mark!(RaftForwardGap);
-            return self.context.send(self.journal, from, Body::ForwardMissing { stream, next });
+            return self.context.send(
+                self.journal,
+                from,
+                MessageBody::ForwardMissing { stream, next },
+            );
         }
-        let known = usize::try_from(next - first).unwrap_or(usize::MAX);
-        for command in commands.into_iter().skip(known) {
-            if !self.has_room(&command.bytes) {
+        let duplicates = usize::try_from(next - first).unwrap_or(usize::MAX);
+        for command in commands.into_iter().skip(duplicates) {
+            if !self.can_append(&command.bytes) {
                 // It is asked for again, when there may be room.
                 mark!(RaftForwardBusy);
                 break;
@@ -231,68 +247,74 @@ impl Forwarder<'_> {
             self.append(command);
             next += 1;
         }
-        if let Some(leading) = self.role.leading_mut() {
-            leading.forwarded.insert(stream, next);
+        if let Some(leader_state) = self.role.as_leader_mut() {
+            leader_state.forwarded.insert(stream, next);
         }
     }
 
     /// The leader lacks what was sent from this number on.
     pub(crate) fn on_forward_missing(&mut self, stream: u64, next: u64) {
         let now = self.context.now;
-        let mine = &mut self.proposals.stream;
-        let (missing, since) = mine.gone_back;
-        let is_repeated = missing == next && now.since(since) < self.context.patience();
-        if (stream, self.journal.term()) != (mine.id, mine.term) || next >= mine.next || is_repeated
+        let own_stream = &mut self.proposals.stream;
+        let (missing, since) = own_stream.last_resend;
+        let is_repeated = missing == next && now.since(since) < self.context.reply_timeout();
+        if (stream, self.journal.term()) != (own_stream.id, own_stream.term)
+            || next >= own_stream.next
+            || is_repeated
         {
             mark!(RaftMessageStale);
             return;
         }
         mark!(RaftForwardedAgain);
-        mine.gone_back = (next, now);
-        mine.next = next;
+        own_stream.last_resend = (next, now);
+        own_stream.next = next;
     }
 
     /// Asks the leader whether it has everything, if nothing came back since the last time.
-    pub(crate) fn ask_for_missing(&mut self) {
+    pub(crate) fn check_for_loss(&mut self) {
         if self.proposals.stream.term != self.journal.term() {
             return;
         }
-        let (at, unseen) = self.proposals.unseen();
-        if at == self.proposals.placed.len() {
+        let (offset, first_unapplied) = self.proposals.first_unapplied();
+        if offset == self.proposals.submitted.len() {
             return;
         }
         let stream = &mut self.proposals.stream;
-        let is_stuck = core::mem::replace(&mut stream.looked, unseen) == unseen;
-        let body = Body::Forward { stream: stream.id, first: stream.count, commands: Vec::new() };
-        if let Some(leader) = self.leader().filter(|_| is_stuck) {
+        let is_stalled =
+            core::mem::replace(&mut stream.last_checked, first_unapplied) == first_unapplied;
+        let body =
+            MessageBody::Forward { stream: stream.id, first: stream.count, commands: Vec::new() };
+        if let Some(leader) = self.leader().filter(|_| is_stalled) {
             self.context.send(self.journal, leader, body);
         }
-        self.context.repeat_later();
+        self.context.schedule_retry();
     }
 
     /// A snapshot up to an entry of this term takes the place of entries that nobody looked at.
-    pub(crate) fn on_overtaken(&mut self, term: Term) {
+    pub(crate) fn on_snapshot_installed(&mut self, term: Term) {
         let proposals = &mut *self.proposals;
-        let count = proposals.placed.partition_point(|proposal| proposal.term <= term);
+        let count = proposals.submitted.partition_point(|proposal| proposal.term <= term);
         if count > 0 && proposals.stream.term == term {
             // Its numbers went by what comes back.
-            proposals.stream = Stream::new(&mut self.context.random);
+            proposals.stream = ForwardStream::new(&mut self.context.rng);
         }
-        for Proposal { command, deadline, .. } in proposals.placed.drain(..count) {
-            proposals.placed_bytes -= command.bytes.len();
+        for QueuedProposal { command, deadline, .. } in proposals.submitted.drain(..count) {
+            proposals.submitted_bytes -= command.bytes.len();
             if deadline != NEVER {
                 mark!(RaftProposalOvertaken);
-                self.context.refuse(command.token, Refusal::Unknown("a snapshot has overtaken it"));
+                self.context
+                    .reject(command.token, RaftError::Unknown("a snapshot has overtaken it"));
             }
         }
     }
 
     /// Answers for what was proposed too long ago. Returns the next deadline.
-    pub(crate) fn give_up(&mut self) -> Time {
+    pub(crate) fn expire(&mut self) -> Time {
         let now = self.context.now;
         let mut next = NEVER;
-        let refusal = self.leader().map_or(Refusal::NotLeader { leader: None }, |_| Refusal::Busy);
-        let Proposals { placed, waiting, waiting_bytes, .. } = &mut *self.proposals;
+        let error =
+            self.leader().map_or(RaftError::NotLeader { leader: None }, |_| RaftError::Busy);
+        let ProposalQueue { submitted, waiting, waiting_bytes, .. } = &mut *self.proposals;
         waiting.retain(|proposal| {
             if proposal.deadline > now {
                 next = next.min(proposal.deadline);
@@ -300,17 +322,17 @@ impl Forwarder<'_> {
             }
             mark!(RaftProposalNotPlaced);
             *waiting_bytes -= proposal.command.bytes.len();
-            self.context.refuse(proposal.command.token, refusal);
+            self.context.reject(proposal.command.token, error);
             false
         });
-        for proposal in placed {
+        for proposal in submitted {
             if proposal.deadline > now {
                 next = next.min(proposal.deadline);
                 continue;
             }
             mark!(RaftProposalNotSeen);
-            let unknown = Refusal::Unknown("it was not committed in time");
-            self.context.refuse(proposal.command.token, unknown);
+            let unknown = RaftError::Unknown("it was not committed in time");
+            self.context.reject(proposal.command.token, unknown);
             // It keeps its place: what comes back is compared in order.
             proposal.deadline = NEVER;
         }
@@ -321,47 +343,48 @@ impl Forwarder<'_> {
         self.role.leader(self.context.id)
     }
 
-    fn has_room(&self, command: &Bytes) -> bool {
-        has_room(self.role, self.is_handing_over, &self.context.options, command.len())
+    fn can_append(&self, command: &Bytes) -> bool {
+        can_append(self.role, self.is_transferring, &self.context.options, command.len())
     }
 
-    fn append(&mut self, command: Command) {
-        let leading = self.role.leading_mut().expect("only a leader has room");
-        leading.append(self.journal, Payload::Command(command));
+    fn append(&mut self, command: RaftCommand) {
+        let leader_state = self.role.as_leader_mut().expect("only a leader has room");
+        leader_state.append(self.journal, EntryPayload::Command(command));
     }
 
-    fn append_proposal(&mut self, mut proposal: Proposal) {
+    fn append_proposal(&mut self, mut proposal: QueuedProposal) {
         proposal.term = self.journal.term();
         self.append(proposal.command.clone());
-        self.proposals.place(proposal);
+        self.proposals.push_submitted(proposal);
     }
 
     /// Gives numbers in the present term's stream to as many proposals as may be on their way.
-    fn number_waiting(&mut self) {
+    fn assign_sequence_numbers(&mut self) {
         let (term, proposals) = (self.journal.term(), &mut *self.proposals);
         if proposals.stream.term != term {
-            proposals.stream = Stream::in_term(proposals.stream.id, term);
+            proposals.stream = ForwardStream::in_term(proposals.stream.id, term);
         }
-        while proposals.placed_bytes < self.context.options.in_flight_bytes_max
-            && proposals.stream.pace.has_room(proposals.placed_bytes)
-            && let Some(mut proposal) = proposals.take_waiting()
+        while proposals.submitted_bytes < self.context.options.in_flight_bytes_max
+            && proposals.stream.pacer.can_send(proposals.submitted_bytes)
+            && let Some(mut proposal) = proposals.pop_waiting()
         {
             proposal.term = term;
-            proposals.place(proposal);
+            proposals.push_submitted(proposal);
             proposals.stream.count += 1;
         }
     }
 
     /// Sends what has a number and was not sent, or is to be sent again.
     fn send_stream(&mut self, leader: MemberId) {
-        let (at, unseen) = self.proposals.unseen();
-        let Proposals { placed, placed_bytes, stream, .. } = &mut *self.proposals;
-        let bytes_max = stream.pace.message_bytes(0, self.context.options.append_bytes_max);
-        stream.next = stream.next.max(unseen);
-        let skipped = usize::try_from(stream.next - unseen).expect("no more than there are");
-        let mut rest = placed.range(at + skipped..).peekable();
+        let (offset, first_unapplied) = self.proposals.first_unapplied();
+        let ProposalQueue { submitted, submitted_bytes, stream, .. } = &mut *self.proposals;
+        let bytes_max = stream.pacer.message_bytes(0, self.context.options.append_bytes_max);
+        stream.next = stream.next.max(first_unapplied);
+        let skipped =
+            usize::try_from(stream.next - first_unapplied).expect("no more than there are");
+        let mut rest = submitted.range(offset + skipped..).peekable();
         if rest.peek().is_some() {
-            stream.pace.time(stream.count, *placed_bytes, self.context.now);
+            stream.pacer.start_sample(stream.count, *submitted_bytes, self.context.now);
         }
         while rest.peek().is_some() {
             let mut commands = Vec::new();
@@ -375,20 +398,20 @@ impl Forwarder<'_> {
             }
             let first = stream.next;
             stream.next += commands.len() as u64;
-            let body = Body::Forward { stream: stream.id, first, commands };
+            let body = MessageBody::Forward { stream: stream.id, first, commands };
             self.context.send(self.journal, leader, body);
         }
     }
 }
 
 /// Whether a command of this length would get a place in the log at once.
-pub(crate) fn has_room(
+pub(crate) fn can_append(
     role: &RoleState,
-    is_handing_over: bool,
-    options: &Options,
+    is_transferring: bool,
+    options: &RaftOptions,
     len: usize,
 ) -> bool {
-    let Some(leading) = role.leading() else { return false };
-    let waiting = leading.uncommitted_bytes;
-    !is_handing_over && (waiting == 0 || waiting + len <= options.uncommitted_bytes_max)
+    let Some(leader_state) = role.as_leader() else { return false };
+    let uncommitted = leader_state.uncommitted_bytes;
+    !is_transferring && (uncommitted == 0 || uncommitted + len <= options.uncommitted_bytes_max)
 }

@@ -5,50 +5,50 @@
 
 use synod_base::{HardState, LogIndex, LogPosition, MemberId, Term, Ticket, mark};
 
-use crate::durability::Durability;
-use crate::log::Log;
+use crate::durability::DurabilityTracker;
+use crate::log::MemoryLog;
 use crate::membership_history::MembershipHistory;
-use crate::{Entry, Membership, Options, Persist, Restored, SnapshotMeta};
+use crate::{LogEntry, Membership, PersistRequest, RaftOptions, RestoredState, SnapshotMeta};
 
 /// No honest cluster gets this far; what claims to is not believed.
-pub(crate) const NUMBER_MAX: u64 = u64::MAX / 2;
+pub(crate) const COUNTER_MAX: u64 = u64::MAX / 2;
 
 #[derive(Debug)]
-pub(crate) struct Journal {
+pub(crate) struct RaftJournal {
     hard_state: HardState,
-    log: Log,
+    log: MemoryLog,
     memberships: MembershipHistory,
-    durability: Durability,
+    durability: DurabilityTracker,
     snapshot: Option<SnapshotMeta>,
     commit: LogIndex,
     /// An entry of the log that an earlier life knew to be committed; zero for none.
-    recalled: LogPosition,
-    shared: LogIndex,
-    unknown: LogPosition,
+    restored_commit: LogPosition,
+    fully_replicated: LogIndex,
+    lost_up_to: LogPosition,
 }
 
-impl Journal {
+impl RaftJournal {
     /// What the disk remembers behind `base`, a committed entry.
-    pub(crate) fn open(restored: Restored, base: LogPosition) -> Self {
+    pub(crate) fn open(restored: RestoredState, base: LogPosition) -> Self {
         let mut memberships = MembershipHistory::new(base.index, restored.membership);
         for entry in &restored.entries {
             memberships.on_append(entry);
         }
-        let log = Log::new(base, restored.entries);
+        let log = MemoryLog::new(base, restored.entries);
         let last = log.last();
         assert!(last.term <= restored.hard_state.term, "the term was durable before {last} was");
         let mut journal = Self {
             hard_state: restored.hard_state,
             log,
             memberships,
-            durability: Durability::new(last.index),
+            durability: DurabilityTracker::new(last.index),
             snapshot: restored.snapshot,
             commit: base.index,
-            recalled: LogPosition::ZERO,
-            shared: LogIndex::ZERO,
-            unknown: restored.unknown,
+            restored_commit: LogPosition::ZERO,
+            fully_replicated: LogIndex::ZERO,
+            lost_up_to: restored.lost_up_to,
         };
-        journal.settle_unknown();
+        journal.check_repaired();
         journal
     }
 
@@ -60,7 +60,7 @@ impl Journal {
         self.hard_state.vote
     }
 
-    pub(crate) const fn log(&self) -> &Log {
+    pub(crate) const fn log(&self) -> &MemoryLog {
         &self.log
     }
 
@@ -96,28 +96,28 @@ impl Journal {
 
     /// The last entry that this life or an earlier one has known to be committed.
     pub(crate) fn known_committed(&self) -> LogPosition {
-        if self.recalled.index > self.commit {
-            return self.recalled;
+        if self.restored_commit.index > self.commit {
+            return self.restored_commit;
         }
         self.log.position_of(self.commit).expect("the last committed entry is known")
     }
 
     /// An entry that damage has taken needs no guarding: it comes back from the leader.
-    pub(crate) fn recall_committed(&mut self, committed: LogPosition) {
+    pub(crate) fn restore_commit(&mut self, committed: LogPosition) {
         if self.log.position_of(committed.index) == Some(committed) {
-            self.recalled = self.recalled.max(committed);
+            self.restored_commit = self.restored_commit.max(committed);
         }
     }
 
     /// Everybody who was a member then had the log up to here, durably.
-    pub(crate) const fn shared(&self) -> LogIndex {
-        self.shared
+    pub(crate) const fn fully_replicated(&self) -> LogIndex {
+        self.fully_replicated
     }
 
     /// Up to here this member may have acknowledged entries that its disk has lost; zero when it knows
     /// of none.
-    pub(crate) const fn unknown(&self) -> LogPosition {
-        self.unknown
+    pub(crate) const fn lost_up_to(&self) -> LogPosition {
+        self.lost_up_to
     }
 
     /// The last index up to which the log is on disk.
@@ -126,28 +126,28 @@ impl Journal {
     }
 
     /// What must be durable before anything is said in the present term.
-    pub(crate) fn ticket_of_term(&self) -> Option<Ticket> {
-        self.durability.ticket_of_term()
+    pub(crate) fn term_ticket(&self) -> Option<Ticket> {
+        self.durability.term_ticket()
     }
 
     /// What must be durable before the entry at this index is.
-    pub(crate) fn ticket_of(&self, index: LogIndex) -> Option<Ticket> {
-        self.durability.ticket_of(index)
+    pub(crate) fn entry_ticket(&self, index: LogIndex) -> Option<Ticket> {
+        self.durability.entry_ticket(index)
     }
 
     pub(crate) fn enter_term(&mut self, term: Term) {
         assert!(term > self.hard_state.term, "terms rise");
         self.hard_state = HardState { term, vote: None };
-        self.durability.on_hard_state();
+        self.durability.on_hard_state_changed();
     }
 
     pub(crate) const fn vote_for(&mut self, member: MemberId) {
         self.hard_state.vote = Some(member);
-        self.durability.on_hard_state();
+        self.durability.on_hard_state_changed();
     }
 
-    pub(crate) fn append(&mut self, entry: Entry) {
-        self.durability.on_entries(entry.index());
+    pub(crate) fn append(&mut self, entry: LogEntry) {
+        self.durability.on_entries_changed(entry.index());
         self.memberships.on_append(&entry);
         self.log.push(entry);
     }
@@ -156,7 +156,7 @@ impl Journal {
         assert!(index > self.commit, "committed entries are never truncated");
         self.log.truncate_from(index);
         self.memberships.on_truncate(index);
-        self.durability.on_entries(index);
+        self.durability.on_entries_changed(index);
     }
 
     pub(crate) fn commit_up_to(&mut self, commit: LogIndex) {
@@ -167,12 +167,12 @@ impl Journal {
     }
 
     /// A member that loses what it had gets a snapshot, so what was shared once stays so.
-    pub(crate) fn share_up_to(&mut self, shared: LogIndex) {
-        self.shared = self.shared.max(shared);
+    pub(crate) fn advance_fully_replicated(&mut self, fully_replicated: LogIndex) {
+        self.fully_replicated = self.fully_replicated.max(fully_replicated);
     }
 
     /// Takes a snapshot of the member's own state. Returns whether it is the newest.
-    pub(crate) fn on_snapshot_cut(&mut self, meta: SnapshotMeta) -> bool {
+    pub(crate) fn on_snapshot_created(&mut self, meta: SnapshotMeta) -> bool {
         let is_newest = meta.position > self.snapshot_position();
         if is_newest {
             self.snapshot = Some(meta);
@@ -182,7 +182,7 @@ impl Journal {
 
     /// A leader's snapshot takes the place of the log up to its position. Returns whether the entries
     /// behind it are kept.
-    pub(crate) fn install(&mut self, meta: SnapshotMeta) -> bool {
+    pub(crate) fn install_snapshot(&mut self, meta: SnapshotMeta) -> bool {
         let position = meta.position;
         let is_log_kept = self.log.position_of(position.index) == Some(position);
         if is_log_kept {
@@ -199,13 +199,13 @@ impl Journal {
     }
 
     /// The changes since the last time, if any.
-    pub(crate) fn take_persist(&mut self) -> Option<Persist> {
+    pub(crate) fn take_persist(&mut self) -> Option<PersistRequest> {
         self.durability.take_persist(self.hard_state, &self.log)
     }
 
     pub(crate) fn on_durable(&mut self, ticket: Ticket) {
         self.durability.on_durable(ticket);
-        self.settle_unknown();
+        self.check_repaired();
     }
 
     /// Drops entries from memory that nobody will ask for. Members that catch up wait for the entries
@@ -213,35 +213,37 @@ impl Journal {
     pub(crate) fn compact(
         &mut self,
         applied: LogIndex,
-        awaited_from: Option<LogIndex>,
-        options: &Options,
+        retain_after: Option<LogIndex>,
+        options: &RaftOptions,
     ) {
         let until = applied.min(self.durable());
-        let needless = until.min(awaited_from.unwrap_or(until));
+        let droppable = until.min(retain_after.unwrap_or(until));
         // Who does not know the members yet can't cut a snapshot for one that needs these entries.
         let has_members = !self.memberships.committed().voters().is_empty();
-        let shared = if has_members { self.shared } else { LogIndex::ZERO };
+        let fully_replicated = if has_members { self.fully_replicated } else { LogIndex::ZERO };
         let in_snapshot = self.snapshot_position().index;
-        self.log.drop_beyond(needless.min(shared), options.shared_bytes_max);
-        self.log.drop_beyond(needless.min(in_snapshot), options.kept_bytes_max);
-        let awaited_bytes_max = options.kept_bytes_max.saturating_mul(Options::CATCH_UP_FACTOR);
-        self.log.drop_beyond(until.min(in_snapshot), awaited_bytes_max);
+        self.log.compact(droppable.min(fully_replicated), options.replicated_bytes_max);
+        self.log.compact(droppable.min(in_snapshot), options.retained_bytes_max);
+        let catch_up_bytes_max =
+            options.retained_bytes_max.saturating_mul(RaftOptions::CATCH_UP_FACTOR);
+        self.log.compact(until.min(in_snapshot), catch_up_bytes_max);
     }
 
     /// The claim on lost entries ends when the log, on disk, is as new as they were.
-    fn settle_unknown(&mut self) {
-        if self.unknown == LogPosition::ZERO {
+    fn check_repaired(&mut self) {
+        if self.lost_up_to == LogPosition::ZERO {
             return;
         }
-        if self.log.position_of(self.durable()).is_some_and(|position| position >= self.unknown) {
+        if self.log.position_of(self.durable()).is_some_and(|position| position >= self.lost_up_to)
+        {
             mark!(RaftUnknownSettled);
-            self.unknown = LogPosition::ZERO;
-            self.durability.on_known();
+            self.lost_up_to = LogPosition::ZERO;
+            self.durability.on_repaired();
         }
     }
 }
 
 /// Whether numbers of a peer leave room to count on from.
 pub(crate) fn is_plausible(index: LogIndex, count: usize) -> bool {
-    index.get() <= NUMBER_MAX && count as u64 <= NUMBER_MAX
+    index.get() <= COUNTER_MAX && count as u64 <= COUNTER_MAX
 }

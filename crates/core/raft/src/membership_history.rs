@@ -7,18 +7,18 @@ use alloc::vec::Vec;
 
 use synod_base::LogIndex;
 
-use crate::{Entry, Membership, Payload};
+use crate::{EntryPayload, LogEntry, Membership};
 
 /// The committed membership, and those appended behind it.
 #[derive(Debug)]
 pub(crate) struct MembershipHistory {
     committed: (LogIndex, Membership),
-    later: Vec<(LogIndex, Membership)>,
+    uncommitted: Vec<(LogIndex, Membership)>,
 }
 
 impl MembershipHistory {
     pub(crate) const fn new(index: LogIndex, membership: Membership) -> Self {
-        Self { committed: (index, membership), later: Vec::new() }
+        Self { committed: (index, membership), uncommitted: Vec::new() }
     }
 
     /// The membership that counts.
@@ -36,23 +36,23 @@ impl MembershipHistory {
         &self.committed.1
     }
 
-    pub(crate) fn on_append(&mut self, entry: &Entry) {
-        if let Payload::Membership(membership) = &entry.payload {
-            self.later.push((entry.index(), membership.clone()));
+    pub(crate) fn on_append(&mut self, entry: &LogEntry) {
+        if let EntryPayload::Membership(membership) = &entry.payload {
+            self.uncommitted.push((entry.index(), membership.clone()));
         }
     }
 
     /// The log was truncated from this index on.
     pub(crate) fn on_truncate(&mut self, from: LogIndex) {
-        while self.later.last().is_some_and(|(index, _)| *index >= from) {
-            self.later.pop();
+        while self.uncommitted.last().is_some_and(|(index, _)| *index >= from) {
+            self.uncommitted.pop();
         }
     }
 
     /// Entries up to this index are committed.
     pub(crate) fn on_commit(&mut self, commit: LogIndex) {
-        let count = self.later.partition_point(|(index, _)| *index <= commit);
-        if let Some(newest) = self.later.drain(..count).next_back() {
+        let count = self.uncommitted.partition_point(|(index, _)| *index <= commit);
+        if let Some(newest) = self.uncommitted.drain(..count).next_back() {
             self.committed = newest;
         }
     }
@@ -65,15 +65,15 @@ impl MembershipHistory {
         is_log_kept: bool,
     ) {
         if is_log_kept {
-            self.later.retain(|(later, _)| *later > index);
+            self.uncommitted.retain(|(entry_index, _)| *entry_index > index);
         } else {
-            self.later.clear();
+            self.uncommitted.clear();
         }
         self.committed = (index, membership);
     }
 
     fn newest(&self) -> &(LogIndex, Membership) {
-        self.later.last().unwrap_or(&self.committed)
+        self.uncommitted.last().unwrap_or(&self.committed)
     }
 }
 
@@ -83,35 +83,38 @@ mod tests {
 
     use super::*;
 
-    fn of(member: u64) -> Membership {
+    fn sole_voter(member: u64) -> Membership {
         Membership::new([MemberId::new(member)])
     }
 
-    fn entry(index: u64, member: u64) -> Entry {
+    fn entry(index: u64, member: u64) -> LogEntry {
         let position = LogPosition::new(Term::new(1), LogIndex::new(index));
-        Entry { position, payload: Payload::Membership(of(member)) }
+        LogEntry { position, payload: EntryPayload::Membership(sole_voter(member)) }
     }
 
     #[test]
-    fn truncation_brings_the_membership_before_back() {
-        let mut history = MembershipHistory::new(LogIndex::ZERO, of(1));
+    fn truncation_restores_previous_membership() {
+        let mut history = MembershipHistory::new(LogIndex::ZERO, sole_voter(1));
         history.on_append(&entry(3, 2));
         history.on_append(&entry(5, 3));
-        assert_eq!(history.current(), &of(3));
+        assert_eq!(history.current(), &sole_voter(3));
         history.on_commit(LogIndex::new(4));
-        assert_eq!(history.committed(), &of(2));
+        assert_eq!(history.committed(), &sole_voter(2));
         history.on_truncate(LogIndex::new(5));
-        assert_eq!((history.current(), history.current_index()), (&of(2), LogIndex::new(3)));
+        assert_eq!(
+            (history.current(), history.current_index()),
+            (&sole_voter(2), LogIndex::new(3))
+        );
     }
 
     #[test]
-    fn a_snapshot_replaces_what_it_covers() {
-        let mut history = MembershipHistory::new(LogIndex::ZERO, of(1));
+    fn snapshot_replaces_covered_memberships() {
+        let mut history = MembershipHistory::new(LogIndex::ZERO, sole_voter(1));
         history.on_append(&entry(3, 2));
         history.on_append(&entry(8, 3));
-        history.on_snapshot(LogIndex::new(5), of(4), true);
-        assert_eq!(history.current(), &of(3));
-        history.on_snapshot(LogIndex::new(6), of(5), false);
-        assert_eq!(history.current(), &of(5));
+        history.on_snapshot(LogIndex::new(5), sole_voter(4), true);
+        assert_eq!(history.current(), &sole_voter(3));
+        history.on_snapshot(LogIndex::new(6), sole_voter(5), false);
+        assert_eq!(history.current(), &sole_voter(5));
     }
 }

@@ -4,30 +4,30 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, KeyspaceId, LogIndex, LogPosition, Position, SnapshotMeta, Term};
 
-use crate::{Command, Entry};
+use crate::{LogEntry, RaftCommand};
 
 /// A message: the sender's term, and what it says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message {
-    /// The sender's term. For [`PreVote`](Body::PreVote), and a granted
-    /// [`PreVoteResponse`](Body::PreVoteResponse), the term that would be campaigned in.
+pub struct RaftMessage {
+    /// The sender's term. For [`PreVote`](MessageBody::PreVote), and a granted
+    /// [`PreVoteResponse`](MessageBody::PreVoteResponse), the term that would be campaigned in.
     pub term: Term,
-    pub body: Body,
+    pub body: MessageBody,
 }
 
 /// What a message says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Body {
+pub enum MessageBody {
     /// Entries to append; without any, a heartbeat or a probe (Raft §5.3).
     AppendEntries {
         /// The entry before the first.
         prev: LogPosition,
-        entries: Vec<Entry>,
+        entries: Vec<LogEntry>,
         /// The leader's commit index.
         commit: LogIndex,
         /// Everybody who was a member then had the log up to here, durably. One that came later, or
         /// has lost it, gets a snapshot.
-        shared: LogIndex,
+        fully_replicated: LogIndex,
         /// The leader's newest round of confirmation. Answered with the response; it never goes
         /// back within a term, and so confirms every read queued at or before it.
         round: u64,
@@ -52,7 +52,7 @@ pub enum Body {
         stream: u64,
         /// The number of the first command. They are counted from zero in each term.
         first: u64,
-        commands: Vec<Command>,
+        commands: Vec<RaftCommand>,
     },
     /// Commands of a stream did not come. There is no answer when all did.
     ForwardMissing {
@@ -75,7 +75,7 @@ pub enum Body {
         /// The asker's number for the question, never used twice, not even after a restart.
         id: u64,
     },
-    /// The answer to `ReadIndex`.
+    /// The answer to `ReadIndexHandler`.
     ReadIndexResponse {
         /// The number of the question.
         id: u64,
@@ -152,6 +152,6 @@ pub enum AppendOutcome {
         hint: LogPosition,
         /// The receiver lost entries that it may have acknowledged: what the leader believes of it
         /// is to be forgotten.
-        is_damaged: bool,
+        has_lost_entries: bool,
     },
 }

@@ -5,33 +5,33 @@ use alloc::vec::Vec;
 use synod_base::{Bytes, HardState, LogIndex, LogPosition, MemberId, Ticket};
 use thiserror::Error as ThisError;
 
-use crate::{Entry, Message, SnapshotMeta, Token};
+use crate::{LogEntry, RaftMessage, RaftToken, SnapshotMeta};
 
 /// What a step wants done, in order.
-pub type Outputs = Vec<Output>;
+pub type RaftOutputs = Vec<RaftOutput>;
 
 /// Something to do.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Output {
+pub enum RaftOutput {
     /// Hand committed entries to the state machine, in order, and report with
-    /// [`Applied`](crate::Input::Applied). At most
-    /// [`apply_bytes_max`](crate::Options::apply_bytes_max) are under way.
+    /// [`Applied`](crate::RaftInput::Applied). At most
+    /// [`apply_bytes_max`](crate::RaftOptions::apply_bytes_max) are under way.
     Apply {
         /// The entries; never empty.
-        entries: Vec<Entry>,
+        entries: Vec<LogEntry>,
     },
     /// A membership change is complete.
-    Changed { token: Token },
+    Changed { token: RaftToken },
     /// Replace the state machine by a snapshot that was received and reported intact. The
-    /// `Persist` before it, if any, makes the log go on from there.
+    /// `PersistRequest` before it, if any, makes the log go on from there.
     InstallSnapshot { snapshot: SnapshotMeta },
     /// Make durable, in this order: term and vote, the new end of the log, the entries. Report with
-    /// [`Durable`](crate::Input::Durable).
-    Persist(Persist),
+    /// [`Durable`](crate::RaftInput::Durable).
+    Persist(PersistRequest),
     /// A read may be answered once the state machine has applied this entry.
-    ReadReady { token: Token, index: LogIndex },
+    ReadReady { token: RaftToken, index: LogIndex },
     /// Read the next chunk of a snapshot file and report with
-    /// [`SnapshotChunk`](crate::Input::SnapshotChunk).
+    /// [`SnapshotChunk`](crate::RaftInput::SnapshotChunk).
     ReadSnapshot {
         to: MemberId,
         snapshot: LogPosition,
@@ -41,19 +41,19 @@ pub enum Output {
         len: u32,
     },
     /// A request was not served. Nothing was done, unless the refusal says otherwise.
-    Refused { token: Token, refusal: Refusal },
+    Rejected { token: RaftToken, error: RaftError },
     /// Send a message, not before the disk has kept `after`. Messages may be lost, reordered and
     /// duplicated.
     Send {
         to: MemberId,
-        message: Message,
-        /// The [`Persist`] that must be durable first.
+        message: RaftMessage,
+        /// The [`PersistRequest`] that must be durable first.
         after: Option<Ticket>,
     },
     /// Leadership went to another member.
-    Transferred { token: Token, to: MemberId },
+    Transferred { token: RaftToken, to: MemberId },
     /// Append bytes to the snapshot being received. After the last, report with
-    /// [`SnapshotReceived`](crate::Input::SnapshotReceived).
+    /// [`SnapshotReceived`](crate::RaftInput::SnapshotReceived).
     WriteSnapshot {
         /// The snapshot. Another one than before replaces what was received so far.
         snapshot: SnapshotMeta,
@@ -67,22 +67,22 @@ pub enum Output {
 
 /// What must become durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Persist {
+pub struct PersistRequest {
     /// Names it. Tickets rise.
     pub ticket: Ticket,
     /// Term and vote, if they changed.
     pub hard_state: Option<HardState>,
     /// The new last entry before `entries`, if the log is cut or restarted behind a snapshot.
-    pub last: Option<LogPosition>,
-    pub entries: Vec<Entry>,
+    pub truncate_to: Option<LogPosition>,
+    pub entries: Vec<LogEntry>,
     /// The claim on entries whose loss is unknown is settled (see
-    /// [`Restored::unknown`](crate::Restored::unknown)).
-    pub is_known: bool,
+    /// [`RestoredState::lost_up_to`](crate::RestoredState::lost_up_to)).
+    pub is_repaired: bool,
 }
 
 /// Why a request was not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
-pub enum Refusal {
+pub enum RaftError {
     /// Too many bytes wait to be committed, or leadership has been handed over for too long.
     #[error("the leader is busy")]
     Busy,

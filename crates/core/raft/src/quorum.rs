@@ -6,31 +6,31 @@ use synod_base::MemberId;
 use crate::Membership;
 
 /// Whether a quorum consists of members that satisfy the claim.
-pub(crate) fn agreed(membership: &Membership, has: impl Fn(MemberId) -> bool) -> bool {
-    let half = |voters: &[MemberId]| {
-        voters.iter().filter(|member| has(**member)).count() >= majority(voters)
+pub(crate) fn is_quorum(membership: &Membership, predicate: impl Fn(MemberId) -> bool) -> bool {
+    let is_majority = |voters: &[MemberId]| {
+        voters.iter().filter(|member| predicate(**member)).count() >= majority(voters)
     };
     !membership.voters().is_empty()
-        && half(membership.voters())
-        && (!membership.is_joint() || half(membership.outgoing()))
+        && is_majority(membership.voters())
+        && (!membership.is_joint() || is_majority(membership.outgoing()))
 }
 
 /// The largest value that a quorum has reached.
-pub(crate) fn reached(membership: &Membership, of: impl Fn(MemberId) -> u64) -> u64 {
-    let reached = half_reached(membership.voters(), &of);
+pub(crate) fn highest_reached(membership: &Membership, value_of: impl Fn(MemberId) -> u64) -> u64 {
+    let reached = majority_value(membership.voters(), &value_of);
     if membership.is_joint() {
-        reached.min(half_reached(membership.outgoing(), &of))
+        reached.min(majority_value(membership.outgoing(), &value_of))
     } else {
         reached
     }
 }
 
 /// Quadratic, which for a handful of voters beats sorting into memory of its own.
-fn half_reached(voters: &[MemberId], of: &impl Fn(MemberId) -> u64) -> u64 {
+fn majority_value(voters: &[MemberId], value_of: &impl Fn(MemberId) -> u64) -> u64 {
     let needed = majority(voters);
     let is_reached =
-        |value: &u64| voters.iter().filter(|voter| of(**voter) >= *value).count() >= needed;
-    voters.iter().map(|voter| of(*voter)).filter(is_reached).max().unwrap_or(0)
+        |value: &u64| voters.iter().filter(|voter| value_of(**voter) >= *value).count() >= needed;
+    voters.iter().map(|voter| value_of(*voter)).filter(is_reached).max().unwrap_or(0)
 }
 
 const fn majority(voters: &[MemberId]) -> usize {
@@ -63,7 +63,7 @@ mod tests {
     proptest! {
         /// Against the definition: try every value, and count in both halves.
         #[test]
-        fn reached_is_what_counting_says(
+        fn matches_brute_force(
             incoming in proptest::collection::btree_set(1_u64..9, 1..6),
             outgoing in proptest::collection::btree_set(1_u64..9, 0..6),
             values in proptest::collection::btree_map(1_u64..9, 0_u64..6, 0..9),
@@ -72,26 +72,26 @@ mod tests {
                 &ids(&incoming.iter().copied().collect::<Vec<_>>()),
                 &ids(&outgoing.iter().copied().collect::<Vec<_>>()),
             );
-            let of = |values: &BTreeMap<u64, u64>, member: u64| values.get(&member).copied().unwrap_or(0);
-            let holds = |half: &BTreeSet<u64>, value: u64| {
-                let count = half.iter().filter(|member| of(&values, **member) >= value).count();
+            let value_of = |values: &BTreeMap<u64, u64>, member: u64| values.get(&member).copied().unwrap_or(0);
+            let is_majority = |half: &BTreeSet<u64>, value: u64| {
+                let count = half.iter().filter(|member| value_of(&values, **member) >= value).count();
                 half.is_empty() || 2 * count > half.len()
             };
-            let slow = (0..=6)
+            let expected = (0..=6)
                 .rev()
-                .find(|value| holds(&incoming, *value) && holds(&outgoing, *value))
+                .find(|value| is_majority(&incoming, *value) && is_majority(&outgoing, *value))
                 .expect("everyone has reached zero");
-            prop_assert_eq!(reached(&membership, |member| of(&values, member.get())), slow);
+            prop_assert_eq!(highest_reached(&membership, |member| value_of(&values, member.get())), expected);
             for value in 1..=6 {
-                let has = |member: MemberId| of(&values, member.get()) >= value;
-                prop_assert_eq!(agreed(&membership, has), value <= slow);
+                let predicate = |member: MemberId| value_of(&values, member.get()) >= value;
+                prop_assert_eq!(is_quorum(&membership, predicate), value <= expected);
             }
         }
     }
 
     #[test]
-    fn nobody_is_no_quorum() {
-        assert!(!agreed(&Membership::default(), |_| true));
-        assert_eq!(reached(&Membership::default(), |_| 7), 0);
+    fn empty_membership_has_no_quorum() {
+        assert!(!is_quorum(&Membership::default(), |_| true));
+        assert_eq!(highest_reached(&Membership::default(), |_| 7), 0);
     }
 }

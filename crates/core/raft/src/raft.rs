@@ -14,38 +14,39 @@ use core::time::Duration;
 
 use synod_base::{Bytes, LogIndex, LogPosition, MemberId, Ticket, Time, checksum, mark};
 
-use crate::apply::Applying;
-use crate::change::{Changer, Changes};
-use crate::context::Context;
-use crate::election::{Claim, Elector, Outcome};
-use crate::following::{Follower, is_sound};
-use crate::forward::{self, Forwarder, Proposals};
-use crate::journal::{Journal, NUMBER_MAX};
-use crate::read::{ReadIndex, Reads};
+use crate::apply::ApplyWindow;
+use crate::context::RaftContext;
+use crate::election::{ElectionHandler, ElectionOutcome, LeaderClaim};
+use crate::follower::{FollowerHandler, is_valid_append};
+use crate::forward::{self, ProposalForwarder, ProposalQueue};
+use crate::journal::{COUNTER_MAX, RaftJournal};
+use crate::membership_change::{ChangeHandler, ChangeTracker};
+use crate::read::{ReadIndexHandler, ReadQueue};
 use crate::replication::Replicator;
-use crate::role::{Following, Leading, RoleState};
-use crate::snapshot_receive::{Receiver, Receiving, is_credible};
-use crate::timers::Timer;
-use crate::transfer::{Handover, Transfer};
+use crate::role::{FollowerState, LeaderState, RoleState};
+use crate::snapshot_receive::{SnapshotChunkHandler, SnapshotReceiveState, is_valid_chunk};
+use crate::timers::RaftTimer;
+use crate::transfer::{LeadershipTransfer, TransferHandler};
 use crate::{
-    AppendOutcome, Body, Denial, Entry, Input, Membership, Message, Options, Output, Outputs,
-    ProgressView, Refusal, Restored, Role, SnapshotMeta, Status, Token, commitment,
+    AppendOutcome, CommitConflict, LogEntry, Membership, MessageBody, ProgressView, RaftError,
+    RaftInput, RaftMessage, RaftOptions, RaftOutput, RaftOutputs, RaftRole, RaftStatus, RaftToken,
+    RestoredState, SnapshotMeta, commit,
 };
 
 /// One member of a Raft cluster.
 #[derive(Debug)]
 pub struct Raft {
-    context: Context,
-    journal: Journal,
+    context: RaftContext,
+    journal: RaftJournal,
     role: RoleState,
-    election_wait: Duration,
-    proposals: Proposals,
-    reads: Reads,
-    changes: Changes,
-    transfer: Transfer,
-    receiving: Receiving,
-    applying: Applying,
-    denial: Option<Denial>,
+    randomized_timeout: Duration,
+    proposals: ProposalQueue,
+    reads: ReadQueue,
+    changes: ChangeTracker,
+    transfer: LeadershipTransfer,
+    receive_state: SnapshotReceiveState,
+    apply_window: ApplyWindow,
+    commit_conflict: Option<CommitConflict>,
 }
 
 impl Raft {
@@ -55,7 +56,12 @@ impl Raft {
     /// When what was restored contradicts itself: a gap in the log, or an entry of a term that the
     /// hard state does not know.
     #[must_use]
-    pub fn open(now: Time, options: Options, seed: u64, restored: Restored) -> (Self, Outputs) {
+    pub fn open(
+        now: Time,
+        options: RaftOptions,
+        seed: u64,
+        restored: RestoredState,
+    ) -> (Self, RaftOutputs) {
         let base = restored.snapshot.as_ref().map_or(LogPosition::ZERO, |meta| meta.position);
         Self::open_at(now, options, seed, restored, base)
     }
@@ -68,47 +74,47 @@ impl Raft {
     #[must_use]
     pub fn open_at(
         now: Time,
-        options: Options,
+        options: RaftOptions,
         seed: u64,
-        restored: Restored,
+        restored: RestoredState,
         base: LogPosition,
-    ) -> (Self, Outputs) {
-        let mut context = Context::new(restored.id, options, seed, now);
+    ) -> (Self, RaftOutputs) {
+        let mut context = RaftContext::new(restored.id, options, seed, now);
         let mut raft = Self {
-            journal: Journal::open(restored, base),
-            role: RoleState::Follower(Following::default()),
-            election_wait: options.election_timeout,
-            reads: Reads::new(&mut context.random),
-            proposals: Proposals::new(&mut context.random),
-            changes: Changes::default(),
-            transfer: Transfer::default(),
-            receiving: Receiving::new(),
-            applying: Applying::new(base.index),
-            denial: None,
+            journal: RaftJournal::open(restored, base),
+            role: RoleState::Follower(FollowerState::default()),
+            randomized_timeout: options.election_timeout,
+            reads: ReadQueue::new(&mut context.rng),
+            proposals: ProposalQueue::new(&mut context.rng),
+            changes: ChangeTracker::default(),
+            transfer: LeadershipTransfer::default(),
+            receive_state: SnapshotReceiveState::new(),
+            apply_window: ApplyWindow::new(base.index),
+            commit_conflict: None,
             context,
         };
-        raft.elect(|elector| elector.start());
+        raft.step_election(|election| election.start());
         let outputs = raft.flush(now);
         (raft, outputs)
     }
 
     /// An earlier life knew this entry to be committed. No leader makes the member drop it. It is applied only
     /// when a leader confirms it.
-    pub fn recall_committed(&mut self, committed: LogPosition) {
-        self.journal.recall_committed(committed);
+    pub fn restore_commit(&mut self, committed: LogPosition) {
+        self.journal.restore_commit(committed);
     }
 
     /// The first leader that was seen to lack committed entries. Its message was dropped, and the member is to be
     /// stopped: the cluster has lost writes.
     #[must_use]
-    pub const fn denial(&self) -> Option<Denial> {
-        self.denial
+    pub const fn commit_conflict(&self) -> Option<CommitConflict> {
+        self.commit_conflict
     }
 
-    /// Takes one input and does what follows from it: [`take`](Self::take), then
+    /// Takes one input and does what follows from it: [`take`](Self::handle), then
     /// [`flush`](Self::flush).
-    pub fn step(&mut self, now: Time, input: Input) -> Outputs {
-        self.take(now, input);
+    pub fn step(&mut self, now: Time, input: RaftInput) -> RaftOutputs {
+        self.handle(now, input);
         self.flush(now)
     }
 
@@ -118,64 +124,66 @@ impl Raft {
     /// # Panics
     /// When a report is about something that was never asked for, or an invariant of Raft is
     /// broken. What a peer says never panics.
-    pub fn take(&mut self, now: Time, input: Input) {
+    pub fn handle(&mut self, now: Time, input: RaftInput) {
         self.context.now = self.context.now.max(now);
         match input {
-            Input::Applied { index } => {
-                if self.applying.on_applied(index) {
+            RaftInput::Applied { index } => {
+                if self.apply_window.on_applied(index) {
                     self.compact();
                 }
             }
-            Input::ChangeMembership { token, change } => match self.changer() {
-                Some(mut changer) => changer.on_change(token, &change),
-                None => self.refuse_as_not_leader(token),
+            RaftInput::ChangeMembership { token, change } => match self.change_handler() {
+                Some(mut handler) => handler.on_change(token, &change),
+                None => self.reject_as_not_leader(token),
             },
-            Input::Durable { ticket } => self.on_durable(ticket),
-            Input::Propose { token, command } => self.forwarder().on_propose(token, command),
-            Input::ProposeOwn { command } => self.forwarder().on_propose_own(command),
-            Input::Read { token } => self.read_index().on_read(token),
-            Input::Receive { from, message } => self.on_message(from, message),
-            Input::SnapshotChunk { to, snapshot, offset, bytes } => {
+            RaftInput::Durable { ticket } => self.on_durable(ticket),
+            RaftInput::Propose { token, command } => self.forwarder().on_propose(token, command),
+            RaftInput::ProposeLocal { command } => self.forwarder().on_propose_local(command),
+            RaftInput::Read { token } => self.read_handler().on_read(token),
+            RaftInput::Receive { from, message } => self.on_message(from, message),
+            RaftInput::SnapshotChunk { to, snapshot, offset, bytes } => {
                 if let Some(mut replicator) = self.replicator() {
                     replicator.on_chunk_read(to, snapshot, offset, bytes);
                 }
             }
-            Input::SnapshotCut { snapshot } => self.on_snapshot_cut(snapshot),
-            Input::SnapshotHeld { snapshot, held } => self.receiver().on_held(snapshot, held),
-            Input::SnapshotReceived { snapshot, is_intact } => {
+            RaftInput::SnapshotCreated { snapshot } => self.on_snapshot_created(snapshot),
+            RaftInput::SnapshotProgress { snapshot, stored_bytes } => {
+                self.snapshot_receiver().on_progress(snapshot, stored_bytes)
+            }
+            RaftInput::SnapshotReceived { snapshot, is_intact } => {
                 self.on_snapshot_received(snapshot, is_intact);
             }
-            Input::SnapshotRefused { until } => self.receiving.refuse_until(until),
-            Input::Timeout => self.on_timeout(),
-            Input::TransferLeadership { token, to } => match self.handover() {
-                Some(mut handover) => handover.on_transfer(token, to),
-                None => self.refuse_as_not_leader(token),
+            RaftInput::SnapshotWriteFailed { until } => self.receive_state.pause_until(until),
+            RaftInput::Timeout => self.on_timeout(),
+            RaftInput::TransferLeadership { token, to } => match self.transfer_handler() {
+                Some(mut handler) => handler.on_transfer(token, to),
+                None => self.reject_as_not_leader(token),
             },
         }
     }
 
     /// What is to be done after the inputs taken since the last time, in order.
     #[must_use]
-    pub fn flush(&mut self, now: Time) -> Outputs {
+    pub fn flush(&mut self, now: Time) -> RaftOutputs {
         self.context.now = self.context.now.max(now);
-        self.count_commitment();
+        self.advance_commit();
         self.forwarder().flush();
-        let mut outputs = Outputs::new();
+        let mut outputs = RaftOutputs::new();
         // Messages name the ticket that is given out here. So whatever appends, or changes term or vote,
         // comes before, and what comes after only reads the log and sends.
-        outputs.extend(self.journal.take_persist().map(Output::Persist));
-        self.read_index().flush_questions();
+        outputs.extend(self.journal.take_persist().map(RaftOutput::Persist));
+        self.read_handler().flush_requests();
         self.flush_as_leader();
-        outputs.append(&mut self.context.out);
+        outputs.append(&mut self.context.outputs);
         self.apply_committed(&mut outputs);
         // A member that has nothing to wait for is not to be woken.
         if self.proposals.is_empty() && self.reads.is_empty() {
-            self.context.timers.clear(Timer::Deadline);
+            self.context.timers.clear(RaftTimer::Deadline);
         }
         outputs
     }
 
-    /// When to pass [`Input::Timeout`], if nothing else happens before.
+    /// When to pass [`RaftInput::Timeout`], if nothing else happens before.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         self.context.timers.next()
@@ -183,34 +191,34 @@ impl Raft {
 
     /// The state at a glance.
     #[must_use]
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> RaftStatus {
         let journal = &self.journal;
-        Status {
+        RaftStatus {
             id: self.context.id,
             role: self.role(),
             term: journal.term(),
             vote: journal.vote(),
             leader: self.leader(),
             commit: journal.commit(),
-            applied: self.applying.applied(),
+            applied: self.apply_window.applied(),
             last: journal.last(),
             durable: journal.durable(),
-            first_kept: journal.log().front().index.next(),
+            first_retained: journal.log().base().index.next(),
             snapshot: journal.snapshot_position(),
-            unknown: journal.unknown(),
-            has_authority: self.role.has_authority(journal, &self.context),
-            wants_snapshot: self.role.leading().is_some_and(Leading::wants_snapshot),
+            lost_up_to: journal.lost_up_to(),
+            is_confirmed_leader: self.role.is_confirmed_leader(journal, &self.context),
+            needs_snapshot: self.role.as_leader().is_some_and(LeaderState::needs_snapshot),
         }
     }
 
     /// What the member is at present, without the rest of its [`status`](Self::status).
     #[must_use]
-    pub fn role(&self) -> Role {
+    pub fn role(&self) -> RaftRole {
         match &self.role {
-            RoleState::Candidate(_) => Role::Candidate,
-            RoleState::Follower(_) => Role::Follower,
-            RoleState::Leader(_) => Role::Leader,
-            RoleState::PreCandidate(_) => Role::PreCandidate,
+            RoleState::Candidate(_) => RaftRole::Candidate,
+            RoleState::Follower(_) => RaftRole::Follower,
+            RoleState::Leader(_) => RaftRole::Leader,
+            RoleState::PreCandidate(_) => RaftRole::PreCandidate,
         }
     }
 
@@ -229,7 +237,7 @@ impl Raft {
 
     /// An entry that is in memory.
     #[must_use]
-    pub fn entry(&self, index: LogIndex) -> Option<&Entry> {
+    pub fn entry(&self, index: LogIndex) -> Option<&LogEntry> {
         self.journal.log().entry(index)
     }
 
@@ -241,102 +249,120 @@ impl Raft {
 
     /// What a leader knows of the other members, ascending; nothing on others.
     pub fn progress(&self) -> impl Iterator<Item = (MemberId, ProgressView)> {
-        let others = self.role.leading().into_iter().flat_map(|leading| leading.progress.iter());
+        let others =
+            self.role.as_leader().into_iter().flat_map(|leader_state| leader_state.progress.iter());
         others.map(|(member, progress)| (member, progress.view()))
     }
 
     /// Whether a command of this length would get a place in the log at once. Only a leader's does,
     /// unless too much is uncommitted or leadership is being handed over.
     #[must_use]
-    pub fn has_room(&self, len: usize) -> bool {
-        forward::has_room(&self.role, self.transfer.is_pending(), &self.context.options, len)
+    pub fn can_append(&self, len: usize) -> bool {
+        forward::can_append(&self.role, self.transfer.is_pending(), &self.context.options, len)
     }
 }
 
 /// Messages.
 impl Raft {
-    fn on_message(&mut self, from: MemberId, Message { term, body }: Message) {
-        if from == self.context.id || term.get() > NUMBER_MAX {
+    fn on_message(&mut self, from: MemberId, RaftMessage { term, body }: RaftMessage) {
+        if from == self.context.id || term.get() > COUNTER_MAX {
             mark!(RaftMessageAbsurd);
             return;
         }
-        let own = self.journal.term();
+        let current_term = self.journal.term();
         match body {
             // These two speak of a term that nobody has entered yet.
-            Body::PreVote { last } => self.elector().on_pre_vote(from, term, last),
-            Body::PreVoteResponse { granted: true } => {
-                self.elect(|elector| elector.on_pre_vote_granted(from, term));
+            MessageBody::PreVote { last } => self.election_handler().on_pre_vote(from, term, last),
+            MessageBody::PreVoteResponse { granted: true } => {
+                self.step_election(|election| election.on_pre_vote_granted(from, term));
             }
-            Body::RequestVote { is_transfer: false, .. }
-                if term > own && self.elector().hears_leader() =>
+            MessageBody::RequestVote { is_transfer: false, .. }
+                if term > current_term && self.election_handler().has_live_leader() =>
             {
                 mark!(RaftVoteIgnoredLeaderAlive);
             }
-            body if term < own => self.on_stale_message(from, &body),
+            body if term < current_term => self.on_stale_message(from, &body),
             body => {
-                if term > own {
+                if term > current_term {
                     mark!(RaftTermOvertaken);
-                    self.elector().enter_term(term);
+                    self.election_handler().enter_term(term);
                 }
-                self.on_present_message(from, body);
+                self.on_current_term_message(from, body);
             }
         }
     }
 
-    fn on_present_message(&mut self, from: MemberId, body: Body) {
+    fn on_current_term_message(&mut self, from: MemberId, body: MessageBody) {
         match body {
-            Body::AppendEntries { prev, entries, commit, shared, round } => {
-                if let Some(mut follower) = self.follower_if_sound(from, prev, &entries) {
-                    follower.on_append_entries(prev, entries, (commit, shared), round);
+            MessageBody::AppendEntries { prev, entries, commit, fully_replicated, round } => {
+                if let Some(mut follower) = self.follower_if_valid(from, prev, &entries) {
+                    follower.on_append_entries(prev, entries, (commit, fully_replicated), round);
                 }
             }
-            Body::AppendResponse { outcome, round } => match self.replicator() {
+            MessageBody::AppendResponse { outcome, round } => match self.replicator() {
                 Some(mut replicator) => replicator.on_append_response(from, outcome, round),
                 None => mark!(RaftMessageStale),
             },
-            Body::Committed { last } => {
-                if let Some(mut follower) = self.follower_if_sound(from, last, &[]) {
+            MessageBody::Committed { last } => {
+                if let Some(mut follower) = self.follower_if_valid(from, last, &[]) {
                     follower.on_committed(last);
                 }
             }
-            Body::Forward { stream, first, commands } => {
+            MessageBody::Forward { stream, first, commands } => {
                 self.forwarder().on_forward(from, stream, first, commands);
             }
-            Body::ForwardMissing { stream, next } => {
+            MessageBody::ForwardMissing { stream, next } => {
                 self.forwarder().on_forward_missing(stream, next);
             }
-            Body::PreVote { .. } | Body::Records { .. } | Body::RecordsWanted { .. } => {}
-            Body::PreVoteResponse { .. } => self.elector().on_pre_vote_refused(from),
-            Body::ReadIndex { id } => self.read_index().on_read_index(from, id),
-            Body::ReadIndexResponse { id, index } => self.reads.on_read_index_response(id, index),
-            Body::RequestVote { last, .. } => self.elector().on_request_vote(from, last),
-            Body::SnapshotChunk { snapshot, offset, digest, bytes } => {
+            MessageBody::PreVote { .. }
+            | MessageBody::Records { .. }
+            | MessageBody::RecordsWanted { .. } => {}
+            MessageBody::PreVoteResponse { .. } => {
+                self.election_handler().on_pre_vote_rejected(from)
+            }
+            MessageBody::ReadIndex { id } => self.read_handler().on_read_index(from, id),
+            MessageBody::ReadIndexResponse { id, index } => {
+                self.reads.on_read_index_response(id, index)
+            }
+            MessageBody::RequestVote { last, .. } => {
+                self.election_handler().on_request_vote(from, last)
+            }
+            MessageBody::SnapshotChunk { snapshot, offset, digest, bytes } => {
                 self.on_snapshot_chunk(from, snapshot, offset, digest, bytes);
             }
-            Body::SnapshotResponse { snapshot, next, is_done } => {
+            MessageBody::SnapshotResponse { snapshot, next, is_done } => {
                 if let Some(mut replicator) = self.replicator() {
                     replicator.on_snapshot_response(from, snapshot, next, is_done);
                 }
             }
-            Body::TimeoutNow => self.elect(|elector| elector.on_timeout_now(from)),
-            Body::VoteResponse { granted } => {
-                self.elect(|elector| elector.on_vote_response(from, granted));
+            MessageBody::TimeoutNow => self.step_election(|election| election.on_timeout_now(from)),
+            MessageBody::VoteResponse { granted } => {
+                self.step_election(|election| election.on_vote_response(from, granted));
             }
         }
     }
 
     /// A message of a term that is over. Whoever acts in it is told, so that a member that is ahead
     /// for whatever reason does not stay alone with its term.
-    fn on_stale_message(&mut self, from: MemberId, body: &Body) {
+    fn on_stale_message(&mut self, from: MemberId, body: &MessageBody) {
         match body {
-            Body::AppendEntries { .. } | Body::SnapshotChunk { .. } => {
+            MessageBody::AppendEntries { .. } | MessageBody::SnapshotChunk { .. } => {
                 mark!(RaftStaleLeaderTold);
                 let hint = self.journal.last();
-                let outcome = AppendOutcome::Mismatch { prev: hint.index, hint, is_damaged: false };
-                self.context.send(&self.journal, from, Body::AppendResponse { outcome, round: 0 });
+                let outcome =
+                    AppendOutcome::Mismatch { prev: hint.index, hint, has_lost_entries: false };
+                self.context.send(
+                    &self.journal,
+                    from,
+                    MessageBody::AppendResponse { outcome, round: 0 },
+                );
             }
-            Body::RequestVote { .. } => {
-                self.context.send(&self.journal, from, Body::VoteResponse { granted: false });
+            MessageBody::RequestVote { .. } => {
+                self.context.send(
+                    &self.journal,
+                    from,
+                    MessageBody::VoteResponse { granted: false },
+                );
             }
             _ => mark!(RaftMessageStale),
         }
@@ -350,24 +376,24 @@ impl Raft {
         digest: u64,
         bytes: Bytes,
     ) {
-        if !is_credible(&snapshot, offset, &bytes, self.journal.term()) {
+        if !is_valid_chunk(&snapshot, offset, &bytes, self.journal.term()) {
             mark!(RaftMessageAbsurd);
         } else if checksum(offset, &bytes) != digest || !self.follow(from) {
             mark!(RaftChunkDamaged);
-        } else if !self.denies_committed(from, [snapshot.position]) {
-            self.receiver().on_chunk(snapshot, offset, bytes);
+        } else if !self.detect_commit_conflict(from, [snapshot.position]) {
+            self.snapshot_receiver().on_chunk(snapshot, offset, bytes);
         }
     }
 
     /// Whether these positions of the leader's log contradict what is committed. If so, that is noted.
-    fn denies_committed(
+    fn detect_commit_conflict(
         &mut self,
         leader: MemberId,
-        told: impl IntoIterator<Item = LogPosition>,
+        positions: impl IntoIterator<Item = LogPosition>,
     ) -> bool {
-        let denial = Denial::find(&self.journal, leader, told);
-        self.denial = self.denial.or(denial);
-        denial.is_some()
+        let conflict = CommitConflict::find(&self.journal, leader, positions);
+        self.commit_conflict = self.commit_conflict.or(conflict);
+        conflict.is_some()
     }
 }
 
@@ -376,86 +402,88 @@ impl Raft {
     fn on_timeout(&mut self) {
         while let Some(timer) = self.context.timers.take_due(self.context.now) {
             match timer {
-                Timer::Deadline => {
-                    let next = self.forwarder().give_up().min(self.read_index().give_up());
-                    self.context.wait_on(next);
+                RaftTimer::Deadline => {
+                    let next = self.forwarder().expire().min(self.read_handler().expire());
+                    self.context.schedule_expiry(next);
                 }
-                Timer::Election => self.elect(|elector| elector.on_election_timeout()),
-                Timer::Heartbeat => self.on_heartbeat_timeout(),
-                Timer::Repeat => {
-                    self.forwarder().ask_for_missing();
-                    self.read_index().ask_again();
+                RaftTimer::Election => {
+                    self.step_election(|election| election.on_election_timeout())
                 }
-                Timer::Transfer => self.transfer.on_transfer_timeout(&mut self.context),
+                RaftTimer::Heartbeat => self.on_heartbeat_timeout(),
+                RaftTimer::Retry => {
+                    self.forwarder().check_for_loss();
+                    self.read_handler().retry();
+                }
+                RaftTimer::Transfer => self.transfer.on_transfer_timeout(&mut self.context),
             }
         }
     }
 
     fn on_heartbeat_timeout(&mut self) {
-        self.elector().check_quorum();
+        self.election_handler().check_quorum();
         if let Some(mut replicator) = self.replicator() {
             replicator.on_heartbeat_timeout();
-            self.transfer.repeat();
+            self.transfer.retry();
         }
     }
 
     fn on_durable(&mut self, ticket: Ticket) {
         self.journal.on_durable(ticket);
-        match self.role.leading_mut() {
-            Some(leading) => leading.is_tally_stale = true,
-            None => self.elect(|elector| elector.on_durable()),
+        match self.role.as_leader_mut() {
+            Some(leader_state) => leader_state.needs_commit_check = true,
+            None => self.step_election(|election| election.on_durable()),
         }
         self.compact();
     }
 
-    fn on_snapshot_cut(&mut self, snapshot: SnapshotMeta) {
+    fn on_snapshot_created(&mut self, snapshot: SnapshotMeta) {
         assert!(
-            snapshot.position.index <= self.applying.applied(),
+            snapshot.position.index <= self.apply_window.applied(),
             "a snapshot holds what was applied"
         );
-        if self.journal.on_snapshot_cut(snapshot) {
+        if self.journal.on_snapshot_created(snapshot) {
             self.compact();
         }
     }
 
     fn on_snapshot_received(&mut self, snapshot: LogPosition, is_intact: bool) {
-        let Some(meta) = self.receiver().on_received(snapshot, is_intact) else { return };
+        let Some(meta) = self.snapshot_receiver().on_received(snapshot, is_intact) else { return };
         let len = meta.len;
         if snapshot.index > self.journal.commit() {
-            self.install(meta);
+            self.install_snapshot(meta);
         }
-        self.receiver().send_done(snapshot, len);
+        self.snapshot_receiver().send_done(snapshot, len);
     }
 
-    fn install(&mut self, snapshot: SnapshotMeta) {
-        assert!(self.role.leading().is_none(), "a leader receives no snapshot");
-        let is_log_kept = self.journal.install(snapshot.clone());
+    fn install_snapshot(&mut self, snapshot: SnapshotMeta) {
+        assert!(self.role.as_leader().is_none(), "a leader receives no snapshot");
+        let is_log_kept = self.journal.install_snapshot(snapshot.clone());
         if !is_log_kept {
             self.changes.on_log_replaced(&self.journal, &mut self.context);
         }
-        self.applying.on_snapshot(snapshot.position.index);
-        self.forwarder().on_overtaken(snapshot.position.term);
+        self.apply_window.on_snapshot(snapshot.position.index);
+        self.forwarder().on_snapshot_installed(snapshot.position.term);
         self.changes.on_committed(&self.journal, &mut self.context);
-        self.context.out.push(Output::InstallSnapshot { snapshot });
+        self.context.outputs.push(RaftOutput::InstallSnapshot { snapshot });
     }
 
     /// Takes a step of an election, and takes office if that step wins it.
-    fn elect(&mut self, step: impl FnOnce(&mut Elector<'_>) -> Outcome) {
-        if step(&mut self.elector()) == Outcome::Elected {
-            self.receiving.forget();
+    fn step_election(&mut self, step: impl FnOnce(&mut ElectionHandler<'_>) -> ElectionOutcome) {
+        if step(&mut self.election_handler()) == ElectionOutcome::Elected {
+            self.receive_state.discard();
             self.on_leader_known(self.context.id);
-            self.read_index().on_elected();
-            self.replicator().expect("it was elected").beat();
+            self.read_handler().on_elected();
+            self.replicator().expect("it was elected").send_heartbeats();
         }
     }
 
     /// The leader of the present term was heard. Returns false when that cannot be.
     fn follow(&mut self, leader: MemberId) -> bool {
-        let claim = self.elector().follow(leader);
-        if claim == Claim::New {
+        let claim = self.election_handler().follow(leader);
+        if claim == LeaderClaim::New {
             self.on_leader_known(leader);
         }
-        claim != Claim::Absurd
+        claim != LeaderClaim::Invalid
     }
 
     fn on_leader_known(&mut self, leader: MemberId) {
@@ -463,52 +491,52 @@ impl Raft {
         self.transfer.on_leader_known(leader, &mut self.context);
     }
 
-    fn count_commitment(&mut self) {
-        if let Some(leading) = self.role.leading_mut()
-            && commitment::count(self.context.id, leading, &mut self.journal)
-            && let Some(mut changer) = self.changer()
+    fn advance_commit(&mut self) {
+        if let Some(leader_state) = self.role.as_leader_mut()
+            && commit::advance(self.context.id, leader_state, &mut self.journal)
+            && let Some(mut handler) = self.change_handler()
         {
-            changer.on_committed();
+            handler.on_committed();
         }
     }
 
     fn flush_as_leader(&mut self) {
-        let Some(leading) = self.role.leading() else { return };
-        if self.reads.wants_round(leading)
+        let Some(leader_state) = self.role.as_leader() else { return };
+        if self.reads.needs_round(leader_state)
             && let Some(mut replicator) = self.replicator()
         {
             replicator.start_round();
         }
-        self.read_index().flush_queued();
+        self.read_handler().flush_queued();
         if let Some(mut replicator) = self.replicator() {
             replicator.flush();
         }
-        if let Some(mut handover) = self.handover() {
-            handover.flush();
+        if let Some(mut handler) = self.transfer_handler() {
+            handler.flush();
         }
-        if self.changer().is_some_and(|mut changer| changer.retire_if_removed()) {
-            self.elector().resign();
+        if self.change_handler().is_some_and(|mut handler| handler.retire_if_removed()) {
+            self.election_handler().resign();
         }
     }
 
-    fn apply_committed(&mut self, outputs: &mut Outputs) {
+    fn apply_committed(&mut self, outputs: &mut RaftOutputs) {
         let until = self.journal.commit().min(self.journal.durable());
         while let Some(entries) =
-            self.applying.next_batch(until, self.journal.log(), &self.context.options)
+            self.apply_window.next_batch(until, self.journal.log(), &self.context.options)
         {
             entries.iter().for_each(|entry| self.proposals.on_entry(entry));
-            outputs.push(Output::Apply { entries });
+            outputs.push(RaftOutput::Apply { entries });
         }
     }
 
     fn compact(&mut self) {
-        let awaited_from =
-            self.role.leading().and_then(|leading| leading.awaited_from(&self.context));
-        self.journal.compact(self.applying.applied(), awaited_from, &self.context.options);
+        let retain_after =
+            self.role.as_leader().and_then(|leader_state| leader_state.retain_after(&self.context));
+        self.journal.compact(self.apply_window.applied(), retain_after, &self.context.options);
     }
 
-    fn refuse_as_not_leader(&mut self, token: Token) {
-        self.context.refuse(token, Refusal::NotLeader { leader: self.leader() });
+    fn reject_as_not_leader(&mut self, token: RaftToken) {
+        self.context.reject(token, RaftError::NotLeader { leader: self.leader() });
     }
 
     const fn leader(&self) -> Option<MemberId> {
@@ -518,59 +546,65 @@ impl Raft {
 
 /// The handlers, each with what it borrows. Only a leader has a changer, a handover and a replicator.
 impl Raft {
-    const fn elector(&mut self) -> Elector<'_> {
-        let Self { role, election_wait: wait, reads, journal, context, .. } = self;
-        Elector { role, wait, reads, journal, context }
+    const fn election_handler(&mut self) -> ElectionHandler<'_> {
+        let Self { role, randomized_timeout, reads, journal, context, .. } = self;
+        ElectionHandler { role, randomized_timeout, reads, journal, context }
     }
 
     /// Follows the sender of these entries, unless no leader can have sent them.
-    fn follower_if_sound(
+    fn follower_if_valid(
         &mut self,
         leader: MemberId,
         prev: LogPosition,
-        entries: &[Entry],
-    ) -> Option<Follower<'_>> {
-        let told = iter::once(prev).chain(entries.iter().map(|entry| entry.position));
-        if !is_sound(prev, entries, self.journal.term())
+        entries: &[LogEntry],
+    ) -> Option<FollowerHandler<'_>> {
+        let positions = iter::once(prev).chain(entries.iter().map(|entry| entry.position));
+        if !is_valid_append(prev, entries, self.journal.term())
             || !self.follow(leader)
-            || self.denies_committed(leader, told)
+            || self.detect_commit_conflict(leader, positions)
         {
             mark!(RaftMessageAbsurd);
             return None;
         }
         let Self { changes, journal, context, .. } = self;
-        Some(Follower { leader, changes, journal, context })
+        Some(FollowerHandler { leader, changes, journal, context })
     }
 
-    const fn forwarder(&mut self) -> Forwarder<'_> {
+    const fn forwarder(&mut self) -> ProposalForwarder<'_> {
         let Self { proposals, role, transfer, journal, context, .. } = self;
-        Forwarder { proposals, role, is_handing_over: transfer.is_pending(), journal, context }
+        ProposalForwarder {
+            proposals,
+            role,
+            is_transferring: transfer.is_pending(),
+            journal,
+            context,
+        }
     }
 
-    const fn read_index(&mut self) -> ReadIndex<'_> {
+    const fn read_handler(&mut self) -> ReadIndexHandler<'_> {
         let Self { reads, role, journal, context, .. } = self;
-        ReadIndex { reads, role, journal, context }
+        ReadIndexHandler { reads, role, journal, context }
     }
 
-    const fn receiver(&mut self) -> Receiver<'_> {
+    const fn snapshot_receiver(&mut self) -> SnapshotChunkHandler<'_> {
         let leader = self.leader();
-        let Self { receiving, journal, context, .. } = self;
-        Receiver { receiving, leader, journal, context }
+        let Self { receive_state, journal, context, .. } = self;
+        SnapshotChunkHandler { receive_state, leader, journal, context }
     }
 
-    fn changer(&mut self) -> Option<Changer<'_>> {
+    fn change_handler(&mut self) -> Option<ChangeHandler<'_>> {
         let Self { changes, role, transfer, journal, context, .. } = self;
-        let (leading, is_handing_over) = (role.leading_mut()?, transfer.is_pending());
-        Some(Changer { changes, leading, is_handing_over, journal, context })
+        let (leader_state, is_transferring) = (role.as_leader_mut()?, transfer.is_pending());
+        Some(ChangeHandler { changes, leader_state, is_transferring, journal, context })
     }
 
-    fn handover(&mut self) -> Option<Handover<'_>> {
+    fn transfer_handler(&mut self) -> Option<TransferHandler<'_>> {
         let Self { transfer, role, journal, context, .. } = self;
-        Some(Handover { transfer, leading: role.leading()?, journal, context })
+        Some(TransferHandler { transfer, leader_state: role.as_leader()?, journal, context })
     }
 
     fn replicator(&mut self) -> Option<Replicator<'_>> {
         let Self { role, journal, context, .. } = self;
-        Some(Replicator { leading: role.leading_mut()?, journal, context })
+        Some(Replicator { leader_state: role.as_leader_mut()?, journal, context })
     }
 }

@@ -16,140 +16,140 @@ use alloc::vec::Vec;
 
 use synod_base::{LogIndex, MemberId, Time, Xoshiro256, mark};
 
-use crate::context::Context;
-use crate::journal::Journal;
-use crate::role::{Leading, RoleState};
-use crate::waiting::NEVER;
-use crate::{Body, Message, Output, Refusal, Token};
+use crate::context::RaftContext;
+use crate::deadline::NEVER;
+use crate::journal::RaftJournal;
+use crate::role::{LeaderState, RoleState};
+use crate::{MessageBody, RaftError, RaftMessage, RaftOutput, RaftToken};
 
 /// The reads that wait: on a leader for a round, on any other member for the leader's answer.
 #[derive(Debug)]
-pub(crate) struct Reads {
+pub(crate) struct ReadQueue {
     /// A leader's, in order of rounds.
-    queued: VecDeque<Queued>,
+    queued: VecDeque<LeaderRead>,
     /// Taken since the last flush: they share a question.
-    fresh: Vec<Token>,
+    unbatched: Vec<RaftToken>,
     /// Oldest first.
-    questions: VecDeque<Question>,
+    requests: VecDeque<ReadIndexRequest>,
     next_id: u64,
     /// The present leader has not been asked the newest.
-    is_due: bool,
+    needs_send: bool,
     /// It was asked and has not answered. What is asked meanwhile shares the next message; should
     /// question or answer be lost, the newest is repeated.
-    is_asked: bool,
+    is_in_flight: bool,
 }
 
 /// Finds out which index a read has to wait for.
-pub(crate) struct ReadIndex<'a> {
-    pub(crate) reads: &'a mut Reads,
+pub(crate) struct ReadIndexHandler<'a> {
+    pub(crate) reads: &'a mut ReadQueue,
     pub(crate) role: &'a RoleState,
-    pub(crate) journal: &'a Journal,
-    pub(crate) context: &'a mut Context,
+    pub(crate) journal: &'a RaftJournal,
+    pub(crate) context: &'a mut RaftContext,
 }
 
 #[derive(Debug)]
-struct Queued {
+struct LeaderRead {
     round: u64,
     index: LogIndex,
-    asker: Asker,
+    origin: ReadOrigin,
 }
 
 #[derive(Debug)]
-enum Asker {
-    Own { token: Token, deadline: Time },
-    Other { member: MemberId, id: u64 },
+enum ReadOrigin {
+    Local { token: RaftToken, deadline: Time },
+    Remote { member: MemberId, id: u64 },
 }
 
 #[derive(Debug)]
-struct Question {
+struct ReadIndexRequest {
     id: u64,
     deadline: Time,
-    tokens: Vec<Token>,
+    tokens: Vec<RaftToken>,
     /// The answer. The log may not be there yet.
     index: Option<LogIndex>,
 }
 
-impl Reads {
-    pub(crate) fn new(random: &mut Xoshiro256) -> Self {
+impl ReadQueue {
+    pub(crate) fn new(rng: &mut Xoshiro256) -> Self {
         Self {
             queued: VecDeque::new(),
-            fresh: Vec::new(),
-            questions: VecDeque::new(),
-            next_id: random.next_u64(),
-            is_due: false,
-            is_asked: false,
+            unbatched: Vec::new(),
+            requests: VecDeque::new(),
+            next_id: rng.next_u64(),
+            needs_send: false,
+            is_in_flight: false,
         }
     }
 
     /// Whether no read waits, of this member or another.
     pub(crate) fn is_empty(&self) -> bool {
-        self.queued.is_empty() && self.questions.is_empty()
+        self.queued.is_empty() && self.requests.is_empty()
     }
 
     /// One round at a time: reads that come in meanwhile share the next one. Should a round be lost,
     /// the next heartbeat takes its place.
-    pub(crate) fn wants_round(&self, leading: &Leading) -> bool {
-        self.queued.back().is_some_and(|read| read.round > leading.round)
-            && leading.rounds.is_empty()
+    pub(crate) fn needs_round(&self, leader_state: &LeaderState) -> bool {
+        self.queued.back().is_some_and(|read| read.round > leader_state.round)
+            && leader_state.pending_rounds.is_empty()
     }
 
     pub(crate) fn on_read_index_response(&mut self, id: u64, index: LogIndex) {
-        let Some(at) = self.questions.iter().position(|question| question.id == id) else {
+        let Some(offset) = self.requests.iter().position(|request| request.id == id) else {
             mark!(RaftMessageStale);
             return;
         };
-        for question in self.questions.range_mut(..=at) {
-            question.index.get_or_insert(index);
+        for request in self.requests.range_mut(..=offset) {
+            request.index.get_or_insert(index);
         }
-        self.is_asked = false;
+        self.is_in_flight = false;
     }
 
     /// Somebody leads a new term.
     pub(crate) const fn on_leader_known(&mut self) {
-        self.is_asked = false;
-        self.is_due = true;
+        self.is_in_flight = false;
+        self.needs_send = true;
     }
 
     /// A leader that steps down can tell nothing: its own reads are asked of the next one. Other
     /// members ask again by themselves.
     pub(crate) fn on_stepped_down(&mut self) {
         for read in core::mem::take(&mut self.queued) {
-            let Asker::Own { token, deadline } = read.asker else { continue };
-            match self.questions.back_mut() {
+            let ReadOrigin::Local { token, deadline } = read.origin else { continue };
+            match self.requests.back_mut() {
                 Some(newest) if newest.deadline == deadline && newest.index.is_none() => {
                     newest.tokens.push(token);
                 }
-                _ => self.add_question(deadline, Vec::from([token])),
+                _ => self.add_request(deadline, Vec::from([token])),
             }
         }
     }
 
-    fn add_question(&mut self, deadline: Time, tokens: Vec<Token>) {
+    fn add_request(&mut self, deadline: Time, tokens: Vec<RaftToken>) {
         let id = self.next_id;
         self.next_id = id.wrapping_add(1);
-        self.questions.push_back(Question { id, deadline, tokens, index: None });
-        self.is_due = true;
+        self.requests.push_back(ReadIndexRequest { id, deadline, tokens, index: None });
+        self.needs_send = true;
     }
 
     /// The newest question, if it has no answer.
-    fn newest(&self) -> Option<u64> {
-        self.questions.back().filter(|question| question.index.is_none()).map(|newest| newest.id)
+    fn latest_pending_id(&self) -> Option<u64> {
+        self.requests.back().filter(|request| request.index.is_none()).map(|newest| newest.id)
     }
 }
 
-impl ReadIndex<'_> {
-    pub(crate) fn on_read(&mut self, token: Token) {
-        if let Some(leading) = self.role.leading() {
-            let deadline = self.context.start_waiting();
-            self.queue(leading, Asker::Own { token, deadline });
+impl ReadIndexHandler<'_> {
+    pub(crate) fn on_read(&mut self, token: RaftToken) {
+        if let Some(leader_state) = self.role.as_leader() {
+            let deadline = self.context.new_deadline();
+            self.queue(leader_state, ReadOrigin::Local { token, deadline });
         } else {
-            self.reads.fresh.push(token);
+            self.reads.unbatched.push(token);
         }
     }
 
     pub(crate) fn on_read_index(&mut self, from: MemberId, id: u64) {
-        if let Some(leading) = self.role.leading() {
-            self.queue(leading, Asker::Other { member: from, id });
+        if let Some(leader_state) = self.role.as_leader() {
+            self.queue(leader_state, ReadOrigin::Remote { member: from, id });
         } else {
             // Its next leader will be asked.
             mark!(RaftReadIndexMisdirected);
@@ -158,107 +158,111 @@ impl ReadIndex<'_> {
 
     /// A new leader answers its own questions.
     pub(crate) fn on_elected(&mut self) {
-        let Some(leading) = self.role.leading() else { return };
-        for question in core::mem::take(&mut self.reads.questions) {
-            for token in question.tokens {
-                self.queue(leading, Asker::Own { token, deadline: question.deadline });
+        let Some(leader_state) = self.role.as_leader() else { return };
+        for request in core::mem::take(&mut self.reads.requests) {
+            for token in request.tokens {
+                self.queue(leader_state, ReadOrigin::Local { token, deadline: request.deadline });
             }
         }
-        for token in core::mem::take(&mut self.reads.fresh) {
+        for token in core::mem::take(&mut self.reads.unbatched) {
             self.on_read(token);
         }
     }
 
     /// The answer may be lost.
-    pub(crate) fn ask_again(&mut self) {
-        self.reads.is_asked = false;
-        if self.reads.newest().is_some() {
+    pub(crate) fn retry(&mut self) {
+        self.reads.is_in_flight = false;
+        if self.reads.latest_pending_id().is_some() {
             mark!(RaftReadIndexRepeated);
-            self.reads.is_due = true;
-            self.context.repeat_later();
+            self.reads.needs_send = true;
+            self.context.schedule_retry();
         }
     }
 
     /// Refuses reads that have waited too long. Returns the next deadline.
-    pub(crate) fn give_up(&mut self) -> Time {
+    pub(crate) fn expire(&mut self) -> Time {
         let now = self.context.now;
         let mut next = NEVER;
-        let mut ended = Vec::new();
-        self.reads.questions.retain_mut(|question| {
-            if question.deadline > now {
-                next = next.min(question.deadline);
+        let mut expired = Vec::new();
+        self.reads.requests.retain_mut(|request| {
+            if request.deadline > now {
+                next = next.min(request.deadline);
                 return true;
             }
-            ended.append(&mut question.tokens);
+            expired.append(&mut request.tokens);
             false
         });
-        self.reads.queued.retain(|read| match read.asker {
-            Asker::Own { token, deadline } if deadline <= now => {
-                ended.push(token);
+        self.reads.queued.retain(|read| match read.origin {
+            ReadOrigin::Local { token, deadline } if deadline <= now => {
+                expired.push(token);
                 false
             }
-            Asker::Own { deadline, .. } => {
+            ReadOrigin::Local { deadline, .. } => {
                 next = next.min(deadline);
                 true
             }
-            Asker::Other { .. } => true,
+            ReadOrigin::Remote { .. } => true,
         });
         let leader = self.role.leader(self.context.id);
-        for token in ended {
+        for token in expired {
             mark!(RaftReadGivenUp);
-            self.context.refuse(token, Refusal::NotLeader { leader });
+            self.context.reject(token, RaftError::NotLeader { leader });
         }
         next
     }
 
     /// Answers the questions whose index the log has reached, and asks the leader the newest.
-    pub(crate) fn flush_questions(&mut self) {
+    pub(crate) fn flush_requests(&mut self) {
         let reads = &mut *self.reads;
-        if !reads.fresh.is_empty() {
-            let tokens = core::mem::take(&mut reads.fresh);
-            reads.add_question(self.context.start_waiting(), tokens);
+        if !reads.unbatched.is_empty() {
+            let tokens = core::mem::take(&mut reads.unbatched);
+            reads.add_request(self.context.new_deadline(), tokens);
         }
-        while let Some(index) = reads.questions.front().and_then(|first| first.index)
+        while let Some(index) = reads.requests.front().and_then(|first| first.index)
             && index <= self.journal.commit()
         {
-            let question = reads.questions.pop_front().expect("there is a first");
-            let ready = question.tokens.into_iter();
-            self.context.out.extend(ready.map(|token| Output::ReadReady { token, index }));
+            let request = reads.requests.pop_front().expect("there is a first");
+            let ready = request.tokens.into_iter();
+            self.context.outputs.extend(ready.map(|token| RaftOutput::ReadReady { token, index }));
         }
-        if reads.is_due
-            && !reads.is_asked
+        if reads.needs_send
+            && !reads.is_in_flight
             && let Some(leader) = self.role.leader(self.context.id)
-            && let Some(id) = reads.newest()
+            && let Some(id) = reads.latest_pending_id()
         {
-            reads.is_due = false;
-            reads.is_asked = true;
-            self.context.send(self.journal, leader, Body::ReadIndex { id });
-            self.context.repeat_later();
+            reads.needs_send = false;
+            reads.is_in_flight = true;
+            self.context.send(self.journal, leader, MessageBody::ReadIndex { id });
+            self.context.schedule_retry();
         }
     }
 
     /// Answers the reads whose round is confirmed.
     pub(crate) fn flush_queued(&mut self) {
-        let Some(leading) = self.role.leading() else { return };
-        while leading.has_own_commit(self.journal)
-            && self.reads.queued.front().is_some_and(|read| read.round <= leading.confirmed)
+        let Some(leader_state) = self.role.as_leader() else { return };
+        while leader_state.has_committed_in_term(self.journal)
+            && self
+                .reads
+                .queued
+                .front()
+                .is_some_and(|read| read.round <= leader_state.confirmed_round)
         {
-            let Queued { index, asker, .. } =
+            let LeaderRead { index, origin, .. } =
                 self.reads.queued.pop_front().expect("there is a first read");
-            self.context.out.push(match asker {
-                Asker::Own { token, .. } => Output::ReadReady { token, index },
-                Asker::Other { member, id } => {
-                    let body = Body::ReadIndexResponse { id, index };
-                    let message = Message { term: self.journal.term(), body };
+            self.context.outputs.push(match origin {
+                ReadOrigin::Local { token, .. } => RaftOutput::ReadReady { token, index },
+                ReadOrigin::Remote { member, id } => {
+                    let body = MessageBody::ReadIndexResponse { id, index };
+                    let message = RaftMessage { term: self.journal.term(), body };
                     // An own entry is committed, so the term is durable.
-                    Output::Send { to: member, message, after: None }
+                    RaftOutput::Send { to: member, message, after: None }
                 }
             });
         }
     }
 
-    fn queue(&mut self, leading: &Leading, asker: Asker) {
-        let index = self.journal.commit().max(leading.first_own);
-        self.reads.queued.push_back(Queued { round: leading.round + 1, index, asker });
+    fn queue(&mut self, leader_state: &LeaderState, origin: ReadOrigin) {
+        let index = self.journal.commit().max(leader_state.term_start);
+        self.reads.queued.push_back(LeaderRead { round: leader_state.round + 1, index, origin });
     }
 }

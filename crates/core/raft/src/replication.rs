@@ -14,19 +14,19 @@
 
 use synod_base::{Bytes, LogPosition, MemberId, mark};
 
-use crate::context::Context;
-use crate::feed::Feed;
-use crate::journal::Journal;
-use crate::progress::State;
-use crate::role::Leading;
-use crate::timers::Timer;
+use crate::context::RaftContext;
+use crate::journal::RaftJournal;
+use crate::peer_sender::PeerSender;
+use crate::progress::ReplicationState;
+use crate::role::LeaderState;
+use crate::timers::RaftTimer;
 use crate::{AppendOutcome, quorum};
 
 /// Sends to all followers, and takes their answers.
 pub(crate) struct Replicator<'a> {
-    pub(crate) leading: &'a mut Leading,
-    pub(crate) journal: &'a Journal,
-    pub(crate) context: &'a mut Context,
+    pub(crate) leader_state: &'a mut LeaderState,
+    pub(crate) journal: &'a RaftJournal,
+    pub(crate) context: &'a mut RaftContext,
 }
 
 impl Replicator<'_> {
@@ -36,34 +36,38 @@ impl Replicator<'_> {
         outcome: AppendOutcome,
         round: u64,
     ) {
-        let Some(progress) = self.leading.progress.get_mut(from) else {
+        let Some(progress) = self.leader_state.progress.get_mut(from) else {
             mark!(RaftAnswerOfStranger);
             return;
         };
-        if round > self.leading.round {
+        if round > self.leader_state.round {
             mark!(RaftMessageAbsurd);
             return;
         }
-        let is_round_news = round > progress.round;
+        let is_new_round = round > progress.round;
         progress.round = progress.round.max(round);
-        progress.pace.on_answered(round, self.context.now, &self.context.options);
+        progress.pacer.on_acked(round, self.context.now, &self.context.options);
         let log = self.journal.log();
         match outcome {
             AppendOutcome::Matched { last } if last > log.last().index => {
                 mark!(RaftMessageAbsurd);
-                progress.on_ahead(self.context.now, self.context.patience());
+                progress.on_ahead(self.context.now, self.context.reply_timeout());
             }
             AppendOutcome::Matched { last } => {
-                progress.time_flights(last, self.context.now, &self.context.options);
-                self.leading.is_tally_stale |= progress.on_matched(last);
+                progress.record_rtts(last, self.context.now, &self.context.options);
+                self.leader_state.needs_commit_check |= progress.on_matched(last);
             }
-            AppendOutcome::Mismatch { prev, hint, is_damaged } => {
-                let next = log.last_not_above(hint).next();
-                if is_damaged { progress.on_damage(next) } else { progress.on_mismatch(prev, next) }
+            AppendOutcome::Mismatch { prev, hint, has_lost_entries } => {
+                let next = log.last_possible_match(hint).next();
+                if has_lost_entries {
+                    progress.on_entries_lost(next)
+                } else {
+                    progress.on_mismatch(prev, next)
+                }
             }
         }
-        progress.on_contact(self.context.now, self.context.patience());
-        if is_round_news {
+        progress.on_contact(self.context.now, self.context.reply_timeout());
+        if is_new_round {
             self.confirm_rounds();
         }
     }
@@ -75,21 +79,21 @@ impl Replicator<'_> {
         offset: u64,
         bytes: Option<Bytes>,
     ) {
-        let Some(progress) = self.leading.progress.get_mut(to) else { return };
-        let State::Snapshot(Some(send)) = &mut progress.state else { return };
-        if send.position() != snapshot {
+        let Some(progress) = self.leader_state.progress.get_mut(to) else { return };
+        let ReplicationState::Snapshot(Some(sender)) = &mut progress.state else { return };
+        if sender.position() != snapshot {
             return;
         }
         let Some(bytes) = bytes else {
             mark!(RaftSnapshotGone);
             if self.journal.snapshot().is_some_and(|newest| newest.position != snapshot) {
-                progress.state = State::Snapshot(None);
+                progress.state = ReplicationState::Snapshot(None);
             } else {
-                send.pause();
+                sender.pause();
             }
             return;
         };
-        send.on_chunk_read(offset, bytes, self.journal, self.context);
+        sender.on_chunk_read(offset, bytes, self.journal, self.context);
     }
 
     pub(crate) fn on_snapshot_response(
@@ -99,68 +103,75 @@ impl Replicator<'_> {
         next: u64,
         is_done: bool,
     ) {
-        let Some(progress) = self.leading.progress.get_mut(from) else { return };
-        progress.heard = self.context.now;
+        let Some(progress) = self.leader_state.progress.get_mut(from) else { return };
+        progress.last_seen = self.context.now;
         if is_done && snapshot.index <= self.journal.commit() {
             // Its log stands at or behind a snapshot of what is committed.
-            self.leading.is_tally_stale |= progress.on_matched(snapshot.index);
-        } else if let State::Snapshot(Some(send)) = &mut progress.state {
-            send.time_chunks(snapshot, next, &mut progress.pace, self.context);
-            send.on_response(snapshot, next, self.journal, self.context);
+            self.leader_state.needs_commit_check |= progress.on_matched(snapshot.index);
+        } else if let ReplicationState::Snapshot(Some(sender)) = &mut progress.state {
+            sender.record_rtts(snapshot, next, &mut progress.pacer, self.context);
+            sender.on_response(snapshot, next, self.journal, self.context);
         }
     }
 
     pub(crate) fn on_heartbeat_timeout(&mut self) {
-        self.beat();
-        self.feed_each(|feed| feed.look_for_loss());
+        self.send_heartbeats();
+        self.for_each_peer(|peer| peer.check_for_loss());
     }
 
     /// Starts a round of heartbeats. Alone, a leader keeps silent.
-    pub(crate) fn beat(&mut self) {
+    pub(crate) fn send_heartbeats(&mut self) {
         self.start_round();
-        if !self.leading.progress.is_empty() {
-            self.context.start_timer(Timer::Heartbeat, self.context.options.heartbeat_interval);
+        if !self.leader_state.progress.is_empty() {
+            self.context.start_timer(RaftTimer::Heartbeat, self.context.options.heartbeat_interval);
         }
     }
 
     /// Sends a new round to everyone, and confirms it at once where nobody else votes.
     pub(crate) fn start_round(&mut self) {
-        self.leading.round += 1;
-        self.leading.rounds.push_back((self.leading.round, self.context.now));
-        self.feed_each(|feed| feed.heartbeat());
+        self.leader_state.round += 1;
+        self.leader_state.pending_rounds.push_back((self.leader_state.round, self.context.now));
+        self.for_each_peer(|peer| peer.heartbeat());
         self.confirm_rounds();
     }
 
     /// Sends what the windows allow.
     pub(crate) fn flush(&mut self) {
-        self.feed_each(|feed| feed.advance());
-        if !self.context.timers.is_set(Timer::Heartbeat) && !self.leading.progress.is_empty() {
+        self.for_each_peer(|peer| peer.advance());
+        if !self.context.timers.is_set(RaftTimer::Heartbeat)
+            && !self.leader_state.progress.is_empty()
+        {
             // The first other member has just been added.
-            self.beat();
+            self.send_heartbeats();
         }
     }
 
-    fn feed_each(&mut self, act: impl Fn(&mut Feed<'_>)) {
-        let (round, journal) = (self.leading.round, self.journal);
-        for (to, progress) in self.leading.progress.iter_mut() {
-            act(&mut Feed { to, progress, round, journal, context: self.context });
+    fn for_each_peer(&mut self, action: impl Fn(&mut PeerSender<'_>)) {
+        let (round, journal) = (self.leader_state.round, self.journal);
+        for (to, progress) in self.leader_state.progress.iter_mut() {
+            action(&mut PeerSender { to, progress, round, journal, context: self.context });
         }
     }
 
     /// Looks which rounds a quorum has answered.
     fn confirm_rounds(&mut self) {
-        let leading = &mut *self.leading;
-        let answered = |member| {
+        let leader_state = &mut *self.leader_state;
+        let acked_round = |member| {
             if member == self.context.id {
-                return leading.round;
+                return leader_state.round;
             }
-            leading.progress.get(member).map_or(0, |progress| progress.round)
+            leader_state.progress.get(member).map_or(0, |progress| progress.round)
         };
-        let confirmed = quorum::reached(self.journal.membership(), answered);
-        leading.confirmed = leading.confirmed.max(confirmed);
-        while leading.rounds.front().is_some_and(|(round, _)| *round <= leading.confirmed) {
-            let (_, sent) = leading.rounds.pop_front().expect("there is a first round");
-            leading.authority_at = sent;
+        let confirmed = quorum::highest_reached(self.journal.membership(), acked_round);
+        leader_state.confirmed_round = leader_state.confirmed_round.max(confirmed);
+        while leader_state
+            .pending_rounds
+            .front()
+            .is_some_and(|(round, _)| *round <= leader_state.confirmed_round)
+        {
+            let (_, sent_at) =
+                leader_state.pending_rounds.pop_front().expect("there is a first round");
+            leader_state.confirmed_at = sent_at;
         }
     }
 }

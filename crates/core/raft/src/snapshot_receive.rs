@@ -7,48 +7,48 @@
 
 use synod_base::{Bytes, LogPosition, MemberId, Term, Time, mark};
 
-use crate::context::Context;
-use crate::journal::{Journal, is_plausible};
-use crate::{Body, Output, SnapshotMeta};
+use crate::context::RaftContext;
+use crate::journal::{RaftJournal, is_plausible};
+use crate::{MessageBody, RaftOutput, SnapshotMeta};
 
 /// The snapshot that is being received, if any.
 #[derive(Debug)]
-pub(crate) struct Receiving {
-    incoming: Option<Incoming>,
+pub(crate) struct SnapshotReceiveState {
+    incoming: Option<PartialSnapshot>,
     /// No snapshot can be stored before.
-    refuses_until: Time,
+    paused_until: Time,
 }
 
 #[derive(Debug)]
-struct Incoming {
+struct PartialSnapshot {
     meta: SnapshotMeta,
     /// Bytes so far.
-    held: u64,
+    stored_bytes: u64,
 }
 
 /// Has chunks written, and tells the leader how far that is.
-pub(crate) struct Receiver<'a> {
-    pub(crate) receiving: &'a mut Receiving,
+pub(crate) struct SnapshotChunkHandler<'a> {
+    pub(crate) receive_state: &'a mut SnapshotReceiveState,
     pub(crate) leader: Option<MemberId>,
-    pub(crate) journal: &'a Journal,
-    pub(crate) context: &'a mut Context,
+    pub(crate) journal: &'a RaftJournal,
+    pub(crate) context: &'a mut RaftContext,
 }
 
-impl Receiving {
+impl SnapshotReceiveState {
     pub(crate) const fn new() -> Self {
-        Self { incoming: None, refuses_until: Time::ZERO }
+        Self { incoming: None, paused_until: Time::ZERO }
     }
 
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn discard(&mut self) {
         self.incoming = None;
     }
 
-    pub(crate) fn refuse_until(&mut self, until: Time) {
-        *self = Self { incoming: None, refuses_until: until };
+    pub(crate) fn pause_until(&mut self, until: Time) {
+        *self = Self { incoming: None, paused_until: until };
     }
 }
 
-impl Receiver<'_> {
+impl SnapshotChunkHandler<'_> {
     /// Takes a [credible](is_credible) chunk from the leader.
     pub(crate) fn on_chunk(&mut self, snapshot: SnapshotMeta, offset: u64, bytes: Bytes) {
         let position = snapshot.position;
@@ -57,31 +57,33 @@ impl Receiver<'_> {
             return self.send_done(position, snapshot.len);
         }
         // The leader takes the silence for a slow link, and asks less and less often.
-        if self.context.now < self.receiving.refuses_until {
+        if self.context.now < self.receive_state.paused_until {
             return;
         }
-        let incoming = match self.receiving.incoming.take() {
+        let incoming = match self.receive_state.incoming.take() {
             Some(incoming) if incoming.meta == snapshot => incoming,
-            _ => Incoming { meta: snapshot, held: 0 },
+            _ => PartialSnapshot { meta: snapshot, stored_bytes: 0 },
         };
-        let incoming = self.receiving.incoming.insert(incoming);
-        if offset == incoming.held && !bytes.is_empty() {
-            incoming.held += bytes.len() as u64;
+        let incoming = self.receive_state.incoming.insert(incoming);
+        if offset == incoming.stored_bytes && !bytes.is_empty() {
+            incoming.stored_bytes += bytes.len() as u64;
             let snapshot = incoming.meta.clone();
-            self.context.out.push(Output::WriteSnapshot { snapshot, offset, bytes });
+            self.context.outputs.push(RaftOutput::WriteSnapshot { snapshot, offset, bytes });
         } else {
             mark!(RaftChunkOutOfOrder);
         }
-        let held = incoming.held;
-        self.send_held(position, held);
+        let stored_bytes = incoming.stored_bytes;
+        self.send_progress(position, stored_bytes);
     }
 
-    pub(crate) fn on_held(&mut self, snapshot: LogPosition, held: u64) {
-        let is_it = |incoming: &&mut Incoming| incoming.meta.position == snapshot;
-        let Some(incoming) = self.receiving.incoming.as_mut().filter(is_it) else { return };
-        assert!(held <= incoming.meta.len, "nobody holds more than there is");
-        incoming.held = incoming.held.max(held);
-        self.send_held(snapshot, held);
+    pub(crate) fn on_progress(&mut self, snapshot: LogPosition, stored_bytes: u64) {
+        let is_current = |incoming: &&mut PartialSnapshot| incoming.meta.position == snapshot;
+        let Some(incoming) = self.receive_state.incoming.as_mut().filter(is_current) else {
+            return;
+        };
+        assert!(stored_bytes <= incoming.meta.len, "nobody holds more than there is");
+        incoming.stored_bytes = incoming.stored_bytes.max(stored_bytes);
+        self.send_progress(snapshot, stored_bytes);
     }
 
     /// Returns the snapshot if it is the awaited one, whole and intact.
@@ -90,13 +92,13 @@ impl Receiver<'_> {
         snapshot: LogPosition,
         is_intact: bool,
     ) -> Option<SnapshotMeta> {
-        let is_awaited = |incoming: &mut Incoming| {
-            incoming.meta.position == snapshot && incoming.held == incoming.meta.len
+        let is_complete = |incoming: &mut PartialSnapshot| {
+            incoming.meta.position == snapshot && incoming.stored_bytes == incoming.meta.len
         };
-        let incoming = self.receiving.incoming.take_if(is_awaited)?;
+        let incoming = self.receive_state.incoming.take_if(is_complete)?;
         if !is_intact {
             mark!(RaftSnapshotDamaged);
-            self.send_held(snapshot, 0);
+            self.send_progress(snapshot, 0);
             return None;
         }
         Some(incoming.meta)
@@ -105,20 +107,20 @@ impl Receiver<'_> {
     /// Nothing more is needed, once what the member knows to be committed is durable.
     pub(crate) fn send_done(&mut self, snapshot: LogPosition, len: u64) {
         let Some(leader) = self.leader else { return };
-        let after = self.journal.ticket_of(snapshot.index);
-        let body = Body::SnapshotResponse { snapshot, next: len, is_done: true };
+        let after = self.journal.entry_ticket(snapshot.index);
+        let body = MessageBody::SnapshotResponse { snapshot, next: len, is_done: true };
         self.context.send_after(self.journal, leader, body, after);
     }
 
-    fn send_held(&mut self, snapshot: LogPosition, held: u64) {
+    fn send_progress(&mut self, snapshot: LogPosition, stored_bytes: u64) {
         let Some(leader) = self.leader else { return };
-        let body = Body::SnapshotResponse { snapshot, next: held, is_done: false };
+        let body = MessageBody::SnapshotResponse { snapshot, next: stored_bytes, is_done: false };
         self.context.send(self.journal, leader, body);
     }
 }
 
 /// Whether a leader of this term can have such a snapshot, and the chunk lies within it.
-pub(crate) fn is_credible(meta: &SnapshotMeta, offset: u64, bytes: &Bytes, term: Term) -> bool {
+pub(crate) fn is_valid_chunk(meta: &SnapshotMeta, offset: u64, bytes: &Bytes, term: Term) -> bool {
     offset.checked_add(bytes.len() as u64).is_some_and(|end| end <= meta.len)
         && is_plausible(meta.position.index, 0)
         && meta.position > LogPosition::ZERO

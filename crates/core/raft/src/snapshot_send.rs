@@ -5,57 +5,57 @@
 //! survives lost chunks, and goes on where it was after the link was down.
 //!
 //! How many are on their way follows the link: more while answers come as fast as they can, fewer
-//! when chunks queue up, since heartbeats wait in the same queue. Their bytes follow the follower's [`Pace`].
+//! when chunks queue up, since heartbeats wait in the same queue. Their bytes follow the follower's [`Pacer`].
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use synod_base::{Backoff, Bytes, LogPosition, MemberId, Time, checksum, mark};
 
-use crate::context::Context;
-use crate::journal::Journal;
-use crate::pace::Pace;
-use crate::{Body, Options, Output, SnapshotMeta};
+use crate::context::RaftContext;
+use crate::journal::RaftJournal;
+use crate::pacer::Pacer;
+use crate::{MessageBody, RaftOptions, RaftOutput, SnapshotMeta};
 
 /// How often the wait for an answer is doubled when none comes.
-const DOUBLED_MAX: u32 = 3;
+const BACKOFF_STEPS_MAX: u32 = 3;
 
 /// A snapshot on its way to one follower.
 #[derive(Debug)]
-pub(crate) struct SnapshotSend {
+pub(crate) struct SnapshotSender {
     to: MemberId,
     meta: SnapshotMeta,
     /// Bytes sent.
-    sent: u64,
+    sent_bytes: u64,
     /// Bytes that the receiver holds.
-    held: u64,
+    acked_bytes: u64,
     /// Where the chunks end that were sent and not answered, and when they were sent.
-    ends: VecDeque<(u64, Time)>,
+    in_flight: VecDeque<(u64, Time)>,
     is_reading: bool,
     progress_at: Time,
     /// Chunks that may be on their way.
     window: usize,
     /// When that was last looked at. What was sent before says nothing new.
-    fitted_at: Time,
+    adjusted_at: Time,
     /// The fastest answer to a chunk: what the link takes when nothing is queued.
-    fastest: Duration,
+    min_rtt: Duration,
     /// How often in a row it stood still.
     stalls: u32,
 }
 
-impl SnapshotSend {
-    pub(crate) fn new(to: MemberId, meta: SnapshotMeta, context: &Context) -> Self {
+impl SnapshotSender {
+    pub(crate) fn new(to: MemberId, meta: SnapshotMeta, context: &RaftContext) -> Self {
         Self {
             to,
             meta,
-            sent: 0,
-            held: 0,
-            ends: VecDeque::new(),
+            sent_bytes: 0,
+            acked_bytes: 0,
+            in_flight: VecDeque::new(),
             is_reading: false,
             progress_at: context.now,
             window: context.options.snapshot_window.max(1) as usize,
-            fitted_at: context.now,
-            fastest: Duration::MAX,
+            adjusted_at: context.now,
+            min_rtt: Duration::MAX,
             stalls: 0,
         }
     }
@@ -65,39 +65,39 @@ impl SnapshotSend {
     }
 
     /// Bytes that were sent and not answered.
-    pub(crate) fn load(&self) -> usize {
-        usize::try_from(self.sent.saturating_sub(self.held)).unwrap_or(usize::MAX)
+    pub(crate) fn in_flight_bytes(&self) -> usize {
+        usize::try_from(self.sent_bytes.saturating_sub(self.acked_bytes)).unwrap_or(usize::MAX)
     }
 
     /// Tells the pace how long the chunks took that end before `next`.
-    pub(crate) fn time_chunks(
+    pub(crate) fn record_rtts(
         &self,
         snapshot: LogPosition,
         next: u64,
-        pace: &mut Pace,
-        context: &Context,
+        pacer: &mut Pacer,
+        context: &RaftContext,
     ) {
         if self.meta.position != snapshot {
             return;
         }
-        let mut start = self.held;
-        for (end, sent) in self.ends.iter().take_while(|(end, _)| *end <= next) {
+        let mut start = self.acked_bytes;
+        for (end, sent_at) in self.in_flight.iter().take_while(|(end, _)| *end <= next) {
             let bytes = usize::try_from(end.saturating_sub(start)).unwrap_or_default();
-            pace.on_carried(bytes, context.now.since(*sent), &context.options);
+            pacer.on_delivered(bytes, context.now.since(*sent_at), &context.options);
             start = *end;
         }
     }
 
     /// Asks for the next chunk if the window has room.
-    pub(crate) fn read_on(&mut self, pace: &Pace, context: &mut Context) {
-        let has_room = self.ends.len() < self.window && pace.has_room(self.load());
-        if !self.is_reading && self.sent < self.meta.len && has_room {
+    pub(crate) fn read_next_chunk(&mut self, pacer: &Pacer, context: &mut RaftContext) {
+        let can_send = self.in_flight.len() < self.window && pacer.can_send(self.in_flight_bytes());
+        if !self.is_reading && self.sent_bytes < self.meta.len && can_send {
             self.is_reading = true;
-            let len = pace.message_bytes(0, context.options.snapshot_chunk_bytes as usize).max(1);
-            context.out.push(Output::ReadSnapshot {
+            let len = pacer.message_bytes(0, context.options.snapshot_chunk_bytes as usize).max(1);
+            context.outputs.push(RaftOutput::ReadSnapshot {
                 to: self.to,
                 snapshot: self.meta.position,
-                offset: self.sent,
+                offset: self.sent_bytes,
                 len: u32::try_from(len).expect("no more than a chunk"),
             });
         }
@@ -107,12 +107,12 @@ impl SnapshotSend {
         &mut self,
         offset: u64,
         bytes: Bytes,
-        journal: &Journal,
-        context: &mut Context,
+        journal: &RaftJournal,
+        context: &mut RaftContext,
     ) {
         self.is_reading = false;
         let end = offset.checked_add(bytes.len() as u64).filter(|end| *end <= self.meta.len);
-        if offset == self.sent && end.is_some() && !bytes.is_empty() {
+        if offset == self.sent_bytes && end.is_some() && !bytes.is_empty() {
             self.send_chunk(bytes, journal, context);
         }
     }
@@ -127,90 +127,95 @@ impl SnapshotSend {
         &mut self,
         snapshot: LogPosition,
         next: u64,
-        journal: &Journal,
-        context: &mut Context,
+        journal: &RaftJournal,
+        context: &mut RaftContext,
     ) {
         if self.meta.position != snapshot || next > self.meta.len {
             mark!(RaftMessageStale);
-        } else if next > self.held {
+        } else if next > self.acked_bytes {
             self.on_progress(next, context.now, &context.options);
-        } else if next < self.held || context.now.since(self.progress_at) >= context.patience() {
+        } else if next < self.acked_bytes
+            || context.now.since(self.progress_at) >= context.reply_timeout()
+        {
             // It has begun anew, or a chunk was lost.
-            self.held = next;
-            self.go_back(journal, context);
+            self.acked_bytes = next;
+            self.rewind(journal, context);
         }
     }
 
     /// A transfer that stands still is started again where it stands.
-    pub(crate) fn revive(&mut self, journal: &Journal, context: &mut Context) {
-        if self.is_still(context) {
+    pub(crate) fn resume_if_stalled(&mut self, journal: &RaftJournal, context: &mut RaftContext) {
+        if self.is_stalled(context) {
             self.stalls += 1;
             self.window = 1;
-            self.go_back(journal, context);
+            self.rewind(journal, context);
         }
     }
 
     /// The receiver holds more than before.
-    fn on_progress(&mut self, held: u64, now: Time, options: &Options) {
-        self.held = held;
-        self.sent = self.sent.max(held);
+    fn on_progress(&mut self, acked_bytes: u64, now: Time, options: &RaftOptions) {
+        self.acked_bytes = acked_bytes;
+        self.sent_bytes = self.sent_bytes.max(acked_bytes);
         self.progress_at = now;
         self.stalls = 0;
-        let mut answered = None;
-        while let Some((_, sent)) = self.ends.front().filter(|(end, _)| *end <= held) {
-            answered = Some(*sent);
-            self.ends.pop_front();
+        let mut last_sent_at = None;
+        while let Some((_, sent_at)) = self.in_flight.front().filter(|(end, _)| *end <= acked_bytes)
+        {
+            last_sent_at = Some(*sent_at);
+            self.in_flight.pop_front();
         }
-        if let Some(sent) = answered {
-            self.fit_window(sent, now, options);
+        if let Some(sent_at) = last_sent_at {
+            self.adjust_window(sent_at, now, options);
         }
     }
 
     /// A chunk that was sent then is answered now.
-    fn fit_window(&mut self, sent: Time, now: Time, options: &Options) {
-        let took = now.since(sent);
-        self.fastest = self.fastest.min(took);
-        if sent < self.fitted_at {
+    fn adjust_window(&mut self, sent_at: Time, now: Time, options: &RaftOptions) {
+        let rtt = now.since(sent_at);
+        self.min_rtt = self.min_rtt.min(rtt);
+        if sent_at < self.adjusted_at {
             return;
         }
-        self.fitted_at = now;
-        let queued = took - self.fastest;
+        self.adjusted_at = now;
+        let queue_delay = rtt - self.min_rtt;
         let chunk = options.snapshot_chunk_bytes.max(1) as usize;
-        let most = (options.in_flight_bytes_max / chunk).max(options.snapshot_window as usize);
-        if queued > options.heartbeat_interval * 2 {
+        let window_max =
+            (options.in_flight_bytes_max / chunk).max(options.snapshot_window as usize);
+        if queue_delay > options.heartbeat_interval * 2 {
             self.window = (self.window - 1).max(1);
-        } else if queued < options.heartbeat_interval {
-            self.window = (self.window + 1).min(most.max(1));
+        } else if queue_delay < options.heartbeat_interval {
+            self.window = (self.window + 1).min(window_max.max(1));
         }
     }
 
     /// Nothing was heard for so long that what was sent may be lost. A link that is slower than
     /// that would only be given the same again and again, so each time it is given longer.
-    fn is_still(&self, context: &Context) -> bool {
+    fn is_stalled(&self, context: &RaftContext) -> bool {
         let backoff = Backoff::new(context.options.election_timeout, Duration::MAX);
-        let patience = backoff.delay(self.stalls.min(DOUBLED_MAX));
-        context.now.since(self.progress_at) >= patience
+        let timeout = backoff.delay(self.stalls.min(BACKOFF_STEPS_MAX));
+        context.now.since(self.progress_at) >= timeout
     }
 
     /// Goes on from what the receiver holds.
-    fn go_back(&mut self, journal: &Journal, context: &mut Context) {
+    fn rewind(&mut self, journal: &RaftJournal, context: &mut RaftContext) {
         mark!(RaftSnapshotResumed);
-        self.sent = self.held;
-        self.ends.clear();
+        self.sent_bytes = self.acked_bytes;
+        self.in_flight.clear();
         self.is_reading = false;
         self.progress_at = context.now;
-        if self.held == self.meta.len {
+        if self.acked_bytes == self.meta.len {
             // It holds everything and has not said that it is done: an empty chunk asks.
             self.send_chunk(Bytes::default(), journal, context);
         }
     }
 
-    fn send_chunk(&mut self, bytes: Bytes, journal: &Journal, context: &mut Context) {
-        let offset = self.sent;
+    fn send_chunk(&mut self, bytes: Bytes, journal: &RaftJournal, context: &mut RaftContext) {
+        let offset = self.sent_bytes;
         let digest = checksum(offset, &bytes);
-        self.sent += bytes.len() as u64;
-        self.ends.push_back((self.sent, context.now));
-        let body = Body::SnapshotChunk { snapshot: self.meta.clone(), offset, digest, bytes };
+        self.sent_bytes += bytes.len() as u64;
+        self.in_flight.push_back((self.sent_bytes, context.now));
+        let body =
+            MessageBody::SnapshotChunk { snapshot: self.meta.clone(), offset, digest, bytes };
         context.send(journal, self.to, body);
     }
 }

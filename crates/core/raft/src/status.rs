@@ -4,7 +4,7 @@ use synod_base::{LogIndex, LogPosition, MemberId, Term};
 
 /// What a member is at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum RaftRole {
     /// It asks for votes.
     Candidate,
     /// It follows a leader, or waits for one.
@@ -17,9 +17,9 @@ pub enum Role {
 
 /// A member's state at a glance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Status {
+pub struct RaftStatus {
     pub id: MemberId,
-    pub role: Role,
+    pub role: RaftRole,
     /// Its term; the disk may not have it yet.
     pub term: Term,
     /// Whom it voted for in that term.
@@ -35,15 +35,15 @@ pub struct Status {
     /// The last entry that is durable here.
     pub durable: LogIndex,
     /// The first entry that is in memory, or would be.
-    pub first_kept: LogIndex,
+    pub first_retained: LogIndex,
     /// The newest durable snapshot.
     pub snapshot: LogPosition,
     /// The position up to which acknowledged entries may be lost; zero for none.
-    pub unknown: LogPosition,
+    pub lost_up_to: LogPosition,
     /// Whether it leads, and a quorum has confirmed that within an election timeout.
-    pub has_authority: bool,
+    pub is_confirmed_leader: bool,
     /// Whether a follower needs a snapshot newer than the newest: cut one soon.
-    pub wants_snapshot: bool,
+    pub needs_snapshot: bool,
 }
 
 /// What a leader knows of another member.

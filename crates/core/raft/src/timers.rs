@@ -3,7 +3,7 @@
 use synod_base::Time;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Timer {
+pub(crate) enum RaftTimer {
     /// A request may have waited too long.
     Deadline,
     /// Nothing was heard of a leader, or a campaign led nowhere.
@@ -11,32 +11,32 @@ pub(crate) enum Timer {
     /// A leader has to speak.
     Heartbeat,
     /// The leader has not answered everything it was asked.
-    Repeat,
+    Retry,
     /// Leadership was not taken over.
     Transfer,
 }
 
-impl Timer {
+impl RaftTimer {
     const ALL: [Self; 5] =
-        [Self::Deadline, Self::Election, Self::Heartbeat, Self::Repeat, Self::Transfer];
+        [Self::Deadline, Self::Election, Self::Heartbeat, Self::Retry, Self::Transfer];
 }
 
 /// When each timer fires, if it is set.
 #[derive(Debug, Default)]
-pub(crate) struct Timers {
-    deadlines: [Option<Time>; Timer::ALL.len()],
+pub(crate) struct RaftTimers {
+    deadlines: [Option<Time>; RaftTimer::ALL.len()],
 }
 
-impl Timers {
-    pub(crate) const fn set(&mut self, timer: Timer, deadline: Time) {
+impl RaftTimers {
+    pub(crate) const fn set(&mut self, timer: RaftTimer, deadline: Time) {
         self.deadlines[timer as usize] = Some(deadline);
     }
 
-    pub(crate) const fn clear(&mut self, timer: Timer) {
+    pub(crate) const fn clear(&mut self, timer: RaftTimer) {
         self.deadlines[timer as usize] = None;
     }
 
-    pub(crate) const fn is_set(&self, timer: Timer) -> bool {
+    pub(crate) const fn is_set(&self, timer: RaftTimer) -> bool {
         self.deadlines[timer as usize].is_some()
     }
 
@@ -45,10 +45,11 @@ impl Timers {
         self.deadlines.iter().flatten().min().copied()
     }
 
-    pub(crate) fn take_due(&mut self, now: Time) -> Option<Timer> {
-        let is_due =
-            |timer: &Timer| self.deadlines[*timer as usize].is_some_and(|deadline| deadline <= now);
-        let due = Timer::ALL.into_iter().find(is_due)?;
+    pub(crate) fn take_due(&mut self, now: Time) -> Option<RaftTimer> {
+        let is_due = |timer: &RaftTimer| {
+            self.deadlines[*timer as usize].is_some_and(|deadline| deadline <= now)
+        };
+        let due = RaftTimer::ALL.into_iter().find(is_due)?;
         self.clear(due);
         Some(due)
     }
@@ -60,12 +61,12 @@ mod tests {
 
     #[test]
     fn each_due_timer_fires_once() {
-        let mut timers = Timers::default();
-        timers.set(Timer::Transfer, Time::from_nanos(5));
-        timers.set(Timer::Election, Time::from_nanos(7));
+        let mut timers = RaftTimers::default();
+        timers.set(RaftTimer::Transfer, Time::from_nanos(5));
+        timers.set(RaftTimer::Election, Time::from_nanos(7));
         assert_eq!(timers.next(), Some(Time::from_nanos(5)));
         assert_eq!(timers.take_due(Time::from_nanos(4)), None);
-        assert_eq!(timers.take_due(Time::from_nanos(6)), Some(Timer::Transfer));
+        assert_eq!(timers.take_due(Time::from_nanos(6)), Some(RaftTimer::Transfer));
         assert_eq!(timers.take_due(Time::from_nanos(6)), None);
         assert_eq!(timers.next(), Some(Time::from_nanos(7)));
     }

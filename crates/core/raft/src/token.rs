@@ -2,9 +2,9 @@
 
 /// Names a request until it is answered. Whoever drives the core chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Token(u64);
+pub struct RaftToken(u64);
 
-impl Token {
+impl RaftToken {
     #[must_use]
     pub const fn new(number: u64) -> Self {
         Self(number)

@@ -6,102 +6,107 @@
 
 use synod_base::{MemberId, mark};
 
-use crate::context::Context;
-use crate::journal::Journal;
-use crate::progress::Progress;
-use crate::role::Leading;
-use crate::timers::Timer;
-use crate::{Body, Output, Refusal, Token};
+use crate::context::RaftContext;
+use crate::journal::RaftJournal;
+use crate::progress::FollowerProgress;
+use crate::role::LeaderState;
+use crate::timers::RaftTimer;
+use crate::{MessageBody, RaftError, RaftOutput, RaftToken};
 
 /// The transfer under way, if any. It outlives the leadership that it ends.
 #[derive(Debug, Default)]
-pub(crate) struct Transfer {
-    pending: Option<Pending>,
+pub(crate) struct LeadershipTransfer {
+    pending: Option<PendingTransfer>,
 }
 
 #[derive(Debug)]
-struct Pending {
-    token: Token,
+struct PendingTransfer {
+    token: RaftToken,
     to: MemberId,
-    is_told: bool,
+    is_notified: bool,
 }
 
 /// The leader's side of a transfer. The target's side is a campaign.
-pub(crate) struct Handover<'a> {
-    pub(crate) transfer: &'a mut Transfer,
-    pub(crate) leading: &'a Leading,
-    pub(crate) journal: &'a Journal,
-    pub(crate) context: &'a mut Context,
+pub(crate) struct TransferHandler<'a> {
+    pub(crate) transfer: &'a mut LeadershipTransfer,
+    pub(crate) leader_state: &'a LeaderState,
+    pub(crate) journal: &'a RaftJournal,
+    pub(crate) context: &'a mut RaftContext,
 }
 
-impl Transfer {
+impl LeadershipTransfer {
     pub(crate) const fn is_pending(&self) -> bool {
         self.pending.is_some()
     }
 
     /// The word to the target may have been lost.
-    pub(crate) const fn repeat(&mut self) {
+    pub(crate) const fn retry(&mut self) {
         if let Some(pending) = &mut self.pending {
-            pending.is_told = false;
+            pending.is_notified = false;
         }
     }
 
-    pub(crate) fn on_transfer_timeout(&mut self, context: &mut Context) {
+    pub(crate) fn on_transfer_timeout(&mut self, context: &mut RaftContext) {
         if let Some(pending) = self.pending.take() {
             mark!(RaftTransferTimedOut);
-            context.refuse(pending.token, Refusal::TransferTimedOut);
+            context.reject(pending.token, RaftError::TransferTimedOut);
         }
     }
 
     /// Somebody leads a new term.
-    pub(crate) fn on_leader_known(&mut self, leader: MemberId, context: &mut Context) {
-        let Some(Pending { token, to, .. }) = self.pending.take() else { return };
-        context.timers.clear(Timer::Transfer);
+    pub(crate) fn on_leader_known(&mut self, leader: MemberId, context: &mut RaftContext) {
+        let Some(PendingTransfer { token, to, .. }) = self.pending.take() else { return };
+        context.timers.clear(RaftTimer::Transfer);
         if to == leader {
             mark!(RaftTransferred);
-            context.out.push(Output::Transferred { token, to });
+            context.outputs.push(RaftOutput::Transferred { token, to });
         } else {
-            context.refuse(token, Refusal::TransferTimedOut);
+            context.reject(token, RaftError::TransferTimedOut);
         }
     }
 }
 
-impl Handover<'_> {
-    pub(crate) fn on_transfer(&mut self, token: Token, to: Option<MemberId>) {
+impl TransferHandler<'_> {
+    pub(crate) fn on_transfer(&mut self, token: RaftToken, to: Option<MemberId>) {
         if self.transfer.is_pending() {
-            return self.context.refuse(token, Refusal::Busy);
+            return self.context.reject(token, RaftError::Busy);
         }
-        let Some(to) = to.or_else(|| self.fittest()) else {
-            return self.context.refuse(token, Refusal::InvalidChange("there is no other voter"));
+        let Some(to) = to.or_else(|| self.best_target()) else {
+            return self.context.reject(token, RaftError::InvalidChange("there is no other voter"));
         };
         if to == self.context.id {
-            return self.context.out.push(Output::Transferred { token, to });
+            return self.context.outputs.push(RaftOutput::Transferred { token, to });
         }
         if !self.journal.membership().is_voter(to) {
-            return self.context.refuse(token, Refusal::InvalidChange("the target is not a voter"));
+            return self
+                .context
+                .reject(token, RaftError::InvalidChange("the target is not a voter"));
         }
-        self.transfer.pending = Some(Pending { token, to, is_told: false });
-        self.context.start_timer(Timer::Transfer, self.context.options.election_timeout);
+        self.transfer.pending = Some(PendingTransfer { token, to, is_notified: false });
+        self.context.start_timer(RaftTimer::Transfer, self.context.options.election_timeout);
     }
 
     /// Tells the target to campaign once it has everything.
     pub(crate) fn flush(&mut self) {
-        let has_everything = |of: &Progress| of.matched == self.journal.last().index;
+        let is_caught_up =
+            |progress: &FollowerProgress| progress.matched == self.journal.last().index;
         if let Some(pending) = &mut self.transfer.pending
-            && !pending.is_told
-            && self.leading.progress.get(pending.to).is_some_and(has_everything)
+            && !pending.is_notified
+            && self.leader_state.progress.get(pending.to).is_some_and(is_caught_up)
         {
-            pending.is_told = true;
-            self.context.send(self.journal, pending.to, Body::TimeoutNow);
+            pending.is_notified = true;
+            self.context.send(self.journal, pending.to, MessageBody::TimeoutNow);
         }
     }
 
     /// The voter that is furthest. One that is down may have everything too, so being up counts first.
-    fn fittest(&self) -> Option<MemberId> {
+    fn best_target(&self) -> Option<MemberId> {
         let membership = self.journal.membership();
         let voters =
-            self.leading.progress.iter().filter(|(member, _)| membership.is_voter(*member));
-        let fitness = |of: &Progress| (self.context.is_recent(of.heard), of.matched);
-        voters.max_by_key(|(_, progress)| fitness(progress)).map(|(member, _)| member)
+            self.leader_state.progress.iter().filter(|(member, _)| membership.is_voter(*member));
+        let rank = |progress: &FollowerProgress| {
+            (self.context.is_recent(progress.last_seen), progress.matched)
+        };
+        voters.max_by_key(|(_, progress)| rank(progress)).map(|(member, _)| member)
     }
 }

@@ -8,7 +8,7 @@ use core::mem;
 use synod_base::{LogIndex, Time, decode_all, mark};
 use synod_keyspace::{Command, CommandRequest, Keyspaces, RequestOrigin};
 use synod_machine::{Error, MachineResponse};
-use synod_raft::{Entry, Payload};
+use synod_raft::{EntryPayload, LogEntry};
 
 use crate::checksums::Checksums;
 use crate::lease::LeaseTimers;
@@ -27,7 +27,7 @@ pub(crate) struct Applying {
     /// About as many as the core hands out at once.
     bytes_max: usize,
     /// Committed entries that wait while the machine awaits a file of records, or loads a snapshot.
-    held: Vec<Vec<Entry>>,
+    held: Vec<Vec<LogEntry>>,
 }
 
 impl Applying {
@@ -57,11 +57,11 @@ impl Applying {
         self.bytes <= self.bytes_max
     }
 
-    pub(crate) fn hold(&mut self, entries: Vec<Entry>) {
+    pub(crate) fn hold(&mut self, entries: Vec<LogEntry>) {
         self.held.push(entries);
     }
 
-    pub(crate) fn take_held(&mut self) -> Vec<Vec<Entry>> {
+    pub(crate) fn take_held(&mut self) -> Vec<Vec<LogEntry>> {
         mem::take(&mut self.held)
     }
 }
@@ -77,7 +77,7 @@ pub(crate) struct Applier<'a> {
 impl Applier<'_> {
     /// # Errors
     /// Why the member must halt: skipping an entry would make its state another than the others'.
-    pub(crate) fn apply_all(&mut self, now: Time, entries: Vec<Entry>) -> Result<(), String> {
+    pub(crate) fn apply_all(&mut self, now: Time, entries: Vec<LogEntry>) -> Result<(), String> {
         for entry in entries {
             self.apply(now, entry)?;
         }
@@ -85,19 +85,19 @@ impl Applier<'_> {
         Ok(())
     }
 
-    fn apply(&mut self, now: Time, entry: Entry) -> Result<(), String> {
-        let Entry { position, payload } = entry;
+    fn apply(&mut self, now: Time, entry: LogEntry) -> Result<(), String> {
+        let LogEntry { position, payload } = entry;
         let (token, request) = match payload {
-            Payload::Command(command) => match self.proposals.take(command.token) {
+            EntryPayload::Command(command) => match self.proposals.take(command.token) {
                 // What was proposed here is what its bytes say.
                 Some(pending) => (Some(pending.token), pending.request),
                 None => (None, decode(position.index, &command.bytes)?),
             },
-            Payload::Membership(membership) => {
+            EntryPayload::Membership(membership) => {
                 self.machine.set_membership(membership);
                 (None, nothing(self.machine.keyspaces()))
             }
-            Payload::Noop => (None, nothing(self.machine.keyspaces())),
+            EntryPayload::Noop => (None, nothing(self.machine.keyspaces())),
         };
         if let Err(newer) = self.machine.check_supported(&request.command) {
             if let Some(token) = token {

@@ -6,11 +6,11 @@ use alloc::vec::Vec;
 
 use synod_base::{KeyspaceId, LogIndex, Revision};
 use synod_keyspace::Keyspaces;
-use synod_raft::Denial;
+use synod_raft::CommitConflict;
 
 /// `keyspaces` should have applied the entries that are denied, or fewer revisions are named.
-pub(crate) fn explain(denial: Denial, keyspaces: &Keyspaces) -> String {
-    let Denial { leader, first, has_earlier, last } = denial;
+pub(crate) fn explain(denial: CommitConflict, keyspaces: &Keyspaces) -> String {
+    let CommitConflict { leader, first, has_earlier, last } = denial;
     let spans = keyspaces.names().filter_map(|(keyspace, name)| {
         let (oldest, newest) = revisions_from(keyspaces, keyspace, first)?;
         Some(format!("revisions {oldest} to {newest} of keyspace {name}"))

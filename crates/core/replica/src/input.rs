@@ -5,7 +5,7 @@ use alloc::string::String;
 use synod_base::{Bytes, KeyspaceId, LeaseId, MemberId, Revision, Ticket};
 use synod_keyspace::{CommandRequest, KeyRange, RangeRequest, RecordSelector};
 use synod_machine::{DiskJobFailure, DiskLane, ReadConsistency, RequestToken, WatchId};
-use synod_raft::{MembershipChange, Message};
+use synod_raft::{MembershipChange, RaftMessage};
 
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq)]
@@ -82,7 +82,7 @@ pub enum Input {
     /// cluster and the group.
     Receive {
         from: MemberId,
-        message: Message,
+        message: RaftMessage,
     },
     /// Cut a snapshot now, or after the one being cut. Answered with
     /// [`Answer::Snapshot`](crate::Answer) when it is durable.

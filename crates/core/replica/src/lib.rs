@@ -53,4 +53,4 @@ pub use synod_machine::{
     ReadConsistency, ReconfigureError, RecoveryReport, RequestToken, StoreIdentity, WatchId,
     snapshot_records,
 };
-pub use synod_raft::{Membership, MembershipChange, Message, Status};
+pub use synod_raft::{Membership, MembershipChange, RaftMessage, RaftStatus};

@@ -36,7 +36,7 @@ pub struct Options {
     /// How much a watch is given at a time.
     pub poll: PollBudget,
     /// Bounds and times of the protocol.
-    pub raft: synod_raft::Options,
+    pub raft: synod_raft::RaftOptions,
 }
 
 impl Default for Options {
@@ -56,7 +56,7 @@ impl Default for Options {
             sessions: machine.sessions,
             held: machine.hold_limits,
             poll: machine.poll,
-            raft: synod_raft::Options::default(),
+            raft: synod_raft::RaftOptions::default(),
         }
     }
 }

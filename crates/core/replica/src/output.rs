@@ -2,12 +2,12 @@
 
 use alloc::vec::Vec;
 
-use synod_raft::Message;
+use synod_raft::RaftMessage;
 
 /// Something to do.
-pub type Output = synod_machine::MachineOutput<Message>;
+pub type Output = synod_machine::MachineOutput<RaftMessage>;
 
 /// What a step wants done, in order.
 pub type Outputs = Vec<Output>;
 
-pub(crate) type Machine = synod_machine::Machine<Message>;
+pub(crate) type Machine = synod_machine::Machine<RaftMessage>;

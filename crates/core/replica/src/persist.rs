@@ -1,13 +1,13 @@
 //! What Raft wants durable goes into the log.
 //!
-//! Raft counts its [`Persist`]s by tickets of its own; the log groups them into batches with
+//! Raft counts its [`PersistRequest`]s by tickets of its own; the log groups them into batches with
 //! tickets of the disk's lane. A message that must wait for the former waits for the latter.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use synod_base::{Encode, LogPosition, Ticket, mark};
-use synod_raft::Persist;
+use synod_raft::PersistRequest;
 use synod_wal::Record;
 
 use crate::output::Machine;
@@ -27,8 +27,18 @@ pub(crate) struct Persists {
 
 impl Persists {
     /// Appends to the log. Answers the newest ticket of the core that is durable, if that is news.
-    pub(crate) fn append(&mut self, machine: &mut Machine, persist: Persist) -> Option<Ticket> {
-        let Persist { ticket, hard_state, last, entries, is_known } = persist;
+    pub(crate) fn append(
+        &mut self,
+        machine: &mut Machine,
+        persist: PersistRequest,
+    ) -> Option<Ticket> {
+        let PersistRequest {
+            ticket,
+            hard_state,
+            truncate_to: last,
+            entries,
+            is_repaired: is_known,
+        } = persist;
         machine.commit_log(machine.applied());
         if let Some(state) = hard_state {
             self.last = machine.append(Record::HardState(state));

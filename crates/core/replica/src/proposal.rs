@@ -61,15 +61,15 @@ impl Proposals {
         }
     }
 
-    fn push(&mut self, pending: Pending) -> synod_raft::Token {
+    fn push(&mut self, pending: Pending) -> synod_raft::RaftToken {
         let token = self.first + self.pending.len() as u64;
         self.bytes += pending.bytes;
         self.pending.push_back(Some(pending));
-        synod_raft::Token::new(token)
+        synod_raft::RaftToken::new(token)
     }
 
     /// The proposal with this token, if it is one of this member and not answered.
-    pub(crate) fn take(&mut self, token: synod_raft::Token) -> Option<Pending> {
+    pub(crate) fn take(&mut self, token: synod_raft::RaftToken) -> Option<Pending> {
         let at = usize::try_from(token.get().checked_sub(self.first)?).ok()?;
         let pending = self.pending.get_mut(at)?.take()?;
         self.bytes -= pending.bytes;
@@ -130,7 +130,7 @@ impl Proposer<'_> {
             return Err(Error::TooLarge { len, max });
         }
         let token = self.proposals.push(Pending { token, request, bytes: len });
-        self.raft.take(now, synod_raft::Input::Propose { token, command: payload });
+        self.raft.handle(now, synod_raft::RaftInput::Propose { token, command: payload });
         Ok(())
     }
 
@@ -144,9 +144,9 @@ impl Proposer<'_> {
         let mut request =
             CommandRequest { origin: RequestOrigin::default(), time: Time::ZERO, command };
         let payload = self.encode(&mut request);
-        let has_room = self.raft.has_room(payload.len());
+        let has_room = self.raft.can_append(payload.len());
         if has_room {
-            self.raft.take(now, synod_raft::Input::ProposeOwn { command: payload });
+            self.raft.handle(now, synod_raft::RaftInput::ProposeLocal { command: payload });
         }
         has_room
     }

@@ -14,7 +14,7 @@ use synod_machine::{
     BootstrapConfig, DirectoryImage, MachineLoader, MachineOpenError, RecoveredMachine,
     RecoveryReport, StoreDirectory,
 };
-use synod_raft::{Entry, Restored};
+use synod_raft::{LogEntry, RestoredState};
 use synod_wal::{FileName, OnDamage, Recovery};
 
 use crate::options::Options;
@@ -27,7 +27,7 @@ pub(crate) fn recover(
     options: &Options,
     fresh: BootstrapConfig,
     image: &impl DirectoryImage,
-) -> Result<(Machine, Restored, RecoveryReport), MachineOpenError> {
+) -> Result<(Machine, RestoredState, RecoveryReport), MachineOpenError> {
     let directory = StoreDirectory::read(options.into(), fresh, image)?;
     let id = directory.identity().member;
     let open_log = |base: LogPosition, membership: &Membership| {
@@ -45,10 +45,17 @@ pub(crate) fn recover(
     let (hard_state, unknown) = (recovered.hard_state, recovered.unknown);
     let RecoveredMachine { machine, entries, report } = opening.start(now, recovered);
     check_term(base, hard_state.term)?;
-    let entries: Result<Vec<Entry>, MachineOpenError> =
+    let entries: Result<Vec<LogEntry>, MachineOpenError> =
         entries.into_iter().map(|entry| decode_entry(&entry)).collect();
     let membership = machine.membership().clone();
-    let restored = Restored { id, hard_state, snapshot, membership, entries: entries?, unknown };
+    let restored = RestoredState {
+        id,
+        hard_state,
+        snapshot,
+        membership,
+        entries: entries?,
+        lost_up_to: unknown,
+    };
     Ok((machine, restored, report))
 }
 

@@ -5,7 +5,7 @@
 
 use synod_base::{Decode, LogIndex, MemberId, decode_all};
 use synod_machine::{DirectoryImage, MachineLoader, MachineOpenError};
-use synod_raft::{Entry, Payload};
+use synod_raft::{EntryPayload, LogEntry};
 use synod_wal::Recovery;
 
 use crate::apply::nothing;
@@ -22,13 +22,13 @@ pub(crate) fn apply_committed(
     }
     let (before, committed) = (opening.applied(), recovery.committed());
     for entry in entries {
-        let Entry { position, payload } = decode_entry(entry)?;
+        let LogEntry { position, payload } = decode_entry(entry)?;
         let is_alone = opening.membership().is_only_voter(member);
-        let is_change = matches!(payload, Payload::Membership(_));
+        let is_change = matches!(payload, EntryPayload::Membership(_));
         if position.index > committed.index && (!is_alone || is_change) {
             break;
         }
-        apply_entry(opening, Entry { position, payload }, entry.payload.len())?;
+        apply_entry(opening, LogEntry { position, payload }, entry.payload.len())?;
     }
     opening.end_batch()?;
     if opening.applied() > before {
@@ -40,24 +40,27 @@ pub(crate) fn apply_committed(
 /// Applies the next entry, which has `len` bytes in the log.
 pub(crate) fn apply_entry(
     opening: &mut MachineLoader<'_, impl DirectoryImage>,
-    Entry { position, payload }: Entry,
+    LogEntry { position, payload }: LogEntry,
     len: usize,
 ) -> Result<(), MachineOpenError> {
     let request = match payload {
-        Payload::Command(command) => decode(position.index, &command.bytes)?,
-        Payload::Membership(membership) => {
+        EntryPayload::Command(command) => decode(position.index, &command.bytes)?,
+        EntryPayload::Membership(membership) => {
             opening.set_membership(membership);
             nothing(opening.keyspaces())
         }
-        Payload::Noop => nothing(opening.keyspaces()),
+        EntryPayload::Noop => nothing(opening.keyspaces()),
     };
     opening.apply(position, &request, len);
     Ok(())
 }
 
 /// An entry of the log as Raft wants it.
-pub(crate) fn decode_entry(entry: &synod_wal::Entry) -> Result<Entry, MachineOpenError> {
-    Ok(Entry { position: entry.position, payload: decode(entry.position.index, &entry.payload)? })
+pub(crate) fn decode_entry(entry: &synod_wal::Entry) -> Result<LogEntry, MachineOpenError> {
+    Ok(LogEntry {
+        position: entry.position,
+        payload: decode(entry.position.index, &entry.payload)?,
+    })
 }
 
 fn decode<T: Decode>(index: LogIndex, bytes: &[u8]) -> Result<T, MachineOpenError> {

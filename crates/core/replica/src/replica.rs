@@ -11,8 +11,8 @@ use synod_machine::{
     RecoveryReport, RemovableLogFn, RequestToken, StoreIdentity,
 };
 use synod_raft::{
-    Body, Denial, Entry, Input as RaftInput, Message, Output as RaftOutput, Raft, Refusal, Role,
-    Status,
+    CommitConflict, LogEntry, MessageBody, Raft, RaftError, RaftInput, RaftMessage, RaftOutput,
+    RaftRole, RaftStatus,
 };
 use synod_wal::{FileName, Record, Wal};
 
@@ -66,9 +66,9 @@ impl Replica {
     ) -> Result<(Self, Outputs), MachineOpenError> {
         let (machine, restored, report) = recover(now, &options, fresh, image)?;
         let applied = machine.applied();
-        let recovered = restored.entries.last().map_or(applied.index, Entry::index);
+        let recovered = restored.entries.last().map_or(applied.index, LogEntry::index);
         let (mut raft, outputs) = Raft::open_at(now, options.raft, seed, restored, applied);
-        raft.recall_committed(report.committed);
+        raft.restore_commit(report.committed);
         let mut replica = Self {
             machine,
             raft,
@@ -87,10 +87,10 @@ impl Replica {
         Ok((replica, outputs))
     }
 
-    /// As [`Raft::recall_committed`], for what is known apart from the log. The log itself tells of a commit only with
+    /// As [`Raft::restore_commit`], for what is known apart from the log. The log itself tells of a commit only with
     /// its next batch.
     pub fn recall_committed(&mut self, committed: LogPosition) {
-        self.raft.recall_committed(committed);
+        self.raft.restore_commit(committed);
     }
 
     /// Takes one input and answers what it wants done: [`take`](Self::take), then
@@ -158,7 +158,7 @@ impl Replica {
 
     /// The protocol core's state at a glance.
     #[must_use]
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> RaftStatus {
         self.raft.status()
     }
 
@@ -247,7 +247,7 @@ impl Replica {
         match input {
             Input::ChangeMembership { token, change } => {
                 let token = self.requests.add(token, Asked::Change);
-                self.raft.take(now, RaftInput::ChangeMembership { token, change });
+                self.raft.handle(now, RaftInput::ChangeMembership { token, change });
             }
             Input::DiskDone { lane: DiskLane::Log, ticket } => self.on_log_done(now, ticket),
             Input::DiskDone { lane: DiskLane::Snapshot, ticket } => {
@@ -289,7 +289,7 @@ impl Replica {
             Input::Timeout => self.on_timeout(now),
             Input::TransferLeadership { token, to } => {
                 let token = self.requests.add(token, Asked::Transfer);
-                self.raft.take(now, RaftInput::TransferLeadership { token, to });
+                self.raft.handle(now, RaftInput::TransferLeadership { token, to });
             }
             Input::WatchClose { watch } => self.machine.close_watch(watch),
             Input::WatchCredit { watch, batches } => {
@@ -316,9 +316,9 @@ impl Replica {
         }
     }
 
-    fn on_receive(&mut self, now: Time, from: MemberId, message: Message) {
+    fn on_receive(&mut self, now: Time, from: MemberId, message: RaftMessage) {
         match message.body {
-            Body::Records { keyspace, first, offset, bytes } => {
+            MessageBody::Records { keyspace, first, offset, bytes } => {
                 self.machine.on_records_sent(
                     now,
                     from,
@@ -326,24 +326,24 @@ impl Replica {
                     &bytes,
                 );
             }
-            Body::RecordsWanted { keyspace, first, offset } => {
+            MessageBody::RecordsWanted { keyspace, first, offset } => {
                 self.machine
                     .on_records_wanted(from, RecordFileLocation { keyspace, first, offset });
             }
-            _ => self.raft.take(now, RaftInput::Receive { from, message }),
+            _ => self.raft.handle(now, RaftInput::Receive { from, message }),
         }
-        if let Some(denial) = self.raft.denial() {
+        if let Some(denial) = self.raft.commit_conflict() {
             self.on_denial(now, denial);
         }
     }
 
     /// Stops before anything of the leader's reaches the log. What is committed is applied first: after a start,
     /// the state does not know its revisions yet.
-    fn on_denial(&mut self, now: Time, denial: Denial) {
+    fn on_denial(&mut self, now: Time, denial: CommitConflict) {
         let last = denial.last.min(self.raft.status().durable);
         let unapplied = (self.applied().get() + 1..=last.get())
             .map_while(|index| self.raft.entry(LogIndex::new(index)).cloned());
-        let entries: Vec<Entry> = unapplied.collect();
+        let entries: Vec<LogEntry> = unapplied.collect();
         if self.can_apply() {
             let Self { machine, proposals, leases, checksums, .. } = self;
             // An entry that can't be applied only shortens the list of revisions.
@@ -355,7 +355,7 @@ impl Replica {
     /// Each timer knows whether it is due.
     fn on_timeout(&mut self, now: Time) {
         if self.raft.next_timeout().is_some_and(|due| due <= now) {
-            self.raft.take(now, RaftInput::Timeout);
+            self.raft.handle(now, RaftInput::Timeout);
         }
         self.expire_leases(now);
         self.machine.on_timeout(now);
@@ -389,7 +389,7 @@ impl Replica {
             return self.machine.reply(token, Err(not_leader(&self.raft)));
         }
         let token = self.requests.add(token, Asked::Read(read));
-        self.raft.take(now, RaftInput::Read { token });
+        self.raft.handle(now, RaftInput::Read { token });
     }
 
     fn proposer(&mut self) -> Proposer<'_> {
@@ -418,7 +418,7 @@ impl Replica {
     /// Lets the protocol core go on until it wants nothing more.
     fn run_raft(&mut self, now: Time) {
         if let Some(index) = self.applying.begin_step() {
-            self.raft.take(now, RaftInput::Applied { index });
+            self.raft.handle(now, RaftInput::Applied { index });
         }
         loop {
             let outputs = self.raft.flush(now);
@@ -439,7 +439,7 @@ impl Replica {
     }
 
     /// Does what the protocol core wants, in order.
-    fn carry_out(&mut self, now: Time, outputs: synod_raft::Outputs) {
+    fn carry_out(&mut self, now: Time, outputs: synod_raft::RaftOutputs) {
         for output in outputs {
             match output {
                 RaftOutput::Apply { entries } if !self.can_apply() => {
@@ -461,7 +461,7 @@ impl Replica {
                     self.machine.read_chunk(now, to, snapshot, offset, len);
                     self.follow_notices(now);
                 }
-                RaftOutput::Refused { token, refusal } => self.on_refused(token, refusal),
+                RaftOutput::Rejected { token, error: refusal } => self.on_refused(token, refusal),
                 RaftOutput::Send { to, message, after } => self.send(to, message, after),
                 RaftOutput::Transferred { token, to } => {
                     self.answer(token, Ok(MachineResponse::LeadershipTransferred { to }));
@@ -481,7 +481,7 @@ impl Replica {
         !self.machine.awaits_records() && !self.machine.is_loading()
     }
 
-    fn apply(&mut self, now: Time, entries: Vec<Entry>) {
+    fn apply(&mut self, now: Time, entries: Vec<LogEntry>) {
         let bytes: usize = entries.iter().map(|entry| entry.payload.size()).sum();
         let Self { machine, proposals, leases, checksums, .. } = self;
         if let Err(reason) =
@@ -491,21 +491,21 @@ impl Replica {
         }
         let index = self.applied();
         if self.applying.note(now, index, bytes) {
-            self.raft.take(now, RaftInput::Applied { index });
+            self.raft.handle(now, RaftInput::Applied { index });
         }
     }
 
     fn report_durable(&mut self, now: Time, ticket: Option<Ticket>) {
         if let Some(ticket) = ticket {
-            self.raft.take(now, RaftInput::Durable { ticket });
+            self.raft.handle(now, RaftInput::Durable { ticket });
         }
     }
 
-    fn send(&mut self, to: MemberId, message: Message, after: Option<Ticket>) {
+    fn send(&mut self, to: MemberId, message: RaftMessage, after: Option<Ticket>) {
         self.machine.send(to, message, self.persists.batch_before_send(after));
     }
 
-    fn on_read_ready(&mut self, token: synod_raft::Token, index: LogIndex) {
+    fn on_read_ready(&mut self, token: synod_raft::RaftToken, index: LogIndex) {
         if let Some((token, Asked::Read(read))) = self.requests.remove(token) {
             if self.applied() < index {
                 mark!(ReplicaReadWaited);
@@ -514,7 +514,7 @@ impl Replica {
         }
     }
 
-    fn on_refused(&mut self, token: synod_raft::Token, refusal: Refusal) {
+    fn on_refused(&mut self, token: synod_raft::RaftToken, refusal: RaftError) {
         match self.proposals.take(token) {
             Some(pending) => self.machine.reply(pending.token, Err(error_of(refusal))),
             None => self.answer(token, Err(error_of(refusal))),
@@ -522,7 +522,7 @@ impl Replica {
     }
 
     /// Answers a request that Raft was given, unless it was given up.
-    fn answer(&mut self, token: synod_raft::Token, result: Result<MachineResponse, Error>) {
+    fn answer(&mut self, token: synod_raft::RaftToken, result: Result<MachineResponse, Error>) {
         if let Some((token, _)) = self.requests.remove(token) {
             self.machine.reply(token, result);
         }
@@ -530,7 +530,7 @@ impl Replica {
 
     /// Whether this member leads, as far as it knows.
     fn is_leader(&self) -> bool {
-        self.raft.role() == Role::Leader
+        self.raft.role() == RaftRole::Leader
     }
 
     /// Leases run where the leader is, from the first entry of its own that it has applied: then
@@ -560,17 +560,17 @@ impl Replica {
     fn on_notice(&mut self, now: Time, notice: MachineNotice) {
         match notice {
             MachineNotice::ChunkRead { to, snapshot, offset, bytes } => {
-                self.raft.take(now, RaftInput::SnapshotChunk { to, snapshot, offset, bytes });
+                self.raft.handle(now, RaftInput::SnapshotChunk { to, snapshot, offset, bytes });
             }
             MachineNotice::Fatal { reason } => self.halt(&reason),
             MachineNotice::IncomingHeld { snapshot, held } => {
-                self.raft.take(now, RaftInput::SnapshotHeld { snapshot, held });
+                self.raft.handle(now, RaftInput::SnapshotProgress { snapshot, stored_bytes: held });
             }
             MachineNotice::IncomingReceived { snapshot, is_intact } => {
-                self.raft.take(now, RaftInput::SnapshotReceived { snapshot, is_intact });
+                self.raft.handle(now, RaftInput::SnapshotReceived { snapshot, is_intact });
             }
             MachineNotice::IncomingRejected { until } => {
-                self.raft.take(now, RaftInput::SnapshotRefused { until });
+                self.raft.handle(now, RaftInput::SnapshotWriteFailed { until });
             }
             MachineNotice::RecordsArrived | MachineNotice::SnapshotLoaded => self.apply_held(now),
             MachineNotice::RecordsRead {
@@ -578,13 +578,13 @@ impl Replica {
                 location: RecordFileLocation { keyspace, first, offset },
                 bytes,
             } => {
-                self.tell(to, Body::Records { keyspace, first, offset, bytes });
+                self.tell(to, MessageBody::Records { keyspace, first, offset, bytes });
             }
             MachineNotice::RecordsWanted {
                 to,
                 location: RecordFileLocation { keyspace, first, offset },
             } => {
-                self.tell(to, Body::RecordsWanted { keyspace, first, offset });
+                self.tell(to, MessageBody::RecordsWanted { keyspace, first, offset });
             }
             MachineNotice::RetentionDue => self.drop_records(now),
             MachineNotice::SnapshotWritten(snapshot) => self.on_snapshot_cut(now, snapshot),
@@ -601,8 +601,8 @@ impl Replica {
     }
 
     /// Sends what the protocol has no part in.
-    fn tell(&mut self, to: MemberId, body: Body) {
-        self.send(to, Message { term: Term::ZERO, body }, None);
+    fn tell(&mut self, to: MemberId, body: MessageBody) {
+        self.send(to, RaftMessage { term: Term::ZERO, body }, None);
     }
 
     /// Only a leader drops records, and only of a state that has everything that was agreed before.
@@ -624,7 +624,7 @@ impl Replica {
         if self.is_up_to_date() {
             self.machine.start_requested_snapshot();
         }
-        let is_due = self.machine.is_snapshot_due() || self.raft.status().wants_snapshot;
+        let is_due = self.machine.is_snapshot_due() || self.raft.status().needs_snapshot;
         if is_due && !self.machine.is_snapshot_paused() {
             self.begin_newer_snapshot();
         }
@@ -641,7 +641,7 @@ impl Replica {
 
     fn on_snapshot_cut(&mut self, now: Time, snapshot: SnapshotMeta) {
         self.mark_snapshot(now, snapshot.position);
-        self.raft.take(now, RaftInput::SnapshotCut { snapshot });
+        self.raft.handle(now, RaftInput::SnapshotCreated { snapshot });
     }
 
     /// Another snapshot takes the place of a damaged one. In an idle group that takes an entry to cut it at.

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use core::mem;
 
 use synod_machine::{Error, ReconfigureError, RequestToken};
-use synod_raft::Refusal;
+use synod_raft::RaftError;
 
 use crate::output::Machine;
 use crate::read::Read;
@@ -12,7 +12,7 @@ use crate::read::Read;
 /// What the protocol core has been asked, by its own tokens, and who waits for each answer.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    asked: BTreeMap<synod_raft::Token, (RequestToken, Asked)>,
+    asked: BTreeMap<synod_raft::RaftToken, (RequestToken, Asked)>,
     last: u64,
 }
 
@@ -32,14 +32,14 @@ impl Requests {
     }
 
     /// Answers the token under which the protocol core is to be asked.
-    pub(crate) fn add(&mut self, token: RequestToken, asked: Asked) -> synod_raft::Token {
+    pub(crate) fn add(&mut self, token: RequestToken, asked: Asked) -> synod_raft::RaftToken {
         self.last += 1;
-        let of_core = synod_raft::Token::new(self.last);
+        let of_core = synod_raft::RaftToken::new(self.last);
         self.asked.insert(of_core, (token, asked));
         of_core
     }
 
-    pub(crate) fn remove(&mut self, token: synod_raft::Token) -> Option<(RequestToken, Asked)> {
+    pub(crate) fn remove(&mut self, token: synod_raft::RaftToken) -> Option<(RequestToken, Asked)> {
         self.asked.remove(&token)
     }
 
@@ -73,13 +73,13 @@ impl Requests {
 }
 
 /// What a client is told when the protocol core refuses.
-pub(crate) fn error_of(refusal: Refusal) -> Error {
+pub(crate) fn error_of(refusal: RaftError) -> Error {
     match refusal {
-        Refusal::Busy => Error::Busy,
-        Refusal::ChangeInProgress => Error::ChangeRejected(ReconfigureError::InProgress),
-        Refusal::InvalidChange(why) => Error::ChangeRejected(ReconfigureError::Invalid(why)),
-        Refusal::NotLeader { leader } => Error::NotLeader { leader },
-        Refusal::TransferTimedOut => Error::TransferTimedOut,
-        Refusal::Unknown(reason) => Error::Unknown { reason: reason.into() },
+        RaftError::Busy => Error::Busy,
+        RaftError::ChangeInProgress => Error::ChangeRejected(ReconfigureError::InProgress),
+        RaftError::InvalidChange(why) => Error::ChangeRejected(ReconfigureError::Invalid(why)),
+        RaftError::NotLeader { leader } => Error::NotLeader { leader },
+        RaftError::TransferTimedOut => Error::TransferTimedOut,
+        RaftError::Unknown(reason) => Error::Unknown { reason: reason.into() },
     }
 }

@@ -116,7 +116,7 @@ impl Leader {
 
     async fn leading_view(&self) -> Result<View, ChangeError> {
         let view = self.view().await?;
-        if view.status.has_authority { Ok(view) } else { Err(ChangeError::NotLeader) }
+        if view.status.is_confirmed_leader { Ok(view) } else { Err(ChangeError::NotLeader) }
     }
 
     async fn change(&self, id: MemberId, change: MembershipChange) -> Result<(), ChangeError> {

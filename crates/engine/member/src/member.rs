@@ -9,7 +9,7 @@ use synod_base::MemberId;
 use synod_crypto::{ClusterCa, MemberIdentity};
 use synod_net::{BindError, Notebook, Security, Transport};
 use synod_peer_identity::{MemberProgress, RollbackDetector};
-use synod_raft::Role;
+use synod_raft::RaftRole;
 use synod_replica::{FlightRecorder, RecoveryReport, Replica, StoreIdentity};
 use synod_store::CertificateEnd;
 use synod_sys::lock::{self, LockFile};
@@ -406,7 +406,7 @@ impl Member {
     /// their leader.
     pub async fn hand_over(&self) {
         let Ok(view) = self.leader.view().await else { return };
-        if view.status.role == Role::Leader
+        if view.status.role == RaftRole::Leader
             && !view.membership.is_only_voter(view.status.id)
             && let Err(error) = self.leader.transfer(None).await
         {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use synod_base::{GroupId, MemberId, Ticket};
 use synod_net::{Frame, Handle};
-use synod_replica::Message;
+use synod_replica::RaftMessage;
 
 /// Sends what may leave, and holds what must not leave before the disk has kept something.
 pub(crate) struct Outbox {
@@ -22,7 +22,7 @@ impl Outbox {
     }
 
     /// Sends a message once the batch `after` of the log is durable.
-    pub(crate) fn send(&mut self, to: MemberId, message: &Message, after: Option<Ticket>) {
+    pub(crate) fn send(&mut self, to: MemberId, message: &RaftMessage, after: Option<Ticket>) {
         let Some(peers) = &self.peers else { return };
         let frame = Frame::of(message);
         match after.filter(|ticket| *ticket > self.durable) {

@@ -142,7 +142,7 @@ impl Presence {
     /// one that is too old stops when it gets there, and says so.
     async fn raise_features(&self, roster: &Roster) -> Result<(), Error> {
         let view = self.leader.view().await?;
-        if !view.status.has_authority {
+        if !view.status.is_confirmed_leader {
             return Ok(());
         }
         let understood = |voter| roster.records.get(voter).map_or(0, |record| record.feature_level);

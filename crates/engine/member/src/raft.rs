@@ -1,7 +1,7 @@
 //! What the core thread needs to know of Raft: the member's role, and who votes.
 
 use synod_base::Time;
-use synod_raft::Role;
+use synod_raft::RaftRole;
 use synod_replica::{ReadConsistency, Replica};
 
 use crate::slow_writes::Standing;
@@ -9,8 +9,8 @@ use crate::view::{Heard, View};
 
 pub(crate) fn standing(replica: &Replica) -> Standing {
     match replica.raft().role() {
-        Role::Leader if is_only_voter(replica) => Standing::Alone,
-        Role::Leader => Standing::Leads,
+        RaftRole::Leader if is_only_voter(replica) => Standing::Alone,
+        RaftRole::Leader => Standing::Leads,
         _ => Standing::Follows,
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use synod_base::{ClusterId, Digest, LogIndex, MemberId, Time};
-use synod_replica::{Membership, Status};
+use synod_replica::{Membership, RaftStatus};
 
 /// A leader hears from each follower with every heartbeat, so who was silent for this long is down
 /// or cut off.
@@ -30,7 +30,7 @@ impl Heard {
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     pub(crate) cluster: ClusterId,
-    pub(crate) status: Status,
+    pub(crate) status: RaftStatus,
     pub(crate) membership: Membership,
     /// The newest one that no other leader can take back.
     pub(crate) committed_membership: Membership,

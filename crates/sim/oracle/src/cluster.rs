@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use synod_base::{
     ClusterId, Digest, HardState, LogIndex, LogPosition, MemberId, Term, encode_to_vec,
 };
-use synod_raft::{AppendOutcome, Body, Membership, Message, Payload, Role};
+use synod_raft::{AppendOutcome, EntryPayload, Membership, MessageBody, RaftMessage, RaftRole};
 use synod_replica::{DiskJob, DiskLane, Replica};
 
 use crate::shadow::{Adopted, Misplaced, Shadow, content_hash};
@@ -16,7 +16,7 @@ use crate::shadow::{Adopted, Misplaced, Shadow, content_hash};
 /// What a member is, in short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
-    pub(crate) role: Role,
+    pub(crate) role: RaftRole,
     pub(crate) term: Term,
     pub(crate) vote: Option<MemberId>,
     pub(crate) commit: LogIndex,
@@ -41,8 +41,9 @@ pub(crate) struct Glimpse<'a> {
 impl Glimpse<'_> {
     /// Whether it has just become the leader.
     pub(crate) fn takes_over(&self) -> bool {
-        let led = |before: &State| before.role == Role::Leader && before.term == self.state.term;
-        self.state.role == Role::Leader && !self.before.is_some_and(led)
+        let led =
+            |before: &State| before.role == RaftRole::Leader && before.term == self.state.term;
+        self.state.role == RaftRole::Leader && !self.before.is_some_and(led)
     }
 }
 
@@ -73,9 +74,11 @@ impl Log for Replica {
     fn entry(&self, index: LogIndex) -> Option<LogEntry> {
         let entry = self.raft().entry(index)?;
         let (content, is_membership) = match &entry.payload {
-            Payload::Command(command) => (content_hash(0, &command.bytes), false),
-            Payload::Membership(membership) => (content_hash(1, &encode_to_vec(membership)), true),
-            Payload::Noop => (content_hash(2, &[]), false),
+            EntryPayload::Command(command) => (content_hash(0, &command.bytes), false),
+            EntryPayload::Membership(membership) => {
+                (content_hash(1, &encode_to_vec(membership)), true)
+            }
+            EntryPayload::Noop => (content_hash(2, &[]), false),
         };
         Some(LogEntry { position: entry.position, content, is_membership })
     }
@@ -86,8 +89,8 @@ impl Log for Replica {
 
     fn change(&self, index: LogIndex) -> Option<&Membership> {
         match &self.raft().entry(index)?.payload {
-            Payload::Membership(membership) => Some(membership),
-            Payload::Command(_) | Payload::Noop => None,
+            EntryPayload::Membership(membership) => Some(membership),
+            EntryPayload::Command(_) | EntryPayload::Noop => None,
         }
     }
 
@@ -252,8 +255,9 @@ impl Cluster {
     }
 
     /// A message left a member: what it promises by it is kept in mind.
-    pub(crate) fn release(&mut self, from: MemberId, message: &Message) {
-        let Body::AppendResponse { outcome: AppendOutcome::Matched { last }, .. } = message.body
+    pub(crate) fn release(&mut self, from: MemberId, message: &RaftMessage) {
+        let MessageBody::AppendResponse { outcome: AppendOutcome::Matched { last }, .. } =
+            message.body
         else {
             return;
         };
@@ -277,9 +281,9 @@ pub(crate) fn state_of(replica: &Replica) -> State {
         commit: status.commit,
         applied: replica.applied_position(),
         last: status.last,
-        first_kept: status.first_kept,
+        first_kept: status.first_retained,
         snapshot: status.snapshot,
-        unknown: status.unknown,
+        unknown: status.lost_up_to,
     }
 }
 

@@ -8,7 +8,7 @@
 //! member holds whose log may have lost entries counts as long as it does not deny them.
 
 use synod_base::{LogIndex, LogPosition, MemberId};
-use synod_raft::{Membership, Role};
+use synod_raft::{Membership, RaftRole};
 
 use crate::cluster::{Glimpse, State};
 use crate::oracle::{Context, Objection, Oracle, name_of};
@@ -28,7 +28,7 @@ impl Oracle for CommitQuorum {
         if state.commit <= cx.cluster.committed || is_sole && glimpse.before.is_none() {
             return Ok(());
         }
-        let leads = |state: &State| state.role == Role::Leader;
+        let leads = |state: &State| state.role == RaftRole::Leader;
         if !leads(state) && !glimpse.before.is_some_and(leads) {
             let what = format!(
                 "{} takes {} for committed, but no leader has committed more than {}",

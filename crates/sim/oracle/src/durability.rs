@@ -5,7 +5,7 @@
 //! without any crash: a message that left too early is wrong even when nothing bad comes of it.
 
 use synod_base::{LogPosition, MemberId};
-use synod_raft::{AppendOutcome, Body, Message};
+use synod_raft::{AppendOutcome, MessageBody, RaftMessage};
 use synod_record::Observation;
 
 use crate::cluster::Glimpse;
@@ -55,30 +55,32 @@ impl Oracle for Durability {
     }
 }
 
-fn flaw(cx: &Context<'_>, from: MemberId, to: MemberId, message: &Message) -> Option<String> {
+fn flaw(cx: &Context<'_>, from: MemberId, to: MemberId, message: &RaftMessage) -> Option<String> {
     let shadow = &cx.cluster.get(from)?.shadow;
     let (term, durable) = (message.term, shadow.durable.hard_state);
-    let is_would_be =
-        matches!(message.body, Body::PreVote { .. } | Body::PreVoteResponse { granted: true });
+    let is_would_be = matches!(
+        message.body,
+        MessageBody::PreVote { .. } | MessageBody::PreVoteResponse { granted: true }
+    );
     if term > durable.term && !is_would_be {
         let label = label(&message.body);
         return Some(format!("{label} of term {term} when only term {} was durable", durable.term));
     }
     match &message.body {
-        Body::RequestVote { .. } if !shadow.has_voted(term, from) => {
+        MessageBody::RequestVote { .. } if !shadow.has_voted(term, from) => {
             Some(format!("a request for votes in term {term} before its own vote was durable"))
         }
-        Body::VoteResponse { granted: true } if !shadow.has_voted(term, to) => {
+        MessageBody::VoteResponse { granted: true } if !shadow.has_voted(term, to) => {
             Some(format!("its vote in term {term} to {} before it was durable", name_of(to)))
         }
         // In a newer term the log may have been cut since; the older leader has no use for it.
-        Body::AppendResponse { outcome: AppendOutcome::Matched { last }, .. }
+        MessageBody::AppendResponse { outcome: AppendOutcome::Matched { last }, .. }
             if term == durable.term && !shadow.reaches(*last) =>
         {
             let LogPosition { index, .. } = shadow.durable.last();
             Some(format!("Matched {last} before entry {last} was durable (only {index} was)"))
         }
-        Body::SnapshotResponse { is_done: true, snapshot, .. }
+        MessageBody::SnapshotResponse { is_done: true, snapshot, .. }
             if term == durable.term && !shadow.reaches(snapshot.index) =>
         {
             let LogPosition { index, .. } = shadow.durable.last();
@@ -90,23 +92,23 @@ fn flaw(cx: &Context<'_>, from: MemberId, to: MemberId, message: &Message) -> Op
     }
 }
 
-fn label(body: &Body) -> &'static str {
+fn label(body: &MessageBody) -> &'static str {
     match body {
-        Body::AppendEntries { .. } => "AppendEntries",
-        Body::AppendResponse { .. } => "AppendResponse",
-        Body::Committed { .. } => "Committed",
-        Body::Forward { .. } => "Forward",
-        Body::ForwardMissing { .. } => "ForwardMissing",
-        Body::PreVote { .. } => "PreVote",
-        Body::PreVoteResponse { .. } => "PreVoteResponse",
-        Body::ReadIndex { .. } => "ReadIndex",
-        Body::ReadIndexResponse { .. } => "ReadIndexResponse",
-        Body::Records { .. } => "Records",
-        Body::RecordsWanted { .. } => "RecordsWanted",
-        Body::RequestVote { .. } => "RequestVote",
-        Body::SnapshotChunk { .. } => "SnapshotChunk",
-        Body::SnapshotResponse { .. } => "SnapshotResponse",
-        Body::TimeoutNow => "TimeoutNow",
-        Body::VoteResponse { .. } => "VoteResponse",
+        MessageBody::AppendEntries { .. } => "AppendEntries",
+        MessageBody::AppendResponse { .. } => "AppendResponse",
+        MessageBody::Committed { .. } => "Committed",
+        MessageBody::Forward { .. } => "Forward",
+        MessageBody::ForwardMissing { .. } => "ForwardMissing",
+        MessageBody::PreVote { .. } => "PreVote",
+        MessageBody::PreVoteResponse { .. } => "PreVoteResponse",
+        MessageBody::ReadIndex { .. } => "ReadIndex",
+        MessageBody::ReadIndexResponse { .. } => "ReadIndexResponse",
+        MessageBody::Records { .. } => "Records",
+        MessageBody::RecordsWanted { .. } => "RecordsWanted",
+        MessageBody::RequestVote { .. } => "RequestVote",
+        MessageBody::SnapshotChunk { .. } => "SnapshotChunk",
+        MessageBody::SnapshotResponse { .. } => "SnapshotResponse",
+        MessageBody::TimeoutNow => "TimeoutNow",
+        MessageBody::VoteResponse { .. } => "VoteResponse",
     }
 }

@@ -2,7 +2,7 @@
 //! leader's log and not committed (Raft §6; Ongaro's correction of 2015 for leaders that are new).
 
 use synod_base::{LogIndex, LogPosition};
-use synod_raft::Role;
+use synod_raft::RaftRole;
 
 use crate::cluster::Glimpse;
 use crate::oracle::{Context, Objection, Oracle, name_of};
@@ -19,7 +19,7 @@ impl Oracle for MembershipChanges {
 
     fn glimpse(&mut self, cx: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
         let (state, member) = (glimpse.state, glimpse.member);
-        if state.role != Role::Leader {
+        if state.role != RaftRole::Leader {
             self.pending.remove(&member);
             return Ok(());
         }

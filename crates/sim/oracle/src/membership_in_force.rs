@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use synod_base::{LogIndex, MemberId, Term};
-use synod_raft::{Body, Membership};
+use synod_raft::{Membership, MessageBody};
 use synod_record::Observation;
 
 use crate::cluster::Glimpse;
@@ -30,7 +30,7 @@ impl Oracle for MembershipInForce {
 
     fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
         let Observation::Released { from, to, message } = *seen else { return Ok(()) };
-        let Body::SnapshotChunk { snapshot, .. } = &message.body else { return Ok(()) };
+        let MessageBody::SnapshotChunk { snapshot, .. } = &message.body else { return Ok(()) };
         let (position, brought) = (snapshot.position, &snapshot.membership);
         match self.committed(cx, position.index) {
             Some(expected) if expected != brought => {

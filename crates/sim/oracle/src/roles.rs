@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use synod_base::MemberId;
-use synod_raft::{Body, Role};
+use synod_raft::{MessageBody, RaftRole};
 use synod_record::Observation;
 use synod_replica::{Input, Replica};
 
@@ -22,7 +22,7 @@ pub(crate) struct Roles {
 
 #[derive(Clone, Copy, Debug)]
 struct Seen {
-    role: Role,
+    role: RaftRole,
     /// It was handed leadership since it last became a follower.
     is_asked: bool,
 }
@@ -43,7 +43,7 @@ impl Oracle for Roles {
             Observation::Taken { member, replica, input } => {
                 self.on_role(member, replica.raft().role(), standing(member, replica))?;
                 if let Input::Receive { message, .. } = input
-                    && matches!(message.body, Body::TimeoutNow)
+                    && matches!(message.body, MessageBody::TimeoutNow)
                 {
                     self.on_asked(member);
                 }
@@ -64,7 +64,7 @@ impl Roles {
     fn on_role(
         &mut self,
         member: MemberId,
-        role: Role,
+        role: RaftRole,
         standing: impl FnOnce() -> Standing,
     ) -> Result<(), Objection> {
         let Some(seen) = self.members.get_mut(&member) else {
@@ -73,16 +73,16 @@ impl Roles {
         };
         let before = std::mem::replace(&mut seen.role, role);
         let is_asked = seen.is_asked;
-        seen.is_asked &= role == Role::Follower;
-        if before == role || role == Role::Follower {
+        seen.is_asked &= role == RaftRole::Follower;
+        if before == role || role == RaftRole::Follower {
             return Ok(());
         }
         let Standing { is_alone, has_vote } = standing();
         let is_right = match (before, role) {
-            (Role::Follower | Role::PreCandidate, Role::PreCandidate)
-            | (Role::PreCandidate, Role::Candidate)
-            | (Role::Candidate, Role::Leader | Role::PreCandidate) => true,
-            (Role::Leader, _) => false,
+            (RaftRole::Follower | RaftRole::PreCandidate, RaftRole::PreCandidate)
+            | (RaftRole::PreCandidate, RaftRole::Candidate)
+            | (RaftRole::Candidate, RaftRole::Leader | RaftRole::PreCandidate) => true,
+            (RaftRole::Leader, _) => false,
             _ => is_alone || is_asked,
         };
         let name = name_of(member);
@@ -90,7 +90,7 @@ impl Roles {
             let what = format!("{name} went from {before:?} to {role:?} at once");
             return Err(Objection::member(member, what));
         }
-        if !has_vote && role != Role::Leader {
+        if !has_vote && role != RaftRole::Leader {
             let what = format!("{name} asks for votes, but has none itself");
             return Err(Objection::member(member, what));
         }
@@ -124,10 +124,10 @@ mod tests {
 
     const ONE: MemberId = MemberId::new(1);
 
-    fn through(roles: &[Role], is_asked: bool, is_alone: bool) -> bool {
+    fn through(roles: &[RaftRole], is_asked: bool, is_alone: bool) -> bool {
         let mut oracle = Roles::default();
         let standing = || Standing { is_alone, has_vote: true };
-        oracle.on_role(ONE, Role::Follower, standing).expect("everyone begins so");
+        oracle.on_role(ONE, RaftRole::Follower, standing).expect("everyone begins so");
         if is_asked {
             oracle.on_asked(ONE);
         }
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn campaigns_need_pre_votes_or_a_reason() {
-        use Role::{Candidate, Follower, Leader, PreCandidate};
+        use RaftRole::{Candidate, Follower, Leader, PreCandidate};
         assert!(through(&[PreCandidate, Candidate, Leader, Follower], false, false));
         assert!(through(&[PreCandidate, PreCandidate, Follower], false, false));
         assert!(through(&[PreCandidate, Candidate, PreCandidate, Candidate], false, false));
@@ -152,8 +152,8 @@ mod tests {
         let told = |has_vote: bool| {
             let mut oracle = Roles::default();
             let standing = || Standing { is_alone: false, has_vote };
-            oracle.on_role(ONE, Role::Follower, standing).expect("everyone begins so");
-            oracle.on_role(ONE, Role::PreCandidate, standing)
+            oracle.on_role(ONE, RaftRole::Follower, standing).expect("everyone begins so");
+            oracle.on_role(ONE, RaftRole::PreCandidate, standing)
         };
         assert!(told(true).is_ok());
         assert!(told(false).is_err());
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn leaders_only_give_up() {
-        use Role::{Candidate, Follower, Leader, PreCandidate};
+        use RaftRole::{Candidate, Follower, Leader, PreCandidate};
         for next in [Candidate, PreCandidate] {
             assert!(!through(&[PreCandidate, Candidate, Leader, next], false, false));
             assert!(!through(&[PreCandidate, Candidate, Leader, next], true, true));

@@ -4,7 +4,7 @@ use std::fmt;
 
 use synod_base::{Digest, LogPosition, MemberId, Revision, Ticket, Time};
 use synod_keyspace::Event;
-use synod_raft::Message;
+use synod_raft::RaftMessage;
 use synod_replica::{DiskJob, DiskLane, Input, Output, Replica};
 use synod_wal::FileName;
 
@@ -37,7 +37,7 @@ pub enum Observation<'a> {
     /// The member is down, and its directory is again what was copied last.
     PutBack { member: MemberId },
     /// A message leaves for the network: what it had to wait for is durable.
-    Released { from: MemberId, to: MemberId, message: &'a Message },
+    Released { from: MemberId, to: MemberId, message: &'a RaftMessage },
     /// A call ended.
     Returned { client: ClientId, op: OpId, outcome: &'a Outcome },
     /// The member was opened from its disk, for the first time or again.

@@ -9,9 +9,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::Serialize;
 use synod_base::{MemberId, Time};
-use synod_raft::Role;
+use synod_raft::RaftRole;
 use synod_record::{EventId, MessageKey, NodeId, Trace, TraceEvent, What};
-use synod_replica::{DiskLane, Input, Output, Recording, Status, Step};
+use synod_replica::{DiskLane, Input, Output, RaftStatus, Recording, Step};
 use synod_world::message_label;
 
 /// All who are no members, as one column.
@@ -81,7 +81,7 @@ struct Story {
     id: MemberId,
     peers: BTreeMap<MemberId, NodeId>,
     sent: BTreeMap<(NodeId, NodeId), u64>,
-    status: Option<Status>,
+    status: Option<RaftStatus>,
 }
 
 impl Story {
@@ -122,7 +122,7 @@ impl Story {
         self.tell(MEMBER, Some(sent), What::Delivered { message, label: label.to_owned() })
     }
 
-    fn step(&mut self, step: &Step, result: Option<(Status, &[Output])>) {
+    fn step(&mut self, step: &Step, result: Option<(RaftStatus, &[Output])>) {
         let mut cause = None;
         for (now, input) in &step.inputs {
             self.now = *now;
@@ -236,7 +236,7 @@ fn name(lane: DiskLane) -> &'static str {
 }
 
 /// What a step changed.
-fn changes(before: Option<&Status>, now: &Status) -> Vec<String> {
+fn changes(before: Option<&RaftStatus>, now: &RaftStatus) -> Vec<String> {
     let mut changes = Vec::new();
     if before.is_none_or(|before| (before.term, before.vote) != (now.term, now.vote)) {
         let vote = now.vote.map(|vote| format!(" vote n{vote}")).unwrap_or_default();
@@ -244,10 +244,10 @@ fn changes(before: Option<&Status>, now: &Status) -> Vec<String> {
     }
     if before.is_none_or(|before| (before.term, before.role) != (now.term, now.role)) {
         let role = match now.role {
-            Role::Candidate => "candidate",
-            Role::Follower => "follower",
-            Role::Leader => "leader",
-            Role::PreCandidate => "pre-candidate",
+            RaftRole::Candidate => "candidate",
+            RaftRole::Follower => "follower",
+            RaftRole::Leader => "leader",
+            RaftRole::PreCandidate => "pre-candidate",
         };
         changes.push(format!("{role} t{}", now.term));
     }

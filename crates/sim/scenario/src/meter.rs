@@ -2,7 +2,7 @@
 
 use synod_base::Time;
 use synod_oracle::Oracles;
-use synod_raft::Role;
+use synod_raft::RaftRole;
 use synod_record::{Call, Observation, Observer, OpId, Outcome, Script, Violation};
 
 /// Notes what users notice; the oracles watch too. Times are the scenario's: what happens in the
@@ -131,7 +131,7 @@ impl Observer for Meter {
                     .leaders
                     .last()
                     .is_some_and(|last| (last.member, last.term) == (now.member, now.term));
-                if status.role == Role::Leader
+                if status.role == RaftRole::Leader
                     && !is_known
                     && self.leaders.iter().all(|leader| leader.term != now.term)
                 {

@@ -57,7 +57,7 @@ pub(crate) trait Guest: Sized {
     }
 
     /// The message as Raft's; `None` under another protocol.
-    fn raft_message(_message: &Self::Message) -> Option<&synod_raft::Message> {
+    fn raft_message(_message: &Self::Message) -> Option<&synod_raft::RaftMessage> {
         None
     }
 

@@ -11,7 +11,7 @@ use synod_keyspace::{
     Command, CommandRequest, HistoryBudget, KeyRange, PollBudget, RangeRequest, RequestOrigin,
     SessionBudget,
 };
-use synod_raft::{Message, Role};
+use synod_raft::{RaftMessage, RaftRole};
 use synod_record::{EndFile, EndMember, NodeId, Observation, Script, Successor};
 use synod_replica::{
     BootstrapConfig, DirectoryImage, DiskLane, ImageReadError, Input, MachineOpenError,
@@ -97,7 +97,7 @@ impl<D: Borrow<ModelDisk>> DirectoryImage for Directory<D> {
 }
 
 impl Guest for Store {
-    type Message = Message;
+    type Message = RaftMessage;
     type Ask = Ask;
     type Tell = Tell;
     type Clients = clients::StoreClients;
@@ -188,20 +188,21 @@ impl Guest for Store {
         let status = self.replica.status();
         Standing {
             role: match status.role {
-                Role::Candidate => "candidate",
-                Role::Follower => "follower",
-                Role::Leader => "leader",
-                Role::PreCandidate => "pre-candidate",
+                RaftRole::Candidate => "candidate",
+                RaftRole::Follower => "follower",
+                RaftRole::Leader => "leader",
+                RaftRole::PreCandidate => "pre-candidate",
             },
-            is_leader: status.role == Role::Leader,
-            has_authority: status.has_authority,
+            is_leader: status.role == RaftRole::Leader,
+            has_authority: status.is_confirmed_leader,
             term: status.term,
             vote: status.vote,
             commit: status.commit,
             applied: self.replica.applied(),
             last: status.last.index,
             is_durable: status.durable == status.last.index,
-            is_damaged: status.unknown.index != LogIndex::ZERO || !self.replica.has_all_records(),
+            is_damaged: status.lost_up_to.index != LogIndex::ZERO
+                || !self.replica.has_all_records(),
         }
     }
 
@@ -217,7 +218,7 @@ impl Guest for Store {
         Some(self.replica.raft())
     }
 
-    fn raft_message(message: &Message) -> Option<&Message> {
+    fn raft_message(message: &RaftMessage) -> Option<&RaftMessage> {
         Some(message)
     }
 
@@ -259,12 +260,12 @@ impl Guest for Store {
         stats.map_or(synod_base::Revision::ZERO, |stats| stats.revision)
     }
 
-    fn on_released(scene: &mut Scene<'_>, to: MemberId, message: &Message) {
+    fn on_released(scene: &mut Scene<'_>, to: MemberId, message: &RaftMessage) {
         let from = scene.member;
         scene.observe(&Observation::Released { from, to, message });
     }
 
-    fn read_garbled(message: &Message, dice: &mut Xoshiro256) {
+    fn read_garbled(message: &RaftMessage, dice: &mut Xoshiro256) {
         let mut bytes = encode_to_vec(message);
         let sum = checksum(0, &bytes);
         let start = below(dice, bytes.len());
@@ -273,19 +274,19 @@ impl Guest for Store {
         bytes[start..start + len].iter_mut().for_each(|byte| *byte ^= mask);
         assert_ne!(checksum(0, &bytes), sum, "the checksum tells");
         // What it says then is nobody's concern.
-        drop(decode_all::<Message>(&bytes));
+        drop(decode_all::<RaftMessage>(&bytes));
     }
 
-    fn damage_chunk(message: &mut Message, dice: &mut Xoshiro256) -> bool {
+    fn damage_chunk(message: &mut RaftMessage, dice: &mut Xoshiro256) -> bool {
         damage::damage_chunk(message, dice)
     }
 
     /// The entries keep their positions and lose their commands.
-    fn falsify(message: &mut Message) {
-        if let synod_raft::Body::AppendEntries { entries, .. } = &mut message.body {
+    fn falsify(message: &mut RaftMessage) {
+        if let synod_raft::MessageBody::AppendEntries { entries, .. } = &mut message.body {
             for entry in entries {
-                if matches!(entry.payload, synod_raft::Payload::Command(_)) {
-                    entry.payload = synod_raft::Payload::Noop;
+                if matches!(entry.payload, synod_raft::EntryPayload::Command(_)) {
+                    entry.payload = synod_raft::EntryPayload::Noop;
                 }
             }
         }
@@ -440,7 +441,7 @@ impl Store {
     fn raise(&mut self, scene: &mut Scene<'_>, now: Time, wall: Time) {
         let level = self.upgrade.level(now);
         let is_due = !self.upgrade.is_asked && self.replica.keyspaces().feature_level() < level;
-        if is_due && self.replica.status().has_authority {
+        if is_due && self.replica.status().is_confirmed_leader {
             self.upgrade.is_asked = true;
             let token = self.name(Asker::Upgrade);
             let command = Command::RaiseFeatures { level };
@@ -506,19 +507,19 @@ fn options(script: &Script) -> Options {
         0 => (1 + script.seed % 8) * tuning.election_timeout_us,
         given => given,
     };
-    let raft = synod_raft::Options {
+    let raft = synod_raft::RaftOptions {
         election_timeout: Duration::from_micros(tuning.election_timeout_us),
         heartbeat_interval: Duration::from_micros(tuning.heartbeat_us),
-        wait_max: Duration::from_micros(wait_max_us),
+        request_timeout: Duration::from_micros(wait_max_us),
         append_bytes_max: bytes(tuning.append_bytes_max),
         in_flight_bytes_max: bytes(tuning.append_bytes_max) * bytes(tuning.in_flight_max),
         in_flight_max: bytes(tuning.in_flight_max),
         uncommitted_bytes_max: bytes(tuning.uncommitted_bytes_max),
         apply_bytes_max: 4 * bytes(tuning.append_bytes_max),
-        kept_bytes_max: tuning.kept_bytes_max as usize,
-        shared_bytes_max: tuning.kept_bytes_max as usize / 16,
+        retained_bytes_max: tuning.kept_bytes_max as usize,
+        replicated_bytes_max: tuning.kept_bytes_max as usize / 16,
         snapshot_chunk_bytes: tuning.snapshot_chunk_bytes,
-        ..synod_raft::Options::default()
+        ..synod_raft::RaftOptions::default()
     };
     Options {
         segment_bytes: tuning.segment_bytes,

@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use synod_base::{Bytes, HardState, LogIndex, LogPosition, MemberId, Term, Ticket, Time, checksum};
 use synod_raft::{
-    AppendOutcome, Body, Entry, Input, Membership, MembershipChange, Message, Options, Output,
-    Outputs, Payload, Persist, ProgressState, Raft, Refusal, Restored, Role, SnapshotMeta, Token,
+    AppendOutcome, EntryPayload, LogEntry, Membership, MembershipChange, MessageBody,
+    PersistRequest, ProgressState, Raft, RaftError, RaftInput, RaftMessage, RaftOptions,
+    RaftOutput, RaftOutputs, RaftRole, RaftToken, RestoredState, SnapshotMeta,
 };
 
-use crate::network::member;
+use crate::simulation::member;
 
-fn at(term: u64, index: u64) -> LogPosition {
+fn pos(term: u64, index: u64) -> LogPosition {
     LogPosition::new(Term::new(term), LogIndex::new(index))
 }
 
@@ -25,109 +26,120 @@ fn index(number: u64) -> LogIndex {
     LogIndex::new(number)
 }
 
-fn noop(term: u64, index: u64) -> Entry {
-    Entry { position: at(term, index), payload: Payload::Noop }
+fn noop(term: u64, index: u64) -> LogEntry {
+    LogEntry { position: pos(term, index), payload: EntryPayload::Noop }
 }
 
 /// A member that is given inputs at a time of its own.
-struct Bench {
+struct RaftFixture {
     raft: Raft,
     now: Time,
-    opened: Outputs,
+    initial_outputs: RaftOutputs,
 }
 
-impl Bench {
+impl RaftFixture {
     /// Member 1 of this many voters, with a log of these terms.
     fn new(voters: u64, terms: &[u64]) -> Self {
-        Self::with(voters, terms, LogPosition::ZERO, Options::default())
+        Self::with_options(voters, terms, LogPosition::ZERO, RaftOptions::default())
     }
 
-    fn with(voters: u64, terms: &[u64], unknown: LogPosition, options: Options) -> Self {
-        let entries: Vec<Entry> =
-            terms.iter().enumerate().map(|(at, term)| noop(*term, at as u64 + 1)).collect();
-        let term = terms.last().copied().unwrap_or(0).max(unknown.term.get());
-        let restored = Restored {
+    fn with_options(
+        voters: u64,
+        terms: &[u64],
+        lost_up_to: LogPosition,
+        options: RaftOptions,
+    ) -> Self {
+        let entries: Vec<LogEntry> =
+            terms.iter().enumerate().map(|(offset, term)| noop(*term, offset as u64 + 1)).collect();
+        let term = terms.last().copied().unwrap_or(0).max(lost_up_to.term.get());
+        let restored = RestoredState {
             id: member(1),
             hard_state: HardState { term: Term::new(term), vote: None },
             snapshot: None,
             membership: Membership::new((1..=voters).map(member)),
             entries,
-            unknown,
+            lost_up_to,
         };
-        let (raft, opened) = Raft::open(Time::ZERO, options, 7, restored);
-        Self { raft, now: Time::ZERO, opened }
+        let (raft, initial_outputs) = Raft::open(Time::ZERO, options, 7, restored);
+        Self { raft, now: Time::ZERO, initial_outputs }
     }
 
-    fn step(&mut self, input: Input) -> Outputs {
+    fn step(&mut self, input: RaftInput) -> RaftOutputs {
         self.raft.step(self.now, input)
     }
 
-    fn receive(&mut self, from: u64, term: u64, body: Body) -> Outputs {
-        let message = Message { term: Term::new(term), body };
-        self.step(Input::Receive { from: member(from), message })
+    fn receive(&mut self, from: u64, term: u64, body: MessageBody) -> RaftOutputs {
+        let message = RaftMessage { term: Term::new(term), body };
+        self.step(RaftInput::Receive { from: member(from), message })
     }
 
-    fn append(
+    fn receive_append(
         &mut self,
         term: u64,
         prev: LogPosition,
-        entries: Vec<Entry>,
+        entries: Vec<LogEntry>,
         commit: u64,
-    ) -> Outputs {
+    ) -> RaftOutputs {
         let commit = index(commit);
         self.receive(
             2,
             term,
-            Body::AppendEntries { prev, entries, commit, shared: LogIndex::ZERO, round: 1 },
+            MessageBody::AppendEntries {
+                prev,
+                entries,
+                commit,
+                fully_replicated: LogIndex::ZERO,
+                round: 1,
+            },
         )
     }
 
-    fn matched(&mut self, from: u64, last: u64, round: u64) -> Outputs {
+    fn receive_ack(&mut self, from: u64, last: u64, round: u64) -> RaftOutputs {
         let outcome = AppendOutcome::Matched { last: index(last) };
         let term = self.raft.status().term.get();
-        self.receive(from, term, Body::AppendResponse { outcome, round })
+        self.receive(from, term, MessageBody::AppendResponse { outcome, round })
     }
 
-    fn timeout(&mut self) -> Outputs {
+    fn fire_timer(&mut self) -> RaftOutputs {
         self.now = self.raft.next_timeout().expect("a timer is set");
-        self.step(Input::Timeout)
+        self.step(RaftInput::Timeout)
     }
 
-    fn durable(&mut self, outputs: &Outputs) -> Outputs {
-        let ticket = persist(outputs).expect("something is to be made durable").ticket;
-        self.step(Input::Durable { ticket })
+    fn complete_persist(&mut self, outputs: &RaftOutputs) -> RaftOutputs {
+        let ticket = find_persist(outputs).expect("something is to be made durable").ticket;
+        self.step(RaftInput::Durable { ticket })
     }
 
     /// Becomes the leader of its next term, its own entries durable.
-    fn lead(&mut self) -> Outputs {
-        self.timeout();
+    fn become_leader(&mut self) -> RaftOutputs {
+        self.fire_timer();
         let term = self.raft.status().term.get();
-        self.receive(2, term + 1, Body::PreVoteResponse { granted: true });
-        let outputs = self.receive(2, term + 1, Body::VoteResponse { granted: true });
-        assert_eq!(self.raft.status().role, Role::Leader);
-        self.durable(&outputs)
+        self.receive(2, term + 1, MessageBody::PreVoteResponse { granted: true });
+        let outputs = self.receive(2, term + 1, MessageBody::VoteResponse { granted: true });
+        assert_eq!(self.raft.status().role, RaftRole::Leader);
+        self.complete_persist(&outputs)
     }
 }
 
-fn persist(outputs: &Outputs) -> Option<&Persist> {
+fn find_persist(outputs: &RaftOutputs) -> Option<&PersistRequest> {
     outputs.iter().find_map(|output| match output {
-        Output::Persist(persist) => Some(persist),
+        RaftOutput::Persist(persist) => Some(persist),
         _ => None,
     })
 }
 
-fn sent(outputs: &Outputs) -> Vec<(u64, Body, Option<Ticket>)> {
+fn sent_messages(outputs: &RaftOutputs) -> Vec<(u64, MessageBody, Option<Ticket>)> {
     let sent = outputs.iter().filter_map(|output| match output {
-        Output::Send { to, message, after } => Some((to.get(), message.body.clone(), *after)),
+        RaftOutput::Send { to, message, after } => Some((to.get(), message.body.clone(), *after)),
         _ => None,
     });
     sent.collect()
 }
 
-fn outcomes(outputs: &Outputs) -> Vec<AppendOutcome> {
+fn append_outcomes(outputs: &RaftOutputs) -> Vec<AppendOutcome> {
     let outcome = |(_, body, _)| match body {
-        Body::AppendResponse { outcome, .. } => Some(outcome),
+        MessageBody::AppendResponse { outcome, .. } => Some(outcome),
         _ => None,
     };
-    sent(outputs).into_iter().filter_map(outcome).collect()
+    sent_messages(outputs).into_iter().filter_map(outcome).collect()
 }

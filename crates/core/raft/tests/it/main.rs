@@ -2,8 +2,8 @@
 
 mod codec;
 mod handlers;
-mod network;
-mod nonsense;
+mod random_messages;
 mod safety;
+mod simulation;
 mod slow_link;
 mod trace;

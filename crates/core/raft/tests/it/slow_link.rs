@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use synod_base::{Bytes, HardState, LogIndex, LogPosition, Term, Time, encode_to_vec};
 use synod_raft::{
-    Input, Membership, Message, Options, Output, Payload, Raft, Restored, Role, SnapshotMeta, Token,
+    EntryPayload, Membership, Raft, RaftInput, RaftMessage, RaftOptions, RaftOutput, RaftRole,
+    RaftToken, RestoredState, SnapshotMeta,
 };
 
-use crate::network::member;
+use crate::simulation::member;
 
 const LATENCY: Duration = Duration::from_millis(1);
 const COMMAND_BYTES: usize = 4 << 10;
@@ -19,22 +20,22 @@ const SLOW: u64 = 250_000;
 const FAST: u64 = 125_000_000;
 
 /// Disks and state machines take no time.
-struct Pair {
+struct LinkedPair {
     now: Time,
     rate: u64,
     members: [Raft; 2],
     /// What is on its way to each, and when it arrives.
-    links: [VecDeque<(Time, Message)>; 2],
+    links: [VecDeque<(Time, RaftMessage)>; 2],
     /// Commands that each has applied.
     applied: [usize; 2],
-    is_installed: bool,
-    largest: usize,
+    is_snapshot_installed: bool,
+    largest_message: usize,
     leader: usize,
     term: Term,
 }
 
-impl Pair {
-    fn new(rate: u64, options: Options) -> Self {
+impl LinkedPair {
+    fn new(rate: u64, options: RaftOptions) -> Self {
         let members = [1, 2].map(|number| open(number, options, Time::ZERO, HardState::default()));
         let mut pair = Self {
             now: Time::ZERO,
@@ -42,28 +43,28 @@ impl Pair {
             members,
             links: Default::default(),
             applied: [0; 2],
-            is_installed: false,
-            largest: 0,
+            is_snapshot_installed: false,
+            largest_message: 0,
             leader: 0,
             term: Term::ZERO,
         };
         while pair.members.iter().any(|raft| raft.status().commit == LogIndex::ZERO) {
             pair.next_event();
         }
-        pair.leader = usize::from(pair.members[1].role() == Role::Leader);
+        pair.leader = usize::from(pair.members[1].role() == RaftRole::Leader);
         pair.term = pair.members[pair.leader].status().term;
         pair
     }
 
     /// Proposes so many commands at once, and waits until both have applied them.
-    fn burst(&mut self, at: usize, commands: usize) {
-        let before = self.applied[at];
+    fn burst(&mut self, node: usize, commands: usize) {
+        let before = self.applied[node];
         let command = Bytes::from(vec![7; COMMAND_BYTES]);
-        let propose = |number: usize| Input::Propose {
-            token: Token::new(number as u64 + 1),
+        let propose = |number: usize| RaftInput::Propose {
+            token: RaftToken::new(number as u64 + 1),
             command: command.clone(),
         };
-        self.give(at, (before..before + commands).map(propose).collect());
+        self.handle_inputs(node, (before..before + commands).map(propose).collect());
         self.run_until(|pair| pair.applied == [before + commands; 2]);
     }
 
@@ -72,62 +73,73 @@ impl Pair {
         while !is_done(self) {
             self.next_event();
             let status = self.members[self.leader].status();
-            assert_eq!((status.role, status.term), (Role::Leader, self.term), "at {}", self.now);
+            assert_eq!(
+                (status.role, status.term),
+                (RaftRole::Leader, self.term),
+                "at {}",
+                self.now
+            );
             assert!(self.now < end, "{:?} commands are applied", self.applied);
         }
     }
 
     fn next_event(&mut self) {
-        let arrivals = (0..2).filter_map(|at| Some((self.links[at].front()?.0, at, true)));
-        let timers = (0..2).filter_map(|at| Some((self.members[at].next_timeout()?, at, false)));
-        let (due, at, is_message) = arrivals.chain(timers).min().expect("a timer is set");
+        let arrivals = (0..2).filter_map(|node| Some((self.links[node].front()?.0, node, true)));
+        let timers =
+            (0..2).filter_map(|node| Some((self.members[node].next_timeout()?, node, false)));
+        let (due, node, is_message) = arrivals.chain(timers).min().expect("a timer is set");
         self.now = self.now.max(due);
-        let from = member(2 - at as u64);
-        let message = is_message.then(|| self.links[at].pop_front().expect("it was seen").1);
-        let input = message.map_or(Input::Timeout, |message| Input::Receive { from, message });
-        self.give(at, vec![input]);
+        let from = member(2 - node as u64);
+        let message = is_message.then(|| self.links[node].pop_front().expect("it was seen").1);
+        let input =
+            message.map_or(RaftInput::Timeout, |message| RaftInput::Receive { from, message });
+        self.handle_inputs(node, vec![input]);
     }
 
-    fn give(&mut self, at: usize, mut inputs: Vec<Input>) {
+    fn handle_inputs(&mut self, node: usize, mut inputs: Vec<RaftInput>) {
         while !inputs.is_empty() {
-            inputs.into_iter().for_each(|input| self.members[at].take(self.now, input));
-            let outputs = self.members[at].flush(self.now);
-            inputs = outputs.into_iter().filter_map(|output| self.carry_out(at, output)).collect();
+            inputs.into_iter().for_each(|input| self.members[node].handle(self.now, input));
+            let outputs = self.members[node].flush(self.now);
+            inputs = outputs.into_iter().filter_map(|output| self.execute(node, output)).collect();
         }
     }
 
-    fn carry_out(&mut self, at: usize, output: Output) -> Option<Input> {
+    fn execute(&mut self, node: usize, output: RaftOutput) -> Option<RaftInput> {
         match output {
-            Output::Apply { entries } => {
+            RaftOutput::Apply { entries } => {
                 let payloads = entries.iter().map(|entry| &entry.payload);
-                self.applied[at] += payloads.filter(|of| matches!(of, Payload::Command(_))).count();
-                return entries.last().map(|entry| Input::Applied { index: entry.index() });
+                self.applied[node] +=
+                    payloads.filter(|payload| matches!(payload, EntryPayload::Command(_))).count();
+                return entries.last().map(|entry| RaftInput::Applied { index: entry.index() });
             }
-            Output::InstallSnapshot { .. } => self.is_installed = true,
-            Output::Persist(persist) => return Some(Input::Durable { ticket: persist.ticket }),
-            Output::ReadSnapshot { to, snapshot, offset, len } => {
+            RaftOutput::InstallSnapshot { .. } => self.is_snapshot_installed = true,
+            RaftOutput::Persist(persist) => {
+                return Some(RaftInput::Durable { ticket: persist.ticket });
+            }
+            RaftOutput::ReadSnapshot { to, snapshot, offset, len } => {
                 let len = u64::from(len).min(SNAPSHOT_BYTES - offset);
                 let bytes = Some(Bytes::from(vec![7; usize::try_from(len).expect("small")]));
-                return Some(Input::SnapshotChunk { to, snapshot, offset, bytes });
+                return Some(RaftInput::SnapshotChunk { to, snapshot, offset, bytes });
             }
-            Output::Send { message, .. } => self.send(1 - at, message),
-            Output::WriteSnapshot { snapshot, offset, bytes } => {
-                let is_whole = offset + bytes.len() as u64 == snapshot.len;
+            RaftOutput::Send { message, .. } => self.send(1 - node, message),
+            RaftOutput::WriteSnapshot { snapshot, offset, bytes } => {
+                let is_complete = offset + bytes.len() as u64 == snapshot.len;
                 let snapshot = snapshot.position;
-                return is_whole.then_some(Input::SnapshotReceived { snapshot, is_intact: true });
+                return is_complete
+                    .then_some(RaftInput::SnapshotReceived { snapshot, is_intact: true });
             }
             other => panic!("nothing here leads to {other:?}"),
         }
         None
     }
 
-    fn send(&mut self, to: usize, message: Message) {
+    fn send(&mut self, to: usize, message: RaftMessage) {
         let len = encode_to_vec(&message).len();
-        self.largest = self.largest.max(len);
-        let free =
+        self.largest_message = self.largest_message.max(len);
+        let free_at =
             self.links[to].back().map_or(Time::ZERO, |(due, _)| *due).max(self.now + LATENCY);
-        let takes = Duration::from_nanos(len as u64 * 1_000_000_000 / self.rate);
-        self.links[to].push_back((free + takes, message));
+        let transfer_time = Duration::from_nanos(len as u64 * 1_000_000_000 / self.rate);
+        self.links[to].push_back((free_at + transfer_time, message));
     }
 }
 
@@ -135,61 +147,65 @@ fn voters() -> Membership {
     Membership::new([1, 2].map(member))
 }
 
-fn open(number: u64, options: Options, now: Time, hard_state: HardState) -> Raft {
-    let (id, membership, unknown) = (member(number), voters(), LogPosition::ZERO);
+fn open(number: u64, options: RaftOptions, now: Time, hard_state: HardState) -> Raft {
+    let (id, membership, lost_up_to) = (member(number), voters(), LogPosition::ZERO);
     let restored =
-        Restored { id, hard_state, snapshot: None, membership, entries: vec![], unknown };
+        RestoredState { id, hard_state, snapshot: None, membership, entries: vec![], lost_up_to };
     Raft::open(now, options, number, restored).0
 }
 
 #[test]
-fn a_burst_over_a_slow_link_keeps_the_leader_and_fills_the_link() {
+fn burst_saturates_slow_link_without_election() {
     // A forwarded command crosses the link twice.
     for (is_forwarded, millis_max) in [(false, 4000), (true, 6500)] {
-        let mut pair = Pair::new(SLOW, Options::default());
-        let began = pair.now;
+        let mut pair = LinkedPair::new(SLOW, RaftOptions::default());
+        let started = pair.now;
         // What the link carries in 3.3 seconds.
         pair.burst(pair.leader ^ usize::from(is_forwarded), 200);
-        let took = pair.now.since(began);
-        assert!(took < Duration::from_millis(millis_max), "{took:?}");
+        let elapsed = pair.now.since(started);
+        assert!(elapsed < Duration::from_millis(millis_max), "{elapsed:?}");
     }
 }
 
 #[test]
-fn a_snapshot_over_a_slow_link_keeps_the_leader() {
-    let options = Options { kept_bytes_max: 0, ..Options::default() };
-    let mut pair = Pair::new(SLOW, options);
+fn snapshot_on_slow_link_causes_no_election() {
+    let options = RaftOptions { retained_bytes_max: 0, ..RaftOptions::default() };
+    let mut pair = LinkedPair::new(SLOW, options);
     let (leader, follower) = (pair.leader, 1 - pair.leader);
     pair.burst(leader, 1);
     let position = pair.members[leader].status().last;
     let snapshot =
         SnapshotMeta { position, membership: voters(), len: SNAPSHOT_BYTES, checksum: 0 };
-    pair.give(leader, vec![Input::SnapshotCut { snapshot }]);
+    pair.handle_inputs(leader, vec![RaftInput::SnapshotCreated { snapshot }]);
     // The follower has lost its log.
     let hard_state = HardState { term: pair.term, vote: None };
     pair.members[follower] = open(follower as u64 + 1, options, pair.now, hard_state);
     let command = Bytes::from("next");
-    pair.give(leader, vec![Input::Propose { token: Token::new(2), command }]);
-    pair.run_until(|pair| pair.is_installed);
+    pair.handle_inputs(leader, vec![RaftInput::Propose { token: RaftToken::new(2), command }]);
+    pair.run_until(|pair| pair.is_snapshot_installed);
 }
 
 #[test]
-fn a_fast_link_soon_gets_messages_of_the_full_size() {
+fn fast_link_ramps_up_to_full_messages() {
     for is_forwarded in [false, true] {
-        let options = Options::default();
-        let mut pair = Pair::new(FAST, options);
-        let began = pair.now;
+        let options = RaftOptions::default();
+        let mut pair = LinkedPair::new(FAST, options);
+        let started = pair.now;
         // What the link carries in 200 ms.
         pair.burst(pair.leader ^ usize::from(is_forwarded), 6000);
-        let took = pair.now.since(began);
-        assert!(took < Duration::from_millis(500), "{took:?}");
-        assert!(pair.largest > options.append_bytes_max - 2 * COMMAND_BYTES, "{}", pair.largest);
+        let elapsed = pair.now.since(started);
+        assert!(elapsed < Duration::from_millis(500), "{elapsed:?}");
+        assert!(
+            pair.largest_message > options.append_bytes_max - 2 * COMMAND_BYTES,
+            "{}",
+            pair.largest_message
+        );
     }
 }
 
 #[test]
-fn a_link_that_gets_slower_gets_fewer_bytes() {
-    let mut pair = Pair::new(4 * SLOW, Options::default());
+fn adapts_to_decreasing_bandwidth() {
+    let mut pair = LinkedPair::new(4 * SLOW, RaftOptions::default());
     pair.burst(pair.leader, 500);
     for rate in [2 * SLOW, SLOW, SLOW / 2] {
         pair.rate = rate;

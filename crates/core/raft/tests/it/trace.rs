@@ -9,7 +9,7 @@
 //! n1 -> n2 request-vote t1 last 0@0 after #2
 //! ```
 //!
-//! The commands are documented at [`cluster::Cluster::run`].
+//! The commands are documented at [`cluster::TraceCluster::run`].
 
 mod cluster;
 mod print;
@@ -17,24 +17,24 @@ mod print;
 use std::path::Path;
 use std::{env, fs};
 
-use self::cluster::Cluster;
+use self::cluster::TraceCluster;
 
 /// One command and what followed it.
-struct Case {
+struct TraceCase {
     /// Comments and empty lines before the command.
-    lead: String,
+    preamble: String,
     command: String,
     trace: String,
 }
 
-fn parse(text: &str) -> (Vec<Case>, String) {
+fn parse(text: &str) -> (Vec<TraceCase>, String) {
     let mut cases = Vec::new();
-    let mut lead = String::new();
+    let mut preamble = String::new();
     let mut lines = text.lines().peekable();
     while let Some(line) = lines.next() {
         if line.is_empty() || line.starts_with('#') {
-            lead.push_str(line);
-            lead.push('\n');
+            preamble.push_str(line);
+            preamble.push('\n');
             continue;
         }
         let mut trace = String::new();
@@ -44,18 +44,22 @@ fn parse(text: &str) -> (Vec<Case>, String) {
                 trace.push('\n');
             }
         }
-        cases.push(Case { lead: std::mem::take(&mut lead), command: line.to_owned(), trace });
+        cases.push(TraceCase {
+            preamble: std::mem::take(&mut preamble),
+            command: line.to_owned(),
+            trace,
+        });
     }
-    (cases, lead)
+    (cases, preamble)
 }
 
 fn check(path: &Path) {
     let text = fs::read_to_string(path).expect("a listed file is readable");
     let (cases, rest) = parse(&text);
-    let mut cluster = Cluster::default();
+    let mut cluster = TraceCluster::default();
     let mut actual = String::new();
     for case in &cases {
-        actual.push_str(&case.lead);
+        actual.push_str(&case.preamble);
         actual.push_str(&case.command);
         actual.push_str("\n----\n");
         let trace = cluster
@@ -78,23 +82,23 @@ fn check(path: &Path) {
     }
 }
 
-fn check_all(folder: &str) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(folder);
-    let mut paths: Vec<_> = fs::read_dir(&folder)
+fn check_all(directory: &str) {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(directory);
+    let mut paths: Vec<_> = fs::read_dir(&directory)
         .expect("the folder exists")
         .map(|entry| entry.expect("the folder can be read").path())
         .collect();
     paths.sort();
-    assert!(!paths.is_empty(), "{} holds no traces", folder.display());
+    assert!(!paths.is_empty(), "{} holds no traces", directory.display());
     paths.iter().for_each(|path| check(path));
 }
 
 #[test]
-fn each_sub_protocol_leaves_its_trace() {
+fn protocol_traces_match() {
     check_all("protocol");
 }
 
 #[test]
-fn the_figures_of_the_paper_come_out_as_printed() {
+fn paper_figures_match() {
     check_all("paper");
 }

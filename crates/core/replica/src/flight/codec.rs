@@ -12,7 +12,7 @@ use synod_keyspace::{
     CommandRequest, HistoryBudget, HoldLimits, KeyRange, PollBudget, RangeRequest, RecordSelector,
     SessionBudget,
 };
-use synod_raft::{Membership, MembershipChange, Message};
+use synod_raft::{Membership, MembershipChange, RaftMessage};
 use synod_wal::{DiskOp, FileName};
 
 use crate::{
@@ -155,7 +155,7 @@ pub(crate) fn decode_input(input: &mut Reader<'_>) -> Result<Input, DecodeError>
         8 => {
             let from = MemberId::decode(input)?;
             let at = input.clone();
-            let message: Message = synod_base::decode_all(input.byte_string()?)
+            let message: RaftMessage = synod_base::decode_all(input.byte_string()?)
                 .map_err(|error| at.error(error.expected))?;
             Input::Receive { from, message }
         }
@@ -323,15 +323,15 @@ pub(crate) fn encode_options(options: &Options, out: &mut Vec<u8>) {
     poll.bytes_max.encode(out);
     encode_duration(raft.election_timeout, out);
     encode_duration(raft.heartbeat_interval, out);
-    encode_duration(raft.wait_max, out);
+    encode_duration(raft.request_timeout, out);
     for size in [
         raft.append_bytes_max,
         raft.in_flight_bytes_max,
         raft.in_flight_max,
         raft.uncommitted_bytes_max,
         raft.apply_bytes_max,
-        raft.kept_bytes_max,
-        raft.shared_bytes_max,
+        raft.retained_bytes_max,
+        raft.replicated_bytes_max,
     ] {
         (size as u64).encode(out);
     }
@@ -362,17 +362,17 @@ pub(crate) fn decode_options(input: &mut Reader<'_>) -> Result<Options, DecodeEr
         },
         held: HoldLimits { bytes_max: u64::decode(input)?, entries_max: size(input)? },
         poll: PollBudget { events_max: size(input)?, bytes_max: u64::decode(input)? },
-        raft: synod_raft::Options {
+        raft: synod_raft::RaftOptions {
             election_timeout: decode_duration(input)?,
             heartbeat_interval: decode_duration(input)?,
-            wait_max: decode_duration(input)?,
+            request_timeout: decode_duration(input)?,
             append_bytes_max: size(input)?,
             in_flight_bytes_max: size(input)?,
             in_flight_max: size(input)?,
             uncommitted_bytes_max: size(input)?,
             apply_bytes_max: size(input)?,
-            kept_bytes_max: size(input)?,
-            shared_bytes_max: size(input)?,
+            retained_bytes_max: size(input)?,
+            replicated_bytes_max: size(input)?,
             snapshot_chunk_bytes: u32::decode(input)?,
             snapshot_window: u32::decode(input)?,
         },

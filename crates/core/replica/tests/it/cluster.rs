@@ -10,10 +10,10 @@ use synod_base::{Bytes, ClusterId, LogIndex, MemberId, Ticket, Time, decode_all,
 use synod_keyspace::{
     ApplyEffects, Command, CommandRequest, KeyRange, RangeRequest, RequestOrigin,
 };
-use synod_raft::Role;
+use synod_raft::RaftRole;
 use synod_replica::{
     BootstrapConfig, DiskJob, DiskLane, Error, Input, MachineOpenError, MachineResponse,
-    MachineWarning, Membership, MembershipChange, Message, Options, Output, Outputs,
+    MachineWarning, Membership, MembershipChange, Options, Output, Outputs, RaftMessage,
     ReadConsistency, Replica, RequestToken, StoreIdentity, WatchId,
 };
 use synod_wal::{DiskOp, FileName, ModelDisk};
@@ -31,12 +31,12 @@ pub(crate) fn member(number: u64) -> MemberId {
 
 /// Small sizes, short times, and little of the log in memory.
 pub(crate) fn group() -> Options {
-    let raft = synod_raft::Options {
+    let raft = synod_raft::RaftOptions {
         election_timeout: Duration::from_millis(1000),
         heartbeat_interval: Duration::from_millis(100),
-        kept_bytes_max: 1000,
+        retained_bytes_max: 1000,
         snapshot_chunk_bytes: 700,
-        ..synod_raft::Options::default()
+        ..synod_raft::RaftOptions::default()
     };
     Options { snapshot_after_bytes: u64::MAX, raft, ..small() }
 }
@@ -51,7 +51,7 @@ pub(crate) struct Node {
     pub(crate) disk: ModelDisk,
     jobs: VecDeque<DiskJob>,
     /// Messages that wait for the disk.
-    held: Vec<(Ticket, MemberId, Message)>,
+    held: Vec<(Ticket, MemberId, RaftMessage)>,
     inputs: Vec<Input>,
     pub(crate) halted: Option<String>,
     pub(crate) warnings: Vec<MachineWarning>,
@@ -194,7 +194,7 @@ impl Cluster {
     pub(crate) fn leader(&self) -> Option<MemberId> {
         self.awake().find(|id| {
             let status = self.replica(*id).status();
-            status.role == Role::Leader && status.has_authority
+            status.role == RaftRole::Leader && status.is_confirmed_leader
         })
     }
 
@@ -396,7 +396,7 @@ impl Cluster {
             let held = std::mem::take(&mut node.held);
             let (free, held) = held.into_iter().partition(|(after, _, _)| *after <= ticket);
             node.held = held;
-            let free: Vec<(Ticket, MemberId, Message)> = free;
+            let free: Vec<(Ticket, MemberId, RaftMessage)> = free;
             for (_, to, message) in free {
                 self.deliver(id, to, &message);
             }
@@ -437,7 +437,7 @@ impl Cluster {
     }
 
     /// Messages travel as bytes.
-    fn deliver(&mut self, from: MemberId, to: MemberId, message: &Message) {
+    fn deliver(&mut self, from: MemberId, to: MemberId, message: &RaftMessage) {
         let is_cut = self.cut.contains(&from) || self.cut.contains(&to);
         if let Some(node) = self.nodes.get_mut(&to).filter(|node| node.replica.is_some())
             && !is_cut

@@ -9,9 +9,9 @@ use synod_base::{
 use synod_keyspace::{
     Command, CommandRequest, KeyRange, Op, RangeRequest, RecordSelector, RequestOrigin, Txn,
 };
-use synod_raft::{AppendOutcome, Body};
+use synod_raft::{AppendOutcome, MessageBody};
 use synod_replica::{
-    DiskLane, Divergence, FlightRecorder, Input, MembershipChange, Message, Options, Output,
+    DiskLane, Divergence, FlightRecorder, Input, MembershipChange, Options, Output, RaftMessage,
     ReadConsistency, Recording, Replica, RequestToken, WatchId,
 };
 use synod_wal::{DiskOp, ModelDisk, Unwritten};
@@ -209,9 +209,9 @@ fn inputs() -> Vec<Input> {
     let outcome = AppendOutcome::Mismatch {
         prev: LogIndex::new(5),
         hint: LogPosition::new(Term::new(6), LogIndex::new(7)),
-        is_damaged: true,
+        has_lost_entries: true,
     };
-    let body = Body::AppendResponse { outcome, round: 8 };
+    let body = MessageBody::AppendResponse { outcome, round: 8 };
     let request = CommandRequest {
         origin: RequestOrigin::default(),
         time: Time::from_nanos(9),
@@ -254,7 +254,7 @@ fn inputs() -> Vec<Input> {
             bytes_max: 22,
             consistency: ReadConsistency::Serializable,
         },
-        Input::Receive { from: member, message: Message { term: Term::new(14), body } },
+        Input::Receive { from: member, message: RaftMessage { term: Term::new(14), body } },
         Input::Snapshot { token },
         Input::Timeout,
         Input::TransferLeadership { token, to: Some(member) },

@@ -13,7 +13,8 @@ const WATCH: WatchId = WatchId::new(1);
 
 /// A cluster, and its member that has begun to load a snapshot of 17 MiB. It has a watch of the key `watched`.
 fn loading() -> (Cluster, MemberId) {
-    let raft = synod_raft::Options { kept_bytes_max: 1000, ..synod_raft::Options::default() };
+    let raft =
+        synod_raft::RaftOptions { retained_bytes_max: 1000, ..synod_raft::RaftOptions::default() };
     let options = Options {
         raft,
         snapshot_after_bytes: u64::MAX,

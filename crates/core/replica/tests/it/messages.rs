@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use synod_base::{Bytes, LogIndex, LogPosition, Term, Xoshiro256, checksum};
-use synod_raft::{AppendOutcome, Body, Command, Entry, Payload, SnapshotMeta, Token};
-use synod_replica::{Input, Membership, Message};
+use synod_raft::{
+    AppendOutcome, EntryPayload, LogEntry, MessageBody, RaftCommand, RaftToken, SnapshotMeta,
+};
+use synod_replica::{Input, Membership, RaftMessage};
 
 use crate::cluster::{Cluster, group, member};
 use crate::world::put;
 
 /// A message that may say anything.
-fn anything(random: &mut Xoshiro256, near: u64) -> Message {
+fn anything(random: &mut Xoshiro256, near: u64) -> RaftMessage {
     let number = |random: &mut Xoshiro256| match random.below(8) {
         0 => random.next_u64(),
         1 => u64::MAX - random.below(3),
@@ -30,12 +32,12 @@ fn anything(random: &mut Xoshiro256, near: u64) -> Message {
             let prev = position(random);
             let entries = (0..random.below(4)).map(|n| {
                 let payload = match random.below(3) {
-                    0 => Payload::Command(Command {
-                        token: Token::new(number(random)),
+                    0 => EntryPayload::Command(RaftCommand {
+                        token: RaftToken::new(number(random)),
                         bytes: bytes(random),
                     }),
-                    1 => Payload::Membership(membership.clone()),
-                    _ => Payload::Noop,
+                    1 => EntryPayload::Membership(membership.clone()),
+                    _ => EntryPayload::Noop,
                 };
                 let index = LogIndex::new(prev.index.get().wrapping_add(n + 1));
                 let position = if random.chance(800_000) {
@@ -43,11 +45,17 @@ fn anything(random: &mut Xoshiro256, near: u64) -> Message {
                 } else {
                     position(random)
                 };
-                Entry { position, payload }
+                LogEntry { position, payload }
             });
-            let entries: Vec<Entry> = entries.collect();
+            let entries: Vec<LogEntry> = entries.collect();
             let (commit, shared) = (LogIndex::new(number(random)), LogIndex::new(number(random)));
-            Body::AppendEntries { prev, entries, commit, shared, round: number(random) }
+            MessageBody::AppendEntries {
+                prev,
+                entries,
+                commit,
+                fully_replicated: shared,
+                round: number(random),
+            }
         }
         2 => {
             let outcome = if random.chance(500_000) {
@@ -55,24 +63,31 @@ fn anything(random: &mut Xoshiro256, near: u64) -> Message {
             } else {
                 let prev = LogIndex::new(number(random));
                 let is_damaged = random.chance(300_000);
-                AppendOutcome::Mismatch { prev, hint: position(random), is_damaged }
+                AppendOutcome::Mismatch {
+                    prev,
+                    hint: position(random),
+                    has_lost_entries: is_damaged,
+                }
             };
-            Body::AppendResponse { outcome, round: number(random) }
+            MessageBody::AppendResponse { outcome, round: number(random) }
         }
-        3 => Body::PreVote { last: position(random) },
-        4 => Body::PreVoteResponse { granted: true },
-        5 => Body::ReadIndex { id: number(random) },
+        3 => MessageBody::PreVote { last: position(random) },
+        4 => MessageBody::PreVoteResponse { granted: true },
+        5 => MessageBody::ReadIndex { id: number(random) },
         6 => {
             let index = LogIndex::new(number(random));
-            Body::ReadIndexResponse { id: number(random), index }
+            MessageBody::ReadIndexResponse { id: number(random), index }
         }
         12 => {
-            let command = |_| Command { token: Token::new(number(random)), bytes: bytes(random) };
+            let command =
+                |_| RaftCommand { token: RaftToken::new(number(random)), bytes: bytes(random) };
             let commands = (0..3).map(command).collect();
-            Body::Forward { stream: random.below(3), first: number(random), commands }
+            MessageBody::Forward { stream: random.below(3), first: number(random), commands }
         }
-        13 => Body::ForwardMissing { stream: number(random), next: number(random) },
-        7 => Body::RequestVote { last: position(random), is_transfer: random.chance(500_000) },
+        13 => MessageBody::ForwardMissing { stream: number(random), next: number(random) },
+        7 => {
+            MessageBody::RequestVote { last: position(random), is_transfer: random.chance(500_000) }
+        }
         8 | 9 => {
             let bytes = bytes(random);
             let len = if random.chance(500_000) { bytes.len() as u64 } else { number(random) };
@@ -85,17 +100,17 @@ fn anything(random: &mut Xoshiro256, near: u64) -> Message {
                 checksum: checksum_of_file,
             };
             let digest = checksum(offset, &bytes);
-            Body::SnapshotChunk { snapshot, offset, digest, bytes }
+            MessageBody::SnapshotChunk { snapshot, offset, digest, bytes }
         }
         10 => {
             let (snapshot, next) = (position(random), number(random));
-            Body::SnapshotResponse { snapshot, next, is_done: random.chance(500_000) }
+            MessageBody::SnapshotResponse { snapshot, next, is_done: random.chance(500_000) }
         }
-        11 => Body::Committed { last: position(random) },
-        _ if random.chance(500_000) => Body::TimeoutNow,
-        _ => Body::VoteResponse { granted: true },
+        11 => MessageBody::Committed { last: position(random) },
+        _ if random.chance(500_000) => MessageBody::TimeoutNow,
+        _ => MessageBody::VoteResponse { granted: true },
     };
-    Message { term: Term::new(number(random)), body }
+    RaftMessage { term: Term::new(number(random)), body }
 }
 
 proptest! {
@@ -135,17 +150,23 @@ fn a_committed_command_that_cannot_be_read_stops_the_member() {
     let victim = cluster.up().into_iter().find(|id| *id != leader).expect("three");
     let status = cluster.replica(victim).status();
     let index = status.last.index.next();
-    let entry = Entry {
+    let entry = LogEntry {
         position: LogPosition::new(status.term, index),
-        payload: Payload::Command(Command {
-            token: Token::new(1),
+        payload: EntryPayload::Command(RaftCommand {
+            token: RaftToken::new(1),
             bytes: Bytes::from("no request"),
         }),
     };
     let (prev, entries, shared) = (status.last, vec![entry], LogIndex::ZERO);
-    let body = Body::AppendEntries { prev, entries, commit: index, shared, round: 0 };
+    let body = MessageBody::AppendEntries {
+        prev,
+        entries,
+        commit: index,
+        fully_replicated: shared,
+        round: 0,
+    };
     cluster.cut(victim);
-    let message = Message { term: status.term, body };
+    let message = RaftMessage { term: status.term, body };
     cluster.give(victim, Input::Receive { from: leader, message });
     for _ in 0..10 {
         cluster.round();

@@ -28,7 +28,7 @@ fn behind(gone: usize) -> (Cluster, MemberId, MemberId) {
     }
     cluster.snapshot(leader);
     cluster.apply(append("after", "the snapshot"));
-    assert!(cluster.replica(leader).status().first_kept > cluster.replica(laggard).applied());
+    assert!(cluster.replica(leader).status().first_retained > cluster.replica(laggard).applied());
     (cluster, leader, laggard)
 }
 

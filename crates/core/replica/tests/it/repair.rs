@@ -37,7 +37,7 @@ fn a_damaged_log_is_repaired_by_the_peers() {
         cluster.apply(put("k", "1"));
         cluster.converge();
         assert_eq!(cluster.value(victim, "key-29").as_deref(), Some("29"));
-        assert_eq!(cluster.replica(victim).status().unknown, LogPosition::ZERO);
+        assert_eq!(cluster.replica(victim).status().lost_up_to, LogPosition::ZERO);
         cluster.crash(victim);
         cluster.start(victim).expect("repaired");
         assert_eq!(cluster.replica(victim).recovery_report().unknown, LogPosition::ZERO);
@@ -64,7 +64,7 @@ fn what_a_disk_cant_read_is_repaired_by_the_peers() {
             cluster.apply(put("k", "1"));
             cluster.converge();
             assert_eq!(cluster.value(victim, "key-59").map(|value| value.len()), Some(200));
-            assert_eq!(cluster.replica(victim).status().unknown, LogPosition::ZERO);
+            assert_eq!(cluster.replica(victim).status().lost_up_to, LogPosition::ZERO);
             cluster.crash(victim);
         }
     }

@@ -27,7 +27,7 @@ fn behind() -> (Cluster, MemberId, MemberId) {
     for n in 0..5 {
         cluster.apply(put("after", &n.to_string()));
     }
-    assert!(cluster.replica(leader).status().first_kept > cluster.replica(laggard).applied());
+    assert!(cluster.replica(leader).status().first_retained > cluster.replica(laggard).applied());
     (cluster, leader, laggard)
 }
 
@@ -301,7 +301,7 @@ fn snapshots_follow_the_growth_of_the_log_on_every_member() {
     for id in cluster.up() {
         assert_eq!(cluster.snapshots(id).len(), 2, "on {id}");
         let status = cluster.replica(id).status();
-        assert!(status.first_kept.get() > 100, "{status:?}");
+        assert!(status.first_retained.get() > 100, "{status:?}");
     }
     let follower = cluster.up().into_iter().find(|id| Some(*id) != cluster.leader());
     let follower = follower.expect("there are three");

@@ -11,7 +11,7 @@ use synod_keyspace::{
     Append, ApplyEffects, Command, CommandOutcome, CommandRequest, Event, KeyRange, Keyspaces, Op,
     Put, RangeRequest, RecordSelector, RequestOrigin, StoredRecord, StreamRecord, Txn,
 };
-use synod_raft::Payload;
+use synod_raft::EntryPayload;
 use synod_replica::{
     BootstrapConfig, DirectoryImage, DiskJob, DiskJobFailure, DiskLane, Error, ImageReadError,
     Input, MachineOpenError, MachineResponse, MachineWarning, Membership, Options, Output, Outputs,
@@ -439,10 +439,12 @@ pub(crate) fn append(stream: &str, body: &str) -> Command {
 }
 
 /// What an entry does to the state.
-pub(crate) fn request(payload: &Payload) -> CommandRequest {
+pub(crate) fn request(payload: &EntryPayload) -> CommandRequest {
     match payload {
-        Payload::Command(command) => decode_all(&command.bytes).expect("a command is a request"),
-        Payload::Membership(_) | Payload::Noop => CommandRequest {
+        EntryPayload::Command(command) => {
+            decode_all(&command.bytes).expect("a command is a request")
+        }
+        EntryPayload::Membership(_) | EntryPayload::Noop => CommandRequest {
             origin: RequestOrigin::default(),
             time: Time::ZERO,
             command: Command::Noop,

@@ -68,7 +68,7 @@ pub(crate) enum Message {
     Read(RangeRequest, ReadConsistency, Answer<RangeResponse>, Place),
     ReadRecords(RecordsRequest, ReadConsistency, Answer<RecordsResponse>, Place),
     /// Messages of another member, in order.
-    Receive(MemberId, Vec<synod_replica::Message>, Load),
+    Receive(MemberId, Vec<synod_replica::RaftMessage>, Load),
     /// Start or stop recording checksums.
     RecordChecksums(bool),
     /// Finish what is under way and end.

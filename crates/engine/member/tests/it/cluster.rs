@@ -78,7 +78,7 @@ impl Cluster {
         options.replica.feature_level = self.feature_level;
         options.replica.raft.election_timeout = Duration::from_millis(500);
         options.replica.raft.heartbeat_interval = Duration::from_millis(50);
-        options.replica.raft.kept_bytes_max = 64 << 10;
+        options.replica.raft.retained_bytes_max = 64 << 10;
         options
     }
 
@@ -609,7 +609,7 @@ async fn features_are_used_once_all_voters_have_them() {
     let reason = eventually("an old release is refused", async || {
         cluster.stop("n1").await;
         let mut options = cluster.options("n1", None);
-        options.replica.raft.wait_max = Duration::from_millis(500);
+        options.replica.raft.request_timeout = Duration::from_millis(500);
         let old = match Member::open(options) {
             Ok(old) => old,
             Err(error) => return Some(format!("{:?}", error)),

@@ -38,7 +38,7 @@ fn a_write_that_times_out_names_the_full_disk() {
     on_disk(8 << 20, "a_write_that_times_out_names_the_full_disk", async |disk: &Path| {
         let mut options = Options::new(disk.join("data"));
         options.replica.segment_bytes = 1 << 20;
-        options.replica.raft.wait_max = Duration::from_millis(200);
+        options.replica.raft.request_timeout = Duration::from_millis(200);
         let member = Member::open(options).expect("a start on a small disk");
         let (store, body) = (member.store(), "x".repeat(64 << 10));
         let deadline = Instant::now() + PATIENCE;

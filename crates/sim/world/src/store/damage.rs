@@ -1,13 +1,13 @@
 //! Chunks of snapshots that are damaged where the transport's checksum does not see it, as by a member's bad memory.
 
 use synod_base::{Bytes, MemberId, Xoshiro256, checksum};
-use synod_raft::{Body, Membership, Message};
+use synod_raft::{Membership, MessageBody, RaftMessage};
 
 use crate::atlas::below;
 
 /// Damages the message, if it is a chunk of a snapshot. Returns whether it did.
-pub(super) fn damage_chunk(message: &mut Message, dice: &mut Xoshiro256) -> bool {
-    let Body::SnapshotChunk { snapshot, offset, digest, bytes } = &mut message.body else {
+pub(super) fn damage_chunk(message: &mut RaftMessage, dice: &mut Xoshiro256) -> bool {
+    let MessageBody::SnapshotChunk { snapshot, offset, digest, bytes } = &mut message.body else {
         return false;
     };
     if bytes.is_empty() {

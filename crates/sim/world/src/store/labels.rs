@@ -2,7 +2,7 @@
 
 use synod_base::LogPosition;
 use synod_keyspace::{Command, Op, RecordSelector, Txn};
-use synod_raft::{AppendOutcome, Body, Message};
+use synod_raft::{AppendOutcome, MessageBody, RaftMessage};
 use synod_record::{Call, Expecting, LOCK_KEYS, Outcome, Read, Recorded, key_name, serial_in};
 
 use super::Store;
@@ -48,7 +48,13 @@ pub(crate) fn fingerprint(packet: &Packet<Store>) -> u64 {
         Packet::Message(message) => {
             let term = message.term.get();
             match &message.body {
-                Body::AppendEntries { prev, entries, commit, shared: _, round } => mix(
+                MessageBody::AppendEntries {
+                    prev,
+                    entries,
+                    commit,
+                    fully_replicated: _,
+                    round,
+                } => mix(
                     11,
                     [
                         term ^ position(*prev) << 8,
@@ -56,36 +62,38 @@ pub(crate) fn fingerprint(packet: &Packet<Store>) -> u64 {
                         *round,
                     ],
                 ),
-                Body::AppendResponse { outcome, round } => match outcome {
+                MessageBody::AppendResponse { outcome, round } => match outcome {
                     AppendOutcome::Matched { last } => mix(12, [term, last.get(), *round]),
                     AppendOutcome::Mismatch { prev, hint, .. } => {
                         mix(13, [term ^ prev.get() << 8, position(*hint), *round])
                     }
                 },
-                Body::Committed { last } => mix(23, [term, position(*last), 0]),
-                Body::Forward { stream, first, commands } => {
+                MessageBody::Committed { last } => mix(23, [term, position(*last), 0]),
+                MessageBody::Forward { stream, first, commands } => {
                     mix(24, [term ^ stream, *first, commands.len() as u64])
                 }
-                Body::ForwardMissing { stream, next } => mix(25, [term, *stream, *next]),
-                Body::PreVote { last } => mix(14, [term, position(*last), 0]),
-                Body::PreVoteResponse { granted } => mix(15, [term, u64::from(*granted), 0]),
-                Body::ReadIndex { id } => mix(16, [term, *id, 0]),
-                Body::ReadIndexResponse { id, index } => mix(17, [term, *id, index.get()]),
-                Body::Records { first, offset, bytes, .. } => {
+                MessageBody::ForwardMissing { stream, next } => mix(25, [term, *stream, *next]),
+                MessageBody::PreVote { last } => mix(14, [term, position(*last), 0]),
+                MessageBody::PreVoteResponse { granted } => mix(15, [term, u64::from(*granted), 0]),
+                MessageBody::ReadIndex { id } => mix(16, [term, *id, 0]),
+                MessageBody::ReadIndexResponse { id, index } => mix(17, [term, *id, index.get()]),
+                MessageBody::Records { first, offset, bytes, .. } => {
                     mix(26, [term ^ first.get(), *offset, bytes.len() as u64])
                 }
-                Body::RecordsWanted { first, offset, .. } => mix(27, [term, first.get(), *offset]),
-                Body::RequestVote { last, is_transfer } => {
+                MessageBody::RecordsWanted { first, offset, .. } => {
+                    mix(27, [term, first.get(), *offset])
+                }
+                MessageBody::RequestVote { last, is_transfer } => {
                     mix(18, [term, position(*last), u64::from(*is_transfer)])
                 }
-                Body::SnapshotChunk { snapshot, offset, digest, .. } => {
+                MessageBody::SnapshotChunk { snapshot, offset, digest, .. } => {
                     mix(19, [term ^ position(snapshot.position), *offset, *digest])
                 }
-                Body::SnapshotResponse { snapshot, next, is_done } => {
+                MessageBody::SnapshotResponse { snapshot, next, is_done } => {
                     mix(20, [term ^ position(*snapshot), *next, u64::from(*is_done)])
                 }
-                Body::TimeoutNow => mix(21, [term, 0, 0]),
-                Body::VoteResponse { granted } => mix(22, [term, u64::from(*granted), 0]),
+                MessageBody::TimeoutNow => mix(21, [term, 0, 0]),
+                MessageBody::VoteResponse { granted } => mix(22, [term, u64::from(*granted), 0]),
             }
         }
     }
@@ -141,10 +149,10 @@ pub(crate) fn label(packet: &Packet<Store>) -> String {
 
 /// A message between members in a few words.
 #[must_use]
-pub fn message_label(message: &Message) -> String {
+pub fn message_label(message: &RaftMessage) -> String {
     let term = message.term;
     match &message.body {
-        Body::AppendEntries { prev, entries, commit, .. } => {
+        MessageBody::AppendEntries { prev, entries, commit, .. } => {
             match (entries.first(), entries.last()) {
                 (Some(first), Some(last)) => {
                     format!("append {}..{} t{term} c{commit}", first.index(), last.index())
@@ -152,47 +160,47 @@ pub fn message_label(message: &Message) -> String {
                 _ => format!("heartbeat after {} t{term} c{commit}", prev.index),
             }
         }
-        Body::AppendResponse { outcome, .. } => match outcome {
+        MessageBody::AppendResponse { outcome, .. } => match outcome {
             AppendOutcome::Matched { last } => format!("matched {last} t{term}"),
-            AppendOutcome::Mismatch { prev, hint, is_damaged } => {
+            AppendOutcome::Mismatch { prev, hint, has_lost_entries: is_damaged } => {
                 let damaged = if *is_damaged { ", damaged" } else { "" };
                 format!("mismatch at {prev}, try {hint}{damaged} t{term}")
             }
         },
-        Body::Committed { last } => format!("committed {last} t{term}"),
-        Body::Forward { first, commands, .. } => match commands.len() as u64 {
+        MessageBody::Committed { last } => format!("committed {last} t{term}"),
+        MessageBody::Forward { first, commands, .. } => match commands.len() as u64 {
             0 => format!("anything missing before #{first}? t{term}"),
             count => format!("propose #{first}..#{} t{term}", first + count - 1),
         },
-        Body::ForwardMissing { next, .. } => format!("missing from #{next} t{term}"),
-        Body::PreVote { last } => format!("pre-vote t{term}? last {last}"),
-        Body::PreVoteResponse { granted } => {
+        MessageBody::ForwardMissing { next, .. } => format!("missing from #{next} t{term}"),
+        MessageBody::PreVote { last } => format!("pre-vote t{term}? last {last}"),
+        MessageBody::PreVoteResponse { granted } => {
             format!("{} t{term}", if *granted { "would vote" } else { "would not vote" })
         }
-        Body::ReadIndex { .. } => "read index?".into(),
-        Body::ReadIndexResponse { index, .. } => format!("read index {index}"),
-        Body::Records { first, offset, bytes, .. } => {
+        MessageBody::ReadIndex { .. } => "read index?".into(),
+        MessageBody::ReadIndexResponse { index, .. } => format!("read index {index}"),
+        MessageBody::Records { first, offset, bytes, .. } => {
             format!("records from {first} on [{offset}, +{}]", bytes.len())
         }
-        Body::RecordsWanted { first, offset, .. } => {
+        MessageBody::RecordsWanted { first, offset, .. } => {
             format!("records from {first} on [{offset}, ...]?")
         }
-        Body::RequestVote { last, is_transfer } => {
+        MessageBody::RequestVote { last, is_transfer } => {
             let why = if *is_transfer { " (handed over)" } else { "" };
             format!("vote t{term}? last {last}{why}")
         }
-        Body::SnapshotChunk { snapshot, offset, bytes, .. } => {
+        MessageBody::SnapshotChunk { snapshot, offset, bytes, .. } => {
             format!("snapshot {} [{offset}, +{}] t{term}", snapshot.position, bytes.len())
         }
-        Body::SnapshotResponse { snapshot, next, is_done } => {
+        MessageBody::SnapshotResponse { snapshot, next, is_done } => {
             if *is_done {
                 format!("has snapshot {snapshot}")
             } else {
                 format!("snapshot {snapshot} up to {next}")
             }
         }
-        Body::TimeoutNow => format!("campaign now t{term}"),
-        Body::VoteResponse { granted } => {
+        MessageBody::TimeoutNow => format!("campaign now t{term}"),
+        MessageBody::VoteResponse { granted } => {
             format!("{} t{term}", if *granted { "vote" } else { "no vote" })
         }
     }

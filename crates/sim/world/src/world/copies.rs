@@ -219,7 +219,7 @@ impl<G: Guest> World<'_, G> {
         let Some(status) = self.raft_of(number).map(Raft::status) else { return };
         let knows = witness.epoch.is_none_or(|epoch| epoch == self.epoch_of(other));
         let had = witness.acknowledged;
-        if witness.number == other && knows && status.last.max(status.unknown) < had {
+        if witness.number == other && knows && status.last.max(status.lost_up_to) < had {
             let what = format!("n{other} talks to n{number}, which has lost entry {had}");
             self.hub.fail("unseen", vec![number, other], what);
         }

@@ -7,273 +7,298 @@ fn meta(position: LogPosition, voters: &[u64], len: u64) -> SnapshotMeta {
     SnapshotMeta { position, membership, len, checksum: 1 }
 }
 
-fn chunk(bench: &mut Bench, meta: &SnapshotMeta, offset: u64, bytes: &[u8]) -> Outputs {
-    let body = Body::SnapshotChunk {
+fn receive_chunk(
+    node: &mut RaftFixture,
+    meta: &SnapshotMeta,
+    offset: u64,
+    bytes: &[u8],
+) -> RaftOutputs {
+    let body = MessageBody::SnapshotChunk {
         snapshot: meta.clone(),
         offset,
         digest: checksum(offset, bytes),
         bytes: Bytes::from(bytes),
     };
-    bench.receive(2, 3, body)
+    node.receive(2, 3, body)
 }
 
-fn received(bench: &mut Bench, position: LogPosition, is_intact: bool) -> Outputs {
-    bench.step(Input::SnapshotReceived { snapshot: position, is_intact })
-}
-
-#[test]
-fn a_snapshot_comes_in_order_and_replaces_a_log_that_lacks_its_end() {
-    let mut bench = Bench::new(3, &[1, 1]);
-    let meta = meta(at(2, 9), &[1, 2, 4], 4);
-    let outputs = chunk(&mut bench, &meta, 2, b"cd");
-    let answer = |next, is_done| Body::SnapshotResponse { snapshot: at(2, 9), next, is_done };
-    assert_eq!(sent(&outputs)[0].1, answer(0, false));
-    chunk(&mut bench, &meta, 0, b"ab");
-    let outputs = chunk(&mut bench, &meta, 2, b"cd");
-    assert!(matches!(&outputs[..], [Output::WriteSnapshot { offset: 2, .. }, Output::Send { .. }]));
-    let outputs = received(&mut bench, at(2, 9), true);
-    let cut = persist(&outputs).expect("the log restarts").clone();
-    assert_eq!((cut.last, cut.entries.len()), (Some(at(2, 9)), 0));
-    assert!(matches!(&outputs[1], Output::InstallSnapshot { snapshot } if *snapshot == meta));
-    assert_eq!(sent(&outputs), [(2, answer(4, true), Some(cut.ticket))]);
-    assert_eq!(bench.raft.membership(), &meta.membership);
-    let status = bench.raft.status();
-    assert_eq!((status.commit, status.applied, status.last), (index(9), index(9), at(2, 9)));
+fn finish_snapshot(node: &mut RaftFixture, position: LogPosition, is_intact: bool) -> RaftOutputs {
+    node.step(RaftInput::SnapshotReceived { snapshot: position, is_intact })
 }
 
 #[test]
-fn a_snapshot_keeps_the_entries_behind_it() {
-    let mut bench = Bench::new(3, &[1, 1, 2]);
-    let meta = meta(at(1, 2), &[1, 2, 3], 2);
-    chunk(&mut bench, &meta, 0, b"ab");
-    let outputs = received(&mut bench, at(1, 2), true);
-    assert_eq!(persist(&outputs), None, "the log on disk is right");
-    assert_eq!(bench.raft.status().last, at(2, 3));
-    assert_eq!(bench.raft.status().commit, index(2));
+fn snapshot_replaces_shorter_log() {
+    let mut node = RaftFixture::new(3, &[1, 1]);
+    let meta = meta(pos(2, 9), &[1, 2, 4], 4);
+    let outputs = receive_chunk(&mut node, &meta, 2, b"cd");
+    let reply =
+        |next, is_done| MessageBody::SnapshotResponse { snapshot: pos(2, 9), next, is_done };
+    assert_eq!(sent_messages(&outputs)[0].1, reply(0, false));
+    receive_chunk(&mut node, &meta, 0, b"ab");
+    let outputs = receive_chunk(&mut node, &meta, 2, b"cd");
+    assert!(matches!(
+        &outputs[..],
+        [RaftOutput::WriteSnapshot { offset: 2, .. }, RaftOutput::Send { .. }]
+    ));
+    let outputs = finish_snapshot(&mut node, pos(2, 9), true);
+    let reset = find_persist(&outputs).expect("the log restarts").clone();
+    assert_eq!((reset.truncate_to, reset.entries.len()), (Some(pos(2, 9)), 0));
+    assert!(matches!(&outputs[1], RaftOutput::InstallSnapshot { snapshot } if *snapshot == meta));
+    assert_eq!(sent_messages(&outputs), [(2, reply(4, true), Some(reset.ticket))]);
+    assert_eq!(node.raft.membership(), &meta.membership);
+    let status = node.raft.status();
+    assert_eq!((status.commit, status.applied, status.last), (index(9), index(9), pos(2, 9)));
 }
 
 #[test]
-fn a_snapshot_of_what_is_committed_changes_nothing() {
-    let mut bench = Bench::new(3, &[1, 1, 2]);
-    bench.append(3, at(2, 3), vec![], 3);
-    let meta = meta(at(1, 2), &[1, 2, 3], 2);
-    let outputs = chunk(&mut bench, &meta, 0, b"ab");
-    let done = Body::SnapshotResponse { snapshot: at(1, 2), next: 2, is_done: true };
-    assert_eq!(sent(&outputs).into_iter().map(|sent| sent.1).collect::<Vec<_>>(), [done]);
-    assert_eq!(bench.raft.status().last, at(2, 3));
+fn snapshot_keeps_later_entries() {
+    let mut node = RaftFixture::new(3, &[1, 1, 2]);
+    let meta = meta(pos(1, 2), &[1, 2, 3], 2);
+    receive_chunk(&mut node, &meta, 0, b"ab");
+    let outputs = finish_snapshot(&mut node, pos(1, 2), true);
+    assert_eq!(find_persist(&outputs), None, "the log on disk is right");
+    assert_eq!(node.raft.status().last, pos(2, 3));
+    assert_eq!(node.raft.status().commit, index(2));
 }
 
 #[test]
-fn a_damaged_chunk_or_file_is_asked_for_again() {
-    let mut bench = Bench::new(3, &[1]);
-    let meta = meta(at(2, 9), &[1, 2, 3], 2);
-    let body = Body::SnapshotChunk {
+fn ignores_already_committed_snapshot() {
+    let mut node = RaftFixture::new(3, &[1, 1, 2]);
+    node.receive_append(3, pos(2, 3), vec![], 3);
+    let meta = meta(pos(1, 2), &[1, 2, 3], 2);
+    let outputs = receive_chunk(&mut node, &meta, 0, b"ab");
+    let done = MessageBody::SnapshotResponse { snapshot: pos(1, 2), next: 2, is_done: true };
+    assert_eq!(sent_messages(&outputs).into_iter().map(|sent| sent.1).collect::<Vec<_>>(), [done]);
+    assert_eq!(node.raft.status().last, pos(2, 3));
+}
+
+#[test]
+fn rejects_corrupt_chunk_or_file() {
+    let mut node = RaftFixture::new(3, &[1]);
+    let meta = meta(pos(2, 9), &[1, 2, 3], 2);
+    let body = MessageBody::SnapshotChunk {
         snapshot: meta.clone(),
         offset: 0,
         digest: 1,
         bytes: Bytes::from("ab"),
     };
-    assert!(sent(&bench.receive(2, 3, body)).is_empty());
-    chunk(&mut bench, &meta, 0, b"ab");
-    let outputs = received(&mut bench, at(2, 9), false);
-    let again = Body::SnapshotResponse { snapshot: at(2, 9), next: 0, is_done: false };
-    assert_eq!(sent(&outputs)[0].1, again);
-    assert_eq!(bench.raft.status().commit, index(0));
+    assert!(sent_messages(&node.receive(2, 3, body)).is_empty());
+    receive_chunk(&mut node, &meta, 0, b"ab");
+    let outputs = finish_snapshot(&mut node, pos(2, 9), false);
+    let restart = MessageBody::SnapshotResponse { snapshot: pos(2, 9), next: 0, is_done: false };
+    assert_eq!(sent_messages(&outputs)[0].1, restart);
+    assert_eq!(node.raft.status().commit, index(0));
 }
 
 #[test]
-fn a_leader_sends_a_snapshot_where_entries_are_gone() {
-    let options = Options { kept_bytes_max: 0, ..Options::default() };
-    let mut bench = Bench::with(3, &[], LogPosition::ZERO, options);
-    bench.lead();
-    bench.matched(2, 1, 0);
-    bench.step(Input::Applied { index: index(1) });
-    let snapshot = meta(at(1, 1), &[1, 2, 3], 3);
-    bench.step(Input::SnapshotCut { snapshot: snapshot.clone() });
-    assert_eq!(bench.raft.status().first_kept, index(2));
-    let outcome =
-        AppendOutcome::Mismatch { prev: index(0), hint: LogPosition::ZERO, is_damaged: false };
-    let outputs = bench.receive(3, 1, Body::AppendResponse { outcome, round: 0 });
-    let read = Output::ReadSnapshot { to: member(3), snapshot: at(1, 1), offset: 0, len: 32 << 10 };
+fn sends_snapshot_for_compacted_entries() {
+    let options = RaftOptions { retained_bytes_max: 0, ..RaftOptions::default() };
+    let mut node = RaftFixture::with_options(3, &[], LogPosition::ZERO, options);
+    node.become_leader();
+    node.receive_ack(2, 1, 0);
+    node.step(RaftInput::Applied { index: index(1) });
+    let snapshot = meta(pos(1, 1), &[1, 2, 3], 3);
+    node.step(RaftInput::SnapshotCreated { snapshot: snapshot.clone() });
+    assert_eq!(node.raft.status().first_retained, index(2));
+    let outcome = AppendOutcome::Mismatch {
+        prev: index(0),
+        hint: LogPosition::ZERO,
+        has_lost_entries: false,
+    };
+    let outputs = node.receive(3, 1, MessageBody::AppendResponse { outcome, round: 0 });
+    let read =
+        RaftOutput::ReadSnapshot { to: member(3), snapshot: pos(1, 1), offset: 0, len: 32 << 10 };
     assert!(outputs.contains(&read), "{outputs:?}");
     let bytes = Some(Bytes::from("abc"));
-    let input = Input::SnapshotChunk { to: member(3), snapshot: at(1, 1), offset: 0, bytes };
-    let outputs = bench.step(input);
-    assert!(matches!(&sent(&outputs)[..], [(3, Body::SnapshotChunk { .. }, None)]));
-    let state = |bench: &Bench| {
-        let found = bench.raft.progress().find(|(id, _)| *id == member(3));
+    let input = RaftInput::SnapshotChunk { to: member(3), snapshot: pos(1, 1), offset: 0, bytes };
+    let outputs = node.step(input);
+    assert!(matches!(&sent_messages(&outputs)[..], [(3, MessageBody::SnapshotChunk { .. }, None)]));
+    let state = |node: &RaftFixture| {
+        let found = node.raft.progress().find(|(id, _)| *id == member(3));
         found.map(|(_, view)| (view.matched, view.state))
     };
-    assert_eq!(state(&bench), Some((index(0), ProgressState::Snapshot)), "sent is not received");
-    let body = Body::SnapshotResponse { snapshot: at(1, 1), next: 3, is_done: true };
-    bench.receive(3, 1, body);
-    assert_eq!(state(&bench), Some((index(1), ProgressState::Replicate)));
+    assert_eq!(state(&node), Some((index(0), ProgressState::Snapshot)), "sent is not received");
+    let body = MessageBody::SnapshotResponse { snapshot: pos(1, 1), next: 3, is_done: true };
+    node.receive(3, 1, body);
+    assert_eq!(state(&node), Some((index(1), ProgressState::Replicate)));
 }
 
 #[test]
-fn a_snapshot_in_the_middle_of_a_change_brings_both_halves() {
-    let mut bench = Bench::new(1, &[]);
-    let opened = bench.opened.clone();
-    bench.durable(&opened);
+fn snapshot_preserves_joint_membership() {
+    let mut node = RaftFixture::new(1, &[]);
+    let initial_outputs = node.initial_outputs.clone();
+    node.complete_persist(&initial_outputs);
     let replace = MembershipChange::Replace { voters: vec![member(2), member(3)] };
-    bench.step(Input::ChangeMembership { token: Token::new(1), change: replace });
-    let joint = bench.raft.membership().clone();
+    node.step(RaftInput::ChangeMembership { token: RaftToken::new(1), change: replace });
+    let joint = node.raft.membership().clone();
     assert!(joint.is_joint());
 
-    let mut follower = Bench::new(3, &[]);
-    let mut meta = meta(at(2, 9), &[1], 2);
+    let mut follower = RaftFixture::new(3, &[]);
+    let mut meta = meta(pos(2, 9), &[1], 2);
     meta.membership = joint.clone();
-    chunk(&mut follower, &meta, 0, b"ab");
-    received(&mut follower, at(2, 9), true);
+    receive_chunk(&mut follower, &meta, 0, b"ab");
+    finish_snapshot(&mut follower, pos(2, 9), true);
     assert_eq!(follower.raft.membership(), &joint);
 
-    let restored = Restored {
+    let restored = RestoredState {
         id: member(3),
         hard_state: HardState { term: Term::new(2), vote: None },
         membership: joint.clone(),
         snapshot: Some(meta),
         entries: vec![],
-        unknown: LogPosition::ZERO,
+        lost_up_to: LogPosition::ZERO,
     };
-    let (raft, _) = Raft::open(Time::ZERO, Options::default(), 1, restored);
+    let (raft, _) = Raft::open(Time::ZERO, RaftOptions::default(), 1, restored);
     assert_eq!(raft.membership(), &joint);
 }
 
 #[test]
-fn a_new_member_is_spoken_to_although_every_entry_is_gone() {
-    let options = Options { shared_bytes_max: 0, ..Options::default() };
-    let mut bench = Bench::with(1, &[], LogPosition::ZERO, options);
-    let opened = bench.opened.clone();
-    bench.durable(&opened);
-    bench.step(Input::Applied { index: index(1) });
+fn requests_snapshot_for_new_member_after_compaction() {
+    let options = RaftOptions { replicated_bytes_max: 0, ..RaftOptions::default() };
+    let mut node = RaftFixture::with_options(1, &[], LogPosition::ZERO, options);
+    let initial_outputs = node.initial_outputs.clone();
+    node.complete_persist(&initial_outputs);
+    node.step(RaftInput::Applied { index: index(1) });
     let change = MembershipChange::AddLearner(member(2));
-    let outputs = bench.step(Input::ChangeMembership { token: Token::new(1), change });
-    bench.durable(&outputs);
-    bench.step(Input::Applied { index: index(2) });
-    let outcome =
-        AppendOutcome::Mismatch { prev: index(1), hint: LogPosition::ZERO, is_damaged: false };
-    bench.receive(2, 1, Body::AppendResponse { outcome, round: 0 });
-    assert!(bench.raft.status().wants_snapshot, "nothing reaches that far back");
-    let snapshot = meta(at(1, 2), &[1], 3);
-    let outputs = bench.step(Input::SnapshotCut { snapshot });
-    assert!(outputs.iter().any(|output| matches!(output, Output::ReadSnapshot { .. })));
-    assert!(!bench.raft.status().wants_snapshot);
+    let outputs = node.step(RaftInput::ChangeMembership { token: RaftToken::new(1), change });
+    node.complete_persist(&outputs);
+    node.step(RaftInput::Applied { index: index(2) });
+    let outcome = AppendOutcome::Mismatch {
+        prev: index(1),
+        hint: LogPosition::ZERO,
+        has_lost_entries: false,
+    };
+    node.receive(2, 1, MessageBody::AppendResponse { outcome, round: 0 });
+    assert!(node.raft.status().needs_snapshot, "nothing reaches that far back");
+    let snapshot = meta(pos(1, 2), &[1], 3);
+    let outputs = node.step(RaftInput::SnapshotCreated { snapshot });
+    assert!(outputs.iter().any(|output| matches!(output, RaftOutput::ReadSnapshot { .. })));
+    assert!(!node.raft.status().needs_snapshot);
 }
 
 #[test]
-fn late_reports_of_applies_before_a_snapshot_are_ignored() {
-    let mut bench = Bench::new(3, &[1, 1]);
-    let outputs = bench.append(2, at(1, 2), vec![], 2);
-    assert!(outputs.iter().any(|output| matches!(output, Output::Apply { .. })));
-    let meta = meta(at(2, 9), &[1, 2, 3], 2);
-    chunk(&mut bench, &meta, 0, b"ab");
-    received(&mut bench, at(2, 9), true);
-    bench.step(Input::Applied { index: index(2) });
-    assert_eq!(bench.raft.status().applied, index(9));
+fn ignores_stale_apply_after_snapshot() {
+    let mut node = RaftFixture::new(3, &[1, 1]);
+    let outputs = node.receive_append(2, pos(1, 2), vec![], 2);
+    assert!(outputs.iter().any(|output| matches!(output, RaftOutput::Apply { .. })));
+    let meta = meta(pos(2, 9), &[1, 2, 3], 2);
+    receive_chunk(&mut node, &meta, 0, b"ab");
+    finish_snapshot(&mut node, pos(2, 9), true);
+    node.step(RaftInput::Applied { index: index(2) });
+    assert_eq!(node.raft.status().applied, index(9));
 }
 
 /// A leader of three whose member 3 needs the snapshot after entry 2, and what it wants then.
-fn sending(options: Options, len: u64) -> (Bench, SnapshotMeta, Outputs) {
-    let mut bench = Bench::with(3, &[], LogPosition::ZERO, options);
-    bench.lead();
-    bench.matched(2, 1, 0);
-    bench.step(Input::Applied { index: index(1) });
-    write(&mut bench, 200);
-    let snapshot = meta(at(1, 2), &[1, 2, 3], len);
-    bench.step(Input::SnapshotCut { snapshot: snapshot.clone() });
-    let outcome =
-        AppendOutcome::Mismatch { prev: index(0), hint: LogPosition::ZERO, is_damaged: false };
-    let outputs = bench.receive(3, 1, Body::AppendResponse { outcome, round: 0 });
-    (bench, snapshot, outputs)
+fn leader_sending_snapshot(
+    options: RaftOptions,
+    len: u64,
+) -> (RaftFixture, SnapshotMeta, RaftOutputs) {
+    let mut node = RaftFixture::with_options(3, &[], LogPosition::ZERO, options);
+    node.become_leader();
+    node.receive_ack(2, 1, 0);
+    node.step(RaftInput::Applied { index: index(1) });
+    write(&mut node, 200);
+    let snapshot = meta(pos(1, 2), &[1, 2, 3], len);
+    node.step(RaftInput::SnapshotCreated { snapshot: snapshot.clone() });
+    let outcome = AppendOutcome::Mismatch {
+        prev: index(0),
+        hint: LogPosition::ZERO,
+        has_lost_entries: false,
+    };
+    let outputs = node.receive(3, 1, MessageBody::AppendResponse { outcome, round: 0 });
+    (node, snapshot, outputs)
 }
 
 /// Proposes an entry of so many bytes, which member 2 takes, and which is applied.
-fn write(bench: &mut Bench, bytes: usize) {
-    let token = Token::new(bench.raft.status().last.index.get());
+fn write(node: &mut RaftFixture, bytes: usize) {
+    let token = RaftToken::new(node.raft.status().last.index.get());
     let command = Bytes::from(vec![7; bytes]);
-    let outputs = bench.step(Input::Propose { token, command });
-    bench.durable(&outputs);
-    let last = bench.raft.status().last.index;
-    bench.matched(2, last.get(), 0);
-    bench.step(Input::Applied { index: last });
+    let outputs = node.step(RaftInput::Propose { token, command });
+    node.complete_persist(&outputs);
+    let last = node.raft.status().last.index;
+    node.receive_ack(2, last.get(), 0);
+    node.step(RaftInput::Applied { index: last });
 }
 
 /// With the snapshot comes the need for what was written meanwhile: a member whose transfer took longer
 /// than the leader's next snapshot got one after another, and never caught up.
 #[test]
-fn the_log_behind_a_snapshot_under_way_is_kept_within_a_bound() {
-    let options = Options { kept_bytes_max: 100, shared_bytes_max: 0, ..Options::default() };
-    let bound = options.kept_bytes_max * Options::CATCH_UP_FACTOR;
+fn retains_bounded_log_during_snapshot_transfer() {
+    let options =
+        RaftOptions { retained_bytes_max: 100, replicated_bytes_max: 0, ..RaftOptions::default() };
+    let bound = options.retained_bytes_max * RaftOptions::CATCH_UP_FACTOR;
     for (writes, is_kept) in [(10, true), (40, false)] {
-        let (mut bench, _, _) = sending(options, 3);
-        (0..writes).for_each(|_| write(&mut bench, bound / 20));
-        let newer = meta(at(1, 2 + writes), &[1, 2, 3], 3);
-        bench.step(Input::SnapshotCut { snapshot: newer });
-        assert_eq!(bench.raft.status().first_kept == index(3), is_kept, "after {writes} writes");
+        let (mut node, _, _) = leader_sending_snapshot(options, 3);
+        (0..writes).for_each(|_| write(&mut node, bound / 20));
+        let newer = meta(pos(1, 2 + writes), &[1, 2, 3], 3);
+        node.step(RaftInput::SnapshotCreated { snapshot: newer });
+        assert_eq!(node.raft.status().first_retained == index(3), is_kept, "after {writes} writes");
 
-        let body = Body::SnapshotResponse { snapshot: at(1, 2), next: 3, is_done: true };
-        let outputs = bench.receive(3, 1, body);
-        let goes_on = sent(&outputs).iter().any(|(to, body, _)| {
+        let body = MessageBody::SnapshotResponse { snapshot: pos(1, 2), next: 3, is_done: true };
+        let outputs = node.receive(3, 1, body);
+        let sends_entries = sent_messages(&outputs).iter().any(|(to, body, _)| {
             *to == 3
-                && matches!(body, Body::AppendEntries { prev, entries, .. }
-                    if *prev == at(1, 2) && !entries.is_empty())
+                && matches!(body, MessageBody::AppendEntries { prev, entries, .. }
+                    if *prev == pos(1, 2) && !entries.is_empty())
         });
-        assert_eq!(goes_on, is_kept);
+        assert_eq!(sends_entries, is_kept);
     }
 }
 
 #[test]
-fn the_log_is_kept_until_the_member_has_caught_up_or_is_silent_for_long() {
-    let options = Options { kept_bytes_max: 100, shared_bytes_max: 0, ..Options::default() };
-    let cut = |bench: &mut Bench| {
-        let last = bench.raft.status().last;
-        bench.step(Input::SnapshotCut { snapshot: meta(last, &[1, 2, 3], 3) });
-        bench.raft.status().first_kept.get()
+fn retains_log_until_follower_catches_up_or_times_out() {
+    let options =
+        RaftOptions { retained_bytes_max: 100, replicated_bytes_max: 0, ..RaftOptions::default() };
+    let compact = |node: &mut RaftFixture| {
+        let last = node.raft.status().last;
+        node.step(RaftInput::SnapshotCreated { snapshot: meta(last, &[1, 2, 3], 3) });
+        node.raft.status().first_retained.get()
     };
-    let (mut bench, _, _) = sending(options, 3);
-    (0..8).for_each(|_| write(&mut bench, 90));
-    let done = Body::SnapshotResponse { snapshot: at(1, 2), next: 3, is_done: true };
-    bench.receive(3, 1, done);
+    let (mut node, _, _) = leader_sending_snapshot(options, 3);
+    (0..8).for_each(|_| write(&mut node, 90));
+    let done = MessageBody::SnapshotResponse { snapshot: pos(1, 2), next: 3, is_done: true };
+    node.receive(3, 1, done);
     // All there is was sent to it: from here on it is a follower like any other.
-    assert!(cut(&mut bench) > 5);
+    assert!(compact(&mut node) > 5);
 
-    let (mut bench, _, _) = sending(options, 3);
-    (0..8).for_each(|_| write(&mut bench, 90));
-    assert_eq!(cut(&mut bench), 3);
-    bench.now = bench.now + options.election_timeout * 31;
-    write(&mut bench, 90);
-    assert!(cut(&mut bench) > 5);
+    let (mut node, _, _) = leader_sending_snapshot(options, 3);
+    (0..8).for_each(|_| write(&mut node, 90));
+    assert_eq!(compact(&mut node), 3);
+    node.now = node.now + options.election_timeout * 31;
+    write(&mut node, 90);
+    assert!(compact(&mut node) > 5);
 }
 
 /// Chunks on their way over a link that takes so long for each, one after the other, when its answer
 /// comes 100 ms later.
-fn window_after(chunks: u64, each: Duration) -> u64 {
-    let options = Options { snapshot_chunk_bytes: 10, kept_bytes_max: 0, ..Options::default() };
-    let options = Options { in_flight_bytes_max: 320, ..options };
-    let (mut bench, snapshot, mut outputs) = sending(options, 10 * (chunks + 100));
-    let mut on_way = std::collections::VecDeque::new();
-    let mut link_free = bench.now;
-    for answered in 1..=chunks {
+fn window_after(chunks: u64, time_per_chunk: Duration) -> u64 {
+    let options =
+        RaftOptions { snapshot_chunk_bytes: 10, retained_bytes_max: 0, ..RaftOptions::default() };
+    let options = RaftOptions { in_flight_bytes_max: 320, ..options };
+    let (mut node, snapshot, mut outputs) = leader_sending_snapshot(options, 10 * (chunks + 100));
+    let mut in_flight = std::collections::VecDeque::new();
+    let mut link_free = node.now;
+    for acked in 1..=chunks {
         while let Some(offset) = outputs.iter().find_map(|output| match output {
-            Output::ReadSnapshot { offset, .. } => Some(*offset),
+            RaftOutput::ReadSnapshot { offset, .. } => Some(*offset),
             _ => None,
         }) {
             let bytes = Some(Bytes::from(vec![0; 10]));
             let (to, snapshot) = (member(3), snapshot.position);
-            outputs = bench.step(Input::SnapshotChunk { to, snapshot, offset, bytes });
-            link_free = link_free.max(bench.now) + each;
-            on_way.push_back(link_free + Duration::from_millis(100));
+            outputs = node.step(RaftInput::SnapshotChunk { to, snapshot, offset, bytes });
+            link_free = link_free.max(node.now) + time_per_chunk;
+            in_flight.push_back(link_free + Duration::from_millis(100));
         }
-        bench.now = on_way.pop_front().expect("some chunk is on its way").max(bench.now);
-        let (snapshot, next) = (snapshot.position, 10 * answered);
-        let body = Body::SnapshotResponse { snapshot, next, is_done: false };
-        outputs = bench.receive(3, 1, body);
+        node.now = in_flight.pop_front().expect("some chunk is on its way").max(node.now);
+        let (snapshot, next) = (snapshot.position, 10 * acked);
+        let body = MessageBody::SnapshotResponse { snapshot, next, is_done: false };
+        outputs = node.receive(3, 1, body);
     }
-    on_way.len() as u64 + 1
+    in_flight.len() as u64 + 1
 }
 
 #[test]
-fn as_many_chunks_are_on_their_way_as_fit_the_link() {
+fn snapshot_window_adapts_to_link() {
     let millis = Duration::from_millis;
     assert_eq!(window_after(2000, millis(0)), 32, "a long link is filled, up to the bound");
     // 256 KiB with 3 MB/s.
@@ -282,14 +307,18 @@ fn as_many_chunks_are_on_their_way_as_fit_the_link() {
 }
 
 #[test]
-fn a_member_without_room_takes_no_snapshot_for_a_while() {
-    let mut bench = Bench::new(3, &[1]);
-    let meta = meta(at(2, 9), &[1, 2, 3], 4);
-    chunk(&mut bench, &meta, 0, b"ab");
-    let until = bench.now + Duration::from_secs(10);
-    bench.step(Input::SnapshotRefused { until });
-    assert!(sent(&chunk(&mut bench, &meta, 2, b"cd")).is_empty());
-    bench.now = until;
-    let again = Body::SnapshotResponse { snapshot: at(2, 9), next: 0, is_done: false };
-    assert_eq!(sent(&chunk(&mut bench, &meta, 2, b"cd"))[0].1, again, "from the beginning");
+fn pauses_receiving_after_write_failure() {
+    let mut node = RaftFixture::new(3, &[1]);
+    let meta = meta(pos(2, 9), &[1, 2, 3], 4);
+    receive_chunk(&mut node, &meta, 0, b"ab");
+    let until = node.now + Duration::from_secs(10);
+    node.step(RaftInput::SnapshotWriteFailed { until });
+    assert!(sent_messages(&receive_chunk(&mut node, &meta, 2, b"cd")).is_empty());
+    node.now = until;
+    let restart = MessageBody::SnapshotResponse { snapshot: pos(2, 9), next: 0, is_done: false };
+    assert_eq!(
+        sent_messages(&receive_chunk(&mut node, &meta, 2, b"cd"))[0].1,
+        restart,
+        "from the beginning"
+    );
 }

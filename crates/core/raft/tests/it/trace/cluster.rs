@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use synod_base::{Bytes, HardState, LogIndex, LogPosition, MemberId, Term, Ticket, Time, checksum};
 use synod_raft::{
-    Command, Entry, Input, Membership, MembershipChange, Message, Options, Output, Payload,
-    Persist, Raft, Restored, SnapshotMeta, Token,
+    EntryPayload, LogEntry, Membership, MembershipChange, PersistRequest, Raft, RaftCommand,
+    RaftInput, RaftMessage, RaftOptions, RaftOutput, RaftToken, RestoredState, SnapshotMeta,
 };
 
 use super::print;
 
-type Answer<T> = Result<T, String>;
+type TraceResult<T> = Result<T, String>;
 
 /// Bytes of every snapshot, and of every chunk.
 const SNAPSHOT_BYTES: usize = 20;
@@ -20,11 +20,11 @@ const CHUNK_BYTES: u32 = 8;
 
 /// Everything there is.
 #[derive(Default)]
-pub(crate) struct Cluster {
+pub(crate) struct TraceCluster {
     now: Time,
-    nodes: BTreeMap<MemberId, Node>,
+    nodes: BTreeMap<MemberId, TraceMember>,
     /// Under way, in the order sent: from, to, content.
-    messages: Vec<(MemberId, MemberId, Message)>,
+    messages: Vec<(MemberId, MemberId, RaftMessage)>,
     last_token: u64,
     /// Entries go one at a time.
     has_small_messages: bool,
@@ -32,26 +32,26 @@ pub(crate) struct Cluster {
 }
 
 /// A member, its disk, and what waits for the disk.
-struct Node {
+struct TraceMember {
     raft: Option<Raft>,
-    disk: Disk,
-    pending: Vec<Persist>,
+    disk: TraceDisk,
+    pending: Vec<PersistRequest>,
     /// Messages that wait for a ticket.
-    held: Vec<(Ticket, MemberId, Message)>,
+    held: Vec<(Ticket, MemberId, RaftMessage)>,
     applied: LogIndex,
 }
 
 /// What a member finds when it starts again.
 #[derive(Clone)]
-struct Disk {
+struct TraceDisk {
     hard_state: HardState,
-    entries: Vec<Entry>,
+    entries: Vec<LogEntry>,
     snapshot: Option<SnapshotMeta>,
     membership: Membership,
-    unknown: LogPosition,
+    lost_up_to: LogPosition,
 }
 
-impl Cluster {
+impl TraceCluster {
     /// Runs a command and answers its trace.
     ///
     /// - `members n1 n2 n3`: the voters of a new cluster; they are opened by `open`.
@@ -68,14 +68,14 @@ impl Cluster {
     /// - `change n1 add n4 | promote n4 | remove n2 | replace n1 n2`.
     /// - `small-messages`: members opened from now on send one entry at a time.
     /// - `status`: everyone's state.
-    pub(crate) fn run(&mut self, command: &str) -> Answer<String> {
+    pub(crate) fn run(&mut self, command: &str) -> TraceResult<String> {
         let words: Vec<&str> = command.split_whitespace().collect();
         let (verb, rest) = words.split_first().ok_or("an empty command")?;
         match *verb {
-            "members" => self.members(rest)?,
-            "log" => self.log(rest)?,
-            "unknown" => self.node(rest, 0)?.disk.unknown = position(word(rest, 1)?)?,
-            "new" => self.add_node(member(word(rest, 0)?)?, Membership::default()),
+            "members" => self.add_voters(rest)?,
+            "log" => self.set_log(rest)?,
+            "unknown" => self.node(rest, 0)?.disk.lost_up_to = parse_position(word(rest, 1)?)?,
+            "new" => self.add_node(parse_member(word(rest, 0)?)?, Membership::default()),
             "open" => self.open(rest)?,
             "crash" => {
                 let node = self.node(rest, 0)?;
@@ -84,17 +84,17 @@ impl Cluster {
                 node.held.clear();
             }
             "timeout" => {
-                let id = member(word(rest, 0)?)?;
+                let id = parse_member(word(rest, 0)?)?;
                 let due = self.raft(id)?.next_timeout().ok_or("no timer runs")?;
                 self.now = self.now.max(due);
-                self.step(id, Input::Timeout)?;
+                self.step(id, RaftInput::Timeout)?;
             }
             "sleep" => {
                 let millis = word(rest, 0)?.strip_suffix("ms").ok_or("expected milliseconds")?;
-                self.now = self.now + Duration::from_millis(number(millis)?);
+                self.now = self.now + Duration::from_millis(parse_number(millis)?);
             }
             "sync" => {
-                self.sync(member(word(rest, 0)?)?)?;
+                self.sync(parse_member(word(rest, 0)?)?)?;
             }
             "deliver" => {
                 let messages = self.take_messages(rest)?;
@@ -105,46 +105,53 @@ impl Cluster {
             "drop" => {
                 for (from, to, message) in self.take_messages(rest)? {
                     let (from, to) = (print::name(from), print::name(to));
-                    self.say(&format!("lost {from} -> {to} {}", print::message(&message)));
+                    self.print_line(&format!("lost {from} -> {to} {}", print::message(&message)));
                 }
             }
             "settle" => self.settle()?,
             "propose" => {
-                let id = member(word(rest, 0)?)?;
+                let id = parse_member(word(rest, 0)?)?;
                 let commands = &rest[1..];
                 let now = self.now;
-                let tokens: Vec<Token> = commands.iter().map(|_| self.token()).collect();
+                let tokens: Vec<RaftToken> = commands.iter().map(|_| self.token()).collect();
                 let raft = self.raft(id)?;
                 for (token, command) in tokens.into_iter().zip(commands) {
-                    raft.take(now, Input::Propose { token, command: Bytes::from(*command) });
+                    raft.handle(now, RaftInput::Propose { token, command: Bytes::from(*command) });
                 }
                 let outputs = raft.flush(now);
-                self.carry_out(id, outputs)?;
+                self.execute(id, outputs)?;
             }
             "read" => {
                 let token = self.token();
-                self.step(member(word(rest, 0)?)?, Input::Read { token })?;
+                self.step(parse_member(word(rest, 0)?)?, RaftInput::Read { token })?;
             }
             "transfer" => {
                 let token = self.token();
-                let to = rest.get(1).map(|to| member(to)).transpose()?;
-                self.step(member(word(rest, 0)?)?, Input::TransferLeadership { token, to })?;
+                let to = rest.get(1).map(|to| parse_member(to)).transpose()?;
+                self.step(
+                    parse_member(word(rest, 0)?)?,
+                    RaftInput::TransferLeadership { token, to },
+                )?;
             }
-            "cut" => self.cut(member(word(rest, 0)?)?)?,
+            "cut" => self.create_snapshot(parse_member(word(rest, 0)?)?)?,
             "change" => {
                 let token = self.token();
-                let change = change(&rest[1..])?;
-                self.step(member(word(rest, 0)?)?, Input::ChangeMembership { token, change })?;
+                let change = parse_change(&rest[1..])?;
+                self.step(
+                    parse_member(word(rest, 0)?)?,
+                    RaftInput::ChangeMembership { token, change },
+                )?;
             }
             "small-messages" => self.has_small_messages = true,
-            "status" => self.status(),
+            "status" => self.print_status(),
             other => return Err(format!("no such command: {other}")),
         }
         Ok(std::mem::take(&mut self.trace))
     }
 
-    fn members(&mut self, words: &[&str]) -> Answer<()> {
-        let members = words.iter().map(|word| member(word)).collect::<Answer<Vec<_>>>()?;
+    fn add_voters(&mut self, words: &[&str]) -> TraceResult<()> {
+        let members =
+            words.iter().map(|word| parse_member(word)).collect::<TraceResult<Vec<_>>>()?;
         let membership = Membership::new(members.iter().copied());
         for id in members {
             self.add_node(id, membership.clone());
@@ -153,39 +160,45 @@ impl Cluster {
     }
 
     fn add_node(&mut self, id: MemberId, membership: Membership) {
-        let disk = Disk {
+        let disk = TraceDisk {
             hard_state: HardState::default(),
             entries: Vec::new(),
             snapshot: None,
             membership,
-            unknown: LogPosition::ZERO,
+            lost_up_to: LogPosition::ZERO,
         };
-        let node =
-            Node { raft: None, disk, pending: vec![], held: vec![], applied: LogIndex::ZERO };
+        let node = TraceMember {
+            raft: None,
+            disk,
+            pending: vec![],
+            held: vec![],
+            applied: LogIndex::ZERO,
+        };
         self.nodes.insert(id, node);
     }
 
-    fn log(&mut self, words: &[&str]) -> Answer<()> {
+    fn set_log(&mut self, words: &[&str]) -> TraceResult<()> {
         let node = self.node(words, 0)?;
         let mut words = words[1..].iter();
         while let Some(word) = words.next() {
             match *word {
                 "term" => {
                     let term = words.next().ok_or("expected a term")?;
-                    node.disk.hard_state.term = Term::new(number(term)?);
+                    node.disk.hard_state.term = Term::new(parse_number(term)?);
                 }
                 "vote" => {
                     let vote = words.next().ok_or("expected a member")?;
-                    node.disk.hard_state.vote = Some(member(vote)?);
+                    node.disk.hard_state.vote = Some(parse_member(vote)?);
                 }
                 "entries" => {
                     for term in words.by_ref() {
                         let index = LogIndex::new(node.disk.entries.len() as u64 + 1);
-                        let position = LogPosition::new(Term::new(number(term)?), index);
+                        let position = LogPosition::new(Term::new(parse_number(term)?), index);
                         let text = format!("{index}of{term}");
                         let bytes = Bytes::from(text.as_str());
-                        let payload = Payload::Command(Command { token: Token::new(0), bytes });
-                        node.disk.entries.push(Entry { position, payload });
+                        let payload =
+                            EntryPayload::Command(RaftCommand { token: RaftToken::new(0), bytes });
+                        node.disk.entries.push(LogEntry { position, payload });
                     }
                 }
                 other => return Err(format!("expected term, vote or entries, not {other}")),
@@ -194,85 +207,85 @@ impl Cluster {
         Ok(())
     }
 
-    fn open(&mut self, words: &[&str]) -> Answer<()> {
+    fn open(&mut self, words: &[&str]) -> TraceResult<()> {
         let ids: Vec<MemberId> = match words {
             [] => self.nodes.keys().copied().collect(),
-            words => words.iter().map(|word| member(word)).collect::<Answer<_>>()?,
+            words => words.iter().map(|word| parse_member(word)).collect::<TraceResult<_>>()?,
         };
         for id in ids {
-            let options = Options {
+            let options = RaftOptions {
                 election_timeout: Duration::from_millis(100),
                 heartbeat_interval: Duration::from_millis(10),
                 append_bytes_max: if self.has_small_messages { 1 } else { 1 << 20 },
                 in_flight_max: if self.has_small_messages { 1 } else { 64 },
-                kept_bytes_max: 0,
+                retained_bytes_max: 0,
                 snapshot_chunk_bytes: CHUNK_BYTES,
                 snapshot_window: 1,
-                ..Options::default()
+                ..RaftOptions::default()
             };
             let now = self.now;
             let node = self.nodes.get_mut(&id).ok_or("no such member")?;
             let disk = node.disk.clone();
             node.applied =
                 disk.snapshot.as_ref().map_or(LogIndex::ZERO, |snapshot| snapshot.position.index);
-            let restored = Restored {
+            let restored = RestoredState {
                 id,
                 hard_state: disk.hard_state,
                 snapshot: disk.snapshot,
                 membership: disk.membership,
                 entries: disk.entries,
-                unknown: disk.unknown,
+                lost_up_to: disk.lost_up_to,
             };
             let (raft, outputs) = Raft::open(now, options, id.get(), restored);
             node.raft = Some(raft);
-            self.carry_out(id, outputs)?;
+            self.execute(id, outputs)?;
         }
         Ok(())
     }
 
-    fn settle(&mut self) -> Answer<()> {
+    fn settle(&mut self) -> TraceResult<()> {
         for _ in 0..1000 {
-            let mut is_quiet = true;
+            let mut is_idle = true;
             for id in self.nodes.keys().copied().collect::<Vec<_>>() {
-                is_quiet &= !self.sync(id)?;
+                is_idle &= !self.sync(id)?;
             }
             for (from, to, message) in std::mem::take(&mut self.messages) {
-                is_quiet = false;
+                is_idle = false;
                 self.deliver(from, to, message)?;
             }
-            if is_quiet {
+            if is_idle {
                 return Ok(());
             }
         }
         Err("it never settles".to_owned())
     }
 
-    fn sync(&mut self, id: MemberId) -> Answer<bool> {
+    fn sync(&mut self, id: MemberId) -> TraceResult<bool> {
         let node = self.nodes.get_mut(&id).ok_or("no such member")?;
         let Some(ticket) = node.pending.last().map(|persist| persist.ticket) else {
             return Ok(false);
         };
         for persist in node.pending.drain(..) {
-            node.disk.keep(persist);
+            node.disk.apply(persist);
         }
-        let (free, held) = std::mem::take(&mut node.held)
+        let (released, held) = std::mem::take(&mut node.held)
             .into_iter()
             .partition::<Vec<_>, _>(|(after, ..)| *after <= ticket);
         node.held = held;
-        self.messages.extend(free.into_iter().map(|(_, to, message)| (id, to, message)));
-        self.step(id, Input::Durable { ticket })?;
+        self.messages.extend(released.into_iter().map(|(_, to, message)| (id, to, message)));
+        self.step(id, RaftInput::Durable { ticket })?;
         Ok(true)
     }
 
-    fn deliver(&mut self, from: MemberId, to: MemberId, message: Message) -> Answer<()> {
+    fn deliver(&mut self, from: MemberId, to: MemberId, message: RaftMessage) -> TraceResult<()> {
         if self.nodes.get(&to).is_some_and(|node| node.raft.is_some()) {
-            self.step(to, Input::Receive { from, message })
+            self.step(to, RaftInput::Receive { from, message })
         } else {
             Ok(())
         }
     }
 
-    fn cut(&mut self, id: MemberId) -> Answer<()> {
+    fn create_snapshot(&mut self, id: MemberId) -> TraceResult<()> {
         let node = self.nodes.get_mut(&id).ok_or("no such member")?;
         let raft = node.raft.as_ref().ok_or("the member is down")?;
         let position = raft.position_of(node.applied).ok_or("nothing is applied")?;
@@ -280,64 +293,64 @@ impl Cluster {
             position,
             membership: raft.membership().clone(),
             len: SNAPSHOT_BYTES as u64,
-            checksum: checksum(0, &content(position)),
+            checksum: checksum(0, &snapshot_bytes(position)),
         };
         node.disk.entries.retain(|entry| entry.index() > position.index);
         node.disk.snapshot = Some(snapshot.clone());
-        self.step(id, Input::SnapshotCut { snapshot })
+        self.step(id, RaftInput::SnapshotCreated { snapshot })
     }
 
-    fn step(&mut self, id: MemberId, input: Input) -> Answer<()> {
+    fn step(&mut self, id: MemberId, input: RaftInput) -> TraceResult<()> {
         let now = self.now;
         let outputs = self.raft(id)?.step(now, input);
-        self.carry_out(id, outputs)
+        self.execute(id, outputs)
     }
 
-    fn carry_out(&mut self, id: MemberId, outputs: Vec<Output>) -> Answer<()> {
+    fn execute(&mut self, id: MemberId, outputs: Vec<RaftOutput>) -> TraceResult<()> {
         for output in outputs {
-            self.say(&format!("{} {}", print::name(id), print::output(&output)));
+            self.print_line(&format!("{} {}", print::name(id), print::output(&output)));
             let node = self.nodes.get_mut(&id).expect("it made the output");
             match output {
-                Output::Apply { entries } => {
+                RaftOutput::Apply { entries } => {
                     let index = entries.last().expect("never empty").index();
                     node.applied = index;
-                    self.step(id, Input::Applied { index })?;
+                    self.step(id, RaftInput::Applied { index })?;
                 }
-                Output::InstallSnapshot { snapshot } => {
+                RaftOutput::InstallSnapshot { snapshot } => {
                     node.applied = snapshot.position.index;
                     node.disk.snapshot = Some(snapshot);
                 }
-                Output::Persist(persist) => node.pending.push(persist),
-                Output::ReadSnapshot { to, snapshot, offset, len } => {
-                    let content = content(snapshot);
+                RaftOutput::Persist(persist) => node.pending.push(persist),
+                RaftOutput::ReadSnapshot { to, snapshot, offset, len } => {
+                    let content = snapshot_bytes(snapshot);
                     let start = usize::try_from(offset).expect("small").min(content.len());
                     let end = (start + len as usize).min(content.len());
                     let bytes = Some(Bytes::from(&content[start..end]));
-                    self.step(id, Input::SnapshotChunk { to, snapshot, offset, bytes })?;
+                    self.step(id, RaftInput::SnapshotChunk { to, snapshot, offset, bytes })?;
                 }
-                Output::Send { to, message, after } => match after {
+                RaftOutput::Send { to, message, after } => match after {
                     Some(after) if node.pending.iter().any(|persist| persist.ticket <= after) => {
                         node.held.push((after, to, message));
                     }
                     _ => self.messages.push((id, to, message)),
                 },
-                Output::WriteSnapshot { snapshot, offset, bytes } => {
+                RaftOutput::WriteSnapshot { snapshot, offset, bytes } => {
                     if offset + bytes.len() as u64 == snapshot.len {
                         let snapshot = snapshot.position;
-                        let received = Input::SnapshotReceived { snapshot, is_intact: true };
+                        let received = RaftInput::SnapshotReceived { snapshot, is_intact: true };
                         self.step(id, received)?;
                     }
                 }
-                Output::Changed { .. }
-                | Output::ReadReady { .. }
-                | Output::Refused { .. }
-                | Output::Transferred { .. } => {}
+                RaftOutput::Changed { .. }
+                | RaftOutput::ReadReady { .. }
+                | RaftOutput::Rejected { .. }
+                | RaftOutput::Transferred { .. } => {}
             }
         }
         Ok(())
     }
 
-    fn status(&mut self) {
+    fn print_status(&mut self) {
         let mut lines = String::new();
         for (id, node) in &self.nodes {
             let name = print::name(*id);
@@ -351,7 +364,7 @@ impl Cluster {
             let vote = vote.unwrap_or_default();
             let leader = status.leader.map(|leader| format!(" leader {}", print::name(leader)));
             let leader = leader.unwrap_or_default();
-            let terms: Vec<String> = (status.first_kept.get()..=status.last.index.get())
+            let terms: Vec<String> = (status.first_retained.get()..=status.last.index.get())
                 .filter_map(|index| raft.position_of(LogIndex::new(index)))
                 .map(|position| position.term.to_string())
                 .collect();
@@ -361,7 +374,7 @@ impl Cluster {
                 status.term,
                 status.commit,
                 status.applied,
-                status.first_kept,
+                status.first_retained,
                 terms.join(" "),
                 print::membership(raft.membership()),
             )
@@ -371,11 +384,15 @@ impl Cluster {
     }
 
     /// Takes the messages under way that a `n1->n2` asks for; all, without one.
-    fn take_messages(&mut self, words: &[&str]) -> Answer<Vec<(MemberId, MemberId, Message)>> {
+    fn take_messages(
+        &mut self,
+        words: &[&str],
+    ) -> TraceResult<Vec<(MemberId, MemberId, RaftMessage)>> {
         let mut wanted = Vec::new();
         for word in words {
             let (from, to) = word.split_once("->").ok_or("expected n1->n2")?;
-            let any = |name: &str| if name == "*" { Ok(None) } else { member(name).map(Some) };
+            let any =
+                |name: &str| if name == "*" { Ok(None) } else { parse_member(name).map(Some) };
             wanted.push((any(from)?, any(to)?));
         }
         let is_wanted = |from: MemberId, to: MemberId| {
@@ -392,78 +409,79 @@ impl Cluster {
         Ok(taken)
     }
 
-    fn node(&mut self, words: &[&str], at: usize) -> Answer<&mut Node> {
-        let id = member(word(words, at)?)?;
+    fn node(&mut self, words: &[&str], index: usize) -> TraceResult<&mut TraceMember> {
+        let id = parse_member(word(words, index)?)?;
         self.nodes.get_mut(&id).ok_or_else(|| format!("there is no {}", print::name(id)))
     }
 
-    fn raft(&mut self, id: MemberId) -> Answer<&mut Raft> {
+    fn raft(&mut self, id: MemberId) -> TraceResult<&mut Raft> {
         let node = self.nodes.get_mut(&id).ok_or("no such member")?;
         node.raft.as_mut().ok_or_else(|| format!("{} is down", print::name(id)))
     }
 
-    fn token(&mut self) -> Token {
+    fn token(&mut self) -> RaftToken {
         self.last_token += 1;
-        Token::new(self.last_token)
+        RaftToken::new(self.last_token)
     }
 
-    fn say(&mut self, line: &str) {
+    fn print_line(&mut self, line: &str) {
         self.trace.push_str(line);
         self.trace.push('\n');
     }
 }
 
-impl Disk {
-    fn keep(&mut self, persist: Persist) {
+impl TraceDisk {
+    fn apply(&mut self, persist: PersistRequest) {
         if let Some(state) = persist.hard_state {
             self.hard_state = state;
         }
-        if let Some(last) = persist.last {
-            let is_held = self.entries.iter().any(|entry| entry.position == last);
-            let keeps =
-                is_held || self.snapshot.as_ref().is_some_and(|snapshot| snapshot.position == last);
+        if let Some(last) = persist.truncate_to {
+            let is_in_log = self.entries.iter().any(|entry| entry.position == last);
+            let keeps = is_in_log
+                || self.snapshot.as_ref().is_some_and(|snapshot| snapshot.position == last);
             self.entries.retain(|entry| keeps && entry.index() <= last.index);
         }
-        if persist.is_known {
-            self.unknown = LogPosition::ZERO;
+        if persist.is_repaired {
+            self.lost_up_to = LogPosition::ZERO;
         }
         self.entries.extend(persist.entries);
     }
 }
 
 /// A snapshot's bytes: something that differs from place to place.
-fn content(position: LogPosition) -> Vec<u8> {
-    (0..SNAPSHOT_BYTES).map(|at| (at as u64 + position.index.get()) as u8).collect()
+fn snapshot_bytes(position: LogPosition) -> Vec<u8> {
+    (0..SNAPSHOT_BYTES).map(|index| (index as u64 + position.index.get()) as u8).collect()
 }
 
-fn change(words: &[&str]) -> Answer<MembershipChange> {
-    let who = |at: usize| member(word(words, at)?);
+fn parse_change(words: &[&str]) -> TraceResult<MembershipChange> {
+    let member_at = |index: usize| parse_member(word(words, index)?);
     match word(words, 0)? {
-        "add" => who(1).map(MembershipChange::AddLearner),
-        "promote" => who(1).map(MembershipChange::Promote),
-        "remove" => who(1).map(MembershipChange::Remove),
+        "add" => member_at(1).map(MembershipChange::AddLearner),
+        "promote" => member_at(1).map(MembershipChange::Promote),
+        "remove" => member_at(1).map(MembershipChange::Remove),
         "replace" => {
-            let voters = words[1..].iter().map(|word| member(word)).collect::<Answer<_>>()?;
+            let voters =
+                words[1..].iter().map(|word| parse_member(word)).collect::<TraceResult<_>>()?;
             Ok(MembershipChange::Replace { voters })
         }
         other => Err(format!("no such change: {other}")),
     }
 }
 
-fn word<'a>(words: &[&'a str], at: usize) -> Answer<&'a str> {
-    words.get(at).copied().ok_or_else(|| "a word is missing".to_owned())
+fn word<'a>(words: &[&'a str], index: usize) -> TraceResult<&'a str> {
+    words.get(index).copied().ok_or_else(|| "a word is missing".to_owned())
 }
 
-fn member(name: &str) -> Answer<MemberId> {
+fn parse_member(name: &str) -> TraceResult<MemberId> {
     let number = name.strip_prefix('n').and_then(|number| number.parse().ok());
     number.map(MemberId::new).ok_or_else(|| format!("expected a member such as n1, not {name}"))
 }
 
-fn position(text: &str) -> Answer<LogPosition> {
+fn parse_position(text: &str) -> TraceResult<LogPosition> {
     let (index, term) = text.split_once('@').ok_or("expected index@term")?;
-    Ok(LogPosition::new(Term::new(number(term)?), LogIndex::new(number(index)?)))
+    Ok(LogPosition::new(Term::new(parse_number(term)?), LogIndex::new(parse_number(index)?)))
 }
 
-fn number(text: &str) -> Answer<u64> {
+fn parse_number(text: &str) -> TraceResult<u64> {
     text.parse().map_err(|_| format!("expected a number, not {text}"))
 }

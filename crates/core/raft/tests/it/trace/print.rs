@@ -3,20 +3,23 @@
 use std::fmt::Write;
 
 use synod_base::MemberId;
-use synod_raft::{AppendOutcome, Body, Entry, Membership, Message, Output, Payload, Persist};
+use synod_raft::{
+    AppendOutcome, EntryPayload, LogEntry, Membership, MessageBody, PersistRequest, RaftMessage,
+    RaftOutput,
+};
 
 pub(crate) fn name(member: MemberId) -> String {
     format!("n{}", member.get())
 }
 
-pub(crate) fn entries(entries: &[Entry]) -> String {
+pub(crate) fn entries(entries: &[LogEntry]) -> String {
     let all: Vec<String> = entries
         .iter()
         .map(|entry| {
             let payload = match &entry.payload {
-                Payload::Command(command) => command.bytes.to_text_lossy(),
-                Payload::Membership(members) => membership(members),
-                Payload::Noop => "noop".to_owned(),
+                EntryPayload::Command(command) => command.bytes.to_text_lossy(),
+                EntryPayload::Membership(members) => membership(members),
+                EntryPayload::Noop => "noop".to_owned(),
             };
             format!("{}={payload}", entry.position)
         })
@@ -38,83 +41,87 @@ pub(crate) fn membership(membership: &Membership) -> String {
     text
 }
 
-pub(crate) fn message(message: &Message) -> String {
+pub(crate) fn message(message: &RaftMessage) -> String {
     let term = message.term;
     match &message.body {
-        Body::AppendEntries { prev, entries: sent, commit, shared: _, round } => {
+        MessageBody::AppendEntries { prev, entries: sent, commit, fully_replicated: _, round } => {
             format!("append t{term} prev {prev} {} commit {commit} round {round}", entries(sent))
         }
-        Body::AppendResponse { outcome, round } => match outcome {
+        MessageBody::AppendResponse { outcome, round } => match outcome {
             AppendOutcome::Matched { last } => format!("matched t{term} {last} round {round}"),
-            AppendOutcome::Mismatch { prev, hint, is_damaged } => {
-                let damaged = if *is_damaged { " damaged" } else { "" };
+            AppendOutcome::Mismatch { prev, hint, has_lost_entries } => {
+                let damaged = if *has_lost_entries { " damaged" } else { "" };
                 format!("mismatch t{term} at {prev} hint {hint}{damaged} round {round}")
             }
         },
-        Body::Committed { last } => format!("committed t{term} {last}"),
-        Body::Forward { first, commands, .. } => {
+        MessageBody::Committed { last } => format!("committed t{term} {last}"),
+        MessageBody::Forward { first, commands, .. } => {
             let texts = commands.iter().map(|command| command.bytes.to_text_lossy());
             format!("forward t{term} from #{first} [{}]", texts.collect::<Vec<_>>().join(" "))
         }
-        Body::ForwardMissing { next, .. } => format!("forward-missing t{term} from #{next}"),
-        Body::PreVote { last } => format!("pre-vote t{term} last {last}"),
-        Body::PreVoteResponse { granted } => format!("pre-vote-answer t{term} {granted}"),
-        Body::ReadIndex { .. } => format!("read-index t{term}"),
-        Body::ReadIndexResponse { index, .. } => format!("read-index-answer t{term} {index}"),
-        Body::RequestVote { last, is_transfer } => {
+        MessageBody::ForwardMissing { next, .. } => format!("forward-missing t{term} from #{next}"),
+        MessageBody::PreVote { last } => format!("pre-vote t{term} last {last}"),
+        MessageBody::PreVoteResponse { granted } => format!("pre-vote-answer t{term} {granted}"),
+        MessageBody::ReadIndex { .. } => format!("read-index t{term}"),
+        MessageBody::ReadIndexResponse { index, .. } => {
+            format!("read-index-answer t{term} {index}")
+        }
+        MessageBody::RequestVote { last, is_transfer } => {
             let transfer = if *is_transfer { " transfer" } else { "" };
             format!("request-vote t{term} last {last}{transfer}")
         }
-        Body::SnapshotChunk { snapshot, offset, bytes, .. } => {
+        MessageBody::SnapshotChunk { snapshot, offset, bytes, .. } => {
             let end = offset + bytes.len() as u64;
             format!("snapshot t{term} {} bytes {offset}..{end}", snapshot.position)
         }
-        Body::SnapshotResponse { snapshot, next, is_done } => {
+        MessageBody::SnapshotResponse { snapshot, next, is_done } => {
             let done = if *is_done { " done" } else { "" };
             format!("snapshot-answer t{term} {snapshot} next {next}{done}")
         }
-        Body::TimeoutNow => format!("timeout-now t{term}"),
-        Body::Records { .. } | Body::RecordsWanted { .. } => format!("records t{term}"),
-        Body::VoteResponse { granted } => format!("vote t{term} {granted}"),
+        MessageBody::TimeoutNow => format!("timeout-now t{term}"),
+        MessageBody::Records { .. } | MessageBody::RecordsWanted { .. } => {
+            format!("records t{term}")
+        }
+        MessageBody::VoteResponse { granted } => format!("vote t{term} {granted}"),
     }
 }
 
 /// One line for an output.
-pub(crate) fn output(output: &Output) -> String {
+pub(crate) fn output(output: &RaftOutput) -> String {
     match output {
-        Output::Apply { entries: applied } => format!("apply {}", entries(applied)),
-        Output::Changed { token } => format!("changed ({})", token.get()),
-        Output::InstallSnapshot { snapshot } => format!("install {}", snapshot.position),
-        Output::Persist(persisted) => persist(persisted),
-        Output::ReadReady { token, index } => format!("read ({}) at {index}", token.get()),
-        Output::ReadSnapshot { to, snapshot, offset, .. } => {
+        RaftOutput::Apply { entries: applied } => format!("apply {}", entries(applied)),
+        RaftOutput::Changed { token } => format!("changed ({})", token.get()),
+        RaftOutput::InstallSnapshot { snapshot } => format!("install {}", snapshot.position),
+        RaftOutput::Persist(persisted) => persist(persisted),
+        RaftOutput::ReadReady { token, index } => format!("read ({}) at {index}", token.get()),
+        RaftOutput::ReadSnapshot { to, snapshot, offset, .. } => {
             format!("read-snapshot {snapshot} from {offset} for {}", name(*to))
         }
-        Output::Refused { token, refusal } => format!("refused ({}): {refusal}", token.get()),
-        Output::Send { to, message: sent, after } => {
+        RaftOutput::Rejected { token, error } => format!("refused ({}): {error}", token.get()),
+        RaftOutput::Send { to, message: sent, after } => {
             let after = after.map(|ticket| format!(" after #{ticket}")).unwrap_or_default();
             format!("-> {} {}{after}", name(*to), message(sent))
         }
-        Output::Transferred { token, to } => {
+        RaftOutput::Transferred { token, to } => {
             format!("transferred ({}) to {}", token.get(), name(*to))
         }
-        Output::WriteSnapshot { snapshot, offset, bytes } => {
+        RaftOutput::WriteSnapshot { snapshot, offset, bytes } => {
             let end = offset + bytes.len() as u64;
             format!("write-snapshot {} bytes {offset}..{end}", snapshot.position)
         }
     }
 }
 
-fn persist(persist: &Persist) -> String {
+fn persist(persist: &PersistRequest) -> String {
     let mut text = format!("persist #{}", persist.ticket);
     if let Some(state) = persist.hard_state {
         let vote = state.vote.map(|vote| format!(" vote {}", name(vote))).unwrap_or_default();
         write!(text, " term {}{vote}", state.term).expect("a string");
     }
-    if let Some(last) = persist.last {
+    if let Some(last) = persist.truncate_to {
         write!(text, " last {last}").expect("a string");
     }
-    if persist.is_known {
+    if persist.is_repaired {
         text.push_str(" known");
     }
     if !persist.entries.is_empty() {

@@ -1,7 +1,7 @@
 //! What members are and say.
 
 use synod_base::{Digest, Encode, LogIndex, LogPosition, MemberId, Term, decode_all};
-use synod_raft::{Body, Membership};
+use synod_raft::{Membership, MessageBody};
 
 use super::story::{FakeLog, Frame, Story, Told, at, matched, objector, voters};
 use crate::cluster::State;
@@ -214,7 +214,7 @@ fn a_vote_on_its_way_may_be_lost() {
         story.crash(1, false);
         story.start(1, log.follower(2, 0), &log).expect("it had not reached the disk");
     }
-    let granted = Body::VoteResponse { granted: true };
+    let granted = MessageBody::VoteResponse { granted: true };
     assert_eq!(objector(story.send(1, 2, 2, granted)), "durability");
 }
 
@@ -393,9 +393,9 @@ fn a_write_without_a_sync_is_not_durable() {
 
 #[test]
 fn terms_and_votes_wait_for_the_disk() {
-    let granted = || Body::VoteResponse { granted: true };
-    let refused = || Body::VoteResponse { granted: false };
-    let campaign = || Body::RequestVote { last: LogPosition::ZERO, is_transfer: false };
+    let granted = || MessageBody::VoteResponse { granted: true };
+    let refused = || MessageBody::VoteResponse { granted: false };
+    let campaign = || MessageBody::RequestVote { last: LogPosition::ZERO, is_transfer: false };
     let mut story = three();
     story.send(2, 1, 1, granted()).expect("its vote is durable");
     assert_eq!(objector(story.send(2, 3, 1, granted())), "durability", "it voted for another");
@@ -407,12 +407,14 @@ fn terms_and_votes_wait_for_the_disk() {
     assert_eq!(objector(story.send(2, 1, 2, campaign())), "durability", "it voted for another");
     story.persist(2, &[Frame::HardState(3, Some(2))]);
     story.send(2, 1, 3, campaign()).expect("it voted for itself");
-    story.send(2, 1, 9, Body::PreVote { last: LogPosition::ZERO }).expect("a term that may be");
+    story
+        .send(2, 1, 9, MessageBody::PreVote { last: LogPosition::ZERO })
+        .expect("a term that may be");
 }
 
 #[test]
 fn a_snapshot_is_done_when_the_log_goes_on_from_it() {
-    let done = || Body::SnapshotResponse { snapshot: at(5, 1), next: 100, is_done: true };
+    let done = || MessageBody::SnapshotResponse { snapshot: at(5, 1), next: 100, is_done: true };
     let told = |frames: &[Frame], has_snapshot: bool| {
         let mut story = three();
         if has_snapshot {

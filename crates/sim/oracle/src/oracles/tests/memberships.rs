@@ -1,7 +1,7 @@
 //! Which membership members go by behind a snapshot, and which one a snapshot brings.
 
 use synod_base::{Bytes, Encode, LogIndex, MemberId, decode_all, encode_to_vec};
-use synod_raft::{Body, Membership, SnapshotMeta};
+use synod_raft::{Membership, MessageBody, SnapshotMeta};
 
 use super::story::{FakeLog, Frame, Story, Told, at, objector, voters};
 use crate::cluster::State;
@@ -38,7 +38,7 @@ fn send(index: u64, membership: Membership) -> Told {
     let (mut story, _) = changed();
     let snapshot = SnapshotMeta { position: at(index, 1), membership, len: 1, checksum: 0 };
     let bytes = Bytes::from(&[0][..]);
-    story.send(1, 3, 1, Body::SnapshotChunk { snapshot, offset: 0, digest: 0, bytes })
+    story.send(1, 3, 1, MessageBody::SnapshotChunk { snapshot, offset: 0, digest: 0, bytes })
 }
 
 /// Member `member` has started behind a snapshot of both entries.

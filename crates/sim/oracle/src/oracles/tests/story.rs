@@ -9,7 +9,7 @@ use synod_base::{
     Revision, Term, Ticket, Time, encode_to_vec,
 };
 use synod_keyspace::{Event, KeyValue};
-use synod_raft::{AppendOutcome, Body, Membership, Message, Role};
+use synod_raft::{AppendOutcome, Membership, MessageBody, RaftMessage, RaftRole};
 use synod_record::{
     Call, ClientId, ClockDials, DiskDials, EndMember, EndState, Key, Mode, NetworkDials,
     Observation, Observer, OpId, Outcome, Protocol, Read, Script, Serial, Tuning, Violation,
@@ -203,8 +203,8 @@ impl Story {
         self.see(&Observation::DiskDone { member, lane, ticket }).expect("in order");
     }
 
-    pub(super) fn send(&mut self, from: u64, to: u64, term: u64, body: Body) -> Told {
-        let message = Message { term: Term::new(term), body };
+    pub(super) fn send(&mut self, from: u64, to: u64, term: u64, body: MessageBody) -> Told {
+        let message = RaftMessage { term: Term::new(term), body };
         let (from, to) = (MemberId::new(from), MemberId::new(to));
         self.see(&Observation::Released { from, to, message: &message })
     }
@@ -322,7 +322,7 @@ impl FakeLog {
     pub(super) fn follower(&self, term: u64, commit: u64) -> State {
         let applied = self.position_of(LogIndex::new(commit)).expect("it is in the log");
         State {
-            role: Role::Follower,
+            role: RaftRole::Follower,
             term: Term::new(term),
             vote: None,
             commit: LogIndex::new(commit),
@@ -335,7 +335,7 @@ impl FakeLog {
     }
 
     pub(super) fn leader(&self, term: u64, commit: u64) -> State {
-        State { role: Role::Leader, ..self.follower(term, commit) }
+        State { role: RaftRole::Leader, ..self.follower(term, commit) }
     }
 }
 
@@ -373,9 +373,9 @@ pub(super) fn at(index: u64, term: u64) -> LogPosition {
     LogPosition::new(Term::new(term), LogIndex::new(index))
 }
 
-pub(super) fn matched(last: u64) -> Body {
+pub(super) fn matched(last: u64) -> MessageBody {
     let outcome = AppendOutcome::Matched { last: LogIndex::new(last) };
-    Body::AppendResponse { outcome, round: 1 }
+    MessageBody::AppendResponse { outcome, round: 1 }
 }
 
 pub(super) fn written(revision: u64) -> Outcome {

@@ -5,11 +5,11 @@
 
 use synod_base::{LogIndex, LogPosition, MemberId};
 
-use crate::journal::Journal;
+use crate::journal::RaftJournal;
 
 /// A leader has other entries where this member knows what is committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Denial {
+pub struct CommitConflict {
     pub leader: MemberId,
     /// The first entry that the leader is seen to lack.
     pub first: LogIndex,
@@ -19,32 +19,32 @@ pub struct Denial {
     pub last: LogIndex,
 }
 
-impl Denial {
+impl CommitConflict {
     /// Compares positions of the leader's log, which follow each other, with what is committed.
     pub(crate) fn find(
-        journal: &Journal,
+        journal: &RaftJournal,
         leader: MemberId,
-        told: impl IntoIterator<Item = LogPosition>,
+        position: impl IntoIterator<Item = LogPosition>,
     ) -> Option<Self> {
         let committed = journal.known_committed();
         let mut has_earlier = false;
-        for told in told {
+        for position in position {
             // Terms never fall along a log, so entries that have left memory can be denied too.
-            if told.index > committed.index {
+            if position.index > committed.index {
                 let (first, last) = (committed.index, committed.index);
-                let denial = Self { leader, first, has_earlier, last };
-                return (told.term < committed.term).then_some(denial);
+                let conflict = Self { leader, first, has_earlier, last };
+                return (position.term < committed.term).then_some(conflict);
             }
-            let own = journal.log().position_of(told.index);
-            if own.map_or(told.term > committed.term, |own| own != told) {
+            let local = journal.log().position_of(position.index);
+            if local.map_or(position.term > committed.term, |local| local != position) {
                 return Some(Self {
                     leader,
-                    first: told.index,
+                    first: position.index,
                     has_earlier,
                     last: committed.index,
                 });
             }
-            has_earlier = own.is_some();
+            has_earlier = local.is_some();
         }
         None
     }

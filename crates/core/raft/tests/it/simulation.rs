@@ -12,40 +12,41 @@ use synod_base::{
     encode_to_vec,
 };
 use synod_raft::{
-    AppendOutcome, Body, Entry, Input, Membership, MembershipChange, Message, Options, Output,
-    Outputs, Payload, Persist, Raft, Refusal, Restored, Role, SnapshotMeta, Token,
+    AppendOutcome, EntryPayload, LogEntry, Membership, MembershipChange, MessageBody,
+    PersistRequest, Raft, RaftError, RaftInput, RaftMessage, RaftOptions, RaftOutput, RaftOutputs,
+    RaftRole, RaftToken, RestoredState, SnapshotMeta,
 };
 
 /// How bad the world is, in parts per million.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Faults {
+pub(crate) struct MessageFaultRates {
     pub(crate) loss: u32,
-    pub(crate) repeat: u32,
+    pub(crate) duplicate: u32,
     pub(crate) reorder: u32,
 }
 
-impl Faults {
-    pub(crate) const NONE: Self = Self { loss: 0, repeat: 0, reorder: 0 };
+impl MessageFaultRates {
+    pub(crate) const NONE: Self = Self { loss: 0, duplicate: 0, reorder: 0 };
 }
 
 /// What a disk remembers.
 #[derive(Clone, Debug, Default)]
-struct Disk {
+struct MockDisk {
     hard_state: HardState,
     /// The position before the first entry.
     base: LogPosition,
-    entries: Vec<Entry>,
+    entries: Vec<LogEntry>,
     snapshots: BTreeMap<LogPosition, (SnapshotMeta, Bytes)>,
-    unknown: LogPosition,
+    lost_up_to: LogPosition,
     membership: Membership,
 }
 
-impl Disk {
+impl MockDisk {
     fn last(&self) -> LogPosition {
         self.entries.last().map_or(self.base, |entry| entry.position)
     }
 
-    fn apply(&mut self, persist: Persist) {
+    fn apply(&mut self, persist: PersistRequest) {
         if let Some(hard_state) = persist.hard_state {
             assert!(hard_state.term >= self.hard_state.term, "terms on disk never fall");
             if hard_state.term == self.hard_state.term && self.hard_state.vote.is_some() {
@@ -53,7 +54,7 @@ impl Disk {
             }
             self.hard_state = hard_state;
         }
-        if let Some(last) = persist.last {
+        if let Some(last) = persist.truncate_to {
             if last.index < self.base.index || last.index > self.last().index {
                 self.base = last;
                 self.entries.clear();
@@ -69,47 +70,48 @@ impl Disk {
             assert_eq!(entry.index(), self.last().index.next(), "the log on disk has no gap");
             self.entries.push(entry);
         }
-        if persist.is_known {
-            assert!(self.last() >= self.unknown, "the claim is settled by what is on disk");
-            self.unknown = LogPosition::ZERO;
+        if persist.is_repaired {
+            assert!(self.last() >= self.lost_up_to, "the claim is settled by what is on disk");
+            self.lost_up_to = LogPosition::ZERO;
         }
     }
 
     /// What a start finds: the newest snapshot, and the log behind it if the two fit.
-    fn restored(&self, id: MemberId) -> Restored {
+    fn restored(&self, id: MemberId) -> RestoredState {
         let snapshot = self.snapshots.last_key_value().map(|(_, (meta, _))| meta.clone());
         let base = snapshot.as_ref().map_or(LogPosition::ZERO, |meta| meta.position);
-        let fits = base == self.base || self.entries.iter().any(|entry| entry.position == base);
-        let behind = self.entries.iter().filter(|entry| entry.index() > base.index).cloned();
-        Restored {
+        let log_matches =
+            base == self.base || self.entries.iter().any(|entry| entry.position == base);
+        let tail = self.entries.iter().filter(|entry| entry.index() > base.index).cloned();
+        RestoredState {
             id,
             hard_state: self.hard_state,
             membership: snapshot
                 .as_ref()
                 .map_or_else(|| self.membership.clone(), |meta| meta.membership.clone()),
-            entries: if fits { behind.collect() } else { Vec::new() },
+            entries: if log_matches { tail.collect() } else { Vec::new() },
             snapshot,
-            unknown: self.unknown,
+            lost_up_to: self.lost_up_to,
         }
     }
 }
 
 /// The state: a digest of everything applied.
 #[derive(Clone, Debug, Default)]
-struct Machine {
+struct DigestMachine {
     applied: LogIndex,
     position: LogPosition,
     digest: u64,
     membership: Membership,
 }
 
-impl Machine {
-    fn apply(&mut self, entry: &Entry) {
+impl DigestMachine {
+    fn apply(&mut self, entry: &LogEntry) {
         assert_eq!(entry.index(), self.applied.next(), "entries are applied without gaps");
         self.applied = entry.index();
         self.position = entry.position;
         self.digest = checksum(self.digest ^ entry.term().get(), &encode_to_vec(&entry.payload));
-        if let Payload::Membership(membership) = &entry.payload {
+        if let EntryPayload::Membership(membership) = &entry.payload {
             self.membership = membership.clone();
         }
     }
@@ -127,56 +129,56 @@ impl Machine {
     }
 }
 
-struct Held {
+struct HeldMessage {
     to: MemberId,
-    message: Message,
+    message: RaftMessage,
     after: Ticket,
 }
 
-struct Member {
+struct MockMember {
     raft: Option<Raft>,
     incarnation: u64,
-    disk: Disk,
-    writing: VecDeque<Persist>,
-    held: Vec<Held>,
-    machine: Machine,
+    disk: MockDisk,
+    pending_writes: VecDeque<PersistRequest>,
+    held: Vec<HeldMessage>,
+    machine: DigestMachine,
     incoming: Option<(SnapshotMeta, Vec<u8>)>,
     was_leader: bool,
     commit_seen: LogIndex,
 }
 
-enum Event {
+enum ScheduledEvent {
     Applied { index: LogIndex },
-    Deliver { from: MemberId, message: Message },
+    Deliver { from: MemberId, message: RaftMessage },
     DiskDone,
-    Feed(Input),
+    Input(RaftInput),
 }
 
-pub(crate) struct World {
-    pub(crate) random: Xoshiro256,
+pub(crate) struct RaftSimulation {
+    pub(crate) rng: Xoshiro256,
     pub(crate) now: Time,
-    pub(crate) faults: Faults,
-    options: Options,
-    members: BTreeMap<MemberId, Member>,
+    pub(crate) faults: MessageFaultRates,
+    options: RaftOptions,
+    members: BTreeMap<MemberId, MockMember>,
     /// By due time and number: to whom, in which incarnation.
-    events: BTreeMap<(Time, u64), (MemberId, u64, Event)>,
+    events: BTreeMap<(Time, u64), (MemberId, u64, ScheduledEvent)>,
     event_count: u64,
     cut_links: BTreeSet<(MemberId, MemberId)>,
     next_token: u64,
     /// Proposals that are not answered, and who was given them.
-    proposed: BTreeMap<Token, MemberId>,
+    proposed: BTreeMap<RaftToken, MemberId>,
     /// Those that are in the log, and those of which a member said that they never will be.
-    done: BTreeSet<Token>,
-    not_done: BTreeSet<Token>,
+    committed_tokens: BTreeSet<RaftToken>,
+    rejected_tokens: BTreeSet<RaftToken>,
     /// What was outstanding when a read began.
-    reads: BTreeMap<Token, LogIndex>,
-    pub(crate) reads_answered: u64,
-    pub(crate) changed: u64,
-    pub(crate) transferred: u64,
+    reads: BTreeMap<RaftToken, LogIndex>,
+    pub(crate) reads_completed: u64,
+    pub(crate) changes_completed: u64,
+    pub(crate) transfers_completed: u64,
     pub(crate) snapshots_installed: u64,
     // What the world knows.
     leaders: BTreeMap<Term, MemberId>,
-    made: Made,
+    seen_entries: SeenEntries,
     committed: Vec<LogPosition>,
     digests: BTreeMap<LogIndex, u64>,
     votes: BTreeMap<(Term, MemberId), MemberId>,
@@ -186,27 +188,27 @@ pub(crate) fn member(number: u64) -> MemberId {
     MemberId::new(number)
 }
 
-pub(crate) fn options() -> Options {
-    Options {
+pub(crate) fn options() -> RaftOptions {
+    RaftOptions {
         append_bytes_max: 60,
         in_flight_bytes_max: 200,
         in_flight_max: 4,
         uncommitted_bytes_max: 1000,
         apply_bytes_max: 100,
-        kept_bytes_max: 100,
+        retained_bytes_max: 100,
         snapshot_chunk_bytes: 64,
         snapshot_window: 2,
-        ..Options::default()
+        ..RaftOptions::default()
     }
 }
 
-impl World {
+impl RaftSimulation {
     /// `voters` members that vote, and then `others` that nobody knows yet.
-    pub(crate) fn new(seed: u64, voters: u64, others: u64) -> Self {
-        let mut world = Self {
-            random: Xoshiro256::new(seed),
+    pub(crate) fn new(seed: u64, voters: u64, spares: u64) -> Self {
+        let mut cluster = Self {
+            rng: Xoshiro256::new(seed),
             now: Time::ZERO,
-            faults: Faults::NONE,
+            faults: MessageFaultRates::NONE,
             options: options(),
             members: BTreeMap::new(),
             events: BTreeMap::new(),
@@ -214,38 +216,38 @@ impl World {
             cut_links: BTreeSet::new(),
             next_token: 0,
             proposed: BTreeMap::new(),
-            done: BTreeSet::new(),
-            not_done: BTreeSet::new(),
+            committed_tokens: BTreeSet::new(),
+            rejected_tokens: BTreeSet::new(),
             reads: BTreeMap::new(),
-            reads_answered: 0,
-            changed: 0,
-            transferred: 0,
+            reads_completed: 0,
+            changes_completed: 0,
+            transfers_completed: 0,
             snapshots_installed: 0,
             leaders: BTreeMap::new(),
-            made: BTreeMap::new(),
+            seen_entries: BTreeMap::new(),
             committed: Vec::new(),
             digests: BTreeMap::from([(LogIndex::ZERO, 0)]),
             votes: BTreeMap::new(),
         };
         let membership = Membership::new((1..=voters).map(member));
-        for number in 1..=voters + others {
+        for number in 1..=voters + spares {
             let known = if number <= voters { membership.clone() } else { Membership::default() };
-            let disk = Disk { membership: known.clone(), ..Disk::default() };
-            let new = Member {
+            let disk = MockDisk { membership: known.clone(), ..MockDisk::default() };
+            let new = MockMember {
                 raft: None,
                 incarnation: 0,
                 disk,
-                writing: VecDeque::new(),
+                pending_writes: VecDeque::new(),
                 held: Vec::new(),
-                machine: Machine { membership: known, ..Machine::default() },
+                machine: DigestMachine { membership: known, ..DigestMachine::default() },
                 incoming: None,
                 was_leader: false,
                 commit_seen: LogIndex::ZERO,
             };
-            world.members.insert(member(number), new);
-            world.start(member(number));
+            cluster.members.insert(member(number), new);
+            cluster.start(member(number));
         }
-        world
+        cluster
     }
 
     pub(crate) fn ids(&self) -> Vec<MemberId> {
@@ -259,7 +261,7 @@ impl World {
     /// The leader of the highest term.
     pub(crate) fn leader(&self) -> Option<MemberId> {
         let rafts = self.members.values().filter_map(|member| member.raft.as_ref());
-        let leaders = rafts.map(Raft::status).filter(|status| status.role == Role::Leader);
+        let leaders = rafts.map(Raft::status).filter(|status| status.role == RaftRole::Leader);
         leaders.max_by_key(|status| status.term).map(|status| status.id)
     }
 
@@ -268,7 +270,7 @@ impl World {
     }
 
     /// How many proposals nobody has answered. Those that a member took to its grave don't count.
-    pub(crate) fn unanswered(&self) -> usize {
+    pub(crate) fn pending_proposals(&self) -> usize {
         self.proposed.len()
     }
 
@@ -280,14 +282,14 @@ impl World {
         self.members[&id].machine.digest
     }
 
-    pub(crate) fn cut(&mut self, from: MemberId, to: MemberId) {
+    pub(crate) fn cut_link(&mut self, from: MemberId, to: MemberId) {
         self.cut_links.insert((from, to));
     }
 
     pub(crate) fn isolate(&mut self, id: MemberId) {
         for other in self.ids() {
-            self.cut(id, other);
-            self.cut(other, id);
+            self.cut_link(id, other);
+            self.cut_link(other, id);
         }
     }
 
@@ -303,9 +305,9 @@ impl World {
         }
     }
 
-    pub(crate) fn token(&mut self) -> Token {
+    pub(crate) fn token(&mut self) -> RaftToken {
         self.next_token += 1;
-        Token::new(self.next_token)
+        RaftToken::new(self.next_token)
     }
 
     pub(crate) fn propose(&mut self, id: MemberId, command: &str) {
@@ -313,27 +315,27 @@ impl World {
         if self.members[&id].raft.is_some() {
             self.proposed.insert(token, id);
         }
-        self.feed(id, Input::Propose { token, command: Bytes::from(command) });
+        self.step_member(id, RaftInput::Propose { token, command: Bytes::from(command) });
     }
 
     pub(crate) fn read(&mut self, id: MemberId) {
         let token = self.token();
         self.reads.insert(token, LogIndex::new(self.committed.len() as u64));
-        self.feed(id, Input::Read { token });
+        self.step_member(id, RaftInput::Read { token });
     }
 
     pub(crate) fn change(&mut self, id: MemberId, change: MembershipChange) {
         let token = self.token();
-        self.feed(id, Input::ChangeMembership { token, change });
+        self.step_member(id, RaftInput::ChangeMembership { token, change });
     }
 
     pub(crate) fn transfer(&mut self, id: MemberId, to: Option<MemberId>) {
         let token = self.token();
-        self.feed(id, Input::TransferLeadership { token, to });
+        self.step_member(id, RaftInput::TransferLeadership { token, to });
     }
 
     /// Cuts a snapshot of what is applied and reported.
-    pub(crate) fn cut_snapshot(&mut self, id: MemberId) {
+    pub(crate) fn create_snapshot(&mut self, id: MemberId) {
         let member = self.members.get_mut(&id).expect("it exists");
         let Some(raft) = &member.raft else { return };
         let newest = member.disk.snapshots.last_key_value().map(|(position, _)| position.index);
@@ -349,20 +351,20 @@ impl World {
         for position in old {
             member.disk.snapshots.remove(&position);
         }
-        self.feed(id, Input::SnapshotCut { snapshot: meta });
+        self.step_member(id, RaftInput::SnapshotCreated { snapshot: meta });
     }
 
     /// Stops a member. Of the writes under way some reach the disk, in order.
     pub(crate) fn crash(&mut self, id: MemberId) {
         self.proposed.retain(|_, proposer| *proposer != id);
-        let random = &mut self.random;
+        let rng = &mut self.rng;
         let member = self.members.get_mut(&id).expect("it exists");
         member.raft = None;
         member.incarnation += 1;
-        let survivors = random.below(member.writing.len() as u64 + 1) as usize;
-        for persist in member.writing.drain(..).take(survivors) {
-            let before = persist.last.unwrap_or(member.disk.last());
-            note_made(&mut self.made, before, &persist.entries);
+        let survivors = rng.below(member.pending_writes.len() as u64 + 1) as usize;
+        for persist in member.pending_writes.drain(..).take(survivors) {
+            let before = persist.truncate_to.unwrap_or(member.disk.last());
+            check_log_matching(&mut self.seen_entries, before, &persist.entries);
             member.disk.apply(persist);
         }
         member.held.clear();
@@ -371,30 +373,30 @@ impl World {
     }
 
     /// Whether anyone still misses entries that its disk lost.
-    pub(crate) fn anyone_damaged(&self) -> bool {
-        self.members.values().any(|member| member.disk.unknown != LogPosition::ZERO)
+    pub(crate) fn has_corrupt_log(&self) -> bool {
+        self.members.values().any(|member| member.disk.lost_up_to != LogPosition::ZERO)
     }
 
     /// Takes durable entries away from a member that is down, which knows that it lost some.
-    pub(crate) fn damage(&mut self, id: MemberId) {
+    pub(crate) fn corrupt_log(&mut self, id: MemberId) {
         let member = self.members.get_mut(&id).expect("it exists");
         assert!(member.raft.is_none(), "damage is found at the start");
         if member.disk.entries.is_empty() {
             return;
         }
-        member.disk.unknown = member.disk.unknown.max(member.disk.last());
-        let kept = self.random.below(member.disk.entries.len() as u64) as usize;
+        member.disk.lost_up_to = member.disk.lost_up_to.max(member.disk.last());
+        let kept = self.rng.below(member.disk.entries.len() as u64) as usize;
         member.disk.entries.truncate(kept);
     }
 
     pub(crate) fn start(&mut self, id: MemberId) {
-        let seed = self.random.next_u64();
+        let seed = self.rng.next_u64();
         let member = self.members.get_mut(&id).expect("it exists");
         let restored = member.disk.restored(id);
         let base = restored.snapshot.as_ref().map_or(LogPosition::ZERO, |meta| meta.position);
         member.disk.base = base;
         member.disk.entries.clone_from(&restored.entries);
-        member.machine = Machine {
+        member.machine = DigestMachine {
             applied: base.index,
             position: base,
             digest: restored.snapshot.as_ref().map_or(0, |meta| {
@@ -407,18 +409,18 @@ impl World {
         let (raft, outputs) = Raft::open(self.now, self.options, seed, restored);
         member.raft = Some(raft);
         self.execute(id, outputs);
-        self.check(id);
+        self.check_invariants(id);
     }
 
     /// Gives a member an input.
-    pub(crate) fn feed(&mut self, id: MemberId, input: Input) {
+    pub(crate) fn step_member(&mut self, id: MemberId, input: RaftInput) {
         let now = self.now;
         let Some(raft) = self.members.get_mut(&id).and_then(|member| member.raft.as_mut()) else {
             return;
         };
         let outputs = raft.step(now, input);
         self.execute(id, outputs);
-        self.check(id);
+        self.check_invariants(id);
     }
 
     /// Lets the world go on for a while.
@@ -440,9 +442,11 @@ impl World {
             .min();
         let event = self.events.keys().next().copied();
         match (timeout, event) {
-            (Some((at, id)), event) if at <= end && event.is_none_or(|(due, _)| at <= due) => {
-                self.now = self.now.max(at);
-                self.feed(id, Input::Timeout);
+            (Some((deadline, id)), event)
+                if deadline <= end && event.is_none_or(|(due, _)| deadline <= due) =>
+            {
+                self.now = self.now.max(deadline);
+                self.step_member(id, RaftInput::Timeout);
                 let after = self.raft(id).and_then(Raft::next_timeout);
                 assert!(after.is_none_or(|after| after > self.now), "a timeout moves on");
                 true
@@ -450,57 +454,57 @@ impl World {
             (_, Some(key)) if key.0 <= end => {
                 self.now = self.now.max(key.0);
                 let (to, incarnation, event) = self.events.remove(&key).expect("it is there");
-                self.happen(to, incarnation, event);
+                self.handle_event(to, incarnation, event);
                 true
             }
             _ => false,
         }
     }
 
-    fn happen(&mut self, to: MemberId, incarnation: u64, event: Event) {
+    fn handle_event(&mut self, to: MemberId, incarnation: u64, event: ScheduledEvent) {
         let member = self.members.get_mut(&to).expect("it exists");
-        if let Event::Deliver { from, message } = event {
-            self.feed(to, Input::Receive { from, message });
+        if let ScheduledEvent::Deliver { from, message } = event {
+            self.step_member(to, RaftInput::Receive { from, message });
             return;
         }
         if member.incarnation != incarnation || member.raft.is_none() {
             return;
         }
         match event {
-            Event::Applied { index } => self.feed(to, Input::Applied { index }),
-            Event::Deliver { .. } => unreachable!("handled above"),
-            Event::DiskDone => self.finish_writes(to),
-            Event::Feed(Input::SnapshotReceived { snapshot, .. }) => {
+            ScheduledEvent::Applied { index } => self.step_member(to, RaftInput::Applied { index }),
+            ScheduledEvent::Deliver { .. } => unreachable!("handled above"),
+            ScheduledEvent::DiskDone => self.finish_writes(to),
+            ScheduledEvent::Input(RaftInput::SnapshotReceived { snapshot, .. }) => {
                 self.finish_snapshot(to, snapshot);
             }
-            Event::Feed(input) => self.feed(to, input),
+            ScheduledEvent::Input(input) => self.step_member(to, input),
         }
     }
 
     /// Some of the writes under way become durable.
     fn finish_writes(&mut self, id: MemberId) {
         let member = self.members.get_mut(&id).expect("it exists");
-        if member.writing.is_empty() {
+        if member.pending_writes.is_empty() {
             return;
         }
-        let count = 1 + self.random.below(member.writing.len() as u64) as usize;
+        let count = 1 + self.rng.below(member.pending_writes.len() as u64) as usize;
         let mut ticket = Ticket::ZERO;
-        for persist in member.writing.drain(..count) {
+        for persist in member.pending_writes.drain(..count) {
             ticket = persist.ticket;
-            let before = persist.last.unwrap_or(member.disk.last());
-            note_made(&mut self.made, before, &persist.entries);
+            let before = persist.truncate_to.unwrap_or(member.disk.last());
+            check_log_matching(&mut self.seen_entries, before, &persist.entries);
             member.disk.apply(persist);
         }
         let held = std::mem::take(&mut member.held);
         let (released, held) = held.into_iter().partition(|held| held.after <= ticket);
         member.held = held;
-        self.feed(id, Input::Durable { ticket });
-        let released: Vec<Held> = released;
+        self.step_member(id, RaftInput::Durable { ticket });
+        let released: Vec<HeldMessage> = released;
         for held in released {
             self.send(id, held.to, &held.message);
         }
         let latency = self.latency();
-        self.schedule(latency, id, Event::DiskDone);
+        self.schedule(latency, id, ScheduledEvent::DiskDone);
     }
 
     fn finish_snapshot(&mut self, id: MemberId, snapshot: LogPosition) {
@@ -514,64 +518,68 @@ impl World {
         let is_intact = checksum(0, &bytes) == meta.checksum;
         assert!(is_intact, "chunks were checked");
         // Now and then the disk spoils it.
-        let is_intact = !self.random.chance(100_000);
+        let is_intact = !self.rng.chance(100_000);
         if is_intact {
             member.disk.snapshots.insert(snapshot, (meta, Bytes::from(bytes)));
             let newest = *member.disk.snapshots.last_key_value().expect("not empty").0;
             member.disk.snapshots.retain(|position, _| *position == newest);
         }
-        self.feed(id, Input::SnapshotReceived { snapshot, is_intact });
+        self.step_member(id, RaftInput::SnapshotReceived { snapshot, is_intact });
     }
 
-    fn execute(&mut self, id: MemberId, outputs: Outputs) {
+    fn execute(&mut self, id: MemberId, outputs: RaftOutputs) {
         for output in outputs {
             let member = self.members.get_mut(&id).expect("it exists");
             match output {
-                Output::Apply { entries } => self.apply(id, &entries),
-                Output::Changed { .. } => self.changed += 1,
-                Output::InstallSnapshot { snapshot } => self.install(id, &snapshot),
-                Output::Persist(persist) => {
-                    member.writing.push_back(persist);
+                RaftOutput::Apply { entries } => self.apply(id, &entries),
+                RaftOutput::Changed { .. } => self.changes_completed += 1,
+                RaftOutput::InstallSnapshot { snapshot } => self.install(id, &snapshot),
+                RaftOutput::Persist(persist) => {
+                    member.pending_writes.push_back(persist);
                     let latency = self.latency();
-                    self.schedule(latency, id, Event::DiskDone);
+                    self.schedule(latency, id, ScheduledEvent::DiskDone);
                 }
-                Output::Refused { token, refusal } => {
+                RaftOutput::Rejected { token, error } => {
                     let is_proposal = self.proposed.remove(&token).is_some();
-                    if is_proposal && !matches!(refusal, Refusal::Unknown(_)) {
-                        assert!(!self.done.contains(&token), "{token:?} was done: {refusal}");
-                        self.not_done.insert(token);
+                    if is_proposal && !matches!(error, RaftError::Unknown(_)) {
+                        assert!(
+                            !self.committed_tokens.contains(&token),
+                            "{token:?} was done: {error}"
+                        );
+                        self.rejected_tokens.insert(token);
                     }
                 }
-                Output::ReadReady { token, index } => {
+                RaftOutput::ReadReady { token, index } => {
                     if let Some(floor) = self.reads.remove(&token) {
                         assert!(index >= floor, "a read at {index} misses entry {floor}");
-                        self.reads_answered += 1;
+                        self.reads_completed += 1;
                     }
                 }
-                Output::ReadSnapshot { to, snapshot, offset, len } => {
+                RaftOutput::ReadSnapshot { to, snapshot, offset, len } => {
                     let file = member.disk.snapshots.get(&snapshot);
                     let bytes = file.map(|(_, bytes)| {
                         let offset = offset as usize;
                         let end = bytes.len().min(offset + len as usize);
                         Bytes::from(&bytes[offset..end])
                     });
-                    let input = Input::SnapshotChunk { to, snapshot, offset, bytes };
+                    let input = RaftInput::SnapshotChunk { to, snapshot, offset, bytes };
                     let latency = self.latency();
-                    self.schedule(latency, id, Event::Feed(input));
+                    self.schedule(latency, id, ScheduledEvent::Input(input));
                 }
-                Output::Send { to, message, after } => {
-                    let durable = member.writing.front().map_or(Ticket::new(u64::MAX), |persist| {
-                        Ticket::new(persist.ticket.get() - 1)
-                    });
+                RaftOutput::Send { to, message, after } => {
+                    let durable =
+                        member.pending_writes.front().map_or(Ticket::new(u64::MAX), |persist| {
+                            Ticket::new(persist.ticket.get() - 1)
+                        });
                     match after {
                         Some(after) if after > durable => {
-                            member.held.push(Held { to, message, after });
+                            member.held.push(HeldMessage { to, message, after });
                         }
                         _ => self.send(id, to, &message),
                     }
                 }
-                Output::Transferred { .. } => self.transferred += 1,
-                Output::WriteSnapshot { snapshot, offset, bytes } => {
+                RaftOutput::Transferred { .. } => self.transfers_completed += 1,
+                RaftOutput::WriteSnapshot { snapshot, offset, bytes } => {
                     let position = snapshot.position;
                     let (meta, held) = match member.incoming.take() {
                         Some((meta, held)) if meta == snapshot && offset > 0 => (meta, held),
@@ -579,19 +587,20 @@ impl World {
                     };
                     assert_eq!(offset, held.len() as u64, "chunks are written in order");
                     let held = [&held[..], &bytes].concat();
-                    let is_whole = held.len() as u64 == meta.len;
+                    let is_complete = held.len() as u64 == meta.len;
                     member.incoming = Some((meta, held));
-                    if is_whole {
-                        let input = Input::SnapshotReceived { snapshot: position, is_intact: true };
+                    if is_complete {
+                        let input =
+                            RaftInput::SnapshotReceived { snapshot: position, is_intact: true };
                         let latency = self.latency();
-                        self.schedule(latency, id, Event::Feed(input));
+                        self.schedule(latency, id, ScheduledEvent::Input(input));
                     }
                 }
             }
         }
     }
 
-    fn apply(&mut self, id: MemberId, entries: &[Entry]) {
+    fn apply(&mut self, id: MemberId, entries: &[LogEntry]) {
         let member = self.members.get_mut(&id).expect("it exists");
         assert!(!entries.is_empty(), "an apply says something");
         for entry in entries {
@@ -601,19 +610,25 @@ impl World {
                 entry.position
             );
             member.machine.apply(entry);
-            let at = entry.index().get() as usize - 1;
-            match self.committed.get(at) {
+            let offset = entry.index().get() as usize - 1;
+            match self.committed.get(offset) {
                 Some(known) => assert_eq!(known, &entry.position, "state machine safety"),
                 None => {
-                    assert_eq!(at, self.committed.len(), "commits have no gap");
+                    assert_eq!(offset, self.committed.len(), "commits have no gap");
                     self.committed.push(entry.position);
-                    if let Payload::Command(command) = &entry.payload {
-                        assert!(self.done.insert(command.token), "{command:?} is done twice");
-                        assert!(!self.not_done.contains(&command.token), "{command:?}: refused");
+                    if let EntryPayload::Command(command) = &entry.payload {
+                        assert!(
+                            self.committed_tokens.insert(command.token),
+                            "{command:?} is done twice"
+                        );
+                        assert!(
+                            !self.rejected_tokens.contains(&command.token),
+                            "{command:?}: refused"
+                        );
                     }
                 }
             }
-            if let Payload::Command(command) = &entry.payload
+            if let EntryPayload::Command(command) = &entry.payload
                 && self.proposed.get(&command.token) == Some(&id)
             {
                 self.proposed.remove(&command.token);
@@ -624,7 +639,7 @@ impl World {
         }
         let index = member.machine.applied;
         let latency = self.latency();
-        self.schedule(latency, id, Event::Applied { index });
+        self.schedule(latency, id, ScheduledEvent::Applied { index });
     }
 
     fn install(&mut self, id: MemberId, meta: &SnapshotMeta) {
@@ -634,7 +649,7 @@ impl World {
         assert_eq!(known, meta);
         let digest = u64::from_le_bytes(bytes[..8].try_into().expect("eight bytes"));
         assert_eq!(self.digests[&meta.position.index], digest, "the snapshot holds the state");
-        member.machine = Machine {
+        member.machine = DigestMachine {
             applied: meta.position.index,
             position: meta.position,
             digest,
@@ -643,43 +658,43 @@ impl World {
         self.snapshots_installed += 1;
     }
 
-    fn send(&mut self, from: MemberId, to: MemberId, message: &Message) {
-        if let Body::VoteResponse { granted: true } = message.body {
+    fn send(&mut self, from: MemberId, to: MemberId, message: &RaftMessage) {
+        if let MessageBody::VoteResponse { granted: true } = message.body {
             let vote = *self.votes.entry((message.term, from)).or_insert(to);
             assert_eq!(vote, to, "{from} votes once in term {}", message.term);
         }
         self.check_durable(from, to, message);
-        if let Body::AppendEntries { prev, entries, .. } = &message.body {
-            note_made(&mut self.made, *prev, entries);
+        if let MessageBody::AppendEntries { prev, entries, .. } = &message.body {
+            check_log_matching(&mut self.seen_entries, *prev, entries);
         }
-        if self.cut_links.contains(&(from, to)) || self.random.chance(self.faults.loss) {
+        if self.cut_links.contains(&(from, to)) || self.rng.chance(self.faults.loss) {
             return;
         }
-        let copies = 1 + u64::from(self.random.chance(self.faults.repeat));
+        let copies = 1 + u64::from(self.rng.chance(self.faults.duplicate));
         for _ in 0..copies {
             let mut latency = self.latency();
-            if self.random.chance(self.faults.reorder) {
-                latency += Duration::from_micros(self.random.below(300_000));
+            if self.rng.chance(self.faults.reorder) {
+                latency += Duration::from_micros(self.rng.below(300_000));
             }
             // Through the codec: what is not in the bytes does not arrive.
             let bytes = encode_to_vec(message);
             let message = synod_base::decode_all(&bytes).expect("what was encoded decodes");
-            self.schedule(latency, to, Event::Deliver { from, message });
+            self.schedule(latency, to, ScheduledEvent::Deliver { from, message });
         }
     }
 
     fn latency(&mut self) -> Duration {
-        Duration::from_micros(200 + self.random.below(3000))
+        Duration::from_micros(200 + self.rng.below(3000))
     }
 
-    fn schedule(&mut self, latency: Duration, to: MemberId, event: Event) {
+    fn schedule(&mut self, latency: Duration, to: MemberId, event: ScheduledEvent) {
         let incarnation = self.members[&to].incarnation;
         self.event_count += 1;
         self.events.insert((self.now + latency, self.event_count), (to, incarnation, event));
     }
 
     /// Figure 3 of the paper, as far as this member is concerned.
-    fn check(&mut self, id: MemberId) {
+    fn check_invariants(&mut self, id: MemberId) {
         let member = self.members.get_mut(&id).expect("it exists");
         let Some(raft) = &member.raft else { return };
         let status = raft.status();
@@ -687,7 +702,7 @@ impl World {
         let has_committed = status.commit > member.commit_seen;
         member.commit_seen = status.commit;
         assert!(status.applied <= status.commit && status.commit <= status.last.index);
-        let is_leader = status.role == Role::Leader;
+        let is_leader = status.role == RaftRole::Leader;
         if is_leader {
             let leader = *self.leaders.entry(status.term).or_insert(id);
             assert_eq!(leader, id, "term {} has two leaders", status.term);
@@ -695,7 +710,7 @@ impl World {
         if is_leader && !std::mem::replace(&mut member.was_leader, is_leader) {
             assert!(status.last.index.get() >= self.committed.len() as u64, "leader completeness");
             for position in &self.committed {
-                if position.index >= status.first_kept {
+                if position.index >= status.first_retained {
                     assert_eq!(
                         raft.position_of(position.index),
                         Some(*position),
@@ -706,9 +721,10 @@ impl World {
         }
         member.was_leader = is_leader;
         if is_leader {
-            let behind = (status.commit.get() + 1..=status.last.index.get()).map(LogIndex::new);
-            let changes = behind.filter_map(|index| raft.entry(index)).filter(|entry| {
-                entry.term() == status.term && matches!(entry.payload, Payload::Membership(_))
+            let uncommitted =
+                (status.commit.get() + 1..=status.last.index.get()).map(LogIndex::new);
+            let changes = uncommitted.filter_map(|index| raft.entry(index)).filter(|entry| {
+                entry.term() == status.term && matches!(entry.payload, EntryPayload::Membership(_))
             });
             assert!(changes.count() <= 1, "one membership at a time waits to be committed");
         }
@@ -718,23 +734,23 @@ impl World {
     }
 
     /// What a message says that leaves is on its sender's disk.
-    fn check_durable(&self, from: MemberId, to: MemberId, message: &Message) {
+    fn check_durable(&self, from: MemberId, to: MemberId, message: &RaftMessage) {
         let disk = &self.members[&from].disk;
         let (durable, term) = (disk.hard_state, message.term);
         match &message.body {
-            Body::PreVote { .. } | Body::PreVoteResponse { granted: true } => return,
-            Body::AppendResponse { outcome: AppendOutcome::Matched { last }, .. } => {
+            MessageBody::PreVote { .. } | MessageBody::PreVoteResponse { granted: true } => return,
+            MessageBody::AppendResponse { outcome: AppendOutcome::Matched { last }, .. } => {
                 let snapshot = disk.snapshots.keys().map(|position| position.index).max();
                 let last_durable = disk.last().index.max(snapshot.unwrap_or_default());
                 assert!(*last <= last_durable, "{from} acknowledges {last} before it is durable");
             }
-            Body::RequestVote { .. } => {
+            MessageBody::RequestVote { .. } => {
                 assert!(
                     durable.term > term || durable.vote == Some(from),
                     "{from} votes for itself"
                 );
             }
-            Body::VoteResponse { granted: true } => {
+            MessageBody::VoteResponse { granted: true } => {
                 assert!(durable.term > term || durable.vote == Some(to), "{from} votes for {to}");
             }
             _ => {}
@@ -747,16 +763,16 @@ impl World {
         let raft = self.raft(id).expect("it runs");
         let commit = raft.status().commit;
         let Some(position) = raft.position_of(commit) else { return };
-        let has = |member: &&MemberId| {
+        let has_entry = |member: &&MemberId| {
             let disk = &self.members[*member].disk;
             disk.entries.iter().any(|entry| entry.position == position)
                 || disk.base.index >= commit
                 || disk.snapshots.keys().any(|snapshot| snapshot.index >= commit)
-                || disk.unknown >= position
+                || disk.lost_up_to >= position
         };
         let membership = raft.membership();
         for half in [membership.voters(), membership.outgoing()] {
-            let count = half.iter().filter(has).count();
+            let count = half.iter().filter(has_entry).count();
             assert!(
                 half.is_empty() || 2 * count > half.len(),
                 "commit {commit} is on {count} disks of {half:?}"
@@ -765,15 +781,15 @@ impl World {
     }
 }
 
-type Made = BTreeMap<LogPosition, (LogPosition, Payload)>;
+type SeenEntries = BTreeMap<LogPosition, (LogPosition, EntryPayload)>;
 
 /// Log matching: an entry's position tells what it says, and which entry is before it. Only entries
 /// count that left their maker, or that a disk has kept: a term that was lost with a power cut,
 /// before anyone knew of it, may come again.
-fn note_made(made: &mut Made, mut before: LogPosition, entries: &[Entry]) {
+fn check_log_matching(seen: &mut SeenEntries, mut before: LogPosition, entries: &[LogEntry]) {
     for entry in entries {
         let new = (before, entry.payload.clone());
-        let known = made.entry(entry.position).or_insert_with(|| new.clone());
+        let known = seen.entry(entry.position).or_insert_with(|| new.clone());
         assert_eq!(known, &new, "log matching at {}", entry.position);
         before = entry.position;
     }

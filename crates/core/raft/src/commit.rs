@@ -6,36 +6,41 @@
 
 use synod_base::{LogIndex, MemberId};
 
-use crate::journal::Journal;
+use crate::journal::RaftJournal;
 use crate::quorum;
-use crate::role::Leading;
+use crate::role::LeaderState;
 
 /// Commits what a quorum has, on the leader `id`. Returns whether that is more than before.
 #[must_use]
-pub(crate) fn count(id: MemberId, leading: &mut Leading, journal: &mut Journal) -> bool {
-    if !core::mem::take(&mut leading.is_tally_stale) {
+pub(crate) fn advance(
+    id: MemberId,
+    leader_state: &mut LeaderState,
+    journal: &mut RaftJournal,
+) -> bool {
+    if !core::mem::take(&mut leader_state.needs_commit_check) {
         return false;
     }
     let durable = journal.durable();
-    let others = leading.progress.iter().map(|(_, progress)| progress.matched);
-    journal.share_up_to(others.fold(durable, LogIndex::min));
+    let others = leader_state.progress.iter().map(|(_, progress)| progress.matched);
+    journal.advance_fully_replicated(others.fold(durable, LogIndex::min));
     let matched = |member| {
         if member == id {
             return durable.get();
         }
-        leading.progress.get(member).map_or(0, |progress| progress.matched.get())
+        leader_state.progress.get(member).map_or(0, |progress| progress.matched.get())
     };
-    let index = LogIndex::new(quorum::reached(journal.membership(), matched));
-    if index <= journal.commit() || index < leading.first_own {
+    let index = LogIndex::new(quorum::highest_reached(journal.membership(), matched));
+    if index <= journal.commit() || index < leader_state.term_start {
         return false;
     }
-    leading.uncommitted_bytes = leading.uncommitted_bytes.saturating_sub(own_bytes(journal, index));
+    leader_state.uncommitted_bytes =
+        leader_state.uncommitted_bytes.saturating_sub(uncommitted_bytes_up_to(journal, index));
     journal.commit_up_to(index);
     true
 }
 
 /// The bytes of the present term's entries that are not committed yet, up to `last`.
-fn own_bytes(journal: &Journal, last: LogIndex) -> usize {
+fn uncommitted_bytes_up_to(journal: &RaftJournal, last: LogIndex) -> usize {
     let entries = journal.log().iter_from(journal.commit().next());
     let entries = entries.take_while(|entry| entry.index() <= last);
     entries.filter(|entry| entry.term() == journal.term()).map(|entry| entry.payload.size()).sum()

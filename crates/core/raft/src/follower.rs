@@ -8,45 +8,47 @@ use alloc::vec::Vec;
 
 use synod_base::{LogIndex, LogPosition, MemberId, Term, mark};
 
-use crate::change::Changes;
-use crate::context::Context;
-use crate::journal::{Journal, is_plausible};
-use crate::{AppendOutcome, Body, Entry};
+use crate::context::RaftContext;
+use crate::journal::{RaftJournal, is_plausible};
+use crate::membership_change::ChangeTracker;
+use crate::{AppendOutcome, LogEntry, MessageBody};
 
 /// Takes what the leader of the present term sends, once it is known to be [sound](is_sound) and no
 /// [denial](crate::Denial).
-pub(crate) struct Follower<'a> {
+pub(crate) struct FollowerHandler<'a> {
     pub(crate) leader: MemberId,
     /// A change that this member began as a leader ends with the fate of its entries.
-    pub(crate) changes: &'a mut Changes,
-    pub(crate) journal: &'a mut Journal,
-    pub(crate) context: &'a mut Context,
+    pub(crate) changes: &'a mut ChangeTracker,
+    pub(crate) journal: &'a mut RaftJournal,
+    pub(crate) context: &'a mut RaftContext,
 }
 
-impl Follower<'_> {
+impl FollowerHandler<'_> {
     pub(crate) fn on_append_entries(
         &mut self,
         prev: LogPosition,
-        entries: Vec<Entry>,
-        (commit, shared): (LogIndex, LogIndex),
+        entries: Vec<LogEntry>,
+        (commit, fully_replicated): (LogIndex, LogIndex),
         round: u64,
     ) {
-        if prev.index > self.journal.commit() && !self.holds(prev) {
+        if prev.index > self.journal.commit() && !self.log_contains(prev) {
             return self.send_mismatch(prev, round);
         }
         let end = LogIndex::new(prev.index.get() + entries.len() as u64);
-        self.take_entries(entries);
-        self.journal.share_up_to(shared.min(self.journal.last().index));
+        self.append_new_entries(entries);
+        self.journal.advance_fully_replicated(fully_replicated.min(self.journal.last().index));
         // What is committed was the leader's to begin with; saying so needs no disk as long as it
         // is durable.
         let verified = end.max(self.journal.commit().min(self.journal.durable()));
-        let known = commit.min(verified);
-        if known > self.journal.commit() {
-            self.commit_up_to(known);
+        let new_commit = commit.min(verified);
+        if new_commit > self.journal.commit() {
+            self.commit_up_to(new_commit);
         }
-        let after = self.journal.ticket_of(verified);
-        let body =
-            Body::AppendResponse { outcome: AppendOutcome::Matched { last: verified }, round };
+        let after = self.journal.entry_ticket(verified);
+        let body = MessageBody::AppendResponse {
+            outcome: AppendOutcome::Matched { last: verified },
+            round,
+        };
         self.context.send_after(self.journal, self.leader, body, after);
     }
 
@@ -55,19 +57,24 @@ impl Follower<'_> {
         if last.index <= self.journal.commit() {
             return;
         }
-        if self.holds(last) { self.commit_up_to(last.index) } else { self.send_mismatch(last, 0) }
+        if self.log_contains(last) {
+            self.commit_up_to(last.index)
+        } else {
+            self.send_mismatch(last, 0)
+        }
     }
 
-    fn holds(&self, position: LogPosition) -> bool {
+    fn log_contains(&self, position: LogPosition) -> bool {
         self.journal.log().position_of(position.index) == Some(position)
     }
 
     /// Appends what is not in the log yet. The logs meet before the first entry.
-    fn take_entries(&mut self, entries: Vec<Entry>) {
-        let is_known =
-            |entry: &&Entry| entry.index() <= self.journal.commit() || self.holds(entry.position);
+    fn append_new_entries(&mut self, entries: Vec<LogEntry>) {
+        let is_known = |entry: &&LogEntry| {
+            entry.index() <= self.journal.commit() || self.log_contains(entry.position)
+        };
         let known = entries.iter().take_while(is_known).count();
-        let Some(first) = entries.get(known).map(Entry::index) else { return };
+        let Some(first) = entries.get(known).map(LogEntry::index) else { return };
         if first <= self.journal.last().index {
             mark!(RaftLogTruncated);
             self.journal.truncate_from(first);
@@ -87,16 +94,20 @@ impl Follower<'_> {
         mark!(RaftAppendMismatch);
         let log = self.journal.log();
         let until = LogPosition::new(prev.term, prev.index.min(log.last().index));
-        let index = log.last_not_above(until).max(self.journal.commit());
+        let index = log.last_possible_match(until).max(self.journal.commit());
         let hint = log.position_of(index).expect("what is behind the commit is in memory");
-        let is_damaged = self.journal.unknown() != LogPosition::ZERO;
-        let outcome = AppendOutcome::Mismatch { prev: prev.index, hint, is_damaged };
-        self.context.send(self.journal, self.leader, Body::AppendResponse { outcome, round });
+        let has_lost_entries = self.journal.lost_up_to() != LogPosition::ZERO;
+        let outcome = AppendOutcome::Mismatch { prev: prev.index, hint, has_lost_entries };
+        self.context.send(
+            self.journal,
+            self.leader,
+            MessageBody::AppendResponse { outcome, round },
+        );
     }
 }
 
 /// Whether entries follow each other and nothing is of a term that the sender can't know.
-pub(crate) fn is_sound(prev: LogPosition, entries: &[Entry], term: Term) -> bool {
+pub(crate) fn is_valid_append(prev: LogPosition, entries: &[LogEntry], term: Term) -> bool {
     let mut before = prev;
     is_plausible(prev.index, entries.len())
         && prev.term <= term
