@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use synod_base::Time;
-use synod_replica::{Backup, Recording, Replica};
+use synod_replica::{Backup, FlightRecording, Replica};
 use synod_wal::FileName;
 
 use super::life::{CLUSTER, LIFE, fresh, options};
@@ -75,7 +75,7 @@ pub(crate) const RECORDING: Target = Target {
     name: "recording",
     samples: || vec![LIFE.recording[..LIFE.recording.len() - 8].to_vec()],
     read: |input| {
-        if let Ok(recording) = Recording::read(&seal::with_sum(input.to_vec())) {
+        if let Ok(recording) = FlightRecording::read(&seal::with_sum(input.to_vec())) {
             assert!(recording.steps().len() <= input.len());
         }
     },

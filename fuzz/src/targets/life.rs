@@ -8,8 +8,8 @@ use synod_keyspace::{
     Command, CommandRequest, KeyRange, Op, Put, RangeRequest, RequestOrigin, Txn,
 };
 use synod_replica::{
-    BootstrapConfig, DirectoryImage, FlightRecorder, ImageReadError, Input, Membership, Options,
-    Output, ReadConsistency, Replica, RequestToken, StoreIdentity,
+    BootstrapConfig, DirectoryImage, FlightRecorder, ImageReadError, Membership, ReadConsistency,
+    Replica, ReplicaInput, ReplicaOptions, ReplicaOutput, RequestToken, StoreIdentity,
 };
 use synod_wal::{FileName, ModelDisk};
 
@@ -38,13 +38,13 @@ pub(super) struct Life {
 }
 
 /// Small sizes, so that there are several segments and snapshots.
-pub(super) fn options() -> Options {
-    Options {
+pub(super) fn options() -> ReplicaOptions {
+    ReplicaOptions {
         group: GroupId::new(1),
         segment_bytes: 2048,
         snapshot_after_bytes: 3000,
         snapshot_chunk_bytes: 300,
-        ..Options::default()
+        ..ReplicaOptions::default()
     }
 }
 
@@ -90,23 +90,23 @@ pub(super) static LIFE: LazyLock<Life> = LazyLock::new(|| {
     let mut recorder = FlightRecorder::new(1 << 20, now, &options(), &fresh(), 7, &empty);
     let (mut replica, outputs) =
         Replica::open(now, options(), fresh(), 7, &empty).expect("an empty directory opens");
-    recorder.opened(now, &replica, &outputs);
+    recorder.record_open(now, &replica, &outputs);
     let (mut waiting, mut asked) = (done(&mut disk, outputs), 0);
     let mut requests = (0..8).flat_map(|_| requests());
     loop {
         if waiting.is_empty() {
             let Some(request) = requests.next() else { break };
             asked += 1;
-            waiting.push(Input::Propose { token: RequestToken::new(asked), request });
+            waiting.push(ReplicaInput::Propose { token: RequestToken::new(asked), request });
             let request = RangeRequest::new(KeyspaceId::new(1), KeyRange::all());
             let (token, consistency) =
                 (RequestToken::new(1000 + asked), ReadConsistency::Linearizable);
-            waiting.push(Input::Read { token, request, consistency });
+            waiting.push(ReplicaInput::Read { token, request, consistency });
         }
         now = now + Duration::from_millis(1);
         for input in waiting.drain(..) {
-            recorder.take(now, &input);
-            replica.take(now, input);
+            recorder.record_input(now, &input);
+            replica.handle(now, input);
         }
         let outputs = replica.flush(now);
         recorder.flush(now, &outputs);
@@ -118,12 +118,12 @@ pub(super) static LIFE: LazyLock<Life> = LazyLock::new(|| {
 });
 
 /// Does what the disk is to do, and answers with the reports.
-fn done(disk: &mut ModelDisk, outputs: Vec<Output>) -> Vec<Input> {
+fn done(disk: &mut ModelDisk, outputs: Vec<ReplicaOutput>) -> Vec<ReplicaInput> {
     let mut reports = Vec::new();
     for output in outputs {
-        if let Output::Disk(job) = output {
+        if let ReplicaOutput::Disk(job) = output {
             job.ops.iter().for_each(|op| disk.execute(op));
-            reports.push(Input::DiskDone { lane: job.lane, ticket: job.ticket });
+            reports.push(ReplicaInput::DiskDone { lane: job.lane, ticket: job.ticket });
         }
     }
     reports

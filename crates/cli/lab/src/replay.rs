@@ -183,7 +183,11 @@ fn write_files(
 }
 
 /// Replays what a real member was told.
-fn fly(session: &Session, args: &ReplayArgs, recording: &synod_replica::Recording) -> Result<Exit> {
+fn fly(
+    session: &Session,
+    args: &ReplayArgs,
+    recording: &synod_replica::FlightRecording,
+) -> Result<Exit> {
     if args.shrink || args.save.is_some() {
         let message = "a flight recording is no script: it cannot be made small nor saved as one";
         return Err(synod_operation::Failure::new(FailureKind::Usage, message).into());

@@ -10,71 +10,71 @@ use synod_keyspace::{Command, CommandRequest, Keyspaces, RequestOrigin};
 use synod_machine::{Error, MachineResponse};
 use synod_raft::{EntryPayload, LogEntry};
 
-use crate::checksums::Checksums;
+use crate::checksums::ChecksumRecorder;
 use crate::lease::LeaseTimers;
-use crate::output::Machine;
-use crate::proposal::Proposals;
+use crate::output::ReplicaMachine;
+use crate::proposal::PendingProposals;
 
 /// How far applying has come, as the protocol core knows it.
 #[derive(Debug, Default)]
-pub(crate) struct Applying {
+pub(crate) struct ApplyThrottle {
     /// Applied and not reported yet: so much was applied in one go that others come first.
     unreported: Option<LogIndex>,
     /// When it goes on.
-    due: Time,
+    resume_at: Time,
     /// Bytes applied since the last report.
     bytes: usize,
     /// About as many as the core hands out at once.
     bytes_max: usize,
     /// Committed entries that wait while the machine awaits a file of records, or loads a snapshot.
-    held: Vec<Vec<LogEntry>>,
+    deferred: Vec<Vec<LogEntry>>,
 }
 
-impl Applying {
+impl ApplyThrottle {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { bytes_max, ..Self::default() }
     }
 
     pub(crate) fn next_timeout(&self) -> Option<Time> {
-        self.unreported.map(|_| self.due)
+        self.unreported.map(|_| self.resume_at)
     }
 
     /// A step begins. Answers what the one before left unreported.
-    pub(crate) fn begin_step(&mut self) -> Option<LogIndex> {
+    pub(crate) fn start_step(&mut self) -> Option<LogIndex> {
         self.bytes = 0;
         self.unreported.take()
     }
 
     /// Entries of so many bytes were applied, up to `index`. Answers whether the core is to hear of it now: after
     /// `bytes_max` in one step, others have their turn first.
-    pub(crate) fn note(&mut self, now: Time, index: LogIndex, bytes: usize) -> bool {
+    pub(crate) fn record_applied(&mut self, now: Time, index: LogIndex, bytes: usize) -> bool {
         self.bytes += bytes;
         if self.bytes > self.bytes_max {
             mark!(ReplicaApplyInParts);
             self.unreported = Some(index);
-            self.due = now;
+            self.resume_at = now;
         }
         self.bytes <= self.bytes_max
     }
 
-    pub(crate) fn hold(&mut self, entries: Vec<LogEntry>) {
-        self.held.push(entries);
+    pub(crate) fn defer(&mut self, entries: Vec<LogEntry>) {
+        self.deferred.push(entries);
     }
 
-    pub(crate) fn take_held(&mut self) -> Vec<Vec<LogEntry>> {
-        mem::take(&mut self.held)
+    pub(crate) fn take_deferred(&mut self) -> Vec<Vec<LogEntry>> {
+        mem::take(&mut self.deferred)
     }
 }
 
 /// Applies committed entries, and answers those who proposed them here.
-pub(crate) struct Applier<'a> {
-    pub(crate) machine: &'a mut Machine,
-    pub(crate) proposals: &'a mut Proposals,
+pub(crate) struct EntryApplier<'a> {
+    pub(crate) machine: &'a mut ReplicaMachine,
+    pub(crate) proposals: &'a mut PendingProposals,
     pub(crate) leases: &'a mut LeaseTimers,
-    pub(crate) checksums: &'a mut Checksums,
+    pub(crate) checksums: &'a mut ChecksumRecorder,
 }
 
-impl Applier<'_> {
+impl EntryApplier<'_> {
     /// # Errors
     /// Why the member must halt: skipping an entry would make its state another than the others'.
     pub(crate) fn apply_all(&mut self, now: Time, entries: Vec<LogEntry>) -> Result<(), String> {
@@ -95,15 +95,15 @@ impl Applier<'_> {
             },
             EntryPayload::Membership(membership) => {
                 self.machine.set_membership(membership);
-                (None, nothing(self.machine.keyspaces()))
+                (None, noop_request(self.machine.keyspaces()))
             }
-            EntryPayload::Noop => (None, nothing(self.machine.keyspaces())),
+            EntryPayload::Noop => (None, noop_request(self.machine.keyspaces())),
         };
-        if let Err(newer) = self.machine.check_supported(&request.command) {
+        if let Err(error) = self.machine.check_supported(&request.command) {
             if let Some(token) = token {
-                self.machine.reply(token, Err(Error::Unknown { reason: newer.to_string() }));
+                self.machine.reply(token, Err(Error::Unknown { reason: error.to_string() }));
             }
-            return Err(newer.to_string());
+            return Err(error.to_string());
         }
         let result = self.machine.apply(now, position, &request);
         self.checksums.on_applied(self.machine.keyspaces());
@@ -127,7 +127,7 @@ fn decode(index: LogIndex, bytes: &[u8]) -> Result<CommandRequest, String> {
 }
 
 /// What an entry without a command does to the state: its index is applied.
-pub(crate) fn nothing(keyspaces: &Keyspaces) -> CommandRequest {
+pub(crate) fn noop_request(keyspaces: &Keyspaces) -> CommandRequest {
     CommandRequest {
         origin: RequestOrigin::default(),
         time: keyspaces.clock(),

@@ -16,7 +16,7 @@ const WINDOW: usize = 1024;
 
 /// The result of looking up the checksum at an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Checksum {
+pub enum ChecksumLookup {
     Known(Digest),
     /// The entry is not applied yet. Look it up again later.
     Pending,
@@ -25,13 +25,13 @@ pub enum Checksum {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Checksums {
+pub(crate) struct ChecksumRecorder {
     /// `None` marks an index that is to be recorded.
     recorded: BTreeMap<LogIndex, Option<Digest>>,
     window_left: usize,
 }
 
-impl Checksums {
+impl ChecksumRecorder {
     /// Starts a recording at the current state.
     pub(crate) fn start(state: &Keyspaces) -> Self {
         let mut checksums = Self { recorded: BTreeMap::new(), window_left: WINDOW };
@@ -47,18 +47,18 @@ impl Checksums {
         }
     }
 
-    pub(crate) fn look_up(&mut self, index: LogIndex, state: &Keyspaces) -> Checksum {
+    pub(crate) fn look_up(&mut self, index: LogIndex, state: &Keyspaces) -> ChecksumLookup {
         // A member that loads a snapshot reports index zero with a placeholder state.
         if index == LogIndex::ZERO {
-            return Checksum::Unavailable;
+            return ChecksumLookup::Unavailable;
         }
         if index == state.applied_index() {
-            return Checksum::Known(state.digest());
+            return ChecksumLookup::Known(state.digest());
         }
         match *self.recorded.entry(index).or_default() {
-            Some(digest) => Checksum::Known(digest),
-            None if index > state.applied_index() => Checksum::Pending,
-            None => Checksum::Unavailable,
+            Some(digest) => ChecksumLookup::Known(digest),
+            None if index > state.applied_index() => ChecksumLookup::Pending,
+            None => ChecksumLookup::Unavailable,
         }
     }
 }
@@ -68,17 +68,17 @@ mod tests {
     use synod_keyspace::{Command, CommandRequest, KeyspacesConfig};
 
     use super::*;
-    use crate::apply::nothing;
+    use crate::apply::noop_request;
 
     #[test]
-    fn a_recording_covers_its_window_and_requested_indexes_only() {
+    fn records_only_window_and_requested_indexes() {
         let mut state = Keyspaces::new(KeyspacesConfig::default());
-        let (mut active, mut idle) = (Checksums::start(&state), Checksums::default());
-        assert_eq!(active.look_up(LogIndex::ZERO, &state), Checksum::Unavailable);
-        assert_eq!(active.look_up(LogIndex::new(1500), &state), Checksum::Pending);
+        let (mut active, mut idle) = (ChecksumRecorder::start(&state), ChecksumRecorder::default());
+        assert_eq!(active.look_up(LogIndex::ZERO, &state), ChecksumLookup::Unavailable);
+        assert_eq!(active.look_up(LogIndex::new(1500), &state), ChecksumLookup::Pending);
         let mut model = BTreeMap::new();
         for index in 1..=2000 {
-            let request = CommandRequest { command: Command::SessionOpen, ..nothing(&state) };
+            let request = CommandRequest { command: Command::SessionOpen, ..noop_request(&state) };
             state.apply(LogIndex::new(index), &request).unwrap();
             active.on_applied(&state);
             idle.on_applied(&state);
@@ -87,7 +87,8 @@ mod tests {
         assert!(idle.recorded.is_empty());
         for (index, digest) in model {
             let is_known = index < WINDOW as u64 || [1500, 2000].contains(&index);
-            let expected = if is_known { Checksum::Known(digest) } else { Checksum::Unavailable };
+            let expected =
+                if is_known { ChecksumLookup::Known(digest) } else { ChecksumLookup::Unavailable };
             assert_eq!(active.look_up(LogIndex::new(index), &state), expected, "{index}");
         }
     }

@@ -9,14 +9,14 @@ use synod_base::MemberId;
 
 /// The result of comparing checksums with one peer at the same index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Comparison {
+pub enum ChecksumComparison {
     Match,
     Mismatch,
 }
 
 /// The action that a member must take after a round of comparisons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub enum DivergenceDecision {
     /// No voter differs from this member, or a majority matches it.
     Serve,
     /// A voter differs and neither side has a majority. The member keeps replicating, so that a voter that returns
@@ -28,45 +28,46 @@ pub enum Decision {
 
 /// The latest comparison with each voter.
 #[derive(Clone, Debug, Default)]
-pub struct Comparisons(BTreeMap<MemberId, Comparison>);
+pub struct PeerComparisons(BTreeMap<MemberId, ChecksumComparison>);
 
-impl Comparisons {
+impl PeerComparisons {
     /// Adds the results of one round, which omits unreachable peers. `voters` includes `own` unless it is a learner.
     pub fn decide(
         &mut self,
         own: MemberId,
         voters: &[MemberId],
-        round: &BTreeMap<MemberId, Comparison>,
-    ) -> Decision {
-        let voters_with = |results: &BTreeMap<MemberId, Comparison>, wanted: Comparison| {
+        round: &BTreeMap<MemberId, ChecksumComparison>,
+    ) -> DivergenceDecision {
+        let voters_with = |results: &BTreeMap<MemberId, ChecksumComparison>,
+                           wanted: ChecksumComparison| {
             let found = voters.iter().filter(|voter| results.get(*voter) == Some(&wanted));
             found.copied().collect::<BTreeSet<_>>()
         };
-        let mismatches = voters_with(round, Comparison::Mismatch);
-        if !mismatches.is_subset(&voters_with(&self.0, Comparison::Mismatch)) {
+        let mismatches = voters_with(round, ChecksumComparison::Mismatch);
+        if !mismatches.is_subset(&voters_with(&self.0, ChecksumComparison::Mismatch)) {
             // Earlier matches may predate the divergence.
-            self.0.retain(|_, result| *result == Comparison::Mismatch);
+            self.0.retain(|_, result| *result == ChecksumComparison::Mismatch);
         }
         self.0.extend(round);
-        self.0.insert(own, Comparison::Match);
+        self.0.insert(own, ChecksumComparison::Match);
         self.0.retain(|member, _| voters.contains(member));
 
         let majority = voters.len() / 2 + 1;
         // Stopping is permanent, so it never relies on the results of earlier rounds.
         if mismatches.len() >= majority {
-            Decision::Stop
-        } else if voters_with(&self.0, Comparison::Mismatch).is_empty()
-            || voters_with(&self.0, Comparison::Match).len() >= majority
+            DivergenceDecision::Stop
+        } else if voters_with(&self.0, ChecksumComparison::Mismatch).is_empty()
+            || voters_with(&self.0, ChecksumComparison::Match).len() >= majority
         {
-            Decision::Serve
+            DivergenceDecision::Serve
         } else {
-            Decision::Suspend
+            DivergenceDecision::Suspend
         }
     }
 
     /// Returns the latest result for `peer`.
     #[must_use]
-    pub fn get(&self, peer: MemberId) -> Option<Comparison> {
+    pub fn get(&self, peer: MemberId) -> Option<ChecksumComparison> {
         self.0.get(&peer).copied()
     }
 }
@@ -75,7 +76,7 @@ impl Comparisons {
 mod tests {
     use alloc::vec::Vec;
 
-    use super::Comparison::{Match, Mismatch};
+    use super::ChecksumComparison::{Match, Mismatch};
     use super::*;
 
     const OWN: MemberId = MemberId::new(0);
@@ -93,29 +94,29 @@ mod tests {
         let is_confirmed_by =
             |peers: u32| is_majority((peers & !differing).count_ones() + u32::from(is_voter));
 
-        let mut comparisons = Comparisons::default();
-        assert_eq!(comparisons.decide(OWN, &voters, &round(0, all)), Decision::Serve);
+        let mut comparisons = PeerComparisons::default();
+        assert_eq!(comparisons.decide(OWN, &voters, &round(0, all)), DivergenceDecision::Serve);
         let mut has_seen_mismatch = false;
         for reachable in rounds {
             let decision = comparisons.decide(OWN, &voters, &round(differing, reachable));
             has_seen_mismatch |= reachable & differing != 0;
             let case = (peers, is_voter, differing, rounds);
             let is_outvoted = is_majority((reachable & differing).count_ones());
-            assert_eq!(decision == Decision::Stop, is_outvoted, "{case:?}");
+            assert_eq!(decision == DivergenceDecision::Stop, is_outvoted, "{case:?}");
             if !has_seen_mismatch || is_confirmed_by(reachable) {
-                assert_eq!(decision, Decision::Serve, "{case:?}");
+                assert_eq!(decision, DivergenceDecision::Serve, "{case:?}");
             } else if is_confirmed_by(all) {
-                assert_ne!(decision, Decision::Stop, "{case:?}");
+                assert_ne!(decision, DivergenceDecision::Stop, "{case:?}");
             } else {
-                assert_ne!(decision, Decision::Serve, "{case:?}");
+                assert_ne!(decision, DivergenceDecision::Serve, "{case:?}");
             }
         }
         // A snapshot has replaced the state of one side.
-        assert_eq!(comparisons.decide(OWN, &voters, &round(0, all)), Decision::Serve);
+        assert_eq!(comparisons.decide(OWN, &voters, &round(0, all)), DivergenceDecision::Serve);
     }
 
     #[test]
-    fn the_majority_never_stops_and_a_minority_never_serves_after_a_mismatch() {
+    fn majority_never_stops_and_minority_never_serves() {
         for peers in 0..=4 {
             let sets = || 0..1_u32 << peers;
             for differing in sets() {
@@ -128,10 +129,10 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_voter_no_longer_counts() {
-        let (peer, mut comparisons) = (MemberId::new(1), Comparisons::default());
+    fn ignores_removed_voter() {
+        let (peer, mut comparisons) = (MemberId::new(1), PeerComparisons::default());
         let round = BTreeMap::from([(peer, Mismatch)]);
-        assert_eq!(comparisons.decide(OWN, &[OWN, peer], &round), Decision::Suspend);
-        assert_eq!(comparisons.decide(OWN, &[OWN], &round), Decision::Serve);
+        assert_eq!(comparisons.decide(OWN, &[OWN, peer], &round), DivergenceDecision::Suspend);
+        assert_eq!(comparisons.decide(OWN, &[OWN], &round), DivergenceDecision::Serve);
     }
 }

@@ -13,4 +13,4 @@ mod recording;
 
 pub use image::RecordedImage;
 pub use recorder::FlightRecorder;
-pub use recording::{Divergence, Recording, Step};
+pub use recording::{FlightRecording, RecordedStep, ReplayDivergence};

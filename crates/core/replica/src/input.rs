@@ -9,7 +9,7 @@ use synod_raft::{MembershipChange, RaftMessage};
 
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Input {
+pub enum ReplicaInput {
     /// Change who belongs to the cluster. Answered with
     /// [`Answer::MembershipChanged`](crate::Answer) when the last step of the change is committed.
     ChangeMembership {
@@ -27,7 +27,7 @@ pub enum Input {
         /// What failed, naming the file.
         reason: String,
     },
-    /// The answer to [`Output::DiskRead`](crate::Output::DiskRead).
+    /// The answer to [`ReplicaOutput::DiskRead`](crate::ReplicaOutput::DiskRead).
     DiskRead {
         ticket: Ticket,
         /// The bytes asked for, fewer only at the end of the file; `None` when it can't be read.
@@ -127,7 +127,7 @@ pub enum Input {
     },
 }
 
-impl Input {
+impl ReplicaInput {
     /// The token under which somebody waits for an answer to it.
     pub(crate) fn token(&self) -> Option<RequestToken> {
         match *self {

@@ -19,20 +19,20 @@ use synod_machine::LeaseStatus;
 const EXPIRY_BATCH_MAX: usize = 1000;
 
 /// How long an expiry waits that found no place in the log.
-const EXPIRY_PAUSE: Duration = Duration::from_millis(100);
+const EXPIRY_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A timer per lease, while this member leads.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseTimers {
     /// The term in which it leads.
-    reign: Option<Term>,
-    timers: BTreeMap<LeaseId, Timer>,
+    leader_term: Option<Term>,
+    timers: BTreeMap<LeaseId, LeaseTimer>,
     /// Running timers by deadline.
     deadlines: BTreeSet<(Time, LeaseId)>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Timer {
+struct LeaseTimer {
     generation: u64,
     ttl: Duration,
     deadline: Time,
@@ -48,22 +48,22 @@ impl LeaseTimers {
         term: Term,
         leases: impl Iterator<Item = &'a Lease>,
     ) {
-        if self.reign != Some(term) {
+        if self.leader_term != Some(term) {
             self.stop_all();
-            self.reign = Some(term);
+            self.leader_term = Some(term);
             leases.for_each(|lease| self.start(now, lease));
         }
     }
 
     /// Ends the reign: someone else counts.
     pub(crate) fn stop_all(&mut self) {
-        if self.reign.is_some() {
+        if self.leader_term.is_some() {
             *self = Self::default();
         }
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.reign.is_some()
+        self.leader_term.is_some()
     }
 
     /// The end of these leases found no place in the log.
@@ -73,7 +73,7 @@ impl LeaseTimers {
             let Some(timer) = self.timers.get_mut(lease) else { continue };
             if timer.expiring && timer.generation == *generation {
                 timer.expiring = false;
-                timer.deadline = now + EXPIRY_PAUSE;
+                timer.deadline = now + EXPIRY_RETRY_DELAY;
                 self.deadlines.insert((timer.deadline, *lease));
             }
         }
@@ -84,7 +84,7 @@ impl LeaseTimers {
         self.stop(lease.id);
         let deadline = now + lease.ttl;
         let (generation, ttl) = (lease.generation, lease.ttl);
-        self.timers.insert(lease.id, Timer { generation, ttl, deadline, expiring: false });
+        self.timers.insert(lease.id, LeaseTimer { generation, ttl, deadline, expiring: false });
         self.deadlines.insert((deadline, lease.id));
     }
 

@@ -2,7 +2,7 @@
 //! step function.
 //!
 //! [`Replica`] decides everything a member of the store does. It is given time, requests, messages
-//! and disk completions as [`Input`]s and answers with [`Output`]s in order: disk operations,
+//! and disk completions as [`ReplicaInput`]s and answers with [`ReplicaOutput`]s in order: disk operations,
 //! messages, replies, watch batches. It owns no thread, file, socket or clock, so the same value
 //! runs under the member's threads and in the simulator.
 //!
@@ -23,8 +23,8 @@ extern crate alloc;
 
 mod apply;
 mod checksums;
+mod commit_conflict;
 mod comparisons;
-mod denial;
 mod flight;
 mod input;
 mod lease;
@@ -39,14 +39,14 @@ mod replica;
 mod requests;
 mod salvage;
 
-pub use checksums::Checksum;
-pub use comparisons::{Comparison, Comparisons, Decision};
-pub use flight::{Divergence, FlightRecorder, RecordedImage, Recording, Step};
-pub use input::Input;
-pub use options::Options;
-pub use output::{Output, Outputs};
+pub use checksums::ChecksumLookup;
+pub use comparisons::{ChecksumComparison, DivergenceDecision, PeerComparisons};
+pub use flight::{FlightRecorder, FlightRecording, RecordedImage, RecordedStep, ReplayDivergence};
+pub use input::ReplicaInput;
+pub use options::ReplicaOptions;
+pub use output::{ReplicaOutput, ReplicaOutputs};
 pub use replica::Replica;
-pub use salvage::{Salvage, SalvageError, SalvageReport, salvage};
+pub use salvage::{SalvageError, SalvageReport, SalvagedBackup, salvage};
 pub use synod_machine::{
     Backup, BackupError, BootstrapConfig, DirectoryImage, DiskJob, DiskJobFailure, DiskLane, Error,
     ImageReadError, LeaseStatus, MachineOpenError, MachineResponse, MachineWarning,

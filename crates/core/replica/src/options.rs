@@ -5,7 +5,7 @@ use synod_keyspace::{HistoryBudget, HoldLimits, PollBudget, SessionBudget};
 
 /// Bounds and sizes of a replica: those of its machine, and Raft's.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct ReplicaOptions {
     /// The group that it is a member of.
     pub group: GroupId,
     /// The newest feature level that this member understands.
@@ -39,7 +39,7 @@ pub struct Options {
     pub raft: synod_raft::RaftOptions,
 }
 
-impl Default for Options {
+impl Default for ReplicaOptions {
     fn default() -> Self {
         let machine = synod_machine::MachineOptions::default();
         Self {
@@ -61,8 +61,8 @@ impl Default for Options {
     }
 }
 
-impl From<&Options> for synod_machine::MachineOptions {
-    fn from(options: &Options) -> Self {
+impl From<&ReplicaOptions> for synod_machine::MachineOptions {
+    fn from(options: &ReplicaOptions) -> Self {
         Self {
             group: options.group,
             feature_level: options.feature_level,

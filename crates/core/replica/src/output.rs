@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 use synod_raft::RaftMessage;
 
 /// Something to do.
-pub type Output = synod_machine::MachineOutput<RaftMessage>;
+pub type ReplicaOutput = synod_machine::MachineOutput<RaftMessage>;
 
 /// What a step wants done, in order.
-pub type Outputs = Vec<Output>;
+pub type ReplicaOutputs = Vec<ReplicaOutput>;
 
-pub(crate) type Machine = synod_machine::Machine<RaftMessage>;
+pub(crate) type ReplicaMachine = synod_machine::Machine<RaftMessage>;

@@ -16,18 +16,18 @@ use synod_keyspace::{Command, CommandRequest, Error as Refusal, RequestOrigin};
 use synod_machine::{Error, RequestToken};
 use synod_raft::Raft;
 
-use crate::output::Machine;
+use crate::output::ReplicaMachine;
 
 /// Room for encoding that is kept from one request to the next.
 const SCRATCH_BYTES: usize = 256 << 10;
 
 /// Proposals that are not answered.
 #[derive(Debug)]
-pub(crate) struct Proposals {
+pub(crate) struct PendingProposals {
     /// By the protocol core's token, without gaps. They are answered roughly in order.
-    pending: VecDeque<Option<Pending>>,
+    pending: VecDeque<Option<PendingProposal>>,
     /// The token of the first. Those of other requests stay far below.
-    first: u64,
+    first_token: u64,
     /// Encoded bytes of all.
     bytes: usize,
     /// The newest time given to an entry.
@@ -39,21 +39,21 @@ pub(crate) struct Proposals {
 }
 
 #[derive(Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingProposal {
     /// Who waits for the answer.
     pub(crate) token: RequestToken,
     pub(crate) request: CommandRequest,
     bytes: usize,
 }
 
-impl Proposals {
+impl PendingProposals {
     /// Tokens are written into the log: they begin where those of no other member do, and none of
     /// an earlier life.
     pub(crate) fn new(seed: u64, recovered: LogIndex) -> Self {
         let first = 1 << 63 | Xoshiro256::new(!seed).next_u64() >> 2;
         Self {
             pending: VecDeque::new(),
-            first,
+            first_token: first,
             bytes: 0,
             time: Time::ZERO,
             scratch: Vec::new(),
@@ -61,21 +61,21 @@ impl Proposals {
         }
     }
 
-    fn push(&mut self, pending: Pending) -> synod_raft::RaftToken {
-        let token = self.first + self.pending.len() as u64;
+    fn push(&mut self, pending: PendingProposal) -> synod_raft::RaftToken {
+        let token = self.first_token + self.pending.len() as u64;
         self.bytes += pending.bytes;
         self.pending.push_back(Some(pending));
         synod_raft::RaftToken::new(token)
     }
 
     /// The proposal with this token, if it is one of this member and not answered.
-    pub(crate) fn take(&mut self, token: synod_raft::RaftToken) -> Option<Pending> {
-        let at = usize::try_from(token.get().checked_sub(self.first)?).ok()?;
-        let pending = self.pending.get_mut(at)?.take()?;
+    pub(crate) fn take(&mut self, token: synod_raft::RaftToken) -> Option<PendingProposal> {
+        let index = usize::try_from(token.get().checked_sub(self.first_token)?).ok()?;
+        let pending = self.pending.get_mut(index)?.take()?;
         self.bytes -= pending.bytes;
         while self.pending.front().is_some_and(Option::is_none) {
             self.pending.pop_front();
-            self.first += 1;
+            self.first_token += 1;
         }
         Some(pending)
     }
@@ -83,7 +83,7 @@ impl Proposals {
     /// Those who wait for an answer, in order.
     pub(crate) fn drain_tokens(&mut self) -> Vec<RequestToken> {
         self.bytes = 0;
-        self.first += self.pending.len() as u64;
+        self.first_token += self.pending.len() as u64;
         self.pending.drain(..).flatten().map(|pending| pending.token).collect()
     }
 
@@ -93,13 +93,13 @@ impl Proposals {
 }
 
 /// Checks requests, and hands them to Raft.
-pub(crate) struct Proposer<'a> {
-    pub(crate) proposals: &'a mut Proposals,
-    pub(crate) machine: &'a mut Machine,
+pub(crate) struct ProposalHandler<'a> {
+    pub(crate) proposals: &'a mut PendingProposals,
+    pub(crate) machine: &'a mut ReplicaMachine,
     pub(crate) raft: &'a mut Raft,
 }
 
-impl Proposer<'_> {
+impl ProposalHandler<'_> {
     pub(crate) fn on_propose(&mut self, now: Time, token: RequestToken, request: CommandRequest) {
         // Before anything is written: what is nested too deeply could not be read back.
         let result = match self.machine.keyspaces().check(&request.command) {
@@ -109,7 +109,7 @@ impl Proposer<'_> {
             {
                 Err(Error::Busy)
             }
-            Err(refusal) => Err(Error::Rejected(refusal)),
+            Err(error) => Err(Error::Rejected(error)),
             Ok(()) if self.proposals.bytes >= self.machine.pending_bytes_max() => Err(Error::Busy),
             Ok(()) => self.propose(now, token, request),
         };
@@ -129,14 +129,14 @@ impl Proposer<'_> {
         if len > max {
             return Err(Error::TooLarge { len, max });
         }
-        let token = self.proposals.push(Pending { token, request, bytes: len });
+        let token = self.proposals.push(PendingProposal { token, request, bytes: len });
         self.raft.handle(now, synod_raft::RaftInput::Propose { token, command: payload });
         Ok(())
     }
 
     /// Proposes what the replica itself wants as the leader: nobody else is to do it in its place.
     /// Answers whether there was room.
-    pub(crate) fn propose_own(&mut self, now: Time, command: Command) -> bool {
+    pub(crate) fn propose_local(&mut self, now: Time, command: Command) -> bool {
         assert!(
             self.machine.keyspaces().check(&command).is_ok(),
             "a leader asks for what all members know"
@@ -144,11 +144,11 @@ impl Proposer<'_> {
         let mut request =
             CommandRequest { origin: RequestOrigin::default(), time: Time::ZERO, command };
         let payload = self.encode(&mut request);
-        let has_room = self.raft.can_append(payload.len());
-        if has_room {
+        let can_append = self.raft.can_append(payload.len());
+        if can_append {
             self.raft.handle(now, synod_raft::RaftInput::ProposeLocal { command: payload });
         }
-        has_room
+        can_append
     }
 
     /// The bytes of a request, at a time not before any that is known.

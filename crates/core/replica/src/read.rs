@@ -14,17 +14,17 @@ use synod_machine::{Error, LeaseStatus, MachineQuery, MachineResponse, RequestTo
 use synod_raft::Raft;
 
 use crate::lease::LeaseTimers;
-use crate::output::Machine;
+use crate::output::ReplicaMachine;
 
 /// What is served once the state holds everything that was acknowledged before it was asked.
 #[derive(Debug)]
-pub(crate) enum Read {
+pub(crate) enum LinearizableRead {
     LeaseKeepAlive(LeaseId),
     LeaseStatus(LeaseId),
     Query(MachineQuery),
 }
 
-impl Read {
+impl LinearizableRead {
     /// Leases are asked about where they run. Nobody else is bothered with it.
     pub(crate) fn needs_leader(&self) -> bool {
         !matches!(self, Self::Query(_))
@@ -33,12 +33,12 @@ impl Read {
 
 /// Reads that wait until an entry is applied, in order of arrival.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
-    reads: Vec<(LogIndex, RequestToken, Read)>,
+pub(crate) struct WaitingReads {
+    reads: Vec<(LogIndex, RequestToken, LinearizableRead)>,
 }
 
-impl Waiting {
-    pub(crate) fn push(&mut self, index: LogIndex, token: RequestToken, read: Read) {
+impl WaitingReads {
+    pub(crate) fn push(&mut self, index: LogIndex, token: RequestToken, read: LinearizableRead) {
         self.reads.push((index, token, read));
     }
 
@@ -53,27 +53,31 @@ impl Waiting {
 }
 
 /// Serves the reads whose time has come.
-pub(crate) struct Server<'a> {
-    pub(crate) machine: &'a mut Machine,
+pub(crate) struct ReadServer<'a> {
+    pub(crate) machine: &'a mut ReplicaMachine,
     pub(crate) leases: &'a mut LeaseTimers,
     pub(crate) raft: &'a Raft,
 }
 
-impl Server<'_> {
+impl ReadServer<'_> {
     /// Serves what waited for the entries applied by now.
-    pub(crate) fn release(&mut self, now: Time, waiting: &mut Waiting) {
+    pub(crate) fn serve_ready(&mut self, now: Time, waiting: &mut WaitingReads) {
         let applied = self.machine.applied().index;
         for (_, token, read) in waiting.reads.extract_if(.., |(index, ..)| *index <= applied) {
             self.serve(now, token, read);
         }
     }
 
-    fn serve(&mut self, now: Time, token: RequestToken, read: Read) {
+    fn serve(&mut self, now: Time, token: RequestToken, read: LinearizableRead) {
         let result = match read {
-            Read::Query(query) => return self.machine.serve(now, token, query),
+            LinearizableRead::Query(query) => return self.machine.serve(now, token, query),
             _ if !self.leases.is_running() => Err(not_leader(self.raft)),
-            Read::LeaseKeepAlive(lease) => answer(lease, self.leases.renew(now, lease)),
-            Read::LeaseStatus(lease) => answer(lease, self.leases.status(now, lease)),
+            LinearizableRead::LeaseKeepAlive(lease) => {
+                lease_response(lease, self.leases.renew(now, lease))
+            }
+            LinearizableRead::LeaseStatus(lease) => {
+                lease_response(lease, self.leases.status(now, lease))
+            }
         };
         self.machine.reply(token, result);
     }
@@ -83,6 +87,6 @@ pub(crate) fn not_leader(raft: &Raft) -> Error {
     Error::NotLeader { leader: raft.status().leader }
 }
 
-fn answer(lease: LeaseId, status: Option<LeaseStatus>) -> Result<MachineResponse, Error> {
+fn lease_response(lease: LeaseId, status: Option<LeaseStatus>) -> Result<MachineResponse, Error> {
     status.map(MachineResponse::Lease).ok_or(Error::Rejected(Refusal::LeaseNotFound(lease)))
 }

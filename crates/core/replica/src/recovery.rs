@@ -17,45 +17,39 @@ use synod_machine::{
 use synod_raft::{LogEntry, RestoredState};
 use synod_wal::{FileName, OnDamage, Recovery};
 
-use crate::options::Options;
-use crate::output::Machine;
+use crate::options::ReplicaOptions;
+use crate::output::ReplicaMachine;
 use crate::replay::{apply_committed, decode_entry};
 
 /// Reads a data directory. Answers the machine, what Raft goes on from, and what was found.
 pub(crate) fn recover(
     now: Time,
-    options: &Options,
-    fresh: BootstrapConfig,
+    options: &ReplicaOptions,
+    bootstrap: BootstrapConfig,
     image: &impl DirectoryImage,
-) -> Result<(Machine, RestoredState, RecoveryReport), MachineOpenError> {
-    let directory = StoreDirectory::read(options.into(), fresh, image)?;
+) -> Result<(ReplicaMachine, RestoredState, RecoveryReport), MachineOpenError> {
+    let directory = StoreDirectory::read(options.into(), bootstrap, image)?;
     let id = directory.identity().member;
     let open_log = |base: LogPosition, membership: &Membership| {
-        let is_alone = membership.is_only_voter(id);
-        let on_damage = if is_alone { OnDamage::Refuse } else { OnDamage::Repair };
-        Recovery::new(directory.log_config(), base, directory.files(), on_damage)
+        let is_sole_voter = membership.is_only_voter(id);
+        let on_corruption = if is_sole_voter { OnDamage::Refuse } else { OnDamage::Repair };
+        Recovery::new(directory.log_config(), base, directory.files(), on_corruption)
     };
-    let (mut opening, mut recovery) = MachineLoader::new(now, &directory, image, open_log)?;
-    let (base, snapshot) = (opening.applied(), opening.snapshot().cloned());
+    let (mut loader, mut recovery) = MachineLoader::new(now, &directory, image, open_log)?;
+    let (base, snapshot) = (loader.applied(), loader.snapshot().cloned());
     // What the newest segment holds may still turn out never to have been acknowledged.
-    while opening.read_segment(&mut recovery)? {
-        apply_committed(&mut opening, &mut recovery, id)?;
+    while loader.read_segment(&mut recovery)? {
+        apply_committed(&mut loader, &mut recovery, id)?;
     }
     let recovered = recovery.finish()?;
-    let (hard_state, unknown) = (recovered.hard_state, recovered.unknown);
-    let RecoveredMachine { machine, entries, report } = opening.start(now, recovered);
+    let (hard_state, lost_up_to) = (recovered.hard_state, recovered.unknown);
+    let RecoveredMachine { machine, entries, report } = loader.start(now, recovered);
     check_term(base, hard_state.term)?;
     let entries: Result<Vec<LogEntry>, MachineOpenError> =
         entries.into_iter().map(|entry| decode_entry(&entry)).collect();
     let membership = machine.membership().clone();
-    let restored = RestoredState {
-        id,
-        hard_state,
-        snapshot,
-        membership,
-        entries: entries?,
-        lost_up_to: unknown,
-    };
+    let restored =
+        RestoredState { id, hard_state, snapshot, membership, entries: entries?, lost_up_to };
     Ok((machine, restored, report))
 }
 

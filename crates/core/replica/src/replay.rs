@@ -8,50 +8,50 @@ use synod_machine::{DirectoryImage, MachineLoader, MachineOpenError};
 use synod_raft::{EntryPayload, LogEntry};
 use synod_wal::Recovery;
 
-use crate::apply::nothing;
+use crate::apply::noop_request;
 
 /// Moves the state on, if `recovery` holds too much of the log in memory.
 pub(crate) fn apply_committed(
-    opening: &mut MachineLoader<'_, impl DirectoryImage>,
+    loader: &mut MachineLoader<'_, impl DirectoryImage>,
     recovery: &mut Recovery,
     member: MemberId,
 ) -> Result<(), MachineOpenError> {
     let entries = recovery.entries();
-    if !opening.is_replay_due(entries.iter().map(|entry| entry.payload.len() as u64).sum()) {
+    if !loader.is_replay_due(entries.iter().map(|entry| entry.payload.len() as u64).sum()) {
         return Ok(());
     }
-    let (before, committed) = (opening.applied(), recovery.committed());
+    let (before, committed) = (loader.applied(), recovery.committed());
     for entry in entries {
         let LogEntry { position, payload } = decode_entry(entry)?;
-        let is_alone = opening.membership().is_only_voter(member);
+        let is_sole_voter = loader.membership().is_only_voter(member);
         let is_change = matches!(payload, EntryPayload::Membership(_));
-        if position.index > committed.index && (!is_alone || is_change) {
+        if position.index > committed.index && (!is_sole_voter || is_change) {
             break;
         }
-        apply_entry(opening, LogEntry { position, payload }, entry.payload.len())?;
+        apply_entry(loader, LogEntry { position, payload }, entry.payload.len())?;
     }
-    opening.end_batch()?;
-    if opening.applied() > before {
-        recovery.move_base(opening.applied());
+    loader.end_batch()?;
+    if loader.applied() > before {
+        recovery.move_base(loader.applied());
     }
     Ok(())
 }
 
 /// Applies the next entry, which has `len` bytes in the log.
 pub(crate) fn apply_entry(
-    opening: &mut MachineLoader<'_, impl DirectoryImage>,
+    loader: &mut MachineLoader<'_, impl DirectoryImage>,
     LogEntry { position, payload }: LogEntry,
     len: usize,
 ) -> Result<(), MachineOpenError> {
     let request = match payload {
         EntryPayload::Command(command) => decode(position.index, &command.bytes)?,
         EntryPayload::Membership(membership) => {
-            opening.set_membership(membership);
-            nothing(opening.keyspaces())
+            loader.set_membership(membership);
+            noop_request(loader.keyspaces())
         }
-        EntryPayload::Noop => nothing(opening.keyspaces()),
+        EntryPayload::Noop => noop_request(loader.keyspaces()),
     };
-    opening.apply(position, &request, len);
+    loader.apply(position, &request, len);
     Ok(())
 }
 

@@ -16,36 +16,36 @@ use synod_raft::{
 };
 use synod_wal::{FileName, Record, Wal};
 
-use crate::apply::{Applier, Applying};
-use crate::checksums::{Checksum, Checksums};
-use crate::denial::explain;
-use crate::input::Input;
+use crate::apply::{ApplyThrottle, EntryApplier};
+use crate::checksums::{ChecksumLookup, ChecksumRecorder};
+use crate::commit_conflict::describe_conflict;
+use crate::input::ReplicaInput;
 use crate::lease::LeaseTimers;
-use crate::options::Options;
-use crate::output::{Machine, Outputs};
-use crate::persist::Persists;
-use crate::proposal::{Proposals, Proposer};
-use crate::read::{Read, Server, Waiting, not_leader};
+use crate::options::ReplicaOptions;
+use crate::output::{ReplicaMachine, ReplicaOutputs};
+use crate::persist::PersistQueue;
+use crate::proposal::{PendingProposals, ProposalHandler};
+use crate::read::{LinearizableRead, ReadServer, WaitingReads, not_leader};
 use crate::recovery::recover;
-use crate::requests::{Asked, Requests, error_of};
+use crate::requests::{PendingRaftRequests, RaftRequest, to_client_error};
 
 /// The entries of Raft's log are those that are applied, so a snapshot stands for the log up to its own index.
-const SPARE_LOG: RemovableLogFn<'static> = &Some;
+const LOG_COVERED_BY_SNAPSHOT: RemovableLogFn<'static> = &Some;
 
 /// A member of a group, as a value.
 #[derive(Debug)]
 pub struct Replica {
-    machine: Machine,
+    machine: ReplicaMachine,
     raft: Raft,
-    persists: Persists,
-    applying: Applying,
+    persists: PersistQueue,
+    apply_throttle: ApplyThrottle,
     /// Whether it led when that was last looked at.
-    leads: bool,
-    requests: Requests,
-    proposals: Proposals,
-    waiting: Waiting,
+    was_leader: bool,
+    requests: PendingRaftRequests,
+    proposals: PendingProposals,
+    waiting_reads: WaitingReads,
     leases: LeaseTimers,
-    checksums: Checksums,
+    checksums: ChecksumRecorder,
     report: RecoveryReport,
 }
 
@@ -59,12 +59,12 @@ impl Replica {
     /// peers can repair.
     pub fn open(
         now: Time,
-        options: Options,
-        fresh: BootstrapConfig,
+        options: ReplicaOptions,
+        bootstrap: BootstrapConfig,
         seed: u64,
         image: &impl DirectoryImage,
-    ) -> Result<(Self, Outputs), MachineOpenError> {
-        let (machine, restored, report) = recover(now, &options, fresh, image)?;
+    ) -> Result<(Self, ReplicaOutputs), MachineOpenError> {
+        let (machine, restored, report) = recover(now, &options, bootstrap, image)?;
         let applied = machine.applied();
         let recovered = restored.entries.last().map_or(applied.index, LogEntry::index);
         let (mut raft, outputs) = Raft::open_at(now, options.raft, seed, restored, applied);
@@ -72,41 +72,41 @@ impl Replica {
         let mut replica = Self {
             machine,
             raft,
-            persists: Persists::default(),
-            applying: Applying::new(options.raft.apply_bytes_max),
-            leads: false,
-            requests: Requests::default(),
-            proposals: Proposals::new(seed, recovered),
-            waiting: Waiting::default(),
+            persists: PersistQueue::default(),
+            apply_throttle: ApplyThrottle::new(options.raft.apply_bytes_max),
+            was_leader: false,
+            requests: PendingRaftRequests::default(),
+            proposals: PendingProposals::new(seed, recovered),
+            waiting_reads: WaitingReads::default(),
             leases: LeaseTimers::default(),
-            checksums: Checksums::default(),
+            checksums: ChecksumRecorder::default(),
             report,
         };
-        replica.carry_out(now, outputs);
+        replica.execute_raft_outputs(now, outputs);
         let outputs = replica.flush(now);
         Ok((replica, outputs))
     }
 
     /// As [`Raft::restore_commit`], for what is known apart from the log. The log itself tells of a commit only with
     /// its next batch.
-    pub fn recall_committed(&mut self, committed: LogPosition) {
+    pub fn restore_commit(&mut self, committed: LogPosition) {
         self.raft.restore_commit(committed);
     }
 
     /// Takes one input and answers what it wants done: [`take`](Self::take), then
     /// [`flush`](Self::flush).
-    pub fn step(&mut self, now: Time, input: Input) -> Outputs {
-        self.take(now, input);
+    pub fn step(&mut self, now: Time, input: ReplicaInput) -> ReplicaOutputs {
+        self.handle(now, input);
         self.flush(now)
     }
 
     /// Takes one input. What follows from it comes with the next [`flush`](Self::flush): writes
     /// taken together share a batch of the log and a message per follower. `now` comes from a
     /// clock that never goes back; its origin must stay the same for the replica's life.
-    pub fn take(&mut self, now: Time, input: Input) {
+    pub fn handle(&mut self, now: Time, input: ReplicaInput) {
         let Some(reason) = self.machine.halted() else {
             self.on_input(now, input);
-            return self.follow_notices(now);
+            return self.drain_notices(now);
         };
         if let Some(token) = input.token() {
             let error = Error::Stopped { reason: reason.into() };
@@ -116,13 +116,13 @@ impl Replica {
 
     /// What is to be done after the inputs taken since the last time, in order.
     #[must_use]
-    pub fn flush(&mut self, now: Time) -> Outputs {
+    pub fn flush(&mut self, now: Time) -> ReplicaOutputs {
         if !self.is_halted() {
             self.run_raft(now);
         }
         if !self.is_halted() {
             self.machine.flush_state(now);
-            self.begin_snapshot_when_due();
+            self.start_snapshot_if_due();
             self.machine.record_committed(self.machine.applied());
             self.machine.flush_log();
         }
@@ -137,7 +137,7 @@ impl Replica {
         }
         let timers = [
             self.raft.next_timeout(),
-            self.applying.next_timeout(),
+            self.apply_throttle.next_timeout(),
             self.leases.next_timeout(),
             self.machine.next_timeout(),
         ];
@@ -193,16 +193,16 @@ impl Replica {
 
     /// Starts recording checksums of the applied log. Recording has no effect on the outputs.
     pub fn start_checksums(&mut self) {
-        self.checksums = Checksums::start(self.machine.keyspaces());
+        self.checksums = ChecksumRecorder::start(self.machine.keyspaces());
     }
 
     /// Stops recording checksums and discards them.
     pub fn stop_checksums(&mut self) {
-        self.checksums = Checksums::default();
+        self.checksums = ChecksumRecorder::default();
     }
 
     /// Returns the checksum of the log up to `index`. A pending index is added to the recording.
-    pub fn checksum_at(&mut self, index: LogIndex) -> Checksum {
+    pub fn checksum_at(&mut self, index: LogIndex) -> ChecksumLookup {
         self.checksums.look_up(index, self.machine.keyspaces())
     }
 
@@ -210,9 +210,9 @@ impl Replica {
     /// still be on its way.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        let is_answered =
-            self.requests.is_empty() && self.proposals.is_empty() && self.waiting.is_empty();
-        self.is_halted() || (is_answered && self.machine.is_settled())
+        let has_no_requests =
+            self.requests.is_empty() && self.proposals.is_empty() && self.waiting_reads.is_empty();
+        self.is_halted() || (has_no_requests && self.machine.is_settled())
     }
 
     /// Whether a large snapshot from the leader is being read into memory. [`keyspaces`](Self::keyspaces) are empty
@@ -243,37 +243,43 @@ impl Replica {
 
 /// Inputs.
 impl Replica {
-    fn on_input(&mut self, now: Time, input: Input) {
+    fn on_input(&mut self, now: Time, input: ReplicaInput) {
         match input {
-            Input::ChangeMembership { token, change } => {
-                let token = self.requests.add(token, Asked::Change);
+            ReplicaInput::ChangeMembership { token, change } => {
+                let token = self.requests.add(token, RaftRequest::ChangeMembership);
                 self.raft.handle(now, RaftInput::ChangeMembership { token, change });
             }
-            Input::DiskDone { lane: DiskLane::Log, ticket } => self.on_log_done(now, ticket),
-            Input::DiskDone { lane: DiskLane::Snapshot, ticket } => {
+            ReplicaInput::DiskDone { lane: DiskLane::Log, ticket } => self.on_log_done(now, ticket),
+            ReplicaInput::DiskDone { lane: DiskLane::Snapshot, ticket } => {
                 self.machine.on_job_done(now, ticket);
             }
             // An fsync that failed may have dropped the bytes, and asking again would not tell: what is
             // on disk is known only after a restart has read it.
-            Input::DiskFailed { reason: failure } => self.halt(&failure),
-            Input::DiskRead { ticket, bytes } => self.machine.on_disk_read(now, ticket, bytes),
-            Input::LeaseKeepAlive { token, lease } => {
-                self.read(now, token, Read::LeaseKeepAlive(lease));
+            ReplicaInput::DiskFailed { reason: failure } => self.halt(&failure),
+            ReplicaInput::DiskRead { ticket, bytes } => {
+                self.machine.on_disk_read(now, ticket, bytes)
+            }
+            ReplicaInput::LeaseKeepAlive { token, lease } => {
+                self.read(now, token, LinearizableRead::LeaseKeepAlive(lease));
             }
             // Which leases there are is replicated: any member can say, once it is up to date.
-            Input::LeaseKeys { token, lease } => {
-                self.read(now, token, Read::Query(MachineQuery::LeaseKeys(lease)));
+            ReplicaInput::LeaseKeys { token, lease } => {
+                self.read(now, token, LinearizableRead::Query(MachineQuery::LeaseKeys(lease)));
             }
-            Input::LeaseList { token } => {
-                self.read(now, token, Read::Query(MachineQuery::LeaseList))
+            ReplicaInput::LeaseList { token } => {
+                self.read(now, token, LinearizableRead::Query(MachineQuery::LeaseList))
             }
-            Input::LeaseStatus { token, lease } => self.read(now, token, Read::LeaseStatus(lease)),
-            Input::LogFull => self.on_log_full(now),
-            Input::Propose { token, request } => self.proposer().on_propose(now, token, request),
-            Input::Read { token, request, consistency } => {
+            ReplicaInput::LeaseStatus { token, lease } => {
+                self.read(now, token, LinearizableRead::LeaseStatus(lease))
+            }
+            ReplicaInput::LogFull => self.on_log_full(now),
+            ReplicaInput::Propose { token, request } => {
+                self.proposal_handler().on_propose(now, token, request)
+            }
+            ReplicaInput::Read { token, request, consistency } => {
                 self.query(now, token, MachineQuery::Range(request), consistency);
             }
-            Input::ReadRecords { token, keyspace, pick, bytes_max, consistency } => {
+            ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency } => {
                 self.query(
                     now,
                     token,
@@ -281,21 +287,23 @@ impl Replica {
                     consistency,
                 );
             }
-            Input::Receive { from, message } => self.on_receive(now, from, message),
-            Input::Snapshot { token } => self.machine.request_snapshot(token, self.is_up_to_date()),
-            Input::SnapshotFailed { ticket, failure } => {
-                self.machine.on_job_failed(now, ticket, failure, SPARE_LOG);
+            ReplicaInput::Receive { from, message } => self.on_receive(now, from, message),
+            ReplicaInput::Snapshot { token } => {
+                self.machine.request_snapshot(token, self.is_up_to_date())
             }
-            Input::Timeout => self.on_timeout(now),
-            Input::TransferLeadership { token, to } => {
-                let token = self.requests.add(token, Asked::Transfer);
+            ReplicaInput::SnapshotFailed { ticket, failure } => {
+                self.machine.on_job_failed(now, ticket, failure, LOG_COVERED_BY_SNAPSHOT);
+            }
+            ReplicaInput::Timeout => self.on_timeout(now),
+            ReplicaInput::TransferLeadership { token, to } => {
+                let token = self.requests.add(token, RaftRequest::TransferLeadership);
                 self.raft.handle(now, RaftInput::TransferLeadership { token, to });
             }
-            Input::WatchClose { watch } => self.machine.close_watch(watch),
-            Input::WatchCredit { watch, batches } => {
+            ReplicaInput::WatchClose { watch } => self.machine.close_watch(watch),
+            ReplicaInput::WatchCredit { watch, batches } => {
                 self.machine.on_watch_credit(now, watch, batches);
             }
-            Input::WatchOpen { token, watch, keyspace, range, from, credit } => {
+            ReplicaInput::WatchOpen { token, watch, keyspace, range, from, credit } => {
                 let watch =
                     MachineQuery::Watch(OpenWatchRequest { watch, keyspace, range, from, credit });
                 self.query(now, token, watch, ReadConsistency::Linearizable);
@@ -310,8 +318,8 @@ impl Replica {
     }
 
     fn on_log_full(&mut self, now: Time) {
-        if self.machine.on_log_full(now, SPARE_LOG) {
-            self.begin_newer_snapshot();
+        if self.machine.on_log_full(now, LOG_COVERED_BY_SNAPSHOT) {
+            self.start_newer_snapshot();
             self.machine.prioritize_snapshot(now);
         }
     }
@@ -332,24 +340,25 @@ impl Replica {
             }
             _ => self.raft.handle(now, RaftInput::Receive { from, message }),
         }
-        if let Some(denial) = self.raft.commit_conflict() {
-            self.on_denial(now, denial);
+        if let Some(conflict) = self.raft.commit_conflict() {
+            self.on_commit_conflict(now, conflict);
         }
     }
 
     /// Stops before anything of the leader's reaches the log. What is committed is applied first: after a start,
     /// the state does not know its revisions yet.
-    fn on_denial(&mut self, now: Time, denial: CommitConflict) {
-        let last = denial.last.min(self.raft.status().durable);
+    fn on_commit_conflict(&mut self, now: Time, conflict: CommitConflict) {
+        let last = conflict.last.min(self.raft.status().durable);
         let unapplied = (self.applied().get() + 1..=last.get())
             .map_while(|index| self.raft.entry(LogIndex::new(index)).cloned());
         let entries: Vec<LogEntry> = unapplied.collect();
         if self.can_apply() {
             let Self { machine, proposals, leases, checksums, .. } = self;
             // An entry that can't be applied only shortens the list of revisions.
-            let _ = (Applier { machine, proposals, leases, checksums }).apply_all(now, entries);
+            let _ =
+                (EntryApplier { machine, proposals, leases, checksums }).apply_all(now, entries);
         }
-        self.halt(&explain(denial, self.machine.keyspaces()));
+        self.halt(&describe_conflict(conflict, self.machine.keyspaces()));
     }
 
     /// Each timer knows whether it is due.
@@ -364,7 +373,9 @@ impl Replica {
     fn expire_leases(&mut self, now: Time) {
         let expired = self.leases.take_expired(now);
         if !expired.is_empty()
-            && !self.proposer().propose_own(now, Command::LeaseExpire { expired: expired.clone() })
+            && !self
+                .proposal_handler()
+                .propose_local(now, Command::LeaseExpire { expired: expired.clone() })
         {
             self.leases.expire_later(now, &expired);
         }
@@ -378,22 +389,22 @@ impl Replica {
         consistency: ReadConsistency,
     ) {
         match consistency {
-            ReadConsistency::Linearizable => self.read(now, token, Read::Query(query)),
+            ReadConsistency::Linearizable => self.read(now, token, LinearizableRead::Query(query)),
             ReadConsistency::Serializable => self.machine.serve(now, token, query),
         }
     }
 
     /// Serves `read` once the state holds everything that was acknowledged by now.
-    fn read(&mut self, now: Time, token: RequestToken, read: Read) {
+    fn read(&mut self, now: Time, token: RequestToken, read: LinearizableRead) {
         if read.needs_leader() && !self.is_leader() {
             return self.machine.reply(token, Err(not_leader(&self.raft)));
         }
-        let token = self.requests.add(token, Asked::Read(read));
+        let token = self.requests.add(token, RaftRequest::Read(read));
         self.raft.handle(now, RaftInput::Read { token });
     }
 
-    fn proposer(&mut self) -> Proposer<'_> {
-        Proposer {
+    fn proposal_handler(&mut self) -> ProposalHandler<'_> {
+        ProposalHandler {
             proposals: &mut self.proposals,
             machine: &mut self.machine,
             raft: &mut self.raft,
@@ -402,11 +413,11 @@ impl Replica {
 
     /// Stops for good, and tells everyone who waits.
     fn halt(&mut self, reason: &str) {
-        self.requests.give_up_all(&mut self.machine, reason);
+        self.requests.fail_all(&mut self.machine, reason);
         for token in self.proposals.drain_tokens() {
             self.machine.reply(token, Err(Error::Unknown { reason: reason.into() }));
         }
-        for token in self.waiting.drain() {
+        for token in self.waiting_reads.drain() {
             self.machine.reply(token, Err(Error::Stopped { reason: reason.into() }));
         }
         self.machine.halt(reason);
@@ -417,7 +428,7 @@ impl Replica {
 impl Replica {
     /// Lets the protocol core go on until it wants nothing more.
     fn run_raft(&mut self, now: Time) {
-        if let Some(index) = self.applying.begin_step() {
+        if let Some(index) = self.apply_throttle.start_step() {
             self.raft.handle(now, RaftInput::Applied { index });
         }
         loop {
@@ -425,7 +436,7 @@ impl Replica {
             if outputs.is_empty() {
                 break;
             }
-            self.carry_out(now, outputs);
+            self.execute_raft_outputs(now, outputs);
             if self.is_halted() {
                 return;
             }
@@ -433,21 +444,21 @@ impl Replica {
         // A snapshot that Raft did not want installed once it was durable takes up memory for
         // nothing: the log had come as far meanwhile.
         self.machine.drop_received_snapshot();
-        self.follow_leadership(now);
-        let Self { machine, leases, raft, waiting, .. } = self;
-        Server { machine, leases, raft }.release(now, waiting);
+        self.update_leadership(now);
+        let Self { machine, leases, raft, waiting_reads: waiting, .. } = self;
+        ReadServer { machine, leases, raft }.serve_ready(now, waiting);
     }
 
     /// Does what the protocol core wants, in order.
-    fn carry_out(&mut self, now: Time, outputs: synod_raft::RaftOutputs) {
+    fn execute_raft_outputs(&mut self, now: Time, outputs: synod_raft::RaftOutputs) {
         for output in outputs {
             match output {
                 RaftOutput::Apply { entries } if !self.can_apply() => {
-                    self.applying.hold(entries);
+                    self.apply_throttle.defer(entries);
                 }
                 RaftOutput::Apply { entries } => self.apply(now, entries),
                 RaftOutput::Changed { token } => {
-                    self.answer(token, Ok(MachineResponse::MembershipChanged))
+                    self.respond(token, Ok(MachineResponse::MembershipChanged))
                 }
                 RaftOutput::InstallSnapshot { snapshot } => {
                     self.install_snapshot(now, snapshot.position);
@@ -459,16 +470,16 @@ impl Replica {
                 RaftOutput::ReadReady { token, index } => self.on_read_ready(token, index),
                 RaftOutput::ReadSnapshot { to, snapshot, offset, len } => {
                     self.machine.read_chunk(now, to, snapshot, offset, len);
-                    self.follow_notices(now);
+                    self.drain_notices(now);
                 }
-                RaftOutput::Rejected { token, error: refusal } => self.on_refused(token, refusal),
+                RaftOutput::Rejected { token, error } => self.on_rejected(token, error),
                 RaftOutput::Send { to, message, after } => self.send(to, message, after),
                 RaftOutput::Transferred { token, to } => {
-                    self.answer(token, Ok(MachineResponse::LeadershipTransferred { to }));
+                    self.respond(token, Ok(MachineResponse::LeadershipTransferred { to }));
                 }
                 RaftOutput::WriteSnapshot { snapshot, offset, bytes } => {
                     self.machine.write_chunk(now, &snapshot, offset, &bytes);
-                    self.follow_notices(now);
+                    self.drain_notices(now);
                 }
             }
             if self.is_halted() {
@@ -485,12 +496,12 @@ impl Replica {
         let bytes: usize = entries.iter().map(|entry| entry.payload.size()).sum();
         let Self { machine, proposals, leases, checksums, .. } = self;
         if let Err(reason) =
-            (Applier { machine, proposals, leases, checksums }).apply_all(now, entries)
+            (EntryApplier { machine, proposals, leases, checksums }).apply_all(now, entries)
         {
             self.halt(&reason);
         }
         let index = self.applied();
-        if self.applying.note(now, index, bytes) {
+        if self.apply_throttle.record_applied(now, index, bytes) {
             self.raft.handle(now, RaftInput::Applied { index });
         }
     }
@@ -506,23 +517,23 @@ impl Replica {
     }
 
     fn on_read_ready(&mut self, token: synod_raft::RaftToken, index: LogIndex) {
-        if let Some((token, Asked::Read(read))) = self.requests.remove(token) {
+        if let Some((token, RaftRequest::Read(read))) = self.requests.remove(token) {
             if self.applied() < index {
                 mark!(ReplicaReadWaited);
             }
-            self.waiting.push(index, token, read);
+            self.waiting_reads.push(index, token, read);
         }
     }
 
-    fn on_refused(&mut self, token: synod_raft::RaftToken, refusal: RaftError) {
+    fn on_rejected(&mut self, token: synod_raft::RaftToken, error: RaftError) {
         match self.proposals.take(token) {
-            Some(pending) => self.machine.reply(pending.token, Err(error_of(refusal))),
-            None => self.answer(token, Err(error_of(refusal))),
+            Some(pending) => self.machine.reply(pending.token, Err(to_client_error(error))),
+            None => self.respond(token, Err(to_client_error(error))),
         }
     }
 
     /// Answers a request that Raft was given, unless it was given up.
-    fn answer(&mut self, token: synod_raft::RaftToken, result: Result<MachineResponse, Error>) {
+    fn respond(&mut self, token: synod_raft::RaftToken, result: Result<MachineResponse, Error>) {
         if let Some((token, _)) = self.requests.remove(token) {
             self.machine.reply(token, result);
         }
@@ -535,14 +546,14 @@ impl Replica {
 
     /// Leases run where the leader is, from the first entry of its own that it has applied: then
     /// its state holds every lease that was granted before.
-    fn follow_leadership(&mut self, now: Time) {
+    fn update_leadership(&mut self, now: Time) {
         let is_leader = self.is_leader();
-        if mem::replace(&mut self.leads, is_leader) && !is_leader {
-            self.requests.give_up_leading(&mut self.machine, &not_leader(&self.raft));
+        if mem::replace(&mut self.was_leader, is_leader) && !is_leader {
+            self.requests.on_leadership_lost(&mut self.machine, &not_leader(&self.raft));
         }
-        let leads_in = is_leader.then(|| self.raft.status().term);
-        let reign = leads_in.filter(|term| self.machine.applied().term == *term);
-        match reign {
+        let leader_term = is_leader.then(|| self.raft.status().term);
+        let lease_term = leader_term.filter(|term| self.machine.applied().term == *term);
+        match lease_term {
             None => self.leases.stop_all(),
             Some(term) => self.leases.start_all(now, term, self.machine.keyspaces().leases()),
         }
@@ -551,7 +562,7 @@ impl Replica {
 
 /// From the machine to Raft, and snapshots.
 impl Replica {
-    fn follow_notices(&mut self, now: Time) {
+    fn drain_notices(&mut self, now: Time) {
         while let Some(notice) = self.machine.next_notice() {
             self.on_notice(now, notice);
         }
@@ -563,8 +574,8 @@ impl Replica {
                 self.raft.handle(now, RaftInput::SnapshotChunk { to, snapshot, offset, bytes });
             }
             MachineNotice::Fatal { reason } => self.halt(&reason),
-            MachineNotice::IncomingHeld { snapshot, held } => {
-                self.raft.handle(now, RaftInput::SnapshotProgress { snapshot, stored_bytes: held });
+            MachineNotice::IncomingHeld { snapshot, held: stored_bytes } => {
+                self.raft.handle(now, RaftInput::SnapshotProgress { snapshot, stored_bytes });
             }
             MachineNotice::IncomingReceived { snapshot, is_intact } => {
                 self.raft.handle(now, RaftInput::SnapshotReceived { snapshot, is_intact });
@@ -572,28 +583,30 @@ impl Replica {
             MachineNotice::IncomingRejected { until } => {
                 self.raft.handle(now, RaftInput::SnapshotWriteFailed { until });
             }
-            MachineNotice::RecordsArrived | MachineNotice::SnapshotLoaded => self.apply_held(now),
+            MachineNotice::RecordsArrived | MachineNotice::SnapshotLoaded => {
+                self.apply_deferred(now)
+            }
             MachineNotice::RecordsRead {
                 to,
                 location: RecordFileLocation { keyspace, first, offset },
                 bytes,
             } => {
-                self.tell(to, MessageBody::Records { keyspace, first, offset, bytes });
+                self.send_outside_raft(to, MessageBody::Records { keyspace, first, offset, bytes });
             }
             MachineNotice::RecordsWanted {
                 to,
                 location: RecordFileLocation { keyspace, first, offset },
             } => {
-                self.tell(to, MessageBody::RecordsWanted { keyspace, first, offset });
+                self.send_outside_raft(to, MessageBody::RecordsWanted { keyspace, first, offset });
             }
-            MachineNotice::RetentionDue => self.drop_records(now),
-            MachineNotice::SnapshotWritten(snapshot) => self.on_snapshot_cut(now, snapshot),
-            MachineNotice::SnapshotCorrupt(index) => self.on_snapshot_damaged(now, index),
+            MachineNotice::RetentionDue => self.enforce_retention(now),
+            MachineNotice::SnapshotWritten(snapshot) => self.on_snapshot_created(now, snapshot),
+            MachineNotice::SnapshotCorrupt(index) => self.on_snapshot_corrupt(now, index),
         }
     }
 
-    fn apply_held(&mut self, now: Time) {
-        for entries in self.applying.take_held() {
+    fn apply_deferred(&mut self, now: Time) {
+        for entries in self.apply_throttle.take_deferred() {
             if !self.is_halted() {
                 self.apply(now, entries);
             }
@@ -601,15 +614,15 @@ impl Replica {
     }
 
     /// Sends what the protocol has no part in.
-    fn tell(&mut self, to: MemberId, body: MessageBody) {
+    fn send_outside_raft(&mut self, to: MemberId, body: MessageBody) {
         self.send(to, RaftMessage { term: Term::ZERO, body }, None);
     }
 
     /// Only a leader drops records, and only of a state that has everything that was agreed before.
-    fn drop_records(&mut self, now: Time) {
+    fn enforce_retention(&mut self, now: Time) {
         if self.is_leader() && self.leases.is_running() {
             for command in self.machine.due_drops(now) {
-                self.proposer().propose_own(now, command);
+                self.proposal_handler().propose_local(now, command);
             }
         }
     }
@@ -620,34 +633,34 @@ impl Replica {
         !self.is_leader() || self.leases.is_running()
     }
 
-    fn begin_snapshot_when_due(&mut self) {
+    fn start_snapshot_if_due(&mut self) {
         if self.is_up_to_date() {
             self.machine.start_requested_snapshot();
         }
         let is_due = self.machine.is_snapshot_due() || self.raft.status().needs_snapshot;
         if is_due && !self.machine.is_snapshot_paused() {
-            self.begin_newer_snapshot();
+            self.start_newer_snapshot();
         }
     }
 
     /// Begins a snapshot that no one asked for. A leader may need one before it can commit, and so
     /// apply, an entry of its own term.
-    fn begin_newer_snapshot(&mut self) {
+    fn start_newer_snapshot(&mut self) {
         // Not at the same entry again: Raft tells snapshots apart by their entries.
         if self.raft.status().snapshot.index < self.applied() {
             self.machine.start_snapshot();
         }
     }
 
-    fn on_snapshot_cut(&mut self, now: Time, snapshot: SnapshotMeta) {
+    fn on_snapshot_created(&mut self, now: Time, snapshot: SnapshotMeta) {
         self.mark_snapshot(now, snapshot.position);
         self.raft.handle(now, RaftInput::SnapshotCreated { snapshot });
     }
 
     /// Another snapshot takes the place of a damaged one. In an idle group that takes an entry to cut it at.
-    fn on_snapshot_damaged(&mut self, now: Time, index: LogIndex) {
+    fn on_snapshot_corrupt(&mut self, now: Time, index: LogIndex) {
         if self.applied() == index {
-            self.proposer().propose_own(now, Command::Noop);
+            self.proposal_handler().propose_local(now, Command::Noop);
         }
     }
 
@@ -655,7 +668,7 @@ impl Replica {
         mark!(ReplicaSnapshotInstalled);
         self.machine.install_snapshot(now, position);
         // The snapshot has what these entries would have done.
-        self.applying.take_held();
+        self.apply_throttle.take_deferred();
         self.leases.stop_all();
         self.mark_snapshot(now, position);
     }
@@ -663,6 +676,6 @@ impl Replica {
     /// Notes in the log that a snapshot is durable, and removes what that makes spare.
     fn mark_snapshot(&mut self, now: Time, LogPosition { index, term }: LogPosition) {
         self.machine.append(Record::SnapshotMarker { index, term });
-        self.machine.remove_old_files(now, SPARE_LOG);
+        self.machine.remove_old_files(now, LOG_COVERED_BY_SNAPSHOT);
     }
 }

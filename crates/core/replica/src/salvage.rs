@@ -14,12 +14,12 @@ use synod_machine::{
 use synod_wal::{FileName, OnDamage, RecoverError, Recovered, Recovery};
 use thiserror::Error as ThisError;
 
-use crate::options::Options;
+use crate::options::ReplicaOptions;
 use crate::replay::{apply_committed, apply_entry, decode_entry};
 
 /// The state after the last entry of a directory's log.
 #[derive(Debug)]
-pub struct Salvage {
+pub struct SalvagedBackup {
     /// Its membership is the newest that the log names.
     pub backup: Backup,
     pub report: SalvageReport,
@@ -37,11 +37,11 @@ pub struct SalvageReport {
     /// How many entries at the end are not known to be committed.
     pub uncertain: u64,
     /// What was found damaged in the log.
-    pub log_damage: Option<RecoverError>,
+    pub log_corruption: Option<RecoverError>,
     /// The member once had entries up to here and has lost them; zero for none.
-    pub lost: LogPosition,
+    pub lost_up_to: LogPosition,
     /// Snapshots that were damaged and done without.
-    pub damaged: Vec<FileName>,
+    pub corrupt_snapshots: Vec<FileName>,
 }
 
 /// Why a directory gives no backup.
@@ -66,53 +66,54 @@ pub enum SalvageError {
 /// # Errors
 /// When the directory is empty, of another release or unreadable, or records of streams are damaged.
 pub fn salvage(
-    options: &Options,
+    options: &ReplicaOptions,
     image: impl DirectoryImage + 'static,
-) -> Result<Salvage, SalvageError> {
+) -> Result<SalvagedBackup, SalvageError> {
     let identity = StoreIdentity::read(&image)?.ok_or(SalvageError::Empty)?;
     let unused = BootstrapConfig { identity, membership: Membership::default() };
     let directory = StoreDirectory::read(options.into(), unused, &image)?;
     let open_log = |base: LogPosition, _: &Membership| {
         Recovery::new(directory.log_config(), base, directory.files(), OnDamage::Repair)
     };
-    let (mut opening, recovery) = MachineLoader::new(Time::ZERO, &directory, &image, open_log)?;
-    if let Some(file) = opening.corrupt_record_file() {
+    let (mut loader, recovery) = MachineLoader::new(Time::ZERO, &directory, &image, open_log)?;
+    if let Some(file) = loader.corrupt_record_file() {
         return Err(SalvageError::Records(file));
     }
-    let report = apply_log(&mut opening, recovery, identity)?;
+    let report = apply_log(&mut loader, recovery, identity)?;
     if report.last.index == LogIndex::ZERO {
         return Err(SalvageError::Empty);
     }
-    let state = opening.detach();
-    Ok(Salvage { backup: state.into_backup(image)?, report })
+    let state = loader.detach();
+    Ok(SalvagedBackup { backup: state.into_backup(image)?, report })
 }
 
 fn apply_log(
-    opening: &mut MachineLoader<'_, impl DirectoryImage>,
+    loader: &mut MachineLoader<'_, impl DirectoryImage>,
     mut recovery: Recovery,
     identity: StoreIdentity,
 ) -> Result<SalvageReport, MachineOpenError> {
-    while opening.read_segment(&mut recovery)? {
-        apply_committed(opening, &mut recovery, identity.member)?;
+    while loader.read_segment(&mut recovery)? {
+        apply_committed(loader, &mut recovery, identity.member)?;
     }
-    let Recovered { entries, damage, unknown, committed, .. } = recovery.finish_without_vote()?;
+    let Recovered { entries, damage: corruption, unknown: lost_up_to, committed, .. } =
+        recovery.finish_without_vote()?;
     let mut committed = committed.index;
     for entry in entries {
-        apply_entry(opening, decode_entry(&entry)?, entry.payload.len())?;
+        apply_entry(loader, decode_entry(&entry)?, entry.payload.len())?;
         // What a sole voter has on its disk is committed.
-        if opening.membership().is_only_voter(identity.member) {
+        if loader.membership().is_only_voter(identity.member) {
             committed = committed.max(entry.position.index);
         }
     }
-    opening.end_batch()?;
-    let last = opening.applied();
+    loader.end_batch()?;
+    let last = loader.applied();
     Ok(SalvageReport {
         identity,
         last,
-        time: opening.keyspaces().clock(),
+        time: loader.keyspaces().clock(),
         uncertain: last.index.get().saturating_sub(committed.get()),
-        log_damage: damage,
-        lost: unknown,
-        damaged: opening.corrupt_snapshots().to_vec(),
+        log_corruption: corruption,
+        lost_up_to,
+        corrupt_snapshots: loader.corrupt_snapshots().to_vec(),
     })
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::{LogIndex, LogPosition};
-use synod_replica::Salvage;
+use synod_replica::SalvagedBackup;
 use synod_store::{Bytes, Consistency, Error, SnapshotStream};
 use synod_task::TaskKind;
 use synod_wal::FileName;
@@ -105,7 +105,7 @@ impl Backups {
 
 /// Applies the log in `path`, and encodes the state for as long as somebody wants it.
 fn hand_out_log(path: &Path, begun: oneshot::Sender<Result<SnapshotStream, Error>>) {
-    let Salvage { backup, report } = match salvage(path) {
+    let SalvagedBackup { backup, report } = match salvage(path) {
         Ok(salvage) => salvage,
         Err(error) => return drop(begun.send(Err(unreadable(&error)))),
     };
@@ -113,7 +113,7 @@ fn hand_out_log(path: &Path, begun: oneshot::Sender<Result<SnapshotStream, Error
         term = %report.last.term,
         index = %report.last.index,
         uncertain = report.uncertain,
-        damage = ?report.log_damage,
+        damage = ?report.log_corruption,
         "no quorum answers: a backup is made of this member's whole log, and later writes may be missing"
     );
     let (len, file) = backup.into_file(synod_machine::MachineOptions::default());

@@ -14,7 +14,7 @@ use std::time::Duration;
 use synod_base::Time;
 use synod_keyspace::CommandRequest;
 use synod_net::Notebook;
-use synod_replica::{DiskLane, Input, Output, Outputs};
+use synod_replica::{DiskLane, ReplicaInput, ReplicaOutput, ReplicaOutputs};
 use synod_store::{RecordsRequest, WatchBatch};
 
 use crate::clock::{Clock, wall_clock};
@@ -117,7 +117,7 @@ impl Core for CoreThread {
     fn turn(&mut self) -> bool {
         let (now, wall) = (self.clock.now(), wall_clock());
         if self.replica.next_timeout().is_some_and(|timeout| timeout <= now) {
-            self.take(now, Input::Timeout);
+            self.take(now, ReplicaInput::Timeout);
         }
         let mut room = DRAIN_MAX;
         while room > 0
@@ -172,9 +172,9 @@ impl CoreThread {
         self.ends_at.is_some_and(|ends_at| self.replica.is_settled() || is_late(ends_at))
     }
 
-    fn take(&mut self, now: Time, input: Input) {
+    fn take(&mut self, now: Time, input: ReplicaInput) {
         if let Some(flight) = &mut self.flight {
-            flight.recorder.take(now, &input);
+            flight.recorder.record_input(now, &input);
         }
         self.replica.take(now, input);
     }
@@ -184,7 +184,7 @@ impl CoreThread {
             Message::Extent(..) | Message::Stats(..) if self.replica.is_loading() => {
                 return self.put_off.push(message);
             }
-            Message::Change(change, answer, place) => Input::ChangeMembership {
+            Message::Change(change, answer, place) => ReplicaInput::ChangeMembership {
                 token: self.waiters.add(Waiter::Change(answer), place),
                 change,
             },
@@ -196,10 +196,10 @@ impl CoreThread {
                 let began = self.slow_writes.on_taken(self.clock.at(asked), now);
                 let token = self.waiters.add(Waiter::Applied(answer, began), place);
                 let request = CommandRequest { origin, time: wall, command };
-                Input::Propose { token, request }
+                ReplicaInput::Propose { token, request }
             }
             Message::Disk(report) => {
-                if let Input::DiskDone { lane: DiskLane::Log, ticket } = report {
+                if let ReplicaInput::DiskDone { lane: DiskLane::Log, ticket } = report {
                     self.slow_writes.on_durable(now);
                     self.outbox.on_durable(ticket);
                 }
@@ -207,7 +207,7 @@ impl CoreThread {
             }
             // Removed, it would serve clients old values; without its data, alone or with others that have
             // lost theirs, an empty store.
-            Message::Expelled(reason) => Input::DiskFailed { reason },
+            Message::Expelled(reason) => ReplicaInput::DiskFailed { reason },
             Message::Extent(keyspace, answer, _place) => {
                 let last = self.replica.keyspaces().position(keyspace);
                 let extent = last.map(|last| self.waiters.follow_extent(keyspace, last));
@@ -219,20 +219,21 @@ impl CoreThread {
                 let _ = answer.send(Ok(flight.map(|flight| flight.recorder.recording())));
                 return;
             }
-            Message::LeaseKeepAlive(lease, answer, place) => Input::LeaseKeepAlive {
+            Message::LeaseKeepAlive(lease, answer, place) => ReplicaInput::LeaseKeepAlive {
                 token: self.waiters.add(Waiter::Lease(answer), place),
                 lease,
             },
-            Message::LeaseKeys(lease, answer, place) => Input::LeaseKeys {
+            Message::LeaseKeys(lease, answer, place) => ReplicaInput::LeaseKeys {
                 token: self.waiters.add(Waiter::LeaseKeys(answer), place),
                 lease,
             },
             Message::LeaseList(answer, place) => {
-                Input::LeaseList { token: self.waiters.add(Waiter::Leases(answer), place) }
+                ReplicaInput::LeaseList { token: self.waiters.add(Waiter::Leases(answer), place) }
             }
-            Message::LeaseStatus(lease, answer, place) => {
-                Input::LeaseStatus { token: self.waiters.add(Waiter::Lease(answer), place), lease }
-            }
+            Message::LeaseStatus(lease, answer, place) => ReplicaInput::LeaseStatus {
+                token: self.waiters.add(Waiter::Lease(answer), place),
+                lease,
+            },
             Message::Party(message) => {
                 if let Protocol::Pbft(driver) = &mut self.replica {
                     driver.on_message(now, message);
@@ -243,12 +244,12 @@ impl CoreThread {
                 let consistency = self.replica.consistency(consistency);
                 let token = self.waiters.add(Waiter::Records(answer), place);
                 let RecordsRequest { keyspace, pick, bytes_max, wait: _ } = request;
-                Input::ReadRecords { token, keyspace, pick, bytes_max, consistency }
+                ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency }
             }
             Message::Read(request, consistency, answer, place) => {
                 let consistency = self.replica.consistency(consistency);
                 let token = self.waiters.add(Waiter::Range(answer), place);
-                Input::Read { token, request, consistency }
+                ReplicaInput::Read { token, request, consistency }
             }
             Message::Receive(from, mut messages, _load) => {
                 if let Some(notebook) = &self.notebook {
@@ -256,7 +257,7 @@ impl CoreThread {
                 }
                 self.heard.note(from, now);
                 for message in messages {
-                    self.take(now, Input::Receive { from, message });
+                    self.take(now, ReplicaInput::Receive { from, message });
                 }
                 return;
             }
@@ -266,14 +267,14 @@ impl CoreThread {
                 return;
             }
             Message::Snapshot(answer, place) => {
-                Input::Snapshot { token: self.waiters.add(Waiter::Snapshot(answer), place) }
+                ReplicaInput::Snapshot { token: self.waiters.add(Waiter::Snapshot(answer), place) }
             }
             Message::Stats(keyspace, answer, _place) => {
                 let stats = self.replica.keyspaces().stats(keyspace);
                 let _ = answer.send(stats.map_err(synod_replica::Error::Rejected));
                 return;
             }
-            Message::Transfer(to, answer, place) => Input::TransferLeadership {
+            Message::Transfer(to, answer, place) => ReplicaInput::TransferLeadership {
                 token: self.waiters.add(Waiter::Transfer(answer), place),
                 to,
             },
@@ -283,69 +284,71 @@ impl CoreThread {
             }
             Message::WatchClose(watch) => {
                 self.waiters.forget_watch(watch);
-                Input::WatchClose { watch }
+                ReplicaInput::WatchClose { watch }
             }
-            Message::WatchCredit(watch) => Input::WatchCredit { watch, batches: 1 },
+            Message::WatchCredit(watch) => ReplicaInput::WatchCredit { watch, batches: 1 },
             Message::WatchOpen(request, answer, place) => {
                 let watch = self.waiters.new_watch();
                 let token = self.waiters.add(Waiter::Watch(watch, answer), place);
                 let synod_store::WatchRequest { keyspace, range, from } = request;
-                Input::WatchOpen { token, watch, keyspace, range, from, credit: 0 }
+                ReplicaInput::WatchOpen { token, watch, keyspace, range, from, credit: 0 }
             }
         };
         self.take(now, input);
     }
 
     /// Carries out what the replica decided at its start.
-    pub(crate) fn begin(&mut self, outputs: &mut Outputs) {
+    pub(crate) fn begin(&mut self, outputs: &mut ReplicaOutputs) {
         self.carry_out(self.clock.now(), outputs);
     }
 
     /// Notes how far the members have come, and drops the messages that this one may not send.
-    fn take_notes(&self, outputs: &mut Outputs) {
+    fn take_notes(&self, outputs: &mut ReplicaOutputs) {
         let (Some(notebook), Protocol::Raft(replica)) = (&self.notebook, &self.replica) else {
             return;
         };
         notebook.with(|memory| {
             memory.observe(replica.raft(), self.outbox.is_synced());
             outputs.retain(|output| match output {
-                Output::Send { message, .. } => memory.allows(message),
+                ReplicaOutput::Send { message, .. } => memory.allows(message),
                 _ => true,
             });
         });
     }
 
-    fn carry_out(&mut self, now: Time, outputs: &mut Outputs) {
+    fn carry_out(&mut self, now: Time, outputs: &mut ReplicaOutputs) {
         self.take_notes(outputs);
         for output in outputs.drain(..) {
             match output {
-                Output::Disk(job) => {
+                ReplicaOutput::Disk(job) => {
                     if job.lane == DiskLane::Log {
                         self.slow_writes.on_sent(now);
                     }
                     self.send_to_disk(Job::Execute(job));
                 }
-                Output::DiskRead { ticket, file, offset, len } => {
+                ReplicaOutput::DiskRead { ticket, file, offset, len } => {
                     self.send_to_disk(Job::Read { ticket, file, offset, len });
                 }
-                Output::RecordsAppended { keyspace, last } => {
+                ReplicaOutput::RecordsAppended { keyspace, last } => {
                     self.waiters.on_extended(keyspace, last)
                 }
-                Output::Halt { reason } => {
+                ReplicaOutput::Halt { reason } => {
                     tracing::error!(reason, "the member stopped");
                     self.flight.iter().for_each(Flight::leave);
                     self.mailbox.set_stop_reason(&reason);
                     self.disk = None;
                 }
-                Output::Reply { token, result } => {
+                ReplicaOutput::Reply { token, result } => {
                     self.waiters.reply(token, result, &self.mailbox, &mut self.slow_writes);
                 }
-                Output::Send { to, message, after } => self.outbox.send(to, &message, after),
-                Output::Warn(warning) => tracing::warn!(%warning, "the member works on"),
-                Output::WatchBatch { watch, events, revision } => {
+                ReplicaOutput::Send { to, message, after } => self.outbox.send(to, &message, after),
+                ReplicaOutput::Warn(warning) => tracing::warn!(%warning, "the member works on"),
+                ReplicaOutput::WatchBatch { watch, events, revision } => {
                     self.waiters.on_batch(watch, WatchBatch { events, revision });
                 }
-                Output::WatchEnded { watch, error } => self.waiters.on_watch_ended(watch, error),
+                ReplicaOutput::WatchEnded { watch, error } => {
+                    self.waiters.on_watch_ended(watch, error)
+                }
             }
         }
     }

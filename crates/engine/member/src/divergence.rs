@@ -2,7 +2,7 @@
 //!
 //! Raft assumes that entries with the same term and index are equal. Voters whose disks are rolled back to before an
 //! election can reuse its term, which breaks that assumption without any conflict that Raft could see. Each member
-//! therefore compares checksums with the voters periodically. [`Comparisons`] makes the decision.
+//! therefore compares checksums with the voters periodically. [`PeerComparisons`] makes the decision.
 
 pub(crate) mod marker;
 mod probe;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use synod_base::MemberId;
 use synod_net::Handle;
-use synod_replica::{Comparison, Comparisons, Decision};
+use synod_replica::{ChecksumComparison, DivergenceDecision, PeerComparisons};
 use synod_store::{Consistency, Error};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -43,7 +43,7 @@ pub(crate) struct Monitor {
     id: MemberId,
     leader: Leader,
     data_dir: PathBuf,
-    comparisons: Comparisons,
+    comparisons: PeerComparisons,
     declines: BTreeMap<MemberId, u32>,
     rounds: u64,
 }
@@ -67,9 +67,9 @@ impl Monitor {
         }
         loop {
             match self.round(&peers).await {
-                Ok(Decision::Serve) => self.resume(),
-                Ok(Decision::Suspend) => self.suspend(),
-                Ok(Decision::Stop) => break,
+                Ok(DivergenceDecision::Serve) => self.resume(),
+                Ok(DivergenceDecision::Suspend) => self.suspend(),
+                Ok(DivergenceDecision::Stop) => break,
                 Err(error) => tracing::debug!(%error, "skipped a comparison of checksums"),
             }
             sleep(ROUND_INTERVAL).await;
@@ -78,7 +78,7 @@ impl Monitor {
         std::future::pending::<()>().await;
     }
 
-    async fn round(&mut self, peers: &Handle) -> Result<Decision, Error> {
+    async fn round(&mut self, peers: &Handle) -> Result<DivergenceDecision, Error> {
         let voters = voters(self.id, &self.leader.view().await?.membership, &[]);
         self.rounds += 1;
         self.leader.mailbox.send_to_core_thread(Message::RecordChecksums(true));
@@ -94,7 +94,7 @@ impl Monitor {
                 && let Some(comparison) = self.on_outcome(peer, outcome)
             {
                 results.insert(peer, comparison);
-                matches += usize::from(comparison == Comparison::Match);
+                matches += usize::from(comparison == ChecksumComparison::Match);
             }
             // A slow peer must not delay a member that the majority has confirmed.
             if matches > voters.len() / 2 {
@@ -110,11 +110,11 @@ impl Monitor {
             || self.rounds.is_multiple_of(BACKOFF_ROUNDS)
     }
 
-    fn on_outcome(&mut self, peer: MemberId, outcome: Outcome) -> Option<Comparison> {
+    fn on_outcome(&mut self, peer: MemberId, outcome: Outcome) -> Option<ChecksumComparison> {
         match outcome {
             Outcome::Compared(index, comparison) => {
                 self.declines.remove(&peer);
-                if comparison == Comparison::Mismatch
+                if comparison == ChecksumComparison::Mismatch
                     && self.comparisons.get(peer) != Some(comparison)
                 {
                     tracing::error!(%peer, %index, "this member and a peer have applied different logs [SYN-0020]");

@@ -77,6 +77,6 @@ pub use salvage::{SalvageFailure, salvage, voters_up};
 pub use store::MemberStore;
 pub use synod_keyspace::FEATURE_LEVEL;
 pub use synod_replica::{
-    Backup, BackupError, RecoveryReport, Salvage, SalvageReport, StoreIdentity,
+    Backup, BackupError, RecoveryReport, SalvageReport, SalvagedBackup, StoreIdentity,
 };
 pub use url::{check_url, host_and_port, is_same_place, split_url};

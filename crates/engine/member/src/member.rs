@@ -48,7 +48,7 @@ use crate::view::voters;
 pub struct Options {
     /// The directory with its data. It is made unless it exists, for this user only.
     pub data_dir: PathBuf,
-    pub replica: synod_replica::Options,
+    pub replica: synod_replica::ReplicaOptions,
     /// Bytes of what the member is told that are kept for later inspection; none unless set. A
     /// member that stops by itself leaves them in `flight.recording` in its data directory.
     pub flight_recorder_bytes: Option<usize>,
@@ -86,7 +86,7 @@ impl Options {
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         Self {
             data_dir: data_dir.into(),
-            replica: synod_replica::Options::default(),
+            replica: synod_replica::ReplicaOptions::default(),
             flight_recorder_bytes: None,
             beginning: None,
             network: None,
@@ -207,7 +207,7 @@ impl Member {
         let (mut replica, outputs) = Replica::open(now, replica, fresh, seed, &directory)
             .map_err(|source| OpenError::Data { path: data_dir.clone(), source })?;
         if let Some(flight) = &mut flight {
-            flight.recorder.opened(now, &replica, &outputs);
+            flight.recorder.record_open(now, &replica, &outputs);
         }
         let (report, identity) = (replica.recovery_report().clone(), replica.identity());
         if let Some(reason) = marker::read(&data_dir, identity.member).map_err(in_directory)? {
@@ -447,7 +447,7 @@ fn open_notebook(
 ) -> io::Result<Arc<Notebook>> {
     let voters = voters(replica.identity().member, replica.raft().membership(), told);
     let remember = |notes: &[(MemberId, MemberProgress)]| {
-        notes.iter().for_each(|(_, note)| replica.recall_committed(note.position));
+        notes.iter().for_each(|(_, note)| replica.restore_commit(note.position));
         RollbackDetector::new(replica.raft(), notes)
     };
     Notebook::open(data_dir, voters, is_moved, remember).map(Arc::new)

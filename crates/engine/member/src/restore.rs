@@ -96,7 +96,7 @@ pub fn restore(path: &Path, backup: Backup, beginning: Beginning) -> Result<(), 
     synod_sys::file::sync_directory(path)?;
     AddressFile::new(path).write(&beginning.addresses)?;
     let mut files = Files::new(path.to_owned(), Arc::default());
-    let options = synod_replica::Options::default();
+    let options = synod_replica::ReplicaOptions::default();
     for ops in backup.into_restore_ops(&options, beginning.fresh) {
         for op in ops? {
             files.execute(op).map_err(|failure| RestoreError::Disk(failure.reason))?;

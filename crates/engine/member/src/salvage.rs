@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use synod_base::{MemberId, Membership};
 use synod_net::JoinSecurity;
-use synod_replica::{DirectoryImage, ImageReadError, Salvage, SalvageError};
+use synod_replica::{DirectoryImage, ImageReadError, SalvageError, SalvagedBackup};
 use synod_wal::FileName;
 use thiserror::Error as ThisError;
 use tokio::task::JoinSet;
@@ -28,9 +28,9 @@ pub enum SalvageFailure {
 ///
 /// # Errors
 /// When the directory is empty, of another release or unreadable, or records of streams are damaged.
-pub fn salvage(path: &Path) -> Result<Salvage, SalvageFailure> {
+pub fn salvage(path: &Path) -> Result<SalvagedBackup, SalvageFailure> {
     let image = Cached { path: path.to_owned(), files: Directory::new(path)?.files() };
-    Ok(synod_replica::salvage(&synod_replica::Options::default(), image)?)
+    Ok(synod_replica::salvage(&synod_replica::ReplicaOptions::default(), image)?)
 }
 
 /// The voters that answer where the directory `path` knows them, each with the URL at which it does. Needs a tokio

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
 use synod_net::Handle;
-use synod_replica::Outputs;
+use synod_replica::ReplicaOutputs;
 
 use crate::core_thread::mailbox::{Mailbox, Message};
 use crate::core_thread::{CoreThread, Disk};
@@ -26,7 +26,7 @@ impl Threads {
         data_dir: &Path,
         mailbox: &Mailbox,
         peers: Option<Handle>,
-        mut outputs: Outputs,
+        mut outputs: ReplicaOutputs,
         core: impl FnOnce(Disk) -> CoreThread,
     ) -> io::Result<(Self, Gauges)> {
         let (log, log_jobs) = mpsc::channel();

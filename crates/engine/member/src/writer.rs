@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use synod_base::Bytes;
-use synod_replica::{DiskJob, DiskJobFailure, DiskLane, Input};
+use synod_replica::{DiskJob, DiskJobFailure, DiskLane, ReplicaInput};
 use synod_wal::{DiskOp, FileName};
 
 use crate::core_thread::mailbox::{Mailbox, Message};
@@ -31,21 +31,21 @@ pub(crate) fn run(mut files: Files, jobs: &Receiver<Job>, mailbox: &Mailbox) {
                     op => files.execute(op),
                 });
                 match done {
-                    Ok(()) => Input::DiskDone { lane, ticket },
+                    Ok(()) => ReplicaInput::DiskDone { lane, ticket },
                     Err(DiskJobFailure { reason, .. }) if lane == DiskLane::Log => {
-                        Input::DiskFailed { reason }
+                        ReplicaInput::DiskFailed { reason }
                     }
-                    Err(failure) => Input::SnapshotFailed { ticket, failure },
+                    Err(failure) => ReplicaInput::SnapshotFailed { ticket, failure },
                 }
             }
             // A file that can't be read is no reason to stop: the replica makes another one.
             Job::Read { ticket, file, offset, len } => {
                 let bytes = files.read(file, offset, len);
                 let bytes = bytes.inspect_err(|error| tracing::warn!(%file, %error, "no reading"));
-                Input::DiskRead { ticket, bytes: bytes.ok() }
+                ReplicaInput::DiskRead { ticket, bytes: bytes.ok() }
             }
         };
-        let has_failed = matches!(report, Input::DiskFailed { .. });
+        let has_failed = matches!(report, ReplicaInput::DiskFailed { .. });
         match is_routine {
             // This thread is awake, and waking another costs more than what follows.
             true => mailbox.send_and_work_here(Message::Disk(report)),
@@ -77,7 +77,7 @@ fn create_with_patience(
         && !mailbox.has_ended()
     {
         mailbox.set_disk_full(Some(reason.clone()));
-        mailbox.send_to_core_thread(Message::Disk(Input::LogFull));
+        mailbox.send_to_core_thread(Message::Disk(ReplicaInput::LogFull));
         thread::sleep(ROOM_PAUSE);
         if synod_sys::file::has_room(&files.directory, len) {
             result = files.execute(DiskOp::Create { file, len });

@@ -14,7 +14,7 @@ use synod_base::{MemberId, Membership};
 use synod_crypto::ClusterCa;
 use synod_datadir::credentials::credentials_file;
 use synod_datadir::{DataDir, start_failure};
-use synod_member::{Backup, Beginning, Salvage, StoreIdentity};
+use synod_member::{Backup, Beginning, SalvagedBackup, StoreIdentity};
 use synod_operation::{Failure, FailureKind};
 use synod_sys::file::{Durability, replace};
 use synod_sys::lock::LockFile;
@@ -75,7 +75,7 @@ async fn prepare(config: &Config, data_dir: &DataDir) -> Result<()> {
     }
     let _lock = LockFile::acquire(&store.join("lock"))?;
     let security = stranger(identity::network(config, data_dir)?.map(|network| network.security));
-    let Salvage { backup, report: found } = synod_member::salvage(&store).with_context(|| {
+    let SalvagedBackup { backup, report: found } = synod_member::salvage(&store).with_context(|| {
         let store = store.display();
         format!(
             "nothing was changed; take another survivor or a backup, since {store} can't be used"

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use synod_base::{MemberId, Position, Revision};
 use synod_keyspace::StoredRecord;
 use synod_record::{Key, Recorded, Serial};
-use synod_replica::{DiskJob, DiskLane, Output};
+use synod_replica::{DiskJob, DiskLane, ReplicaOutput};
 use synod_wal::{DiskOp, FileName, FrameKind, FrameStream};
 
 /// A member writes a record to a file, or a part of the index that ends one.
@@ -79,11 +79,13 @@ impl Records {
 /// The records that a step has written, whole ones only: what another member sends may begin and end within one.
 pub(crate) fn written(
     member: MemberId,
-    outputs: &[Output],
+    outputs: &[ReplicaOutput],
     mut each: impl FnMut(Written<'_>) -> Result<(), synod_record::Violation>,
 ) -> Result<(), synod_record::Violation> {
     for output in outputs {
-        let Output::Disk(DiskJob { lane: DiskLane::Snapshot, ops, .. }) = output else { continue };
+        let ReplicaOutput::Disk(DiskJob { lane: DiskLane::Snapshot, ops, .. }) = output else {
+            continue;
+        };
         for op in ops {
             let DiskOp::Write { file, offset, bytes } = op else { continue };
             let FileName::Records { keyspace, first } = *file else { continue };

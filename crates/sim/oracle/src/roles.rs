@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use synod_base::MemberId;
 use synod_raft::{MessageBody, RaftRole};
 use synod_record::Observation;
-use synod_replica::{Input, Replica};
+use synod_replica::{Replica, ReplicaInput};
 
 use crate::oracle::{Context, Objection, Oracle, name_of};
 
@@ -42,7 +42,7 @@ impl Oracle for Roles {
             }
             Observation::Taken { member, replica, input } => {
                 self.on_role(member, replica.raft().role(), standing(member, replica))?;
-                if let Input::Receive { message, .. } = input
+                if let ReplicaInput::Receive { message, .. } = input
                     && matches!(message.body, MessageBody::TimeoutNow)
                 {
                     self.on_asked(member);

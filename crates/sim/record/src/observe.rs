@@ -5,7 +5,7 @@ use std::fmt;
 use synod_base::{Digest, LogPosition, MemberId, Revision, Ticket, Time};
 use synod_keyspace::Event;
 use synod_raft::RaftMessage;
-use synod_replica::{DiskJob, DiskLane, Input, Output, Replica};
+use synod_replica::{DiskJob, DiskLane, Replica, ReplicaInput, ReplicaOutput};
 use synod_wal::FileName;
 
 use crate::{Call, ClientId, OpId, Outcome, Read};
@@ -43,12 +43,12 @@ pub enum Observation<'a> {
     /// The member was opened from its disk, for the first time or again.
     Started { member: MemberId, replica: &'a Replica },
     /// The member took the inputs that came before and was flushed: this is what it wants done.
-    Stepped { member: MemberId, replica: &'a Replica, outputs: &'a [Output] },
+    Stepped { member: MemberId, replica: &'a Replica, outputs: &'a [ReplicaOutput] },
     /// Another cluster began with the data of this member, which is at `revision`; or why it could not.
     Succeeded { member: MemberId, revision: Revision, successor: &'a Result<Successor, String> },
     /// The member is about to take an input. Several may come before a `Stepped`, and all of them
     /// before what they bring about.
-    Taken { member: MemberId, replica: &'a Replica, input: &'a Input },
+    Taken { member: MemberId, replica: &'a Replica, input: &'a ReplicaInput },
     /// A client's watch got a batch: whole revisions up to and including `revision`.
     WatchBatch { client: ClientId, events: &'a [std::sync::Arc<Event>], revision: Revision },
     /// A client's watch (re)starts: it expects every event from `from` on, in order.

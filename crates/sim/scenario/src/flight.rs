@@ -11,7 +11,9 @@ use serde::Serialize;
 use synod_base::{MemberId, Time};
 use synod_raft::RaftRole;
 use synod_record::{EventId, MessageKey, NodeId, Trace, TraceEvent, What};
-use synod_replica::{DiskLane, Input, Output, RaftStatus, Recording, Step};
+use synod_replica::{
+    DiskLane, FlightRecording, RaftStatus, RecordedStep, ReplicaInput, ReplicaOutput,
+};
 use synod_world::message_label;
 
 /// All who are no members, as one column.
@@ -32,7 +34,7 @@ pub struct Flown {
 }
 
 /// Replays a recording, or tells what is in it.
-pub fn fly(recording: &Recording) -> Flown {
+pub fn fly(recording: &FlightRecording) -> Flown {
     let (fresh, _) = recording.opened_with();
     let id = fresh.identity.member;
     let steps = recording.steps().len();
@@ -122,13 +124,13 @@ impl Story {
         self.tell(MEMBER, Some(sent), What::Delivered { message, label: label.to_owned() })
     }
 
-    fn step(&mut self, step: &Step, result: Option<(RaftStatus, &[Output])>) {
+    fn step(&mut self, step: &RecordedStep, result: Option<(RaftStatus, &[ReplicaOutput])>) {
         let mut cause = None;
         for (now, input) in &step.inputs {
             self.now = *now;
             cause = Some(self.take(input));
         }
-        self.now = step.flushed;
+        self.now = step.flushed_at;
         let Some((status, outputs)) = result else { return };
         for label in changes(self.status.as_ref(), &status) {
             self.tell(MEMBER, cause, What::State { label });
@@ -139,82 +141,82 @@ impl Story {
         }
     }
 
-    fn take(&mut self, input: &Input) -> EventId {
+    fn take(&mut self, input: &ReplicaInput) -> EventId {
         let asked = match input {
-            Input::DiskDone { lane, ticket } => {
+            ReplicaInput::DiskDone { lane, ticket } => {
                 let label = format!("{} {ticket} durable", name(*lane));
                 return self.tell(MEMBER, None, What::Disk { label });
             }
-            Input::DiskFailed { reason } => {
+            ReplicaInput::DiskFailed { reason } => {
                 let label = format!("disk failed: {reason}");
                 return self.tell(MEMBER, None, What::Fault { label });
             }
-            Input::LogFull => {
+            ReplicaInput::LogFull => {
                 let label = "no room for the log".to_owned();
                 return self.tell(MEMBER, None, What::Fault { label });
             }
-            Input::SnapshotFailed { ticket, failure } => {
+            ReplicaInput::SnapshotFailed { ticket, failure } => {
                 let label = format!("snapshot {ticket} failed: {}", failure.reason);
                 return self.tell(MEMBER, None, What::Fault { label });
             }
-            Input::DiskRead { ticket, .. } => {
+            ReplicaInput::DiskRead { ticket, .. } => {
                 let label = format!("read {ticket} done");
                 return self.tell(MEMBER, None, What::Disk { label });
             }
-            Input::Receive { from, message } => {
+            ReplicaInput::Receive { from, message } => {
                 let from = self.peer(*from);
                 return self.receive(from, &message_label(message));
             }
-            Input::Timeout => {
+            ReplicaInput::Timeout => {
                 return self.tell(MEMBER, None, What::Timer { label: "timeout".to_owned() });
             }
-            Input::ChangeMembership { .. } => "change the membership",
-            Input::LeaseKeepAlive { .. } => "renew a lease",
-            Input::LeaseKeys { .. } => "the keys of a lease",
-            Input::LeaseList { .. } => "all leases",
-            Input::LeaseStatus { .. } => "how is a lease",
-            Input::Propose { .. } => "propose",
-            Input::Read { .. } => "read",
-            Input::ReadRecords { .. } => "read records",
-            Input::Snapshot { .. } => "cut a snapshot",
-            Input::TransferLeadership { .. } => "hand leadership over",
-            Input::WatchClose { .. } => "end a watch",
-            Input::WatchCredit { .. } => "more of a watch",
-            Input::WatchOpen { .. } => "watch",
+            ReplicaInput::ChangeMembership { .. } => "change the membership",
+            ReplicaInput::LeaseKeepAlive { .. } => "renew a lease",
+            ReplicaInput::LeaseKeys { .. } => "the keys of a lease",
+            ReplicaInput::LeaseList { .. } => "all leases",
+            ReplicaInput::LeaseStatus { .. } => "how is a lease",
+            ReplicaInput::Propose { .. } => "propose",
+            ReplicaInput::Read { .. } => "read",
+            ReplicaInput::ReadRecords { .. } => "read records",
+            ReplicaInput::Snapshot { .. } => "cut a snapshot",
+            ReplicaInput::TransferLeadership { .. } => "hand leadership over",
+            ReplicaInput::WatchClose { .. } => "end a watch",
+            ReplicaInput::WatchCredit { .. } => "more of a watch",
+            ReplicaInput::WatchOpen { .. } => "watch",
         };
         self.receive(CLIENTS, asked)
     }
 
-    fn put_out(&mut self, output: &Output, cause: Option<EventId>) {
+    fn put_out(&mut self, output: &ReplicaOutput, cause: Option<EventId>) {
         let label = match output {
-            Output::Disk(job) => {
+            ReplicaOutput::Disk(job) => {
                 let label = format!("{} {} begins", name(job.lane), job.ticket);
                 self.tell(MEMBER, cause, What::Disk { label });
                 return;
             }
-            Output::DiskRead { ticket, .. } => {
+            ReplicaOutput::DiskRead { ticket, .. } => {
                 self.tell(MEMBER, cause, What::Disk { label: format!("read {ticket} begins") });
                 return;
             }
-            Output::RecordsAppended { keyspace, last } => {
+            ReplicaOutput::RecordsAppended { keyspace, last } => {
                 format!("keyspace {keyspace} has records up to {last}")
             }
-            Output::Halt { reason } => {
+            ReplicaOutput::Halt { reason } => {
                 self.tell(MEMBER, cause, What::Fault { label: format!("halt: {reason}") });
                 return;
             }
-            Output::Send { to, message, .. } => {
+            ReplicaOutput::Send { to, message, .. } => {
                 let to = self.peer(*to);
                 self.send(MEMBER, to, cause, message_label(message));
                 return;
             }
-            Output::Reply { result: Ok(_), .. } => "answer".to_owned(),
-            Output::Reply { result: Err(error), .. } => error.to_string(),
-            Output::Warn(warning) => warning.to_string(),
-            Output::WatchBatch { events, revision, .. } => {
+            ReplicaOutput::Reply { result: Ok(_), .. } => "answer".to_owned(),
+            ReplicaOutput::Reply { result: Err(error), .. } => error.to_string(),
+            ReplicaOutput::Warn(warning) => warning.to_string(),
+            ReplicaOutput::WatchBatch { events, revision, .. } => {
                 format!("{} events up to {revision}", events.len())
             }
-            Output::WatchEnded { error, .. } => format!("watch ends: {error}"),
+            ReplicaOutput::WatchEnded { error, .. } => format!("watch ends: {error}"),
         };
         self.send(MEMBER, CLIENTS, cause, label);
     }
@@ -263,8 +265,8 @@ mod tests {
 
     use synod_base::ClusterId;
     use synod_replica::{
-        BootstrapConfig, DirectoryImage, FlightRecorder, ImageReadError, Membership, Options,
-        Replica, StoreIdentity,
+        BootstrapConfig, DirectoryImage, FlightRecorder, ImageReadError, Membership, Replica,
+        ReplicaOptions, StoreIdentity,
     };
 
     use super::*;
@@ -287,8 +289,8 @@ mod tests {
     }
 
     /// A lone member that starts, works off its disk jobs and meets some timeouts.
-    fn recorded(bytes_max: usize) -> Recording {
-        let (options, seed) = (Options::default(), 7);
+    fn recorded(bytes_max: usize) -> FlightRecording {
+        let (options, seed) = (ReplicaOptions::default(), 7);
         let member = MemberId::new(1);
         let identity = StoreIdentity { cluster: ClusterId::new(5), member };
         let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
@@ -296,25 +298,27 @@ mod tests {
         let mut recorder = FlightRecorder::new(bytes_max, now, &options, &fresh, seed, &Empty);
         let opened = Replica::open(now, options, fresh, seed, &Empty);
         let (mut replica, mut outputs) = opened.expect("an empty directory opens");
-        recorder.opened(now, &replica, &outputs);
+        recorder.record_open(now, &replica, &outputs);
         for _ in 0..30 {
             let jobs = outputs.iter().filter_map(|output| match output {
-                Output::Disk(job) => Some(Input::DiskDone { lane: job.lane, ticket: job.ticket }),
+                ReplicaOutput::Disk(job) => {
+                    Some(ReplicaInput::DiskDone { lane: job.lane, ticket: job.ticket })
+                }
                 _ => None,
             });
-            let mut inputs: Vec<Input> = jobs.collect();
+            let mut inputs: Vec<ReplicaInput> = jobs.collect();
             if inputs.is_empty() {
                 now = replica.next_timeout().unwrap_or(now + Duration::from_secs(1));
-                inputs.push(Input::Timeout);
+                inputs.push(ReplicaInput::Timeout);
             }
             for input in inputs {
-                recorder.take(now, &input);
-                replica.take(now, input);
+                recorder.record_input(now, &input);
+                replica.handle(now, input);
             }
             outputs = replica.flush(now);
             recorder.flush(now, &outputs);
         }
-        Recording::read(&recorder.recording()).expect("a whole recording")
+        FlightRecording::read(&recorder.recording()).expect("a whole recording")
     }
 
     #[test]

@@ -7,7 +7,7 @@ use anyhow::Result;
 use synod_lab::{Swarm, read_script};
 use synod_operation::{Failure, FailureKind};
 use synod_record::Script;
-use synod_replica::Recording;
+use synod_replica::FlightRecording;
 
 /// What is replayed, as it is named on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Source {
 #[derive(Debug)]
 pub enum Replayable {
     /// What a real member was told.
-    Flight(Recording),
+    Flight(FlightRecording),
     /// A world of its own.
     Script(Script),
 }
@@ -51,7 +51,7 @@ enum Content {
 
 impl Content {
     fn of(bytes: &[u8]) -> Self {
-        if Recording::is_one(bytes) {
+        if FlightRecording::has_magic(bytes) {
             return Self::Flight;
         }
         match bytes.iter().find(|byte| !byte.is_ascii_whitespace()) {
@@ -73,7 +73,7 @@ fn read(path: &Path) -> Result<Replayable> {
         Failure::new(kind, format!("cannot read {shown}: {error}{remedy}"))
     })?;
     match Content::of(&bytes) {
-        Content::Flight => match Recording::read(&bytes) {
+        Content::Flight => match FlightRecording::read(&bytes) {
             Ok(recording) => Ok(Replayable::Flight(recording)),
             Err(error) => {
                 let message = format!(

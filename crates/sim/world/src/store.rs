@@ -14,9 +14,9 @@ use synod_keyspace::{
 use synod_raft::{RaftMessage, RaftRole};
 use synod_record::{EndFile, EndMember, NodeId, Observation, Script, Successor};
 use synod_replica::{
-    BootstrapConfig, DirectoryImage, DiskLane, ImageReadError, Input, MachineOpenError,
-    MachineResponse, Options, Output, Outputs, ReadConsistency, Replica, RequestToken,
-    StoreIdentity, WatchId,
+    BootstrapConfig, DirectoryImage, DiskLane, ImageReadError, MachineOpenError, MachineResponse,
+    ReadConsistency, Replica, ReplicaInput, ReplicaOptions, ReplicaOutput, ReplicaOutputs,
+    RequestToken, StoreIdentity, WatchId,
 };
 use synod_wal::{FileName, ModelDisk, RecoverError};
 
@@ -44,7 +44,7 @@ use wire::{Ask, Asking, Tell, Telling};
 pub(crate) struct Store {
     replica: Replica,
     /// What opening wants done.
-    opening: Outputs,
+    opening: ReplicaOutputs,
     /// Who asked what was named so.
     asked: BTreeMap<u64, Asker>,
     streams: BTreeMap<WatchId, Stream>,
@@ -147,20 +147,22 @@ impl Guest for Store {
                 Some(input) => input,
                 None => return,
             },
-            Take::DiskDone { lane, ticket } => Input::DiskDone { lane, ticket },
-            Take::DiskFailed { reason } => Input::DiskFailed { reason },
-            Take::DiskRead { ticket, bytes } => Input::DiskRead { ticket, bytes },
+            Take::DiskDone { lane, ticket } => ReplicaInput::DiskDone { lane, ticket },
+            Take::DiskFailed { reason } => ReplicaInput::DiskFailed { reason },
+            Take::DiskRead { ticket, bytes } => ReplicaInput::DiskRead { ticket, bytes },
             Take::Operate { token, action } => {
                 let token = self.name(Asker::Operator { token });
                 match action {
-                    Action::Change(change) => Input::ChangeMembership { token, change },
-                    Action::Snapshot => Input::Snapshot { token },
-                    Action::Transfer(to) => Input::TransferLeadership { token, to },
+                    Action::Change(change) => ReplicaInput::ChangeMembership { token, change },
+                    Action::Snapshot => ReplicaInput::Snapshot { token },
+                    Action::Transfer(to) => ReplicaInput::TransferLeadership { token, to },
                 }
             }
-            Take::Receive { from, message } => Input::Receive { from, message: *message },
-            Take::SnapshotFailed { ticket, failure } => Input::SnapshotFailed { ticket, failure },
-            Take::Timeout => Input::Timeout,
+            Take::Receive { from, message } => ReplicaInput::Receive { from, message: *message },
+            Take::SnapshotFailed { ticket, failure } => {
+                ReplicaInput::SnapshotFailed { ticket, failure }
+            }
+            Take::Timeout => ReplicaInput::Timeout,
         };
         self.take_input(scene, now, input);
         self.raise(scene, now, wall);
@@ -252,7 +254,7 @@ impl Guest for Store {
     }
 
     fn recall_committed(&mut self, committed: LogPosition) {
-        self.replica.recall_committed(committed);
+        self.replica.restore_commit(committed);
     }
 
     fn revision(&self) -> synod_base::Revision {
@@ -318,25 +320,27 @@ impl Store {
         RequestToken::new(self.names)
     }
 
-    fn on_ask(&mut self, client: NodeId, ask: Ask, wall: Time) -> Option<Input> {
+    fn on_ask(&mut self, client: NodeId, ask: Ask, wall: Time) -> Option<ReplicaInput> {
         let number = ask.number;
         let asker = Asker::Client { client, number };
         Some(match ask.what {
             Asking::Credit { consumed, is_ping } => {
                 return self.on_credit((client, number), consumed, is_ping);
             }
-            Asking::KeepAlive { lease } => Input::LeaseKeepAlive { token: self.name(asker), lease },
+            Asking::KeepAlive { lease } => {
+                ReplicaInput::LeaseKeepAlive { token: self.name(asker), lease }
+            }
             Asking::Propose { session, sequence, command } => {
                 let origin = RequestOrigin { client: session, sequence, signature: None };
                 let command = (*command).clone();
                 let request = CommandRequest { origin, time: wall, command };
-                Input::Propose { token: self.name(asker), request }
+                ReplicaInput::Propose { token: self.name(asker), request }
             }
             Asking::Read { request, is_linearizable } => {
                 let consistency = consistency(is_linearizable);
-                Input::Read { token: self.name(asker), request: *request, consistency }
+                ReplicaInput::Read { token: self.name(asker), request: *request, consistency }
             }
-            Asking::ReadRecords { pick, bytes_max, is_linearizable } => Input::ReadRecords {
+            Asking::ReadRecords { pick, bytes_max, is_linearizable } => ReplicaInput::ReadRecords {
                 token: self.name(asker),
                 keyspace: KEYSPACE,
                 pick,
@@ -356,7 +360,7 @@ impl Store {
                 self.streams.insert(watch, stream);
                 let range = span.map_or_else(KeyRange::all, range_of);
                 let from = (from > synod_base::Revision::ZERO).then_some(from);
-                Input::WatchOpen { token, watch, keyspace: KEYSPACE, range, from, credit }
+                ReplicaInput::WatchOpen { token, watch, keyspace: KEYSPACE, range, from, credit }
             }
         })
     }
@@ -367,7 +371,7 @@ impl Store {
         (client, number): (NodeId, u64),
         consumed: u64,
         is_ping: bool,
-    ) -> Option<Input> {
+    ) -> Option<ReplicaInput> {
         let mut streams = self.streams.iter_mut();
         let found = streams.find(|(_, stream)| (stream.client, stream.number) == (client, number));
         let Some((watch, stream)) = found else {
@@ -381,32 +385,32 @@ impl Store {
         let total = stream.credit + consumed;
         let batches = u32::try_from(total.saturating_sub(stream.granted)).unwrap_or(u32::MAX);
         stream.granted = stream.granted.max(total);
-        (batches > 0).then_some(Input::WatchCredit { watch: *watch, batches })
+        (batches > 0).then_some(ReplicaInput::WatchCredit { watch: *watch, batches })
     }
 
-    fn on_output(&mut self, output: Output, effects: &mut Vec<Effect<Self>>) {
+    fn on_output(&mut self, output: ReplicaOutput, effects: &mut Vec<Effect<Self>>) {
         match output {
-            Output::Disk(job) => effects.push(Effect::Disk(job)),
-            Output::DiskRead { ticket, file, offset, len } => {
+            ReplicaOutput::Disk(job) => effects.push(Effect::Disk(job)),
+            ReplicaOutput::DiskRead { ticket, file, offset, len } => {
                 effects.push(Effect::DiskRead { ticket, file, offset, len });
             }
             // Readers of the simulation ask again.
-            Output::RecordsAppended { .. } => {}
-            Output::Halt { reason } => effects.push(Effect::Halt { reason }),
-            Output::Reply { token, result } => self.on_reply(token, result, effects),
-            Output::Send { to, message, after } => {
+            ReplicaOutput::RecordsAppended { .. } => {}
+            ReplicaOutput::Halt { reason } => effects.push(Effect::Halt { reason }),
+            ReplicaOutput::Reply { token, result } => self.on_reply(token, result, effects),
+            ReplicaOutput::Send { to, message, after } => {
                 let message = Box::new(message);
                 effects.push(Effect::Send { to, message, after });
             }
-            Output::Warn(_) => {}
-            Output::WatchBatch { watch, events, revision } => {
+            ReplicaOutput::Warn(_) => {}
+            ReplicaOutput::WatchBatch { watch, events, revision } => {
                 if let Some(stream) = self.streams.get_mut(&watch) {
                     let what = Telling::Batch { nth: stream.sent, events: events.into(), revision };
                     stream.sent += 1;
                     self.tells.push((stream.client, Tell { number: stream.number, what }));
                 }
             }
-            Output::WatchEnded { watch, error } => {
+            ReplicaOutput::WatchEnded { watch, error } => {
                 if let Some(stream) = self.streams.remove(&watch) {
                     let what = Telling::Ended { nth: stream.sent, error };
                     self.tells.push((stream.client, Tell { number: stream.number, what }));
@@ -446,14 +450,14 @@ impl Store {
             let token = self.name(Asker::Upgrade);
             let command = Command::RaiseFeatures { level };
             let request = CommandRequest { origin: RequestOrigin::default(), time: wall, command };
-            self.take_input(scene, now, Input::Propose { token, request });
+            self.take_input(scene, now, ReplicaInput::Propose { token, request });
         }
     }
 
-    fn take_input(&mut self, scene: &mut Scene<'_>, now: Time, input: Input) {
+    fn take_input(&mut self, scene: &mut Scene<'_>, now: Time, input: ReplicaInput) {
         let (member, replica) = (scene.member, &self.replica);
         scene.observe(&Observation::Taken { member, replica, input: &input });
-        self.replica.take(now, input);
+        self.replica.handle(now, input);
     }
 }
 
@@ -486,7 +490,7 @@ fn consistency(is_linearizable: bool) -> ReadConsistency {
     if is_linearizable { ReadConsistency::Linearizable } else { ReadConsistency::Serializable }
 }
 
-fn options(script: &Script) -> Options {
+fn options(script: &Script) -> ReplicaOptions {
     let tuning = &script.tuning;
     let bytes = |bytes: u32| bytes.max(1) as usize;
     let history = HistoryBudget {
@@ -521,10 +525,10 @@ fn options(script: &Script) -> Options {
         snapshot_chunk_bytes: tuning.snapshot_chunk_bytes,
         ..synod_raft::RaftOptions::default()
     };
-    Options {
+    ReplicaOptions {
         segment_bytes: tuning.segment_bytes,
         record_file_bytes: match tuning.record_file_bytes {
-            0 => Options::default().record_file_bytes,
+            0 => ReplicaOptions::default().record_file_bytes,
             given => given.into(),
         },
         replay_bytes_max: match tuning.replay_bytes_max {
@@ -537,6 +541,6 @@ fn options(script: &Script) -> Options {
         history: if tuning.history_revisions == 0 { HistoryBudget::default() } else { history },
         sessions,
         raft,
-        ..Options::default()
+        ..ReplicaOptions::default()
     }
 }

@@ -16,79 +16,79 @@ use synod_raft::{Membership, MembershipChange, RaftMessage};
 use synod_wal::{DiskOp, FileName};
 
 use crate::{
-    BootstrapConfig, DiskJobFailure, DiskLane, Input, Options, Output, ReadConsistency,
-    RequestToken, StoreIdentity, WatchId,
+    BootstrapConfig, DiskJobFailure, DiskLane, ReadConsistency, ReplicaInput, ReplicaOptions,
+    ReplicaOutput, RequestToken, StoreIdentity, WatchId,
 };
 
 /// Appends an input: a tag, then its fields in order.
-pub(crate) fn encode_input(input: &Input, out: &mut Vec<u8>) {
+pub(crate) fn encode_input(input: &ReplicaInput, out: &mut Vec<u8>) {
     match input {
-        Input::ChangeMembership { token, change } => {
+        ReplicaInput::ChangeMembership { token, change } => {
             out.push(0);
             token.get().encode(out);
             encode_change(change, out);
         }
-        Input::DiskDone { lane, ticket } => {
+        ReplicaInput::DiskDone { lane, ticket } => {
             out.push(1);
             lane_tag(*lane).encode(out);
             ticket.encode(out);
         }
-        Input::DiskFailed { reason } => {
+        ReplicaInput::DiskFailed { reason } => {
             out.push(2);
             reason.encode(out);
         }
-        Input::DiskRead { ticket, bytes } => {
+        ReplicaInput::DiskRead { ticket, bytes } => {
             out.push(3);
             ticket.encode(out);
             bytes.encode(out);
         }
-        Input::LeaseKeepAlive { token, lease } => {
+        ReplicaInput::LeaseKeepAlive { token, lease } => {
             out.push(4);
             token.get().encode(out);
             lease.encode(out);
         }
-        Input::LeaseStatus { token, lease } => {
+        ReplicaInput::LeaseStatus { token, lease } => {
             out.push(5);
             token.get().encode(out);
             lease.encode(out);
         }
-        Input::Propose { token, request } => {
+        ReplicaInput::Propose { token, request } => {
             out.push(6);
             token.get().encode(out);
             request.encode(out);
         }
-        Input::Read { token, request, consistency } => {
+        ReplicaInput::Read { token, request, consistency } => {
             out.push(7);
             token.get().encode(out);
             request.encode(out);
             (*consistency == ReadConsistency::Linearizable).encode(out);
         }
-        Input::Receive { from, message } => {
+        ReplicaInput::Receive { from, message } => {
             out.push(8);
             from.encode(out);
             // With its length: a message fills its bytes.
             encode_to_vec(message).encode(out);
         }
-        Input::Snapshot { token } => {
+        ReplicaInput::Snapshot { token } => {
             out.push(9);
             token.get().encode(out);
         }
-        Input::Timeout => out.push(10),
-        Input::TransferLeadership { token, to } => {
+        ReplicaInput::Timeout => out.push(10),
+        ReplicaInput::TransferLeadership { token, to } => {
             out.push(11);
             token.get().encode(out);
             to.encode(out);
         }
-        Input::WatchClose { watch } => {
+        ReplicaInput::WatchClose { watch } => {
             out.push(12);
             watch.get().encode(out);
         }
-        Input::WatchCredit { watch, batches } => {
+        ReplicaInput::WatchCredit { watch, batches } => {
             out.push(13);
             watch.get().encode(out);
             batches.encode(out);
         }
-        Input::WatchOpen { token, watch, keyspace, range, from, credit } => {
+        ReplicaInput::WatchOpen { token, watch, keyspace, range, from, credit } => {
             out.push(14);
             token.get().encode(out);
             watch.get().encode(out);
@@ -97,17 +97,17 @@ pub(crate) fn encode_input(input: &Input, out: &mut Vec<u8>) {
             from.encode(out);
             credit.encode(out);
         }
-        Input::LeaseKeys { token, lease } => {
+        ReplicaInput::LeaseKeys { token, lease } => {
             out.push(15);
             token.get().encode(out);
             lease.encode(out);
         }
-        Input::LeaseList { token } => {
+        ReplicaInput::LeaseList { token } => {
             out.push(16);
             token.get().encode(out);
         }
-        Input::LogFull => out.push(18),
-        Input::ReadRecords { token, keyspace, pick, bytes_max, consistency } => {
+        ReplicaInput::LogFull => out.push(18),
+        ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency } => {
             out.push(19);
             token.get().encode(out);
             keyspace.encode(out);
@@ -122,7 +122,7 @@ pub(crate) fn encode_input(input: &Input, out: &mut Vec<u8>) {
             (*bytes_max as u64).encode(out);
             (*consistency == ReadConsistency::Linearizable).encode(out);
         }
-        Input::SnapshotFailed { ticket, failure } => {
+        ReplicaInput::SnapshotFailed { ticket, failure } => {
             let DiskJobFailure { file, is_full, reason } = failure;
             out.push(17);
             ticket.encode(out);
@@ -133,61 +133,78 @@ pub(crate) fn encode_input(input: &Input, out: &mut Vec<u8>) {
     }
 }
 
-pub(crate) fn decode_input(input: &mut Reader<'_>) -> Result<Input, DecodeError> {
-    let at = input.clone();
+pub(crate) fn decode_input(input: &mut Reader<'_>) -> Result<ReplicaInput, DecodeError> {
+    let start = input.clone();
     let tag = u8::decode(input)?;
     Ok(match tag {
-        0 => Input::ChangeMembership { token: token(input)?, change: decode_change(input)? },
-        1 => Input::DiskDone { lane: lane(input)?, ticket: Ticket::decode(input)? },
-        2 => Input::DiskFailed { reason: String::decode(input)? },
-        3 => Input::DiskRead {
+        0 => ReplicaInput::ChangeMembership {
+            token: decode_token(input)?,
+            change: decode_change(input)?,
+        },
+        1 => ReplicaInput::DiskDone { lane: decode_lane(input)?, ticket: Ticket::decode(input)? },
+        2 => ReplicaInput::DiskFailed { reason: String::decode(input)? },
+        3 => ReplicaInput::DiskRead {
             ticket: Ticket::decode(input)?,
             bytes: Option::<Bytes>::decode(input)?,
         },
-        4 => Input::LeaseKeepAlive { token: token(input)?, lease: LeaseId::decode(input)? },
-        5 => Input::LeaseStatus { token: token(input)?, lease: LeaseId::decode(input)? },
-        6 => Input::Propose { token: token(input)?, request: CommandRequest::decode(input)? },
-        7 => Input::Read {
-            token: token(input)?,
+        4 => ReplicaInput::LeaseKeepAlive {
+            token: decode_token(input)?,
+            lease: LeaseId::decode(input)?,
+        },
+        5 => ReplicaInput::LeaseStatus {
+            token: decode_token(input)?,
+            lease: LeaseId::decode(input)?,
+        },
+        6 => ReplicaInput::Propose {
+            token: decode_token(input)?,
+            request: CommandRequest::decode(input)?,
+        },
+        7 => ReplicaInput::Read {
+            token: decode_token(input)?,
             request: RangeRequest::decode(input)?,
-            consistency: consistency(input)?,
+            consistency: decode_consistency(input)?,
         },
         8 => {
             let from = MemberId::decode(input)?;
-            let at = input.clone();
+            let start = input.clone();
             let message: RaftMessage = synod_base::decode_all(input.byte_string()?)
-                .map_err(|error| at.error(error.expected))?;
-            Input::Receive { from, message }
+                .map_err(|error| start.error(error.expected))?;
+            ReplicaInput::Receive { from, message }
         }
-        9 => Input::Snapshot { token: token(input)? },
-        10 => Input::Timeout,
-        11 => Input::TransferLeadership {
-            token: token(input)?,
+        9 => ReplicaInput::Snapshot { token: decode_token(input)? },
+        10 => ReplicaInput::Timeout,
+        11 => ReplicaInput::TransferLeadership {
+            token: decode_token(input)?,
             to: Option::<MemberId>::decode(input)?,
         },
-        12 => Input::WatchClose { watch: watch(input)? },
-        13 => Input::WatchCredit { watch: watch(input)?, batches: u32::decode(input)? },
-        14 => Input::WatchOpen {
-            token: token(input)?,
-            watch: watch(input)?,
+        12 => ReplicaInput::WatchClose { watch: decode_watch_id(input)? },
+        13 => ReplicaInput::WatchCredit {
+            watch: decode_watch_id(input)?,
+            batches: u32::decode(input)?,
+        },
+        14 => ReplicaInput::WatchOpen {
+            token: decode_token(input)?,
+            watch: decode_watch_id(input)?,
             keyspace: KeyspaceId::decode(input)?,
             range: KeyRange::decode(input)?,
             from: Option::<Revision>::decode(input)?,
             credit: u32::decode(input)?,
         },
-        15 => Input::LeaseKeys { token: token(input)?, lease: LeaseId::decode(input)? },
-        16 => Input::LeaseList { token: token(input)? },
-        17 => Input::SnapshotFailed {
+        15 => {
+            ReplicaInput::LeaseKeys { token: decode_token(input)?, lease: LeaseId::decode(input)? }
+        }
+        16 => ReplicaInput::LeaseList { token: decode_token(input)? },
+        17 => ReplicaInput::SnapshotFailed {
             ticket: Ticket::decode(input)?,
             failure: DiskJobFailure {
-                file: file(input)?,
+                file: decode_file_name(input)?,
                 is_full: bool::decode(input)?,
                 reason: String::decode(input)?,
             },
         },
-        18 => Input::LogFull,
-        19 => Input::ReadRecords {
-            token: token(input)?,
+        18 => ReplicaInput::LogFull,
+        19 => ReplicaInput::ReadRecords {
+            token: decode_token(input)?,
             keyspace: KeyspaceId::decode(input)?,
             pick: match u8::decode(input)? {
                 0 => RecordSelector::After(Position::decode(input)?),
@@ -197,32 +214,33 @@ pub(crate) fn decode_input(input: &mut Reader<'_>) -> Result<Input, DecodeError>
                     stream: Bytes::decode(input)?,
                     after: Decode::decode(input)?,
                 },
-                _ => return Err(at.error("what to pick (0 to 2)")),
+                _ => return Err(start.error("what to pick (0 to 2)")),
             },
-            bytes_max: size(input)?,
-            consistency: consistency(input)?,
+            bytes_max: decode_usize(input)?,
+            consistency: decode_consistency(input)?,
         },
-        _ => return Err(at.error("an input's tag (0 to 19)")),
+        _ => return Err(start.error("an input's tag (0 to 19)")),
     })
 }
 
-fn consistency(input: &mut Reader<'_>) -> Result<ReadConsistency, DecodeError> {
+fn decode_consistency(input: &mut Reader<'_>) -> Result<ReadConsistency, DecodeError> {
     let is_linearizable = bool::decode(input)?;
     Ok(if is_linearizable { ReadConsistency::Linearizable } else { ReadConsistency::Serializable })
 }
 
-fn token(input: &mut Reader<'_>) -> Result<RequestToken, DecodeError> {
+fn decode_token(input: &mut Reader<'_>) -> Result<RequestToken, DecodeError> {
     u64::decode(input).map(RequestToken::new)
 }
 
-fn file(input: &mut Reader<'_>) -> Result<Option<FileName>, DecodeError> {
-    let at = input.clone();
+fn decode_file_name(input: &mut Reader<'_>) -> Result<Option<FileName>, DecodeError> {
+    let start = input.clone();
     let name = Option::<String>::decode(input)?;
-    let read = |name: String| FileName::parse(&name).ok_or_else(|| at.error("the name of a file"));
+    let read =
+        |name: String| FileName::parse(&name).ok_or_else(|| start.error("the name of a file"));
     name.map(read).transpose()
 }
 
-fn watch(input: &mut Reader<'_>) -> Result<WatchId, DecodeError> {
+fn decode_watch_id(input: &mut Reader<'_>) -> Result<WatchId, DecodeError> {
     u64::decode(input).map(WatchId::new)
 }
 
@@ -233,12 +251,12 @@ fn lane_tag(lane: DiskLane) -> u8 {
     }
 }
 
-fn lane(input: &mut Reader<'_>) -> Result<DiskLane, DecodeError> {
-    let at = input.clone();
+fn decode_lane(input: &mut Reader<'_>) -> Result<DiskLane, DecodeError> {
+    let start = input.clone();
     match u8::decode(input)? {
         0 => Ok(DiskLane::Log),
         1 => Ok(DiskLane::Snapshot),
-        _ => Err(at.error("a lane (0 or 1)")),
+        _ => Err(start.error("a lane (0 or 1)")),
     }
 }
 
@@ -264,30 +282,30 @@ fn encode_change(change: &MembershipChange, out: &mut Vec<u8>) {
 }
 
 fn decode_change(input: &mut Reader<'_>) -> Result<MembershipChange, DecodeError> {
-    let at = input.clone();
+    let start = input.clone();
     Ok(match u8::decode(input)? {
         0 => MembershipChange::AddLearner(MemberId::decode(input)?),
         1 => MembershipChange::Promote(MemberId::decode(input)?),
         2 => MembershipChange::Remove(MemberId::decode(input)?),
         3 => MembershipChange::Replace { voters: Vec::decode(input)? },
-        _ => return Err(at.error("a change's tag (0 to 3)")),
+        _ => return Err(start.error("a change's tag (0 to 3)")),
     })
 }
 
-pub(crate) fn encode_fresh(fresh: &BootstrapConfig, out: &mut Vec<u8>) {
-    fresh.identity.cluster.encode(out);
-    fresh.identity.member.encode(out);
-    fresh.membership.encode(out);
+pub(crate) fn encode_bootstrap(bootstrap: &BootstrapConfig, out: &mut Vec<u8>) {
+    bootstrap.identity.cluster.encode(out);
+    bootstrap.identity.member.encode(out);
+    bootstrap.membership.encode(out);
 }
 
-pub(crate) fn decode_fresh(input: &mut Reader<'_>) -> Result<BootstrapConfig, DecodeError> {
+pub(crate) fn decode_bootstrap(input: &mut Reader<'_>) -> Result<BootstrapConfig, DecodeError> {
     let (cluster, member) = (ClusterId::decode(input)?, MemberId::decode(input)?);
     let membership = Membership::decode(input)?;
     Ok(BootstrapConfig { identity: StoreIdentity { cluster, member }, membership })
 }
 
-pub(crate) fn encode_options(options: &Options, out: &mut Vec<u8>) {
-    let Options {
+pub(crate) fn encode_options(options: &ReplicaOptions, out: &mut Vec<u8>) {
+    let ReplicaOptions {
         group,
         feature_level,
         segment_bytes,
@@ -339,17 +357,17 @@ pub(crate) fn encode_options(options: &Options, out: &mut Vec<u8>) {
     raft.snapshot_window.encode(out);
 }
 
-pub(crate) fn decode_options(input: &mut Reader<'_>) -> Result<Options, DecodeError> {
-    Ok(Options {
+pub(crate) fn decode_options(input: &mut Reader<'_>) -> Result<ReplicaOptions, DecodeError> {
+    Ok(ReplicaOptions {
         group: GroupId::decode(input)?,
         feature_level: u32::decode(input)?,
         segment_bytes: u32::decode(input)?,
         snapshot_after_bytes: u64::decode(input)?,
-        record_file_bytes: Options::default().record_file_bytes,
-        replay_bytes_max: Options::default().replay_bytes_max,
-        snapshot_chunk_bytes: size(input)?,
-        pending_bytes_max: size(input)?,
-        request_bytes_max: size(input)?,
+        record_file_bytes: ReplicaOptions::default().record_file_bytes,
+        replay_bytes_max: ReplicaOptions::default().replay_bytes_max,
+        snapshot_chunk_bytes: decode_usize(input)?,
+        pending_bytes_max: decode_usize(input)?,
+        request_bytes_max: decode_usize(input)?,
         history: HistoryBudget {
             bytes: u64::decode(input)?,
             age: decode_duration(input)?,
@@ -357,31 +375,31 @@ pub(crate) fn decode_options(input: &mut Reader<'_>) -> Result<Options, DecodeEr
         },
         sessions: SessionBudget {
             idle: decode_duration(input)?,
-            sessions_max: size(input)?,
+            sessions_max: decode_usize(input)?,
             response_bytes_max: u64::decode(input)?,
         },
-        held: HoldLimits { bytes_max: u64::decode(input)?, entries_max: size(input)? },
-        poll: PollBudget { events_max: size(input)?, bytes_max: u64::decode(input)? },
+        held: HoldLimits { bytes_max: u64::decode(input)?, entries_max: decode_usize(input)? },
+        poll: PollBudget { events_max: decode_usize(input)?, bytes_max: u64::decode(input)? },
         raft: synod_raft::RaftOptions {
             election_timeout: decode_duration(input)?,
             heartbeat_interval: decode_duration(input)?,
             request_timeout: decode_duration(input)?,
-            append_bytes_max: size(input)?,
-            in_flight_bytes_max: size(input)?,
-            in_flight_max: size(input)?,
-            uncommitted_bytes_max: size(input)?,
-            apply_bytes_max: size(input)?,
-            retained_bytes_max: size(input)?,
-            replicated_bytes_max: size(input)?,
+            append_bytes_max: decode_usize(input)?,
+            in_flight_bytes_max: decode_usize(input)?,
+            in_flight_max: decode_usize(input)?,
+            uncommitted_bytes_max: decode_usize(input)?,
+            apply_bytes_max: decode_usize(input)?,
+            retained_bytes_max: decode_usize(input)?,
+            replicated_bytes_max: decode_usize(input)?,
             snapshot_chunk_bytes: u32::decode(input)?,
             snapshot_window: u32::decode(input)?,
         },
     })
 }
 
-fn size(input: &mut Reader<'_>) -> Result<usize, DecodeError> {
-    let at = input.clone();
-    usize::try_from(u64::decode(input)?).map_err(|_| at.error("a size that fits this machine"))
+fn decode_usize(input: &mut Reader<'_>) -> Result<usize, DecodeError> {
+    let start = input.clone();
+    usize::try_from(u64::decode(input)?).map_err(|_| start.error("a size that fits this machine"))
 }
 
 fn encode_duration(duration: Duration, out: &mut Vec<u8>) {
@@ -391,60 +409,60 @@ fn encode_duration(duration: Duration, out: &mut Vec<u8>) {
 
 fn decode_duration(input: &mut Reader<'_>) -> Result<Duration, DecodeError> {
     let secs = u64::decode(input)?;
-    let at = input.clone();
+    let start = input.clone();
     let nanos = u32::decode(input)?;
     if nanos >= 1_000_000_000 {
-        return Err(at.error("nanoseconds below one second"));
+        return Err(start.error("nanoseconds below one second"));
     }
     Ok(Duration::new(secs, nanos))
 }
 
 /// A checksum of a step's outputs. Of what is long, its own checksum counts; of answers, who is
 /// answered: what they say follows from the log, which is covered in full.
-pub(crate) fn fold_outputs(outputs: &[Output]) -> u64 {
+pub(crate) fn checksum_outputs(outputs: &[ReplicaOutput]) -> u64 {
     let mut sum = 0;
     let mut bytes = Vec::new();
     for output in outputs {
         bytes.clear();
         match output {
-            Output::Disk(job) => {
+            ReplicaOutput::Disk(job) => {
                 bytes.push(lane_tag(job.lane));
                 job.ticket.encode(&mut bytes);
                 for op in &job.ops {
-                    fold_op(op, &mut bytes);
+                    summarize_op(op, &mut bytes);
                 }
             }
-            Output::DiskRead { ticket, offset, len, .. } => {
+            ReplicaOutput::DiskRead { ticket, offset, len, .. } => {
                 bytes.push(2);
                 ticket.encode(&mut bytes);
                 offset.encode(&mut bytes);
                 (*len as u64).encode(&mut bytes);
             }
-            Output::RecordsAppended { keyspace, last } => {
+            ReplicaOutput::RecordsAppended { keyspace, last } => {
                 bytes.push(9);
                 keyspace.encode(&mut bytes);
                 last.encode(&mut bytes);
             }
-            Output::Halt { .. } => bytes.push(3),
-            Output::Reply { token, result } => {
+            ReplicaOutput::Halt { .. } => bytes.push(3),
+            ReplicaOutput::Reply { token, result } => {
                 bytes.push(4);
                 token.get().encode(&mut bytes);
                 result.is_ok().encode(&mut bytes);
             }
-            Output::Send { to, message, after } => {
+            ReplicaOutput::Send { to, message, after } => {
                 bytes.push(5);
                 to.encode(&mut bytes);
                 message.encode(&mut bytes);
                 after.encode(&mut bytes);
             }
-            Output::Warn(_) => bytes.push(8),
-            Output::WatchBatch { watch, events, revision } => {
+            ReplicaOutput::Warn(_) => bytes.push(8),
+            ReplicaOutput::WatchBatch { watch, events, revision } => {
                 bytes.push(6);
                 watch.get().encode(&mut bytes);
                 (events.len() as u64).encode(&mut bytes);
                 revision.encode(&mut bytes);
             }
-            Output::WatchEnded { watch, .. } => {
+            ReplicaOutput::WatchEnded { watch, .. } => {
                 bytes.push(7);
                 watch.get().encode(&mut bytes);
             }
@@ -454,7 +472,7 @@ pub(crate) fn fold_outputs(outputs: &[Output]) -> u64 {
     sum
 }
 
-fn fold_op(op: &DiskOp, out: &mut Vec<u8>) {
+fn summarize_op(op: &DiskOp, out: &mut Vec<u8>) {
     match op {
         DiskOp::Create { len, .. } => {
             out.push(0);
@@ -478,22 +496,22 @@ mod tests {
 
     #[test]
     fn golden_bytes() {
-        let golden = |input: &Input, bytes: &[u8]| {
+        let golden = |input: &ReplicaInput, bytes: &[u8]| {
             let mut out = Vec::new();
             encode_input(input, &mut out);
             assert_eq!(out, bytes);
         };
-        let done = Input::DiskDone { lane: DiskLane::Snapshot, ticket: Ticket::new(5) };
+        let done = ReplicaInput::DiskDone { lane: DiskLane::Snapshot, ticket: Ticket::new(5) };
         golden(&done, &[1, 1, 5, 0, 0, 0, 0, 0, 0, 0]);
-        golden(&Input::Timeout, &[10]);
-        let credit = Input::WatchCredit { watch: WatchId::new(2), batches: 3 };
+        golden(&ReplicaInput::Timeout, &[10]);
+        let credit = ReplicaInput::WatchCredit { watch: WatchId::new(2), batches: 3 };
         golden(&credit, &[13, 2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0]);
-        let transfer = Input::TransferLeadership { token: RequestToken::new(1), to: None };
+        let transfer = ReplicaInput::TransferLeadership { token: RequestToken::new(1), to: None };
         golden(&transfer, &[11, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
     }
 
     #[test]
-    fn an_unknown_tag_is_refused() {
+    fn rejects_unknown_tag() {
         assert!(decode_input(&mut Reader::new(&[19])).is_err());
         assert!(decode_input(&mut Reader::new(&[1, 2, 0, 0, 0, 0, 0, 0, 0, 0])).is_err());
     }

@@ -12,14 +12,14 @@ use crate::{DirectoryImage, ImageReadError};
 
 /// Files are looked at in parts of this size; parts that hold nothing but zeros are left out, as
 /// preallocated segments have many.
-const PART: usize = 64 << 10;
+const PART_BYTES: usize = 64 << 10;
 
 /// A directory's content.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordedImage {
     files: Vec<RecordedFile>,
     /// What was read of these was in the kernel's cache only.
-    lacking: Vec<FileName>,
+    unsynced: Vec<FileName>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,29 +33,29 @@ struct RecordedFile {
 impl RecordedImage {
     /// A copy of `image`, unless it is larger than `bytes_max` or can't be read.
     pub(crate) fn capture(image: &impl DirectoryImage, bytes_max: usize) -> Option<Self> {
-        let mut left = bytes_max;
+        let mut budget = bytes_max;
         let files = image.files().into_iter();
-        let files = files.map(|name| RecordedFile::capture(image, name, &mut left));
-        Some(Self { files: files.collect::<Option<Vec<_>>>()?, lacking: Vec::new() })
+        let files = files.map(|name| RecordedFile::capture(image, name, &mut budget));
+        Some(Self { files: files.collect::<Option<Vec<_>>>()?, unsynced: Vec::new() })
     }
 
-    pub(crate) fn set_lacking(&mut self, lacking: Vec<FileName>) {
-        self.lacking = lacking;
+    pub(crate) fn set_unsynced(&mut self, unsynced: Vec<FileName>) {
+        self.unsynced = unsynced;
     }
 }
 
 impl RecordedFile {
-    fn capture(image: &impl DirectoryImage, name: FileName, left: &mut usize) -> Option<Self> {
+    fn capture(image: &impl DirectoryImage, name: FileName, budget: &mut usize) -> Option<Self> {
         let mut file = Self { name, len: 0, parts: Vec::new() };
         loop {
-            let part = image.read(name, file.len, PART).ok()?;
+            let part = image.read(name, file.len, PART_BYTES).ok()?;
             let used = part.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
             if used > 0 {
-                *left = left.checked_sub(used)?;
+                *budget = budget.checked_sub(used)?;
                 file.parts.push((file.len, part[..used].to_vec()));
             }
             file.len += part.len() as u64;
-            if part.len() < PART {
+            if part.len() < PART_BYTES {
                 return Some(file);
             }
         }
@@ -65,15 +65,16 @@ impl RecordedFile {
         let rest = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; rest.min(len)];
         let end = offset + bytes.len() as u64;
-        for (at, part) in &self.parts {
-            let from = offset.max(*at);
-            let until = end.min(at + part.len() as u64);
+        for (part_offset, part) in &self.parts {
+            let from = offset.max(*part_offset);
+            let until = end.min(part_offset + part.len() as u64);
             if from < until {
-                let place = |position: u64, start: u64| {
+                let relative = |position: u64, start: u64| {
                     usize::try_from(position - start).expect("within what is in memory")
                 };
-                bytes[place(from, offset)..place(until, offset)]
-                    .copy_from_slice(&part[place(from, *at)..place(until, *at)]);
+                bytes[relative(from, offset)..relative(until, offset)].copy_from_slice(
+                    &part[relative(from, *part_offset)..relative(until, *part_offset)],
+                );
             }
         }
         bytes
@@ -93,7 +94,7 @@ impl DirectoryImage for RecordedImage {
     }
 
     fn is_on_disk(&self, file: FileName, _offset: u64, _bytes: &[u8]) -> bool {
-        !self.lacking.contains(&file)
+        !self.unsynced.contains(&file)
     }
 }
 
@@ -105,7 +106,7 @@ impl Encode for RecordedImage {
 
 impl Decode for RecordedImage {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { files: Vec::decode(input)?, lacking: Vec::new() })
+        Ok(Self { files: Vec::decode(input)?, unsynced: Vec::new() })
     }
 }
 
@@ -115,8 +116,8 @@ impl Encode for RecordedFile {
         self.len.encode(out);
         let count = u32::try_from(self.parts.len()).expect("the bound keeps parts few");
         count.encode(out);
-        for (at, part) in &self.parts {
-            at.encode(out);
+        for (part_offset, part) in &self.parts {
+            part_offset.encode(out);
             part[..].encode(out);
         }
     }
@@ -124,17 +125,17 @@ impl Encode for RecordedFile {
 
 impl Decode for RecordedFile {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
-        let name = FileName::parse(&String::decode(input)?).ok_or(at.error("a file's name"))?;
+        let cursor = input.clone();
+        let name = FileName::parse(&String::decode(input)?).ok_or(cursor.error("a file's name"))?;
         let len = u64::decode(input)?;
         let count = u32::decode(input)?;
         let mut parts = Vec::new();
         for _ in 0..count {
-            let at = input.clone();
+            let cursor = input.clone();
             let start = u64::decode(input)?;
             let part = input.byte_string()?.to_vec();
             if start.checked_add(part.len() as u64).is_none_or(|end| end > len) {
-                return Err(at.error("a part within the file"));
+                return Err(cursor.error("a part within the file"));
             }
             parts.push((start, part));
         }

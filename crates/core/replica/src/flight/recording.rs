@@ -7,10 +7,13 @@ use synod_base::{Decode, DecodeError, Encode, Reader, Time, checksum};
 use synod_wal::FileName;
 
 use crate::flight::codec::{
-    decode_fresh, decode_input, decode_options, encode_fresh, encode_options, fold_outputs,
+    checksum_outputs, decode_bootstrap, decode_input, decode_options, encode_bootstrap,
+    encode_options,
 };
 use crate::flight::image::RecordedImage;
-use crate::{BootstrapConfig, Input, MachineOpenError, Options, Output, Replica};
+use crate::{
+    BootstrapConfig, MachineOpenError, Replica, ReplicaInput, ReplicaOptions, ReplicaOutput,
+};
 
 pub(crate) const MAGIC: [u8; 8] = *b"SYNODFLT";
 
@@ -19,10 +22,10 @@ pub(crate) const VERSION: u32 = 2;
 
 /// How a replica was opened.
 #[derive(Clone, Debug)]
-pub(crate) struct Opening {
+pub(crate) struct OpenArguments {
     pub(crate) now: Time,
-    pub(crate) options: Options,
-    pub(crate) fresh: BootstrapConfig,
+    pub(crate) options: ReplicaOptions,
+    pub(crate) bootstrap: BootstrapConfig,
     pub(crate) seed: u64,
     /// What was on the disk; `None` when it was too much.
     pub(crate) image: Option<RecordedImage>,
@@ -30,77 +33,77 @@ pub(crate) struct Opening {
 
 /// What a replica took between two flushes.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Step {
+pub struct RecordedStep {
     /// The inputs, with the time of each. The first step, the opening, has none.
-    pub inputs: Vec<(Time, Input)>,
+    pub inputs: Vec<(Time, ReplicaInput)>,
     /// When it was flushed.
-    pub flushed: Time,
+    pub flushed_at: Time,
     /// A checksum of what it put out.
-    outputs: u64,
+    output_checksum: u64,
 }
 
 /// What a recorder has kept of a replica's life.
 #[derive(Clone, Debug)]
-pub struct Recording {
-    opening: Opening,
+pub struct FlightRecording {
+    open_args: OpenArguments,
     dropped: u64,
-    steps: Vec<Step>,
+    steps: Vec<RecordedStep>,
 }
 
 /// A replay went another way than the replica did: another release, or something in the replica
 /// that does not follow from its inputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Divergence {
+pub struct ReplayDivergence {
     /// The first step that put out something else.
     pub step: usize,
 }
 
-impl Recording {
+impl FlightRecording {
     /// Reads what [`FlightRecorder::recording`](crate::FlightRecorder::recording) has written.
     ///
     /// # Errors
     /// When the bytes are none, or damaged.
     pub fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut input = Reader::new(bytes);
-        if !Self::is_one(bytes) {
+        if !Self::has_magic(bytes) {
             return Err(input.error("the magic of a flight recording"));
         }
-        let body = bytes.len().checked_sub(8).ok_or(input.error("a checksum"))?;
-        let sum = u64::decode(&mut Reader::new(&bytes[body..]))?;
-        if sum != checksum(0, &bytes[..body]) {
+        let body_len = bytes.len().checked_sub(8).ok_or(input.error("a checksum"))?;
+        let sum = u64::decode(&mut Reader::new(&bytes[body_len..]))?;
+        if sum != checksum(0, &bytes[..body_len]) {
             return Err(input.error("bytes that match their checksum"));
         }
-        input = Reader::new(&bytes[..body]);
+        input = Reader::new(&bytes[..body_len]);
         input.take(MAGIC.len())?;
-        let at = input.clone();
+        let start = input.clone();
         let version = u32::decode(&mut input)?;
         if !(1..=VERSION).contains(&version) {
-            return Err(at.error("recording format version 1 or 2"));
+            return Err(start.error("recording format version 1 or 2"));
         }
-        let mut opening = Reader::new(input.byte_string()?);
-        let mut opening = Opening::decode(&mut opening)?;
-        let lacking = if version > 1 { files(&mut input)? } else { Vec::new() };
-        opening.image.iter_mut().for_each(|image| image.set_lacking(lacking.clone()));
+        let mut open_args = Reader::new(input.byte_string()?);
+        let mut open_args = OpenArguments::decode(&mut open_args)?;
+        let unsynced = if version > 1 { decode_file_names(&mut input)? } else { Vec::new() };
+        open_args.image.iter_mut().for_each(|image| image.set_unsynced(unsynced.clone()));
         let dropped = u64::decode(&mut input)?;
         let count = u32::decode(&mut input)?;
         let mut steps = Vec::new();
         for _ in 0..count {
-            steps.push(Step::decode(&mut input)?);
+            steps.push(RecordedStep::decode(&mut input)?);
         }
         input.finish()?;
-        Ok(Self { opening, dropped, steps })
+        Ok(Self { open_args, dropped, steps })
     }
 
     /// Whether a file that begins with these bytes is a recording.
     #[must_use]
-    pub fn is_one(bytes: &[u8]) -> bool {
+    pub fn has_magic(bytes: &[u8]) -> bool {
         bytes.starts_with(&MAGIC)
     }
 
     /// Whether it reaches back to the opening and holds what was on the disk then.
     #[must_use]
     pub fn is_replayable(&self) -> bool {
-        self.dropped == 0 && self.opening.image.is_some()
+        self.dropped == 0 && self.open_args.image.is_some()
     }
 
     /// Steps that are not there any more, before the first that is.
@@ -111,14 +114,14 @@ impl Recording {
 
     /// The steps, oldest first.
     #[must_use]
-    pub fn steps(&self) -> &[Step] {
+    pub fn steps(&self) -> &[RecordedStep] {
         &self.steps
     }
 
     /// Whose recording it is, and what the member was opened with.
     #[must_use]
-    pub fn opened_with(&self) -> (&BootstrapConfig, &Options) {
-        (&self.opening.fresh, &self.opening.options)
+    pub fn opened_with(&self) -> (&BootstrapConfig, &ReplicaOptions) {
+        (&self.open_args.bootstrap, &self.open_args.options)
     }
 
     /// Opens the replica again and gives it every input. `observe` sees it after each step, with
@@ -131,65 +134,65 @@ impl Recording {
     /// When the recording is not [replayable](Self::is_replayable), and where the replica does.
     pub fn replay(
         &self,
-        mut observe: impl FnMut(&Replica, &Step, &[Output]),
-    ) -> Result<Result<Replica, Divergence>, MachineOpenError> {
+        mut observe: impl FnMut(&Replica, &RecordedStep, &[ReplicaOutput]),
+    ) -> Result<Result<Replica, ReplayDivergence>, MachineOpenError> {
         assert!(self.is_replayable(), "a part of it is missing");
-        let Opening { now, options, fresh, seed, image } = &self.opening;
+        let OpenArguments { now, options, bootstrap, seed, image } = &self.open_args;
         let image = image.as_ref().expect("it is replayable");
         let (mut replica, mut outputs) =
-            Replica::open(*now, *options, fresh.clone(), *seed, image)?;
+            Replica::open(*now, *options, bootstrap.clone(), *seed, image)?;
         for (number, step) in self.steps.iter().enumerate() {
             if number > 0 {
                 for (now, input) in &step.inputs {
-                    replica.take(*now, input.clone());
+                    replica.handle(*now, input.clone());
                 }
-                outputs = replica.flush(step.flushed);
+                outputs = replica.flush(step.flushed_at);
             }
             observe(&replica, step, &outputs);
-            if fold_outputs(&outputs) != step.outputs {
-                return Ok(Err(Divergence { step: number }));
+            if checksum_outputs(&outputs) != step.output_checksum {
+                return Ok(Err(ReplayDivergence { step: number }));
             }
         }
         Ok(Ok(replica))
     }
 }
 
-fn files(input: &mut Reader<'_>) -> Result<Vec<FileName>, DecodeError> {
-    let at = input.clone();
+fn decode_file_names(input: &mut Reader<'_>) -> Result<Vec<FileName>, DecodeError> {
+    let start = input.clone();
     let names = Vec::<String>::decode(input)?.into_iter();
-    let parsed = names.map(|name| FileName::parse(&name).ok_or(at.error("a file's name")));
+    let parsed = names.map(|name| FileName::parse(&name).ok_or(start.error("a file's name")));
     parsed.collect()
 }
 
-impl Encode for Opening {
+impl Encode for OpenArguments {
     fn encode(&self, out: &mut Vec<u8>) {
         self.now.encode(out);
         encode_options(&self.options, out);
-        encode_fresh(&self.fresh, out);
+        encode_bootstrap(&self.bootstrap, out);
         self.seed.encode(out);
         self.image.encode(out);
     }
 }
 
-impl Decode for Opening {
+impl Decode for OpenArguments {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             now: Time::decode(input)?,
             options: decode_options(input)?,
-            fresh: decode_fresh(input)?,
+            bootstrap: decode_bootstrap(input)?,
             seed: u64::decode(input)?,
             image: Option::decode(input)?,
         })
     }
 }
 
-impl Decode for Step {
+impl Decode for RecordedStep {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let count = u32::decode(input)?;
         let mut inputs = Vec::new();
         for _ in 0..count {
             inputs.push((Time::decode(input)?, decode_input(input)?));
         }
-        Ok(Self { inputs, flushed: Time::decode(input)?, outputs: u64::decode(input)? })
+        Ok(Self { inputs, flushed_at: Time::decode(input)?, output_checksum: u64::decode(input)? })
     }
 }

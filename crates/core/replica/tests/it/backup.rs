@@ -5,21 +5,22 @@ use std::time::Duration;
 use synod_base::{ClusterId, Position};
 use synod_keyspace::{Command, Op, Put, RecordSelector, Txn};
 use synod_replica::{
-    Backup, BackupError, BootstrapConfig, DirectoryImage, Input, MachineResponse, Membership,
-    Options, ReadConsistency, StoreIdentity,
+    Backup, BackupError, BootstrapConfig, DirectoryImage, MachineResponse, Membership,
+    ReadConsistency, ReplicaInput, ReplicaOptions, StoreIdentity,
 };
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
-use crate::cluster::{Cluster, group, member};
-use crate::world::{DiskImage, SYNOD, append, stored};
+use crate::cluster::{ReplicaCluster, cluster_options, member};
+use crate::fixture::{DiskImage, SYNOD, append, stored_records};
 
 fn put(key: &str) -> Command {
     Command::Txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, "value"))]))
 }
 
 /// A cluster with some keys, and the bytes of a snapshot that one of its members has cut.
-fn snapshot() -> Vec<u8> {
-    let mut cluster = Cluster::new(1, Options { feature_level: 4, ..group() });
+fn backup_bytes() -> Vec<u8> {
+    let mut cluster =
+        ReplicaCluster::new(1, ReplicaOptions { feature_level: 4, ..cluster_options() });
     cluster.apply(Command::RaiseFeatures { level: 4 });
     for n in 0..20 {
         cluster.apply(put(&format!("key-{n:02}")));
@@ -38,7 +39,7 @@ fn snapshot() -> Vec<u8> {
     bytes
 }
 
-fn read(bytes: &[u8]) -> Result<Backup, BackupError> {
+fn read_backup(bytes: &[u8]) -> Result<Backup, BackupError> {
     let bytes = bytes.to_vec();
     Backup::read(move |offset, len| {
         let from = usize::try_from(offset).expect("small").min(bytes.len());
@@ -51,18 +52,19 @@ fn execute(disk: &mut ModelDisk, batches: impl Iterator<Item = Result<Vec<DiskOp
 }
 
 #[test]
-fn a_new_cluster_goes_on_from_the_backup() {
-    let bytes = snapshot();
+fn restores_cluster_from_backup() {
+    let bytes = backup_bytes();
     let membership = Membership::new([member(7), member(8), member(9)]);
-    let mut cluster = Cluster::new(0, Options { feature_level: 4, ..group() });
+    let mut cluster =
+        ReplicaCluster::new(0, ReplicaOptions { feature_level: 4, ..cluster_options() });
     for number in [7, 8, 9] {
-        let mut backup = read(&bytes).expect("whole");
+        let mut backup = read_backup(&bytes).expect("whole");
         assert_eq!(backup.membership(), &Membership::new([member(1)]));
         backup.skip_revisions(1000);
         let identity = StoreIdentity { cluster: ClusterId::new(0xc1), member: member(number) };
-        let fresh = BootstrapConfig { identity, membership: membership.clone() };
+        let bootstrap = BootstrapConfig { identity, membership: membership.clone() };
         let mut disk = ModelDisk::new();
-        execute(&mut disk, backup.into_restore_ops(&group(), fresh));
+        execute(&mut disk, backup.into_restore_ops(&cluster_options(), bootstrap));
         cluster.add_with_disk(member(number), &Membership::default(), disk);
     }
     let changed = cluster.apply(put("new")).changed;
@@ -71,19 +73,19 @@ fn a_new_cluster_goes_on_from_the_backup() {
         assert_eq!(cluster.value(member(number), "key-19").as_deref(), Some("value"));
     }
     // The old cluster may have had some up to there, which somebody remembers.
-    assert_eq!(after(&mut cluster, 25), (vec![], 1020));
+    assert_eq!(page_after(&mut cluster, 25), (vec![], 1020));
     cluster.apply(append("stream", "new"));
-    assert_eq!(after(&mut cluster, 25), (vec![1021], 1021));
-    let (mut positions, mut next) = after(&mut cluster, 0);
+    assert_eq!(page_after(&mut cluster, 25), (vec![1021], 1021));
+    let (mut positions, mut next) = page_after(&mut cluster, 0);
     while next < 1021 {
-        let (more, to) = after(&mut cluster, next);
+        let (more, to) = page_after(&mut cluster, next);
         positions.extend(more);
         next = to;
     }
     assert_eq!(positions, (1..=20).chain([1021]).collect::<Vec<_>>());
     cluster.run_for(Duration::from_secs(1));
     cluster.converge();
-    let streams = stored(&cluster.node(member(7)).disk);
+    let streams = stored_records(&cluster.node(member(7)).disk);
     assert_eq!(
         streams.iter().map(|record| record.revision.get()).collect::<Vec<_>>(),
         (1..=21).collect::<Vec<_>>()
@@ -91,12 +93,15 @@ fn a_new_cluster_goes_on_from_the_backup() {
 }
 
 /// The positions of a page of records, and where the next begins.
-fn after(cluster: &mut Cluster, position: u64) -> (Vec<u64>, u64) {
+fn page_after(cluster: &mut ReplicaCluster, position: u64) -> (Vec<u64>, u64) {
     let (token, keyspace, consistency) = (cluster.token(), SYNOD, ReadConsistency::Linearizable);
     let pick = RecordSelector::After(Position::new(position));
     let bytes_max = 1 << 20;
-    cluster.give(member(7), Input::ReadRecords { token, keyspace, pick, bytes_max, consistency });
-    match cluster.answer(token) {
+    cluster.enqueue(
+        member(7),
+        ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency },
+    );
+    match cluster.wait_for_response(token) {
         Ok(MachineResponse::Records { records, next, .. }) => {
             (records.iter().map(|record| record.position.get()).collect(), next.get())
         }
@@ -105,15 +110,15 @@ fn after(cluster: &mut Cluster, position: u64) -> (Vec<u64>, u64) {
 }
 
 #[test]
-fn a_damaged_or_cut_file_is_no_backup() {
-    let bytes = snapshot();
-    for at in (0..bytes.len()).step_by(97) {
-        let mut damaged = bytes.clone();
-        damaged[at] ^= 1;
-        assert!(read(&damaged).is_err(), "byte {at}");
-        assert!(read(&bytes[..at]).is_err(), "cut at {at}");
+fn rejects_corrupt_or_truncated_backup() {
+    let bytes = backup_bytes();
+    for offset in (0..bytes.len()).step_by(97) {
+        let mut corrupt = bytes.clone();
+        corrupt[offset] ^= 1;
+        assert!(read_backup(&corrupt).is_err(), "byte {offset}");
+        assert!(read_backup(&bytes[..offset]).is_err(), "cut at {offset}");
     }
-    assert!(read(&[&bytes[..], b"x"].concat()).is_err());
-    assert!(read(&[&bytes[..], &[0; 511]].concat()).is_ok(), "a sector was filled up");
-    assert!(read(&[&bytes[..], &[0; 512]].concat()).is_err());
+    assert!(read_backup(&[&bytes[..], b"x"].concat()).is_err());
+    assert!(read_backup(&[&bytes[..], &[0; 511]].concat()).is_ok(), "a sector was filled up");
+    assert!(read_backup(&[&bytes[..], &[0; 512]].concat()).is_err());
 }

@@ -12,13 +12,13 @@ use synod_keyspace::{
 };
 use synod_raft::RaftRole;
 use synod_replica::{
-    BootstrapConfig, DiskJob, DiskLane, Error, Input, MachineOpenError, MachineResponse,
-    MachineWarning, Membership, MembershipChange, Options, Output, Outputs, RaftMessage,
-    ReadConsistency, Replica, RequestToken, StoreIdentity, WatchId,
+    BootstrapConfig, DiskJob, DiskLane, Error, MachineOpenError, MachineResponse, MachineWarning,
+    Membership, MembershipChange, RaftMessage, ReadConsistency, Replica, ReplicaInput,
+    ReplicaOptions, ReplicaOutput, ReplicaOutputs, RequestToken, StoreIdentity, WatchId,
 };
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
-use crate::world::{DiskImage, SYNOD, execute, small};
+use crate::fixture::{DiskImage, SYNOD, execute, small_options};
 
 const CLUSTER: ClusterId = ClusterId::new(0xc1);
 
@@ -30,7 +30,7 @@ pub(crate) fn member(number: u64) -> MemberId {
 }
 
 /// Small sizes, short times, and little of the log in memory.
-pub(crate) fn group() -> Options {
+pub(crate) fn cluster_options() -> ReplicaOptions {
     let raft = synod_raft::RaftOptions {
         election_timeout: Duration::from_millis(1000),
         heartbeat_interval: Duration::from_millis(100),
@@ -38,65 +38,65 @@ pub(crate) fn group() -> Options {
         snapshot_chunk_bytes: 700,
         ..synod_raft::RaftOptions::default()
     };
-    Options { snapshot_after_bytes: u64::MAX, raft, ..small() }
+    ReplicaOptions { snapshot_after_bytes: u64::MAX, raft, ..small_options() }
 }
 
 /// One member and what belongs to it.
 #[derive(Debug)]
-pub(crate) struct Node {
+pub(crate) struct ReplicaNode {
     /// What it begins with, as long as its disk is empty.
-    fresh: BootstrapConfig,
+    bootstrap: BootstrapConfig,
     /// `None` while it is down.
     replica: Option<Replica>,
     pub(crate) disk: ModelDisk,
     jobs: VecDeque<DiskJob>,
     /// Messages that wait for the disk.
     held: Vec<(Ticket, MemberId, RaftMessage)>,
-    inputs: Vec<Input>,
+    inputs: Vec<ReplicaInput>,
     pub(crate) halted: Option<String>,
     pub(crate) warnings: Vec<MachineWarning>,
     /// Bytes that its disk has for snapshots and the log.
-    pub(crate) room: usize,
+    pub(crate) disk_capacity: usize,
 }
 
 /// A group of replicas.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct ReplicaCluster {
     pub(crate) now: Time,
-    options: Options,
-    nodes: BTreeMap<MemberId, Node>,
+    options: ReplicaOptions,
+    nodes: BTreeMap<MemberId, ReplicaNode>,
     /// Nothing reaches these, and nothing comes from them.
-    cut: BTreeSet<MemberId>,
+    isolated: BTreeSet<MemberId>,
     /// The disks of these have stopped.
     pub(crate) stalled: BTreeSet<MemberId>,
     /// The disks of these write the log, and no snapshots.
-    pub(crate) without_snapshots: BTreeSet<MemberId>,
+    pub(crate) stalled_snapshots: BTreeSet<MemberId>,
     /// These have stopped altogether, and do not notice. What is sent to them waits.
     pub(crate) paused: BTreeSet<MemberId>,
     pub(crate) replies: BTreeMap<RequestToken, Result<MachineResponse, Error>>,
     /// The keys' revisions delivered to each watch, and how it ended.
     pub(crate) watched: BTreeMap<WatchId, Vec<u64>>,
-    pub(crate) ended: BTreeMap<WatchId, Error>,
+    pub(crate) watch_errors: BTreeMap<WatchId, Error>,
     last_token: u64,
-    opened: u64,
+    open_count: u64,
 }
 
-impl Cluster {
+impl ReplicaCluster {
     /// A cluster of members 1 to `members`.
-    pub(crate) fn new(members: u64, options: Options) -> Self {
+    pub(crate) fn new(members: u64, options: ReplicaOptions) -> Self {
         let mut cluster = Self {
             now: Time::ZERO + Duration::from_secs(1),
             options,
             nodes: BTreeMap::new(),
-            cut: BTreeSet::new(),
+            isolated: BTreeSet::new(),
             stalled: BTreeSet::new(),
-            without_snapshots: BTreeSet::new(),
+            stalled_snapshots: BTreeSet::new(),
             paused: BTreeSet::new(),
             replies: BTreeMap::new(),
             watched: BTreeMap::new(),
-            ended: BTreeMap::new(),
+            watch_errors: BTreeMap::new(),
             last_token: 0,
-            opened: 0,
+            open_count: 0,
         };
         let membership = Membership::new((1..=members).map(member));
         for number in 1..=members {
@@ -113,8 +113,8 @@ impl Cluster {
     /// The same, whose disk holds something already.
     pub(crate) fn add_with_disk(&mut self, id: MemberId, membership: &Membership, disk: ModelDisk) {
         let identity = StoreIdentity { cluster: CLUSTER, member: id };
-        let node = Node {
-            fresh: BootstrapConfig { identity, membership: membership.clone() },
+        let node = ReplicaNode {
+            bootstrap: BootstrapConfig { identity, membership: membership.clone() },
             replica: None,
             disk,
             jobs: VecDeque::new(),
@@ -122,23 +122,24 @@ impl Cluster {
             inputs: Vec::new(),
             halted: None,
             warnings: Vec::new(),
-            room: usize::MAX,
+            disk_capacity: usize::MAX,
         };
         self.nodes.insert(id, node);
         self.start(id).expect("its directory is empty or intact");
     }
 
     /// Members that are started from now on run a release that understands this feature level.
-    pub(crate) fn install(&mut self, feature_level: u32) {
+    pub(crate) fn set_supported_level(&mut self, feature_level: u32) {
         self.options.feature_level = feature_level;
     }
 
     /// Starts a member that is down.
     pub(crate) fn start(&mut self, id: MemberId) -> Result<(), MachineOpenError> {
-        self.opened += 1;
+        self.open_count += 1;
         let node = self.nodes.get_mut(&id).expect("known");
-        let (fresh, image) = (node.fresh.clone(), DiskImage(&node.disk));
-        let (replica, outputs) = Replica::open(self.now, self.options, fresh, self.opened, &image)?;
+        let (bootstrap, image) = (node.bootstrap.clone(), DiskImage(&node.disk));
+        let (replica, outputs) =
+            Replica::open(self.now, self.options, bootstrap, self.open_count, &image)?;
         node.replica = Some(replica);
         self.on_outputs(id, outputs);
         Ok(())
@@ -160,15 +161,15 @@ impl Cluster {
     }
 
     /// Separates members from all others.
-    pub(crate) fn cut(&mut self, id: MemberId) {
-        self.cut.insert(id);
+    pub(crate) fn isolate(&mut self, id: MemberId) {
+        self.isolated.insert(id);
     }
 
     pub(crate) fn heal(&mut self) {
-        self.cut.clear();
+        self.isolated.clear();
     }
 
-    pub(crate) fn node(&mut self, id: MemberId) -> &mut Node {
+    pub(crate) fn node(&mut self, id: MemberId) -> &mut ReplicaNode {
         self.nodes.get_mut(&id).expect("known")
     }
 
@@ -181,18 +182,18 @@ impl Cluster {
     }
 
     /// Those that are up.
-    pub(crate) fn up(&self) -> Vec<MemberId> {
+    pub(crate) fn live_members(&self) -> Vec<MemberId> {
         self.nodes.iter().filter(|(_, node)| node.replica.is_some()).map(|(id, _)| *id).collect()
     }
 
     /// Those that are up and run.
-    fn awake(&self) -> impl Iterator<Item = MemberId> {
-        self.up().into_iter().filter(|id| !self.paused.contains(id))
+    fn unpaused_members(&self) -> impl Iterator<Item = MemberId> {
+        self.live_members().into_iter().filter(|id| !self.paused.contains(id))
     }
 
     /// Who leads, by its own account and a quorum's.
     pub(crate) fn leader(&self) -> Option<MemberId> {
-        self.awake().find(|id| {
+        self.unpaused_members().find(|id| {
             let status = self.replica(*id).status();
             status.role == RaftRole::Leader && status.is_confirmed_leader
         })
@@ -215,19 +216,22 @@ impl Cluster {
     }
 
     /// Gives a member an input, to be taken in the next round.
-    pub(crate) fn give(&mut self, id: MemberId, input: Input) {
+    pub(crate) fn enqueue(&mut self, id: MemberId, input: ReplicaInput) {
         self.node(id).inputs.push(input);
     }
 
     pub(crate) fn propose(&mut self, id: MemberId, command: Command) -> RequestToken {
         let token = self.token();
         let request = CommandRequest { origin: RequestOrigin::default(), time: self.now, command };
-        self.give(id, Input::Propose { token, request });
+        self.enqueue(id, ReplicaInput::Propose { token, request });
         token
     }
 
     /// Runs until the request is answered.
-    pub(crate) fn answer(&mut self, token: RequestToken) -> Result<MachineResponse, Error> {
+    pub(crate) fn wait_for_response(
+        &mut self,
+        token: RequestToken,
+    ) -> Result<MachineResponse, Error> {
         self.run_until(|cluster| cluster.replies.contains_key(&token));
         self.replies.remove(&token).expect("it is there")
     }
@@ -236,13 +240,13 @@ impl Cluster {
     pub(crate) fn apply(&mut self, command: Command) -> ApplyEffects {
         let leader = self.elect();
         let token = self.propose(leader, command);
-        match self.answer(token) {
+        match self.wait_for_response(token) {
             Ok(MachineResponse::Applied(applied)) => applied,
             other => panic!("a proposal answered with {other:?}"),
         }
     }
 
-    pub(crate) fn ask_value(
+    pub(crate) fn read_value(
         &mut self,
         id: MemberId,
         key: &str,
@@ -250,8 +254,8 @@ impl Cluster {
     ) -> Result<Option<String>, Error> {
         let token = self.token();
         let request = RangeRequest::new(SYNOD, KeyRange::key(key));
-        self.give(id, Input::Read { token, request, consistency });
-        match self.answer(token)? {
+        self.enqueue(id, ReplicaInput::Read { token, request, consistency });
+        match self.wait_for_response(token)? {
             MachineResponse::Range(range) => {
                 Ok(range.kvs.first().map(|kv| kv.value.to_text_lossy()))
             }
@@ -260,7 +264,7 @@ impl Cluster {
     }
 
     pub(crate) fn value(&mut self, id: MemberId, key: &str) -> Option<String> {
-        self.ask_value(id, key, ReadConsistency::Linearizable).expect("served")
+        self.read_value(id, key, ReadConsistency::Linearizable).expect("served")
     }
 
     pub(crate) fn change(
@@ -269,15 +273,15 @@ impl Cluster {
         change: MembershipChange,
     ) -> Result<MachineResponse, Error> {
         let token = self.token();
-        self.give(id, Input::ChangeMembership { token, change });
-        self.answer(token)
+        self.enqueue(id, ReplicaInput::ChangeMembership { token, change });
+        self.wait_for_response(token)
     }
 
     /// Cuts a snapshot on a member and waits until it is durable.
     pub(crate) fn snapshot(&mut self, id: MemberId) -> LogIndex {
         let token = self.token();
-        self.give(id, Input::Snapshot { token });
-        match self.answer(token) {
+        self.enqueue(id, ReplicaInput::Snapshot { token });
+        match self.wait_for_response(token) {
             Ok(MachineResponse::Snapshot { index }) => index,
             other => panic!("a snapshot answered with {other:?}"),
         }
@@ -287,8 +291,8 @@ impl Cluster {
     /// disks are done.
     pub(crate) fn converge(&mut self) {
         self.run_until(|cluster| {
-            let up = cluster.up();
-            let reachable: Vec<_> = up.iter().filter(|id| !cluster.cut.contains(id)).collect();
+            let up = cluster.live_members();
+            let reachable: Vec<_> = up.iter().filter(|id| !cluster.isolated.contains(id)).collect();
             let Some(leader) = cluster.leader() else { return false };
             let goal = cluster.replica(leader).status().last.index;
             let busy = |id: &&MemberId| !cluster.nodes[*id].jobs.is_empty();
@@ -296,9 +300,9 @@ impl Cluster {
                 && !reachable.iter().any(busy)
         });
         let states: BTreeSet<String> = self
-            .up()
+            .live_members()
             .into_iter()
-            .filter(|id| !self.cut.contains(id))
+            .filter(|id| !self.isolated.contains(id))
             .map(|id| self.replica(id).keyspaces().digest().to_string())
             .collect();
         assert_eq!(states.len(), 1, "members at one entry have one state");
@@ -311,9 +315,10 @@ impl Cluster {
             }
             self.round();
         }
-        let states: Vec<_> = self.up().into_iter().map(|id| self.replica(id).status()).collect();
+        let states: Vec<_> =
+            self.live_members().into_iter().map(|id| self.replica(id).status()).collect();
         let timeouts: Vec<_> =
-            self.up().into_iter().map(|id| self.replica(id).next_timeout()).collect();
+            self.live_members().into_iter().map(|id| self.replica(id).next_timeout()).collect();
         panic!("it does not come to that at {} with timers {timeouts:?}: {states:#?}", self.now);
     }
 
@@ -326,32 +331,32 @@ impl Cluster {
     /// Each member takes what has arrived; each disk does one job; if there was nothing of either,
     /// time moves to the next timer.
     pub(crate) fn round(&mut self) {
-        let awake: Vec<MemberId> = self.awake().collect();
+        let awake: Vec<MemberId> = self.unpaused_members().collect();
         let mut is_idle = true;
         for id in &awake {
             is_idle &= !self.disk_step(*id);
         }
         for id in &awake {
-            is_idle &= !self.take_inputs(*id);
+            is_idle &= !self.handle_inputs(*id);
         }
         if is_idle {
-            self.pass_time();
+            self.advance_time();
         }
     }
 
-    fn pass_time(&mut self) {
-        let awake: Vec<MemberId> = self.awake().collect();
+    fn advance_time(&mut self) {
+        let awake: Vec<MemberId> = self.unpaused_members().collect();
         let due = awake.iter().filter_map(|id| self.replica(*id).next_timeout()).min();
         let step = self.now + Duration::from_millis(100);
         self.now = due.map_or(step, |due| due.clamp(self.now, step));
         for id in awake {
             if self.replica(id).next_timeout().is_some_and(|due| due <= self.now) {
-                self.give(id, Input::Timeout);
+                self.enqueue(id, ReplicaInput::Timeout);
             }
         }
     }
 
-    fn take_inputs(&mut self, id: MemberId) -> bool {
+    fn handle_inputs(&mut self, id: MemberId) -> bool {
         let (now, node) = (self.now, self.node(id));
         let inputs = std::mem::take(&mut node.inputs);
         if inputs.is_empty() {
@@ -359,7 +364,7 @@ impl Cluster {
         }
         let replica = node.replica.as_mut().expect("it is up");
         for input in inputs {
-            replica.take(now, input);
+            replica.handle(now, input);
         }
         let outputs = replica.flush(now);
         self.on_outputs(id, outputs);
@@ -369,8 +374,8 @@ impl Cluster {
     /// Executes all of a member's disk jobs of one lane, whatever waits in the other.
     pub(crate) fn finish_lane(&mut self, id: MemberId, lane: DiskLane) {
         let jobs = std::mem::take(&mut self.node(id).jobs);
-        let (these, others) = jobs.into_iter().partition(|job| job.lane == lane);
-        self.node(id).jobs = these;
+        let (selected, others) = jobs.into_iter().partition(|job| job.lane == lane);
+        self.node(id).jobs = selected;
         while self.disk_step(id) {}
         self.node(id).jobs = others;
     }
@@ -380,57 +385,57 @@ impl Cluster {
         if self.stalled.contains(&id) {
             return false;
         }
-        let is_for_log_only = self.without_snapshots.contains(&id);
+        let is_for_log_only = self.stalled_snapshots.contains(&id);
         let node = self.node(id);
         let next = node.jobs.iter().position(|job| job.lane == DiskLane::Log || !is_for_log_only);
         let next = next.and_then(|next| node.jobs.remove(next));
         let Some(DiskJob { lane, ticket, ops }) = next else { return false };
-        let room = node.room;
-        if let Err(failure) = ops.iter().try_for_each(|op| execute(&mut node.disk, op, room)) {
+        let capacity = node.disk_capacity;
+        if let Err(failure) = ops.iter().try_for_each(|op| execute(&mut node.disk, op, capacity)) {
             assert_eq!(lane, DiskLane::Snapshot, "the log has room: {failure:?}");
-            node.inputs.push(Input::SnapshotFailed { ticket, failure });
+            node.inputs.push(ReplicaInput::SnapshotFailed { ticket, failure });
             return true;
         }
-        node.inputs.push(Input::DiskDone { lane, ticket });
+        node.inputs.push(ReplicaInput::DiskDone { lane, ticket });
         if lane == DiskLane::Log {
             let held = std::mem::take(&mut node.held);
-            let (free, held) = held.into_iter().partition(|(after, _, _)| *after <= ticket);
+            let (released, held) = held.into_iter().partition(|(after, _, _)| *after <= ticket);
             node.held = held;
-            let free: Vec<(Ticket, MemberId, RaftMessage)> = free;
-            for (_, to, message) in free {
+            let released: Vec<(Ticket, MemberId, RaftMessage)> = released;
+            for (_, to, message) in released {
                 self.deliver(id, to, &message);
             }
         }
         true
     }
 
-    fn on_outputs(&mut self, id: MemberId, outputs: Outputs) {
+    fn on_outputs(&mut self, id: MemberId, outputs: ReplicaOutputs) {
         for output in outputs {
             match output {
-                Output::Disk(job) => self.node(id).jobs.push_back(job),
-                Output::DiskRead { ticket, file, offset, len } => {
+                ReplicaOutput::Disk(job) => self.node(id).jobs.push_back(job),
+                ReplicaOutput::DiskRead { ticket, file, offset, len } => {
                     let node = self.node(id);
                     let bytes = node.disk.read(file, offset, len).map(Bytes::from);
-                    node.inputs.push(Input::DiskRead { ticket, bytes });
+                    node.inputs.push(ReplicaInput::DiskRead { ticket, bytes });
                 }
-                Output::RecordsAppended { .. } => {}
-                Output::Halt { reason } => self.node(id).halted = Some(reason),
-                Output::Reply { token, result } => {
+                ReplicaOutput::RecordsAppended { .. } => {}
+                ReplicaOutput::Halt { reason } => self.node(id).halted = Some(reason),
+                ReplicaOutput::Reply { token, result } => {
                     let earlier = self.replies.insert(token, result);
                     assert!(earlier.is_none(), "{token:?} is answered twice");
                 }
-                Output::Send { to, message, after: Some(ticket) } => {
+                ReplicaOutput::Send { to, message, after: Some(ticket) } => {
                     self.node(id).held.push((ticket, to, message));
                 }
-                Output::Send { to, message, after: None } => self.deliver(id, to, &message),
-                Output::Warn(warning) => self.node(id).warnings.push(warning),
-                Output::WatchBatch { watch, events, .. } => {
+                ReplicaOutput::Send { to, message, after: None } => self.deliver(id, to, &message),
+                ReplicaOutput::Warn(warning) => self.node(id).warnings.push(warning),
+                ReplicaOutput::WatchBatch { watch, events, .. } => {
                     let revisions = events.iter().map(|event| event.kv.mod_revision.get());
                     self.watched.entry(watch).or_default().extend(revisions);
-                    self.give(id, Input::WatchCredit { watch, batches: 1 });
+                    self.enqueue(id, ReplicaInput::WatchCredit { watch, batches: 1 });
                 }
-                Output::WatchEnded { watch, error } => {
-                    self.ended.insert(watch, error);
+                ReplicaOutput::WatchEnded { watch, error } => {
+                    self.watch_errors.insert(watch, error);
                 }
             }
         }
@@ -438,12 +443,12 @@ impl Cluster {
 
     /// Messages travel as bytes.
     fn deliver(&mut self, from: MemberId, to: MemberId, message: &RaftMessage) {
-        let is_cut = self.cut.contains(&from) || self.cut.contains(&to);
+        let is_isolated = self.isolated.contains(&from) || self.isolated.contains(&to);
         if let Some(node) = self.nodes.get_mut(&to).filter(|node| node.replica.is_some())
-            && !is_cut
+            && !is_isolated
         {
             let message = decode_all(&encode_to_vec(message)).expect("canonical bytes decode");
-            node.inputs.push(Input::Receive { from, message });
+            node.inputs.push(ReplicaInput::Receive { from, message });
         }
     }
 

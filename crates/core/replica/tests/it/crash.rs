@@ -7,15 +7,17 @@ use std::time::Duration;
 use proptest::prelude::*;
 use synod_base::{LeaseId, Revision};
 use synod_keyspace::{Command, DeleteRange, KeyRange, Op, Put, Txn};
-use synod_replica::{DiskLane, Error, Input, MachineResponse, Options, RequestToken};
+use synod_replica::{DiskLane, Error, MachineResponse, ReplicaInput, ReplicaOptions, RequestToken};
 use synod_wal::{FileName, ModelDisk, Unwritten};
 
-use crate::world::{SYNOD, World, append, put, small, stored, without_snapshots};
+use crate::fixture::{
+    ReplicaFixture, SYNOD, append, put, small_options, stored_records, without_snapshots,
+};
 
 /// A generator for choices within a run (PCG-XSH-RR's predecessor, a plain 64-bit LCG).
-struct Random(u64);
+struct Lcg64(u64);
 
-impl Random {
+impl Lcg64 {
     fn next(&mut self) -> u64 {
         self.0 =
             self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -32,56 +34,56 @@ impl Random {
 }
 
 /// Answers given before any crash: they must hold forever after.
-type Promises = BTreeMap<RequestToken, Result<MachineResponse, Error>>;
+type AcknowledgedResponses = BTreeMap<RequestToken, Result<MachineResponse, Error>>;
 
-fn collect(world: &mut World, promises: &mut Promises) {
-    for (token, result) in std::mem::take(&mut world.replies) {
-        let is_promise = matches!(
+fn collect_responses(node: &mut ReplicaFixture, acknowledged: &mut AcknowledgedResponses) {
+    for (token, result) in std::mem::take(&mut node.replies) {
+        let is_definite = matches!(
             result,
             Ok(MachineResponse::Applied(_) | MachineResponse::Snapshot { .. })
                 | Err(Error::Rejected(_))
         );
-        if is_promise {
-            promises.insert(token, result);
+        if is_definite {
+            acknowledged.insert(token, result);
         }
     }
 }
 
 /// Checks what a world that has just been opened will have, once its disk is done, against every
 /// promise made so far.
-fn check(world: &World, promises: &Promises) {
-    let opened = world.replica.recovery_report().clone();
-    let world = &world.fork(world.disk.clone()).expect("it has just been opened");
-    let applied = world.replica.applied();
-    let (model, answers) = world.replay(applied);
+fn check_recovery(node: &ReplicaFixture, acknowledged: &AcknowledgedResponses) {
+    let opened = node.replica.recovery_report().clone();
+    let node = &node.fork(node.disk.clone()).expect("it has just been opened");
+    let applied = node.replica.applied();
+    let (model, responses) = node.replay(applied);
     assert_eq!(model.applied_index(), applied, "the replica has entries nobody proposed");
-    assert_eq!(world.replica.keyspaces().digest(), model.digest(), "at entry {applied}");
+    assert_eq!(node.replica.keyspaces().digest(), model.digest(), "at entry {applied}");
     let report = &opened;
     assert!(report.corrupt_snapshots.is_empty(), "a crash left a broken snapshot: {report:?}");
     assert_eq!(report.missing, None, "a snapshot that was durable is gone");
-    for (token, promised) in promises {
-        if let Ok(MachineResponse::Snapshot { index }) = promised {
+    for (token, expected) in acknowledged {
+        if let Ok(MachineResponse::Snapshot { index }) = expected {
             assert!(report.snapshot >= *index, "the snapshot at {index} is gone");
             continue;
         }
-        let kept = answers.get(&token.get()).unwrap_or_else(|| panic!("{token:?} is gone"));
-        let kept = kept.clone().map(MachineResponse::Applied).map_err(Error::Rejected);
-        assert_eq!(&kept, promised, "{token:?} was promised");
+        let actual = responses.get(&token.get()).unwrap_or_else(|| panic!("{token:?} is gone"));
+        let actual = actual.clone().map(MachineResponse::Applied).map_err(Error::Rejected);
+        assert_eq!(&actual, expected, "{token:?} was promised");
     }
-    let appended = answers.values().flatten().flat_map(|applied| applied.appended.clone());
+    let appended = responses.values().flatten().flat_map(|applied| applied.appended.clone());
     let mut appended: Vec<_> = appended.collect();
     appended.sort_by_key(|record| record.position);
-    assert_eq!(stored(&world.disk), appended, "the files have each record once");
+    assert_eq!(stored_records(&node.disk), appended, "the files have each record once");
     let leases: Vec<LeaseId> = model.leases().map(|lease| lease.id).collect();
-    let timers = world.replica.keyspaces().leases().map(|lease| lease.id);
+    let timers = node.replica.keyspaces().leases().map(|lease| lease.id);
     assert!(timers.eq(leases.iter().copied()));
-    assert!(world.replica.next_timeout().is_some() || leases.is_empty());
+    assert!(node.replica.next_timeout().is_some() || leases.is_empty());
 }
 
-fn random_command(random: &mut Random, world: &World) -> Command {
-    let key = format!("k{}", random.below(12));
-    let lease = LeaseId::new(1 + random.below(3));
-    match random.below(12) {
+fn random_command(rng: &mut Lcg64, node: &ReplicaFixture) -> Command {
+    let key = format!("k{}", rng.below(12));
+    let lease = LeaseId::new(1 + rng.below(3));
+    match rng.below(12) {
         0 => Command::LeaseGrant { id: lease, ttl: Duration::from_secs(5) },
         1 => Command::LeaseRevoke { id: lease },
         2 => {
@@ -89,77 +91,77 @@ fn random_command(random: &mut Random, world: &World) -> Command {
             Command::Txn(Txn::new(vec![Op::Put(put)]))
         }
         3 => {
-            let revision = world.replica.keyspaces().revision(SYNOD).expect("born with it").get();
-            let revision = Revision::new(random.below(revision) + 1);
+            let revision = node.replica.keyspaces().revision(SYNOD).expect("born with it").get();
+            let revision = Revision::new(rng.below(revision) + 1);
             Command::Compact { keyspace: SYNOD, revision }
         }
-        6 | 7 => append(&key, &"r".repeat(random.below(400) as usize)),
-        4 => Command::CreateKeyspace { name: format!("n{}", random.below(4)), quota_bytes: 0 },
+        6 | 7 => append(&key, &"r".repeat(rng.below(400) as usize)),
+        4 => Command::CreateKeyspace { name: format!("n{}", rng.below(4)), quota_bytes: 0 },
         5 => {
             let delete = DeleteRange::new(SYNOD, KeyRange::key(key));
             Command::Txn(Txn::new(vec![Op::Delete(delete)]))
         }
-        _ => put(&key, &"v".repeat(random.below(400) as usize)),
+        _ => put(&key, &"v".repeat(rng.below(400) as usize)),
     }
 }
 
 /// One thing that may happen next.
-fn act(world: &mut World, random: &mut Random) {
-    match random.below(20) {
+fn random_step(node: &mut ReplicaFixture, rng: &mut Lcg64) {
+    match rng.below(20) {
         0..6 => {
-            let command = random_command(random, world);
-            world.propose(command);
+            let command = random_command(rng, node);
+            node.propose(command);
         }
-        6..12 => world.disk_step(DiskLane::Log),
-        12..19 => world.disk_step(DiskLane::Snapshot),
-        _ if random.coin() => {
-            world.now = world.now + Duration::from_secs(random.below(4));
-            world.step(Input::Timeout);
+        6..12 => node.disk_step(DiskLane::Log),
+        12..19 => node.disk_step(DiskLane::Snapshot),
+        _ if rng.coin() => {
+            node.now = node.now + Duration::from_secs(rng.below(4));
+            node.step(ReplicaInput::Timeout);
         }
         _ => {
-            world.snapshot();
+            node.snapshot();
         }
     }
 }
 
 /// The next sync of the log fails. The kernel takes the rest for written, and forgets it some time.
-fn fail_a_sync(disk: &mut ModelDisk, random: &mut Random) {
+fn fail_log_sync(disk: &mut ModelDisk, rng: &mut Lcg64) {
     let is_segment = |file: &FileName| matches!(file, FileName::Segment { .. });
     let Some(file) = disk.files().into_iter().rfind(is_segment) else { return };
-    disk.fail_sync(file, Unwritten::Kept, |_| random.coin());
-    if random.coin() {
-        disk.evict(|| random.coin());
+    disk.fail_sync(file, Unwritten::Kept, |_| rng.coin());
+    if rng.coin() {
+        disk.evict(|| rng.coin());
     }
 }
 
 fn run(seed: u64) {
-    let mut random = Random(seed);
+    let mut rng = Lcg64(seed);
     // Every other time, what is committed is applied while the log is read.
     let replay_bytes_max = if seed.is_multiple_of(2) { 0 } else { u64::MAX };
     let level = 4;
     // And in every other pair the disk can follow with snapshots.
     let snapshot_chunk_bytes = if seed % 4 < 2 { 300 } else { 6000 };
-    let options = Options { replay_bytes_max, snapshot_chunk_bytes, ..small() };
-    let mut world = World::new(Options { feature_level: level, ..options });
-    world.settled(Command::RaiseFeatures { level }).expect("it is understood");
-    let mut promises = Promises::new();
+    let options = ReplicaOptions { replay_bytes_max, snapshot_chunk_bytes, ..small_options() };
+    let mut node = ReplicaFixture::new(ReplicaOptions { feature_level: level, ..options });
+    node.apply(Command::RaiseFeatures { level }).expect("it is understood");
+    let mut acknowledged = AcknowledgedResponses::new();
     for _ in 0..12 {
-        for _ in 0..random.below(120) {
-            act(&mut world, &mut random);
-            collect(&mut world, &mut promises);
+        for _ in 0..rng.below(120) {
+            random_step(&mut node, &mut rng);
+            collect_responses(&mut node, &mut acknowledged);
         }
-        let choice = random.below(5);
+        let choice = rng.below(5);
         if choice == 4 {
-            fail_a_sync(&mut world.disk, &mut random);
+            fail_log_sync(&mut node.disk, &mut rng);
         } else if choice > 0 {
-            world.disk.crash(|| match choice {
+            node.disk.crash(|| match choice {
                 1 => false,
-                2 => random.coin(),
-                _ => random.below(8) > 0,
+                2 => rng.coin(),
+                _ => rng.below(8) > 0,
             });
         }
-        world = world.reopen().expect("a crash is never damage");
-        check(&world, &promises);
+        node = node.reopen().expect("a crash is never damage");
+        check_recovery(&node, &acknowledged);
     }
 }
 
@@ -176,52 +178,52 @@ proptest! {
     /// E1, etcd #13766: what was applied was kept apart from how far applying had come, and a crash
     /// between the two skipped entries. E4, etcd #14685: so did one while the member tidied up.
     #[test]
-    fn every_promise_survives_any_crash(seed in any::<u64>()) {
+    fn acknowledged_writes_survive_any_crash(seed in any::<u64>()) {
         run(seed);
     }
 }
 
 /// A short run with everything in it, cut off after `stop` disk operations.
-fn short_run(stop: usize) -> (World, Promises, bool) {
-    let mut world = World::new(without_snapshots());
-    let mut promises = Promises::new();
-    let mut left = stop;
-    let mut disk = |world: &mut World, promises: &mut Promises| {
-        while world.has_work(DiskLane::Log) || world.has_work(DiskLane::Snapshot) {
+fn short_run(stop: usize) -> (ReplicaFixture, AcknowledgedResponses, bool) {
+    let mut node = ReplicaFixture::new(without_snapshots());
+    let mut acknowledged = AcknowledgedResponses::new();
+    let mut remaining = stop;
+    let mut disk = |node: &mut ReplicaFixture, acknowledged: &mut AcknowledgedResponses| {
+        while node.has_work(DiskLane::Log) || node.has_work(DiskLane::Snapshot) {
             for lane in [DiskLane::Log, DiskLane::Snapshot] {
-                if world.has_work(lane) {
-                    if left == 0 {
+                if node.has_work(lane) {
+                    if remaining == 0 {
                         return false;
                     }
-                    left -= 1;
-                    world.disk_step(lane);
-                    collect(world, promises);
+                    remaining -= 1;
+                    node.disk_step(lane);
+                    collect_responses(node, acknowledged);
                 }
             }
         }
         true
     };
     for round in 0..4 {
-        world.put("small", &round.to_string());
-        world.put("large", &"x".repeat(600));
-        world.propose(Command::LeaseGrant { id: LeaseId::new(0), ttl: Duration::from_secs(9) });
+        node.put("small", &round.to_string());
+        node.put("large", &"x".repeat(600));
+        node.propose(Command::LeaseGrant { id: LeaseId::new(0), ttl: Duration::from_secs(9) });
         if round % 2 == 1 {
-            world.snapshot();
+            node.snapshot();
         }
-        if !disk(&mut world, &mut promises) {
-            return (world, promises, false);
+        if !disk(&mut node, &mut acknowledged) {
+            return (node, acknowledged, false);
         }
     }
-    (world, promises, true)
+    (node, acknowledged, true)
 }
 
 #[test]
-fn a_short_run_survives_a_crash_after_every_operation_with_every_subset_lost() {
+fn survives_crash_after_every_disk_operation() {
     let (mut crashes, mut longest) = (0, 0);
     for stop in 0.. {
-        let (world, promises, is_whole) = short_run(stop);
+        let (node, acknowledged, is_complete) = short_run(stop);
         let mut pending = 0;
-        world.disk.clone().crash(|| {
+        node.disk.clone().crash(|| {
             pending += 1;
             true
         });
@@ -231,26 +233,26 @@ fn a_short_run_survives_a_crash_after_every_operation_with_every_subset_lost() {
         let subsets = 1_u64 << pending.min(7);
         let prefixes = if pending <= 7 { 0 } else { pending + 1 };
         for choice in 0..subsets + prefixes {
-            let mut random = Random(choice ^ stop as u64);
-            let mut disk = world.disk.clone();
-            let mut at = 0;
+            let mut rng = Lcg64(choice ^ stop as u64);
+            let mut disk = node.disk.clone();
+            let mut count = 0;
             disk.crash(|| {
-                at += 1;
+                count += 1;
                 if choice >= subsets {
-                    at <= choice - subsets
+                    count <= choice - subsets
                 } else if pending <= 7 {
-                    choice >> (at - 1) & 1 == 1
+                    choice >> (count - 1) & 1 == 1
                 } else {
-                    random.coin()
+                    rng.coin()
                 }
             });
-            let (mut again, _, _) = short_run(stop);
-            again.disk = disk;
-            let again = again.reopen().expect("a crash is never damage");
-            check(&again, &promises);
+            let (mut restarted, _, _) = short_run(stop);
+            restarted.disk = disk;
+            let restarted = restarted.reopen().expect("a crash is never damage");
+            check_recovery(&restarted, &acknowledged);
             crashes += 1;
         }
-        if is_whole {
+        if is_complete {
             break;
         }
     }
@@ -258,20 +260,20 @@ fn a_short_run_survives_a_crash_after_every_operation_with_every_subset_lost() {
 }
 
 #[test]
-fn a_long_log_is_applied_while_it_is_read() {
-    let options = Options { replay_bytes_max: 4000, ..without_snapshots() };
-    let mut world = World::new(options);
+fn applies_long_log_while_reading() {
+    let options = ReplicaOptions { replay_bytes_max: 4000, ..without_snapshots() };
+    let mut node = ReplicaFixture::new(options);
     for n in 0..200 {
-        world.settled(put(&format!("key-{n}"), &"x".repeat(100))).expect("applied");
+        node.apply(put(&format!("key-{n}"), &"x".repeat(100))).expect("applied");
     }
-    let applied = world.replica.applied();
-    let mut world = world.reopen().expect("intact");
+    let applied = node.replica.applied();
+    let mut node = node.reopen().expect("intact");
     // Before anything is known of a new term: all but the newest segments.
-    assert!(world.replica.applied().get() > 150, "{}", world.replica.applied());
-    assert_eq!(world.replica.recovery_report().replayed, applied.get());
-    world.settle();
-    assert!(world.replica.applied() > applied);
-    let (model, _) = world.replay(world.replica.applied());
-    assert_eq!(world.replica.keyspaces().digest(), model.digest());
-    assert_eq!(world.value("key-0").map(|value| value.len()), Some(100));
+    assert!(node.replica.applied().get() > 150, "{}", node.replica.applied());
+    assert_eq!(node.replica.recovery_report().replayed, applied.get());
+    node.finish_jobs();
+    assert!(node.replica.applied() > applied);
+    let (model, _) = node.replay(node.replica.applied());
+    assert_eq!(node.replica.keyspaces().digest(), model.digest());
+    assert_eq!(node.value("key-0").map(|value| value.len()), Some(100));
 }

@@ -11,15 +11,15 @@ use synod_keyspace::{
 };
 use synod_raft::{AppendOutcome, MessageBody};
 use synod_replica::{
-    DiskLane, Divergence, FlightRecorder, Input, MembershipChange, Options, Output, RaftMessage,
-    ReadConsistency, Recording, Replica, RequestToken, WatchId,
+    DiskLane, FlightRecorder, FlightRecording, MembershipChange, RaftMessage, ReadConsistency,
+    ReplayDivergence, Replica, ReplicaInput, ReplicaOptions, ReplicaOutput, RequestToken, WatchId,
 };
 use synod_wal::{DiskOp, ModelDisk, Unwritten};
 
-use crate::world::{DiskImage, SYNOD, fresh, put, seconds, small};
+use crate::fixture::{DiskImage, SYNOD, put, seconds, small_options, sole_voter};
 
 /// A replica on a disk that does everything at once, with a recorder beside it.
-struct Flight {
+struct RecordedReplica {
     replica: Replica,
     recorder: FlightRecorder,
     disk: ModelDisk,
@@ -27,36 +27,37 @@ struct Flight {
     last_token: u64,
 }
 
-impl Flight {
+impl RecordedReplica {
     fn open(disk: ModelDisk, bytes_max: usize) -> Self {
         let (now, image) = (seconds(5), DiskImage(&disk));
-        let mut recorder = FlightRecorder::new(bytes_max, now, &small(), &fresh(), 7, &image);
-        let opened = Replica::open(now, small(), fresh(), 7, &image).expect("intact");
+        let mut recorder =
+            FlightRecorder::new(bytes_max, now, &small_options(), &sole_voter(), 7, &image);
+        let opened = Replica::open(now, small_options(), sole_voter(), 7, &image).expect("intact");
         let (replica, outputs) = opened;
-        recorder.opened(now, &replica, &outputs);
-        let mut flight = Self { replica, recorder, disk, now, last_token: 0 };
-        flight.carry_out(outputs);
-        flight
+        recorder.record_open(now, &replica, &outputs);
+        let mut node = Self { replica, recorder, disk, now, last_token: 0 };
+        node.execute(outputs);
+        node
     }
 
-    fn carry_out(&mut self, outputs: Vec<Output>) {
+    fn execute(&mut self, outputs: Vec<ReplicaOutput>) {
         for output in outputs {
-            if let Output::Disk(job) = output {
+            if let ReplicaOutput::Disk(job) = output {
                 job.ops.iter().for_each(|op| self.disk.execute(op));
-                self.step(vec![Input::DiskDone { lane: job.lane, ticket: job.ticket }]);
+                self.step(vec![ReplicaInput::DiskDone { lane: job.lane, ticket: job.ticket }]);
             }
         }
     }
 
-    fn step(&mut self, inputs: Vec<Input>) {
+    fn step(&mut self, inputs: Vec<ReplicaInput>) {
         self.now = self.now + Duration::from_millis(3);
         for input in inputs {
-            self.recorder.take(self.now, &input);
-            self.replica.take(self.now, input);
+            self.recorder.record_input(self.now, &input);
+            self.replica.handle(self.now, input);
         }
         let outputs = self.replica.flush(self.now);
         self.recorder.flush(self.now, &outputs);
-        self.carry_out(outputs);
+        self.execute(outputs);
     }
 
     fn token(&mut self) -> RequestToken {
@@ -64,24 +65,24 @@ impl Flight {
         RequestToken::new(self.last_token)
     }
 
-    fn propose(&mut self, command: Command) -> Input {
+    fn propose(&mut self, command: Command) -> ReplicaInput {
         let request = CommandRequest { origin: RequestOrigin::default(), time: self.now, command };
-        Input::Propose { token: self.token(), request }
+        ReplicaInput::Propose { token: self.token(), request }
     }
 
-    fn live(&mut self, rounds: u32) {
+    fn run_workload(&mut self, rounds: u32) {
         let grant = Command::LeaseGrant { id: LeaseId::new(9), ttl: Duration::from_secs(2) };
         let (grant, token) = (self.propose(grant), self.token());
         let watch = WatchId::new(1);
         let (keyspace, range) = (SYNOD, KeyRange::all());
-        let open = Input::WatchOpen { token, watch, keyspace, range, from: None, credit: 3 };
+        let open = ReplicaInput::WatchOpen { token, watch, keyspace, range, from: None, credit: 3 };
         self.step(vec![grant, open]);
         for n in 0..rounds {
             let puts = (0..n % 4 + 1).map(|m| put(&format!("k{m}"), &n.to_string()));
-            let mut inputs: Vec<Input> = puts.map(|command| self.propose(command)).collect();
+            let mut inputs: Vec<ReplicaInput> = puts.map(|command| self.propose(command)).collect();
             let request = RangeRequest::new(SYNOD, KeyRange::all());
             let consistency = ReadConsistency::Linearizable;
-            inputs.push(Input::Read { token: self.token(), request, consistency });
+            inputs.push(ReplicaInput::Read { token: self.token(), request, consistency });
             self.step(inputs);
         }
         let mut txn = Txn::default();
@@ -90,113 +91,113 @@ impl Flight {
         }
         let unreadable = self.propose(Command::Txn(txn));
         let token = self.token();
-        self.step(vec![unreadable, Input::Snapshot { token }]);
+        self.step(vec![unreadable, ReplicaInput::Snapshot { token }]);
         self.now = self.now + Duration::from_secs(3);
-        self.step(vec![Input::Timeout]);
+        self.step(vec![ReplicaInput::Timeout]);
         assert_eq!(self.replica.keyspaces().leases().count(), 0);
     }
 }
 
-const PLENTY: usize = 1 << 20;
+const LARGE_LIMIT: usize = 1 << 20;
 
 #[test]
-fn a_recording_that_reaches_back_is_replayed_to_the_same_state() {
-    let mut flight = Flight::open(ModelDisk::new(), PLENTY);
-    flight.live(60);
-    let restarted = Flight::open(flight.disk.clone(), PLENTY);
-    for mut flight in [flight, restarted] {
-        flight.live(20);
-        let recording = Recording::read(&flight.recorder.recording()).expect("whole");
+fn complete_recording_replays_to_same_state() {
+    let mut node = RecordedReplica::open(ModelDisk::new(), LARGE_LIMIT);
+    node.run_workload(60);
+    let restarted = RecordedReplica::open(node.disk.clone(), LARGE_LIMIT);
+    for mut node in [node, restarted] {
+        node.run_workload(20);
+        let recording = FlightRecording::read(&node.recorder.recording()).expect("whole");
         assert!(recording.is_replayable());
-        assert_eq!(recording.opened_with().0, &fresh());
+        assert_eq!(recording.opened_with().0, &sole_voter());
         let mut steps = 0;
         let replayed = recording.replay(|_, _, _| steps += 1).expect("it opens again");
         let replayed = replayed.expect("the same path");
         assert_eq!(steps, recording.steps().len());
-        assert_eq!(replayed.keyspaces().digest(), flight.replica.keyspaces().digest());
-        assert_eq!(replayed.applied_position(), flight.replica.applied_position());
+        assert_eq!(replayed.keyspaces().digest(), node.replica.keyspaces().digest());
+        assert_eq!(replayed.applied_position(), node.replica.applied_position());
     }
 }
 
 #[test]
-fn a_start_that_copied_a_part_of_the_log_is_replayed() {
-    let mut flight = Flight::open(ModelDisk::new(), PLENTY);
-    flight.live(30);
-    let late = flight.propose(put("late", "1"));
-    flight.replica.take(flight.now, late);
-    let outputs = flight.replica.flush(flight.now);
-    let (mut disk, mut lacking) = (flight.disk, None);
+fn replays_startup_after_failed_sync() {
+    let mut node = RecordedReplica::open(ModelDisk::new(), LARGE_LIMIT);
+    node.run_workload(30);
+    let late = node.propose(put("late", "1"));
+    node.replica.handle(node.now, late);
+    let outputs = node.replica.flush(node.now);
+    let (mut disk, mut unsynced) = (node.disk, None);
     for output in outputs {
-        let Output::Disk(job) = output else { continue };
+        let ReplicaOutput::Disk(job) = output else { continue };
         for op in &job.ops {
             match op {
                 // The kernel goes on as if it had not failed.
                 DiskOp::Sync { file } => {
                     disk.fail_sync(*file, Unwritten::Kept, |_| false);
-                    lacking = Some(*file);
+                    unsynced = Some(*file);
                 }
                 op => disk.execute(op),
             }
         }
     }
-    let mut restarted = Flight::open(disk, PLENTY);
-    restarted.live(1);
-    assert_eq!(restarted.replica.recovery_report().copied, Vec::from_iter(lacking));
-    let recording = Recording::read(&restarted.recorder.recording()).expect("whole");
+    let mut restarted = RecordedReplica::open(disk, LARGE_LIMIT);
+    restarted.run_workload(1);
+    assert_eq!(restarted.replica.recovery_report().copied, Vec::from_iter(unsynced));
+    let recording = FlightRecording::read(&restarted.recorder.recording()).expect("whole");
     let replayed = recording.replay(|_, _, _| ()).expect("it opens again");
     let replayed = replayed.expect("the same path");
     assert_eq!(replayed.keyspaces().digest(), restarted.replica.keyspaces().digest());
 }
 
 #[test]
-fn a_path_that_does_not_follow_from_the_inputs_is_told() {
-    let mut flight = Flight::open(ModelDisk::new(), PLENTY);
-    flight.live(5);
+fn replay_reports_divergence() {
+    let mut node = RecordedReplica::open(ModelDisk::new(), LARGE_LIMIT);
+    node.run_workload(5);
     // Something was done that the replica did not put out.
-    let input = flight.propose(put("a", "b"));
-    flight.recorder.take(flight.now, &input);
-    flight.recorder.flush(flight.now, &[]);
-    let recording = Recording::read(&flight.recorder.recording()).expect("whole");
+    let input = node.propose(put("a", "b"));
+    node.recorder.record_input(node.now, &input);
+    node.recorder.flush(node.now, &[]);
+    let recording = FlightRecording::read(&node.recorder.recording()).expect("whole");
     let step = recording.steps().len() - 1;
     let replayed = recording.replay(|_, _, _| ()).expect("it opens again");
-    assert_eq!(replayed.err(), Some(Divergence { step }));
+    assert_eq!(replayed.err(), Some(ReplayDivergence { step }));
 }
 
 #[test]
-fn a_full_recorder_keeps_the_newest_and_says_so() {
-    let mut flight = Flight::open(ModelDisk::new(), 10_000);
-    flight.live(200);
-    let bytes = flight.recorder.recording();
+fn full_recorder_drops_oldest_steps() {
+    let mut node = RecordedReplica::open(ModelDisk::new(), 10_000);
+    node.run_workload(200);
+    let bytes = node.recorder.recording();
     assert!(bytes.len() < 11_000, "{} bytes", bytes.len());
-    let recording = Recording::read(&bytes).expect("whole");
+    let recording = FlightRecording::read(&bytes).expect("whole");
     assert!(!recording.is_replayable() && recording.dropped() > 0);
     let (_, last) =
         recording.steps().iter().rev().find_map(|step| step.inputs.last()).expect("one");
-    assert!(matches!(last, Input::DiskDone { .. } | Input::Timeout), "{last:?}");
+    assert!(matches!(last, ReplicaInput::DiskDone { .. } | ReplicaInput::Timeout), "{last:?}");
 
     // A disk that holds more than the bound is left out.
-    let mut restarted = Flight::open(flight.disk.clone(), 1000);
-    restarted.live(1);
-    let recording = Recording::read(&restarted.recorder.recording()).expect("whole");
+    let mut restarted = RecordedReplica::open(node.disk.clone(), 1000);
+    restarted.run_workload(1);
+    let recording = FlightRecording::read(&restarted.recorder.recording()).expect("whole");
     assert!(!recording.is_replayable());
 }
 
 #[test]
-fn a_damaged_recording_is_refused() {
-    let mut flight = Flight::open(ModelDisk::new(), PLENTY);
-    flight.live(1);
-    let bytes = flight.recorder.recording();
-    assert!(Recording::is_one(&bytes));
-    for at in 0..bytes.len() {
-        let mut damaged = bytes.clone();
-        damaged[at] ^= 16;
-        assert!(Recording::read(&damaged).is_err(), "byte {at}");
-        assert!(Recording::read(&bytes[..at]).is_err(), "cut at {at}");
+fn rejects_corrupt_recording() {
+    let mut node = RecordedReplica::open(ModelDisk::new(), LARGE_LIMIT);
+    node.run_workload(1);
+    let bytes = node.recorder.recording();
+    assert!(FlightRecording::has_magic(&bytes));
+    for offset in 0..bytes.len() {
+        let mut corrupt = bytes.clone();
+        corrupt[offset] ^= 16;
+        assert!(FlightRecording::read(&corrupt).is_err(), "byte {offset}");
+        assert!(FlightRecording::read(&bytes[..offset]).is_err(), "cut at {offset}");
     }
 }
 
 /// One of each kind.
-fn inputs() -> Vec<Input> {
+fn sample_inputs() -> Vec<ReplicaInput> {
     let (token, watch) = (RequestToken::new(1), WatchId::new(2));
     let member = MemberId::new(3);
     let lease = LeaseId::new(4);
@@ -218,50 +219,56 @@ fn inputs() -> Vec<Input> {
         command: put("key", "value"),
     };
     let range = RangeRequest::new(SYNOD, KeyRange::prefix("a"));
-    let mut inputs: Vec<Input> =
-        changes.into_iter().map(|change| Input::ChangeMembership { token, change }).collect();
+    let mut inputs: Vec<ReplicaInput> = changes
+        .into_iter()
+        .map(|change| ReplicaInput::ChangeMembership { token, change })
+        .collect();
     inputs.extend([
-        Input::DiskDone { lane: DiskLane::Log, ticket: Ticket::new(10) },
-        Input::DiskDone { lane: DiskLane::Snapshot, ticket: Ticket::new(11) },
-        Input::DiskFailed { reason: "gone".into() },
-        Input::DiskRead { ticket: Ticket::new(12), bytes: None },
-        Input::DiskRead { ticket: Ticket::new(13), bytes: Some(Bytes::from("bytes")) },
-        Input::LeaseKeepAlive { token, lease },
-        Input::LeaseKeys { token, lease },
-        Input::LeaseList { token },
-        Input::LeaseStatus { token, lease },
-        Input::Propose { token, request },
-        Input::Read { token, request: range.clone(), consistency: ReadConsistency::Linearizable },
-        Input::Read { token, request: range, consistency: ReadConsistency::Serializable },
-        Input::ReadRecords {
+        ReplicaInput::DiskDone { lane: DiskLane::Log, ticket: Ticket::new(10) },
+        ReplicaInput::DiskDone { lane: DiskLane::Snapshot, ticket: Ticket::new(11) },
+        ReplicaInput::DiskFailed { reason: "gone".into() },
+        ReplicaInput::DiskRead { ticket: Ticket::new(12), bytes: None },
+        ReplicaInput::DiskRead { ticket: Ticket::new(13), bytes: Some(Bytes::from("bytes")) },
+        ReplicaInput::LeaseKeepAlive { token, lease },
+        ReplicaInput::LeaseKeys { token, lease },
+        ReplicaInput::LeaseList { token },
+        ReplicaInput::LeaseStatus { token, lease },
+        ReplicaInput::Propose { token, request },
+        ReplicaInput::Read {
+            token,
+            request: range.clone(),
+            consistency: ReadConsistency::Linearizable,
+        },
+        ReplicaInput::Read { token, request: range, consistency: ReadConsistency::Serializable },
+        ReplicaInput::ReadRecords {
             token,
             keyspace: SYNOD,
             pick: RecordSelector::After(Position::new(18)),
             bytes_max: 19,
             consistency: ReadConsistency::Linearizable,
         },
-        Input::ReadRecords {
+        ReplicaInput::ReadRecords {
             token,
             keyspace: SYNOD,
             pick: RecordSelector::BackwardFrom(Position::new(20)),
             bytes_max: 21,
             consistency: ReadConsistency::Serializable,
         },
-        Input::ReadRecords {
+        ReplicaInput::ReadRecords {
             token,
             keyspace: SYNOD,
             pick: RecordSelector::Last("stream".into()),
             bytes_max: 22,
             consistency: ReadConsistency::Serializable,
         },
-        Input::Receive { from: member, message: RaftMessage { term: Term::new(14), body } },
-        Input::Snapshot { token },
-        Input::Timeout,
-        Input::TransferLeadership { token, to: Some(member) },
-        Input::TransferLeadership { token, to: None },
-        Input::WatchClose { watch },
-        Input::WatchCredit { watch, batches: 15 },
-        Input::WatchOpen {
+        ReplicaInput::Receive { from: member, message: RaftMessage { term: Term::new(14), body } },
+        ReplicaInput::Snapshot { token },
+        ReplicaInput::Timeout,
+        ReplicaInput::TransferLeadership { token, to: Some(member) },
+        ReplicaInput::TransferLeadership { token, to: None },
+        ReplicaInput::WatchClose { watch },
+        ReplicaInput::WatchCredit { watch, batches: 15 },
+        ReplicaInput::WatchOpen {
             token,
             watch,
             keyspace: KeyspaceId::new(16),
@@ -274,21 +281,22 @@ fn inputs() -> Vec<Input> {
 }
 
 #[test]
-fn every_input_reads_back_as_it_was() {
+fn inputs_round_trip() {
     let disk = ModelDisk::new();
     let image = DiskImage(&disk);
-    let record_file_bytes = Options::default().record_file_bytes;
-    let options = Options { record_file_bytes, ..small() };
-    let mut recorder = FlightRecorder::new(PLENTY, seconds(1), &options, &fresh(), 7, &image);
-    for input in inputs() {
-        recorder.take(seconds(2), &input);
+    let record_file_bytes = ReplicaOptions::default().record_file_bytes;
+    let options = ReplicaOptions { record_file_bytes, ..small_options() };
+    let mut recorder =
+        FlightRecorder::new(LARGE_LIMIT, seconds(1), &options, &sole_voter(), 7, &image);
+    for input in sample_inputs() {
+        recorder.record_input(seconds(2), &input);
     }
     recorder.flush(seconds(3), &[]);
-    let recording = Recording::read(&recorder.recording()).expect("whole");
+    let recording = FlightRecording::read(&recorder.recording()).expect("whole");
     let [step] = recording.steps() else { panic!("one step") };
-    let read: Vec<Input> = step.inputs.iter().map(|(_, input)| input.clone()).collect();
-    assert_eq!(read, inputs());
-    assert!(step.inputs.iter().all(|(at, _)| *at == seconds(2)));
-    assert_eq!(step.flushed, seconds(3));
+    let read: Vec<ReplicaInput> = step.inputs.iter().map(|(_, input)| input.clone()).collect();
+    assert_eq!(read, sample_inputs());
+    assert!(step.inputs.iter().all(|(time, _)| *time == seconds(2)));
+    assert_eq!(step.flushed_at, seconds(3));
     assert_eq!(format!("{:?}", recording.opened_with().1), format!("{options:?}"));
 }

@@ -3,35 +3,42 @@
 use synod_base::{LogIndex, MemberId};
 use synod_keyspace::{KeyRange, RangeRequest};
 use synod_replica::{
-    Error, Input, MachineResponse, Options, ReadConsistency, RequestToken, WatchId,
+    Error, MachineResponse, ReadConsistency, ReplicaInput, ReplicaOptions, RequestToken, WatchId,
 };
 
-use crate::cluster::Cluster;
-use crate::world::{SYNOD, put};
+use crate::cluster::ReplicaCluster;
+use crate::fixture::{SYNOD, put};
 
 const WATCH: WatchId = WatchId::new(1);
 
 /// A cluster, and its member that has begun to load a snapshot of 17 MiB. It has a watch of the key `watched`.
-fn loading() -> (Cluster, MemberId) {
+fn cluster_with_loading_follower() -> (ReplicaCluster, MemberId) {
     let raft =
         synod_raft::RaftOptions { retained_bytes_max: 1000, ..synod_raft::RaftOptions::default() };
-    let options = Options {
+    let options = ReplicaOptions {
         raft,
         snapshot_after_bytes: u64::MAX,
         segment_bytes: 2 << 20,
-        ..Options::default()
+        ..ReplicaOptions::default()
     };
-    let mut cluster = Cluster::new(3, options);
+    let mut cluster = ReplicaCluster::new(3, options);
     cluster.apply(put("watched", "old"));
     cluster.converge();
     let leader = cluster.elect();
-    let laggard = cluster.up().into_iter().find(|id| *id != leader).expect("there are three");
+    let lagging =
+        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
     let (token, range) = (cluster.token(), KeyRange::key("watched"));
-    let open =
-        Input::WatchOpen { token, watch: WATCH, keyspace: SYNOD, range, from: None, credit: 1 };
-    cluster.give(laggard, open);
-    cluster.answer(token).expect("it opens");
-    cluster.cut(laggard);
+    let open = ReplicaInput::WatchOpen {
+        token,
+        watch: WATCH,
+        keyspace: SYNOD,
+        range,
+        from: None,
+        credit: 1,
+    };
+    cluster.enqueue(lagging, open);
+    cluster.wait_for_response(token).expect("it opens");
+    cluster.isolate(lagging);
     cluster.apply(put("watched", "in the snapshot"));
     let value = "x".repeat(1 << 20);
     for n in 0..17 {
@@ -40,57 +47,60 @@ fn loading() -> (Cluster, MemberId) {
     cluster.snapshot(leader);
     cluster.apply(put("watched", "behind the snapshot"));
     cluster.heal();
-    cluster.run_until(|cluster| cluster.replica(laggard).is_loading());
-    (cluster, laggard)
+    cluster.run_until(|cluster| cluster.replica(lagging).is_loading());
+    (cluster, lagging)
 }
 
-fn read(cluster: &mut Cluster, id: MemberId, consistency: ReadConsistency) -> RequestToken {
+fn read(cluster: &mut ReplicaCluster, id: MemberId, consistency: ReadConsistency) -> RequestToken {
     let (token, request) = (cluster.token(), RangeRequest::new(SYNOD, KeyRange::key("watched")));
-    cluster.give(id, Input::Read { token, request, consistency });
+    cluster.enqueue(id, ReplicaInput::Read { token, request, consistency });
     token
 }
 
 #[test]
-fn the_old_state_is_gone_before_the_new_is_built_and_clients_only_wait() {
-    let (mut cluster, laggard) = loading();
-    let replica = cluster.replica(laggard);
+fn frees_old_state_and_delays_requests_while_loading() {
+    let (mut cluster, lagging) = cluster_with_loading_follower();
+    let replica = cluster.replica(lagging);
     assert_eq!(replica.applied(), LogIndex::ZERO);
     assert_eq!(replica.keyspaces().applied_index(), LogIndex::ZERO);
-    assert_eq!(cluster.snapshots(laggard).len(), 1, "it is stored first");
+    assert_eq!(cluster.snapshots(lagging).len(), 1, "it is stored first");
 
-    let stale = read(&mut cluster, laggard, ReadConsistency::Serializable);
-    let fresh = read(&mut cluster, laggard, ReadConsistency::Linearizable);
-    let write = cluster.propose(laggard, put("other", "x"));
-    cluster.give(laggard, Input::WatchCredit { watch: WATCH, batches: 1 });
-    for (token, value) in [(stale, "in the snapshot"), (fresh, "behind the snapshot")] {
-        let Ok(MachineResponse::Range(range)) = cluster.answer(token) else { panic!("it is read") };
+    let serializable = read(&mut cluster, lagging, ReadConsistency::Serializable);
+    let linearizable = read(&mut cluster, lagging, ReadConsistency::Linearizable);
+    let write = cluster.propose(lagging, put("other", "x"));
+    cluster.enqueue(lagging, ReplicaInput::WatchCredit { watch: WATCH, batches: 1 });
+    for (token, value) in [(serializable, "in the snapshot"), (linearizable, "behind the snapshot")]
+    {
+        let Ok(MachineResponse::Range(range)) = cluster.wait_for_response(token) else {
+            panic!("it is read")
+        };
         assert_eq!(range.kvs[0].value.to_text_lossy(), value);
     }
-    cluster.answer(write).expect("it is applied");
+    cluster.wait_for_response(write).expect("it is applied");
     cluster.converge();
     assert_eq!(cluster.watched[&WATCH].len(), 2, "both writes, once each");
 }
 
 #[test]
-fn a_crash_while_it_loads_is_a_start_from_the_snapshot() {
-    let (mut cluster, laggard) = loading();
+fn crash_while_loading_recovers_from_snapshot() {
+    let (mut cluster, lagging) = cluster_with_loading_follower();
     cluster.round();
-    cluster.crash(laggard);
-    cluster.start(laggard).expect("a crash is never damage");
-    assert!(cluster.replica(laggard).recovery_report().snapshot.get() > 17);
+    cluster.crash(lagging);
+    cluster.start(lagging).expect("a crash is never damage");
+    assert!(cluster.replica(lagging).recovery_report().snapshot.get() > 17);
     cluster.converge();
 }
 
 #[test]
-fn a_snapshot_that_rots_before_it_is_loaded_stops_the_member_until_its_next_start() {
-    let (mut cluster, laggard) = loading();
-    let file = cluster.snapshots(laggard)[0];
-    cluster.node(laggard).disk.damage(file, |bytes| bytes[10 << 20] ^= 4);
-    let token = read(&mut cluster, laggard, ReadConsistency::Serializable);
-    let answer = cluster.answer(token);
-    let Err(Error::Stopped { reason }) = answer else { panic!("{answer:?}") };
+fn corruption_while_loading_halts_until_restart() {
+    let (mut cluster, lagging) = cluster_with_loading_follower();
+    let file = cluster.snapshots(lagging)[0];
+    cluster.node(lagging).disk.damage(file, |bytes| bytes[10 << 20] ^= 4);
+    let token = read(&mut cluster, lagging, ReadConsistency::Serializable);
+    let response = cluster.wait_for_response(token);
+    let Err(Error::Stopped { reason }) = response else { panic!("{response:?}") };
     assert!(reason.contains(&format!("{file} was received and can't be loaded")), "{reason}");
-    cluster.crash(laggard);
-    cluster.start(laggard).expect("the others have what it lacks");
+    cluster.crash(lagging);
+    cluster.start(lagging).expect("the others have what it lacks");
     cluster.converge();
 }

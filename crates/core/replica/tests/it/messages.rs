@@ -7,94 +7,87 @@ use synod_base::{Bytes, LogIndex, LogPosition, Term, Xoshiro256, checksum};
 use synod_raft::{
     AppendOutcome, EntryPayload, LogEntry, MessageBody, RaftCommand, RaftToken, SnapshotMeta,
 };
-use synod_replica::{Input, Membership, RaftMessage};
+use synod_replica::{Membership, RaftMessage, ReplicaInput};
 
-use crate::cluster::{Cluster, group, member};
-use crate::world::put;
+use crate::cluster::{ReplicaCluster, cluster_options, member};
+use crate::fixture::put;
 
 /// A message that may say anything.
-fn anything(random: &mut Xoshiro256, near: u64) -> RaftMessage {
-    let number = |random: &mut Xoshiro256| match random.below(8) {
-        0 => random.next_u64(),
-        1 => u64::MAX - random.below(3),
-        _ => random.below(near + 5),
+fn random_message(rng: &mut Xoshiro256, near: u64) -> RaftMessage {
+    let number = |rng: &mut Xoshiro256| match rng.below(8) {
+        0 => rng.next_u64(),
+        1 => u64::MAX - rng.below(3),
+        _ => rng.below(near + 5),
     };
-    let position = |random: &mut Xoshiro256| {
-        LogPosition::new(Term::new(number(random)), LogIndex::new(number(random)))
+    let position =
+        |rng: &mut Xoshiro256| LogPosition::new(Term::new(number(rng)), LogIndex::new(number(rng)));
+    let bytes = |rng: &mut Xoshiro256| {
+        let len = rng.below(200);
+        Bytes::from((0..len).map(|_| rng.next_u64().to_le_bytes()[0]).collect::<Vec<u8>>())
     };
-    let bytes = |random: &mut Xoshiro256| {
-        let len = random.below(200);
-        Bytes::from((0..len).map(|_| random.next_u64().to_le_bytes()[0]).collect::<Vec<u8>>())
-    };
-    let membership = Membership::new((0..random.below(4)).map(member));
-    let body = match random.below(15) {
+    let membership = Membership::new((0..rng.below(4)).map(member));
+    let body = match rng.below(15) {
         0 | 1 => {
-            let prev = position(random);
-            let entries = (0..random.below(4)).map(|n| {
-                let payload = match random.below(3) {
+            let prev = position(rng);
+            let entries = (0..rng.below(4)).map(|n| {
+                let payload = match rng.below(3) {
                     0 => EntryPayload::Command(RaftCommand {
-                        token: RaftToken::new(number(random)),
-                        bytes: bytes(random),
+                        token: RaftToken::new(number(rng)),
+                        bytes: bytes(rng),
                     }),
                     1 => EntryPayload::Membership(membership.clone()),
                     _ => EntryPayload::Noop,
                 };
                 let index = LogIndex::new(prev.index.get().wrapping_add(n + 1));
-                let position = if random.chance(800_000) {
-                    LogPosition::new(Term::new(number(random)), index)
+                let position = if rng.chance(800_000) {
+                    LogPosition::new(Term::new(number(rng)), index)
                 } else {
-                    position(random)
+                    position(rng)
                 };
                 LogEntry { position, payload }
             });
             let entries: Vec<LogEntry> = entries.collect();
-            let (commit, shared) = (LogIndex::new(number(random)), LogIndex::new(number(random)));
+            let (commit, fully_replicated) =
+                (LogIndex::new(number(rng)), LogIndex::new(number(rng)));
             MessageBody::AppendEntries {
                 prev,
                 entries,
                 commit,
-                fully_replicated: shared,
-                round: number(random),
+                fully_replicated,
+                round: number(rng),
             }
         }
         2 => {
-            let outcome = if random.chance(500_000) {
-                AppendOutcome::Matched { last: LogIndex::new(number(random)) }
+            let outcome = if rng.chance(500_000) {
+                AppendOutcome::Matched { last: LogIndex::new(number(rng)) }
             } else {
-                let prev = LogIndex::new(number(random));
-                let is_damaged = random.chance(300_000);
-                AppendOutcome::Mismatch {
-                    prev,
-                    hint: position(random),
-                    has_lost_entries: is_damaged,
-                }
+                let prev = LogIndex::new(number(rng));
+                let has_lost_entries = rng.chance(300_000);
+                AppendOutcome::Mismatch { prev, hint: position(rng), has_lost_entries }
             };
-            MessageBody::AppendResponse { outcome, round: number(random) }
+            MessageBody::AppendResponse { outcome, round: number(rng) }
         }
-        3 => MessageBody::PreVote { last: position(random) },
+        3 => MessageBody::PreVote { last: position(rng) },
         4 => MessageBody::PreVoteResponse { granted: true },
-        5 => MessageBody::ReadIndex { id: number(random) },
+        5 => MessageBody::ReadIndex { id: number(rng) },
         6 => {
-            let index = LogIndex::new(number(random));
-            MessageBody::ReadIndexResponse { id: number(random), index }
+            let index = LogIndex::new(number(rng));
+            MessageBody::ReadIndexResponse { id: number(rng), index }
         }
         12 => {
-            let command =
-                |_| RaftCommand { token: RaftToken::new(number(random)), bytes: bytes(random) };
+            let command = |_| RaftCommand { token: RaftToken::new(number(rng)), bytes: bytes(rng) };
             let commands = (0..3).map(command).collect();
-            MessageBody::Forward { stream: random.below(3), first: number(random), commands }
+            MessageBody::Forward { stream: rng.below(3), first: number(rng), commands }
         }
-        13 => MessageBody::ForwardMissing { stream: number(random), next: number(random) },
-        7 => {
-            MessageBody::RequestVote { last: position(random), is_transfer: random.chance(500_000) }
-        }
+        13 => MessageBody::ForwardMissing { stream: number(rng), next: number(rng) },
+        7 => MessageBody::RequestVote { last: position(rng), is_transfer: rng.chance(500_000) },
         8 | 9 => {
-            let bytes = bytes(random);
-            let len = if random.chance(500_000) { bytes.len() as u64 } else { number(random) };
-            let checksum_of_file = random.next_u64();
-            let offset = if random.chance(700_000) { 0 } else { number(random) };
+            let bytes = bytes(rng);
+            let len = if rng.chance(500_000) { bytes.len() as u64 } else { number(rng) };
+            let checksum_of_file = rng.next_u64();
+            let offset = if rng.chance(700_000) { 0 } else { number(rng) };
             let snapshot = SnapshotMeta {
-                position: position(random),
+                position: position(rng),
                 membership,
                 len,
                 checksum: checksum_of_file,
@@ -103,14 +96,14 @@ fn anything(random: &mut Xoshiro256, near: u64) -> RaftMessage {
             MessageBody::SnapshotChunk { snapshot, offset, digest, bytes }
         }
         10 => {
-            let (snapshot, next) = (position(random), number(random));
-            MessageBody::SnapshotResponse { snapshot, next, is_done: random.chance(500_000) }
+            let (snapshot, next) = (position(rng), number(rng));
+            MessageBody::SnapshotResponse { snapshot, next, is_done: rng.chance(500_000) }
         }
-        11 => MessageBody::Committed { last: position(random) },
-        _ if random.chance(500_000) => MessageBody::TimeoutNow,
+        11 => MessageBody::Committed { last: position(rng) },
+        _ if rng.chance(500_000) => MessageBody::TimeoutNow,
         _ => MessageBody::VoteResponse { granted: true },
     };
-    RaftMessage { term: Term::new(number(random)), body }
+    RaftMessage { term: Term::new(number(rng)), body }
 }
 
 proptest! {
@@ -118,22 +111,22 @@ proptest! {
 
     /// They may stop a member, but never make it panic.
     #[test]
-    fn no_message_makes_a_member_panic(seed in any::<u64>()) {
-        let mut random = Xoshiro256::new(seed);
-        let mut cluster = Cluster::new(3, group());
+    fn random_messages_never_panic(seed in any::<u64>()) {
+        let mut rng = Xoshiro256::new(seed);
+        let mut cluster = ReplicaCluster::new(3, cluster_options());
         for n in 0..3 {
             cluster.apply(put("k", &n.to_string()));
         }
         let leader = cluster.elect();
         cluster.snapshot(leader);
         // The victim hears nothing true any more; its peers' names say all that it hears.
-        let victim = member(1 + random.below(3));
-        cluster.cut(victim);
+        let victim = member(1 + rng.below(3));
+        cluster.isolate(victim);
         for _ in 0..60 {
             let near = cluster.replica(victim).status().last.index.get();
-            let message = anything(&mut random, near);
-            cluster.give(victim, Input::Receive { from: member(1 + random.below(4)), message });
-            for _ in 0..random.below(4) {
+            let message = random_message(&mut rng, near);
+            cluster.enqueue(victim, ReplicaInput::Receive { from: member(1 + rng.below(4)), message });
+            for _ in 0..rng.below(4) {
                 cluster.round();
             }
         }
@@ -142,12 +135,12 @@ proptest! {
 }
 
 #[test]
-fn a_committed_command_that_cannot_be_read_stops_the_member() {
-    let mut cluster = Cluster::new(3, group());
+fn halts_on_undecodable_committed_entry() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.apply(put("k", "1"));
     cluster.converge();
     let leader = cluster.elect();
-    let victim = cluster.up().into_iter().find(|id| *id != leader).expect("three");
+    let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
     let status = cluster.replica(victim).status();
     let index = status.last.index.next();
     let entry = LogEntry {
@@ -157,17 +150,12 @@ fn a_committed_command_that_cannot_be_read_stops_the_member() {
             bytes: Bytes::from("no request"),
         }),
     };
-    let (prev, entries, shared) = (status.last, vec![entry], LogIndex::ZERO);
-    let body = MessageBody::AppendEntries {
-        prev,
-        entries,
-        commit: index,
-        fully_replicated: shared,
-        round: 0,
-    };
-    cluster.cut(victim);
+    let (prev, entries, fully_replicated) = (status.last, vec![entry], LogIndex::ZERO);
+    let body =
+        MessageBody::AppendEntries { prev, entries, commit: index, fully_replicated, round: 0 };
+    cluster.isolate(victim);
     let message = RaftMessage { term: status.term, body };
-    cluster.give(victim, Input::Receive { from: leader, message });
+    cluster.enqueue(victim, ReplicaInput::Receive { from: leader, message });
     for _ in 0..10 {
         cluster.round();
     }

@@ -3,111 +3,120 @@
 use synod_base::{MemberId, Position, Revision};
 use synod_keyspace::{Command, Error as Refusal, RecordRetention, RecordSelector, StoredRecord};
 use synod_replica::{
-    Error, Input, MachineOpenError, MachineResponse, MachineWarning, Options, ReadConsistency,
+    Error, MachineOpenError, MachineResponse, MachineWarning, ReadConsistency, ReplicaInput,
+    ReplicaOptions,
 };
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
-use crate::cluster::{Cluster, group};
-use crate::world::{SYNOD, World, append, put, small, stored, without_snapshots};
+use crate::cluster::{ReplicaCluster, cluster_options};
+use crate::fixture::{
+    ReplicaFixture, SYNOD, append, put, small_options, stored_records, without_snapshots,
+};
 
 const LEVEL: u32 = 4;
 
 /// A cluster of three with some records, a snapshot and more records, one of whose members was away from the
 /// `gone`th on.
-fn behind(gone: usize) -> (Cluster, MemberId, MemberId) {
-    let mut cluster = Cluster::new(3, Options { feature_level: LEVEL, ..group() });
+fn cluster_with_lagging_follower(isolated_at: usize) -> (ReplicaCluster, MemberId, MemberId) {
+    let mut cluster =
+        ReplicaCluster::new(3, ReplicaOptions { feature_level: LEVEL, ..cluster_options() });
     cluster.apply(Command::RaiseFeatures { level: LEVEL });
     let leader = cluster.elect();
-    let laggard = cluster.up().into_iter().find(|id| *id != leader).expect("there are three");
+    let lagging =
+        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
     for nth in 0..60 {
-        if nth == gone {
+        if nth == isolated_at {
             cluster.converge();
-            cluster.cut(laggard);
+            cluster.isolate(lagging);
         }
         cluster.apply(append(&format!("stream-{}", nth % 7), &format!("{nth:0100}")));
     }
     cluster.snapshot(leader);
     cluster.apply(append("after", "the snapshot"));
-    assert!(cluster.replica(leader).status().first_retained > cluster.replica(laggard).applied());
-    (cluster, leader, laggard)
+    assert!(cluster.replica(leader).status().first_retained > cluster.replica(lagging).applied());
+    (cluster, leader, lagging)
 }
 
-fn record_files(cluster: &Cluster, id: MemberId) -> Vec<FileName> {
+fn record_files(cluster: &ReplicaCluster, id: MemberId) -> Vec<FileName> {
     let files = cluster.files(id).into_iter();
     files.filter(|file| matches!(file, FileName::Records { .. })).collect()
 }
 
 #[test]
-fn a_laggard_gets_the_files_that_it_lacks_and_they_are_alike() {
-    for gone in [0, 5, 30] {
-        let (mut cluster, leader, laggard) = behind(gone);
+fn lagging_follower_receives_identical_files() {
+    for isolated_at in [0, 5, 30] {
+        let (mut cluster, leader, lagging) = cluster_with_lagging_follower(isolated_at);
         cluster.heal();
         cluster.converge();
         let files = record_files(&cluster, leader);
         assert!(files.len() > 3, "{files:?}");
-        assert_eq!(record_files(&cluster, laggard), files);
+        assert_eq!(record_files(&cluster, lagging), files);
         for file in files {
-            let [of_leader, of_laggard] =
-                [leader, laggard].map(|id| cluster.node(id).disk.content(file));
-            assert!(of_leader == of_laggard, "{file} after the record {gone}");
+            let [leader_bytes, follower_bytes] =
+                [leader, lagging].map(|id| cluster.node(id).disk.content(file));
+            assert!(leader_bytes == follower_bytes, "{file} after the record {isolated_at}");
         }
-        assert_eq!(stored(&cluster.node(laggard).disk).len(), 61);
+        assert_eq!(stored_records(&cluster.node(lagging).disk).len(), 61);
         // Nothing of it is lost with the power: the snapshot relies on it.
-        cluster.crash(laggard);
-        cluster.start(laggard).expect("intact");
+        cluster.crash(lagging);
+        cluster.start(lagging).expect("intact");
         cluster.converge();
-        assert_eq!(stored(&cluster.node(laggard).disk).len(), 61);
+        assert_eq!(stored_records(&cluster.node(lagging).disk).len(), 61);
     }
 }
 
 #[test]
-fn a_laggard_that_takes_many_parts_at_once_gets_its_files_too() {
-    for gone in [0, 5, 30] {
-        let (mut cluster, leader, laggard) = behind(gone);
+fn receives_files_when_chunks_arrive_in_bursts() {
+    for isolated_at in [0, 5, 30] {
+        let (mut cluster, leader, lagging) = cluster_with_lagging_follower(isolated_at);
         cluster.heal();
         for nth in 1..3_000 {
             // Parts are on their way when it finds that it has what they bring.
-            cluster.paused = if nth % 10 == 0 { [].into() } else { [laggard].into() };
+            cluster.paused = if nth % 10 == 0 { [].into() } else { [lagging].into() };
             cluster.round();
         }
-        let [ahead, behind] = [leader, laggard].map(|id| cluster.replica(id).applied());
-        assert_eq!(behind, ahead, "away from the record {gone} on");
+        let [ahead, behind] = [leader, lagging].map(|id| cluster.replica(id).applied());
+        assert_eq!(behind, ahead, "away from the record {isolated_at} on");
     }
 }
 
 /// What damages a file of records on a disk.
-type Harm = fn(&mut ModelDisk, FileName);
+type CorruptFile = fn(&mut ModelDisk, FileName);
 
 #[test]
-fn damaged_records_come_from_another_member() {
-    let harms: [Harm; 3] = [
+fn repairs_corrupt_records_from_peer() {
+    let corruptions: [CorruptFile; 3] = [
         |disk, file| disk.rot(file, 200, 1, 7),
         |disk, file| disk.spoil(file, 0),
         |disk, file| disk.lose(file),
     ];
-    for harm in harms {
+    for corrupt in corruptions {
         // The first file is full, and the last one still grows.
         for is_last in [false, true] {
-            let mut cluster = Cluster::new(3, Options { feature_level: LEVEL, ..group() });
+            let mut cluster = ReplicaCluster::new(
+                3,
+                ReplicaOptions { feature_level: LEVEL, ..cluster_options() },
+            );
             cluster.apply(Command::RaiseFeatures { level: LEVEL });
             for nth in 0..40 {
                 cluster.apply(append(&format!("stream-{}", nth % 7), &format!("{nth:0100}")));
             }
             let leader = cluster.elect();
-            let harmed = cluster.up().into_iter().find(|id| *id != leader).expect("a follower");
+            let victim =
+                cluster.live_members().into_iter().find(|id| *id != leader).expect("a follower");
             cluster.converge();
-            cluster.snapshot(harmed);
+            cluster.snapshot(victim);
             cluster.converge();
             let files = record_files(&cluster, leader);
             let file = files[if is_last { files.len() - 1 } else { 0 }];
-            cluster.crash(harmed);
-            harm(&mut cluster.node(harmed).disk, file);
-            cluster.start(harmed).expect("others have the records");
+            cluster.crash(victim);
+            corrupt(&mut cluster.node(victim).disk, file);
+            cluster.start(victim).expect("others have the records");
             cluster.apply(append("after", "the damage"));
-            cluster.run_until(|cluster| cluster.replica(harmed).has_all_records());
+            cluster.run_until(|cluster| cluster.replica(victim).has_all_records());
             cluster.converge();
             for file in record_files(&cluster, leader) {
-                let [theirs, ours] = [leader, harmed].map(|id| cluster.node(id).disk.content(file));
+                let [theirs, ours] = [leader, victim].map(|id| cluster.node(id).disk.content(file));
                 assert!(theirs.is_some() && theirs == ours, "{file}");
             }
         }
@@ -115,68 +124,70 @@ fn damaged_records_come_from_another_member() {
 }
 
 #[test]
-fn a_sole_member_says_which_records_are_lost_and_goes_on() {
-    let mut world = World::new(Options { feature_level: LEVEL, ..without_snapshots() });
-    world.settled(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+fn sole_member_reports_lost_records_and_continues() {
+    let mut node =
+        ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..without_snapshots() });
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
     for nth in 0..60 {
-        world.settled(append("stream", &format!("{nth:0300}"))).expect("served");
+        node.apply(append("stream", &format!("{nth:0300}"))).expect("served");
     }
-    world.snapshot();
-    world.settle();
-    let file = world.disk.files().into_iter().find(|file| matches!(file, FileName::Records { .. }));
+    node.snapshot();
+    node.finish_jobs();
+    let file = node.disk.files().into_iter().find(|file| matches!(file, FileName::Records { .. }));
     let file = file.expect("there are some");
-    world.disk.rot(file, 200, 1, 7);
-    let mut world = world.reopen().expect("only the last file is needed");
-    world.settle();
-    while !world.replica.has_all_records() {
-        world.run_timeout();
-        world.settle_reads();
-        world.settle();
+    node.disk.rot(file, 200, 1, 7);
+    let mut node = node.reopen().expect("only the last file is needed");
+    node.finish_jobs();
+    while !node.replica.has_all_records() {
+        node.run_timeout();
+        node.finish_reads();
+        node.finish_jobs();
     }
-    let [MachineWarning::RecordsLost { file: named, first, last }] = world.warnings[..] else {
-        panic!("{:?}", world.warnings)
+    let [MachineWarning::RecordsLost { file: reported, first, last }] = node.warnings[..] else {
+        panic!("{:?}", node.warnings)
     };
-    assert_eq!((named, first), (file, Position::new(1)));
-    world.settled(append("stream", "new")).expect("served");
-    let (records, _) = world.records(RecordSelector::After(last), usize::MAX);
+    assert_eq!((reported, first), (file, Position::new(1)));
+    node.apply(append("stream", "new")).expect("served");
+    let (records, _) = node.records(RecordSelector::After(last), usize::MAX);
     assert_eq!(records[0].position, last.next());
 }
 
 #[test]
-fn a_snapshot_without_its_records_is_damaged() {
-    let mut world = World::new(Options { feature_level: LEVEL, ..small() });
-    world.settled(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+fn snapshot_without_its_records_is_corrupt() {
+    let mut node = ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..small_options() });
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
     for nth in 0..60 {
-        world.settled(append("stream", &format!("{nth:0300}"))).expect("served");
+        node.apply(append("stream", &format!("{nth:0300}"))).expect("served");
     }
-    world.snapshot();
-    world.settle();
-    let files = world.disk.files().into_iter();
+    node.snapshot();
+    node.finish_jobs();
+    let files = node.disk.files().into_iter();
     let files: Vec<_> = files.filter(|file| matches!(file, FileName::Records { .. })).collect();
     let last = *files.last().expect("there are some");
-    let with = |ops: [DiskOp; 2]| {
-        let mut disk = world.disk.clone();
+    let reopen_after = |ops: [DiskOp; 2]| {
+        let mut disk = node.disk.clone();
         ops.iter().for_each(|op| disk.execute(op));
-        world.fork(disk)
+        node.fork(disk)
     };
     // The older snapshot does without the end, and the log has it.
     let damage = DiskOp::Write { file: last, offset: 100, bytes: vec![7] };
-    let repaired = with([damage, DiskOp::Sync { file: last }]).expect("the log reaches back");
-    assert_eq!(stored(&repaired.disk).len(), 60);
-    let error = with([DiskOp::Remove { file: files[0] }, DiskOp::SyncDirectory]).err();
+    let repaired =
+        reopen_after([damage, DiskOp::Sync { file: last }]).expect("the log reaches back");
+    assert_eq!(stored_records(&repaired.disk).len(), 60);
+    let error = reopen_after([DiskOp::Remove { file: files[0] }, DiskOp::SyncDirectory]).err();
     let error = error.expect("nothing has the beginning");
     assert!(matches!(error, MachineOpenError::Snapshot { .. }), "{error}");
 }
 
 /// Everything that `pick` leads to, page by page.
-pub(crate) fn read(
-    world: &mut World,
+pub(crate) fn read_all(
+    node: &mut ReplicaFixture,
     mut pick: RecordSelector,
     bytes_max: usize,
 ) -> Vec<StoredRecord> {
     let mut all = Vec::new();
     loop {
-        let (records, next) = world.records(pick.clone(), bytes_max);
+        let (records, next) = node.records(pick.clone(), bytes_max);
         let is_end = records.is_empty() || next == Position::ZERO;
         all.extend(records);
         if is_end {
@@ -196,232 +207,255 @@ pub(crate) fn read(
 }
 
 #[test]
-fn records_are_read_from_memory_and_from_files_alike() {
-    let options = Options { feature_level: LEVEL, record_file_bytes: 400_000, ..small() };
-    let mut world = World::new(Options { request_bytes_max: 1 << 20, ..options });
-    world.settled(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+fn reads_records_from_memory_and_files() {
+    let options =
+        ReplicaOptions { feature_level: LEVEL, record_file_bytes: 400_000, ..small_options() };
+    let mut node = ReplicaFixture::new(ReplicaOptions { request_bytes_max: 1 << 20, ..options });
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
     for nth in 0..120 {
         // One is longer than what is read of a file at once.
         let len = if nth == 70 { 300_000 } else { 9_000 };
-        world.settled(append(["a", "b", "c"][nth % 3], &"x".repeat(len))).expect("served");
+        node.apply(append(["a", "b", "c"][nth % 3], &"x".repeat(len))).expect("served");
     }
-    let all = stored(&world.disk);
-    let of_b: Vec<_> = all.iter().rev().filter(|record| *record.stream == *b"b").cloned().collect();
+    let all = stored_records(&node.disk);
+    let stream_b: Vec<_> =
+        all.iter().rev().filter(|record| *record.stream == *b"b").cloned().collect();
     for is_reopened in [false, true] {
         if is_reopened {
             // A snapshot, so that the log does not bring them back into memory.
-            world.snapshot();
-            world.settle();
-            world = world.reopen().expect("intact");
-            world.settle();
+            node.snapshot();
+            node.finish_jobs();
+            node = node.reopen().expect("intact");
+            node.finish_jobs();
         }
         for bytes_max in [1, 50_000, usize::MAX] {
-            assert!(read(&mut world, RecordSelector::After(Position::ZERO), bytes_max) == all);
+            assert!(read_all(&mut node, RecordSelector::After(Position::ZERO), bytes_max) == all);
             assert!(
-                read(&mut world, RecordSelector::Last("b".into()), bytes_max) == of_b,
+                read_all(&mut node, RecordSelector::Last("b".into()), bytes_max) == stream_b,
                 "{bytes_max}"
             );
-            let onwards = RecordSelector::Stream { stream: "b".into(), after: Revision::new(3) };
-            let onwards = read(&mut world, onwards, bytes_max);
-            assert!(onwards.iter().eq(of_b.iter().rev().skip(3)), "{bytes_max}");
+            let forward = RecordSelector::Stream { stream: "b".into(), after: Revision::new(3) };
+            let forward = read_all(&mut node, forward, bytes_max);
+            assert!(forward.iter().eq(stream_b.iter().rev().skip(3)), "{bytes_max}");
         }
-        let (records, next) = world.records(RecordSelector::After(Position::new(120)), 1);
+        let (records, next) = node.records(RecordSelector::After(Position::new(120)), 1);
         assert_eq!((records, next), (vec![], Position::new(120)));
     }
 }
 
 #[test]
-fn readers_who_wait_hear_of_their_own_keyspace_only() {
-    let mut world = World::new(Options { feature_level: LEVEL, ..small() });
-    world.settled(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+fn notifies_only_keyspace_with_new_records() {
+    let mut node = ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..small_options() });
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
     let create = |name: &str| Command::CreateKeyspace { name: name.into(), quota_bytes: 0 };
-    world.settled(create("app")).expect("there is room");
-    world.settled(put("key", "value")).expect("served");
-    assert_eq!(world.extended, []);
-    world.settled(append("stream", "one")).expect("served");
-    world.settled(append("stream", "two")).expect("served");
-    let extended = std::mem::take(&mut world.extended);
-    let news = |last| (SYNOD, Position::new(last));
-    assert_eq!(extended, [news(1), news(2)]);
+    node.apply(create("app")).expect("there is room");
+    node.apply(put("key", "value")).expect("served");
+    assert_eq!(node.record_notifications, []);
+    node.apply(append("stream", "one")).expect("served");
+    node.apply(append("stream", "two")).expect("served");
+    let extended = std::mem::take(&mut node.record_notifications);
+    let notification = |last| (SYNOD, Position::new(last));
+    assert_eq!(extended, [notification(1), notification(2)]);
 }
 
 #[test]
-fn a_long_stream_is_read_from_anywhere_without_reading_the_others() {
+fn seeks_in_long_stream_without_scanning_others() {
     const LEN: u64 = 200;
-    let options = Options { feature_level: LEVEL, record_file_bytes: 30_000, ..small() };
-    let mut world = World::new(Options { snapshot_after_bytes: u64::MAX, ..options });
-    world.settled(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+    let options =
+        ReplicaOptions { feature_level: LEVEL, record_file_bytes: 30_000, ..small_options() };
+    let mut node =
+        ReplicaFixture::new(ReplicaOptions { snapshot_after_bytes: u64::MAX, ..options });
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
     for nth in 0..LEN * 10 {
         let stream = if nth % 10 == 7 { "long".into() } else { format!("stream-{}", nth / 3) };
-        world.settled(append(&stream, &format!("{nth:0300}"))).expect("served");
+        node.apply(append(&stream, &format!("{nth:0300}"))).expect("served");
     }
-    world.snapshot();
-    world.settle();
-    let mut world = world.reopen().expect("intact");
-    world.settle();
-    let onwards =
+    node.snapshot();
+    node.finish_jobs();
+    let mut node = node.reopen().expect("intact");
+    node.finish_jobs();
+    let forward =
         |after| RecordSelector::Stream { stream: "long".into(), after: Revision::new(after) };
     for after in [0, 1, 99, 100, LEN - 1, LEN, LEN + 1] {
-        world.bytes_read = 0;
-        let (records, next) = world.records(onwards(after), 2_000);
+        node.bytes_read = 0;
+        let (records, next) = node.records(forward(after), 2_000);
         let revisions: Vec<u64> = records.iter().map(|record| record.revision.get()).collect();
         let expected: Vec<u64> = (after + 1..=LEN).take(7).collect();
         assert_eq!(revisions, expected);
         let is_end = after + 7 >= LEN;
         let last = records.last().map_or(Position::ZERO, |record| record.position);
         assert_eq!(next, if is_end { Position::new(LEN * 10) } else { last });
-        assert!(world.bytes_read < 300_000, "{} bytes after {after}", world.bytes_read);
+        assert!(node.bytes_read < 300_000, "{} bytes after {after}", node.bytes_read);
     }
     // The way is known by now.
-    world.bytes_read = 0;
-    world.records(onwards(7), 2_000);
-    assert!(world.bytes_read < 100_000, "{} bytes", world.bytes_read);
+    node.bytes_read = 0;
+    node.records(forward(7), 2_000);
+    assert!(node.bytes_read < 100_000, "{} bytes", node.bytes_read);
 }
 
 #[test]
-fn retention_keeps_the_records_after_the_lowest_hold() {
-    let mut world = World::new(Options { feature_level: LEVEL, ..without_snapshots() });
-    world.settled(Command::RaiseFeatures { level: LEVEL }).expect("accepted");
-    world.settled(put("retention-holds/a", "40")).expect("accepted");
-    world.settled(put("retention-holds/b", "0")).expect("accepted");
+fn retention_respects_lowest_hold() {
+    let mut node =
+        ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..without_snapshots() });
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("accepted");
+    node.apply(put("retention-holds/a", "40")).expect("accepted");
+    node.apply(put("retention-holds/b", "0")).expect("accepted");
     let retention = Some(RecordRetention { records: 1, ..RecordRetention::default() });
     let set = Command::SetRetention { keyspace: SYNOD, quota_bytes: None, retention };
-    world.settled(set).expect("accepted");
+    node.apply(set).expect("accepted");
     for nth in 0..80 {
-        world.settled(append("stream", &format!("{nth:0100}"))).expect("accepted");
+        node.apply(append("stream", &format!("{nth:0100}"))).expect("accepted");
     }
-    let oldest = |world: &World| world.replica.keyspaces().oldest_record(SYNOD).expect("known");
+    let oldest =
+        |node: &ReplicaFixture| node.replica.keyspaces().oldest_record(SYNOD).expect("known");
     for (hold, needed) in [("20", 21), ("80", 41)] {
-        let before = oldest(&world);
-        world.settled(put("retention-holds/b", hold)).expect("accepted");
-        while oldest(&world) == before {
-            world.run_timeout();
-            world.settle();
+        let before = oldest(&node);
+        node.apply(put("retention-holds/b", hold)).expect("accepted");
+        while oldest(&node) == before {
+            node.run_timeout();
+            node.finish_jobs();
         }
-        assert!(oldest(&world).get() <= needed, "{}", oldest(&world));
+        assert!(oldest(&node).get() <= needed, "{}", oldest(&node));
     }
 }
 
 #[test]
-fn old_records_go_in_whole_files_once_no_snapshot_needs_them() {
-    let mut world = World::new(Options { feature_level: LEVEL, ..without_snapshots() });
-    world.settled(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+fn removes_old_record_files_once_no_snapshot_needs_them() {
+    let mut node =
+        ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..without_snapshots() });
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
     let retention = Some(RecordRetention { records: 20, ..RecordRetention::default() });
     let set = Command::SetRetention { keyspace: SYNOD, quota_bytes: None, retention };
-    world.settled(set).expect("it is there");
+    node.apply(set).expect("it is there");
     for nth in 0..60 {
         let stream = if nth < 3 { "ended".into() } else { format!("stream-{}", nth % 7) };
-        world.settled(append(&stream, &format!("{nth:0100}"))).expect("ok");
+        node.apply(append(&stream, &format!("{nth:0100}"))).expect("ok");
     }
-    world.snapshot();
-    world.settle();
-    let oldest = |world: &World| world.replica.keyspaces().oldest_record(SYNOD).expect("there");
-    while oldest(&world) == Position::ZERO {
-        world.run_timeout();
-        world.settle();
+    node.snapshot();
+    node.finish_jobs();
+    let oldest =
+        |node: &ReplicaFixture| node.replica.keyspaces().oldest_record(SYNOD).expect("there");
+    while oldest(&node) == Position::ZERO {
+        node.run_timeout();
+        node.finish_jobs();
     }
-    let oldest = oldest(&world);
+    let oldest = oldest(&node);
     assert!((25..=41).contains(&oldest.get()), "{oldest}");
-    assert_eq!(stored(&world.disk).len(), 60, "the snapshot needs them");
+    assert_eq!(stored_records(&node.disk).len(), 60, "the snapshot needs them");
     for _ in 0..2 {
-        world.settled(append("after", "x")).expect("served");
-        world.snapshot();
-        world.settle();
+        node.apply(append("after", "x")).expect("served");
+        node.snapshot();
+        node.finish_jobs();
     }
     for is_reopened in [false, true] {
         if is_reopened {
-            world = world.reopen().expect("intact");
-            world.settle();
+            node = node.reopen().expect("intact");
+            node.finish_jobs();
         }
-        assert_eq!(stored(&world.disk)[0].position, oldest);
-        assert_eq!(world.records(RecordSelector::After(Position::ZERO), 1).0[0].position, oldest);
-        let onwards = RecordSelector::Stream { stream: "stream-3".into(), after: Revision::ZERO };
-        let records = read(&mut world, onwards, 1);
-        let back = read(&mut world, RecordSelector::Last("stream-3".into()), 1);
+        assert_eq!(stored_records(&node.disk)[0].position, oldest);
+        assert_eq!(node.records(RecordSelector::After(Position::ZERO), 1).0[0].position, oldest);
+        let forward = RecordSelector::Stream { stream: "stream-3".into(), after: Revision::ZERO };
+        let records = read_all(&mut node, forward, 1);
+        let back = read_all(&mut node, RecordSelector::Last("stream-3".into()), 1);
         assert!(records.iter().eq(back.iter().rev()) && records[0].revision > Revision::new(1));
-        let of_ended =
+        let ended_after =
             |after| RecordSelector::Stream { stream: "ended".into(), after: Revision::new(after) };
-        for pick in [RecordSelector::Last("ended".into()), of_ended(0), of_ended(3)] {
+        for pick in [RecordSelector::Last("ended".into()), ended_after(0), ended_after(3)] {
             let (token, keyspace, consistency) =
-                (world.token(), SYNOD, ReadConsistency::Linearizable);
-            world.step(Input::ReadRecords { token, keyspace, pick, bytes_max: 1, consistency });
-            let reply = world.replies.remove(&token);
+                (node.token(), SYNOD, ReadConsistency::Linearizable);
+            node.step(ReplicaInput::ReadRecords {
+                token,
+                keyspace,
+                pick,
+                bytes_max: 1,
+                consistency,
+            });
+            let reply = node.replies.remove(&token);
             let is_empty = matches!(&reply, Some(Ok(MachineResponse::Records { records, revision, .. }))
                 if records.is_empty() && revision.get() == 3);
             assert!(is_empty, "{reply:?}");
         }
-        let below = [
+        let dropped = [
             RecordSelector::After(Position::new(5)),
             RecordSelector::BackwardFrom(Position::new(5)),
             RecordSelector::Stream { stream: "stream-3".into(), after: Revision::new(1) },
-            of_ended(2),
+            ended_after(2),
         ];
-        for pick in below {
+        for pick in dropped {
             let (token, keyspace, consistency) =
-                (world.token(), SYNOD, ReadConsistency::Linearizable);
-            world.step(Input::ReadRecords { token, keyspace, pick, bytes_max: 1, consistency });
-            world.settle_reads();
-            let gone = Error::Rejected(Refusal::RecordsDropped { oldest });
-            assert_eq!(world.replies.remove(&token), Some(Err(gone)));
+                (node.token(), SYNOD, ReadConsistency::Linearizable);
+            node.step(ReplicaInput::ReadRecords {
+                token,
+                keyspace,
+                pick,
+                bytes_max: 1,
+                consistency,
+            });
+            node.finish_reads();
+            let expected = Error::Rejected(Refusal::RecordsDropped { oldest });
+            assert_eq!(node.replies.remove(&token), Some(Err(expected)));
         }
     }
 }
 
 #[test]
-fn records_wait_for_room_on_a_full_disk_and_none_is_lost() {
+fn buffers_records_while_disk_is_full() {
     // The log has room: its segment is there.
-    let options = Options { feature_level: LEVEL, segment_bytes: 1 << 20, ..without_snapshots() };
-    let mut world = World::new(options);
-    world.settled(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
-    let write = |world: &mut World, count| {
+    let options =
+        ReplicaOptions { feature_level: LEVEL, segment_bytes: 1 << 20, ..without_snapshots() };
+    let mut node = ReplicaFixture::new(options);
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+    let write = |node: &mut ReplicaFixture, count| {
         for nth in 0..count {
-            world
-                .settled(append(&format!("stream-{}", nth % 7), &"x".repeat(100)))
-                .expect("served");
+            node.apply(append(&format!("stream-{}", nth % 7), &"x".repeat(100))).expect("served");
         }
     };
-    write(&mut world, 20);
-    world.room = 1 << 20;
-    write(&mut world, 20);
-    assert_eq!(world.halted, None);
+    write(&mut node, 20);
+    node.disk_capacity = 1 << 20;
+    write(&mut node, 20);
+    assert_eq!(node.halted, None);
     assert!(
-        matches!(world.warnings[..], [MachineWarning::RecordsStalled { .. }]),
+        matches!(node.warnings[..], [MachineWarning::RecordsStalled { .. }]),
         "{:?}",
-        world.warnings
+        node.warnings
     );
-    let token = world.snapshot();
+    let token = node.snapshot();
     for _ in 0..3 {
-        world.run_timeout();
-        world.settle();
+        node.run_timeout();
+        node.finish_jobs();
     }
-    assert!(!world.replies.contains_key(&token), "it would rely on what is not there");
-    assert_eq!(read(&mut world, RecordSelector::After(Position::ZERO), usize::MAX).len(), 40);
-    world.room = usize::MAX;
-    while !world.replies.contains_key(&token) {
-        world.run_timeout();
-        world.settle();
+    assert!(!node.replies.contains_key(&token), "it would rely on what is not there");
+    assert_eq!(read_all(&mut node, RecordSelector::After(Position::ZERO), usize::MAX).len(), 40);
+    node.disk_capacity = usize::MAX;
+    while !node.replies.contains_key(&token) {
+        node.run_timeout();
+        node.finish_jobs();
     }
-    write(&mut world, 20);
-    assert_eq!(stored(&world.disk).len(), 60);
-    let mut world = world.reopen().expect("intact");
-    world.settle();
-    assert_eq!(read(&mut world, RecordSelector::After(Position::ZERO), usize::MAX).len(), 60);
+    write(&mut node, 20);
+    assert_eq!(stored_records(&node.disk).len(), 60);
+    let mut node = node.reopen().expect("intact");
+    node.finish_jobs();
+    assert_eq!(read_all(&mut node, RecordSelector::After(Position::ZERO), usize::MAX).len(), 60);
 }
 
 #[test]
-fn a_leader_keeps_the_bounds_that_came_with_a_snapshot() {
-    let (mut cluster, leader, laggard) = behind(0);
+fn leader_enforces_retention_from_snapshot() {
+    let (mut cluster, leader, lagging) = cluster_with_lagging_follower(0);
     let retention = Some(RecordRetention { records: 20, ..RecordRetention::default() });
     cluster.apply(Command::SetRetention { keyspace: SYNOD, quota_bytes: None, retention });
     cluster.snapshot(leader);
     cluster.heal();
     cluster.converge();
     let token = cluster.token();
-    cluster.give(leader, Input::TransferLeadership { token, to: Some(laggard) });
-    assert_eq!(cluster.answer(token), Ok(MachineResponse::LeadershipTransferred { to: laggard }));
+    cluster.enqueue(leader, ReplicaInput::TransferLeadership { token, to: Some(lagging) });
+    assert_eq!(
+        cluster.wait_for_response(token),
+        Ok(MachineResponse::LeadershipTransferred { to: lagging })
+    );
     for nth in 0..60 {
         cluster.apply(append("later", &format!("{nth:0100}")));
     }
-    let oldest = |cluster: &Cluster| cluster.replica(laggard).keyspaces().oldest_record(SYNOD);
+    let oldest =
+        |cluster: &ReplicaCluster| cluster.replica(lagging).keyspaces().oldest_record(SYNOD);
     cluster.run_until(|cluster| oldest(cluster).is_ok_and(|oldest| oldest.get() > 61));
 }

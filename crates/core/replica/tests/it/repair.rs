@@ -2,19 +2,19 @@
 //! as if it had never had it.
 
 use synod_base::{LogPosition, MemberId};
-use synod_replica::{MachineOpenError, Options};
+use synod_replica::{MachineOpenError, ReplicaOptions};
 use synod_wal::{DiskOp, FileName};
 
-use crate::cluster::{Cluster, group};
-use crate::world::put;
+use crate::cluster::{ReplicaCluster, cluster_options};
+use crate::fixture::put;
 
-fn segment(cluster: &mut Cluster, id: MemberId) -> FileName {
+fn first_segment(cluster: &mut ReplicaCluster, id: MemberId) -> FileName {
     let files = cluster.node(id).disk.files();
     *files.iter().find(|file| matches!(file, FileName::Segment { .. })).expect("a segment")
 }
 
-fn written(count: u32) -> (Cluster, MemberId) {
-    let mut cluster = Cluster::new(3, group());
+fn cluster_with_writes(count: u32) -> (ReplicaCluster, MemberId) {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     for n in 0..count {
         cluster.apply(put(&format!("key-{n}"), &n.to_string()));
     }
@@ -24,16 +24,16 @@ fn written(count: u32) -> (Cluster, MemberId) {
 }
 
 #[test]
-fn a_damaged_log_is_repaired_by_the_peers() {
-    for at in (60..1500).step_by(97) {
-        let (mut cluster, leader) = written(30);
-        let victim = cluster.up().into_iter().find(|id| *id != leader).expect("three");
+fn peers_repair_corrupt_log() {
+    for offset in (60..1500).step_by(97) {
+        let (mut cluster, leader) = cluster_with_writes(30);
+        let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
         cluster.crash(victim);
-        let file = segment(&mut cluster, victim);
-        cluster.node(victim).disk.damage(file, |bytes| bytes[at] ^= 1);
+        let file = first_segment(&mut cluster, victim);
+        cluster.node(victim).disk.damage(file, |bytes| bytes[offset] ^= 1);
         cluster.start(victim).expect("peers can repair it");
         let report = cluster.replica(victim).recovery_report().clone();
-        assert!(report.log_damage.is_some(), "byte {at}");
+        assert!(report.log_damage.is_some(), "byte {offset}");
         cluster.apply(put("k", "1"));
         cluster.converge();
         assert_eq!(cluster.value(victim, "key-29").as_deref(), Some("29"));
@@ -46,18 +46,18 @@ fn a_damaged_log_is_repaired_by_the_peers() {
 }
 
 #[test]
-fn what_a_disk_cant_read_is_repaired_by_the_peers() {
-    let options = Options { segment_bytes: 32 << 10, ..group() };
+fn peers_repair_unreadable_log() {
+    let options = ReplicaOptions { segment_bytes: 32 << 10, ..cluster_options() };
     for page in 1..4 {
-        let mut cluster = Cluster::new(3, options);
+        let mut cluster = ReplicaCluster::new(3, options);
         for n in 0..60 {
             cluster.apply(put(&format!("key-{n}"), &"x".repeat(200)));
         }
         cluster.converge();
         let leader = cluster.elect();
-        let victim = cluster.up().into_iter().find(|id| *id != leader).expect("three");
+        let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
         cluster.crash(victim);
-        let file = segment(&mut cluster, victim);
+        let file = first_segment(&mut cluster, victim);
         cluster.node(victim).disk.spoil(file, page << 12);
         for _ in 0..2 {
             cluster.start(victim).expect("peers can repair it");
@@ -71,22 +71,23 @@ fn what_a_disk_cant_read_is_repaired_by_the_peers() {
 }
 
 #[test]
-fn a_sole_voter_names_what_its_disk_cant_read_and_goes_on_where_nothing_was() {
-    let mut cluster = Cluster::new(1, Options { segment_bytes: 32 << 10, ..group() });
+fn sole_voter_tolerates_unreadable_page_only_if_unused() {
+    let mut cluster =
+        ReplicaCluster::new(1, ReplicaOptions { segment_bytes: 32 << 10, ..cluster_options() });
     for n in 0..30 {
         cluster.apply(put(&format!("key-{n}"), &"x".repeat(200)));
     }
     cluster.converge();
     let id = cluster.elect();
     cluster.crash(id);
-    let file = segment(&mut cluster, id);
-    let whole = cluster.node(id).disk.clone();
+    let file = first_segment(&mut cluster, id);
+    let intact = cluster.node(id).disk.clone();
     cluster.node(id).disk.spoil(file, 4096);
     let error = cluster.start(id).expect_err("acknowledged entries are gone").to_string();
     assert!(error.contains(&file.to_string()) && error.contains("at byte 4096"), "{error}");
 
     // Behind the end of the log.
-    cluster.node(id).disk = whole;
+    cluster.node(id).disk = intact;
     cluster.node(id).disk.spoil(file, 16 << 10);
     for _ in 0..2 {
         cluster.start(id).expect("nothing is lost");
@@ -97,9 +98,9 @@ fn a_sole_voter_names_what_its_disk_cant_read_and_goes_on_where_nothing_was() {
 }
 
 #[test]
-fn a_snapshot_that_cant_be_read_is_done_without() {
-    let (mut cluster, leader) = written(30);
-    let victim = cluster.up().into_iter().find(|id| *id != leader).expect("three");
+fn skips_unreadable_snapshot() {
+    let (mut cluster, leader) = cluster_with_writes(30);
+    let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
     cluster.snapshot(victim);
     cluster.apply(put("k", "last"));
     cluster.converge();
@@ -113,23 +114,24 @@ fn a_snapshot_that_cant_be_read_is_done_without() {
 }
 
 #[test]
-fn a_member_that_lost_what_it_acknowledged_elects_nobody_who_lacks_it() {
-    let (mut cluster, leader) = written(10);
-    let others: Vec<MemberId> = cluster.up().into_iter().filter(|id| *id != leader).collect();
+fn does_not_vote_for_candidate_missing_lost_entries() {
+    let (mut cluster, leader) = cluster_with_writes(10);
+    let others: Vec<MemberId> =
+        cluster.live_members().into_iter().filter(|id| *id != leader).collect();
     let [behind, victim] = others[..] else { panic!("three") };
-    cluster.cut(behind);
+    cluster.isolate(behind);
     for n in 0..20 {
         cluster.apply(put("k", &n.to_string()));
     }
     // The last writes are on two members. One loses them, the other is gone.
     cluster.crash(victim);
     cluster.crash(leader);
-    let file = segment(&mut cluster, victim);
+    let file = first_segment(&mut cluster, victim);
     cluster.node(victim).disk.damage(file, |bytes| bytes[800] ^= 1);
     cluster.heal();
     cluster.start(victim).expect("peers can repair it");
-    let unknown = cluster.replica(victim).recovery_report().unknown;
-    assert!(unknown > LogPosition::ZERO);
+    let lost_up_to = cluster.replica(victim).recovery_report().unknown;
+    assert!(lost_up_to > LogPosition::ZERO);
     cluster.run_for(std::time::Duration::from_secs(30));
     assert_eq!(cluster.leader(), None, "the writes are known to nobody who is there");
     cluster.start(leader).expect("intact");
@@ -139,9 +141,9 @@ fn a_member_that_lost_what_it_acknowledged_elects_nobody_who_lacks_it() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_repaired_by_the_peers() {
-    let (mut cluster, leader) = written(30);
-    let victim = cluster.up().into_iter().find(|id| *id != leader).expect("three");
+fn peers_repair_corrupt_snapshot() {
+    let (mut cluster, leader) = cluster_with_writes(30);
+    let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
     for round in 0..3 {
         cluster.snapshot(victim);
         cluster.apply(put("k", &round.to_string()));
@@ -164,11 +166,11 @@ fn a_damaged_snapshot_is_repaired_by_the_peers() {
 }
 
 #[test]
-fn a_snapshot_received_and_then_damaged_is_fetched_again() {
-    let (mut cluster, leader) = written(10);
-    let victim = cluster.up().into_iter().find(|id| *id != leader).expect("three");
+fn refetches_corrupt_received_snapshot() {
+    let (mut cluster, leader) = cluster_with_writes(10);
+    let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
     cluster.snapshot(victim);
-    cluster.cut(victim);
+    cluster.isolate(victim);
     for n in 0..60 {
         cluster.apply(put(&format!("key-{}", n % 20), &format!("value {n}")));
     }
@@ -186,19 +188,19 @@ fn a_snapshot_received_and_then_damaged_is_fetched_again() {
 }
 
 #[test]
-fn a_sole_voter_refuses_damage_and_members_without_a_format_file_delete_nothing() {
-    let mut cluster = Cluster::new(1, group());
+fn open_fails_on_unrepairable_log_or_missing_format() {
+    let mut cluster = ReplicaCluster::new(1, cluster_options());
     for n in 0..10 {
         cluster.apply(put(&n.to_string(), "x"));
     }
     cluster.converge();
     let id = cluster.elect();
     cluster.crash(id);
-    let file = segment(&mut cluster, id);
+    let file = first_segment(&mut cluster, id);
     cluster.node(id).disk.damage(file, |bytes| bytes[300] ^= 1);
     assert!(matches!(cluster.start(id), Err(MachineOpenError::Log(_))));
 
-    let (mut cluster, leader) = written(10);
+    let (mut cluster, leader) = cluster_with_writes(10);
     cluster.crash(leader);
     let files = cluster.node(leader).disk.files();
     cluster.node(leader).disk.lose(FileName::Format);
@@ -209,9 +211,9 @@ fn a_sole_voter_refuses_damage_and_members_without_a_format_file_delete_nothing(
 }
 
 #[test]
-fn a_snapshot_of_a_term_that_the_log_has_not_heard_of_is_named() {
-    let (mut cluster, old) = written(3);
-    let behind = cluster.up().into_iter().find(|id| *id != old).expect("three");
+fn rejects_snapshot_from_unknown_term() {
+    let (mut cluster, old) = cluster_with_writes(3);
+    let behind = cluster.live_members().into_iter().find(|id| *id != old).expect("three");
     cluster.crash(behind);
     cluster.crash(old);
     cluster.start(old).expect("intact");

@@ -2,24 +2,26 @@
 
 use synod_base::Position;
 use synod_keyspace::{Command, RecordSelector};
-use synod_replica::{Input, Options, Output, ReadConsistency, Replica};
+use synod_replica::{ReadConsistency, Replica, ReplicaInput, ReplicaOptions, ReplicaOutput};
 use synod_wal::{DiskOp, FileName, ModelDisk, Unwritten};
 
-use crate::records::read;
-use crate::world::{DiskImage, SYNOD, World, append, fresh, stored, without_snapshots};
+use crate::fixture::{
+    DiskImage, ReplicaFixture, SYNOD, append, sole_voter, stored_records, without_snapshots,
+};
+use crate::records::read_all;
 
 const LEVEL: u32 = 4;
 
 /// A member with so many records of `len` bytes in several files, and no snapshot.
-fn filled(count: usize, len: usize) -> World {
+fn replica_with_records(count: usize, len: usize) -> ReplicaFixture {
     let record_file_bytes = (count * len / 5) as u64;
-    let options = Options { replay_bytes_max: 0, record_file_bytes, ..without_snapshots() };
-    let mut world = World::new(Options { feature_level: LEVEL, ..options });
-    world.settled(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
+    let options = ReplicaOptions { replay_bytes_max: 0, record_file_bytes, ..without_snapshots() };
+    let mut node = ReplicaFixture::new(ReplicaOptions { feature_level: LEVEL, ..options });
+    node.apply(Command::RaiseFeatures { level: LEVEL }).expect("it is understood");
     for nth in 0..count {
-        world.settled(append(&format!("stream-{}", nth % 7), &format!("{nth:0len$}"))).expect("ok");
+        node.apply(append(&format!("stream-{}", nth % 7), &format!("{nth:0len$}"))).expect("ok");
     }
-    world
+    node
 }
 
 fn record_files(disk: &ModelDisk) -> Vec<FileName> {
@@ -27,50 +29,57 @@ fn record_files(disk: &ModelDisk) -> Vec<FileName> {
 }
 
 /// What a start has done to files of records first.
-fn first_ops(world: &World, disk: &ModelDisk) -> Vec<DiskOp> {
-    let opened = Replica::open(world.now, world.options, fresh(), 1, &DiskImage(disk));
+fn startup_record_ops(node: &ReplicaFixture, disk: &ModelDisk) -> Vec<DiskOp> {
+    let opened = Replica::open(node.now, node.options, sole_voter(), 1, &DiskImage(disk));
     let jobs = opened.expect("intact").1.into_iter().filter_map(|output| match output {
-        Output::Disk(job) => Some(job.ops),
+        ReplicaOutput::Disk(job) => Some(job.ops),
         _ => None,
     });
-    let is_of_records = |op: &DiskOp| {
+    let is_record_op = |op: &DiskOp| {
         matches!(op, DiskOp::Sync { file } | DiskOp::Write { file, .. }
             if matches!(file, FileName::Records { .. }))
     };
-    jobs.flatten().filter(is_of_records).collect()
+    jobs.flatten().filter(is_record_op).collect()
 }
 
 #[test]
-fn records_that_the_files_have_are_neither_written_again_nor_kept_in_memory() {
-    let world = filled(400, 15_000);
-    let mut full = record_files(&world.disk);
+fn does_not_rewrite_or_cache_stored_records() {
+    let node = replica_with_records(400, 15_000);
+    let mut full = record_files(&node.disk);
     full.pop();
-    let ops = first_ops(&world, &world.disk);
+    let ops = startup_record_ops(&node, &node.disk);
     let syncs: Vec<_> = full.into_iter().map(|file| DiskOp::Sync { file }).collect();
     assert!(ops == syncs, "{} operations for {} full files", ops.len(), syncs.len());
-    let all = stored(&world.disk);
-    let mut world = world.reopen().expect("intact");
+    let all = stored_records(&node.disk);
+    let mut node = node.reopen().expect("intact");
     let (token, pick, consistency) =
-        (world.token(), RecordSelector::After(Position::ZERO), ReadConsistency::Serializable);
-    world.step(Input::ReadRecords { token, keyspace: SYNOD, pick, bytes_max: 1, consistency });
-    assert!(world.bytes_read > 0, "the oldest have left memory");
-    world.settle();
-    assert!(read(&mut world, RecordSelector::After(Position::ZERO), usize::MAX) == all);
+        (node.token(), RecordSelector::After(Position::ZERO), ReadConsistency::Serializable);
+    node.step(ReplicaInput::ReadRecords {
+        token,
+        keyspace: SYNOD,
+        pick,
+        bytes_max: 1,
+        consistency,
+    });
+    assert!(node.bytes_read > 0, "the oldest have left memory");
+    node.finish_jobs();
+    assert!(read_all(&mut node, RecordSelector::After(Position::ZERO), usize::MAX) == all);
 }
 
 #[test]
-fn what_a_file_lacks_is_written_at_once() {
-    let world = filled(400, 15_000);
-    let (mut disk, files) = (world.disk.clone(), record_files(&world.disk));
+fn rebuilds_each_missing_file_in_one_write() {
+    let node = replica_with_records(400, 15_000);
+    let (mut disk, files) = (node.disk.clone(), record_files(&node.disk));
     files.iter().for_each(|file| disk.lose(*file));
-    let writes =
-        first_ops(&world, &disk).into_iter().filter(|op| matches!(op, DiskOp::Write { .. }));
+    let writes = startup_record_ops(&node, &disk)
+        .into_iter()
+        .filter(|op| matches!(op, DiskOp::Write { .. }));
     assert_eq!(writes.count(), files.len());
 }
 
 #[test]
-fn records_that_a_file_lacks_are_written_again() {
-    let harms: [fn(&mut ModelDisk, FileName); 6] = [
+fn rewrites_missing_or_corrupt_records() {
+    let corruptions: [fn(&mut ModelDisk, FileName); 6] = [
         |disk, file| disk.lose(file),
         |disk, file| disk.damage(file, |bytes| bytes.truncate(bytes.len() / 2)),
         |disk, file| disk.damage(file, |bytes| bytes.truncate(bytes.len() - 1)),
@@ -84,20 +93,22 @@ fn records_that_a_file_lacks_are_written_again() {
             disk.fail_sync(file, Unwritten::Kept, |_| false);
         },
     ];
-    let world = filled(200, 300);
-    let (files, all) = (record_files(&world.disk), stored(&world.disk));
-    for (nth, harm) in harms.into_iter().enumerate() {
-        for harmed in &files {
-            let mut disk = world.disk.clone();
-            harm(&mut disk, *harmed);
-            let mut again = world.fork(disk).expect("the log has them");
-            assert!(read(&mut again, RecordSelector::After(Position::ZERO), usize::MAX) == all);
-            again.snapshot();
-            again.settle();
-            again.disk.crash(|| false);
+    let node = replica_with_records(200, 300);
+    let (files, all) = (record_files(&node.disk), stored_records(&node.disk));
+    for (nth, corrupt) in corruptions.into_iter().enumerate() {
+        for victim in &files {
+            let mut disk = node.disk.clone();
+            corrupt(&mut disk, *victim);
+            let mut reopened = node.fork(disk).expect("the log has them");
+            assert!(
+                read_all(&mut reopened, RecordSelector::After(Position::ZERO), usize::MAX) == all
+            );
+            reopened.snapshot();
+            reopened.finish_jobs();
+            reopened.disk.crash(|| false);
             for file in &files {
-                let is_alike = again.disk.content(*file) == world.disk.content(*file);
-                assert!(is_alike, "{file} after harm {nth} to {harmed}");
+                let is_identical = reopened.disk.content(*file) == node.disk.content(*file);
+                assert!(is_identical, "{file} after harm {nth} to {victim}");
             }
         }
     }

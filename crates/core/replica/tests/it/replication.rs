@@ -5,27 +5,27 @@ use std::time::Duration;
 use synod_base::{LeaseId, MemberId};
 use synod_keyspace::{Command, KeyRange, RangeRequest};
 use synod_replica::{
-    DiskLane, Error, Input, MachineResponse, Membership, MembershipChange, ReadConsistency,
+    DiskLane, Error, MachineResponse, Membership, MembershipChange, ReadConsistency, ReplicaInput,
 };
 
-use crate::cluster::{Cluster, group, member};
-use crate::world::{SYNOD, put};
+use crate::cluster::{ReplicaCluster, cluster_options, member};
+use crate::fixture::{SYNOD, put};
 
 #[test]
-fn a_write_reaches_every_member() {
-    let mut cluster = Cluster::new(3, group());
+fn replicates_writes_to_every_member() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     for n in 0..20 {
         cluster.apply(put(&format!("k{n}"), &n.to_string()));
     }
     cluster.converge();
-    for id in cluster.up() {
+    for id in cluster.live_members() {
         assert_eq!(cluster.value(id, "k7").as_deref(), Some("7"));
     }
 }
 
 #[test]
-fn acknowledged_writes_survive_their_leader_and_it_comes_back() {
-    let mut cluster = Cluster::new(3, group());
+fn writes_survive_leader_crashes() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     for round in 0..6 {
         cluster.apply(put("k", &round.to_string()));
         let leader = cluster.elect();
@@ -39,12 +39,12 @@ fn acknowledged_writes_survive_their_leader_and_it_comes_back() {
 }
 
 #[test]
-fn a_restart_of_all_members_keeps_everything() {
-    let mut cluster = Cluster::new(3, group());
+fn writes_survive_full_cluster_restart() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     for n in 0..30 {
         cluster.apply(put(&n.to_string(), "x"));
     }
-    for id in cluster.up() {
+    for id in cluster.live_members() {
         cluster.crash(id);
     }
     for number in 1..=3 {
@@ -56,29 +56,29 @@ fn a_restart_of_all_members_keeps_everything() {
 }
 
 #[test]
-fn a_follower_reads_what_was_just_acknowledged() {
-    let mut cluster = Cluster::new(3, group());
+fn follower_reads_latest_write() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     let leader = cluster.elect();
     for n in 0..20 {
         cluster.apply(put("k", &n.to_string()));
-        for id in cluster.up().into_iter().filter(|id| *id != leader) {
+        for id in cluster.live_members().into_iter().filter(|id| *id != leader) {
             assert_eq!(cluster.value(id, "k"), Some(n.to_string()), "on {id}");
         }
     }
 }
 
 #[test]
-fn a_member_cut_off_answers_no_linearizable_read_but_says_what_it_has() {
-    let mut cluster = Cluster::new(3, group());
+fn isolated_member_serves_only_serializable_reads() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.apply(put("k", "old"));
     cluster.converge();
     let leader = cluster.elect();
-    cluster.cut(leader);
+    cluster.isolate(leader);
     cluster.run_until(|cluster| cluster.leader().is_some_and(|id| id != leader));
     cluster.apply(put("k", "new"));
-    let read = cluster.ask_value(leader, "k", ReadConsistency::Linearizable);
+    let read = cluster.read_value(leader, "k", ReadConsistency::Linearizable);
     assert_eq!(read, Err(Error::NotLeader { leader: None }), "it has waited for one");
-    let read = cluster.ask_value(leader, "k", ReadConsistency::Serializable);
+    let read = cluster.read_value(leader, "k", ReadConsistency::Serializable);
     assert_eq!(read, Ok(Some("old".into())));
     cluster.heal();
     cluster.converge();
@@ -87,12 +87,13 @@ fn a_member_cut_off_answers_no_linearizable_read_but_says_what_it_has() {
 
 /// E13, etcd #20418: a member that came back answered from what it had known before.
 #[test]
-fn a_restarted_member_does_not_take_its_own_log_for_the_newest() {
-    let mut cluster = Cluster::new(3, group());
+fn restarted_member_serves_no_stale_read() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.apply(put("k", "old"));
     cluster.converge();
     let leader = cluster.elect();
-    let other = cluster.up().into_iter().find(|id| *id != leader).expect("there are three");
+    let other =
+        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
     cluster.crash(other);
     cluster.apply(put("k", "new"));
     cluster.start(other).expect("intact");
@@ -101,78 +102,80 @@ fn a_restarted_member_does_not_take_its_own_log_for_the_newest() {
 }
 
 #[test]
-fn every_member_takes_writes_and_shows_them_at_once() {
-    let mut cluster = Cluster::new(3, group());
+fn every_member_reads_its_own_writes() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.elect();
     for n in 0..30 {
         let id = member(1 + n % 3);
         let token = cluster.propose(id, put("k", &n.to_string()));
-        assert!(matches!(cluster.answer(token), Ok(MachineResponse::Applied(_))));
-        let seen = cluster.ask_value(id, "k", ReadConsistency::Serializable);
+        assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Applied(_))));
+        let seen = cluster.read_value(id, "k", ReadConsistency::Serializable);
         assert_eq!(seen, Ok(Some(n.to_string())));
     }
 }
 
 #[test]
-fn a_follower_names_the_leader_to_who_asks_for_a_lease() {
-    let mut cluster = Cluster::new(3, group());
+fn follower_redirects_lease_requests() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     let leader = cluster.elect();
     cluster.converge();
-    let follower = cluster.up().into_iter().find(|id| *id != leader).expect("there are three");
+    let follower =
+        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
     let token = cluster.token();
-    cluster.give(follower, Input::LeaseStatus { token, lease: LeaseId::new(1) });
-    assert_eq!(cluster.answer(token), Err(Error::NotLeader { leader: Some(leader) }));
+    cluster.enqueue(follower, ReplicaInput::LeaseStatus { token, lease: LeaseId::new(1) });
+    assert_eq!(cluster.wait_for_response(token), Err(Error::NotLeader { leader: Some(leader) }));
 }
 
 /// E13, etcd #20418 and #21378: a leader that had been paused took what its followers had said before
 /// for a confirmation of reads that came later, and answered from the past.
 #[test]
-fn a_leader_that_was_paused_answers_no_read_from_the_past() {
-    let mut cluster = Cluster::new(3, group());
+fn paused_leader_serves_no_stale_read() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.apply(put("k", "old"));
     let leader = cluster.elect();
     cluster.converge();
-    let ask = |cluster: &mut Cluster| {
+    let start_read = |cluster: &mut ReplicaCluster| {
         let token = cluster.token();
         let request = RangeRequest::new(SYNOD, KeyRange::key("k"));
         let consistency = ReadConsistency::Linearizable;
-        cluster.give(leader, Input::Read { token, request, consistency });
+        cluster.enqueue(leader, ReplicaInput::Read { token, request, consistency });
         token
     };
-    let early = ask(&mut cluster);
+    let early = start_read(&mut cluster);
     cluster.round();
     cluster.paused.insert(leader);
     // The followers confirm the early read. It is the last that the leader will hear of them.
     cluster.round();
-    cluster.cut(leader);
+    cluster.isolate(leader);
     cluster.apply(put("k", "new"));
-    let late = ask(&mut cluster);
+    let late = start_read(&mut cluster);
     cluster.paused.clear();
     cluster.run_for(Duration::from_millis(100));
     cluster.heal();
-    let value = |answer: Result<MachineResponse, Error>| match answer {
+    let value = |response: Result<MachineResponse, Error>| match response {
         Ok(MachineResponse::Range(range)) => range.kvs[0].value.to_text_lossy(),
         other => panic!("a read answered with {other:?}"),
     };
-    assert_eq!(value(cluster.answer(late)), "new");
+    assert_eq!(value(cluster.wait_for_response(late)), "new");
     // Whoever asked before the write may see either.
-    assert!(["old", "new"].contains(&&*value(cluster.answer(early))));
+    assert!(["old", "new"].contains(&&*value(cluster.wait_for_response(early))));
 }
 
 /// How often each key was written.
-fn versions(cluster: &Cluster, id: MemberId) -> Vec<u64> {
+fn versions(cluster: &ReplicaCluster, id: MemberId) -> Vec<u64> {
     let request = RangeRequest::new(SYNOD, KeyRange::all());
     let found = cluster.replica(id).keyspaces().range(&request).expect("readable");
     found.kvs.iter().map(|kv| kv.version).collect()
 }
 
 #[test]
-fn a_crash_of_the_leader_is_a_pause_for_clients_of_the_others() {
-    let mut cluster = Cluster::new(3, group());
+fn follower_requests_survive_leader_crash() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     let mut writes = Vec::new();
     for round in 0..4 {
         let leader = cluster.elect();
-        let others: Vec<_> = cluster.up().into_iter().filter(|id| *id != leader).collect();
+        let others: Vec<_> =
+            cluster.live_members().into_iter().filter(|id| *id != leader).collect();
         let mut reads = Vec::new();
         for n in 0..20 {
             let id = others[n % 2];
@@ -180,7 +183,7 @@ fn a_crash_of_the_leader_is_a_pause_for_clients_of_the_others() {
             let token = cluster.token();
             let request = RangeRequest::new(SYNOD, KeyRange::all());
             let consistency = ReadConsistency::Linearizable;
-            cluster.give(id, Input::Read { token, request, consistency });
+            cluster.enqueue(id, ReplicaInput::Read { token, request, consistency });
             reads.push(token);
             if n % 4 == round {
                 cluster.round();
@@ -190,55 +193,56 @@ fn a_crash_of_the_leader_is_a_pause_for_clients_of_the_others() {
             }
         }
         for token in reads {
-            assert!(matches!(cluster.answer(token), Ok(MachineResponse::Range(_))));
+            assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Range(_))));
         }
         cluster.elect();
         cluster.start(leader).expect("intact");
     }
     for token in writes {
-        assert!(matches!(cluster.answer(token), Ok(MachineResponse::Applied(_))));
+        assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Applied(_))));
     }
     cluster.converge();
     assert_eq!(versions(&cluster, member(1)), [1; 80], "each is done once");
 }
 
 #[test]
-fn what_a_deposed_leader_could_not_do_the_next_one_does() {
-    let mut cluster = Cluster::new(3, group());
+fn deposed_leader_retries_proposals_on_new_leader() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     let leader = cluster.elect();
-    cluster.cut(leader);
-    let left: Vec<_> = (0..5).map(|n| cluster.propose(leader, put(&n.to_string(), "x"))).collect();
+    cluster.isolate(leader);
+    let pending: Vec<_> =
+        (0..5).map(|n| cluster.propose(leader, put(&n.to_string(), "x"))).collect();
     cluster.round();
     cluster.run_until(|cluster| cluster.leader().is_some_and(|id| id != leader));
     cluster.apply(put("k", "1"));
-    assert!(left.iter().all(|token| !cluster.replies.contains_key(token)), "nobody knows yet");
+    assert!(pending.iter().all(|token| !cluster.replies.contains_key(token)), "nobody knows yet");
     cluster.heal();
-    for token in left {
-        assert!(matches!(cluster.answer(token), Ok(MachineResponse::Applied(_))));
+    for token in pending {
+        assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Applied(_))));
     }
     cluster.converge();
     assert_eq!(versions(&cluster, leader), [1; 6]);
 }
 
 #[test]
-fn who_waits_in_vain_is_told_whether_it_was_done() {
-    let mut cluster = Cluster::new(3, group());
+fn timeout_distinguishes_unknown_from_failed() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     let leader = cluster.elect();
     cluster.converge();
-    cluster.cut(leader);
+    cluster.isolate(leader);
     let appended = cluster.propose(leader, put("appended", "x"));
     cluster.run_until(|cluster| cluster.replica(leader).status().leader.is_none());
     let waiting = cluster.propose(leader, put("waiting", "x"));
-    assert!(matches!(cluster.answer(appended), Err(Error::Unknown { .. })));
-    assert_eq!(cluster.answer(waiting), Err(Error::NotLeader { leader: None }));
+    assert!(matches!(cluster.wait_for_response(appended), Err(Error::Unknown { .. })));
+    assert_eq!(cluster.wait_for_response(waiting), Err(Error::NotLeader { leader: None }));
     cluster.heal();
     cluster.converge();
     assert_eq!(cluster.value(leader, "waiting"), None);
 }
 
 #[test]
-fn proposals_taken_together_share_a_batch() {
-    let mut cluster = Cluster::new(3, group());
+fn concurrent_proposals_share_a_batch() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     let leader = cluster.elect();
     cluster.converge();
     let tokens: Vec<_> =
@@ -253,25 +257,29 @@ fn proposals_taken_together_share_a_batch() {
 
 /// E14, etcd #17132: how much time a lease had again depended on how many elections there had been.
 #[test]
-fn leases_run_where_the_leader_is_and_begin_anew_under_the_next() {
-    let mut cluster = Cluster::new(3, group());
+fn new_leader_resets_lease_ttl() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     let lease = LeaseId::new(7);
     cluster.apply(Command::LeaseGrant { id: lease, ttl: Duration::from_secs(20) });
     let leader = cluster.elect();
     cluster.run_for(Duration::from_secs(15));
     let token = cluster.token();
-    cluster.give(leader, Input::LeaseStatus { token, lease });
-    let Ok(MachineResponse::Lease(status)) = cluster.answer(token) else { panic!("it lives") };
+    cluster.enqueue(leader, ReplicaInput::LeaseStatus { token, lease });
+    let Ok(MachineResponse::Lease(status)) = cluster.wait_for_response(token) else {
+        panic!("it lives")
+    };
     assert!(status.remaining <= Duration::from_secs(5), "{status:?}");
     cluster.crash(leader);
     let next = cluster.elect();
     let token = cluster.token();
-    cluster.give(next, Input::LeaseStatus { token, lease });
-    let Ok(MachineResponse::Lease(status)) = cluster.answer(token) else { panic!("it lives") };
+    cluster.enqueue(next, ReplicaInput::LeaseStatus { token, lease });
+    let Ok(MachineResponse::Lease(status)) = cluster.wait_for_response(token) else {
+        panic!("it lives")
+    };
     assert!(status.remaining > Duration::from_secs(15), "{status:?}");
     let token = cluster.token();
-    cluster.give(next, Input::LeaseKeepAlive { token, lease });
-    assert!(matches!(cluster.answer(token), Ok(MachineResponse::Lease(_))));
+    cluster.enqueue(next, ReplicaInput::LeaseKeepAlive { token, lease });
+    assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Lease(_))));
     cluster.run_for(Duration::from_secs(21));
     cluster.converge();
     assert_eq!(cluster.replica(next).keyspaces().lease(lease), None);
@@ -280,21 +288,21 @@ fn leases_run_where_the_leader_is_and_begin_anew_under_the_next() {
 /// E14, etcd #15247 and #16822: a leader that had been paused ended leases by its own clock, though
 /// clients had renewed them with the next leader.
 #[test]
-fn a_leader_that_was_paused_ends_no_lease_that_the_next_one_renewed() {
-    let mut cluster = Cluster::new(3, group());
+fn paused_leader_does_not_expire_renewed_lease() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     let lease = LeaseId::new(7);
     cluster.apply(Command::LeaseGrant { id: lease, ttl: Duration::from_secs(20) });
     let leader = cluster.elect();
     cluster.paused.insert(leader);
-    cluster.cut(leader);
+    cluster.isolate(leader);
     let next = cluster.elect();
     cluster.run_for(Duration::from_secs(15));
     let token = cluster.token();
-    cluster.give(next, Input::LeaseKeepAlive { token, lease });
-    assert!(matches!(cluster.answer(token), Ok(MachineResponse::Lease(_))));
+    cluster.enqueue(next, ReplicaInput::LeaseKeepAlive { token, lease });
+    assert!(matches!(cluster.wait_for_response(token), Ok(MachineResponse::Lease(_))));
     cluster.run_for(Duration::from_secs(10));
     // First it finds that the lease ran out long ago, and only then that others went on.
-    cluster.give(leader, Input::Timeout);
+    cluster.enqueue(leader, ReplicaInput::Timeout);
     cluster.paused.clear();
     cluster.round();
     cluster.heal();
@@ -307,22 +315,22 @@ fn a_leader_that_was_paused_ends_no_lease_that_the_next_one_renewed() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_renews_no_lease() {
-    let mut cluster = Cluster::new(3, group());
+fn isolated_leader_rejects_lease_renewal() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     let lease = LeaseId::new(7);
     cluster.apply(Command::LeaseGrant { id: lease, ttl: Duration::from_secs(20) });
     let leader = cluster.elect();
-    cluster.cut(leader);
+    cluster.isolate(leader);
     let token = cluster.token();
-    cluster.give(leader, Input::LeaseKeepAlive { token, lease });
-    assert!(matches!(cluster.answer(token), Err(Error::NotLeader { .. })));
+    cluster.enqueue(leader, ReplicaInput::LeaseKeepAlive { token, lease });
+    assert!(matches!(cluster.wait_for_response(token), Err(Error::NotLeader { .. })));
 }
 
 /// E17, etcd #19557, #20793 and #20995: the membership was kept in two places, and a promotion or a
 /// removal reached one of them only.
 #[test]
-fn a_member_is_added_promoted_and_takes_the_place_of_another() {
-    let mut cluster = Cluster::new(3, group());
+fn adds_promotes_and_removes_members() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     for n in 0..10 {
         cluster.apply(put(&n.to_string(), "x"));
     }
@@ -338,7 +346,8 @@ fn a_member_is_added_promoted_and_takes_the_place_of_another() {
         cluster.change(leader, MembershipChange::Promote(new)),
         Err(Error::ChangeRejected(_))
     ));
-    let old = cluster.up().into_iter().find(|id| *id != leader && *id != new).expect("four");
+    let old =
+        cluster.live_members().into_iter().find(|id| *id != leader && *id != new).expect("four");
     assert_eq!(cluster.change(leader, MembershipChange::Remove(old)), changed);
     cluster.crash(old);
     let voters = cluster.replica(leader).raft().membership().voters().to_vec();
@@ -353,65 +362,65 @@ fn a_member_is_added_promoted_and_takes_the_place_of_another() {
 }
 
 #[test]
-fn leadership_is_handed_over() {
-    let mut cluster = Cluster::new(3, group());
+fn transfers_leadership() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.apply(put("k", "1"));
     let leader = cluster.elect();
-    let to = cluster.up().into_iter().find(|id| *id != leader).expect("there are three");
+    let to = cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
     let token = cluster.token();
-    cluster.give(leader, Input::TransferLeadership { token, to: Some(to) });
-    assert_eq!(cluster.answer(token), Ok(MachineResponse::LeadershipTransferred { to }));
+    cluster.enqueue(leader, ReplicaInput::TransferLeadership { token, to: Some(to) });
+    assert_eq!(cluster.wait_for_response(token), Ok(MachineResponse::LeadershipTransferred { to }));
     cluster.run_until(|cluster| cluster.leader() == Some(to));
     cluster.apply(put("k", "2"));
     cluster.converge();
 
-    let gone = cluster.up().into_iter().find(|id| *id != to).expect("there are three");
-    cluster.crash(gone);
+    let crashed = cluster.live_members().into_iter().find(|id| *id != to).expect("there are three");
+    cluster.crash(crashed);
     let token = cluster.token();
-    cluster.give(to, Input::TransferLeadership { token, to: Some(gone) });
-    assert_eq!(cluster.answer(token), Err(Error::TransferTimedOut));
+    cluster.enqueue(to, ReplicaInput::TransferLeadership { token, to: Some(crashed) });
+    assert_eq!(cluster.wait_for_response(token), Err(Error::TransferTimedOut));
     cluster.apply(put("k", "3"));
 }
 
 #[test]
-fn a_halt_tells_everyone_who_waits() {
-    let mut cluster = Cluster::new(3, group());
+fn halt_fails_pending_requests() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.apply(put("k", "1"));
     let leader = cluster.elect();
-    cluster.cut(leader);
+    cluster.isolate(leader);
     let write = cluster.propose(leader, put("k", "2"));
     let change = cluster.token();
-    cluster.give(
+    cluster.enqueue(
         leader,
-        Input::ChangeMembership { token: change, change: MembershipChange::Remove(leader) },
+        ReplicaInput::ChangeMembership { token: change, change: MembershipChange::Remove(leader) },
     );
     let lease = cluster.token();
-    cluster.give(leader, Input::LeaseStatus { token: lease, lease: LeaseId::new(1) });
+    cluster.enqueue(leader, ReplicaInput::LeaseStatus { token: lease, lease: LeaseId::new(1) });
     cluster.round();
-    cluster.give(leader, Input::DiskFailed { reason: "the disk is gone".into() });
-    assert!(matches!(cluster.answer(write), Err(Error::Unknown { .. })));
-    assert!(matches!(cluster.answer(change), Err(Error::Unknown { .. })));
-    assert!(matches!(cluster.answer(lease), Err(Error::Stopped { .. })));
+    cluster.enqueue(leader, ReplicaInput::DiskFailed { reason: "the disk is gone".into() });
+    assert!(matches!(cluster.wait_for_response(write), Err(Error::Unknown { .. })));
+    assert!(matches!(cluster.wait_for_response(change), Err(Error::Unknown { .. })));
+    assert!(matches!(cluster.wait_for_response(lease), Err(Error::Stopped { .. })));
     assert!(cluster.node(leader).halted.is_some());
 }
 
 #[test]
-fn a_member_on_its_way_out_leads_while_it_alone_has_the_entry_that_removes_it() {
-    let mut cluster = Cluster::new(1, group());
+fn removed_member_leads_until_removal_commits() {
+    let mut cluster = ReplicaCluster::new(1, cluster_options());
     cluster.apply(put("k", "1"));
     let leader = cluster.elect();
     let voters = vec![member(2), member(3)];
     voters.iter().for_each(|id| cluster.add(*id, &Membership::default()));
     let token = cluster.token();
     let change = MembershipChange::Replace { voters: voters.clone() };
-    cluster.give(leader, Input::ChangeMembership { token, change });
+    cluster.enqueue(leader, ReplicaInput::ChangeMembership { token, change });
     cluster.run_until(|cluster| {
         cluster.replica(leader).raft().membership().voters() == voters
             && !cluster.replica(leader).raft().membership().is_joint()
     });
     // Only its disk gets to keep the entry.
     cluster.finish_lane(leader, DiskLane::Log);
-    for id in cluster.up() {
+    for id in cluster.live_members() {
         cluster.crash(id);
     }
     for id in [leader, voters[0], voters[1]] {
@@ -425,22 +434,23 @@ fn a_member_on_its_way_out_leads_while_it_alone_has_the_entry_that_removes_it() 
 }
 
 #[test]
-fn what_a_killed_process_left_is_synced_before_anybody_is_told() {
-    let mut cluster = Cluster::new(3, group());
+fn syncs_recovered_log_before_sending() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.apply(put("k", "1"));
     cluster.converge();
     let leader = cluster.elect();
-    let mut others = cluster.up().into_iter().filter(|id| *id != leader);
-    let (witness, away) = (others.next().expect("of three"), others.next().expect("of three"));
-    cluster.cut(away);
-    cluster.crash_keeping(witness, || true);
-    cluster.stalled.insert(witness);
-    cluster.start(witness).expect("intact");
+    let mut others = cluster.live_members().into_iter().filter(|id| *id != leader);
+    let (restarted, isolated) =
+        (others.next().expect("of three"), others.next().expect("of three"));
+    cluster.isolate(isolated);
+    cluster.crash_keeping(restarted, || true);
+    cluster.stalled.insert(restarted);
+    cluster.start(restarted).expect("intact");
     // Heartbeats need nothing new from the disk; yet the only other voter must not answer them.
     let token = cluster.token();
     let request = RangeRequest::new(SYNOD, KeyRange::key("k"));
     let consistency = ReadConsistency::Linearizable;
-    cluster.give(leader, Input::Read { token, request, consistency });
+    cluster.enqueue(leader, ReplicaInput::Read { token, request, consistency });
     cluster.run_for(Duration::from_millis(500));
     assert!(!cluster.replies.contains_key(&token), "a read that nobody could confirm");
     cluster.stalled.clear();

@@ -4,18 +4,30 @@ use std::time::Duration;
 
 use synod_base::Revision;
 use synod_keyspace::{Command, KeyRange, Op, Put, Txn};
-use synod_replica::{DiskLane, Error, Input, MachineResponse, Options, WatchId};
+use synod_replica::{DiskLane, Error, MachineResponse, ReplicaInput, ReplicaOptions, WatchId};
 
-use crate::world::{SYNOD, World, put, small, without_snapshots};
+use crate::fixture::{ReplicaFixture, SYNOD, put, small_options, without_snapshots};
 
 const WATCH: WatchId = WatchId::new(1);
 
-fn open(world: &mut World, range: KeyRange, from: Option<u64>, credit: u32) -> Option<Revision> {
-    let token = world.token();
+fn open_watch(
+    node: &mut ReplicaFixture,
+    range: KeyRange,
+    from: Option<u64>,
+    credit: u32,
+) -> Option<Revision> {
+    let token = node.token();
     let from = from.map(Revision::new);
-    world.step(Input::WatchOpen { token, watch: WATCH, keyspace: SYNOD, range, from, credit });
-    world.settle();
-    match world.replies.remove(&token).expect("answered") {
+    node.step(ReplicaInput::WatchOpen {
+        token,
+        watch: WATCH,
+        keyspace: SYNOD,
+        range,
+        from,
+        credit,
+    });
+    node.finish_jobs();
+    match node.replies.remove(&token).expect("answered") {
         Ok(MachineResponse::WatchOpened { start }) => Some(start),
         Ok(other) => panic!("a watch answered with {other:?}"),
         Err(_) => None,
@@ -23,45 +35,45 @@ fn open(world: &mut World, range: KeyRange, from: Option<u64>, credit: u32) -> O
 }
 
 /// The revisions delivered so far.
-fn delivered(world: &World) -> Vec<u64> {
-    let events = world.batches.iter().flat_map(|(_, events, _)| events);
+fn delivered(node: &ReplicaFixture) -> Vec<u64> {
+    let events = node.watch_batches.iter().flat_map(|(_, events, _)| events);
     events.map(|event| event.kv.mod_revision.get()).collect()
 }
 
 #[test]
-fn a_watch_sees_every_later_write_of_its_keys() {
-    let mut world = World::new(small());
-    world.settled(put("a/0", "before")).expect("applied");
-    let start = open(&mut world, KeyRange::prefix("a/"), None, 100);
+fn delivers_later_writes_in_range() {
+    let mut node = ReplicaFixture::new(small_options());
+    node.apply(put("a/0", "before")).expect("applied");
+    let start = open_watch(&mut node, KeyRange::prefix("a/"), None, 100);
     assert_eq!(start, Some(Revision::new(3)));
     for n in 0..3 {
-        world.settled(put(&format!("a/{n}"), "x")).expect("applied");
-        world.settled(put(&format!("b/{n}"), "x")).expect("applied");
+        node.apply(put(&format!("a/{n}"), "x")).expect("applied");
+        node.apply(put(&format!("b/{n}"), "x")).expect("applied");
     }
-    assert_eq!(delivered(&world), [3, 5, 7]);
+    assert_eq!(delivered(&node), [3, 5, 7]);
 }
 
 #[test]
-fn a_watch_from_the_past_reads_the_history() {
-    let mut world = World::new(small());
+fn delivers_history_from_past_revision() {
+    let mut node = ReplicaFixture::new(small_options());
     for n in 0..5 {
-        world.settled(put(&n.to_string(), "x")).expect("applied");
+        node.apply(put(&n.to_string(), "x")).expect("applied");
     }
-    open(&mut world, KeyRange::all(), Some(3), 1);
-    assert_eq!(delivered(&world), [3, 4, 5, 6]);
-    assert_eq!(world.batches[0].2, Revision::new(6));
+    open_watch(&mut node, KeyRange::all(), Some(3), 1);
+    assert_eq!(delivered(&node), [3, 4, 5, 6]);
+    assert_eq!(node.watch_batches[0].2, Revision::new(6));
 }
 
 #[test]
-fn no_batch_leaves_without_credit_and_none_is_lost() {
-    let mut world = World::new(small());
-    open(&mut world, KeyRange::all(), None, 1);
+fn holds_events_until_credit_arrives() {
+    let mut node = ReplicaFixture::new(small_options());
+    open_watch(&mut node, KeyRange::all(), None, 1);
     for n in 0..4 {
-        world.settled(put(&n.to_string(), "x")).expect("applied");
+        node.apply(put(&n.to_string(), "x")).expect("applied");
     }
-    assert_eq!(delivered(&world), [2], "one credit, one batch");
-    world.step(Input::WatchCredit { watch: WATCH, batches: 1 });
-    assert_eq!(delivered(&world), [2, 3, 4, 5]);
+    assert_eq!(delivered(&node), [2], "one credit, one batch");
+    node.step(ReplicaInput::WatchCredit { watch: WATCH, batches: 1 });
+    assert_eq!(delivered(&node), [2, 3, 4, 5]);
 }
 
 fn compact(revision: u64) -> Command {
@@ -69,216 +81,224 @@ fn compact(revision: u64) -> Command {
 }
 
 #[test]
-fn a_watch_below_the_compaction_is_refused() {
-    let mut world = World::new(small());
+fn rejects_compacted_start_revision() {
+    let mut node = ReplicaFixture::new(small_options());
     for n in 0..5 {
-        world.settled(put(&n.to_string(), "x")).expect("applied");
+        node.apply(put(&n.to_string(), "x")).expect("applied");
     }
-    world.settled(compact(5)).expect("compacted");
-    assert_eq!(open(&mut world, KeyRange::all(), Some(3), 1), None);
+    node.apply(compact(5)).expect("compacted");
+    assert_eq!(open_watch(&mut node, KeyRange::all(), Some(3), 1), None);
 }
 
 /// E8, etcd #17612: compaction overtook a slow watcher, which was told nothing of it.
 #[test]
-fn a_watcher_long_behind_is_overtaken_and_told_so() {
-    let mut world = World::new(small());
-    open(&mut world, KeyRange::all(), None, 0);
+fn long_stalled_watch_fails_as_compacted() {
+    let mut node = ReplicaFixture::new(small_options());
+    open_watch(&mut node, KeyRange::all(), None, 0);
     for n in 0..300 {
-        world.settled(put(&n.to_string(), "x")).expect("applied");
+        node.apply(put(&n.to_string(), "x")).expect("applied");
     }
-    world.now = world.now + Duration::from_secs(61);
-    world.settled(put("late", "x")).expect("applied");
-    world.settled(compact(300)).expect("compacted");
+    node.now = node.now + Duration::from_secs(61);
+    node.apply(put("late", "x")).expect("applied");
+    node.apply(compact(300)).expect("compacted");
     for n in 0..20 {
-        world.settled(put(&n.to_string(), "y")).expect("applied");
+        node.apply(put(&n.to_string(), "y")).expect("applied");
     }
-    world.step(Input::WatchCredit { watch: WATCH, batches: 1 });
-    assert!(world.batches.is_empty(), "no event may be skipped silently");
-    let [(WATCH, Error::Rejected(synod_keyspace::Error::Compacted { .. }))] = world.ended[..]
+    node.step(ReplicaInput::WatchCredit { watch: WATCH, batches: 1 });
+    assert!(node.watch_batches.is_empty(), "no event may be skipped silently");
+    let [(WATCH, Error::Rejected(synod_keyspace::Error::Compacted { .. }))] = node.watch_errors[..]
     else {
-        panic!("{:?}", world.ended);
+        panic!("{:?}", node.watch_errors);
     };
 }
 
 #[test]
-fn a_watcher_not_long_behind_is_spared() {
-    let mut world = World::new(small());
-    open(&mut world, KeyRange::all(), None, 0);
+fn briefly_stalled_watch_survives_compaction() {
+    let mut node = ReplicaFixture::new(small_options());
+    open_watch(&mut node, KeyRange::all(), None, 0);
     for n in 0..300 {
-        world.settled(put(&n.to_string(), "x")).expect("applied");
+        node.apply(put(&n.to_string(), "x")).expect("applied");
     }
-    world.settled(compact(300)).expect("compacted");
-    world.settled(put("after", "x")).expect("applied");
-    world.step(Input::WatchCredit { watch: WATCH, batches: 1 });
-    assert_eq!(delivered(&world), (2..=302).collect::<Vec<u64>>());
+    node.apply(compact(300)).expect("compacted");
+    node.apply(put("after", "x")).expect("applied");
+    node.step(ReplicaInput::WatchCredit { watch: WATCH, batches: 1 });
+    assert_eq!(delivered(&node), (2..=302).collect::<Vec<u64>>());
 }
 
 #[test]
-fn a_closed_watch_is_silent() {
-    let mut world = World::new(small());
-    open(&mut world, KeyRange::all(), None, 100);
-    world.step(Input::WatchClose { watch: WATCH });
-    world.settled(put("a", "x")).expect("applied");
-    world.step(Input::WatchCredit { watch: WATCH, batches: 1 });
-    assert!(world.batches.is_empty() && world.ended.is_empty());
+fn closed_watch_delivers_nothing() {
+    let mut node = ReplicaFixture::new(small_options());
+    open_watch(&mut node, KeyRange::all(), None, 100);
+    node.step(ReplicaInput::WatchClose { watch: WATCH });
+    node.apply(put("a", "x")).expect("applied");
+    node.step(ReplicaInput::WatchCredit { watch: WATCH, batches: 1 });
+    assert!(node.watch_batches.is_empty() && node.watch_errors.is_empty());
 }
 
 #[test]
-fn a_watcher_that_never_catches_up_is_spared_while_it_is_close() {
-    let options = Options { pending_bytes_max: 8 << 20, request_bytes_max: 1 << 20, ..small() };
-    let mut world = World::new(Options { snapshot_after_bytes: u64::MAX, ..options });
-    open(&mut world, KeyRange::all(), None, 0);
+fn steadily_lagging_watch_survives_compaction() {
+    let options = ReplicaOptions {
+        pending_bytes_max: 8 << 20,
+        request_bytes_max: 1 << 20,
+        ..small_options()
+    };
+    let mut node =
+        ReplicaFixture::new(ReplicaOptions { snapshot_after_bytes: u64::MAX, ..options });
+    open_watch(&mut node, KeyRange::all(), None, 0);
     // Two such values fill a batch, so that it stays two events behind for ten rounds.
     let value = "x".repeat(600 << 10);
     for n in 0..10 {
         for half in 0..2 {
-            world.settled(put(&format!("{n}-{half}"), &value)).expect("applied");
+            node.apply(put(&format!("{n}-{half}"), &value)).expect("applied");
         }
         if n > 0 {
-            world.step(Input::WatchCredit { watch: WATCH, batches: 1 });
+            node.step(ReplicaInput::WatchCredit { watch: WATCH, batches: 1 });
         }
-        world.now = world.now + Duration::from_secs(10);
+        node.now = node.now + Duration::from_secs(10);
     }
-    assert_eq!(delivered(&world), (2..20).collect::<Vec<u64>>());
-    world.settled(compact(21)).expect("compacted");
+    assert_eq!(delivered(&node), (2..20).collect::<Vec<u64>>());
+    node.apply(compact(21)).expect("compacted");
     for n in 0..4 {
-        world.settled(put(&n.to_string(), "x")).expect("applied");
+        node.apply(put(&n.to_string(), "x")).expect("applied");
     }
-    world.step(Input::WatchCredit { watch: WATCH, batches: 2 });
-    assert_eq!(delivered(&world), (2..26).collect::<Vec<u64>>());
+    node.step(ReplicaInput::WatchCredit { watch: WATCH, batches: 2 });
+    assert_eq!(delivered(&node), (2..26).collect::<Vec<u64>>());
 }
 
 #[test]
-fn compaction_does_not_overtake_watchers_within_a_batch_of_the_log() {
+fn watch_survives_compaction_in_same_log_batch() {
     for credit in [0, 1] {
-        let mut world = World::new(without_snapshots());
-        open(&mut world, KeyRange::all(), None, credit);
+        let mut node = ReplicaFixture::new(without_snapshots());
+        open_watch(&mut node, KeyRange::all(), None, credit);
         for n in 0..50 {
-            world.put(&n.to_string(), "x");
+            node.put(&n.to_string(), "x");
         }
-        world.propose(compact(51));
+        node.propose(compact(51));
         for n in 0..10 {
-            world.put(&n.to_string(), "y");
+            node.put(&n.to_string(), "y");
         }
-        world.settle();
-        world.step(Input::WatchCredit { watch: WATCH, batches: 5 });
-        assert!(world.ended.is_empty(), "{:?}", world.ended);
-        assert_eq!(delivered(&world), (2..=61).collect::<Vec<u64>>());
+        node.finish_jobs();
+        node.step(ReplicaInput::WatchCredit { watch: WATCH, batches: 5 });
+        assert!(node.watch_errors.is_empty(), "{:?}", node.watch_errors);
+        assert_eq!(delivered(&node), (2..=61).collect::<Vec<u64>>());
     }
 }
 
 #[test]
-fn a_watcher_of_few_keys_does_not_hold_up_others_while_it_reads_a_long_history() {
-    let mut world = World::new(without_snapshots());
+fn scans_long_history_in_multiple_steps() {
+    let mut node = ReplicaFixture::new(without_snapshots());
     let fill = |n: u32| {
         let puts = (0..128).map(|key| Op::Put(Put::new(SYNOD, format!("{key}"), n.to_string())));
         Command::Txn(Txn::new(puts.collect()))
     };
     for n in 0..200 {
-        world.settled(fill(n)).expect("applied");
+        node.apply(fill(n)).expect("applied");
     }
-    world.settled(put("wanted", "x")).expect("applied");
-    open(&mut world, KeyRange::key("wanted"), Some(2), 1);
-    assert!(world.batches.is_empty(), "25,600 events were looked at in one step");
+    node.apply(put("wanted", "x")).expect("applied");
+    open_watch(&mut node, KeyRange::key("wanted"), Some(2), 1);
+    assert!(node.watch_batches.is_empty(), "25,600 events were looked at in one step");
     let mut steps = 0;
-    while world.batches.is_empty() {
-        assert_eq!(world.replica.next_timeout(), Some(world.now), "it goes on at once");
-        world.step(Input::Timeout);
+    while node.watch_batches.is_empty() {
+        assert_eq!(node.replica.next_timeout(), Some(node.now), "it goes on at once");
+        node.step(ReplicaInput::Timeout);
         steps += 1;
     }
-    assert_eq!((steps, delivered(&world)), (2, vec![202]));
-    assert_eq!(world.replica.next_timeout(), None);
+    assert_eq!((steps, delivered(&node)), (2, vec![202]));
+    assert_eq!(node.replica.next_timeout(), None);
 }
 
 #[test]
-fn after_a_restart_from_a_snapshot_a_watch_still_reads_the_whole_history() {
-    let mut world = World::new(without_snapshots());
+fn history_survives_restart_from_snapshot() {
+    let mut node = ReplicaFixture::new(without_snapshots());
     for n in 0..20 {
-        world.settled(put(&(n % 4).to_string(), &n.to_string())).expect("applied");
+        node.apply(put(&(n % 4).to_string(), &n.to_string())).expect("applied");
     }
-    world.settled(compact(6)).expect("compacted");
-    world.snapshot();
-    world.settle();
+    node.apply(compact(6)).expect("compacted");
+    node.snapshot();
+    node.finish_jobs();
     for n in 0..5 {
-        world.settled(put(&n.to_string(), "tail")).expect("applied");
+        node.apply(put(&n.to_string(), "tail")).expect("applied");
     }
-    let mut world = world.reopen().expect("intact");
-    assert!(world.replica.recovery_report().snapshot.get() > 20);
-    open(&mut world, KeyRange::all(), Some(6), 1);
-    assert_eq!(delivered(&world), (6..=26).collect::<Vec<u64>>());
-    assert!(!world.has_work(DiskLane::Log));
+    let mut node = node.reopen().expect("intact");
+    assert!(node.replica.recovery_report().snapshot.get() > 20);
+    open_watch(&mut node, KeyRange::all(), Some(6), 1);
+    assert_eq!(delivered(&node), (6..=26).collect::<Vec<u64>>());
+    assert!(!node.has_work(DiskLane::Log));
 }
 
 #[test]
-fn an_idle_replica_frees_what_was_compacted() {
-    let mut world = World::new(without_snapshots());
+fn idle_replica_frees_compacted_history() {
+    let mut node = ReplicaFixture::new(without_snapshots());
     for n in 0..2000 {
-        world.settled(put("a", &n.to_string())).expect("applied");
+        node.apply(put("a", &n.to_string())).expect("applied");
     }
-    world.settled(compact(2001)).expect("compacted");
-    let held =
-        |world: &World| world.replica.keyspaces().stats(SYNOD).expect("born with it").held_bytes;
-    assert!(held(&world) > 0, "one entry frees only a part");
+    node.apply(compact(2001)).expect("compacted");
+    let retained_bytes = |node: &ReplicaFixture| {
+        node.replica.keyspaces().stats(SYNOD).expect("born with it").held_bytes
+    };
+    assert!(retained_bytes(&node) > 0, "one entry frees only a part");
     let mut steps = 0;
-    while world.replica.next_timeout().is_some() {
-        world.run_timeout();
+    while node.replica.next_timeout().is_some() {
+        node.run_timeout();
         steps += 1;
     }
-    assert_eq!(held(&world), 0);
+    assert_eq!(retained_bytes(&node), 0);
     assert!((2..20).contains(&steps), "in {steps} steps");
 }
 
 #[test]
-fn an_idle_replica_frees_what_was_spared_once_its_watcher_is_long_behind() {
-    let mut world = World::new(without_snapshots());
-    open(&mut world, KeyRange::all(), None, 0);
+fn frees_history_of_stalled_watch_after_grace_period() {
+    let mut node = ReplicaFixture::new(without_snapshots());
+    open_watch(&mut node, KeyRange::all(), None, 0);
     for n in 0..100 {
-        world.settled(put("a", &n.to_string())).expect("applied");
+        node.apply(put("a", &n.to_string())).expect("applied");
     }
-    world.settled(compact(101)).expect("compacted");
-    let start = world.now;
-    let held =
-        |world: &World| world.replica.keyspaces().stats(SYNOD).expect("born with it").held_bytes;
-    while held(&world) > 0 {
-        assert!(world.now.since(start) < Duration::from_secs(120), "it is held for ever");
-        world.run_timeout();
+    node.apply(compact(101)).expect("compacted");
+    let start = node.now;
+    let retained_bytes = |node: &ReplicaFixture| {
+        node.replica.keyspaces().stats(SYNOD).expect("born with it").held_bytes
+    };
+    while retained_bytes(&node) > 0 {
+        assert!(node.now.since(start) < Duration::from_secs(120), "it is held for ever");
+        node.run_timeout();
     }
-    assert!(world.now.since(start) >= Duration::from_secs(60), "it was spared for too short");
-    assert_eq!(world.replica.next_timeout(), None);
+    assert!(node.now.since(start) >= Duration::from_secs(60), "it was spared for too short");
+    assert_eq!(node.replica.next_timeout(), None);
 }
 
 #[test]
-fn what_a_snapshot_held_is_freed_when_it_is_cut() {
-    let mut world = World::new(without_snapshots());
+fn frees_retained_history_after_snapshot() {
+    let mut node = ReplicaFixture::new(without_snapshots());
     for n in 0..300 {
-        world.settled(put("a", &n.to_string())).expect("applied");
+        node.apply(put("a", &n.to_string())).expect("applied");
     }
-    world.snapshot();
-    world.propose(compact(301));
-    while world.has_work(DiskLane::Log) {
-        world.disk_step(DiskLane::Log);
+    node.snapshot();
+    node.propose(compact(301));
+    while node.has_work(DiskLane::Log) {
+        node.disk_step(DiskLane::Log);
     }
-    let held =
-        |world: &World| world.replica.keyspaces().stats(SYNOD).expect("born with it").held_bytes;
-    assert!(held(&world) > 0);
-    world.settle();
-    while world.replica.next_timeout().is_some() {
-        world.run_timeout();
+    let retained_bytes = |node: &ReplicaFixture| {
+        node.replica.keyspaces().stats(SYNOD).expect("born with it").held_bytes
+    };
+    assert!(retained_bytes(&node) > 0);
+    node.finish_jobs();
+    while node.replica.next_timeout().is_some() {
+        node.run_timeout();
     }
-    assert_eq!(held(&world), 0);
+    assert_eq!(retained_bytes(&node), 0);
 }
 
 #[test]
-fn a_watcher_that_has_seen_everything_is_not_overtaken_by_what_does_not_concern_it() {
-    let mut world = World::new(without_snapshots());
-    open(&mut world, KeyRange::key("wanted"), None, 1);
+fn idle_watch_survives_compaction_of_other_keys() {
+    let mut node = ReplicaFixture::new(without_snapshots());
+    open_watch(&mut node, KeyRange::key("wanted"), None, 1);
     for n in 0..200 {
-        world.settled(put("other", &n.to_string())).expect("applied");
+        node.apply(put("other", &n.to_string())).expect("applied");
     }
-    world.settled(compact(201)).expect("compacted");
-    while world.replica.next_timeout().is_some() {
-        world.run_timeout();
+    node.apply(compact(201)).expect("compacted");
+    while node.replica.next_timeout().is_some() {
+        node.run_timeout();
     }
-    world.settled(put("wanted", "x")).expect("applied");
-    assert_eq!(delivered(&world), [202], "{:?}", world.ended);
+    node.apply(put("wanted", "x")).expect("applied");
+    assert_eq!(delivered(&node), [202], "{:?}", node.watch_errors);
 }

@@ -2,133 +2,137 @@
 
 use synod_base::{HardState, LogPosition, Term, Time};
 use synod_keyspace::{Command, CommandOutcome, KeyRange, Op, Put, RangeRequest, Txn};
-use synod_replica::{DiskLane, Error, Input, MachineResponse, Options, ReadConsistency};
+use synod_replica::{
+    DiskLane, Error, MachineResponse, ReadConsistency, ReplicaInput, ReplicaOptions,
+};
 use synod_wal::{Config, OnDamage, Recovery};
 
-use crate::world::{IDENTITY, SYNOD, World, put, small, without_snapshots};
+use crate::fixture::{IDENTITY, ReplicaFixture, SYNOD, put, small_options, without_snapshots};
 
 /// E2, etcd #14370: a member without others answered before its own disk had synced.
 #[test]
-fn a_write_is_answered_only_when_its_batch_is_durable() {
-    let mut world = World::new(small());
-    world.settle();
-    let first = world.put("a", "1");
-    let second = world.put("b", "2");
+fn acknowledges_write_only_when_durable() {
+    let mut node = ReplicaFixture::new(small_options());
+    node.finish_jobs();
+    let first = node.put("a", "1");
+    let second = node.put("b", "2");
     // The first went out alone; the second waits for the next batch.
-    while world.replies.is_empty() {
-        assert!(world.has_work(DiskLane::Log));
-        world.disk_step(DiskLane::Log);
+    while node.replies.is_empty() {
+        assert!(node.has_work(DiskLane::Log));
+        node.disk_step(DiskLane::Log);
     }
-    assert!(world.replies.contains_key(&first) && !world.replies.contains_key(&second));
-    world.settle();
-    assert!(world.replies.contains_key(&second));
+    assert!(node.replies.contains_key(&first) && !node.replies.contains_key(&second));
+    node.finish_jobs();
+    assert!(node.replies.contains_key(&second));
 }
 
 #[test]
-fn a_read_does_not_see_a_write_that_is_not_durable() {
-    let mut world = World::new(small());
-    world.settle();
-    world.put("a", "1");
-    let read = world.read("a");
-    let Some(Ok(MachineResponse::Range(range))) = world.replies.get(&read) else {
+fn read_does_not_see_unsynced_write() {
+    let mut node = ReplicaFixture::new(small_options());
+    node.finish_jobs();
+    node.put("a", "1");
+    let read = node.read("a");
+    let Some(Ok(MachineResponse::Range(range))) = node.replies.get(&read) else {
         panic!("not answered")
     };
     assert!(range.kvs.is_empty());
-    assert_eq!(world.value("a").as_deref(), Some("1"));
+    assert_eq!(node.value("a").as_deref(), Some("1"));
 }
 
 #[test]
-fn after_a_restart_nothing_is_served_before_the_log_is_known_to_be_durable() {
-    let mut world = World::new(small());
-    world.settled(put("a", "1")).expect("applied");
-    let mut world = world.reopen().expect("intact");
-    let read = world.read("a");
-    assert!(world.replies.is_empty(), "what was read back may be in the page cache only");
-    world.settle();
+fn reads_wait_for_log_sync_after_restart() {
+    let mut node = ReplicaFixture::new(small_options());
+    node.apply(put("a", "1")).expect("applied");
+    let mut node = node.reopen().expect("intact");
+    let read = node.read("a");
+    assert!(node.replies.is_empty(), "what was read back may be in the page cache only");
+    node.finish_jobs();
     assert!(
-        matches!(world.replies.get(&read), Some(Ok(MachineResponse::Range(range))) if range.count == 1)
+        matches!(node.replies.get(&read), Some(Ok(MachineResponse::Range(range))) if range.count == 1)
     );
 }
 
 #[test]
-fn too_many_pending_bytes_are_refused_as_busy() {
-    let mut world = World::new(Options { pending_bytes_max: 1000, ..small() });
-    world.settle();
-    let tokens: Vec<_> = (0..20).map(|n| world.put(&n.to_string(), &"x".repeat(100))).collect();
-    let refused = |world: &World| {
-        tokens.iter().filter(|token| world.replies.get(token) == Some(&Err(Error::Busy))).count()
+fn rejects_writes_over_pending_limit() {
+    let mut node =
+        ReplicaFixture::new(ReplicaOptions { pending_bytes_max: 1000, ..small_options() });
+    node.finish_jobs();
+    let tokens: Vec<_> = (0..20).map(|n| node.put(&n.to_string(), &"x".repeat(100))).collect();
+    let count_busy = |node: &ReplicaFixture| {
+        tokens.iter().filter(|token| node.replies.get(token) == Some(&Err(Error::Busy))).count()
     };
-    let busy = refused(&world);
+    let busy = count_busy(&node);
     assert!((8..20).contains(&busy), "{busy} of 20 refused");
-    world.settle();
-    assert_eq!(refused(&world), busy);
-    assert!(world.settled(put("later", "1")).is_ok());
+    node.finish_jobs();
+    assert_eq!(count_busy(&node), busy);
+    assert!(node.apply(put("later", "1")).is_ok());
 }
 
 #[test]
-fn a_request_longer_than_an_entry_may_be_is_refused() {
-    let mut world = World::new(Options { request_bytes_max: 1000, ..small() });
-    let error = world.settled(put("a", &"x".repeat(2000))).expect_err("too large");
+fn rejects_oversized_request() {
+    let mut node =
+        ReplicaFixture::new(ReplicaOptions { request_bytes_max: 1000, ..small_options() });
+    let error = node.apply(put("a", &"x".repeat(2000))).expect_err("too large");
     assert!(matches!(error, Error::TooLarge { max: 1000, .. }), "{error}");
-    assert_eq!(world.value("a"), None);
+    assert_eq!(node.value("a"), None);
 }
 
 #[test]
-fn times_in_entries_never_go_back() {
-    let mut world = World::new(small());
-    world.settled(put("a", "1")).expect("applied");
-    let late = world.now;
-    world.now = Time::from_nanos(5);
-    world.settled(put("b", "2")).expect("applied");
-    let times: Vec<Time> = world.entries.values().map(|request| request.time).collect();
+fn entry_timestamps_are_monotonic() {
+    let mut node = ReplicaFixture::new(small_options());
+    node.apply(put("a", "1")).expect("applied");
+    let late = node.now;
+    node.now = Time::from_nanos(5);
+    node.apply(put("b", "2")).expect("applied");
+    let times: Vec<Time> = node.entries.values().map(|request| request.time).collect();
     assert!(times.is_sorted(), "{times:?}");
     assert_eq!(times.last(), Some(&late));
 }
 
 #[test]
-fn a_refused_request_changes_nothing_and_says_why() {
-    let mut world = World::new(small());
-    world.settled(put("a", "1")).expect("applied");
-    let before = world.replica.keyspaces().digest();
-    assert!(matches!(world.settled(put("", "1")), Err(Error::Rejected(_))));
-    assert_eq!(world.replica.keyspaces().digest(), before);
-    let applied = world.settled(put("a", "2")).expect("applied");
+fn rejected_request_changes_nothing() {
+    let mut node = ReplicaFixture::new(small_options());
+    node.apply(put("a", "1")).expect("applied");
+    let before = node.replica.keyspaces().digest();
+    assert!(matches!(node.apply(put("", "1")), Err(Error::Rejected(_))));
+    assert_eq!(node.replica.keyspaces().digest(), before);
+    let applied = node.apply(put("a", "2")).expect("applied");
     assert!(matches!(applied.outcome, CommandOutcome::Txn(_)));
     assert_eq!(applied.changed[0].1.get(), 3);
 }
 
 #[test]
-fn what_could_not_be_read_back_is_refused_before_it_is_written() {
-    let mut world = World::new(small());
-    world.settle();
-    let before = world.entries.len();
+fn rejects_deeply_nested_txn_before_logging() {
+    let mut node = ReplicaFixture::new(small_options());
+    node.finish_jobs();
+    let before = node.entries.len();
     let mut txn = Txn::default();
     for _ in 0..40 {
         txn = Txn::new(vec![Op::Txn(txn)]);
     }
-    assert!(matches!(world.settled(Command::Txn(txn)), Err(Error::Rejected(_))));
-    assert_eq!(world.entries.len(), before);
-    world.reopen().expect("intact");
+    assert!(matches!(node.apply(Command::Txn(txn)), Err(Error::Rejected(_))));
+    assert_eq!(node.entries.len(), before);
+    node.reopen().expect("intact");
 }
 
 #[test]
-fn every_start_is_a_new_term_and_the_vote_in_it_is_kept() {
-    let mut world = World::new(without_snapshots());
+fn each_restart_persists_new_term_and_vote() {
+    let mut node = ReplicaFixture::new(without_snapshots());
     for _ in 0..3 {
-        world.settled(put("a", "1")).expect("applied");
-        world = world.reopen().expect("intact");
+        node.apply(put("a", "1")).expect("applied");
+        node = node.reopen().expect("intact");
     }
-    world.settle();
+    node.finish_jobs();
     let config = Config {
         cluster: IDENTITY.cluster,
-        group: world.options.group,
-        segment_bytes: world.options.segment_bytes,
+        group: node.options.group,
+        segment_bytes: node.options.segment_bytes,
     };
-    let files = world.disk.files();
+    let files = node.disk.files();
     let mut recovery =
         Recovery::new(config, LogPosition::ZERO, &files, OnDamage::Refuse).expect("whole");
     while let Some(file) = recovery.next_file() {
-        recovery.on_segment(&world.disk.content(file).expect("listed")).expect("intact");
+        recovery.on_segment(&node.disk.content(file).expect("listed")).expect("intact");
     }
     let recovered = recovery.finish().expect("whole");
     let terms: Vec<u64> = recovered.entries.iter().map(|entry| entry.position.term.get()).collect();
@@ -139,34 +143,38 @@ fn every_start_is_a_new_term_and_the_vote_in_it_is_kept() {
 
 /// Whoever reads everything is answered with the state as it was, and holds nobody up.
 #[test]
-fn a_long_read_lets_writes_and_short_reads_pass() {
+fn long_read_does_not_block_other_requests() {
     const KEYS: u32 = 25_000;
-    let mut world = World::new(Options {
+    let mut node = ReplicaFixture::new(ReplicaOptions {
         pending_bytes_max: 64 << 20,
         request_bytes_max: 8 << 20,
         segment_bytes: 8 << 20,
         ..without_snapshots()
     });
-    world.settled(Command::RaiseFeatures { level: 2 }).expect("applied");
+    node.apply(Command::RaiseFeatures { level: 2 }).expect("applied");
     let puts: Vec<Op> =
         (0..KEYS).map(|n| Op::Put(Put::new(SYNOD, format!("{n:05}"), "old"))).collect();
     for part in puts.chunks(4096) {
-        world.settled(Command::Txn(Txn::new(part.to_vec()))).expect("applied");
+        node.apply(Command::Txn(Txn::new(part.to_vec()))).expect("applied");
     }
-    let long = world.token();
+    let long = node.token();
     let request = RangeRequest::new(SYNOD, KeyRange::all());
-    world.step(Input::Read { token: long, request, consistency: ReadConsistency::Linearizable });
+    node.step(ReplicaInput::Read {
+        token: long,
+        request,
+        consistency: ReadConsistency::Linearizable,
+    });
     let mut steps = 0;
-    while !world.replies.contains_key(&long) {
-        assert_eq!(world.replica.next_timeout(), Some(world.now), "it goes on at once");
-        assert!(!world.replica.is_settled());
-        assert_eq!(world.value("24999"), Some(if steps == 0 { "old" } else { "new" }.to_owned()));
-        world.settled(put("24999", "new")).expect("applied");
-        world.run_timeout();
+    while !node.replies.contains_key(&long) {
+        assert_eq!(node.replica.next_timeout(), Some(node.now), "it goes on at once");
+        assert!(!node.replica.is_settled());
+        assert_eq!(node.value("24999"), Some(if steps == 0 { "old" } else { "new" }.to_owned()));
+        node.apply(put("24999", "new")).expect("applied");
+        node.run_timeout();
         steps += 1;
     }
     assert_eq!(steps, 2);
-    let Some(Ok(MachineResponse::Range(range))) = world.replies.get(&long) else {
+    let Some(Ok(MachineResponse::Range(range))) = node.replies.get(&long) else {
         panic!("not answered")
     };
     assert_eq!(range.count, KEYS as usize);

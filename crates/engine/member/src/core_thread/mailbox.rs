@@ -18,7 +18,7 @@ use synod_keyspace::{
     RequestOrigin,
 };
 use synod_replica::{
-    Checksum, Error, Input, LeaseStatus, MembershipChange, ReadConsistency, WatchId,
+    ChecksumLookup, Error, LeaseStatus, MembershipChange, ReadConsistency, ReplicaInput, WatchId,
 };
 use synod_store::{RecordsRequest, RecordsResponse, WatchBatch, WatchRequest};
 use tokio::sync::{oneshot, watch};
@@ -48,11 +48,11 @@ pub(crate) enum Message {
     /// Change who belongs to the cluster.
     Change(MembershipChange, Answer<()>, Place),
     /// Look up the checksum of the log up to an index.
-    Checksum(LogIndex, Answer<Checksum>, Place),
+    Checksum(LogIndex, Answer<ChecksumLookup>, Place),
     /// Replicate and apply a command of whoever asked, at that time.
     Command(RequestOrigin, Command, Instant, Answer<ApplyEffects>, Place),
     /// The disk's report.
-    Disk(Input),
+    Disk(ReplicaInput),
     /// The others refuse this member for good. Says why, and what to do.
     Expelled(String),
     /// Follow how far a keyspace's records have come.

@@ -13,7 +13,7 @@ use synod_byzantine::{
 use synod_machine::{Error, MachineQuery, OpenWatchRequest, ReadConsistency, RequestToken};
 use synod_net::{Frame, Handle};
 use synod_pbft::{PbftEvent, PbftMessage, PbftRequestError, Roster, SignedReply};
-use synod_replica::{Input, Output, Outputs};
+use synod_replica::{ReplicaInput, ReplicaOutput, ReplicaOutputs};
 use synod_store::MemberStatus;
 
 use crate::clock::wall_clock;
@@ -30,7 +30,7 @@ pub(crate) struct Driver {
     orders: HashMap<RequestToken, (Answer<Result<SignedReply, PbftRequestError>>, Place)>,
     last_order: u64,
     /// Answers to what the replica was never asked.
-    refusals: Outputs,
+    refusals: ReplicaOutputs,
 }
 
 impl Driver {
@@ -40,7 +40,7 @@ impl Driver {
         peers: Handle,
         group: GroupId,
     ) -> Self {
-        let (orders, refusals) = (HashMap::new(), Outputs::new());
+        let (orders, refusals) = (HashMap::new(), ReplicaOutputs::new());
         let driver = Self { replica, signer, peers, group, orders, last_order: 0, refusals };
         driver.follow_roster();
         driver
@@ -50,15 +50,15 @@ impl Driver {
         &self.replica
     }
 
-    pub(crate) fn take(&mut self, now: Time, input: Input) {
-        if let Input::Timeout = input {
+    pub(crate) fn take(&mut self, now: Time, input: ReplicaInput) {
+        if let ReplicaInput::Timeout = input {
             self.replica.handle(now, Told::Clock { wall: wall_clock() });
         }
         match translate(input) {
             Ok(told) => self.replica.handle(now, told),
             Err(token) => self.refusals.extend(token.map(|token| {
                 let reason = "a PBFT store has no streams, backups or leader".into();
-                Output::Reply { token, result: Err(Error::Denied { reason }) }
+                ReplicaOutput::Reply { token, result: Err(Error::Denied { reason }) }
             })),
         }
     }
@@ -86,7 +86,7 @@ impl Driver {
     }
 
     /// Carries out what only PBFT wants, and answers the rest.
-    pub(crate) fn flush(&mut self, now: Time) -> Outputs {
+    pub(crate) fn flush(&mut self, now: Time) -> ReplicaOutputs {
         let mut outputs = mem::take(&mut self.refusals);
         for wanted in self.replica.flush(now) {
             match wanted {
@@ -190,34 +190,36 @@ impl Driver {
 
 /// # Errors
 /// With the token of whoever waits, for what a PBFT member does not do.
-fn translate(input: Input) -> Result<Told, Option<RequestToken>> {
+fn translate(input: ReplicaInput) -> Result<Told, Option<RequestToken>> {
     let newest =
         |token, query| Told::Query { token, query, consistency: ReadConsistency::Linearizable };
     Ok(match input {
-        Input::DiskDone { lane, ticket } => Told::DiskDone { lane, ticket },
-        Input::DiskFailed { reason } => Told::DiskFailed { reason },
-        Input::DiskRead { ticket, bytes } => Told::DiskRead { ticket, bytes },
-        Input::LeaseKeepAlive { token, lease } => {
+        ReplicaInput::DiskDone { lane, ticket } => Told::DiskDone { lane, ticket },
+        ReplicaInput::DiskFailed { reason } => Told::DiskFailed { reason },
+        ReplicaInput::DiskRead { ticket, bytes } => Told::DiskRead { ticket, bytes },
+        ReplicaInput::LeaseKeepAlive { token, lease } => {
             Told::Call { token, call: PbftCall::LeaseKeepAlive(lease) }
         }
-        Input::LeaseKeys { token, lease } => newest(token, MachineQuery::LeaseKeys(lease)),
-        Input::LeaseList { token } => newest(token, MachineQuery::LeaseList),
-        Input::LeaseStatus { token, lease } => {
+        ReplicaInput::LeaseKeys { token, lease } => newest(token, MachineQuery::LeaseKeys(lease)),
+        ReplicaInput::LeaseList { token } => newest(token, MachineQuery::LeaseList),
+        ReplicaInput::LeaseStatus { token, lease } => {
             Told::Call { token, call: PbftCall::LeaseStatus(lease) }
         }
-        Input::LogFull => Told::LogFull,
-        Input::Propose { token, request } => Told::Call {
+        ReplicaInput::LogFull => Told::LogFull,
+        ReplicaInput::Propose { token, request } => Told::Call {
             token,
             call: PbftCall::Apply { origin: request.origin, command: request.command },
         },
-        Input::Read { token, request, consistency } => {
+        ReplicaInput::Read { token, request, consistency } => {
             Told::Query { token, query: MachineQuery::Range(request), consistency }
         }
-        Input::SnapshotFailed { ticket, failure } => Told::SnapshotFailed { ticket, failure },
-        Input::Timeout => Told::Timeout,
-        Input::WatchClose { watch } => Told::WatchClose { watch },
-        Input::WatchCredit { watch, batches } => Told::WatchCredit { watch, batches },
-        Input::WatchOpen { token, watch, keyspace, range, from, credit } => {
+        ReplicaInput::SnapshotFailed { ticket, failure } => {
+            Told::SnapshotFailed { ticket, failure }
+        }
+        ReplicaInput::Timeout => Told::Timeout,
+        ReplicaInput::WatchClose { watch } => Told::WatchClose { watch },
+        ReplicaInput::WatchCredit { watch, batches } => Told::WatchCredit { watch, batches },
+        ReplicaInput::WatchOpen { token, watch, keyspace, range, from, credit } => {
             // A watch from a given revision misses nothing on a member that is behind, and needs no batch.
             let consistency =
                 from.map_or(ReadConsistency::Linearizable, |_| ReadConsistency::Serializable);
@@ -225,10 +227,10 @@ fn translate(input: Input) -> Result<Told, Option<RequestToken>> {
                 MachineQuery::Watch(OpenWatchRequest { watch, keyspace, range, from, credit });
             Told::Query { token, query, consistency }
         }
-        Input::ChangeMembership { token, .. }
-        | Input::ReadRecords { token, .. }
-        | Input::Snapshot { token }
-        | Input::TransferLeadership { token, .. } => return Err(Some(token)),
-        Input::Receive { .. } => return Err(None),
+        ReplicaInput::ChangeMembership { token, .. }
+        | ReplicaInput::ReadRecords { token, .. }
+        | ReplicaInput::Snapshot { token }
+        | ReplicaInput::TransferLeadership { token, .. } => return Err(Some(token)),
+        ReplicaInput::Receive { .. } => return Err(None),
     })
 }

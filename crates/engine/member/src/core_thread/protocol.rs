@@ -2,7 +2,9 @@
 
 use synod_base::{LogIndex, Time};
 use synod_keyspace::Keyspaces;
-use synod_replica::{Checksum, Error, Input, Outputs, ReadConsistency, Replica};
+use synod_replica::{
+    ChecksumLookup, Error, ReadConsistency, Replica, ReplicaInput, ReplicaOutputs,
+};
 
 use crate::core_thread::pbft_driver::Driver;
 use crate::raft;
@@ -15,14 +17,14 @@ pub(crate) enum Protocol {
 }
 
 impl Protocol {
-    pub(crate) fn take(&mut self, now: Time, input: Input) {
+    pub(crate) fn take(&mut self, now: Time, input: ReplicaInput) {
         match self {
             Self::Pbft(driver) => driver.take(now, input),
-            Self::Raft(replica) => replica.take(now, input),
+            Self::Raft(replica) => replica.handle(now, input),
         }
     }
 
-    pub(crate) fn flush(&mut self, now: Time) -> Outputs {
+    pub(crate) fn flush(&mut self, now: Time) -> ReplicaOutputs {
         match self {
             Self::Pbft(driver) => driver.flush(now),
             Self::Raft(replica) => replica.flush(now),
@@ -64,9 +66,9 @@ impl Protocol {
         }
     }
 
-    pub(crate) fn checksum_at(&mut self, index: LogIndex) -> Checksum {
+    pub(crate) fn checksum_at(&mut self, index: LogIndex) -> ChecksumLookup {
         match self {
-            Self::Pbft(_) => Checksum::Unavailable,
+            Self::Pbft(_) => ChecksumLookup::Unavailable,
             Self::Raft(replica) => replica.checksum_at(index),
         }
     }

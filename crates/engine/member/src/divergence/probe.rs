@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use synod_base::{Backoff, Decode, LogIndex, MemberId, Reader};
 use synod_net::{AskError, Handle};
-use synod_replica::{Checksum, Comparison};
+use synod_replica::{ChecksumComparison, ChecksumLookup};
 use synod_store::MemberStatus;
 use tokio::time::sleep;
 
@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Outcome {
-    Compared(LogIndex, Comparison),
+    Compared(LogIndex, ChecksumComparison),
     /// The peer is overloaded, starting or stopping, or runs release 0.1.0.
     Declined,
     Failed,
@@ -44,14 +44,16 @@ pub(super) async fn compare(mailbox: Mailbox, peers: Handle, peer: MemberId) -> 
 }
 
 /// Returns `None` if this member has no checksum at the peer's index.
-async fn compare_with(mailbox: &Mailbox, peer: &MemberStatus) -> Option<Comparison> {
+async fn compare_with(mailbox: &Mailbox, peer: &MemberStatus) -> Option<ChecksumComparison> {
     loop {
         let request = |response, permit| Message::Checksum(peer.applied, response, permit);
         match mailbox.ask(request).await.ok()? {
-            Checksum::Known(digest) if digest == peer.digest => return Some(Comparison::Match),
-            Checksum::Known(_) => return Some(Comparison::Mismatch),
-            Checksum::Pending => sleep(POLL_INTERVAL).await,
-            Checksum::Unavailable => return None,
+            ChecksumLookup::Known(digest) if digest == peer.digest => {
+                return Some(ChecksumComparison::Match);
+            }
+            ChecksumLookup::Known(_) => return Some(ChecksumComparison::Mismatch),
+            ChecksumLookup::Pending => sleep(POLL_INTERVAL).await,
+            ChecksumLookup::Unavailable => return None,
         }
     }
 }

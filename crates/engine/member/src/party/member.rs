@@ -10,7 +10,7 @@ use synod_crypto::MemberIdentity;
 use synod_crypto::ed25519::SigningKey;
 use synod_net::{Security, Transport};
 use synod_pbft::EpochChain;
-use synod_replica::{Outputs, StoreIdentity};
+use synod_replica::{ReplicaOutputs, StoreIdentity};
 use synod_sys::lock::LockFile;
 use synod_task::Tasks;
 
@@ -113,7 +113,7 @@ impl PartyMember {
         let core =
             |disk| CoreThread::new(protocol, None, clock, mailbox.clone(), messages, disk, outbox);
         let (threads, gauges) =
-            Threads::start(&data_dir, &mailbox, Some(peers), Outputs::new(), core)
+            Threads::start(&data_dir, &mailbox, Some(peers), ReplicaOutputs::new(), core)
                 .map_err(OpenError::System)?;
         let leader = Leader::new(mailbox, None, tasks.clone());
         let cluster = PartyCluster { leader, gauges, client_urls };

@@ -1,7 +1,7 @@
 //! The flight recorder of a running member.
 
 use synod_member::Member;
-use synod_replica::Recording;
+use synod_replica::FlightRecording;
 
 use crate::subject::{open, options, put, value};
 
@@ -22,7 +22,7 @@ async fn what_a_member_was_told_can_be_replayed() {
     }
     assert_eq!(value(&store, "before").await.as_deref(), Some("x"));
     let bytes = member.flight_recording().await.unwrap().expect("it records");
-    let recording = Recording::read(&bytes).expect("whole");
+    let recording = FlightRecording::read(&bytes).expect("whole");
     let replica = recording.replay(|_, _, _| ()).expect("it opens again").expect("the same path");
     assert_eq!(replica.identity(), member.identity());
     assert!(replica.applied().get() > 50);

@@ -57,7 +57,12 @@ impl Report {
     }
 
     fn log(&self) -> String {
-        let SalvageReport { log_damage, lost, damaged, .. } = &self.found;
+        let SalvageReport {
+            log_corruption: log_damage,
+            lost_up_to: lost,
+            corrupt_snapshots: damaged,
+            ..
+        } = &self.found;
         let mut text = match log_damage {
             None => "not damaged".to_owned(),
             // The rest of its text is advice for an ordinary start.

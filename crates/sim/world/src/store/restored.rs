@@ -8,7 +8,7 @@ use synod_keyspace::{KeyRange, RangeRequest};
 use synod_raft::Membership;
 use synod_record::{EndFile, Script, Successor};
 use synod_replica::{
-    Backup, BootstrapConfig, Replica, Salvage, SalvageError, StoreIdentity, salvage,
+    Backup, BootstrapConfig, Replica, SalvageError, SalvagedBackup, StoreIdentity, salvage,
     snapshot_records,
 };
 use synod_wal::{FileName, ModelDisk};
@@ -36,7 +36,9 @@ pub(super) fn restore(disk: &ModelDisk, script: &Script) -> Option<Result<Succes
 /// The cluster that is forced from a disk. Nothing when it has no entry yet.
 pub(super) fn force(disk: ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
     match salvage(&options(script), Directory(disk)) {
-        Ok(Salvage { backup, report }) => Some(succeed(backup, Some(report.uncertain), script)),
+        Ok(SalvagedBackup { backup, report }) => {
+            Some(succeed(backup, Some(report.uncertain), script))
+        }
         Err(SalvageError::Empty) => None,
         Err(error) => Some(Err(error.to_string())),
     }

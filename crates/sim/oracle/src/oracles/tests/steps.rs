@@ -3,8 +3,8 @@
 use synod_base::{ClusterId, MemberId, Ticket, Time};
 use synod_record::{Observation, Observer};
 use synod_replica::{
-    BootstrapConfig, DirectoryImage, ImageReadError, Membership, Options, Output, Replica,
-    StoreIdentity,
+    BootstrapConfig, DirectoryImage, ImageReadError, Membership, Replica, ReplicaOptions,
+    ReplicaOutput, StoreIdentity,
 };
 use synod_wal::FileName;
 
@@ -32,13 +32,17 @@ fn step(wanted: usize) -> Told {
     let member = MemberId::new(1);
     let identity = StoreIdentity { cluster: ClusterId::new(7), member };
     let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
-    let (replica, _) = Replica::open(Time::ZERO, Options::default(), fresh, 1, &Empty)
+    let (replica, _) = Replica::open(Time::ZERO, ReplicaOptions::default(), fresh, 1, &Empty)
         .expect("an empty directory opens");
     let mut story = Story::new();
     let started = Observation::Started { member, replica: &replica };
     story.oracles.observe(Time::ZERO, &started).expect("a fresh member");
-    let read =
-        Output::DiskRead { ticket: Ticket::new(1), file: FileName::Format, offset: 0, len: 1 };
+    let read = ReplicaOutput::DiskRead {
+        ticket: Ticket::new(1),
+        file: FileName::Format,
+        offset: 0,
+        len: 1,
+    };
     let outputs = vec![read; wanted];
     story
         .oracles

@@ -7,29 +7,31 @@ use std::time::Duration;
 use proptest::prelude::*;
 use synod_base::{Digest, LogIndex, Xoshiro256};
 use synod_keyspace::{KeyRange, RangeRequest};
-use synod_replica::{Checksum, Error, Input, MachineResponse, Options, RequestToken};
+use synod_replica::{
+    ChecksumLookup, Error, MachineResponse, ReplicaInput, ReplicaOptions, RequestToken,
+};
 
-use crate::cluster::{Cluster, group, member};
-use crate::world::{SYNOD, put};
+use crate::cluster::{ReplicaCluster, cluster_options, member};
+use crate::fixture::{SYNOD, put};
 
 /// What became of the writes, each of a key of its own.
 #[derive(Debug, Default)]
-struct Writes {
-    unanswered: BTreeMap<RequestToken, u64>,
+struct WriteOutcomes {
+    pending: BTreeMap<RequestToken, u64>,
     acknowledged: Vec<u64>,
-    refused: Vec<u64>,
+    rejected: Vec<u64>,
 }
 
-impl Writes {
-    fn collect(&mut self, cluster: &mut Cluster) {
+impl WriteOutcomes {
+    fn collect(&mut self, cluster: &mut ReplicaCluster) {
         let replies = &mut cluster.replies;
-        self.unanswered.retain(|token, serial| match replies.remove(token) {
+        self.pending.retain(|token, serial| match replies.remove(token) {
             Some(Ok(MachineResponse::Applied(_))) => {
                 self.acknowledged.push(*serial);
                 false
             }
             Some(Err(Error::NotLeader { .. } | Error::Busy)) => {
-                self.refused.push(*serial);
+                self.rejected.push(*serial);
                 false
             }
             Some(Err(Error::Unknown { .. })) => false,
@@ -44,12 +46,12 @@ fn key(serial: u64) -> String {
 }
 
 /// Asserts that every member's checksums match all that were ever reported, and starts new recordings.
-fn compare_checksums(cluster: &mut Cluster, reported: &mut BTreeMap<LogIndex, Digest>) {
-    for id in cluster.up() {
+fn compare_checksums(cluster: &mut ReplicaCluster, reported: &mut BTreeMap<LogIndex, Digest>) {
+    for id in cluster.live_members() {
         let replica = cluster.replica_mut(id);
         reported.entry(replica.applied()).or_insert(replica.keyspaces().digest());
         for index in (0..=replica.status().last.index.get()).map(LogIndex::new) {
-            if let Checksum::Known(digest) = replica.checksum_at(index) {
+            if let ChecksumLookup::Known(digest) = replica.checksum_at(index) {
                 assert_eq!(*reported.entry(index).or_insert(digest), digest, "{id} at {index}");
             }
         }
@@ -58,20 +60,20 @@ fn compare_checksums(cluster: &mut Cluster, reported: &mut BTreeMap<LogIndex, Di
 }
 
 fn run(seed: u64) {
-    let mut random = Xoshiro256::new(seed);
-    let after = [1500, 4000, u64::MAX][usize::try_from(random.below(3)).expect("small")];
-    let options = Options { snapshot_after_bytes: after, ..group() };
-    let mut cluster = Cluster::new(3, options);
-    let mut writes = Writes::default();
+    let mut rng = Xoshiro256::new(seed);
+    let after = [1500, 4000, u64::MAX][usize::try_from(rng.below(3)).expect("small")];
+    let options = ReplicaOptions { snapshot_after_bytes: after, ..cluster_options() };
+    let mut cluster = ReplicaCluster::new(3, options);
+    let mut writes = WriteOutcomes::default();
     let mut serial = 0;
     let mut checksums = BTreeMap::new();
-    for _ in 0..random.below(200) + 50 {
-        let id = member(1 + random.below(3));
-        let is_up = cluster.up().contains(&id);
-        match random.below(40) {
+    for _ in 0..rng.below(200) + 50 {
+        let id = member(1 + rng.below(3));
+        let is_up = cluster.live_members().contains(&id);
+        match rng.below(40) {
             0 if is_up => {
-                let keep = random.below(3);
-                let mut choices = random.fork(1);
+                let keep = rng.below(3);
+                let mut choices = rng.fork(1);
                 cluster.crash_keeping(id, || match keep {
                     0 => false,
                     1 => choices.chance(500_000),
@@ -79,26 +81,26 @@ fn run(seed: u64) {
                 });
             }
             1 | 2 if !is_up => cluster.start(id).expect("a crash is never damage"),
-            3 => cluster.cut(id),
+            3 => cluster.isolate(id),
             4 | 5 => cluster.heal(),
             6 => drop(cluster.stalled.insert(id)),
             7 | 8 => cluster.stalled.clear(),
             9 if is_up => {
                 let token = cluster.token();
-                cluster.give(id, Input::Snapshot { token });
+                cluster.enqueue(id, ReplicaInput::Snapshot { token });
             }
             10 if is_up => {
                 let token = cluster.token();
-                cluster.give(id, Input::TransferLeadership { token, to: None });
+                cluster.enqueue(id, ReplicaInput::TransferLeadership { token, to: None });
             }
-            11 => cluster.run_for(Duration::from_millis(random.below(3000))),
+            11 => cluster.run_for(Duration::from_millis(rng.below(3000))),
             12..26 if is_up => {
                 serial += 1;
-                let value = "v".repeat(usize::try_from(random.below(80)).expect("small"));
+                let value = "v".repeat(usize::try_from(rng.below(80)).expect("small"));
                 let token = cluster.propose(id, put(&key(serial), &value));
-                writes.unanswered.insert(token, serial);
+                writes.pending.insert(token, serial);
             }
-            _ => (0..random.below(8)).for_each(|_| cluster.round()),
+            _ => (0..rng.below(8)).for_each(|_| cluster.round()),
         }
         writes.collect(&mut cluster);
         compare_checksums(&mut cluster, &mut checksums);
@@ -106,7 +108,7 @@ fn run(seed: u64) {
     cluster.stalled.clear();
     cluster.heal();
     for number in 1..=3 {
-        if !cluster.up().contains(&member(number)) {
+        if !cluster.live_members().contains(&member(number)) {
             cluster.start(member(number)).expect("a crash is never damage");
         }
     }
@@ -122,7 +124,7 @@ fn run(seed: u64) {
     for serial in writes.acknowledged {
         assert!(keys.contains(&key(serial)), "write {serial} was acknowledged and is gone");
     }
-    for serial in writes.refused {
+    for serial in writes.rejected {
         assert!(!keys.contains(&key(serial)), "write {serial} was refused and is there");
     }
 }
@@ -138,7 +140,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn no_storm_loses_an_acknowledged_write(seed in any::<u64>()) {
+    fn acknowledged_writes_survive_random_faults(seed in any::<u64>()) {
         run(seed);
     }
 }

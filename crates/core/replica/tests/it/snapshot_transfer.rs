@@ -5,21 +5,23 @@ use std::time::Duration;
 use synod_base::{MemberId, Revision};
 use synod_keyspace::{Command, HistoryBudget, KeyRange};
 use synod_replica::{
-    DiskLane, Error, Input, MachineResponse, Membership, MembershipChange, Options, WatchId,
+    DiskLane, Error, MachineResponse, Membership, MembershipChange, ReplicaInput, ReplicaOptions,
+    WatchId,
 };
 use synod_wal::FileName;
 
-use crate::cluster::{Cluster, group, member};
-use crate::world::{SYNOD, put};
+use crate::cluster::{ReplicaCluster, cluster_options, member};
+use crate::fixture::{SYNOD, put};
 
 /// A cluster whose member `laggard` is cut off and needs a snapshot to catch up.
-fn behind() -> (Cluster, MemberId, MemberId) {
-    let mut cluster = Cluster::new(3, group());
+fn cluster_with_lagging_follower() -> (ReplicaCluster, MemberId, MemberId) {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     cluster.apply(put("before", "x"));
     cluster.converge();
     let leader = cluster.elect();
-    let laggard = cluster.up().into_iter().find(|id| *id != leader).expect("there are three");
-    cluster.cut(laggard);
+    let lagging =
+        cluster.live_members().into_iter().find(|id| *id != leader).expect("there are three");
+    cluster.isolate(lagging);
     for n in 0..60 {
         cluster.apply(put(&format!("key-{}", n % 20), &format!("value {n}")));
     }
@@ -27,34 +29,34 @@ fn behind() -> (Cluster, MemberId, MemberId) {
     for n in 0..5 {
         cluster.apply(put("after", &n.to_string()));
     }
-    assert!(cluster.replica(leader).status().first_retained > cluster.replica(laggard).applied());
-    (cluster, leader, laggard)
+    assert!(cluster.replica(leader).status().first_retained > cluster.replica(lagging).applied());
+    (cluster, leader, lagging)
 }
 
 #[test]
-fn a_laggard_is_sent_a_snapshot_and_goes_on_from_it() {
-    let (mut cluster, leader, laggard) = behind();
+fn lagging_follower_catches_up_from_snapshot() {
+    let (mut cluster, leader, lagging) = cluster_with_lagging_follower();
     assert_eq!(cluster.elect(), leader);
     cluster.heal();
     cluster.converge();
-    assert_eq!(cluster.snapshots(laggard), cluster.snapshots(leader));
-    let content = |cluster: &mut Cluster, id, file| cluster.node(id).disk.content(file);
+    assert_eq!(cluster.snapshots(lagging), cluster.snapshots(leader));
+    let content = |cluster: &mut ReplicaCluster, id, file| cluster.node(id).disk.content(file);
     let file = cluster.snapshots(leader)[0];
-    assert_eq!(content(&mut cluster, laggard, file), content(&mut cluster, leader, file));
-    assert_eq!(cluster.value(laggard, "key-7").as_deref(), Some("value 47"));
-    let drafts: Vec<FileName> = cluster.node(laggard).disk.files();
+    assert_eq!(content(&mut cluster, lagging, file), content(&mut cluster, leader, file));
+    assert_eq!(cluster.value(lagging, "key-7").as_deref(), Some("value 47"));
+    let drafts: Vec<FileName> = cluster.node(lagging).disk.files();
     assert!(drafts.iter().all(|file| !file.is_draft()), "{drafts:?}");
 
     // It starts from what it was sent, and can hand it on.
-    cluster.crash(laggard);
-    cluster.start(laggard).expect("intact");
-    assert!(cluster.replica(laggard).recovery_report().snapshot.get() > 60);
+    cluster.crash(lagging);
+    cluster.start(lagging).expect("intact");
+    assert!(cluster.replica(lagging).recovery_report().snapshot.get() > 60);
     cluster.converge();
 }
 
 #[test]
-fn a_new_member_is_brought_up_by_a_snapshot() {
-    let (mut cluster, leader, _) = behind();
+fn new_member_catches_up_from_snapshot() {
+    let (mut cluster, leader, _) = cluster_with_lagging_follower();
     cluster.heal();
     let new = member(4);
     cluster.add(new, &Membership::default());
@@ -70,31 +72,31 @@ fn a_new_member_is_brought_up_by_a_snapshot() {
 
 /// E4, etcd #20650: what else the member did while it took over a snapshot spoiled the data.
 #[test]
-fn a_crash_after_any_disk_job_of_a_transfer_is_recovered_from() {
+fn survives_crash_after_any_disk_job() {
     for stop in 0.. {
-        let (mut cluster, _, laggard) = behind();
+        let (mut cluster, _, lagging) = cluster_with_lagging_follower();
         cluster.heal();
         let mut jobs = 0;
-        let is_over = |cluster: &Cluster| {
-            cluster.snapshots(laggard).len() == 1
-                && cluster.replica(laggard).applied().get() > 60
-                && !cluster.has_jobs(laggard)
+        let is_finished = |cluster: &ReplicaCluster| {
+            cluster.snapshots(lagging).len() == 1
+                && cluster.replica(lagging).applied().get() > 60
+                && !cluster.has_jobs(lagging)
         };
-        cluster.stalled.insert(laggard);
-        while jobs < stop && !is_over(&cluster) {
+        cluster.stalled.insert(lagging);
+        while jobs < stop && !is_finished(&cluster) {
             cluster.stalled.clear();
-            jobs += usize::from(cluster.disk_step(laggard));
-            cluster.stalled.insert(laggard);
+            jobs += usize::from(cluster.disk_step(lagging));
+            cluster.stalled.insert(lagging);
             cluster.round();
         }
-        let is_whole = is_over(&cluster);
+        let is_complete = is_finished(&cluster);
         cluster.stalled.clear();
-        cluster.crash(laggard);
-        cluster.start(laggard).expect("a crash is never damage");
+        cluster.crash(lagging);
+        cluster.start(lagging).expect("a crash is never damage");
         cluster.apply(put("again", &stop.to_string()));
         cluster.converge();
-        assert_eq!(cluster.value(laggard, "key-7").as_deref(), Some("value 47"), "{stop} jobs");
-        if is_whole {
+        assert_eq!(cluster.value(lagging, "key-7").as_deref(), Some("value 47"), "{stop} jobs");
+        if is_complete {
             assert!(stop > 5, "{stop} jobs");
             return;
         }
@@ -102,29 +104,29 @@ fn a_crash_after_any_disk_job_of_a_transfer_is_recovered_from() {
 }
 
 #[test]
-fn a_transfer_goes_on_after_the_leader_was_lost() {
-    let (mut cluster, leader, laggard) = behind();
+fn catches_up_after_leader_crashes_mid_transfer() {
+    let (mut cluster, leader, lagging) = cluster_with_lagging_follower();
     cluster.heal();
-    let is_receiving = |cluster: &Cluster| {
-        cluster.files(laggard).iter().any(|file| matches!(file, FileName::SnapshotIncoming(_)))
+    let is_receiving = |cluster: &ReplicaCluster| {
+        cluster.files(lagging).iter().any(|file| matches!(file, FileName::SnapshotIncoming(_)))
     };
     cluster.run_until(is_receiving);
     cluster.crash(leader);
     cluster.apply(put("k", "new leader"));
     cluster.converge();
-    assert_eq!(cluster.value(laggard, "k").as_deref(), Some("new leader"));
+    assert_eq!(cluster.value(lagging, "k").as_deref(), Some("new leader"));
 }
 
 /// E6, etcd #15271: a member that had caught up by a snapshot told its watchers the past once more.
 #[test]
-fn watches_go_on_over_a_snapshot_or_are_told_that_their_history_is_gone() {
+fn watch_resumes_after_snapshot_unless_compacted() {
     for compacted in [false, true] {
-        let (mut cluster, leader, laggard) = behind();
+        let (mut cluster, leader, lagging) = cluster_with_lagging_follower();
         cluster.heal();
         cluster.converge();
         let watch = WatchId::new(1);
         let token = cluster.token();
-        let open = Input::WatchOpen {
+        let open = ReplicaInput::WatchOpen {
             token,
             watch,
             keyspace: SYNOD,
@@ -132,11 +134,11 @@ fn watches_go_on_over_a_snapshot_or_are_told_that_their_history_is_gone() {
             from: None,
             credit: 1,
         };
-        cluster.give(laggard, open);
-        let Ok(MachineResponse::WatchOpened { start }) = cluster.answer(token) else {
+        cluster.enqueue(lagging, open);
+        let Ok(MachineResponse::WatchOpened { start }) = cluster.wait_for_response(token) else {
             panic!("it opens")
         };
-        cluster.cut(laggard);
+        cluster.isolate(lagging);
         for n in 0..60 {
             cluster.apply(put(&format!("key-{}", n % 20), &n.to_string()));
         }
@@ -153,11 +155,11 @@ fn watches_go_on_over_a_snapshot_or_are_told_that_their_history_is_gone() {
         cluster.apply(put("key-0", "last"));
         cluster.converge();
         if compacted {
-            let ended = cluster.ended.get(&watch);
-            let refused = |error: &Error| {
+            let ended = cluster.watch_errors.get(&watch);
+            let is_compacted = |error: &Error| {
                 matches!(error, Error::Rejected(synod_keyspace::Error::Compacted { .. }))
             };
-            assert!(ended.is_some_and(refused), "{ended:?}");
+            assert!(ended.is_some_and(is_compacted), "{ended:?}");
             assert_eq!(cluster.watched.get(&watch), None);
         } else {
             let all: Vec<u64> = (start.get()..=last + 1).collect();
@@ -167,22 +169,22 @@ fn watches_go_on_over_a_snapshot_or_are_told_that_their_history_is_gone() {
 }
 
 #[test]
-fn a_watch_that_rested_goes_on_where_its_member_stood() {
+fn idle_watch_resumes_at_last_applied_revision() {
     for missed in [0, 1] {
-        let (mut cluster, leader, laggard) = behind();
+        let (mut cluster, leader, lagging) = cluster_with_lagging_follower();
         cluster.heal();
         cluster.converge();
         let (watch, token) = (WatchId::new(1), cluster.token());
         let (keyspace, range) = (SYNOD, KeyRange::key("quiet"));
-        let open = Input::WatchOpen { token, watch, keyspace, range, from: None, credit: 1 };
-        cluster.give(laggard, open);
-        cluster.answer(token).expect("it opens");
+        let open = ReplicaInput::WatchOpen { token, watch, keyspace, range, from: None, credit: 1 };
+        cluster.enqueue(lagging, open);
+        cluster.wait_for_response(token).expect("it opens");
         for n in 0..20 {
             cluster.apply(put("other", &n.to_string()));
         }
         cluster.converge();
-        let seen = cluster.replica(laggard).keyspaces().revision(SYNOD).expect("it is there");
-        cluster.cut(laggard);
+        let seen = cluster.replica(lagging).keyspaces().revision(SYNOD).expect("it is there");
+        cluster.isolate(lagging);
         for n in 0..60 {
             cluster.apply(put("other", &n.to_string()));
         }
@@ -195,8 +197,12 @@ fn a_watch_that_rested_goes_on_where_its_member_stood() {
         cluster.converge();
         cluster.apply(put("quiet", "now"));
         cluster.converge();
-        assert!(cluster.replica(laggard).status().snapshot.index.get() > 80, "it was sent one");
-        assert_eq!(cluster.ended.contains_key(&watch), missed > 0, "{missed} revisions missed");
+        assert!(cluster.replica(lagging).status().snapshot.index.get() > 80, "it was sent one");
+        assert_eq!(
+            cluster.watch_errors.contains_key(&watch),
+            missed > 0,
+            "{missed} revisions missed"
+        );
         assert_eq!(cluster.watched.contains_key(&watch), missed == 0);
     }
 }
@@ -204,24 +210,24 @@ fn a_watch_that_rested_goes_on_where_its_member_stood() {
 /// E11, etcd #18055: a second snapshot came while the first was being written, whose file was then
 /// taken for a leftover; the member fell over that.
 #[test]
-fn a_snapshot_that_comes_while_another_is_being_written_takes_its_place() {
+fn second_snapshot_supersedes_one_being_written() {
     for stop in 0.. {
-        let (mut cluster, laggard) = overtaken();
+        let (mut cluster, lagging) = cluster_with_two_unwritten_snapshots();
         // The disk does so many jobs more, and then the power is cut.
-        cluster.stalled.insert(laggard);
+        cluster.stalled.insert(lagging);
         for _ in 0..stop {
             cluster.stalled.clear();
-            cluster.disk_step(laggard);
-            cluster.stalled.insert(laggard);
+            cluster.disk_step(lagging);
+            cluster.stalled.insert(lagging);
             cluster.round();
         }
-        let is_whole = !cluster.has_jobs(laggard);
+        let is_complete = !cluster.has_jobs(lagging);
         cluster.stalled.clear();
-        cluster.crash(laggard);
-        cluster.start(laggard).expect("a crash is never damage");
+        cluster.crash(lagging);
+        cluster.start(lagging).expect("a crash is never damage");
         cluster.converge();
-        assert_eq!(cluster.value(laggard, "key-7").as_deref(), Some("later"), "{stop} jobs");
-        if is_whole {
+        assert_eq!(cluster.value(lagging, "key-7").as_deref(), Some("later"), "{stop} jobs");
+        if is_complete {
             assert!(stop > 5, "{stop} jobs");
             return;
         }
@@ -230,29 +236,33 @@ fn a_snapshot_that_comes_while_another_is_being_written_takes_its_place() {
 
 /// A cluster whose member `laggard` has received two snapshots, from two leaders, and has not written
 /// the first yet.
-fn overtaken() -> (Cluster, MemberId) {
-    let (mut cluster, leader, laggard) = behind();
-    let mut others = cluster.up().into_iter().filter(|id| ![leader, laggard].contains(id));
+fn cluster_with_two_unwritten_snapshots() -> (ReplicaCluster, MemberId) {
+    let (mut cluster, leader, lagging) = cluster_with_lagging_follower();
+    let mut others =
+        cluster.live_members().into_iter().filter(|id| ![leader, lagging].contains(id));
     let next = others.next().expect("of three");
     cluster.snapshot(next);
-    cluster.without_snapshots.insert(laggard);
+    cluster.stalled_snapshots.insert(lagging);
     cluster.heal();
     cluster.run_for(Duration::from_secs(2));
     let token = cluster.token();
-    cluster.give(leader, Input::TransferLeadership { token, to: Some(next) });
-    assert_eq!(cluster.answer(token), Ok(MachineResponse::LeadershipTransferred { to: next }));
+    cluster.enqueue(leader, ReplicaInput::TransferLeadership { token, to: Some(next) });
+    assert_eq!(
+        cluster.wait_for_response(token),
+        Ok(MachineResponse::LeadershipTransferred { to: next })
+    );
     cluster.run_for(Duration::from_secs(2));
     cluster.apply(put("key-7", "later"));
-    cluster.without_snapshots.clear();
-    assert_eq!(cluster.unwritten_snapshots(laggard), 2);
-    (cluster, laggard)
+    cluster.stalled_snapshots.clear();
+    assert_eq!(cluster.unwritten_snapshots(lagging), 2);
+    (cluster, lagging)
 }
 
 #[test]
-fn what_a_snapshot_overtook_is_answered_as_unknown() {
-    let mut cluster = Cluster::new(3, group());
+fn proposal_superseded_by_snapshot_has_unknown_outcome() {
+    let mut cluster = ReplicaCluster::new(3, cluster_options());
     let leader = cluster.elect();
-    cluster.cut(leader);
+    cluster.isolate(leader);
     let lost = cluster.propose(leader, put("lost", "x"));
     cluster.run_until(|cluster| cluster.leader().is_some_and(|id| id != leader));
     for n in 0..60 {
@@ -265,14 +275,17 @@ fn what_a_snapshot_overtook_is_answered_as_unknown() {
     cluster.converge();
     assert!(cluster.replica(leader).recovery_report().is_new);
     assert_eq!(cluster.snapshots(leader).len(), 1, "it was sent a snapshot");
-    let answer = cluster.answer(lost);
-    assert!(matches!(answer, Err(Error::Unknown { .. } | Error::NotLeader { .. })), "{answer:?}");
+    let response = cluster.wait_for_response(lost);
+    assert!(
+        matches!(response, Err(Error::Unknown { .. } | Error::NotLeader { .. })),
+        "{response:?}"
+    );
 }
 
 #[test]
-fn a_snapshot_found_damaged_while_it_is_handed_out_is_replaced() {
+fn replaces_snapshot_found_corrupt_while_sending() {
     for is_idle in [false, true] {
-        let (mut cluster, leader, laggard) = behind();
+        let (mut cluster, leader, lagging) = cluster_with_lagging_follower();
         if is_idle {
             cluster.snapshot(leader);
         }
@@ -281,7 +294,7 @@ fn a_snapshot_found_damaged_while_it_is_handed_out_is_replaced() {
         cluster.node(leader).disk.damage(bad, |bytes| bytes[len / 2] ^= 4);
         cluster.heal();
         cluster.converge();
-        assert_eq!(cluster.value(laggard, "key-7").as_deref(), Some("value 47"));
+        assert_eq!(cluster.value(lagging, "key-7").as_deref(), Some("value 47"));
         cluster.crash(leader);
         cluster.start(leader).expect("the new one is intact");
         assert!(cluster.replica(leader).recovery_report().corrupt_snapshots.is_empty() || is_idle);
@@ -290,20 +303,20 @@ fn a_snapshot_found_damaged_while_it_is_handed_out_is_replaced() {
 }
 
 #[test]
-fn snapshots_follow_the_growth_of_the_log_on_every_member() {
+fn every_member_snapshots_as_log_grows() {
     let history = HistoryBudget { bytes: 1, revisions_min: 1, ..HistoryBudget::default() };
-    let options = Options { history, snapshot_after_bytes: 2000, ..group() };
-    let mut cluster = Cluster::new(3, options);
+    let options = ReplicaOptions { history, snapshot_after_bytes: 2000, ..cluster_options() };
+    let mut cluster = ReplicaCluster::new(3, options);
     for n in 0..200 {
         cluster.apply(put(&format!("key-{}", n % 20), &format!("value {n}")));
     }
     cluster.converge();
-    for id in cluster.up() {
+    for id in cluster.live_members() {
         assert_eq!(cluster.snapshots(id).len(), 2, "on {id}");
         let status = cluster.replica(id).status();
         assert!(status.first_retained.get() > 100, "{status:?}");
     }
-    let follower = cluster.up().into_iter().find(|id| Some(*id) != cluster.leader());
+    let follower = cluster.live_members().into_iter().find(|id| Some(*id) != cluster.leader());
     let follower = follower.expect("there are three");
     // The lanes of a disk are independent of each other: a stopped one stops only itself.
     cluster.crash(follower);
@@ -313,14 +326,14 @@ fn snapshots_follow_the_growth_of_the_log_on_every_member() {
 }
 
 #[test]
-fn parts_of_snapshots_that_a_crash_left_go_before_the_next_is_made() {
-    for is_cut in [true, false] {
-        let (mut cluster, leader, laggard) = behind();
+fn removes_partial_snapshots_after_crash() {
+    for is_local in [true, false] {
+        let (mut cluster, leader, lagging) = cluster_with_lagging_follower();
         cluster.heal();
-        let id = if is_cut { leader } else { laggard };
-        if is_cut {
+        let id = if is_local { leader } else { lagging };
+        if is_local {
             let token = cluster.token();
-            cluster.give(leader, Input::Snapshot { token });
+            cluster.enqueue(leader, ReplicaInput::Snapshot { token });
         }
         let is_draft = |file: &FileName| {
             matches!(file, FileName::SnapshotDraft(_) | FileName::SnapshotIncoming(_))
@@ -337,8 +350,8 @@ fn parts_of_snapshots_that_a_crash_left_go_before_the_next_is_made() {
 }
 
 #[test]
-fn a_sole_voter_grows_although_its_followers_were_away_when_they_were_named() {
-    let mut cluster = Cluster::new(1, group());
+fn replaces_sole_voter_with_initially_unreachable_members() {
+    let mut cluster = ReplicaCluster::new(1, cluster_options());
     for n in 0..5 {
         cluster.apply(put(&n.to_string(), "x"));
     }
@@ -346,11 +359,11 @@ fn a_sole_voter_grows_although_its_followers_were_away_when_they_were_named() {
     let voters: Vec<MemberId> = (2..=3).map(member).collect();
     for id in &voters {
         cluster.add(*id, &Membership::default());
-        cluster.cut(*id);
+        cluster.isolate(*id);
     }
     let token = cluster.token();
     let change = MembershipChange::Replace { voters: voters.clone() };
-    cluster.give(first, Input::ChangeMembership { token, change });
+    cluster.enqueue(first, ReplicaInput::ChangeMembership { token, change });
     // Long enough to step down, and to be elected again without them.
     cluster.run_for(Duration::from_secs(5));
     cluster.heal();

@@ -14,8 +14,9 @@ use synod_keyspace::{
 use synod_raft::EntryPayload;
 use synod_replica::{
     BootstrapConfig, DirectoryImage, DiskJob, DiskJobFailure, DiskLane, Error, ImageReadError,
-    Input, MachineOpenError, MachineResponse, MachineWarning, Membership, Options, Output, Outputs,
-    ReadConsistency, Replica, RequestToken, StoreIdentity, WatchId,
+    MachineOpenError, MachineResponse, MachineWarning, Membership, ReadConsistency, Replica,
+    ReplicaInput, ReplicaOptions, ReplicaOutput, ReplicaOutputs, RequestToken, StoreIdentity,
+    WatchId,
 };
 use synod_wal::{DiskOp, FileName, FrameKind, FrameStream, ModelDisk};
 
@@ -25,13 +26,13 @@ pub(crate) const IDENTITY: StoreIdentity =
     StoreIdentity { cluster: ClusterId::new(0xc1), member: MemberId::new(1) };
 
 /// A cluster of one.
-pub(crate) fn fresh() -> BootstrapConfig {
+pub(crate) fn sole_voter() -> BootstrapConfig {
     BootstrapConfig { identity: IDENTITY, membership: Membership::new([IDENTITY.member]) }
 }
 
 /// Small sizes, so that a short run crosses segments, snapshots and chunks.
-pub(crate) fn small() -> Options {
-    Options {
+pub(crate) fn small_options() -> ReplicaOptions {
+    ReplicaOptions {
         group: GroupId::new(1),
         segment_bytes: 2048,
         record_file_bytes: 1500,
@@ -39,13 +40,13 @@ pub(crate) fn small() -> Options {
         snapshot_chunk_bytes: 300,
         pending_bytes_max: 64 << 10,
         request_bytes_max: 32 << 10,
-        ..Options::default()
+        ..ReplicaOptions::default()
     }
 }
 
-/// As [`small`], but snapshots are cut only when asked for.
-pub(crate) fn without_snapshots() -> Options {
-    Options { snapshot_after_bytes: u64::MAX, ..small() }
+/// As [`small_options`], but snapshots are cut only when asked for.
+pub(crate) fn without_snapshots() -> ReplicaOptions {
+    ReplicaOptions { snapshot_after_bytes: u64::MAX, ..small_options() }
 }
 
 pub(crate) fn seconds(seconds: u64) -> Time {
@@ -72,54 +73,55 @@ impl DirectoryImage for DiskImage<'_> {
 
 /// A replica, its disk, and everything it has said.
 #[derive(Debug)]
-pub(crate) struct World {
+pub(crate) struct ReplicaFixture {
     pub(crate) now: Time,
-    pub(crate) options: Options,
+    pub(crate) options: ReplicaOptions,
     pub(crate) replica: Replica,
     pub(crate) disk: ModelDisk,
-    log_jobs: VecDeque<Job>,
-    snapshot_jobs: VecDeque<Job>,
-    reads: VecDeque<Input>,
+    log_jobs: VecDeque<QueuedDiskJob>,
+    snapshot_jobs: VecDeque<QueuedDiskJob>,
+    reads: VecDeque<ReplicaInput>,
     pub(crate) bytes_read: usize,
     pub(crate) replies: BTreeMap<RequestToken, Result<MachineResponse, Error>>,
-    pub(crate) batches: Vec<(WatchId, Vec<Arc<Event>>, Revision)>,
-    pub(crate) ended: Vec<(WatchId, Error)>,
+    pub(crate) watch_batches: Vec<(WatchId, Vec<Arc<Event>>, Revision)>,
+    pub(crate) watch_errors: Vec<(WatchId, Error)>,
     /// Which keyspaces had new records, and up to where.
-    pub(crate) extended: Vec<(KeyspaceId, Position)>,
+    pub(crate) record_notifications: Vec<(KeyspaceId, Position)>,
     pub(crate) halted: Option<String>,
     pub(crate) warnings: Vec<MachineWarning>,
     /// Bytes that the disk has for snapshots and the log.
-    pub(crate) room: usize,
+    pub(crate) disk_capacity: usize,
     last_token: u64,
     /// Everything that was written to the log.
     pub(crate) entries: BTreeMap<LogIndex, CommandRequest>,
 }
 
 #[derive(Debug)]
-struct Job {
+struct QueuedDiskJob {
     lane: DiskLane,
     ticket: synod_base::Ticket,
     ops: VecDeque<DiskOp>,
 }
 
 thread_local! {
-    static OPENED: Cell<u64> = const { Cell::new(0) };
+    static OPEN_COUNT: Cell<u64> = const { Cell::new(0) };
 }
 
-impl World {
-    pub(crate) fn new(options: Options) -> Self {
+impl ReplicaFixture {
+    pub(crate) fn new(options: ReplicaOptions) -> Self {
         Self::open(options, ModelDisk::new(), seconds(1)).expect("an empty directory opens")
     }
 
     pub(crate) fn open(
-        options: Options,
+        options: ReplicaOptions,
         disk: ModelDisk,
         now: Time,
     ) -> Result<Self, MachineOpenError> {
         // Another one each time, as the replica asks for.
-        let seed = OPENED.with(|opened| opened.replace(opened.get() + 1));
-        let (replica, outputs) = Replica::open(now, options, fresh(), seed, &DiskImage(&disk))?;
-        let mut world = Self {
+        let seed = OPEN_COUNT.with(|opened| opened.replace(opened.get() + 1));
+        let (replica, outputs) =
+            Replica::open(now, options, sole_voter(), seed, &DiskImage(&disk))?;
+        let mut node = Self {
             now,
             options,
             replica,
@@ -129,17 +131,17 @@ impl World {
             reads: VecDeque::new(),
             bytes_read: 0,
             replies: BTreeMap::new(),
-            batches: Vec::new(),
-            ended: Vec::new(),
-            extended: Vec::new(),
+            watch_batches: Vec::new(),
+            watch_errors: Vec::new(),
+            record_notifications: Vec::new(),
             halted: None,
             warnings: Vec::new(),
-            room: usize::MAX,
+            disk_capacity: usize::MAX,
             last_token: 0,
             entries: BTreeMap::new(),
         };
-        world.on_outputs(outputs);
-        Ok(world)
+        node.on_outputs(outputs);
+        Ok(node)
     }
 
     /// Starts again from what the disk holds. What the entries were is remembered as far as the
@@ -147,13 +149,13 @@ impl World {
     pub(crate) fn reopen(self) -> Result<Self, MachineOpenError> {
         let mut entries = self.entries;
         let last_token = self.last_token;
-        let mut world = Self::open(self.options, self.disk, self.now)?;
-        world.last_token = last_token;
-        let last = world.replica.status().last.index;
+        let mut node = Self::open(self.options, self.disk, self.now)?;
+        node.last_token = last_token;
+        let last = node.replica.status().last.index;
         entries.retain(|index, _| *index <= last);
-        entries.append(&mut world.entries);
-        world.entries = entries;
-        Ok(world)
+        entries.append(&mut node.entries);
+        node.entries = entries;
+        Ok(node)
     }
 
     /// What this disk would give, once the disk is done after a start: this world goes on.
@@ -164,11 +166,11 @@ impl World {
         for (index, request) in self.entries.range(..=last) {
             fork.entries.entry(*index).or_insert_with(|| request.clone());
         }
-        fork.settle();
+        fork.finish_jobs();
         Ok(fork)
     }
 
-    pub(crate) fn step(&mut self, input: Input) {
+    pub(crate) fn step(&mut self, input: ReplicaInput) {
         let outputs = self.replica.step(self.now, input);
         self.on_outputs(outputs);
     }
@@ -184,7 +186,7 @@ impl World {
         let signature = Some(Bytes::from(&token.get().to_le_bytes()));
         let origin = RequestOrigin { signature, ..RequestOrigin::default() };
         let request = CommandRequest { origin, time: self.now, command };
-        self.step(Input::Propose { token, request });
+        self.step(ReplicaInput::Propose { token, request });
         token
     }
 
@@ -193,9 +195,9 @@ impl World {
     }
 
     /// Proposes and lets the disk finish.
-    pub(crate) fn settled(&mut self, command: Command) -> Result<ApplyEffects, Error> {
+    pub(crate) fn apply(&mut self, command: Command) -> Result<ApplyEffects, Error> {
         let token = self.propose(command);
-        self.settle();
+        self.finish_jobs();
         match self.replies.remove(&token).expect("it is answered once the disk is done") {
             Ok(MachineResponse::Applied(applied)) => Ok(applied),
             Ok(other) => panic!("a proposal answered with {other:?}"),
@@ -203,9 +205,9 @@ impl World {
         }
     }
 
-    pub(crate) fn grant(&mut self, id: u64, ttl: u64) -> LeaseId {
+    pub(crate) fn grant_lease(&mut self, id: u64, ttl: u64) -> LeaseId {
         let command = Command::LeaseGrant { id: LeaseId::new(id), ttl: Duration::from_secs(ttl) };
-        match self.settled(command).expect("granted").outcome {
+        match self.apply(command).expect("granted").outcome {
             CommandOutcome::LeaseGranted(lease) => lease.id,
             other => panic!("a grant answered with {other:?}"),
         }
@@ -214,13 +216,17 @@ impl World {
     pub(crate) fn read(&mut self, key: &str) -> RequestToken {
         let token = self.token();
         let request = RangeRequest::new(SYNOD, KeyRange::key(key));
-        self.step(Input::Read { token, request, consistency: ReadConsistency::Linearizable });
+        self.step(ReplicaInput::Read {
+            token,
+            request,
+            consistency: ReadConsistency::Linearizable,
+        });
         token
     }
 
     /// The value of `key`, once the disk is done.
     pub(crate) fn value(&mut self, key: &str) -> Option<String> {
-        self.settle();
+        self.finish_jobs();
         let token = self.read(key);
         match self.replies.remove(&token) {
             Some(Ok(MachineResponse::Range(range))) => {
@@ -238,8 +244,8 @@ impl World {
     ) -> (Vec<StoredRecord>, Position) {
         let (token, consistency) = (self.token(), ReadConsistency::Linearizable);
         let keyspace = SYNOD;
-        self.step(Input::ReadRecords { token, keyspace, pick, bytes_max, consistency });
-        self.settle_reads();
+        self.step(ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency });
+        self.finish_reads();
         match self.replies.remove(&token) {
             Some(Ok(MachineResponse::Records { records, next, .. })) => {
                 (records.iter().map(|record| (**record).clone()).collect(), next)
@@ -248,7 +254,7 @@ impl World {
         }
     }
 
-    pub(crate) fn settle_reads(&mut self) {
+    pub(crate) fn finish_reads(&mut self) {
         while let Some(read) = self.reads.pop_front() {
             self.step(read);
         }
@@ -256,7 +262,7 @@ impl World {
 
     pub(crate) fn snapshot(&mut self) -> RequestToken {
         let token = self.token();
-        self.step(Input::Snapshot { token });
+        self.step(ReplicaInput::Snapshot { token });
         token
     }
 
@@ -265,7 +271,7 @@ impl World {
         !self.jobs(lane).is_empty()
     }
 
-    fn jobs(&self, lane: DiskLane) -> &VecDeque<Job> {
+    fn jobs(&self, lane: DiskLane) -> &VecDeque<QueuedDiskJob> {
         match lane {
             DiskLane::Log => &self.log_jobs,
             DiskLane::Snapshot => &self.snapshot_jobs,
@@ -280,17 +286,17 @@ impl World {
         };
         let Some(job) = jobs.front_mut() else { return };
         if let Some(op) = job.ops.pop_front()
-            && let Err(failure) = execute(&mut self.disk, &op, self.room)
+            && let Err(failure) = execute(&mut self.disk, &op, self.disk_capacity)
         {
             let ticket = jobs.pop_front().expect("there is one").ticket;
             return self.step(match lane {
-                DiskLane::Log => Input::DiskFailed { reason: failure.reason },
-                DiskLane::Snapshot => Input::SnapshotFailed { ticket, failure },
+                DiskLane::Log => ReplicaInput::DiskFailed { reason: failure.reason },
+                DiskLane::Snapshot => ReplicaInput::SnapshotFailed { ticket, failure },
             });
         }
         if job.ops.is_empty() {
             let job = jobs.pop_front().expect("there is one");
-            self.step(Input::DiskDone { lane: job.lane, ticket: job.ticket });
+            self.step(ReplicaInput::DiskDone { lane: job.lane, ticket: job.ticket });
         }
     }
 
@@ -307,12 +313,12 @@ impl World {
     }
 
     /// Takes the next job of the snapshots' lane away from the disk.
-    pub(crate) fn next_snapshot_job(&mut self) -> Option<synod_base::Ticket> {
+    pub(crate) fn pop_snapshot_job(&mut self) -> Option<synod_base::Ticket> {
         self.snapshot_jobs.pop_front().map(|job| job.ticket)
     }
 
     /// Lets the disk finish everything.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn finish_jobs(&mut self) {
         while self.has_work(DiskLane::Log) || self.has_work(DiskLane::Snapshot) {
             self.disk_step(DiskLane::Log);
             self.disk_step(DiskLane::Snapshot);
@@ -322,7 +328,7 @@ impl World {
     /// Moves time to the replica's next timeout and reports it.
     pub(crate) fn run_timeout(&mut self) {
         self.now = self.replica.next_timeout().expect("a timer runs").max(self.now);
-        self.step(Input::Timeout);
+        self.step(ReplicaInput::Timeout);
     }
 
     /// The state that the entries up to `index` give, and the answer to each.
@@ -331,64 +337,68 @@ impl World {
         index: LogIndex,
     ) -> (Keyspaces, BTreeMap<u64, Result<ApplyEffects, synod_keyspace::Error>>) {
         let mut keyspaces = Keyspaces::new(synod_keyspace::KeyspacesConfig::default());
-        let mut answers = BTreeMap::new();
-        for (at, request) in self.entries.range(..=index) {
-            let answer = keyspaces.apply(*at, request);
+        let mut responses = BTreeMap::new();
+        for (entry_index, request) in self.entries.range(..=index) {
+            let response = keyspaces.apply(*entry_index, request);
             if let Some(signature) = &request.origin.signature {
                 let token = decode_all(signature).expect("signed with a number");
-                answers.insert(token, answer);
+                responses.insert(token, response);
             }
         }
-        (keyspaces, answers)
+        (keyspaces, responses)
     }
 
-    fn on_outputs(&mut self, outputs: Outputs) {
+    fn on_outputs(&mut self, outputs: ReplicaOutputs) {
         for output in outputs {
             match output {
-                Output::Disk(DiskJob { lane, ticket, ops }) => {
+                ReplicaOutput::Disk(DiskJob { lane, ticket, ops }) => {
                     if lane == DiskLane::Log {
-                        ops.iter().for_each(|op| self.note_entries(op));
+                        ops.iter().for_each(|op| self.record_entries(op));
                     }
-                    let job = Job { lane, ticket, ops: ops.into() };
+                    let job = QueuedDiskJob { lane, ticket, ops: ops.into() };
                     match lane {
                         DiskLane::Log => self.log_jobs.push_back(job),
                         DiskLane::Snapshot => self.snapshot_jobs.push_back(job),
                     }
                 }
-                Output::DiskRead { ticket, file, offset, len } => {
+                ReplicaOutput::DiskRead { ticket, file, offset, len } => {
                     self.bytes_read += len;
                     let bytes = self.disk.read(file, offset, len).map(Bytes::from);
-                    self.reads.push_back(Input::DiskRead { ticket, bytes });
+                    self.reads.push_back(ReplicaInput::DiskRead { ticket, bytes });
                 }
-                Output::RecordsAppended { keyspace, last } => self.extended.push((keyspace, last)),
-                Output::Halt { reason } => self.halted = Some(reason),
-                Output::Reply { token, result } => {
+                ReplicaOutput::RecordsAppended { keyspace, last } => {
+                    self.record_notifications.push((keyspace, last))
+                }
+                ReplicaOutput::Halt { reason } => self.halted = Some(reason),
+                ReplicaOutput::Reply { token, result } => {
                     let earlier = self.replies.insert(token, result);
                     assert!(earlier.is_none(), "{token:?} is answered twice");
                 }
-                Output::Send { message, .. } => panic!("nobody to tell {message:?}"),
-                Output::Warn(warning) => self.warnings.push(warning),
-                Output::WatchBatch { watch, events, revision } => {
-                    self.batches.push((watch, events, revision));
+                ReplicaOutput::Send { message, .. } => panic!("nobody to tell {message:?}"),
+                ReplicaOutput::Warn(warning) => self.warnings.push(warning),
+                ReplicaOutput::WatchBatch { watch, events, revision } => {
+                    self.watch_batches.push((watch, events, revision));
                 }
-                Output::WatchEnded { watch, error } => self.ended.push((watch, error)),
+                ReplicaOutput::WatchEnded { watch, error } => {
+                    self.watch_errors.push((watch, error))
+                }
             }
         }
     }
 
-    fn note_entries(&mut self, op: &DiskOp) {
+    fn record_entries(&mut self, op: &DiskOp) {
         let DiskOp::Write { file: FileName::Segment { sequence, .. }, offset, bytes } = op else {
             return;
         };
         let stream = FrameStream::segment(IDENTITY.cluster, *sequence);
-        let mut at = 0;
-        while at < bytes.len()
-            && let Ok(frame) = stream.decode(&bytes[at..], offset + at as u64)
+        let mut cursor = 0;
+        while cursor < bytes.len()
+            && let Ok(frame) = stream.decode(&bytes[cursor..], offset + cursor as u64)
         {
-            at += frame.end;
+            cursor += frame.end;
             if frame.head.kind == FrameKind::Entry {
                 let payload = decode_all(frame.payload).expect("an entry is a payload");
-                self.entries.insert(frame.head.index, request(&payload));
+                self.entries.insert(frame.head.index, decode_request(&payload));
             }
         }
     }
@@ -398,13 +408,13 @@ impl World {
 pub(crate) fn execute(
     disk: &mut ModelDisk,
     op: &DiskOp,
-    room: usize,
+    capacity: usize,
 ) -> Result<(), DiskJobFailure> {
     if let DiskOp::Write { file, offset, bytes } = op {
         let len = |file| disk.len(file).unwrap_or(0);
         let end = usize::try_from(*offset).expect("short files") + bytes.len();
         let used: usize = disk.files().into_iter().map(len).sum();
-        if end > len(*file) && used + end - len(*file) > room {
+        if end > len(*file) && used + end - len(*file) > capacity {
             let reason = format!("{file}: no space left");
             return Err(DiskJobFailure { file: Some(*file), is_full: true, reason });
         }
@@ -414,15 +424,16 @@ pub(crate) fn execute(
 }
 
 /// Every record in the files of a disk, in order.
-pub(crate) fn stored(disk: &ModelDisk) -> Vec<StoredRecord> {
+pub(crate) fn stored_records(disk: &ModelDisk) -> Vec<StoredRecord> {
     let mut stored = Vec::new();
     for file in disk.files() {
         let FileName::Records { keyspace, first } = file else { continue };
         let (stream, bytes) = (FrameStream::records(keyspace, first), disk.content(file));
-        let (bytes, mut at) = (bytes.expect("it can be read"), 0);
-        while at < bytes.len() {
-            let frame = stream.decode(&bytes[at..], at as u64).expect("nothing but records");
-            at += frame.end;
+        let (bytes, mut cursor) = (bytes.expect("it can be read"), 0);
+        while cursor < bytes.len() {
+            let frame =
+                stream.decode(&bytes[cursor..], cursor as u64).expect("nothing but records");
+            cursor += frame.end;
             if frame.head.kind != FrameKind::Record {
                 continue;
             }
@@ -439,7 +450,7 @@ pub(crate) fn append(stream: &str, body: &str) -> Command {
 }
 
 /// What an entry does to the state.
-pub(crate) fn request(payload: &EntryPayload) -> CommandRequest {
+pub(crate) fn decode_request(payload: &EntryPayload) -> CommandRequest {
     match payload {
         EntryPayload::Command(command) => {
             decode_all(&command.bytes).expect("a command is a request")

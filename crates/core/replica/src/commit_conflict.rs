@@ -9,8 +9,8 @@ use synod_keyspace::Keyspaces;
 use synod_raft::CommitConflict;
 
 /// `keyspaces` should have applied the entries that are denied, or fewer revisions are named.
-pub(crate) fn explain(denial: CommitConflict, keyspaces: &Keyspaces) -> String {
-    let CommitConflict { leader, first, has_earlier, last } = denial;
+pub(crate) fn describe_conflict(conflict: CommitConflict, keyspaces: &Keyspaces) -> String {
+    let CommitConflict { leader, first, has_earlier, last } = conflict;
     let spans = keyspaces.names().filter_map(|(keyspace, name)| {
         let (oldest, newest) = revisions_from(keyspaces, keyspace, first)?;
         Some(format!("revisions {oldest} to {newest} of keyspace {name}"))
@@ -34,9 +34,9 @@ fn revisions_from(
     first: LogIndex,
 ) -> Option<(Revision, Revision)> {
     let newest = keyspaces.revision(keyspace).ok()?;
-    let is_denied = |revision: &Revision| {
+    let is_conflicting = |revision: &Revision| {
         keyspaces.events(keyspace, *revision).next().is_some_and(|event| event.index >= first)
     };
-    let oldest = (1..=newest.get()).rev().map(Revision::new).take_while(is_denied).last()?;
+    let oldest = (1..=newest.get()).rev().map(Revision::new).take_while(is_conflicting).last()?;
     Some((oldest, newest))
 }
