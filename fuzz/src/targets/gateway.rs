@@ -1,6 +1,8 @@
 //! The gateway's look at HTTP/1.1.
 
-use synod_routing::{Host, Inspector, Limits, Next, TraceContext, normalize};
+use synod_routing::{
+    HeadLimits, Http1Inspector, InspectorStatus, RequestHost, TraceContext, normalize,
+};
 
 use crate::target::Target;
 
@@ -23,7 +25,7 @@ pub(crate) const TARGET: Target = Target {
         assert_eq!(inspect(bytes, 7), whole, "in sevens");
         let text = String::from_utf8_lossy(bytes);
         for word in text.split_ascii_whitespace() {
-            let _ = Host::parse(word);
+            let _ = RequestHost::parse(word);
             if let Some(context) = TraceContext::parse(word.as_bytes()) {
                 assert_eq!(TraceContext::parse(&context.header()), Some(context), "traces go on");
             }
@@ -38,16 +40,18 @@ pub(crate) const TARGET: Target = Target {
 
 /// How many bytes are released of those that come in pieces of `len`, and whether it is over. Of a
 /// body that turns out to be malformed more may be gone when it comes slowly.
-fn inspect(bytes: &[u8], len: usize) -> (usize, Option<Next>) {
-    let mut inspector = Inspector::new(Limits::default());
+fn inspect(bytes: &[u8], len: usize) -> (usize, Option<InspectorStatus>) {
+    let mut inspector = Http1Inspector::new(HeadLimits::default());
     let mut released = 0;
     for end in (len..bytes.len() + len).step_by(len) {
         let (count, next) = inspector.inspect(&bytes[released..end.min(bytes.len())]);
         released += count;
         match next {
-            Next::Bytes => {}
-            Next::RefuseBody(_) => return (0, Some(next)),
-            Next::Answer | Next::RefuseHead(_) => return (released, Some(next)),
+            InspectorStatus::NeedMore => {}
+            InspectorStatus::InvalidBody(_) => return (0, Some(next)),
+            InspectorStatus::AwaitingUpgrade | InspectorStatus::InvalidHead(_) => {
+                return (released, Some(next));
+            }
         }
     }
     (released, None)

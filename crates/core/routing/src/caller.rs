@@ -5,17 +5,17 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::Host;
+use crate::RequestHost;
 
 /// Whether a caller works on this machine, and so may read the reasons: it connects over the
 /// loopback, asks for `localhost`, a name below it or a loopback address, and brings no header of a
 /// proxy, which would speak for somebody else.
 #[must_use]
-pub fn is_neighbour(peer: IpAddr, host: &Host<'_>, is_forwarded: bool) -> bool {
-    peer.to_canonical().is_loopback() && !is_forwarded && is_local(host.name())
+pub fn is_local_caller(peer: IpAddr, host: &RequestHost<'_>, is_forwarded: bool) -> bool {
+    peer.to_canonical().is_loopback() && !is_forwarded && is_local_host(host.name())
 }
 
-fn is_local(host: &str) -> bool {
+fn is_local_host(host: &str) -> bool {
     let address = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     match address {
         Some(address) => address.parse().is_ok_and(|address: Ipv6Addr| address.is_loopback()),
@@ -29,8 +29,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_callers_on_this_machine_are_neighbours() {
-        for (peer, host, is_forwarded, want) in [
+    fn recognizes_only_local_callers() {
+        for (peer, host, is_forwarded, expected) in [
             ("127.0.0.1", "localhost", false, true),
             ("127.0.0.1", "stock.shop.localhost:8080", false, true),
             ("127.0.0.1", "127.0.0.1:20001", false, true),
@@ -47,9 +47,9 @@ mod tests {
             ("192.0.2.7", "localhost", false, false),
             ("2001:db8::7", "[::1]", false, false),
         ] {
-            let host_read = Host::parse(host).unwrap();
-            let got = is_neighbour(peer.parse().unwrap(), &host_read, is_forwarded);
-            assert_eq!(got, want, "{peer} asks for {host}, forwarded: {is_forwarded}");
+            let parsed_host = RequestHost::parse(host).unwrap();
+            let actual = is_local_caller(peer.parse().unwrap(), &parsed_host, is_forwarded);
+            assert_eq!(actual, expected, "{peer} asks for {host}, forwarded: {is_forwarded}");
         }
     }
 }

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::Refusal;
+use crate::BadRequestError;
 
 /// Why a request was not served.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum ErrorCause {
     /// An instance is ready but took no connection.
     ConnectFailed {
         /// `<app>/<service>`.
@@ -20,7 +20,7 @@ pub enum Cause {
         /// `<app>/<service>`.
         service: String,
         /// Why each instance is not, a line each.
-        absent: Vec<String>,
+        unready_reasons: Vec<String>,
     },
     NoRoute {
         host: String,
@@ -33,7 +33,7 @@ pub enum Cause {
         instance: String,
     },
     /// The request itself is at fault.
-    Refused(Refusal),
+    BadRequest(BadRequestError),
     /// The route's time was over.
     Timeout {
         /// `<app>/<service>`.
@@ -50,14 +50,14 @@ pub enum Cause {
     },
 }
 
-impl Cause {
+impl ErrorCause {
     /// The status code of the answer.
     #[must_use]
     pub fn status(&self) -> u16 {
         match self {
             Self::ConnectFailed { .. } | Self::NoEndpoints { .. } | Self::Overloaded { .. } => 503,
             Self::NoRoute { .. } => 404,
-            Self::Refused(refusal) => refusal.status(),
+            Self::BadRequest(error) => error.status(),
             Self::Timeout { .. } => 504,
             Self::UpstreamFailed { .. } => 502,
         }
@@ -71,7 +71,7 @@ impl Cause {
             Self::NoEndpoints { .. } => "no_endpoints",
             Self::NoRoute { .. } => "no_route",
             Self::Overloaded { .. } => "overloaded",
-            Self::Refused(_) => "bad_request",
+            Self::BadRequest(_) => "bad_request",
             Self::Timeout { .. } => "timeout",
             Self::UpstreamFailed { .. } => "upstream_failed",
         }
@@ -85,7 +85,7 @@ impl Cause {
             Self::NoEndpoints { .. } => "no instance is ready",
             Self::NoRoute { .. } => "no route answers",
             Self::Overloaded { .. } => "the instance is overloaded",
-            Self::Refused(_) => "the request is refused",
+            Self::BadRequest(_) => "the request is refused",
             Self::Timeout { .. } => "the request took too long",
             Self::UpstreamFailed { .. } => "the instance failed to answer",
         }
@@ -93,23 +93,23 @@ impl Cause {
 }
 
 /// The whole story in one line.
-impl fmt::Display for Cause {
+impl fmt::Display for ErrorCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ConnectFailed { service, instance, reason } => {
                 write!(f, "{instance} of {service} took no connection: {reason}")
             }
-            Self::NoEndpoints { service, absent } if absent.is_empty() => {
+            Self::NoEndpoints { service, unready_reasons } if unready_reasons.is_empty() => {
                 write!(f, "no ready instance of {service}: none is running")
             }
-            Self::NoEndpoints { service, absent } => {
-                write!(f, "no ready instance of {service}: {}", absent.join("; "))
+            Self::NoEndpoints { service, unready_reasons } => {
+                write!(f, "no ready instance of {service}: {}", unready_reasons.join("; "))
             }
             Self::NoRoute { host, path } => write!(f, "no route answers to http://{host}{path}"),
             Self::Overloaded { service, instance } => {
                 write!(f, "{instance} of {service} serves as many requests at once as it is given")
             }
-            Self::Refused(refusal) => refusal.fmt(f),
+            Self::BadRequest(error) => error.fmt(f),
             Self::Timeout { service, after } => {
                 write!(f, "{service} did not answer within {after:?}")
             }
@@ -120,8 +120,8 @@ impl fmt::Display for Cause {
     }
 }
 
-impl From<Refusal> for Cause {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal)
+impl From<BadRequestError> for ErrorCause {
+    fn from(error: BadRequestError) -> Self {
+        Self::BadRequest(error)
     }
 }

@@ -1,6 +1,6 @@
 //! Where a chunked body ends, read strictly (RFC 9112 §7.1).
 
-use crate::Refusal;
+use crate::BadRequestError;
 use crate::head::{is_field_byte, split_field};
 
 /// The most bytes of chunk extensions in one body. Nobody uses them; they are dropped.
@@ -10,15 +10,15 @@ const TRAILERS_MAX: usize = 16 * 1024;
 
 /// Follows a chunked body through reads of any size.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Chunked {
-    state: State,
-    extensions: usize,
-    trailers: usize,
-    line: Vec<u8>,
+pub(crate) struct ChunkedScanner {
+    state: ChunkState,
+    extension_bytes: usize,
+    trailer_bytes: usize,
+    trailer_line: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum ChunkState {
     /// `size` so far, and how many of its digits were seen.
     Size {
         size: u64,
@@ -27,80 +27,81 @@ enum State {
     Extension {
         size: u64,
     },
-    SizeEnd {
+    SizeLf {
         size: u64,
     },
     Data {
-        left: u64,
+        remaining: u64,
     },
-    DataCarriage,
-    DataEnd,
+    DataCr,
+    DataLf,
     Trailer,
-    TrailerEnd,
+    TrailerLf,
 }
 
-impl Chunked {
+impl ChunkedScanner {
     pub(crate) fn new() -> Self {
-        let state = State::Size { size: 0, digits: 0 };
-        Self { state, extensions: 0, trailers: 0, line: Vec::new() }
+        let state = ChunkState::Size { size: 0, digits: 0 };
+        Self { state, extension_bytes: 0, trailer_bytes: 0, trailer_line: Vec::new() }
     }
 
     /// Reads on. `Ok(Some(n))`: the body ends after `n` of these bytes; `Ok(None)`: all of them
     /// belong to it and more follow.
-    pub(crate) fn advance(&mut self, bytes: &[u8]) -> Result<Option<usize>, Refusal> {
-        let mut at = 0;
-        while at < bytes.len() {
-            if let State::Data { left } = self.state {
-                let here = u64::try_from(bytes.len() - at).unwrap_or(u64::MAX).min(left);
-                at += usize::try_from(here).unwrap_or(usize::MAX);
-                self.state = match left - here {
-                    0 => State::DataCarriage,
-                    left => State::Data { left },
+    pub(crate) fn advance(&mut self, bytes: &[u8]) -> Result<Option<usize>, BadRequestError> {
+        let mut offset = 0;
+        while offset < bytes.len() {
+            if let ChunkState::Data { remaining } = self.state {
+                let consumed =
+                    u64::try_from(bytes.len() - offset).unwrap_or(u64::MAX).min(remaining);
+                offset += usize::try_from(consumed).unwrap_or(usize::MAX);
+                self.state = match remaining - consumed {
+                    0 => ChunkState::DataCr,
+                    remaining => ChunkState::Data { remaining },
                 };
                 continue;
             }
-            let is_end = self.step(bytes[at])?;
-            at += 1;
+            let is_end = self.step(bytes[offset])?;
+            offset += 1;
             if is_end {
-                return Ok(Some(at));
+                return Ok(Some(offset));
             }
         }
         Ok(None)
     }
 
     /// Takes one byte outside of the data; true after the last one of the body.
-    fn step(&mut self, byte: u8) -> Result<bool, Refusal> {
+    fn step(&mut self, byte: u8) -> Result<bool, BadRequestError> {
         self.state = match (self.state, byte) {
-            (State::Size { size, digits }, _) if byte.is_ascii_hexdigit() && digits < 16 => {
+            (ChunkState::Size { size, digits }, _) if byte.is_ascii_hexdigit() && digits < 16 => {
                 let digit = char::from(byte).to_digit(16).unwrap_or_default();
-                State::Size { size: size << 4 | u64::from(digit), digits: digits + 1 }
+                ChunkState::Size { size: size << 4 | u64::from(digit), digits: digits + 1 }
             }
-            (State::Size { size, digits: 1.. }, b'\r') => State::SizeEnd { size },
-            (State::Size { size, digits: 1.. }, b';') => State::Extension { size },
-            (State::Extension { size }, b'\r') => State::SizeEnd { size },
-            (State::Extension { size }, _)
-                if is_field_byte(byte) && self.extensions < EXTENSIONS_MAX =>
+            (ChunkState::Size { size, digits: 1.. }, b'\r') => ChunkState::SizeLf { size },
+            (ChunkState::Size { size, digits: 1.. }, b';') => ChunkState::Extension { size },
+            (ChunkState::Extension { size }, b'\r') => ChunkState::SizeLf { size },
+            (ChunkState::Extension { size }, _)
+                if is_field_byte(byte) && self.extension_bytes < EXTENSIONS_MAX =>
             {
-                self.extensions += 1;
-                State::Extension { size }
+                self.extension_bytes += 1;
+                ChunkState::Extension { size }
             }
-            (State::SizeEnd { size: 0 }, b'\n') => State::Trailer,
-            (State::SizeEnd { size }, b'\n') => State::Data { left: size },
-            (State::DataCarriage, b'\r') => State::DataEnd,
-            (State::DataEnd, b'\n') => State::Size { size: 0, digits: 0 },
-            (State::Trailer, b'\r') => State::TrailerEnd,
-            (State::Trailer, _) if byte != b'\n' && self.trailers < TRAILERS_MAX => {
-                self.trailers += 1;
-                self.line.push(byte);
-                State::Trailer
+            (ChunkState::SizeLf { size: 0 }, b'\n') => ChunkState::Trailer,
+            (ChunkState::SizeLf { size }, b'\n') => ChunkState::Data { remaining: size },
+            (ChunkState::DataCr, b'\r') => ChunkState::DataLf,
+            (ChunkState::DataLf, b'\n') => ChunkState::Size { size: 0, digits: 0 },
+            (ChunkState::Trailer, b'\r') => ChunkState::TrailerLf,
+            (ChunkState::Trailer, _) if byte != b'\n' && self.trailer_bytes < TRAILERS_MAX => {
+                self.trailer_bytes += 1;
+                self.trailer_line.push(byte);
+                ChunkState::Trailer
             }
-            (State::TrailerEnd, b'\n') if self.line.is_empty() => return Ok(true),
-            (State::TrailerEnd, b'\n') => {
-                split_field(&self.line).map_err(|_| Refusal::ChunkMalformed)?;
-                self.line.clear();
-                State::Trailer
+            (ChunkState::TrailerLf, b'\n') if self.trailer_line.is_empty() => return Ok(true),
+            (ChunkState::TrailerLf, b'\n') => {
+                split_field(&self.trailer_line).map_err(|_| BadRequestError::ChunkMalformed)?;
+                self.trailer_line.clear();
+                ChunkState::Trailer
             }
-            _ => return Err(Refusal::ChunkMalformed),
+            _ => return Err(BadRequestError::ChunkMalformed),
         };
         Ok(false)
     }
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunk_framing_is_exact() {
+    fn validates_chunk_framing() {
         let good = [
             "0\r\n\r\n",
             "2\r\nab\r\n0\r\n\r\n",
@@ -119,10 +120,10 @@ mod tests {
             "A\r\n0123456789\r\n00\r\nX: y\r\nZ:\r\n\r\n",
         ];
         for body in good {
-            let mut whole = Chunked::new();
+            let mut whole = ChunkedScanner::new();
             let text = format!("{body}GET");
             assert_eq!(whole.advance(text.as_bytes()), Ok(Some(body.len())), "{body:?}");
-            let mut bytewise = Chunked::new();
+            let mut bytewise = ChunkedScanner::new();
             let (last, before) = body.as_bytes().split_last().unwrap();
             for byte in before {
                 assert_eq!(bytewise.advance(&[*byte]), Ok(None), "{body:?}");
@@ -151,16 +152,16 @@ mod tests {
             "g\r\n",
         ];
         for body in bad {
-            let got = Chunked::new().advance(body.as_bytes());
-            assert_eq!(got, Err(Refusal::ChunkMalformed), "{body:?}");
+            let actual = ChunkedScanner::new().advance(body.as_bytes());
+            assert_eq!(actual, Err(BadRequestError::ChunkMalformed), "{body:?}");
         }
     }
 
     #[test]
-    fn endless_extensions_and_trailers_are_cut() {
+    fn rejects_oversized_extensions_and_trailers() {
         let extension = format!("2;{}\r\n", "a".repeat(EXTENSIONS_MAX + 1));
-        assert!(Chunked::new().advance(extension.as_bytes()).is_err());
+        assert!(ChunkedScanner::new().advance(extension.as_bytes()).is_err());
         let trailers = format!("0\r\n{}", "X: y\r\n".repeat(TRAILERS_MAX / 4 + 1));
-        assert!(Chunked::new().advance(trailers.as_bytes()).is_err());
+        assert!(ChunkedScanner::new().advance(trailers.as_bytes()).is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! What a proxy does, as one immutable value: listeners → routes → clusters → endpoints.
 //!
-//! A [`Config`] is compiled away from the requests, checked whole by [`Config::new`], and swapped
+//! A [`RoutingConfig`] is compiled away from the requests, checked whole by [`RoutingConfig::new`], and swapped
 //! in at once. A request keeps the value it began with.
 
 use std::collections::BTreeMap;
@@ -8,35 +8,35 @@ use std::net::SocketAddr;
 
 use thiserror::Error;
 
-use crate::{Cause, ClusterIndex, Table};
+use crate::{ClusterIndex, ErrorCause, RouteTable};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Config {
+pub struct RoutingConfig {
     revision: u64,
-    listeners: BTreeMap<String, Listener>,
-    clusters: Vec<Cluster>,
+    listeners: BTreeMap<String, ListenerConfig>,
+    clusters: Vec<UpstreamCluster>,
 }
 
-impl Config {
+impl RoutingConfig {
     /// A configuration made from the store's state at `revision`.
     ///
     /// # Errors
     /// When a listener or route leads to a cluster that does not exist.
     pub fn new(
         revision: u64,
-        listeners: BTreeMap<String, Listener>,
-        clusters: Vec<Cluster>,
-    ) -> Result<Self, Error> {
+        listeners: BTreeMap<String, ListenerConfig>,
+        clusters: Vec<UpstreamCluster>,
+    ) -> Result<Self, RoutingConfigError> {
         for (name, listener) in &listeners {
             let is_dangling = match listener {
-                Listener::Http(table) => table
+                ListenerConfig::Http(table) => table
                     .routes()
                     .flat_map(|route| &route.targets)
                     .any(|target| target.cluster.0 >= clusters.len()),
-                Listener::Tcp(cluster) => cluster.0 >= clusters.len(),
+                ListenerConfig::Tcp(cluster) => cluster.0 >= clusters.len(),
             };
             if is_dangling {
-                return Err(Error::UnknownCluster { listener: name.clone() });
+                return Err(RoutingConfigError::UnknownCluster { listener: name.clone() });
             }
         }
         Ok(Self { revision, listeners, clusters })
@@ -49,17 +49,17 @@ impl Config {
     }
 
     #[must_use]
-    pub fn listener(&self, name: &str) -> Option<&Listener> {
+    pub fn listener(&self, name: &str) -> Option<&ListenerConfig> {
         self.listeners.get(name)
     }
 
-    pub fn listeners(&self) -> impl Iterator<Item = &Listener> {
+    pub fn listeners(&self) -> impl Iterator<Item = &ListenerConfig> {
         self.listeners.values()
     }
 
     /// The clusters, by [`ClusterIndex`].
     #[must_use]
-    pub fn clusters(&self) -> &[Cluster] {
+    pub fn clusters(&self) -> &[UpstreamCluster] {
         &self.clusters
     }
 
@@ -68,7 +68,7 @@ impl Config {
     /// # Panics
     /// When the id is of another configuration.
     #[must_use]
-    pub fn cluster(&self, id: ClusterIndex) -> &Cluster {
+    pub fn cluster(&self, id: ClusterIndex) -> &UpstreamCluster {
         &self.clusters[id.0]
     }
 }
@@ -76,7 +76,7 @@ impl Config {
 /// Why parts do not make a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum Error {
+pub enum RoutingConfigError {
     /// A listener leads to a cluster that does not exist.
     #[error("listener `{listener}` leads to a cluster that does not exist")]
     UnknownCluster { listener: String },
@@ -84,46 +84,46 @@ pub enum Error {
 
 /// What is done with what arrives at a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Listener {
+pub enum ListenerConfig {
     /// HTTP/1.1 and HTTP/2, routed by the table.
-    Http(Table),
+    Http(RouteTable),
     /// Bytes, to a cluster.
     Tcp(ClusterIndex),
 }
 
 /// A port of a service and who serves it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cluster {
+pub struct UpstreamCluster {
     /// How people know it: `<app>/<service>`.
     pub service: String,
-    pub protocol: Protocol,
+    pub protocol: UpstreamProtocol,
     /// The instances that take requests.
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<UpstreamEndpoint>,
     /// Where instances listen that are about to be told to end.
-    pub leaving: Vec<SocketAddr>,
+    pub draining: Vec<SocketAddr>,
     /// The instances that take no requests, and why, a line each.
-    pub absent: Vec<String>,
+    pub unready_reasons: Vec<String>,
     /// Whether one of the absent is being replaced, so that requests may wait for the next one
     /// rather than fail.
-    pub is_replaced: bool,
+    pub is_being_replaced: bool,
 }
 
-impl Cluster {
+impl UpstreamCluster {
     /// The place in `endpoints` of the next one by `cursor`, which the caller advances by one per
     /// call.
     ///
     /// # Errors
-    /// [`Cause::NoEndpoints`] when there is none.
-    pub fn pick(&self, cursor: usize) -> Result<usize, Cause> {
-        cursor.checked_rem(self.endpoints.len()).ok_or_else(|| Cause::NoEndpoints {
+    /// [`ErrorCause::NoEndpoints`] when there is none.
+    pub fn pick(&self, cursor: usize) -> Result<usize, ErrorCause> {
+        cursor.checked_rem(self.endpoints.len()).ok_or_else(|| ErrorCause::NoEndpoints {
             service: self.service.clone(),
-            absent: self.absent.clone(),
+            unready_reasons: self.unready_reasons.clone(),
         })
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Protocol {
+pub enum UpstreamProtocol {
     Http1,
     /// HTTP/2 cleartext with prior knowledge, as gRPC does.
     Http2,
@@ -133,7 +133,7 @@ pub enum Protocol {
 
 /// An instance that takes requests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Endpoint {
+pub struct UpstreamEndpoint {
     pub instance: String,
     pub address: SocketAddr,
 }
@@ -143,31 +143,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_take_turns() {
-        let endpoint = |n: u16| Endpoint {
+    fn picks_endpoints_round_robin() {
+        let endpoint = |n: u16| UpstreamEndpoint {
             instance: format!("i{n}"),
             address: SocketAddr::from(([127, 0, 0, 1], n)),
         };
-        let mut cluster = Cluster {
+        let mut cluster = UpstreamCluster {
             service: "shop/stock".into(),
-            protocol: Protocol::Http1,
+            protocol: UpstreamProtocol::Http1,
             endpoints: (1..=3).map(endpoint).collect(),
-            leaving: vec![],
-            absent: vec!["stock-3 restarts in 4s".into()],
-            is_replaced: false,
+            draining: vec![],
+            unready_reasons: vec!["stock-3 restarts in 4s".into()],
+            is_being_replaced: false,
         };
-        let turns: Vec<_> =
+        let picks: Vec<_> =
             (usize::MAX - 2..=usize::MAX).map(|n| cluster.pick(n).unwrap()).collect();
-        assert_eq!(turns.iter().sum::<usize>(), 3, "each once: {turns:?}");
+        assert_eq!(picks.iter().sum::<usize>(), 3, "each once: {picks:?}");
         cluster.endpoints.clear();
         let cause = cluster.pick(0).unwrap_err();
         assert_eq!(cause.to_string(), "no ready instance of shop/stock: stock-3 restarts in 4s");
     }
 
     #[test]
-    fn a_listener_leads_to_clusters_that_exist() {
-        let listeners = BTreeMap::from([("tcp".to_owned(), Listener::Tcp(ClusterIndex(0)))]);
-        let error = Config::new(1, listeners, vec![]).unwrap_err();
-        assert_eq!(error, Error::UnknownCluster { listener: "tcp".into() });
+    fn rejects_unknown_cluster() {
+        let listeners = BTreeMap::from([("tcp".to_owned(), ListenerConfig::Tcp(ClusterIndex(0)))]);
+        let error = RoutingConfig::new(1, listeners, vec![]).unwrap_err();
+        assert_eq!(error, RoutingConfigError::UnknownCluster { listener: "tcp".into() });
     }
 }

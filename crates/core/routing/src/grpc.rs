@@ -5,14 +5,14 @@
 
 use std::fmt::Write;
 
-use crate::Cause;
+use crate::ErrorCause;
 
 /// Whether a message of this `Content-Type` is gRPC, also as pages speak it (gRPC-Web).
 #[must_use]
 pub fn is_grpc(media_type: &[u8]) -> bool {
     let grpc = b"application/grpc";
-    let start = media_type.trim_ascii().get(..grpc.len());
-    start.is_some_and(|start| start.eq_ignore_ascii_case(grpc))
+    let prefix = media_type.trim_ascii().get(..grpc.len());
+    prefix.is_some_and(|prefix| prefix.eq_ignore_ascii_case(grpc))
 }
 
 /// Whether the status of an answer of this `Content-Type` stands in its trailers. Pages, which can't read those,
@@ -20,14 +20,14 @@ pub fn is_grpc(media_type: &[u8]) -> bool {
 #[must_use]
 pub fn has_grpc_trailers(media_type: &[u8]) -> bool {
     let web = b"application/grpc-web";
-    let start = media_type.trim_ascii().get(..web.len());
-    is_grpc(media_type) && !start.is_some_and(|start| start.eq_ignore_ascii_case(web))
+    let prefix = media_type.trim_ascii().get(..web.len());
+    is_grpc(media_type) && !prefix.is_some_and(|prefix| prefix.eq_ignore_ascii_case(web))
 }
 
 /// The `grpc-status` for `cause`: what libraries make of its HTTP status, so that callers try again when
 /// they did before.
 #[must_use]
-pub fn grpc_status(cause: &Cause) -> u8 {
+pub fn grpc_status(cause: &ErrorCause) -> u8 {
     const UNKNOWN: u8 = 2;
     const UNIMPLEMENTED: u8 = 12;
     const INTERNAL: u8 = 13;
@@ -58,28 +58,29 @@ pub fn grpc_message(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Refusal;
+    use crate::BadRequestError;
 
     #[test]
-    fn only_pages_have_no_trailers() {
-        for (media_type, want) in [
+    fn grpc_web_has_no_trailers() {
+        for (media_type, expected) in [
             ("application/grpc", true),
             ("Application/gRPC+proto", true),
             ("application/grpc-web-text", false),
             ("application/json", false),
         ] {
-            assert_eq!(has_grpc_trailers(media_type.as_bytes()), want, "{media_type}");
+            assert_eq!(has_grpc_trailers(media_type.as_bytes()), expected, "{media_type}");
         }
     }
 
     #[test]
-    fn callers_get_the_status_that_libraries_make_of_the_answer() {
+    fn maps_http_status_to_grpc_status() {
         let (host, path) = ("a".to_owned(), "/".to_owned());
-        let none = Cause::NoEndpoints { service: "shop/stock".to_owned(), absent: vec![] };
-        assert_eq!(grpc_status(&none), 14);
-        assert_eq!(grpc_status(&Cause::NoRoute { host, path }), 12);
-        assert_eq!(grpc_status(&Refusal::HostInvalid.into()), 13);
-        assert_eq!(grpc_status(&Refusal::TooManyHeaders.into()), 2);
+        let no_endpoints =
+            ErrorCause::NoEndpoints { service: "shop/stock".to_owned(), unready_reasons: vec![] };
+        assert_eq!(grpc_status(&no_endpoints), 14);
+        assert_eq!(grpc_status(&ErrorCause::NoRoute { host, path }), 12);
+        assert_eq!(grpc_status(&BadRequestError::HostInvalid.into()), 13);
+        assert_eq!(grpc_status(&BadRequestError::TooManyHeaders.into()), 2);
     }
 
     #[test]

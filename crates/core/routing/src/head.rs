@@ -6,11 +6,11 @@
 //! whom it is for (RFC 9112 §3, §5, §6; RFC 9110 §5.6.2).
 
 use crate::find::find;
-use crate::{Host, Refusal};
+use crate::{BadRequestError, RequestHost};
 
 /// What a head says about the bytes after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct RequestHead {
     /// How the body is framed.
     pub body: BodyLength,
     /// Asks to speak WebSocket from here on: the bytes after the head belong to the next request
@@ -28,14 +28,14 @@ pub enum BodyLength {
 
 /// How much a head may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct HeadLimits {
     /// The most header lines.
     pub headers_max: usize,
     /// The most bytes of request line and header section together.
     pub head_size_max: usize,
 }
 
-impl Default for Limits {
+impl Default for HeadLimits {
     /// 100 headers, 64 KiB.
     fn default() -> Self {
         Self { headers_max: 100, head_size_max: 64 * 1024 }
@@ -46,39 +46,40 @@ impl Default for Limits {
 ///
 /// # Errors
 /// The first rule that the head breaks.
-pub fn inspect_head(head: &[u8], limits: Limits) -> Result<Head, Refusal> {
+pub fn inspect_head(head: &[u8], limits: HeadLimits) -> Result<RequestHead, BadRequestError> {
     if head.len() > limits.head_size_max {
-        return Err(Refusal::HeadersTooLarge);
+        return Err(BadRequestError::HeadersTooLarge);
     }
-    let mut lines = Lines(head);
-    let start = RequestLine::parse(lines.next().ok_or(Refusal::RequestLineInvalid)??)?;
-    let mut fields = Fields::default();
+    let mut lines = CrlfLines(head);
+    let request_line =
+        RequestLine::parse(lines.next().ok_or(BadRequestError::RequestLineInvalid)??)?;
+    let mut fields = HeadFields::default();
     let mut count = 0;
     for line in lines {
         let line = line?;
         if line.is_empty() {
-            return fields.finish(&start);
+            return fields.finish(&request_line);
         }
         count += 1;
         if count > limits.headers_max {
-            return Err(Refusal::TooManyHeaders);
+            return Err(BadRequestError::TooManyHeaders);
         }
         fields.add(line)?;
     }
-    Err(Refusal::RequestLineInvalid)
+    Err(BadRequestError::RequestLineInvalid)
 }
 
 /// Lines without their CR LF; an error where one ends otherwise.
-struct Lines<'a>(&'a [u8]);
+struct CrlfLines<'a>(&'a [u8]);
 
-impl<'a> Iterator for Lines<'a> {
-    type Item = Result<&'a [u8], Refusal>;
+impl<'a> Iterator for CrlfLines<'a> {
+    type Item = Result<&'a [u8], BadRequestError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let end = find(b'\n', self.0)?;
         let line = &self.0[..end];
         self.0 = &self.0[end + 1..];
-        Some(line.strip_suffix(b"\r").ok_or(Refusal::BareLineFeed))
+        Some(line.strip_suffix(b"\r").ok_or(BadRequestError::BareLineFeed))
     }
 }
 
@@ -86,19 +87,19 @@ struct RequestLine<'a> {
     is_get: bool,
     is_http_1_0: bool,
     /// The host of an absolute target, with its scheme's port.
-    host: Option<(Host<'a>, u16)>,
+    host: Option<(RequestHost<'a>, u16)>,
 }
 
 impl<'a> RequestLine<'a> {
-    fn parse(line: &'a [u8]) -> Result<Self, Refusal> {
+    fn parse(line: &'a [u8]) -> Result<Self, BadRequestError> {
         let mut words = line.split(|&byte| byte == b' ');
         let (Some(method), Some(target), Some(version), None) =
             (words.next(), words.next(), words.next(), words.next())
         else {
-            return Err(Refusal::RequestLineInvalid);
+            return Err(BadRequestError::RequestLineInvalid);
         };
         if method.is_empty() || !method.iter().all(|&byte| is_token(byte)) {
-            return Err(Refusal::RequestLineInvalid);
+            return Err(BadRequestError::RequestLineInvalid);
         }
         let is_http_1_0 = match version {
             b"HTTP/1.0" => true,
@@ -106,12 +107,12 @@ impl<'a> RequestLine<'a> {
             [b'H', b'T', b'T', b'P', b'/', major, b'.', minor]
                 if major.is_ascii_digit() && minor.is_ascii_digit() =>
             {
-                return Err(Refusal::VersionUnsupported);
+                return Err(BadRequestError::VersionUnsupported);
             }
-            _ => return Err(Refusal::RequestLineInvalid),
+            _ => return Err(BadRequestError::RequestLineInvalid),
         };
         if method == b"CONNECT" {
-            return Err(Refusal::ConnectMethod);
+            return Err(BadRequestError::ConnectMethod);
         }
         let host = check_target(method, target)?;
         Ok(Self { is_get: method == b"GET", is_http_1_0, host })
@@ -119,34 +120,37 @@ impl<'a> RequestLine<'a> {
 }
 
 /// Checks the four forms of RFC 9112 §3.2 and returns the host of an absolute one.
-fn check_target<'a>(method: &[u8], target: &'a [u8]) -> Result<Option<(Host<'a>, u16)>, Refusal> {
+fn check_target<'a>(
+    method: &[u8],
+    target: &'a [u8],
+) -> Result<Option<(RequestHost<'a>, u16)>, BadRequestError> {
     if target.contains(&b'#') {
-        return Err(Refusal::Fragment);
+        return Err(BadRequestError::Fragment);
     }
     if !target.iter().all(u8::is_ascii_graphic) {
-        return Err(Refusal::TargetInvalid);
+        return Err(BadRequestError::TargetInvalid);
     }
     if target == b"*" {
         let is_allowed = method == b"OPTIONS";
-        return if is_allowed { Ok(None) } else { Err(Refusal::TargetInvalid) };
+        return if is_allowed { Ok(None) } else { Err(BadRequestError::TargetInvalid) };
     }
     if matches!(target.first(), Some(b'/' | b'\\')) {
         return Ok(None);
     }
-    let text = std::str::from_utf8(target).map_err(|_| Refusal::TargetInvalid)?;
-    let (scheme, rest) = text.split_once("://").ok_or(Refusal::TargetInvalid)?;
+    let text = std::str::from_utf8(target).map_err(|_| BadRequestError::TargetInvalid)?;
+    let (scheme, rest) = text.split_once("://").ok_or(BadRequestError::TargetInvalid)?;
     let default_port = match scheme.to_ascii_lowercase().as_str() {
         "http" => 80,
         "https" => 443,
-        _ => return Err(Refusal::TargetInvalid),
+        _ => return Err(BadRequestError::TargetInvalid),
     };
     let authority = rest.split(['/', '?', '\\']).next().unwrap_or_default();
-    Host::parse(authority).map(|host| Some((host, default_port)))
+    RequestHost::parse(authority).map(|host| Some((host, default_port)))
 }
 
 /// The fields that frame or route a request, as met so far.
 #[derive(Default)]
-struct Fields<'a> {
+struct HeadFields<'a> {
     host: Option<&'a [u8]>,
     content_length: Option<&'a [u8]>,
     transfer_encoding: Option<&'a [u8]>,
@@ -154,23 +158,23 @@ struct Fields<'a> {
     upgrade: Option<&'a [u8]>,
 }
 
-impl<'a> Fields<'a> {
-    fn add(&mut self, line: &'a [u8]) -> Result<(), Refusal> {
+impl<'a> HeadFields<'a> {
+    fn add(&mut self, line: &'a [u8]) -> Result<(), BadRequestError> {
         if matches!(line.first(), Some(b' ' | b'\t')) {
-            return Err(Refusal::ObsoleteFold);
+            return Err(BadRequestError::ObsoleteFold);
         }
         let (name, value) = split_field(line)?;
         if name.eq_ignore_ascii_case(b"host") {
             if self.host.replace(value).is_some() {
-                return Err(Refusal::HostRepeated);
+                return Err(BadRequestError::HostRepeated);
             }
         } else if name.eq_ignore_ascii_case(b"content-length") {
             if self.content_length.replace(value).is_some() {
-                return Err(Refusal::ContentLengthInvalid);
+                return Err(BadRequestError::ContentLengthInvalid);
             }
         } else if name.eq_ignore_ascii_case(b"transfer-encoding") {
             if self.transfer_encoding.replace(value).is_some() {
-                return Err(Refusal::TransferEncodingInvalid);
+                return Err(BadRequestError::TransferEncodingInvalid);
             }
         } else if name.eq_ignore_ascii_case(b"connection") {
             let mut tokens = value.split(|&byte| byte == b',').map(<[u8]>::trim_ascii);
@@ -182,22 +186,23 @@ impl<'a> Fields<'a> {
         Ok(())
     }
 
-    fn finish(self, start: &RequestLine<'_>) -> Result<Head, Refusal> {
-        let body = body_length(start.is_http_1_0, self.transfer_encoding, self.content_length)?;
-        let host = self.host.ok_or(Refusal::HostMissing)?;
-        let host = std::str::from_utf8(host).map_err(|_| Refusal::HostInvalid)?;
-        let host = Host::parse(host)?;
-        if let Some((target, default_port)) = &start.host
+    fn finish(self, request_line: &RequestLine<'_>) -> Result<RequestHead, BadRequestError> {
+        let body =
+            body_length(request_line.is_http_1_0, self.transfer_encoding, self.content_length)?;
+        let host = self.host.ok_or(BadRequestError::HostMissing)?;
+        let host = std::str::from_utf8(host).map_err(|_| BadRequestError::HostInvalid)?;
+        let host = RequestHost::parse(host)?;
+        if let Some((target, default_port)) = &request_line.host
             && !host.is_same_origin(target, *default_port)
         {
-            return Err(Refusal::HostMismatch);
+            return Err(BadRequestError::HostMismatch);
         }
-        let is_websocket = start.is_get
-            && !start.is_http_1_0
+        let is_websocket = request_line.is_get
+            && !request_line.is_http_1_0
             && body == BodyLength::Exactly(0)
             && self.is_upgrade_nominated
             && self.upgrade.is_some_and(|value| value.eq_ignore_ascii_case(b"websocket"));
-        Ok(Head { body, is_websocket })
+        Ok(RequestHead { body, is_websocket })
     }
 }
 
@@ -215,35 +220,35 @@ fn body_length(
     is_http_1_0: bool,
     transfer_encoding: Option<&[u8]>,
     content_length: Option<&[u8]>,
-) -> Result<BodyLength, Refusal> {
+) -> Result<BodyLength, BadRequestError> {
     match (transfer_encoding, content_length) {
-        (Some(_), Some(_)) => Err(Refusal::ConflictingLengths),
+        (Some(_), Some(_)) => Err(BadRequestError::ConflictingLengths),
         (Some(coding), None) if !is_http_1_0 && coding.eq_ignore_ascii_case(b"chunked") => {
             Ok(BodyLength::Chunked)
         }
-        (Some(_), None) => Err(Refusal::TransferEncodingInvalid),
-        (None, Some(digits)) => decimal(digits).map(BodyLength::Exactly),
+        (Some(_), None) => Err(BadRequestError::TransferEncodingInvalid),
+        (None, Some(digits)) => parse_content_length(digits).map(BodyLength::Exactly),
         (None, None) => Ok(BodyLength::Exactly(0)),
     }
 }
 
-fn decimal(digits: &[u8]) -> Result<u64, Refusal> {
+fn parse_content_length(digits: &[u8]) -> Result<u64, BadRequestError> {
     // 19 digits always fit; the largest u64 means "no end" to some parsers.
     if digits.is_empty() || digits.len() > 19 || !digits.iter().all(u8::is_ascii_digit) {
-        return Err(Refusal::ContentLengthInvalid);
+        return Err(BadRequestError::ContentLengthInvalid);
     }
     Ok(digits.iter().fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0')))
 }
 
 /// Splits `name: value` and checks both. Also what a trailer line must satisfy.
-pub(crate) fn split_field(line: &[u8]) -> Result<(&[u8], &[u8]), Refusal> {
-    let colon = find(b':', line).ok_or(Refusal::HeaderInvalid)?;
+pub(crate) fn split_field(line: &[u8]) -> Result<(&[u8], &[u8]), BadRequestError> {
+    let colon = find(b':', line).ok_or(BadRequestError::HeaderInvalid)?;
     let (name, value) = (&line[..colon], trim(&line[colon + 1..]));
     let is_valid = !name.is_empty()
         && name.iter().all(|&byte| is_token(byte))
         // To the end even after a bad one, which the processor does for many bytes at once.
         && value.iter().fold(true, |valid, &byte| valid & is_field_byte(byte));
-    if is_valid { Ok((name, value)) } else { Err(Refusal::HeaderInvalid) }
+    if is_valid { Ok((name, value)) } else { Err(BadRequestError::HeaderInvalid) }
 }
 
 /// Without the spaces and tabs around it. Other white space is not trimmed but refused.

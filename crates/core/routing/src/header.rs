@@ -5,7 +5,7 @@
 //! that routes or frames the request is refused, and nominating one that carries identity is
 //! ignored, so that a client cannot have the gateway strip what the back end trusts.
 
-use crate::Refusal;
+use crate::BadRequestError;
 use crate::find::find;
 
 /// What becomes of a header.
@@ -48,30 +48,31 @@ pub fn header_rule(name: &str) -> HeaderRule {
 /// Whether services take the header for a gateway's word about the client. Some servers fold every
 /// mark of a name into one, so `x.forwarded_for` is `x-forwarded-for` here, too.
 fn is_forwarding(name: &str) -> bool {
-    let rest_after = |start: &str| {
-        let is_same = |(byte, wanted): (u8, u8)| match wanted {
+    let byte_after = |prefix: &str| {
+        let is_same = |(byte, expected): (u8, u8)| match expected {
             b'-' => !byte.is_ascii_alphanumeric(),
-            _ => byte == wanted,
+            _ => byte == expected,
         };
-        let begins = name.len() >= start.len() && name.bytes().zip(start.bytes()).all(is_same);
-        begins.then(|| name.as_bytes().get(start.len()))
+        let has_prefix =
+            name.len() >= prefix.len() && name.bytes().zip(prefix.bytes()).all(is_same);
+        has_prefix.then(|| name.as_bytes().get(prefix.len()))
     };
-    let is_below = |next: Option<&u8>| next.is_none_or(|byte| !byte.is_ascii_alphanumeric());
-    rest_after("x-forwarded").is_some_and(is_below)
-        || matches!(rest_after("forwarded"), Some(None))
-        || matches!(rest_after("x-real-ip"), Some(None))
+    let is_boundary = |next: Option<&u8>| next.is_none_or(|byte| !byte.is_ascii_alphanumeric());
+    byte_after("x-forwarded").is_some_and(is_boundary)
+        || matches!(byte_after("forwarded"), Some(None))
+        || matches!(byte_after("x-real-ip"), Some(None))
 }
 
 /// Whether a proxy writes the names of its headers like this. It passes on what it does not know, so that
 /// another spelling, which some servers take for the same, is its client's.
 #[must_use]
-pub fn is_usual_name(name: &str) -> bool {
+pub fn is_canonical_name(name: &str) -> bool {
     name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 
 /// What becomes of a header that `Connection` nominates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Nomination {
+pub enum NominationRule {
     /// Nothing: an option of the connection itself, or a header that may not be lost.
     Ignore,
     /// It is removed.
@@ -82,15 +83,15 @@ pub enum Nomination {
 ///
 /// # Errors
 /// `NominationForbidden` when the header routes or frames the message.
-pub fn nomination(token: &str) -> Result<Nomination, Refusal> {
+pub fn nomination_rule(token: &str) -> Result<NominationRule, BadRequestError> {
     let token = token.trim_matches([' ', '\t']).to_ascii_lowercase();
     match token.as_str() {
         "host" | "content-length" | "content-type" | "content-encoding" | "transfer-encoding"
-        | "trailer" => Err(Refusal::NominationForbidden),
-        "" | "close" | "keep-alive" | "upgrade" => Ok(Nomination::Ignore),
-        "authorization" | "cookie" | "origin" | "via" => Ok(Nomination::Ignore),
-        name if is_forwarding(name) => Ok(Nomination::Ignore),
-        _ => Ok(Nomination::Strip),
+        | "trailer" => Err(BadRequestError::NominationForbidden),
+        "" | "close" | "keep-alive" | "upgrade" => Ok(NominationRule::Ignore),
+        "authorization" | "cookie" | "origin" | "via" => Ok(NominationRule::Ignore),
+        name if is_forwarding(name) => Ok(NominationRule::Ignore),
+        _ => Ok(NominationRule::Strip),
     }
 }
 
@@ -122,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_of_one_connection_end_there() {
+    fn recognizes_hop_by_hop_headers() {
         for name in ["keep-alive", "proxy-connection", "proxy-authorization", "upgrade"] {
             assert_eq!(header_rule(name), HeaderRule::HopByHop, "{name}");
         }
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_cannot_speak_for_the_gateway() {
+    fn recognizes_forwarding_headers_in_any_spelling() {
         let forged = "forwarded x-forwarded x-forwarded-for x-forwarded-prefix x-forwarded-ssl \
             x-forwarded-scheme x-forwarded-user x-forwarded-server x-forwarded-anything x-real-ip \
             x_forwarded_for x-forwarded_prefix x.forwarded.for x_real_ip";
@@ -147,8 +148,8 @@ mod tests {
 
     #[test]
     fn nominations_cannot_strip_identity_or_framing() {
-        use Nomination::{Ignore, Strip};
-        let rows = [
+        use NominationRule::{Ignore, Strip};
+        let cases = [
             ("X-Id", Ok(Strip)),
             (" x-id\t", Ok(Strip)),
             ("te", Ok(Strip)),
@@ -158,17 +159,17 @@ mod tests {
             ("Authorization", Ok(Ignore)),
             ("X-Forwarded-For", Ok(Ignore)),
             ("cookie", Ok(Ignore)),
-            ("Host", Err(Refusal::NominationForbidden)),
-            ("content-length", Err(Refusal::NominationForbidden)),
-            ("Transfer-Encoding", Err(Refusal::NominationForbidden)),
+            ("Host", Err(BadRequestError::NominationForbidden)),
+            ("content-length", Err(BadRequestError::NominationForbidden)),
+            ("Transfer-Encoding", Err(BadRequestError::NominationForbidden)),
         ];
-        for (token, want) in rows {
-            assert_eq!(nomination(token), want, "{token:?}");
+        for (token, expected) in cases {
+            assert_eq!(nomination_rule(token), expected, "{token:?}");
         }
     }
 
     #[test]
-    fn trailers_neither_frame_nor_route() {
+    fn forbids_framing_and_routing_trailers() {
         for name in ["content-length", "transfer-encoding", "host", "x-forwarded-for", "a_b"] {
             assert!(!is_trailer_allowed(name), "{name}");
         }

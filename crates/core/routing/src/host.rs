@@ -7,25 +7,25 @@
 use std::borrow::Cow;
 use std::net::Ipv6Addr;
 
-use crate::Refusal;
+use crate::BadRequestError;
 
 /// A checked host, as routes compare it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Host<'a> {
+pub struct RequestHost<'a> {
     name: Cow<'a, str>,
     port: Option<u16>,
 }
 
-impl<'a> Host<'a> {
+impl<'a> RequestHost<'a> {
     /// Checks the value of a Host header or an authority.
     ///
     /// # Errors
     /// `HostInvalid` for anything but `host[:port]`.
-    pub fn parse(text: &'a str) -> Result<Self, Refusal> {
+    pub fn parse(text: &'a str) -> Result<Self, BadRequestError> {
         let (name, port) = split_port(text)?;
         let name = name.strip_suffix('.').unwrap_or(name);
         if !is_valid_name(name) {
-            return Err(Refusal::HostInvalid);
+            return Err(BadRequestError::HostInvalid);
         }
         let name = if name.bytes().fold(false, |any, byte| any | byte.is_ascii_uppercase()) {
             Cow::Owned(name.to_ascii_lowercase())
@@ -48,15 +48,15 @@ impl<'a> Host<'a> {
 
     /// Whether both mean the same origin, a missing port being `default_port`.
     #[must_use]
-    pub fn is_same_origin(&self, other: &Host<'_>, default_port: u16) -> bool {
+    pub fn is_same_origin(&self, other: &RequestHost<'_>, default_port: u16) -> bool {
         self.name == other.name
             && self.port.unwrap_or(default_port) == other.port.unwrap_or(default_port)
     }
 }
 
-fn split_port(text: &str) -> Result<(&str, Option<u16>), Refusal> {
+fn split_port(text: &str) -> Result<(&str, Option<u16>), BadRequestError> {
     let after_name = if text.starts_with('[') {
-        text.find(']').ok_or(Refusal::HostInvalid)? + 1
+        text.find(']').ok_or(BadRequestError::HostInvalid)? + 1
     } else {
         text.find(':').unwrap_or(text.len())
     };
@@ -64,16 +64,16 @@ fn split_port(text: &str) -> Result<(&str, Option<u16>), Refusal> {
     if rest.is_empty() {
         return Ok((name, None));
     }
-    let digits = rest.strip_prefix(':').ok_or(Refusal::HostInvalid)?;
+    let digits = rest.strip_prefix(':').ok_or(BadRequestError::HostInvalid)?;
     if digits.is_empty() {
-        return Err(Refusal::HostInvalid);
+        return Err(BadRequestError::HostInvalid);
     }
     // `u16::from_str` takes a plus sign, which is not a digit.
     let port = digits.bytes().try_fold(0u16, |port, byte| {
         let digit = byte.is_ascii_digit().then(|| u16::from(byte - b'0'))?;
         port.checked_mul(10)?.checked_add(digit)
     });
-    port.map(|port| (name, Some(port))).ok_or(Refusal::HostInvalid)
+    port.map(|port| (name, Some(port))).ok_or(BadRequestError::HostInvalid)
 }
 
 fn is_valid_name(name: &str) -> bool {
@@ -84,8 +84,8 @@ fn is_valid_name(name: &str) -> bool {
         && name.len() <= 255
         // To the end even after a bad one, which the processor does for many bytes at once.
         && name.bytes().fold(true, |valid, byte| {
-            let is_mark = (byte == b'-') | (byte == b'.') | (byte == b'_') | (byte == b'~');
-            valid & (byte.is_ascii_alphanumeric() | is_mark)
+            let is_punctuation = (byte == b'-') | (byte == b'.') | (byte == b'_') | (byte == b'~');
+            valid & (byte.is_ascii_alphanumeric() | is_punctuation)
         })
 }
 
@@ -94,9 +94,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_host_and_port_pass() {
-        type Row = (&'static str, Option<(&'static str, Option<u16>)>);
-        let rows: &[Row] = &[
+    fn accepts_only_host_and_port() {
+        type HostCase = (&'static str, Option<(&'static str, Option<u16>)>);
+        let cases: &[HostCase] = &[
             ("a", Some(("a", None))),
             ("Shop.LOCALHOST:8080", Some(("shop.localhost", Some(8080)))),
             ("a.b.", Some(("a.b", None))),
@@ -122,18 +122,18 @@ mod tests {
             ("[a]", None),
             ("é", None),
         ];
-        for (text, want) in rows {
-            let got = Host::parse(text).ok();
-            let got = got.as_ref().map(|host| (host.name(), host.port()));
-            assert_eq!(got, *want, "{text:?}");
+        for (text, expected) in cases {
+            let actual = RequestHost::parse(text).ok();
+            let actual = actual.as_ref().map(|host| (host.name(), host.port()));
+            assert_eq!(actual, *expected, "{text:?}");
         }
     }
 
     #[test]
-    fn missing_port_means_the_default_one() {
-        let plain = Host::parse("a").unwrap();
-        assert!(plain.is_same_origin(&Host::parse("A:80").unwrap(), 80));
-        assert!(!plain.is_same_origin(&Host::parse("a:81").unwrap(), 80));
-        assert!(!plain.is_same_origin(&Host::parse("b").unwrap(), 80));
+    fn missing_port_equals_default_port() {
+        let plain = RequestHost::parse("a").unwrap();
+        assert!(plain.is_same_origin(&RequestHost::parse("A:80").unwrap(), 80));
+        assert!(!plain.is_same_origin(&RequestHost::parse("a:81").unwrap(), 80));
+        assert!(!plain.is_same_origin(&RequestHost::parse("b").unwrap(), 80));
     }
 }

@@ -20,22 +20,22 @@
 
 use std::borrow::Cow;
 
-use crate::Refusal;
+use crate::BadRequestError;
 
 /// The one spelling of `path` (without its query). Borrowed when it is normal already.
 ///
 /// # Errors
 /// `EscapeForbidden`, `EscapeInvalid`, `Fragment` or `TargetInvalid`.
-pub fn normalize(path: &str) -> Result<Cow<'_, str>, Refusal> {
+pub fn normalize(path: &str) -> Result<Cow<'_, str>, BadRequestError> {
     if is_plain(path.as_bytes()) {
         return Ok(Cow::Borrowed(path));
     }
     if !matches!(path.as_bytes().first(), Some(b'/' | b'\\')) {
-        return Err(Refusal::TargetInvalid);
+        return Err(BadRequestError::TargetInvalid);
     }
-    let out = resolve(&decode(path)?);
-    if with_decoded_slashes(&out).is_some_and(|other| !is_settled(&other)) {
-        return Err(Refusal::EscapeForbidden);
+    let out = resolve_dot_segments(&decode(path)?);
+    if with_decoded_slashes(&out).is_some_and(|decoded| !is_resolved(&decoded)) {
+        return Err(BadRequestError::EscapeForbidden);
     }
     Ok(if out == path { Cow::Borrowed(path) } else { Cow::Owned(out) })
 }
@@ -44,23 +44,24 @@ pub fn normalize(path: &str) -> Result<Cow<'_, str>, Refusal> {
 ///
 /// # Errors
 /// Those of [`normalize`].
-pub fn as_forwarded(path: &str) -> Result<Cow<'_, str>, Refusal> {
+pub fn as_forwarded(path: &str) -> Result<Cow<'_, str>, BadRequestError> {
     if let Cow::Borrowed(path) = normalize(path)? {
         return Ok(Cow::Borrowed(path));
     }
-    let out = resolve(&path.replace('\\', "/"));
+    let out = resolve_dot_segments(&path.replace('\\', "/"));
     Ok(if out == path { Cow::Borrowed(path) } else { Cow::Owned(out) })
 }
 
 /// The path without dot segments, whose dots may be escaped, and with one slash at its beginning.
-fn resolve(text: &str) -> String {
+fn resolve_dot_segments(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut segments = text.split('/').peekable();
     while let Some(segment) = segments.next() {
         let is_last = segments.peek().is_none();
         let name = segment.split(';').next().unwrap_or_default();
-        let is_any =
-            |spellings: &[&str]| spellings.iter().any(|one| one.eq_ignore_ascii_case(name));
+        let is_any = |spellings: &[&str]| {
+            spellings.iter().any(|spelling| spelling.eq_ignore_ascii_case(name))
+        };
         match name {
             // An empty name with parameters is a segment of its own, not a doubled slash.
             "" if segment.is_empty() => {
@@ -87,7 +88,7 @@ fn resolve(text: &str) -> String {
 }
 
 /// Whether nothing is left to resolve: no dot segment, and one slash at the beginning.
-fn is_settled(path: &str) -> bool {
+fn is_resolved(path: &str) -> bool {
     let mut names = path.split('/').map(|segment| segment.split(';').next().unwrap_or_default());
     !path.starts_with("//") && !names.any(|name| matches!(name, "." | ".."))
 }
@@ -120,48 +121,51 @@ pub fn as_matched(path: &str) -> Cow<'_, str> {
 /// Whether `path` lies at or below `prefix`, by whole segments: `/a` covers `/a`, `/a/` and
 /// `/a/b` but not `/ab`.
 #[must_use]
-pub fn is_below(path: &str, prefix: &str) -> bool {
+pub fn has_path_prefix(path: &str, prefix: &str) -> bool {
     let prefix = prefix.strip_suffix('/').unwrap_or(prefix);
     path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Whether nothing in the path needs a second look. One pass, no branches that miss.
 fn is_plain(path: &[u8]) -> bool {
-    let mut before = 0;
+    let mut previous = 0;
     for &byte in path {
         let is_safe = byte.is_ascii_alphanumeric()
             || matches!(byte, b'-' | b'_' | b'~' | b'=' | b',' | b'@' | b':' | b'+' | b'!')
-            || (byte == b'/' && before != b'/')
-            || (byte == b'.' && before != b'/');
+            || (byte == b'/' && previous != b'/')
+            || (byte == b'.' && previous != b'/');
         if !is_safe {
             return false;
         }
-        before = byte;
+        previous = byte;
     }
     path.first() == Some(&b'/')
 }
 
-fn decode(path: &str) -> Result<String, Refusal> {
+fn decode(path: &str) -> Result<String, BadRequestError> {
     let mut out = String::with_capacity(path.len());
     let mut rest = path.bytes();
     while let Some(byte) = rest.next() {
         match byte {
-            b'%' => match (rest.next().and_then(hex), rest.next().and_then(hex)) {
-                (Some(high), Some(low)) => push_escape(&mut out, high << 4 | low)?,
-                _ => return Err(Refusal::EscapeInvalid),
-            },
+            b'%' => {
+                match (rest.next().and_then(parse_hex_digit), rest.next().and_then(parse_hex_digit))
+                {
+                    (Some(high), Some(low)) => push_escape(&mut out, high << 4 | low)?,
+                    _ => return Err(BadRequestError::EscapeInvalid),
+                }
+            }
             b'\\' => out.push('/'),
-            b'#' => return Err(Refusal::Fragment),
-            b'?' | 0..=b' ' | 0x7f.. => return Err(Refusal::TargetInvalid),
+            b'#' => return Err(BadRequestError::Fragment),
+            b'?' | 0..=b' ' | 0x7f.. => return Err(BadRequestError::TargetInvalid),
             _ => out.push(char::from(byte)),
         }
     }
     Ok(out)
 }
 
-fn push_escape(out: &mut String, byte: u8) -> Result<(), Refusal> {
+fn push_escape(out: &mut String, byte: u8) -> Result<(), BadRequestError> {
     match byte {
-        0 | b'\\' => return Err(Refusal::EscapeForbidden),
+        0 | b'\\' => return Err(BadRequestError::EscapeForbidden),
         b'-' | b'.' | b'_' | b'~' => out.push(char::from(byte)),
         _ if byte.is_ascii_alphanumeric() => out.push(char::from(byte)),
         _ => {
@@ -174,7 +178,7 @@ fn push_escape(out: &mut String, byte: u8) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn hex(digit: u8) -> Option<u8> {
+fn parse_hex_digit(digit: u8) -> Option<u8> {
     char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
 }
 

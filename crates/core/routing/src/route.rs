@@ -2,19 +2,19 @@
 
 /// A way from a listener to clusters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Route {
+pub struct HttpRoute {
     /// What its app calls it; empty for the address of a service itself.
     pub name: String,
     /// The hosts it answers to.
     pub host: HostPattern,
     /// The path prefix it answers to, by whole segments.
     pub path: String,
-    pub targets: Vec<Target>,
+    pub targets: Vec<RouteTarget>,
     /// `None` for as long as both sides like.
-    pub timeout: Option<crate::Timeout>,
+    pub timeout: Option<crate::RouteTimeout>,
 }
 
-impl Route {
+impl HttpRoute {
     /// The target for a request that drew `random`: each gets its weight's share of all numbers.
     /// `None` when all weights are zero.
     #[must_use]
@@ -38,7 +38,7 @@ impl Route {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct RouteTarget {
     pub cluster: ClusterIndex,
     /// Its share among the route's targets.
     pub weight: u32,
@@ -56,7 +56,7 @@ pub enum HostPattern {
     Exact(String),
     /// Every host below this one: `*.` and the suffix, which is in lower case and has no dot
     /// before it.
-    Below(String),
+    Subdomains(String),
 }
 
 impl HostPattern {
@@ -65,7 +65,7 @@ impl HostPattern {
     pub fn parse(text: &str) -> Self {
         let text = text.to_ascii_lowercase();
         match text.strip_prefix("*.") {
-            Some(suffix) => Self::Below(suffix.to_owned()),
+            Some(suffix) => Self::Subdomains(suffix.to_owned()),
             None if text == "*" => Self::Any,
             None => Self::Exact(text),
         }
@@ -73,10 +73,10 @@ impl HostPattern {
 
     /// Whether it covers `host`, in lower case and without a port.
     #[must_use]
-    pub fn covers(&self, host: &str) -> bool {
+    pub fn matches(&self, host: &str) -> bool {
         match self {
             Self::Any => true,
-            Self::Below(suffix) => host
+            Self::Subdomains(suffix) => host
                 .strip_suffix(suffix.as_str())
                 .is_some_and(|rest| rest.len() > 1 && rest.ends_with('.')),
             Self::Exact(exact) => exact == host,
@@ -88,7 +88,7 @@ impl std::fmt::Display for HostPattern {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Any => f.write_str("*"),
-            Self::Below(suffix) => write!(f, "*.{suffix}"),
+            Self::Subdomains(suffix) => write!(f, "*.{suffix}"),
             Self::Exact(host) => f.write_str(host),
         }
     }
@@ -100,10 +100,10 @@ mod tests {
 
     use super::*;
 
-    fn route(weights: &[u32]) -> Route {
+    fn route(weights: &[u32]) -> HttpRoute {
         let targets = weights.iter().enumerate();
-        let targets = targets.map(|(n, &weight)| Target { cluster: ClusterIndex(n), weight });
-        Route {
+        let targets = targets.map(|(n, &weight)| RouteTarget { cluster: ClusterIndex(n), weight });
+        HttpRoute {
             name: "r".into(),
             host: HostPattern::Any,
             path: "/".into(),
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn weights_share_evenly_spaced_numbers_exactly() {
+    fn picks_in_proportion_to_weight() {
         let split = route(&[90, 0, 10]);
         let mut counts = [0; 3];
         for n in 0..1000_u64 {
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn all_zero_weights_lead_nowhere() {
+    fn picks_nothing_if_all_weights_are_zero() {
         assert_eq!(route(&[0, 0]).pick(7), None);
         assert_eq!(route(&[0]).pick(7), None);
         assert_eq!(route(&[]).pick(7), None);
@@ -131,7 +131,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_target_of_weight_zero_is_never_drawn(
+        fn never_picks_zero_weight_target(
             weights in prop::collection::vec(0_u32..5, 1..5),
             random: u64,
         ) {

@@ -7,17 +7,17 @@ use crate::is_grpc;
 #[must_use]
 pub fn is_stream(media_types: &[u8]) -> bool {
     let mut media_types = media_types.split(|&byte| byte == b',');
-    media_types.any(|media_type| is_events(media_type) || is_grpc(media_type))
+    media_types.any(|media_type| is_event_stream(media_type) || is_grpc(media_type))
 }
 
 /// Whether an answer of this `Content-Type` has no end by itself, and may be ended at any time: its client
 /// asks again, as browsers do for events. What a POST streams, such as a model's words, has an end.
 #[must_use]
 pub fn is_endless(method: &str, content_type: &[u8]) -> bool {
-    method == "GET" && is_events(content_type)
+    method == "GET" && is_event_stream(content_type)
 }
 
-fn is_events(media_type: &[u8]) -> bool {
+fn is_event_stream(media_type: &[u8]) -> bool {
     let name = media_type.split(|&byte| byte == b';').next().unwrap_or_default();
     name.trim_ascii().eq_ignore_ascii_case(b"text/event-stream")
 }
@@ -27,8 +27,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn streams_are_known_by_their_media_type() {
-        for (media_types, want) in [
+    fn recognizes_stream_media_types() {
+        for (media_types, expected) in [
             ("text/event-stream", true),
             ("Text/Event-Stream; charset=utf-8", true),
             ("application/json, text/event-stream", true),
@@ -40,13 +40,13 @@ mod tests {
             ("application/grp", false),
             ("", false),
         ] {
-            assert_eq!(is_stream(media_types.as_bytes()), want, "{media_types}");
+            assert_eq!(is_stream(media_types.as_bytes()), expected, "{media_types}");
         }
     }
 
     #[test]
-    fn only_events_that_were_got_have_no_end() {
-        for (method, content_type, want) in [
+    fn only_get_event_streams_are_endless() {
+        for (method, content_type, expected) in [
             ("GET", "text/event-stream", true),
             ("GET", "text/event-stream;charset=utf-8", true),
             ("POST", "text/event-stream", false),
@@ -55,7 +55,7 @@ mod tests {
         ] {
             assert_eq!(
                 is_endless(method, content_type.as_bytes()),
-                want,
+                expected,
                 "{method} {content_type}"
             );
         }

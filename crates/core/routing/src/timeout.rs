@@ -4,19 +4,19 @@ use std::time::Duration;
 
 /// How long a request may take. [Streams](crate::is_stream) and WebSockets have no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Timeout {
+pub enum RouteTimeout {
     /// How long nothing may move, of the request or of its answer.
-    Silence(Duration),
+    Idle(Duration),
     /// How long nothing may move while the request's body is incomplete. The answer may take any time.
     Upload(Duration),
     /// From the head of the request to the last byte of its answer.
-    Whole(Duration),
+    Total(Duration),
 }
 
-impl Timeout {
+impl RouteTimeout {
     #[must_use]
     pub fn duration(self) -> Duration {
-        let (Self::Silence(duration) | Self::Upload(duration) | Self::Whole(duration)) = self;
+        let (Self::Idle(duration) | Self::Upload(duration) | Self::Total(duration)) = self;
         duration
     }
 }

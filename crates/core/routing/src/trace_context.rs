@@ -18,33 +18,33 @@ impl TraceContext {
     /// Reads a header, also one of a later version. `None` for one that is to be ignored.
     #[must_use]
     pub fn parse(value: &[u8]) -> Option<Self> {
-        let (own, rest) = value.split_at_checked(Self::LENGTH)?;
-        let is_sound = match &own[..2] {
+        let (fields, rest) = value.split_at_checked(Self::LENGTH)?;
+        let is_version_valid = match &fields[..2] {
             b"00" => rest.is_empty(),
             b"ff" => false,
             _ => rest.first().is_none_or(|next| *next == b'-'),
         };
-        let is_apart = [2, 35, 52].iter().all(|&at| own[at] == b'-');
-        let [_version] = bytes(&own[..2])?;
-        let [flags] = bytes(&own[53..])?;
-        let (trace, span) = (bytes(&own[3..35])?, bytes(&own[36..52])?);
-        let is_known = trace != [0; 16] && span != [0; 8];
+        let has_separators = [2, 35, 52].iter().all(|&offset| fields[offset] == b'-');
+        let [_version] = decode_hex(&fields[..2])?;
+        let [flags] = decode_hex(&fields[53..])?;
+        let (trace, span) = (decode_hex(&fields[3..35])?, decode_hex(&fields[36..52])?);
+        let has_ids = trace != [0; 16] && span != [0; 8];
         let is_sampled = flags & 1 == 1;
-        (is_sound && is_apart && is_known).then_some(Self { trace, span, is_sampled })
+        (is_version_valid && has_separators && has_ids).then_some(Self { trace, span, is_sampled })
     }
 
     #[must_use]
     pub fn header(&self) -> [u8; Self::LENGTH] {
         let mut header = *b"00-00000000000000000000000000000000-0000000000000000-00";
-        write(&self.trace, &mut header[3..35]);
-        write(&self.span, &mut header[36..52]);
+        encode_hex(&self.trace, &mut header[3..35]);
+        encode_hex(&self.span, &mut header[36..52]);
         header[54] += u8::from(self.is_sampled);
         header
     }
 }
 
 /// Lower-case digits only, as the standard says.
-fn bytes<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
+fn decode_hex<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
     let digit = |digit: u8| match digit {
         b'0'..=b'9' => Some(digit - b'0'),
         b'a'..=b'f' => Some(digit - b'a' + 10),
@@ -57,7 +57,7 @@ fn bytes<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
     Some(bytes)
 }
 
-fn write(bytes: &[u8], digits: &mut [u8]) {
+fn encode_hex(bytes: &[u8], digits: &mut [u8]) {
     const DIGITS: [u8; 16] = *b"0123456789abcdef";
     for (byte, pair) in bytes.iter().zip(digits.chunks_exact_mut(2)) {
         pair[0] = DIGITS[usize::from(byte >> 4)];
@@ -73,7 +73,7 @@ mod tests {
     const HEADER: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]
-    fn a_header_is_read_and_written() {
+    fn header_round_trips() {
         let context = TraceContext::parse(HEADER.as_bytes()).unwrap();
         assert_eq!((context.trace[0], context.span[1], context.is_sampled), (0x4b, 0xf0, true));
         assert_eq!(context.header(), HEADER.as_bytes());
@@ -82,25 +82,25 @@ mod tests {
     }
 
     #[test]
-    fn what_the_standard_calls_invalid_is_ignored() {
-        let with = |at: usize, text: &str| {
+    fn ignores_invalid_headers() {
+        let patched = |offset: usize, text: &str| {
             let mut header = HEADER.to_owned();
-            header.replace_range(at..at + text.len(), text);
+            header.replace_range(offset..offset + text.len(), text);
             header
         };
         for (header, is_valid) in [
-            (with(53, "ff"), true),
-            (with(0, "01"), true),
-            (with(0, "01") + "-more", true),
-            (with(0, "01") + "more", false),
-            (with(0, "ff"), false),
-            (with(0, "0x"), false),
+            (patched(53, "ff"), true),
+            (patched(0, "01"), true),
+            (patched(0, "01") + "-more", true),
+            (patched(0, "01") + "more", false),
+            (patched(0, "ff"), false),
+            (patched(0, "0x"), false),
             (format!("{HEADER}-more"), false),
-            (with(3, &"0".repeat(32)), false),
-            (with(36, &"0".repeat(16)), false),
-            (with(3, "4B"), false),
-            (with(35, "_"), false),
-            (with(53, "0g"), false),
+            (patched(3, &"0".repeat(32)), false),
+            (patched(36, &"0".repeat(16)), false),
+            (patched(3, "4B"), false),
+            (patched(35, "_"), false),
+            (patched(53, "0g"), false),
             (HEADER[..54].to_owned(), false),
             (String::new(), false),
         ] {

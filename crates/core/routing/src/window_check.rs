@@ -17,7 +17,7 @@ pub struct WindowCheck {
     field: [u8; HEAD_SIZE],
     filled: usize,
     /// The bytes until the next frame head.
-    left: usize,
+    remaining: usize,
     is_in_settings: bool,
     is_too_large: bool,
 }
@@ -25,7 +25,13 @@ pub struct WindowCheck {
 impl Default for WindowCheck {
     fn default() -> Self {
         let field = [0; HEAD_SIZE];
-        Self { field, filled: 0, left: PREFACE_SIZE, is_in_settings: false, is_too_large: false }
+        Self {
+            field,
+            filled: 0,
+            remaining: PREFACE_SIZE,
+            is_in_settings: false,
+            is_too_large: false,
+        }
     }
 }
 
@@ -36,21 +42,21 @@ impl WindowCheck {
 
     /// Reads on. `Some(n)`: a frame with too large a window ends after `n` of these bytes.
     pub fn advance(&mut self, bytes: &mut [u8]) -> Option<usize> {
-        let mut at = 0;
-        while at < bytes.len() {
-            if self.left == 0 {
-                self.read_head(bytes[at]);
-                at += 1;
+        let mut offset = 0;
+        while offset < bytes.len() {
+            if self.remaining == 0 {
+                self.read_head(bytes[offset]);
+                offset += 1;
             } else if self.is_in_settings {
-                self.read_setting(&mut bytes[at]);
-                at += 1;
+                self.read_setting(&mut bytes[offset]);
+                offset += 1;
             } else {
-                let skipped = self.left.min(bytes.len() - at);
-                self.left -= skipped;
-                at += skipped;
+                let skipped = self.remaining.min(bytes.len() - offset);
+                self.remaining -= skipped;
+                offset += skipped;
             }
-            if self.is_too_large && self.left == 0 {
-                return Some(at);
+            if self.is_too_large && self.remaining == 0 {
+                return Some(offset);
             }
         }
         None
@@ -61,9 +67,9 @@ impl WindowCheck {
         self.filled = (self.filled + 1) % HEAD_SIZE;
         if self.filled == 0 {
             let [high, middle, low, kind, ..] = self.field;
-            self.left = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
+            self.remaining = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
             // The library refuses settings of another length.
-            self.is_in_settings = kind == SETTINGS && self.left.is_multiple_of(SETTING_SIZE);
+            self.is_in_settings = kind == SETTINGS && self.remaining.is_multiple_of(SETTING_SIZE);
         }
     }
 
@@ -74,7 +80,7 @@ impl WindowCheck {
         }
         self.field[self.filled] = *byte;
         self.filled = (self.filled + 1) % SETTING_SIZE;
-        self.left -= 1;
+        self.remaining -= 1;
     }
 }
 
@@ -88,9 +94,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_window_that_is_too_large_is_found_however_the_bytes_are_split() {
+    fn finds_oversized_window_at_any_read_size() {
         let too_large = [0, 4, 0xff, 0xff, 0xff, 0xff];
-        let sound = [
+        let valid = [
             vec![b'P'; PREFACE_SIZE],
             frame(SETTINGS, &[]),
             frame(SETTINGS, &[0, 4, 0x7f, 0xff, 0xff, 0xff, 0, 3, 0xff, 0, 4, 0xff]),
@@ -99,11 +105,11 @@ mod tests {
         .concat();
         let last = |first| frame(SETTINGS, &[0, 4, first, 0, 0, 0, 0, 3, 0, 0, 0, 9]);
         for size in [1, 2, 7, 1000] {
-            let mut bytes = [sound.clone(), last(0x80), frame(0, b"more")].concat();
+            let mut bytes = [valid.clone(), last(0x80), frame(0, b"more")].concat();
             let mut check = WindowCheck::default();
             let mut reads = bytes.chunks_mut(size).enumerate();
             let end = reads.find_map(|(n, read)| Some(n * size + check.advance(read)?));
-            assert_eq!(bytes[..end.unwrap()], [sound.clone(), last(0)].concat(), "{size}");
+            assert_eq!(bytes[..end.unwrap()], [valid.clone(), last(0)].concat(), "{size}");
         }
     }
 }

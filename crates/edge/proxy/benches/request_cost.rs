@@ -21,7 +21,8 @@ use std::time::{Duration, Instant};
 
 use synod_proxy::{Options, Proxy};
 use synod_routing::{
-    Cluster, ClusterIndex, Config, Endpoint, HostPattern, Listener, Protocol, Route, Table, Target,
+    ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RoutingConfig,
+    UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
 };
 use synod_task::Tasks;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -124,24 +125,24 @@ async fn relay(endpoint: SocketAddr) {
 }
 
 async fn proxy(endpoint: SocketAddr) {
-    let route = |host: &str, path: &str| Route {
+    let route = |host: &str, path: &str| HttpRoute {
         name: "bench".into(),
         host: HostPattern::parse(host),
         path: path.into(),
-        targets: vec![Target { cluster: ClusterIndex(0), weight: 1 }],
-        timeout: Some(synod_routing::Timeout::Silence(Duration::from_secs(30))),
+        targets: vec![RouteTarget { cluster: ClusterIndex(0), weight: 1 }],
+        timeout: Some(synod_routing::RouteTimeout::Idle(Duration::from_secs(30))),
     };
-    let table = Table::new([route("shop.localhost", "/orders"), route("*", "/")]);
-    let cluster = Cluster {
+    let table = RouteTable::new([route("shop.localhost", "/orders"), route("*", "/")]);
+    let cluster = UpstreamCluster {
         service: "shop/order".into(),
-        protocol: Protocol::Http1,
-        endpoints: vec![Endpoint { instance: "order-0-1".into(), address: endpoint }],
-        leaving: vec![],
-        absent: vec![],
-        is_replaced: false,
+        protocol: UpstreamProtocol::Http1,
+        endpoints: vec![UpstreamEndpoint { instance: "order-0-1".into(), address: endpoint }],
+        draining: vec![],
+        unready_reasons: vec![],
+        is_being_replaced: false,
     };
-    let listeners = BTreeMap::from([("main".to_owned(), Listener::Http(table))]);
-    let config = Config::new(1, listeners, vec![cluster]).unwrap();
+    let listeners = BTreeMap::from([("main".to_owned(), ListenerConfig::Http(table))]);
+    let config = RoutingConfig::new(1, listeners, vec![cluster]).unwrap();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let tasks = Tasks::new();
     let proxy = Proxy::start([("main", any)], config, Options::default(), &tasks).unwrap();

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
 use serde::Serialize;
-use synod_routing::{Cause, grpc_message, grpc_status};
+use synod_routing::{ErrorCause, grpc_message, grpc_status};
 
 use crate::error_headers::{GRPC_MESSAGE, GRPC_STATUS, X_SYNOD_CAUSE};
 use crate::response_body::Content;
@@ -39,10 +39,10 @@ pub(crate) struct Manner {
 }
 
 /// The answer that tells `cause`.
-pub(crate) fn answer(cause: &Cause, manner: Manner) -> Response<Content> {
+pub(crate) fn answer(cause: &ErrorCause, manner: Manner) -> Response<Content> {
     // What is about the request itself the caller knows already.
-    let is_told =
-        manner.tells_reasons || matches!(cause, Cause::NoRoute { .. } | Cause::Refused(_));
+    let is_told = manner.tells_reasons
+        || matches!(cause, ErrorCause::NoRoute { .. } | ErrorCause::BadRequest(_));
     let mut response = match manner.grpc {
         Some(media_type) => trailers(cause, media_type, is_told),
         None => problem(cause, is_told),
@@ -56,7 +56,7 @@ pub(crate) fn answer(cause: &Cause, manner: Manner) -> Response<Content> {
 }
 
 /// An answer by gRPC without a message: what stands in the trailers as a rule, stands in the head.
-fn trailers(cause: &Cause, media_type: HeaderValue, is_told: bool) -> Response<Content> {
+fn trailers(cause: &ErrorCause, media_type: HeaderValue, is_told: bool) -> Response<Content> {
     let message = if is_told { grpc_message(&cause.to_string()) } else { cause.title().into() };
     let mut response = Response::new(Content::Own(None));
     let headers = response.headers_mut();
@@ -67,14 +67,16 @@ fn trailers(cause: &Cause, media_type: HeaderValue, is_told: bool) -> Response<C
     response
 }
 
-fn problem(cause: &Cause, is_told: bool) -> Response<Content> {
+fn problem(cause: &ErrorCause, is_told: bool) -> Response<Content> {
     let (service, instances) = match cause {
-        Cause::NoEndpoints { service, absent } => (Some(service.as_str()), absent.as_slice()),
-        Cause::ConnectFailed { service, .. }
-        | Cause::Overloaded { service, .. }
-        | Cause::Timeout { service, .. }
-        | Cause::UpstreamFailed { service, .. } => (Some(service.as_str()), [].as_slice()),
-        Cause::NoRoute { .. } | Cause::Refused(_) => (None, [].as_slice()),
+        ErrorCause::NoEndpoints { service, unready_reasons: absent } => {
+            (Some(service.as_str()), absent.as_slice())
+        }
+        ErrorCause::ConnectFailed { service, .. }
+        | ErrorCause::Overloaded { service, .. }
+        | ErrorCause::Timeout { service, .. }
+        | ErrorCause::UpstreamFailed { service, .. } => (Some(service.as_str()), [].as_slice()),
+        ErrorCause::NoRoute { .. } | ErrorCause::BadRequest(_) => (None, [].as_slice()),
     };
     let problem = Problem {
         r#type: "about:blank",

@@ -7,7 +7,7 @@ use http::Version;
 use http::header::{self, HeaderValue};
 use http::request::Parts;
 use hyper::body::Incoming;
-use synod_routing::{Cause, Host, is_grpc, is_neighbour};
+use synod_routing::{ErrorCause, RequestHost, is_grpc, is_local_caller};
 
 use crate::answer::Manner;
 use crate::downstream::Downstream;
@@ -24,7 +24,7 @@ pub(crate) struct Asked {
     pub(crate) progress: Progress,
     pub(crate) course: Course,
     /// Why it is held, while it is.
-    pub(crate) held: Option<Cause>,
+    pub(crate) held: Option<ErrorCause>,
     /// Whether it asks for a stream without a deadline, whose head may come only with its first message.
     pub(crate) may_be_silent: bool,
     /// The `Content-Type` of a call by gRPC.
@@ -71,8 +71,8 @@ impl Asked {
     }
 
     /// How to tell `cause` to `peer`. Reads what little is left of the body before.
-    pub(crate) async fn manner(mut self, cause: &Cause, peer: IpAddr) -> Manner {
-        let is_refused = matches!(cause, Cause::Refused(_));
+    pub(crate) async fn manner(mut self, cause: &ErrorCause, peer: IpAddr) -> Manner {
+        let is_refused = matches!(cause, ErrorCause::BadRequest(_));
         if let Some(body) = self.body.take()
             && self.closes()
             && !is_refused
@@ -86,7 +86,7 @@ impl Asked {
 
     pub(crate) fn is_neighbour(&self, peer: IpAddr) -> bool {
         let Some((host, is_forwarded)) = &self.target else { return false };
-        let host = host.to_str().ok().and_then(|host| Host::parse(host).ok());
-        host.is_some_and(|host| is_neighbour(peer, &host, *is_forwarded))
+        let host = host.to_str().ok().and_then(|host| RequestHost::parse(host).ok());
+        host.is_some_and(|host| is_local_caller(peer, &host, *is_forwarded))
     }
 }

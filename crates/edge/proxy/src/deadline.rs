@@ -1,10 +1,10 @@
-//! When a request is given up, by its route's [`Timeout`].
+//! When a request is given up, by its route's [`RouteTimeout`].
 
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use synod_routing::Timeout;
+use synod_routing::RouteTimeout;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::request_body::Progress;
@@ -15,7 +15,7 @@ use crate::request_body::Progress;
 /// is made when there is something to wait for, which for most answers there never is, and is set anew
 /// only when it rings.
 pub(crate) struct Deadline {
-    timeout: Timeout,
+    timeout: RouteTimeout,
     begun: Instant,
     request: Progress,
     silent_since: Option<Instant>,
@@ -24,14 +24,14 @@ pub(crate) struct Deadline {
 
 impl Deadline {
     /// `None` when the timeout cannot apply to this request.
-    pub(crate) fn new(timeout: Timeout, begun: Instant, request: &Progress) -> Option<Self> {
-        if matches!(timeout, Timeout::Upload(_)) && request.is_empty() {
+    pub(crate) fn new(timeout: RouteTimeout, begun: Instant, request: &Progress) -> Option<Self> {
+        if matches!(timeout, RouteTimeout::Upload(_)) && request.is_empty() {
             return None;
         }
         Some(Self { timeout, begun, request: request.clone(), silent_since: None, timer: None })
     }
 
-    pub(crate) fn timeout(&self) -> Timeout {
+    pub(crate) fn timeout(&self) -> RouteTimeout {
         self.timeout
     }
 
@@ -42,7 +42,7 @@ impl Deadline {
 
     /// Whether the answer is too late even if it moves.
     pub(crate) fn is_spent(&self) -> bool {
-        matches!(self.timeout, Timeout::Whole(max) if self.begun.elapsed() >= max)
+        matches!(self.timeout, RouteTimeout::Total(max) if self.begun.elapsed() >= max)
     }
 
     /// Something of the answer has come.
@@ -67,10 +67,10 @@ impl Deadline {
     /// The deadline when nothing of the answer has come `since`.
     fn after_silence(&self, since: Instant) -> Instant {
         match self.timeout {
-            Timeout::Whole(max) => self.begun + max,
+            RouteTimeout::Total(max) => self.begun + max,
             // It recedes at each look.
-            Timeout::Upload(max) if self.request.is_ended() => Instant::now() + max,
-            Timeout::Silence(max) | Timeout::Upload(max) => {
+            RouteTimeout::Upload(max) if self.request.is_ended() => Instant::now() + max,
+            RouteTimeout::Idle(max) | RouteTimeout::Upload(max) => {
                 self.request.moved().map_or(since, |moved| moved.max(since)) + max
             }
         }

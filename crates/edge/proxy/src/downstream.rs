@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::HeaderValue;
-use synod_routing::Listener;
+use synod_routing::ListenerConfig;
 use synod_task::Tasks;
 
 use crate::Counters;
@@ -48,6 +48,6 @@ pub(crate) struct Entrance {
 impl Entrance {
     pub(crate) fn is_tcp(&self) -> bool {
         let snapshot = self.shared.snapshot.load();
-        matches!(snapshot.config.listener(&self.listener), Some(Listener::Tcp(_)))
+        matches!(snapshot.config.listener(&self.listener), Some(ListenerConfig::Tcp(_)))
     }
 }

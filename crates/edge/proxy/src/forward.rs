@@ -12,8 +12,8 @@ use http_body::Body;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use synod_routing::{
-    Cause, ClusterIndex, Host, Listener, Protocol, Refusal, Timeout, as_matched, has_grpc_trailers,
-    is_endless, is_stream, normalize,
+    BadRequestError, ClusterIndex, ErrorCause, ListenerConfig, RequestHost, RouteTimeout,
+    UpstreamProtocol, as_matched, has_grpc_trailers, is_endless, is_stream, normalize,
 };
 use tokio::time::Instant;
 
@@ -102,7 +102,7 @@ struct Open<'a> {
 
 impl Open<'_> {
     /// Its answer begins; whether it has a span.
-    fn close(self, handled: &Result<Response<Content>, Cause>) -> bool {
+    fn close(self, handled: &Result<Response<Content>, ErrorCause>) -> bool {
         let has_span = match handled {
             Ok(response) => self.tell(response.status().as_u16(), None),
             Err(cause) => self.tell(cause.status(), Some((cause.code(), cause))),
@@ -152,7 +152,7 @@ async fn handle(
     asked: &mut Asked,
     begun: &Begun,
     found: &mut Option<Way>,
-) -> Result<Response<Content>, Cause> {
+) -> Result<Response<Content>, ErrorCause> {
     let number = asked.number;
     let mut is_websocket = false;
     if let Some(link) = &downstream.link {
@@ -195,7 +195,7 @@ async fn handle(
     let answered = answered.unwrap_or_else(|after| {
         // Who was held all the time was never at an endpoint that could be late.
         let Some(held) = outbound.asked.held.take() else {
-            return Err(Cause::Timeout { service: way.service().to_owned(), after });
+            return Err(ErrorCause::Timeout { service: way.service().to_owned(), after });
         };
         outbound.asked.course.held = after;
         Err(held)
@@ -204,7 +204,7 @@ async fn handle(
         let cause = reported_cause(cause, outbound.interrupted.take());
         // The endpoint's failure may only be the echo of the client's.
         let refusal = downstream.link.as_ref().and_then(|link| link.body_refusal(number));
-        refusal.map_or(cause, Cause::Refused)
+        refusal.map_or(cause, ErrorCause::BadRequest)
     })?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return switch(downstream, number, way, response, upgrade);
@@ -234,9 +234,9 @@ async fn handle(
 }
 
 /// A request must not be reported as unsent if an earlier, `interrupted` attempt may have reached an instance.
-fn reported_cause(last: Cause, interrupted: Option<Box<Cause>>) -> Cause {
+fn reported_cause(last: ErrorCause, interrupted: Option<Box<ErrorCause>>) -> ErrorCause {
     match (&last, interrupted) {
-        (Cause::Timeout { .. } | Cause::UpstreamFailed { .. }, _) | (_, None) => last,
+        (ErrorCause::Timeout { .. } | ErrorCause::UpstreamFailed { .. }, _) | (_, None) => last,
         (_, Some(earlier)) => *earlier,
     }
 }
@@ -259,21 +259,24 @@ fn is_stream_in(headers: &HeaderMap, name: &HeaderName) -> bool {
 struct Way {
     snapshot: Arc<Snapshot>,
     cluster: ClusterIndex,
-    timeout: Option<Timeout>,
+    timeout: Option<RouteTimeout>,
     /// Where it is counted.
     tally: Arc<Tally>,
 }
 
 impl Way {
-    fn find(downstream: &Downstream, uri: &Uri, host: &HeaderValue) -> Result<Self, Cause> {
+    fn find(downstream: &Downstream, uri: &Uri, host: &HeaderValue) -> Result<Self, ErrorCause> {
         let snapshot = downstream.shared.snapshot.load_full();
         // `OPTIONS *` has no path to normalize.
         let normal = if uri.path() == "*" { "*".into() } else { normalize(uri.path())? };
         let path = as_matched(&normal);
-        let host = Host::parse(host.to_str().map_err(|_| Refusal::HostInvalid)?)?;
-        let no_route =
-            || Cause::NoRoute { host: host.name().to_owned(), path: path.clone().into_owned() };
-        let Some(Listener::Http(table)) = snapshot.config.listener(&downstream.listener) else {
+        let host = RequestHost::parse(host.to_str().map_err(|_| BadRequestError::HostInvalid)?)?;
+        let no_route = || ErrorCause::NoRoute {
+            host: host.name().to_owned(),
+            path: path.clone().into_owned(),
+        };
+        let Some(ListenerConfig::Http(table)) = snapshot.config.listener(&downstream.listener)
+        else {
             return Err(no_route());
         };
         let route = table.find(host.name(), &path).ok_or_else(no_route)?;
@@ -299,9 +302,9 @@ impl Way {
     }
 
     /// Whoever answered did it in a way that can't be passed on.
-    fn broke_off(&self, reason: String) -> Cause {
+    fn broke_off(&self, reason: String) -> ErrorCause {
         let service = self.service().to_owned();
-        Cause::UpstreamFailed { service, instance: "the instance".into(), reason }
+        ErrorCause::UpstreamFailed { service, instance: "the instance".into(), reason }
     }
 
     /// How many endpoints may be tried.
@@ -324,7 +327,7 @@ struct Outbound<'a> {
     kept: Option<Kept>,
     want: Want,
     /// The failure of an attempt that was retried although an instance may have received it.
-    interrupted: Option<Box<Cause>>,
+    interrupted: Option<Box<ErrorCause>>,
 }
 
 impl<'a> Outbound<'a> {
@@ -369,7 +372,7 @@ impl<'a> Outbound<'a> {
         &mut self,
         way: &mut Way,
         downstream: &Downstream,
-    ) -> Result<(Response<Incoming>, Lease), Cause> {
+    ) -> Result<(Response<Incoming>, Lease), ErrorCause> {
         let mut wait = downstream.shared.hold.wait(&downstream.tunnels);
         if let Some(max) = take_patience(&mut self.headers) {
             wait.shorten(max);
@@ -447,7 +450,7 @@ impl<'a> Outbound<'a> {
         may_repeat: bool,
     ) -> Result<Response<Incoming>, Failed> {
         let is_repeatable = may_repeat && self.is_repeatable;
-        let may_be_unprocessed = to.bucket.protocol() == Protocol::Http2;
+        let may_be_unprocessed = to.bucket.protocol() == UpstreamProtocol::Http2;
         let request = self.request(to, is_repeatable || may_be_unprocessed)?;
         let mut error = match lease.send(request).await {
             Ok(response) => {
@@ -482,7 +485,7 @@ impl<'a> Outbound<'a> {
     }
 
     /// The request as the endpoint is to get it. It is given away unless `keep`.
-    fn request(&mut self, to: &Picked<'_>, keep: bool) -> Result<Request<RequestBody>, Cause> {
+    fn request(&mut self, to: &Picked<'_>, keep: bool) -> Result<Request<RequestBody>, ErrorCause> {
         let mut body = self.asked.body.take().unwrap_or_else(RequestBody::empty);
         if keep {
             self.kept = body.keep().or(self.kept.take());
@@ -497,7 +500,7 @@ impl<'a> Outbound<'a> {
         *request.method_mut() = self.method.clone();
         let headers = if keep { self.headers.clone() } else { std::mem::take(&mut self.headers) };
         *request.headers_mut() = headers;
-        if to.bucket.protocol() == Protocol::Http2 {
+        if to.bucket.protocol() == UpstreamProtocol::Http2 {
             request.headers_mut().remove(header::HOST);
             *request.uri_mut() = self.absolute_uri()?;
             *request.version_mut() = Version::HTTP_2;
@@ -539,22 +542,22 @@ impl<'a> Outbound<'a> {
         self.asked.progress.is_empty() || self.asked.body.is_some()
     }
 
-    fn absolute_uri(&self) -> Result<Uri, Cause> {
+    fn absolute_uri(&self) -> Result<Uri, ErrorCause> {
         let mut parts = self.uri.clone().into_parts();
         parts.scheme = Some(Scheme::HTTP);
         let authority = Authority::try_from(self.host.as_bytes());
-        parts.authority = Some(authority.map_err(|_| Refusal::HostInvalid)?);
-        Uri::from_parts(parts).map_err(|_| Refusal::TargetInvalid.into())
+        parts.authority = Some(authority.map_err(|_| BadRequestError::HostInvalid)?);
+        Uri::from_parts(parts).map_err(|_| BadRequestError::TargetInvalid.into())
     }
 }
 
-fn failure(picked: &Picked<'_>, error: &hyper::Error) -> Cause {
+fn failure(picked: &Picked<'_>, error: &hyper::Error) -> ErrorCause {
     let mut reason = error.to_string();
     if let Some(source) = std::error::Error::source(error) {
         reason = format!("{reason}: {source}");
     }
     let (service, instance) = (picked.cluster.service.clone(), picked.instance.to_owned());
-    Cause::UpstreamFailed { service, instance, reason }
+    ErrorCause::UpstreamFailed { service, instance, reason }
 }
 
 /// Whether the endpoint says that it did nothing with the request, which may then be sent again whatever
@@ -581,7 +584,7 @@ fn switch(
     way: &Way,
     mut response: Response<Incoming>,
     upgrade: Option<OnUpgrade>,
-) -> Result<Response<Content>, Cause> {
+) -> Result<Response<Content>, ErrorCause> {
     let (Some(client), Some(link)) = (upgrade, &downstream.link) else {
         return Err(way.broke_off("it switched protocols unasked".into()));
     };

@@ -14,7 +14,7 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName};
 use parking_lot::Mutex;
 use synod_base::Backoff;
-use synod_routing::Cause;
+use synod_routing::ErrorCause;
 use synod_task::Tasks;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -48,13 +48,13 @@ pub(crate) struct Hold {
 
 #[derive(Debug)]
 pub(crate) struct Failed {
-    pub(crate) cause: Cause,
+    pub(crate) cause: ErrorCause,
     pub(crate) hope: Hope,
 }
 
-impl From<Cause> for Failed {
+impl From<ErrorCause> for Failed {
     /// For good.
-    fn from(cause: Cause) -> Self {
+    fn from(cause: ErrorCause) -> Self {
         Self { cause, hope: Hope::None }
     }
 }

@@ -8,7 +8,7 @@ use askama::Template;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response};
-use synod_routing::{Cause, Config, Host, HostPattern, Listener};
+use synod_routing::{ErrorCause, HostPattern, ListenerConfig, RequestHost, RoutingConfig};
 
 use crate::asked::Asked;
 use crate::downstream::{Downstream, GATEWAY};
@@ -33,22 +33,23 @@ struct Link<'a> {
 /// The page, where a browser has asked for it and no route answers; else the cause.
 #[cold]
 pub(crate) fn instead_of(
-    cause: Cause,
+    cause: ErrorCause,
     parts: &Parts,
     host: &HeaderValue,
     asked: &Asked,
     downstream: &Downstream,
-) -> Result<Response<Content>, Cause> {
+) -> Result<Response<Content>, ErrorCause> {
     let accepts = parts.headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-    let is_for_browser = matches!(cause, Cause::NoRoute { .. })
+    let is_for_browser = matches!(cause, ErrorCause::NoRoute { .. })
         && parts.method == Method::GET
         && parts.uri.path() == "/"
         && accepts.is_some_and(|types| types.starts_with("text/html"))
         && !asked.closes()
         && &*downstream.listener == GATEWAY
         && asked.is_neighbour(downstream.peer);
-    let host = host.to_str().ok().and_then(|host| Host::parse(host).ok());
-    let is_own = |host: &Host<'_>| matches!(host.name(), "localhost" | "127.0.0.1" | "[::1]");
+    let host = host.to_str().ok().and_then(|host| RequestHost::parse(host).ok());
+    let is_own =
+        |host: &RequestHost<'_>| matches!(host.name(), "localhost" | "127.0.0.1" | "[::1]");
     let Some(host) = host.filter(|host| is_for_browser && is_own(host)) else { return Err(cause) };
     let snapshot = downstream.shared.snapshot.load();
     let Ok(page) = Index::new(&snapshot.config, host.port()).render() else { return Err(cause) };
@@ -64,9 +65,11 @@ pub(crate) fn instead_of(
 }
 
 impl<'a> Index<'a> {
-    fn new(config: &'a Config, port: Option<u16>) -> Self {
+    fn new(config: &'a RoutingConfig, port: Option<u16>) -> Self {
         let mut apps: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        let Some(Listener::Http(table)) = config.listener(GATEWAY) else { return Self { apps } };
+        let Some(ListenerConfig::Http(table)) = config.listener(GATEWAY) else {
+            return Self { apps };
+        };
         let port = port.map(|port| format!(":{port}")).unwrap_or_default();
         for route in table.routes() {
             let target = route.targets.first().map(|target| config.cluster(target.cluster));

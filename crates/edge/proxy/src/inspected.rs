@@ -1,6 +1,6 @@
 //! A client's connection, whose bytes reach the HTTP library only when they are sound.
 //!
-//! The [`Inspector`] decides; this wrapper holds what it does not release. A refused head is
+//! The [`Http1Inspector`] decides; this wrapper holds what it does not release. A refused head is
 //! replaced by a stand-in request, so that its answer takes its turn after the answers before it
 //! and the library writes it; the handler knows the stand-in by its number. A refused body is cut
 //! off by an error. Usually a read brings one whole request, which is looked at where it lies and
@@ -16,7 +16,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use synod_routing::{Inspector, Next, Refusal, WindowCheck};
+use synod_routing::{BadRequestError, Http1Inspector, InspectorStatus, WindowCheck};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
@@ -40,7 +40,7 @@ pub(crate) struct Inspected {
     pending: BytesMut,
     released: usize,
     stage: Stage,
-    inspector: Inspector,
+    inspector: Http1Inspector,
     link: Arc<Link>,
     head_timeout: Duration,
     head_deadline: Option<Pin<Box<Sleep>>>,
@@ -65,7 +65,7 @@ enum Stage {
     /// Held until an upgrade is answered.
     Hold,
     /// The body was refused: an error.
-    Broken(Refusal),
+    Broken(BadRequestError),
     /// A head or a window was refused: nothing comes after its stand-in.
     Ended,
     /// Everything passes.
@@ -115,7 +115,7 @@ impl Inspected {
             pending,
             released: 0,
             stage,
-            inspector: Inspector::new(options.limits),
+            inspector: Http1Inspector::new(options.limits),
             link,
             head_timeout: options.head_timeout,
             head_deadline: None,
@@ -135,15 +135,15 @@ impl Inspected {
         self.go_on(next);
     }
 
-    fn go_on(&mut self, next: Next) {
+    fn go_on(&mut self, next: InspectorStatus) {
         match next {
-            Next::Bytes => {}
-            Next::Answer => {
+            InspectorStatus::NeedMore => {}
+            InspectorStatus::AwaitingUpgrade => {
                 self.link.ask_upgrade(self.newest());
                 self.stage = Stage::Hold;
             }
-            Next::RefuseHead(refusal) => self.refuse_head(refusal),
-            Next::RefuseBody(refusal) => {
+            InspectorStatus::InvalidHead(refusal) => self.refuse_head(refusal),
+            InspectorStatus::InvalidBody(refusal) => {
                 self.link.refuse_body(self.newest(), refusal);
                 self.stage = Stage::Broken(refusal);
             }
@@ -152,12 +152,12 @@ impl Inspected {
 
     /// The number of the request whose head was released last.
     fn newest(&self) -> u64 {
-        self.inspector.heads().saturating_sub(1)
+        self.inspector.head_count().saturating_sub(1)
     }
 
     /// Puts the stand-in behind what is released already.
-    fn refuse_head(&mut self, refusal: Refusal) {
-        self.link.refuse_head(self.inspector.heads(), refusal);
+    fn refuse_head(&mut self, refusal: BadRequestError) {
+        self.link.refuse_head(self.inspector.head_count(), refusal);
         self.pending.truncate(self.released);
         self.pending.extend_from_slice(STAND_IN);
         self.released = self.pending.len();
@@ -227,7 +227,7 @@ impl Inspected {
         while self.idle.tick.as_mut().poll(cx).is_ready() {
             let is_waiting = self.stage == Stage::Inspect
                 && self.inspector.is_between_requests()
-                && self.link.is_idle(self.inspector.heads());
+                && self.link.is_idle(self.inspector.head_count());
             if is_waiting && !std::mem::take(&mut self.idle.is_active) {
                 return Poll::Ready(Overdue::Idle);
             }
@@ -240,7 +240,7 @@ impl Inspected {
     /// Waits until every request is answered, or until nothing was sent for so long that the client
     /// has probably left: a client that closed its connection looks like one that only listens.
     fn poll_answered(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let is_answered = self.link.is_idle_or_wakes(self.inspector.heads(), cx.waker());
+        let is_answered = self.link.is_idle_or_wakes(self.inspector.head_count(), cx.waker());
         if is_answered && self.is_flushed {
             return Poll::Ready(());
         }
@@ -295,13 +295,13 @@ impl AsyncRead for Inspected {
                 }
                 Stage::Hold => match this.link.upgrade_answer(cx.waker()) {
                     Some(Upgrade::Accepted) => {
-                        this.inspector.upgraded();
+                        this.inspector.accept_upgrade();
                         this.stage = Stage::Through;
                         this.released = this.pending.len();
                         continue;
                     }
                     Some(_) => {
-                        this.inspector.declined();
+                        this.inspector.decline_upgrade();
                         this.stage = Stage::Inspect;
                         this.inspect_pending();
                         continue;
@@ -327,13 +327,13 @@ impl AsyncRead for Inspected {
                     this.idle.is_active = false;
                     let now = Instant::now();
                     this.idle.tick.as_mut().reset(now + this.half_closed_max);
-                    if !this.link.is_idle(this.inspector.heads()) {
+                    if !this.link.is_idle(this.inspector.head_count()) {
                         this.link.half_close(now);
                     }
                 }
                 Poll::Ready(end) => return Poll::Ready(end),
                 Poll::Pending => match ready!(this.poll_deadlines(cx)) {
-                    Overdue::Head => this.refuse_head(Refusal::HeadTimeout),
+                    Overdue::Head => this.refuse_head(BadRequestError::HeadTimeout),
                     Overdue::Idle => return Poll::Ready(Ok(())),
                 },
             }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
 use parking_lot::Mutex;
-use synod_routing::Refusal;
+use synod_routing::BadRequestError;
 use tokio::time::Instant;
 
 use crate::interim::Interim;
@@ -29,8 +29,8 @@ pub(crate) struct Link {
 
 #[derive(Debug, Default)]
 struct Notes {
-    head: Option<(u64, Refusal)>,
-    body: Option<(u64, Refusal)>,
+    head: Option<(u64, BadRequestError)>,
+    body: Option<(u64, BadRequestError)>,
     upgrade: Option<(u64, Upgrade)>,
     reader: Option<Waker>,
     half_closed: Option<Instant>,
@@ -84,22 +84,22 @@ impl Link {
     }
 
     /// The reader gave the library a stand-in for request `number`, which is refused.
-    pub(crate) fn refuse_head(&self, number: u64, refusal: Refusal) {
+    pub(crate) fn refuse_head(&self, number: u64, refusal: BadRequestError) {
         self.note(|notes| notes.head = Some((number, refusal)));
     }
 
     /// The reader cut off the body of request `number`.
-    pub(crate) fn refuse_body(&self, number: u64, refusal: Refusal) {
+    pub(crate) fn refuse_body(&self, number: u64, refusal: BadRequestError) {
         self.note(|notes| notes.body = Some((number, refusal)));
     }
 
     /// Why request `number` is refused, if it is.
-    pub(crate) fn head_refusal(&self, number: u64) -> Option<Refusal> {
+    pub(crate) fn head_refusal(&self, number: u64) -> Option<BadRequestError> {
         about(number, self.noted()?.lock().head)
     }
 
     /// Why the body of request `number` was cut off, if it was.
-    pub(crate) fn body_refusal(&self, number: u64) -> Option<Refusal> {
+    pub(crate) fn body_refusal(&self, number: u64) -> Option<BadRequestError> {
         about(number, self.noted()?.lock().body)
     }
 
@@ -153,6 +153,6 @@ impl Link {
 }
 
 /// What is noted, if it is about this request.
-fn about(number: u64, noted: Option<(u64, Refusal)>) -> Option<Refusal> {
+fn about(number: u64, noted: Option<(u64, BadRequestError)>) -> Option<BadRequestError> {
     noted.and_then(|(of, refusal)| (of == number).then_some(refusal))
 }

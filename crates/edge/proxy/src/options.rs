@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_routing::{Limits, TrustedProxies};
+use synod_routing::{HeadLimits, TrustedProxies};
 
 use crate::OnFailedConnection;
 
@@ -10,7 +10,7 @@ use crate::OnFailedConnection;
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How much a request head may hold.
-    pub limits: Limits,
+    pub limits: HeadLimits,
     /// From the first byte of a head to its last.
     pub head_timeout: Duration,
     /// How long a client's connection may be silent between requests; at most twice that.
@@ -39,7 +39,7 @@ pub struct Options {
     /// requests and new connections are refused rather than held.
     pub hold_max: Duration,
     /// The most requests and connections that are held at once. Each keeps its head in memory, up
-    /// to [`Limits::head_size_max`], and nothing of its body.
+    /// to [`HeadLimits::head_size_max`], and nothing of its body.
     pub held_max: usize,
     /// How long a new endpoint may refuse connections, and requests wait for it: a program that has
     /// no probe counts as ready before it listens.
@@ -56,7 +56,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            limits: Limits::default(),
+            limits: HeadLimits::default(),
             head_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(60),
             half_closed_max: Duration::from_secs(10),

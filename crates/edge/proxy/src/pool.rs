@@ -25,7 +25,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use synod_routing::Protocol;
+use synod_routing::UpstreamProtocol;
 use synod_task::{TaskKind, Tasks};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -53,7 +53,7 @@ const DRIVE: TaskKind = TaskKind::errand("proxy-upstream");
 
 /// All buckets, by endpoint and protocol.
 pub(crate) struct Pool {
-    buckets: Mutex<HashMap<(SocketAddr, Protocol), Weak<Bucket>>>,
+    buckets: Mutex<HashMap<(SocketAddr, UpstreamProtocol), Weak<Bucket>>>,
     options: Arc<Options>,
     tasks: Tasks,
 }
@@ -65,7 +65,7 @@ impl Pool {
 
     /// The bucket of an endpoint. It lives while a configuration or a request holds it. One that
     /// was withdrawn stays so: an endpoint that comes back gets another.
-    pub(crate) fn bucket(&self, address: SocketAddr, protocol: Protocol) -> Arc<Bucket> {
+    pub(crate) fn bucket(&self, address: SocketAddr, protocol: UpstreamProtocol) -> Arc<Bucket> {
         let mut buckets = self.buckets.lock();
         buckets.retain(|_, bucket| bucket.strong_count() > 0);
         let entry = buckets.entry((address, protocol)).or_default();
@@ -90,7 +90,7 @@ impl Pool {
     }
 
     /// The endpoint is about to be told to end.
-    pub(crate) fn leave(&self, address: SocketAddr, protocol: Protocol) {
+    pub(crate) fn leave(&self, address: SocketAddr, protocol: UpstreamProtocol) {
         let bucket = self.buckets.lock().get(&(address, protocol)).and_then(Weak::upgrade);
         if let Some(bucket) = bucket {
             bucket.leaving.send_replace(true);
@@ -114,7 +114,7 @@ impl Pool {
 /// The connections to one endpoint.
 pub(crate) struct Bucket {
     address: SocketAddr,
-    protocol: Protocol,
+    protocol: UpstreamProtocol,
     idle: Mutex<Vec<Idle>>,
     shared: tokio::sync::Mutex<Vec<Shared>>,
     slots: Arc<Semaphore>,
@@ -194,7 +194,7 @@ impl Bucket {
         self.address
     }
 
-    pub(crate) fn protocol(&self) -> Protocol {
+    pub(crate) fn protocol(&self) -> UpstreamProtocol {
         self.protocol
     }
 
@@ -223,8 +223,8 @@ impl Bucket {
         };
         // The handshakes are large futures, for which a request on an idle connection needs no room.
         let carrier = match self.protocol {
-            Protocol::Http2 => Box::pin(self.share()).await?,
-            Protocol::Http1 | Protocol::Tcp => match self.take_idle(want) {
+            UpstreamProtocol::Http2 => Box::pin(self.share()).await?,
+            UpstreamProtocol::Http1 | UpstreamProtocol::Tcp => match self.take_idle(want) {
                 Some(connection) => Carrier::Reused(connection),
                 None => Carrier::New(Box::pin(self.open()).await?),
             },

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use synod_routing::{Config, Listener};
+use synod_routing::{ListenerConfig, RoutingConfig};
 use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
 use tokio::net::TcpListener;
@@ -81,7 +81,7 @@ impl Proxy {
     /// Outside a tokio runtime.
     pub fn start<'a>(
         listeners: impl IntoIterator<Item = (&'a str, SocketAddr)>,
-        config: Config,
+        config: RoutingConfig,
         options: Options,
         tasks: &Tasks,
     ) -> Result<Self, BindError> {
@@ -114,7 +114,7 @@ impl Proxy {
     /// Swaps in another configuration, and withdraws the endpoints that it does without. Requests
     /// that have begun keep the configuration they have, unless they still need an endpoint and
     /// meet a withdrawn one.
-    pub fn apply(&self, config: Config) -> Withdrawal {
+    pub fn apply(&self, config: RoutingConfig) -> Withdrawal {
         // One after the other: each withdraws what the one before it used.
         let _applying = self.applying.lock();
         let turn = usize::try_from(self.shared.random() >> 33).unwrap_or_default();
@@ -126,7 +126,7 @@ impl Proxy {
         self.shared.snapshot.store(snapshot.clone());
         self.shared.hold.swapped(snapshot.number);
         for cluster in snapshot.config.clusters() {
-            for &address in &cluster.leaving {
+            for &address in &cluster.draining {
                 self.shared.pool.leave(address, cluster.protocol);
             }
         }
@@ -205,7 +205,7 @@ impl Proxy {
     /// Whether the configuration in use has HTTP spoken at a listener.
     #[must_use]
     pub fn speaks_http(&self, name: &str) -> bool {
-        matches!(self.shared.snapshot.load().config.listener(name), Some(Listener::Http(_)))
+        matches!(self.shared.snapshot.load().config.listener(name), Some(ListenerConfig::Http(_)))
     }
 
     /// The socket of a listener, for another process.

@@ -8,8 +8,8 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{Method, Uri, Version, response};
 use synod_routing::{
-    AnswerFraming, FramingFault, HeaderRule, Host, Limits, Nomination, Refusal, as_forwarded,
-    header_rule, is_usual_name, nomination,
+    BadRequestError, HeadLimits, HeaderRule, NominationRule, RequestHost, ResponseFraming,
+    ResponseFramingError, as_forwarded, header_rule, is_canonical_name, nomination_rule,
 };
 
 use crate::error_headers::CAUSE_HEADER;
@@ -30,14 +30,14 @@ pub(crate) struct Sanitized {
 /// end here, and joins what should be one line. From a trusted proxy it keeps what that says of its client.
 pub(crate) fn sanitize(
     parts: &mut Parts,
-    limits: Limits,
+    limits: HeadLimits,
     is_trusted: bool,
-) -> Result<Sanitized, Refusal> {
+) -> Result<Sanitized, BadRequestError> {
     if parts.method == Method::CONNECT {
-        return Err(Refusal::ConnectMethod);
+        return Err(BadRequestError::ConnectMethod);
     }
     if parts.headers.len() > limits.headers_max {
-        return Err(Refusal::TooManyHeaders);
+        return Err(BadRequestError::TooManyHeaders);
     }
     let host = host(parts)?;
     rewrite_target(parts)?;
@@ -50,44 +50,45 @@ pub(crate) fn sanitize(
 
 /// HTTP/2 clients send each cookie in a line of its own, which programs for HTTP/1.1 read as one
 /// cookie or as the first (RFC 9113 §8.2.3). Its library lets a repeated length pass.
-fn join_repeated(headers: &mut HeaderMap) -> Result<(), Refusal> {
+fn join_repeated(headers: &mut HeaderMap) -> Result<(), BadRequestError> {
     if headers.get_all(header::CONTENT_LENGTH).iter().nth(1).is_some() {
-        return Err(Refusal::ContentLengthInvalid);
+        return Err(BadRequestError::ContentLengthInvalid);
     }
     let cookies: Vec<_> =
         headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if cookies.len() > 1 {
         let joined = cookies.join(&b"; "[..]);
-        let joined = HeaderValue::from_bytes(&joined).map_err(|_| Refusal::HeaderInvalid)?;
+        let joined =
+            HeaderValue::from_bytes(&joined).map_err(|_| BadRequestError::HeaderInvalid)?;
         headers.insert(header::COOKIE, joined);
     }
     Ok(())
 }
 
 /// The one host of the request.
-fn host(parts: &Parts) -> Result<HeaderValue, Refusal> {
+fn host(parts: &Parts) -> Result<HeaderValue, BadRequestError> {
     let mut values = parts.headers.get_all(header::HOST).iter();
     let given = values.next();
     if values.next().is_some() {
-        return Err(Refusal::HostRepeated);
+        return Err(BadRequestError::HostRepeated);
     }
     // The inspector has compared an absolute target's with the header.
     let authority = parts.uri.authority().filter(|_| parts.version == Version::HTTP_2);
     let Some(authority) = authority else {
-        return given.cloned().ok_or(Refusal::HostMissing);
+        return given.cloned().ok_or(BadRequestError::HostMissing);
     };
-    let host = Host::parse(authority.as_str())?;
+    let host = RequestHost::parse(authority.as_str())?;
     if let Some(given) = given {
-        let given = given.to_str().map_err(|_| Refusal::HostInvalid)?;
-        if !Host::parse(given)?.is_same_origin(&host, 80) {
-            return Err(Refusal::HostMismatch);
+        let given = given.to_str().map_err(|_| BadRequestError::HostInvalid)?;
+        if !RequestHost::parse(given)?.is_same_origin(&host, 80) {
+            return Err(BadRequestError::HostMismatch);
         }
     }
-    HeaderValue::from_str(authority.as_str()).map_err(|_| Refusal::HostInvalid)
+    HeaderValue::from_str(authority.as_str()).map_err(|_| BadRequestError::HostInvalid)
 }
 
 /// Leaves an origin-form target whose path has no dot segments.
-fn rewrite_target(parts: &mut Parts) -> Result<(), Refusal> {
+fn rewrite_target(parts: &mut Parts) -> Result<(), BadRequestError> {
     let path = parts.uri.path();
     if path == "*" && parts.method == Method::OPTIONS {
         return Ok(());
@@ -100,13 +101,13 @@ fn rewrite_target(parts: &mut Parts) -> Result<(), Refusal> {
         Some(query) => format!("{normal}?{query}"),
         None => normal.into_owned(),
     };
-    let target = PathAndQuery::try_from(target).map_err(|_| Refusal::TargetInvalid)?;
+    let target = PathAndQuery::try_from(target).map_err(|_| BadRequestError::TargetInvalid)?;
     parts.uri = Uri::from(target);
     Ok(())
 }
 
 /// True when there was a header that only a gateway may set.
-fn strip_request(headers: &mut HeaderMap, is_trusted: bool) -> Result<bool, Refusal> {
+fn strip_request(headers: &mut HeaderMap, is_trusted: bool) -> Result<bool, BadRequestError> {
     strip_nominated(headers)?;
     let keeps_trailers = accepts_trailers(headers);
     let mut is_forwarded = false;
@@ -114,7 +115,7 @@ fn strip_request(headers: &mut HeaderMap, is_trusted: bool) -> Result<bool, Refu
         HeaderRule::Keep => false,
         HeaderRule::Forwarding => {
             is_forwarded = true;
-            !is_trusted || !is_usual_name(name)
+            !is_trusted || !is_canonical_name(name)
         }
         _ => true,
     });
@@ -129,15 +130,15 @@ fn strip_request(headers: &mut HeaderMap, is_trusted: bool) -> Result<bool, Refu
 ///
 /// # Errors
 /// When the client could not read the body.
-pub(crate) fn strip_response(parts: &mut response::Parts) -> Result<(), FramingFault> {
+pub(crate) fn strip_response(parts: &mut response::Parts) -> Result<(), ResponseFramingError> {
     let headers = &mut parts.headers;
     let codings = headers.get_all(header::TRANSFER_ENCODING);
     let codings = codings.iter().map(HeaderValue::as_bytes);
     let lengths = headers.get_all(header::CONTENT_LENGTH).iter().count();
-    match AnswerFraming::of(parts.status.as_u16(), codings, lengths)? {
-        AnswerFraming::Drop => drop(headers.remove(header::CONTENT_LENGTH)),
-        AnswerFraming::Keep => {}
-        AnswerFraming::Once => {
+    match ResponseFraming::from_headers(parts.status.as_u16(), codings, lengths)? {
+        ResponseFraming::Drop => drop(headers.remove(header::CONTENT_LENGTH)),
+        ResponseFraming::Keep => {}
+        ResponseFraming::Deduplicate => {
             if let Some(length) = headers.remove(header::CONTENT_LENGTH) {
                 headers.insert(header::CONTENT_LENGTH, length);
             }
@@ -160,15 +161,15 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
 }
 
 /// Removes what `Connection` names.
-fn strip_nominated(headers: &mut HeaderMap) -> Result<(), Refusal> {
+fn strip_nominated(headers: &mut HeaderMap) -> Result<(), BadRequestError> {
     if !headers.contains_key(header::CONNECTION) {
         return Ok(());
     }
     let mut nominated = Vec::new();
     for value in headers.get_all(header::CONNECTION) {
-        let value = value.to_str().map_err(|_| Refusal::HeaderInvalid)?;
+        let value = value.to_str().map_err(|_| BadRequestError::HeaderInvalid)?;
         for token in value.split(',') {
-            if nomination(token)? == Nomination::Strip {
+            if nomination_rule(token)? == NominationRule::Strip {
                 nominated.push(token.trim_matches([' ', '\t']).to_ascii_lowercase());
             }
         }

@@ -58,7 +58,7 @@ pub(crate) async fn serve(entrance: Entrance, mut socket: TcpStream) {
         ) => begun,
     };
     let mut downstream = Downstream {
-        is_trusted: entrance.shared.options.trusted_proxies.covers(peer),
+        is_trusted: entrance.shared.options.trusted_proxies.contains(peer),
         shared: entrance.shared,
         listener: entrance.listener,
         counters: entrance.counters,

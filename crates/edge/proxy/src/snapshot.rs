@@ -4,7 +4,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use synod_routing::{Cause, Cluster, ClusterIndex, Config, Listener, Table};
+use synod_routing::{
+    ClusterIndex, ErrorCause, ListenerConfig, RouteTable, RoutingConfig, UpstreamCluster,
+};
 use tokio::time::Instant;
 
 use crate::FailedConnection;
@@ -14,7 +16,7 @@ use crate::traffic::{Tally, Traffic};
 
 /// A configuration made ready for requests.
 pub(crate) struct Snapshot {
-    pub(crate) config: Config,
+    pub(crate) config: RoutingConfig,
     /// Later ones have greater numbers.
     pub(crate) number: u64,
     balancers: Vec<Balancer>,
@@ -33,7 +35,7 @@ struct Balancer {
 }
 
 pub(crate) struct Picked<'a> {
-    pub(crate) cluster: &'a Cluster,
+    pub(crate) cluster: &'a UpstreamCluster,
     pub(crate) instance: &'a str,
     /// Its place in the cluster.
     pub(crate) place: usize,
@@ -45,7 +47,7 @@ impl Picked<'_> {
     pub(crate) fn refused(&self, reason: String) -> Failed {
         self.tell_failure();
         let (service, instance) = (self.cluster.service.clone(), self.instance.to_owned());
-        let cause = Cause::ConnectFailed { service, instance, reason };
+        let cause = ErrorCause::ConnectFailed { service, instance, reason };
         Failed { cause, hope: self.bucket.hope() }
     }
 
@@ -60,7 +62,7 @@ impl Picked<'_> {
     /// It serves as many requests as it may.
     pub(crate) fn overloaded(&self) -> Failed {
         let (service, instance) = (self.cluster.service.clone(), self.instance.to_owned());
-        Cause::Overloaded { service, instance }.into()
+        ErrorCause::Overloaded { service, instance }.into()
     }
 }
 
@@ -68,13 +70,13 @@ impl Snapshot {
     /// Makes `config` ready, which follows on `before`. Turns begin at `turn`, so that frequent
     /// changes do not favour the first endpoints.
     pub(crate) fn new(
-        config: Config,
+        config: RoutingConfig,
         before: Option<&Self>,
         pool: &Pool,
         traffic: &Traffic,
         turn: usize,
     ) -> Self {
-        let balancer = |cluster: &Cluster| {
+        let balancer = |cluster: &UpstreamCluster| {
             let vacant_since = match cluster.endpoints.is_empty() {
                 true => before.and_then(|before| before.vacant_since(&cluster.service)),
                 false => None,
@@ -89,17 +91,19 @@ impl Snapshot {
                 tallies: Vec::new(),
                 vacant_since,
                 hope: match vacant_since {
-                    Some(since) if cluster.is_replaced => Hope::Until(since + pool.hold_max()),
+                    Some(since) if cluster.is_being_replaced => {
+                        Hope::Until(since + pool.hold_max())
+                    }
                     _ => Hope::None,
                 },
             }
         };
         let mut balancers: Vec<_> = config.clusters().iter().map(balancer).collect();
         let tables = config.listeners().filter_map(|listener| match listener {
-            Listener::Http(table) => Some(table),
-            Listener::Tcp(_) => None,
+            ListenerConfig::Http(table) => Some(table),
+            ListenerConfig::Tcp(_) => None,
         });
-        for route in tables.flat_map(Table::routes) {
+        for route in tables.flat_map(RouteTable::routes) {
             for ClusterIndex(id) in route.targets.iter().map(|target| target.cluster) {
                 let tallies = &mut balancers[id].tallies;
                 if tallies.iter().all(|known| known.route() != route.name) {

@@ -2,7 +2,7 @@
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use synod_routing::{ClusterIndex, Listener};
+use synod_routing::{ClusterIndex, ListenerConfig};
 use synod_task::{TaskKind, Tasks};
 use tokio::io::{Interest, Ready, copy_bidirectional};
 use tokio::net::TcpStream;
@@ -40,7 +40,8 @@ async fn connect_any(entrance: &Entrance, client: &TcpStream) -> Option<TcpStrea
     let mut wait = shared.hold.wait(&entrance.tasks);
     loop {
         let snapshot = shared.snapshot.load_full();
-        let Some(&Listener::Tcp(cluster)) = snapshot.config.listener(&entrance.listener) else {
+        let Some(&ListenerConfig::Tcp(cluster)) = snapshot.config.listener(&entrance.listener)
+        else {
             return None;
         };
         let Failed { cause, hope } =

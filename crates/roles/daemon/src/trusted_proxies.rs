@@ -37,7 +37,7 @@ mod tests {
         let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
         let trusts = |named| {
             let trusted = choose(&data_dir, named).expect("a list");
-            trusted.covers([127, 0, 0, 1].into())
+            trusted.contains([127, 0, 0, 1].into())
         };
         assert!(!trusts(None));
         assert!(trusts(Some("127.0.0.1")));

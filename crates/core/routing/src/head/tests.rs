@@ -1,19 +1,19 @@
 use super::*;
 
-fn inspect(head: &str) -> Result<Head, Refusal> {
-    inspect_head(head.as_bytes(), Limits::default())
+fn inspect(head: &str) -> Result<RequestHead, BadRequestError> {
+    inspect_head(head.as_bytes(), HeadLimits::default())
 }
 
 /// The refusal of a POST with these header lines, which come after its host.
-fn with(lines: &str) -> Result<BodyLength, Refusal> {
+fn inspect_post(lines: &str) -> Result<BodyLength, BadRequestError> {
     inspect(&format!("POST / HTTP/1.1\r\nHost: a\r\n{lines}\r\n")).map(|head| head.body)
 }
 
 #[test]
-fn lengths_have_one_reading() {
+fn rejects_ambiguous_lengths() {
+    use BadRequestError::{ConflictingLengths, ContentLengthInvalid, TransferEncodingInvalid};
     use BodyLength::{Chunked, Exactly};
-    use Refusal::{ConflictingLengths, ContentLengthInvalid, TransferEncodingInvalid};
-    let rows: &[(&str, Result<BodyLength, Refusal>)] = &[
+    let cases: &[(&str, Result<BodyLength, BadRequestError>)] = &[
         ("", Ok(Exactly(0))),
         ("Content-Length: 2\r\n", Ok(Exactly(2))),
         ("content-length:\t 0002 \t\r\n", Ok(Exactly(2))),
@@ -29,8 +29,8 @@ fn lengths_have_one_reading() {
             "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n",
             Err(TransferEncodingInvalid),
         ),
-        ("Transfer-Encoding: \x0bchunked\r\n", Err(Refusal::HeaderInvalid)),
-        ("Transfer-Encoding : chunked\r\n", Err(Refusal::HeaderInvalid)),
+        ("Transfer-Encoding: \x0bchunked\r\n", Err(BadRequestError::HeaderInvalid)),
+        ("Transfer-Encoding : chunked\r\n", Err(BadRequestError::HeaderInvalid)),
         ("Content-Length: 2\r\nContent-Length: 2\r\n", Err(ContentLengthInvalid)),
         ("Content-Length: 2, 2\r\n", Err(ContentLengthInvalid)),
         ("Content-Length: +2\r\n", Err(ContentLengthInvalid)),
@@ -39,33 +39,33 @@ fn lengths_have_one_reading() {
         ("Content-Length:\r\n", Err(ContentLengthInvalid)),
         ("Content-Length: 99999999999999999999\r\n", Err(ContentLengthInvalid)),
         ("Content-Length: 18446744073709551615\r\n", Err(ContentLengthInvalid)),
-        ("X: a\r\n b\r\n", Err(Refusal::ObsoleteFold)),
-        ("X: a\rb\r\n", Err(Refusal::HeaderInvalid)),
-        ("X: a\0b\r\n", Err(Refusal::HeaderInvalid)),
-        ("X: a\nY: b\r\n", Err(Refusal::BareLineFeed)),
-        (": a\r\n", Err(Refusal::HeaderInvalid)),
-        ("nocolon\r\n", Err(Refusal::HeaderInvalid)),
+        ("X: a\r\n b\r\n", Err(BadRequestError::ObsoleteFold)),
+        ("X: a\rb\r\n", Err(BadRequestError::HeaderInvalid)),
+        ("X: a\0b\r\n", Err(BadRequestError::HeaderInvalid)),
+        ("X: a\nY: b\r\n", Err(BadRequestError::BareLineFeed)),
+        (": a\r\n", Err(BadRequestError::HeaderInvalid)),
+        ("nocolon\r\n", Err(BadRequestError::HeaderInvalid)),
         ("X: caf\u{e9}\r\n", Ok(Exactly(0))),
-        ("Host: a\r\n", Err(Refusal::HostRepeated)),
+        ("Host: a\r\n", Err(BadRequestError::HostRepeated)),
     ];
-    for (lines, want) in rows {
-        assert_eq!(with(lines), *want, "{lines:?}");
+    for (lines, expected) in cases {
+        assert_eq!(inspect_post(lines), *expected, "{lines:?}");
     }
 }
 
 #[test]
 fn http_1_0_has_no_transfer_encoding() {
     let head = "POST / HTTP/1.0\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
-    assert_eq!(inspect(head), Err(Refusal::TransferEncodingInvalid));
+    assert_eq!(inspect(head), Err(BadRequestError::TransferEncodingInvalid));
 }
 
 #[test]
-fn request_lines_have_three_words() {
-    use Refusal::{
+fn validates_request_line() {
+    use BadRequestError::{
         ConnectMethod, Fragment, HostInvalid, HostMismatch, RequestLineInvalid, TargetInvalid,
         VersionUnsupported,
     };
-    let rows: &[(&str, Option<Refusal>)] = &[
+    let cases: &[(&str, Option<BadRequestError>)] = &[
         ("GET / HTTP/1.1", None),
         ("get-it! /x?y=/../%zz HTTP/1.1", None),
         ("OPTIONS * HTTP/1.1", None),
@@ -95,27 +95,27 @@ fn request_lines_have_three_words() {
         ("GET / HTTP/2.0", Some(VersionUnsupported)),
         ("CONNECT a:80 HTTP/1.1", Some(ConnectMethod)),
     ];
-    for (line, want) in rows {
-        let got = inspect(&format!("{line}\r\nHost: a\r\n\r\n")).err();
-        assert_eq!(got, *want, "{line:?}");
+    for (line, expected) in cases {
+        let actual = inspect(&format!("{line}\r\nHost: a\r\n\r\n")).err();
+        assert_eq!(actual, *expected, "{line:?}");
     }
 }
 
 #[test]
-fn a_host_is_given_once_and_plain() {
+fn requires_single_valid_host() {
     let host = |lines: &str| inspect(&format!("GET / HTTP/1.1\r\n{lines}\r\n")).err();
-    assert_eq!(host(""), Some(Refusal::HostMissing));
-    assert_eq!(host("Host:\r\n"), Some(Refusal::HostInvalid));
-    assert_eq!(host("Host: a@b\r\n"), Some(Refusal::HostInvalid));
-    assert_eq!(host("Host: a:8x\r\n"), Some(Refusal::HostInvalid));
-    assert_eq!(host("Host: a, b\r\n"), Some(Refusal::HostInvalid));
-    assert_eq!(host("Host: a\r\nhost: b\r\n"), Some(Refusal::HostRepeated));
+    assert_eq!(host(""), Some(BadRequestError::HostMissing));
+    assert_eq!(host("Host:\r\n"), Some(BadRequestError::HostInvalid));
+    assert_eq!(host("Host: a@b\r\n"), Some(BadRequestError::HostInvalid));
+    assert_eq!(host("Host: a:8x\r\n"), Some(BadRequestError::HostInvalid));
+    assert_eq!(host("Host: a, b\r\n"), Some(BadRequestError::HostInvalid));
+    assert_eq!(host("Host: a\r\nhost: b\r\n"), Some(BadRequestError::HostRepeated));
     assert_eq!(host("Host: [::1]:80\r\n"), None);
 }
 
 #[test]
-fn only_a_plain_get_for_websocket_may_upgrade() {
-    let rows = [
+fn upgrades_only_bodyless_websocket_get() {
+    let cases = [
         ("GET / HTTP/1.1", "Connection: keep-alive, Upgrade\r\nUpgrade: WebSocket\r\n", true),
         ("GET / HTTP/1.1", "Upgrade: websocket\r\n", false),
         ("GET / HTTP/1.1", "Connection: upgrade\r\nUpgrade: h2c\r\n", false),
@@ -129,20 +129,20 @@ fn only_a_plain_get_for_websocket_may_upgrade() {
             false,
         ),
     ];
-    for (line, lines, want) in rows {
+    for (line, lines, expected) in cases {
         let head = inspect(&format!("{line}\r\nHost: a\r\n{lines}\r\n")).unwrap();
-        assert_eq!(head.is_websocket, want, "{line} {lines:?}");
+        assert_eq!(head.is_websocket, expected, "{line} {lines:?}");
     }
 }
 
 #[test]
-fn limits_hold_exactly() {
-    let limits = Limits { headers_max: 3, head_size_max: 60 };
-    let of = |extra: usize| {
+fn enforces_limits() {
+    let limits = HeadLimits { headers_max: 3, head_size_max: 60 };
+    let with_headers = |extra: usize| {
         let lines = "X: y\r\n".repeat(extra);
         inspect_head(format!("GET / HTTP/1.1\r\nHost: a\r\n{lines}\r\n").as_bytes(), limits)
     };
-    assert!(of(2).is_ok());
-    assert_eq!(of(3), Err(Refusal::TooManyHeaders));
-    assert_eq!(of(30), Err(Refusal::HeadersTooLarge));
+    assert!(with_headers(2).is_ok());
+    assert_eq!(with_headers(3), Err(BadRequestError::TooManyHeaders));
+    assert_eq!(with_headers(30), Err(BadRequestError::HeadersTooLarge));
 }

@@ -9,97 +9,107 @@ const CHUNKED: &str =
 const UPGRADE: &str =
     "GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
 
-fn new() -> Inspector {
-    Inspector::new(Limits::default())
+fn new_inspector() -> Http1Inspector {
+    Http1Inspector::new(HeadLimits::default())
 }
 
 #[test]
-fn whole_requests_are_released_together() {
+fn releases_pipelined_requests_together() {
     let text = format!("{GET}{POST}\r\n{CHUNKED}{GET}");
-    let mut inspector = new();
-    assert_eq!(inspector.inspect(text.as_bytes()), (text.len(), Next::Bytes));
-    assert_eq!(inspector.heads(), 4);
+    let mut inspector = new_inspector();
+    assert_eq!(inspector.inspect(text.as_bytes()), (text.len(), InspectorStatus::NeedMore));
+    assert_eq!(inspector.head_count(), 4);
 }
 
 #[test]
-fn a_head_is_released_only_when_whole() {
-    let mut inspector = new();
+fn releases_only_complete_heads() {
+    let mut inspector = new_inspector();
     for end in 0..GET.len() {
-        assert_eq!(inspector.inspect(&GET.as_bytes()[..end]), (0, Next::Bytes));
+        assert_eq!(inspector.inspect(&GET.as_bytes()[..end]), (0, InspectorStatus::NeedMore));
     }
-    assert_eq!(inspector.inspect(GET.as_bytes()), (GET.len(), Next::Bytes));
+    assert_eq!(inspector.inspect(GET.as_bytes()), (GET.len(), InspectorStatus::NeedMore));
 }
 
 #[test]
-fn a_refused_head_keeps_the_requests_before_it() {
+fn releases_requests_before_invalid_head() {
     let text = format!("{POST}GET / HTTP/1.1\r\n\r\n{GET}");
-    let mut inspector = new();
-    let want = (POST.len(), Next::RefuseHead(Refusal::HostMissing));
-    assert_eq!(inspector.inspect(text.as_bytes()), want);
-    assert_eq!(inspector.inspect(GET.as_bytes()), (0, Next::RefuseHead(Refusal::HostMissing)));
+    let mut inspector = new_inspector();
+    let expected = (POST.len(), InspectorStatus::InvalidHead(BadRequestError::HostMissing));
+    assert_eq!(inspector.inspect(text.as_bytes()), expected);
+    assert_eq!(
+        inspector.inspect(GET.as_bytes()),
+        (0, InspectorStatus::InvalidHead(BadRequestError::HostMissing))
+    );
 }
 
 #[test]
-fn a_refused_body_is_not_released() {
+fn withholds_invalid_body() {
     let text = CHUNKED.replace("3\r\nxyz", "zz\r\n");
-    let mut inspector = new();
-    let (released, next) = inspector.inspect(text.as_bytes());
-    assert_eq!(next, Next::RefuseBody(Refusal::ChunkMalformed));
+    let mut inspector = new_inspector();
+    let (released, status) = inspector.inspect(text.as_bytes());
+    assert_eq!(status, InspectorStatus::InvalidBody(BadRequestError::ChunkMalformed));
     assert!(released <= text.find("zz").unwrap());
 }
 
 #[test]
-fn bytes_after_an_upgrade_wait_for_the_answer() {
+fn holds_bytes_until_upgrade_resolves() {
     let text = format!("{UPGRADE}{GET}");
-    let mut declined = new();
-    assert_eq!(declined.inspect(text.as_bytes()), (UPGRADE.len(), Next::Answer));
-    assert_eq!(declined.inspect(GET.as_bytes()), (0, Next::Answer));
-    declined.declined();
-    assert_eq!(declined.inspect(GET.as_bytes()), (GET.len(), Next::Bytes));
+    let mut declined = new_inspector();
+    assert_eq!(
+        declined.inspect(text.as_bytes()),
+        (UPGRADE.len(), InspectorStatus::AwaitingUpgrade)
+    );
+    assert_eq!(declined.inspect(GET.as_bytes()), (0, InspectorStatus::AwaitingUpgrade));
+    declined.decline_upgrade();
+    assert_eq!(declined.inspect(GET.as_bytes()), (GET.len(), InspectorStatus::NeedMore));
 
-    let mut upgraded = new();
-    assert_eq!(upgraded.inspect(text.as_bytes()), (UPGRADE.len(), Next::Answer));
-    upgraded.upgraded();
-    assert_eq!(upgraded.inspect(b"\x81\x00\n"), (3, Next::Bytes));
+    let mut upgraded = new_inspector();
+    assert_eq!(
+        upgraded.inspect(text.as_bytes()),
+        (UPGRADE.len(), InspectorStatus::AwaitingUpgrade)
+    );
+    upgraded.accept_upgrade();
+    assert_eq!(upgraded.inspect(b"\x81\x00\n"), (3, InspectorStatus::NeedMore));
 }
 
 #[test]
-fn a_bare_line_feed_is_refused_before_the_head_ends() {
+fn rejects_bare_line_feed_immediately() {
     for text in ["GET / HTTP/1.1\n", "\n", "GET / HTTP/1.1\r\nHost: a\r\n\n"] {
-        let want = (0, Next::RefuseHead(Refusal::BareLineFeed));
-        assert_eq!(new().inspect(text.as_bytes()), want, "{text:?}");
+        let expected = (0, InspectorStatus::InvalidHead(BadRequestError::BareLineFeed));
+        assert_eq!(new_inspector().inspect(text.as_bytes()), expected, "{text:?}");
     }
 }
 
 #[test]
-fn an_endless_head_is_refused() {
+fn rejects_oversized_head() {
     let text = format!("GET / HTTP/1.1\r\nHost: a\r\nX: {}", "y".repeat(70_000));
-    let want = (0, Next::RefuseHead(Refusal::HeadersTooLarge));
-    assert_eq!(new().inspect(text.as_bytes()), want);
+    let expected = (0, InspectorStatus::InvalidHead(BadRequestError::HeadersTooLarge));
+    assert_eq!(new_inspector().inspect(text.as_bytes()), expected);
 }
 
 /// Feeds `text` cut at `cuts` and returns everything released and how it ended.
-fn feed(text: &[u8], cuts: &[usize]) -> (Vec<u8>, Next) {
-    let mut inspector = new();
-    let (mut released, mut pending, mut next) = (Vec::new(), Vec::new(), Next::Bytes);
+fn feed(text: &[u8], cuts: &[usize]) -> (Vec<u8>, InspectorStatus) {
+    let mut inspector = new_inspector();
+    let (mut released, mut pending, mut status) =
+        (Vec::new(), Vec::new(), InspectorStatus::NeedMore);
     let mut cuts: Vec<_> = cuts.iter().map(|cut| cut % (text.len() + 1)).collect();
     cuts.extend([0, text.len()]);
     cuts.sort_unstable();
     for pair in cuts.windows(2) {
         pending.extend_from_slice(&text[pair[0]..pair[1]]);
-        let (count, after) = inspector.inspect(&pending);
+        let (count, new_status) = inspector.inspect(&pending);
         released.extend(pending.drain(..count));
-        next = after;
-        if matches!(next, Next::RefuseHead(_) | Next::RefuseBody(_)) {
+        status = new_status;
+        if matches!(status, InspectorStatus::InvalidHead(_) | InspectorStatus::InvalidBody(_)) {
             break;
         }
     }
-    (released, next)
+    (released, status)
 }
 
 proptest! {
     #[test]
-    fn cuts_do_not_change_the_verdict(
+    fn result_is_independent_of_read_sizes(
         parts in prop::collection::vec(
             prop::sample::select(vec![GET, POST, CHUNKED, UPGRADE, "\r\n", "X: y\r\n", "\n", "3"]),
             0..6,
@@ -111,14 +121,14 @@ proptest! {
         let (pieces, piecewise) = feed(text.as_bytes(), &cuts);
         prop_assert_eq!(verdict, piecewise);
         // A malformed body is noticed mid-chunk, so more or less of it may be out by then.
-        if !matches!(verdict, Next::RefuseBody(_)) {
+        if !matches!(verdict, InspectorStatus::InvalidBody(_)) {
             prop_assert_eq!(whole, pieces);
         }
     }
 
     #[test]
-    fn any_bytes_end_in_a_verdict(text in prop::collection::vec(any::<u8>(), 0..400)) {
-        let (released, _) = new().inspect(&text);
+    fn handles_arbitrary_bytes(text in prop::collection::vec(any::<u8>(), 0..400)) {
+        let (released, _) = new_inspector().inspect(&text);
         prop_assert!(released <= text.len());
     }
 }

@@ -3,9 +3,9 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn paths_have_one_spelling() {
-    use Refusal::{EscapeForbidden, EscapeInvalid, Fragment, TargetInvalid};
-    let rows: &[(&str, Result<&str, Refusal>)] = &[
+fn normalizes_paths() {
+    use BadRequestError::{EscapeForbidden, EscapeInvalid, Fragment, TargetInvalid};
+    let cases: &[(&str, Result<&str, BadRequestError>)] = &[
         ("/", Ok("/")),
         ("/a/b.html", Ok("/a/b.html")),
         ("/a/", Ok("/a/")),
@@ -56,26 +56,26 @@ fn paths_have_one_spelling() {
         ("a", Err(TargetInvalid)),
         ("*", Err(TargetInvalid)),
     ];
-    for (path, want) in rows {
-        assert_eq!(normalize(path).as_deref(), want.as_deref(), "{path:?}");
+    for (path, expected) in cases {
+        assert_eq!(normalize(path).as_deref(), expected.as_deref(), "{path:?}");
     }
 }
 
 #[test]
-fn escapes_are_forwarded_as_they_came() {
-    for (path, want) in [
+fn forwards_original_escapes() {
+    for (path, expected) in [
         ("/@scope%2fname", "/@scope%2fname"),
         ("/%7euser/caf%c3%A9%2etxt", "/%7euser/caf%c3%A9%2etxt"),
         ("/x/%2E./%61/%2e/b/.%2e;v/c", "/%61/c"),
         ("//%61\\b", "/%61/b"),
     ] {
-        assert_eq!(as_forwarded(path).as_deref(), Ok(want), "{path}");
+        assert_eq!(as_forwarded(path).as_deref(), Ok(expected), "{path}");
     }
 }
 
 proptest! {
     #[test]
-    fn what_is_forwarded_is_what_was_matched(path in r"/(/|\\|\.|%2e|%2E|%2f|;|%3b|a|%61){0,12}") {
+    fn forwarded_path_decodes_to_normalized_path(path in r"/(/|\\|\.|%2e|%2E|%2f|;|%3b|a|%61){0,12}") {
         let forwarded = as_forwarded(&path);
         let decoded = forwarded.and_then(|forwarded| decode(&forwarded));
         prop_assert_eq!(decoded, normalize(&path).map(Cow::into_owned));
@@ -89,18 +89,18 @@ fn normal_paths_are_borrowed() {
 }
 
 #[test]
-fn parameters_and_slashes_do_not_hide_a_path_from_its_rule() {
+fn matching_ignores_parameters_and_repeated_slashes() {
     assert_eq!(as_matched("/admin;x=1/y;z"), "/admin/y");
     assert_eq!(as_matched("/admin"), "/admin");
     assert_eq!(as_matched("/;x/admin/;y"), "/admin");
     assert_eq!(as_matched("/;x"), "/");
     assert_eq!(as_matched("/a//admin//"), "/a/admin/");
-    assert!(is_below(&as_matched("/admin;x"), "/admin"));
+    assert!(has_path_prefix(&as_matched("/admin;x"), "/admin"));
 }
 
 #[test]
 fn prefixes_cover_whole_segments() {
-    for (path, prefix, want) in [
+    for (path, prefix, expected) in [
         ("/a", "/a", true),
         ("/a/", "/a", true),
         ("/a/b", "/a/", true),
@@ -111,49 +111,49 @@ fn prefixes_cover_whole_segments() {
         ("/", "/", true),
         ("*", "/", false),
     ] {
-        assert_eq!(is_below(path, prefix), want, "{path} below {prefix}");
+        assert_eq!(has_path_prefix(path, prefix), expected, "{path} below {prefix}");
     }
 }
 
 /// The rules one after the other over whole lists, as one would explain them; what is doubled is
 /// joined, as back ends may do it.
-fn model(path: &str) -> Option<String> {
+fn reference_normalize(path: &str) -> Option<String> {
     let mut text = path.replace('\\', "/");
     let upper = text.to_ascii_uppercase();
     if ["%00", "%5C"].iter().any(|escape| upper.contains(escape)) || !text.starts_with('/') {
         return None;
     }
-    let mut at = 0;
-    while let Some(found) = text[at..].find('%') {
-        at += found;
-        let value = u8::from_str_radix(text.get(at + 1..at + 3)?, 16).ok()?;
+    let mut offset = 0;
+    while let Some(found) = text[offset..].find('%') {
+        offset += found;
+        let value = u8::from_str_radix(text.get(offset + 1..offset + 3)?, 16).ok()?;
         let plain = char::from(value);
         if plain.is_ascii_alphanumeric() || "-._~".contains(plain) {
-            text.replace_range(at..at + 3, &plain.to_string());
-            at += 1;
+            text.replace_range(offset..offset + 3, &plain.to_string());
+            offset += 1;
         } else {
-            text.replace_range(at..at + 3, &format!("%{value:02X}"));
-            at += 3;
+            text.replace_range(offset..offset + 3, &format!("%{value:02X}"));
+            offset += 3;
         }
     }
-    let ends_open =
+    let has_trailing_slash =
         text.ends_with('/') || matches!(text.rsplit('/').next()?.split(';').next()?, "." | "..");
-    let mut kept: Vec<&str> = Vec::new();
+    let mut segments: Vec<&str> = Vec::new();
     for segment in text.split('/').filter(|segment| !segment.is_empty()) {
         match segment.split(';').next()? {
             "." => {}
-            ".." => drop(kept.pop()),
-            _ => kept.push(segment),
+            ".." => drop(segments.pop()),
+            _ => segments.push(segment),
         }
     }
-    let joined = format!("/{}", kept.join("/"));
+    let joined = format!("/{}", segments.join("/"));
     let is_dotted = |segment: &str| matches!(segment.split(';').next(), Some("." | ".."));
     if joined.starts_with("/%2F")
         || joined.contains("%2F") && joined.split("%2F").any(|part| part.split('/').any(is_dotted))
     {
         return None;
     }
-    Some(if ends_open && joined != "/" { joined + "/" } else { joined })
+    Some(if has_trailing_slash && joined != "/" { joined + "/" } else { joined })
 }
 
 fn join_slashes(path: &str) -> String {
@@ -166,14 +166,14 @@ fn join_slashes(path: &str) -> String {
 
 proptest! {
     #[test]
-    fn agrees_with_the_slow_model(path in "[/\\\\]([a.;/\\\\]|%2e|%2E|%61|%3b|%2f|%00|%zz|%5){0,12}") {
+    fn matches_reference_implementation(path in "[/\\\\]([a.;/\\\\]|%2e|%2E|%61|%3b|%2f|%00|%zz|%5){0,12}") {
         // A `+` is a digit to `from_str_radix`; the alphabet above has none.
         let joined = normalize(&path).ok().map(|path| join_slashes(&path));
-        prop_assert_eq!(joined, model(&path));
+        prop_assert_eq!(joined, reference_normalize(&path));
     }
 
     #[test]
-    fn a_normal_path_stays(path in "\\PC{0,40}") {
+    fn normalize_is_idempotent(path in "\\PC{0,40}") {
         if let Ok(once) = normalize(&path) {
             prop_assert_eq!(normalize(&once).unwrap(), once.clone());
             prop_assert!(once.starts_with('/') && !once.starts_with("//") && !once.contains('\\'));

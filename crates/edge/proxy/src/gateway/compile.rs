@@ -7,8 +7,8 @@ use std::time::Duration;
 use synod_placement::{Desired, Exit, ExitCause, Instance, InstanceStatus, JobState, Phase};
 use synod_registry::{AddressKey, Health, Registration};
 use synod_routing::{
-    Absentee, Cluster, ClusterIndex, Config, Endpoint, HostPattern, Listener, Protocol, Route,
-    Table, Target, Timeout,
+    ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RouteTimeout,
+    RoutingConfig, UnreadyInstance, UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
 };
 use synod_spec::{App, Port, Protocol as Spoken, ROUTE_TIMEOUT, Service};
 
@@ -18,7 +18,7 @@ use crate::downstream::GATEWAY;
 
 /// What the proxy should do, and what of the objects it cannot.
 pub(super) struct Compiled {
-    pub(super) config: Config,
+    pub(super) config: RoutingConfig,
     /// What should have a stable listener, named by its text.
     pub(super) addresses: BTreeSet<AddressKey>,
     pub(super) rejected: Vec<Rejected>,
@@ -36,12 +36,12 @@ pub(super) fn compile(mirror: &Mirror) -> Compiled {
 
 struct Compiler<'a> {
     mirror: &'a Mirror,
-    clusters: Vec<Cluster>,
+    clusters: Vec<UpstreamCluster>,
     /// By app, service and port.
     cluster_ids: BTreeMap<(&'a str, &'a str, &'a str), ClusterIndex>,
-    listeners: BTreeMap<String, Listener>,
+    listeners: BTreeMap<String, ListenerConfig>,
     addresses: BTreeSet<AddressKey>,
-    public: Vec<Route>,
+    public: Vec<HttpRoute>,
     /// Who answers to a host and path already.
     answering: BTreeMap<(String, String), String>,
     rejected: Vec<Rejected>,
@@ -74,7 +74,7 @@ impl<'a> Compiler<'a> {
             if let Some(port) = web_port(service) {
                 let id = self.cluster_ids[&(&*app.name, &*service.name, port)];
                 let host = format!("{}.{}.localhost", service.name, app.name);
-                let route = Route { host: HostPattern::parse(&host), ..only(id) };
+                let route = HttpRoute { host: HostPattern::parse(&host), ..only(id) };
                 self.publish(route, &host, format!("service {}/{}", app.name, service.name));
             }
         }
@@ -98,8 +98,8 @@ impl<'a> Compiler<'a> {
     fn listen_for(&mut self, app: &App, service: &Service, name: &str, port: &Port) {
         let id = self.cluster_ids[&(&*app.name, &*service.name, &*port.name)];
         let listener = match port.protocol {
-            Spoken::Tcp => Listener::Tcp(id),
-            Spoken::Grpc | Spoken::Http => Listener::Http(Table::new([only(id)])),
+            Spoken::Tcp => ListenerConfig::Tcp(id),
+            Spoken::Grpc | Spoken::Http => ListenerConfig::Http(RouteTable::new([only(id)])),
         };
         self.listen(AddressKey::service(&app.name, &service.name, name), listener);
     }
@@ -114,31 +114,31 @@ impl<'a> Compiler<'a> {
                     continue;
                 }
             };
-            let compiled = Route {
+            let compiled = HttpRoute {
                 name: route.name.clone(),
                 host: HostPattern::parse(&route.host),
                 path: route.path.clone(),
                 targets,
                 timeout: timeout(route.timeout),
             };
-            let private = Route { host: HostPattern::Any, ..compiled.clone() };
+            let private = HttpRoute { host: HostPattern::Any, ..compiled.clone() };
             let key = AddressKey::route(&app.name, &route.name);
-            self.listen(key, Listener::Http(Table::new([private])));
+            self.listen(key, ListenerConfig::Http(RouteTable::new([private])));
             self.publish(compiled, &route.host, object);
         }
     }
 
-    fn targets(&self, app: &App, route: &synod_spec::Route) -> Result<Vec<Target>, String> {
+    fn targets(&self, app: &App, route: &synod_spec::Route) -> Result<Vec<RouteTarget>, String> {
         let mut targets = Vec::new();
         for to in &route.to {
             let key = (&*app.name, &*to.service, &*to.port);
             let Some(&cluster) = self.cluster_ids.get(&key) else {
                 return Err(format!("service {} has no port {}", to.service, to.port));
             };
-            if self.clusters[cluster.0].protocol == Protocol::Tcp {
+            if self.clusters[cluster.0].protocol == UpstreamProtocol::Tcp {
                 return Err(format!("port {} of {} does not speak HTTP", to.port, to.service));
             }
-            targets.push(Target { cluster, weight: to.weight });
+            targets.push(RouteTarget { cluster, weight: to.weight });
         }
         if targets.iter().all(|target| target.weight == 0) {
             return Err("no target has a weight above 0".into());
@@ -146,13 +146,13 @@ impl<'a> Compiler<'a> {
         Ok(targets)
     }
 
-    fn listen(&mut self, key: AddressKey, listener: Listener) {
+    fn listen(&mut self, key: AddressKey, listener: ListenerConfig) {
         self.listeners.insert(key.to_string(), listener);
         self.addresses.insert(key);
     }
 
     /// Adds a route to the gateway's listener, unless another has its host and path.
-    fn publish(&mut self, route: Route, host: &str, object: String) {
+    fn publish(&mut self, route: HttpRoute, host: &str, object: String) {
         let place = (host.to_ascii_lowercase(), route.path.trim_end_matches('/').to_owned());
         if let Some(other) = self.answering.get(&place) {
             let reason = format!("{other} answers to {host}{} already", route.path);
@@ -164,33 +164,33 @@ impl<'a> Compiler<'a> {
     }
 
     fn finish(mut self) -> Compiled {
-        let table = Table::new(std::mem::take(&mut self.public));
-        self.listeners.insert(GATEWAY.to_owned(), Listener::Http(table));
+        let table = RouteTable::new(std::mem::take(&mut self.public));
+        self.listeners.insert(GATEWAY.to_owned(), ListenerConfig::Http(table));
         let revision = self.mirror.revision().get();
-        let config = Config::new(revision, self.listeners, self.clusters)
+        let config = RoutingConfig::new(revision, self.listeners, self.clusters)
             .expect("targets come from the clusters compiled with them");
         Compiled { config, addresses: self.addresses, rejected: self.rejected }
     }
 }
 
 /// The default limits silence. A manifest that states another time limits the whole request.
-fn timeout(time: Duration) -> Option<Timeout> {
+fn timeout(time: Duration) -> Option<RouteTimeout> {
     match time {
         Duration::ZERO => None,
-        ROUTE_TIMEOUT => Some(Timeout::Silence(time)),
-        _ => Some(Timeout::Whole(time)),
+        ROUTE_TIMEOUT => Some(RouteTimeout::Idle(time)),
+        _ => Some(RouteTimeout::Total(time)),
     }
 }
 
 /// A route of everything to one cluster. No manifest can give it more time, and sagas and subscriptions have
 /// timeouts of their own, so its answers may take any time.
-fn only(cluster: ClusterIndex) -> Route {
-    Route {
+fn only(cluster: ClusterIndex) -> HttpRoute {
+    HttpRoute {
         name: String::new(),
         host: HostPattern::Any,
         path: "/".to_owned(),
-        targets: vec![Target { cluster, weight: 1 }],
-        timeout: Some(Timeout::Upload(ROUTE_TIMEOUT)),
+        targets: vec![RouteTarget { cluster, weight: 1 }],
+        timeout: Some(RouteTimeout::Upload(ROUTE_TIMEOUT)),
     }
 }
 
@@ -200,7 +200,7 @@ fn web_port(service: &Service) -> Option<&str> {
     first(Spoken::Http).or_else(|| first(Spoken::Grpc)).map(|port| &*port.name)
 }
 
-fn cluster(mirror: &Mirror, app: &App, service: &Service, port: &Port) -> Cluster {
+fn cluster(mirror: &Mirror, app: &App, service: &Service, port: &Port) -> UpstreamCluster {
     let mut endpoints = Vec::new();
     let mut leaving = Vec::new();
     let mut serving = BTreeSet::new();
@@ -220,7 +220,8 @@ fn cluster(mirror: &Mirror, app: &App, service: &Service, port: &Port) -> Cluste
             Health::Failing => {}
             Health::Passing => {
                 serving.insert(&*registration.instance);
-                endpoints.push(Endpoint { instance: registration.instance.clone(), address });
+                endpoints
+                    .push(UpstreamEndpoint { instance: registration.instance.clone(), address });
             }
         }
     }
@@ -228,17 +229,17 @@ fn cluster(mirror: &Mirror, app: &App, service: &Service, port: &Port) -> Cluste
     let mut absent = absent(mirror, app, service, &serving);
     absent.extend(unreachable);
     let protocol = match port.protocol {
-        Spoken::Grpc => Protocol::Http2,
-        Spoken::Http => Protocol::Http1,
-        Spoken::Tcp => Protocol::Tcp,
+        Spoken::Grpc => UpstreamProtocol::Http2,
+        Spoken::Http => UpstreamProtocol::Http1,
+        Spoken::Tcp => UpstreamProtocol::Tcp,
     };
-    Cluster {
+    UpstreamCluster {
         service: format!("{}/{}", app.name, service.name),
         protocol,
         endpoints,
-        leaving,
-        absent,
-        is_replaced,
+        draining: leaving,
+        unready_reasons: absent,
+        is_being_replaced: is_replaced,
     }
 }
 
@@ -285,13 +286,13 @@ fn is_replaced(mirror: &Mirror, app: &App, service: &Service) -> bool {
     newest.into_values().any(|instance| {
         let exit = mirror.status(&app.name, &instance.id).and_then(|status| status.exit.as_ref());
         let registrations = mirror.registrations(&app.name, &service.name);
-        let absentee = Absentee {
-            is_leaving: instance.desired == Desired::Stop,
+        let absentee = UnreadyInstance {
+            is_stopping: instance.desired == Desired::Stop,
             has_failed: instance.failures > 0 || exit.is_some_and(|exit| exit.failure),
             // Only who was ready once is registered.
-            has_served: registrations.into_iter().any(|one| one.instance == instance.id),
+            was_ready: registrations.into_iter().any(|one| one.instance == instance.id),
         };
-        absentee.is_replaced()
+        absentee.is_being_replaced()
     })
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_controller::Follow;
-use synod_routing::{Config, Listener, Table};
+use synod_routing::{ListenerConfig, RouteTable, RoutingConfig};
 use synod_store::{Error, KeyRange, SYNOD, Store};
 
 use super::Rejected;
@@ -14,7 +14,7 @@ use crate::downstream::GATEWAY;
 /// What a gateway makes of the store at one moment.
 pub struct Routes {
     /// All its listeners and clusters.
-    pub config: Config,
+    pub config: RoutingConfig,
     /// What it leaves out.
     pub rejected: Vec<Rejected>,
 }
@@ -33,9 +33,9 @@ impl Routes {
 
     /// The routes of the listener for people.
     #[must_use]
-    pub fn public(&self) -> &Table {
+    pub fn public(&self) -> &RouteTable {
         match self.config.listener(GATEWAY) {
-            Some(Listener::Http(table)) => table,
+            Some(ListenerConfig::Http(table)) => table,
             _ => unreachable!("every compiled configuration has that listener"),
         }
     }

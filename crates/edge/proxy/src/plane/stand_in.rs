@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use synod_routing::{
-    Cluster, ClusterIndex, Config, HostPattern, Listener, Protocol, Route, Table, Target,
+    ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RoutingConfig,
+    UpstreamCluster, UpstreamProtocol,
 };
 use synod_task::Tasks;
 
@@ -26,21 +27,22 @@ impl StandIn {
         let nobody = ClusterIndex(0);
         let entry = |name: &String| {
             let listener = match tcp.contains(name) {
-                true => Listener::Tcp(nobody),
-                false => Listener::Http(Table::new([everything(nobody)])),
+                true => ListenerConfig::Tcp(nobody),
+                false => ListenerConfig::Http(RouteTable::new([everything(nobody)])),
             };
             (name.clone(), listener)
         };
         let entries: BTreeMap<_, _> = listeners.keys().map(entry).collect();
-        let cluster = Cluster {
+        let cluster = UpstreamCluster {
             service: "gateway".to_owned(),
-            protocol: Protocol::Http1,
+            protocol: UpstreamProtocol::Http1,
             endpoints: Vec::new(),
-            absent: vec![reason.to_owned()],
-            is_replaced: false,
-            leaving: Vec::new(),
+            unready_reasons: vec![reason.to_owned()],
+            is_being_replaced: false,
+            draining: Vec::new(),
         };
-        let config = Config::new(0, entries, vec![cluster]).expect("the only cluster is there");
+        let config =
+            RoutingConfig::new(0, entries, vec![cluster]).expect("the only cluster is there");
         let proxy =
             Proxy::start([], config, Options::default(), tasks).map_err(|error| error.source)?;
         for (name, socket) in listeners {
@@ -56,12 +58,12 @@ impl StandIn {
     }
 }
 
-fn everything(cluster: ClusterIndex) -> Route {
-    Route {
+fn everything(cluster: ClusterIndex) -> HttpRoute {
+    HttpRoute {
         name: "gateway".to_owned(),
         host: HostPattern::Any,
         path: "/".to_owned(),
-        targets: vec![Target { cluster, weight: 1 }],
+        targets: vec![RouteTarget { cluster, weight: 1 }],
         timeout: None,
     }
 }

@@ -11,7 +11,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use proptest::prelude::*;
-use synod_routing::{Inspector, Limits, Next};
+use synod_routing::{HeadLimits, Http1Inspector, InspectorStatus};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::world::soon;
@@ -77,15 +77,15 @@ proptest! {
             let place = place.index(bytes.len());
             bytes[place] = byte;
         }
-        let mut inspector = Inspector::new(Limits::default());
+        let mut inspector = Http1Inspector::new(HeadLimits::default());
         let (released, next) = inspector.inspect(&bytes);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let (seen, is_refused) = runtime.block_on(bodies(&bytes[..released]));
-        let heads = usize::try_from(inspector.heads()).unwrap();
+        let heads = usize::try_from(inspector.head_count()).unwrap();
         prop_assert!(seen.len() <= heads, "{} heads released, {:?} seen", heads, seen);
         // The library may be stricter, and ends HTTP/1.0 connections after one request.
         let ends_early = is_refused || bytes.windows(8).any(|word| word == b"HTTP/1.0");
-        if next == Next::Bytes && inspector.is_between_requests() && !ends_early {
+        if next == InspectorStatus::NeedMore && inspector.is_between_requests() && !ends_early {
             prop_assert_eq!(seen.len(), heads, "{}", String::from_utf8_lossy(&bytes));
             prop_assert!(!seen.contains(&usize::MAX), "every body is whole: {:?}", seen);
         }

@@ -271,7 +271,7 @@ async fn a_head_that_comes_too_slowly_is_refused() {
         head_timeout: std::time::Duration::from_millis(50),
         ..Default::default()
     };
-    let config = crate::world::config(&[], synod_routing::Protocol::Http1, None);
+    let config = crate::world::config(&[], synod_routing::UpstreamProtocol::Http1, None);
     let world = World::with(config, options);
     let mut socket = world.connect().await;
     socket.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n").await.unwrap();

@@ -1,7 +1,7 @@
 //! The gateway reports a request as unsent only if no instance received it.
 
 use synod_proxy::Options;
-use synod_routing::Protocol;
+use synod_routing::UpstreamProtocol;
 use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
@@ -17,7 +17,7 @@ async fn a_cause_that_an_instance_relays_is_removed() {
         response.header("x-synod-cause", "no_endpoints").body("relayed".into()).unwrap()
     })
     .await;
-    for protocol in [Protocol::Http1, Protocol::Http2] {
+    for protocol in [UpstreamProtocol::Http1, UpstreamProtocol::Http2] {
         let world = World::with(config(&[relay], protocol, None), Options::default());
         let response = world.raw(LAST_GET).await;
         assert!(response.starts_with("HTTP/1.1 503"), "{response}");
@@ -29,7 +29,7 @@ async fn a_cause_that_an_instance_relays_is_removed() {
 #[tokio::test]
 async fn a_failed_retry_reports_the_attempt_that_reached_an_instance() {
     let listener = TcpListener::bind(reserved_address()).await.unwrap();
-    let routes = config(&[listener.local_addr().unwrap()], Protocol::Http1, None);
+    let routes = config(&[listener.local_addr().unwrap()], UpstreamProtocol::Http1, None);
     let world = World::with(routes, Options { held_max: 0, ..Options::default() });
     let mut client = world.connect().await;
     client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();

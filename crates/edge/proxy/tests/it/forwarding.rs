@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use synod_proxy::Options;
-use synod_routing::{Cluster, ClusterIndex, Config, Listener, Protocol, Table, Target};
+use synod_routing::{
+    ClusterIndex, ListenerConfig, RouteTable, RouteTarget, RoutingConfig, UpstreamCluster,
+    UpstreamProtocol,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
@@ -14,22 +17,22 @@ use crate::world::{
 
 const GET: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 
-fn listening(table: Table, clusters: Vec<Cluster>) -> Config {
-    let listeners = BTreeMap::from([("main".to_owned(), Listener::Http(table))]);
-    Config::new(1, listeners, clusters).unwrap()
+fn listening(table: RouteTable, clusters: Vec<UpstreamCluster>) -> RoutingConfig {
+    let listeners = BTreeMap::from([("main".to_owned(), ListenerConfig::Http(table))]);
+    RoutingConfig::new(1, listeners, clusters).unwrap()
 }
 
-fn to(cluster: usize) -> Vec<Target> {
-    vec![Target { cluster: ClusterIndex(cluster), weight: 1 }]
+fn to(cluster: usize) -> Vec<RouteTarget> {
+    vec![RouteTarget { cluster: ClusterIndex(cluster), weight: 1 }]
 }
 
 #[tokio::test]
 async fn host_and_path_choose_the_service() {
     let clusters = vec![
-        cluster("shop/web", &[says("web").await], Protocol::Http1),
-        cluster("shop/stock", &[says("stock").await], Protocol::Http1),
+        cluster("shop/web", &[says("web").await], UpstreamProtocol::Http1),
+        cluster("shop/stock", &[says("stock").await], UpstreamProtocol::Http1),
     ];
-    let table = Table::new([
+    let table = RouteTable::new([
         route("shop.localhost", "/", to(0)),
         route("shop.localhost", "/stock", to(1)),
         route("shop.localhost", "/stock/old", to(0)),
@@ -64,14 +67,14 @@ async fn host_and_path_choose_the_service() {
 #[tokio::test]
 async fn weights_split_requests_and_ready_instances_take_turns() {
     let clusters = vec![
-        cluster("shop/old", &[says("old0").await, says("old1").await], Protocol::Http1),
-        cluster("shop/new", &[says("new").await], Protocol::Http1),
+        cluster("shop/old", &[says("old0").await, says("old1").await], UpstreamProtocol::Http1),
+        cluster("shop/new", &[says("new").await], UpstreamProtocol::Http1),
     ];
     let targets = vec![
-        Target { cluster: ClusterIndex(0), weight: 90 },
-        Target { cluster: ClusterIndex(1), weight: 10 },
+        RouteTarget { cluster: ClusterIndex(0), weight: 90 },
+        RouteTarget { cluster: ClusterIndex(1), weight: 10 },
     ];
-    let table = Table::new([route("*", "/", targets)]);
+    let table = RouteTable::new([route("*", "/", targets)]);
     let options = Options { seed: Some(7), ..Options::default() };
     let world = World::with(listening(table, clusters), options);
     let mut counts: BTreeMap<String, u32> = BTreeMap::new();
@@ -234,7 +237,7 @@ async fn an_answer_that_switches_unasked_is_not_passed_on() {
 async fn an_endpoint_that_never_answers_times_out() {
     let upstream = scripted(|_, mut socket| async move { drop(read_to_end(&mut socket).await) });
     let timeout = Some(Duration::from_millis(50));
-    let config = config(&[upstream.await], Protocol::Http1, timeout);
+    let config = config(&[upstream.await], UpstreamProtocol::Http1, timeout);
     let (status, body) = World::with(config, Options::default()).get("localhost", "/").await;
     assert_eq!(status, 504);
     assert!(body.contains("shop/stock did not answer within 50ms"), "{body}");
@@ -248,7 +251,7 @@ async fn an_answer_that_stops_half_way_is_cut_off_in_time() {
         read_to_end(&mut socket).await;
     });
     let timeout = Some(Duration::from_millis(200));
-    let config = config(&[upstream.await], Protocol::Http1, timeout);
+    let config = config(&[upstream.await], UpstreamProtocol::Http1, timeout);
     let world = World::with(config, Options::default());
     let mut socket = world.connect().await;
     socket.write_all(GET).await.unwrap();

@@ -1,7 +1,7 @@
 //! Proxies in front: what those say that are trusted, and what anybody else says.
 
 use synod_proxy::Options;
-use synod_routing::Protocol;
+use synod_routing::UpstreamProtocol;
 
 use crate::world::{World, config, echo, split};
 
@@ -12,7 +12,7 @@ const SAID: &str = "X-Forwarded-Proto: https\r\nX-Forwarded-For: 203.0.113.9\r\n
 /// What a service sees of a request with these headers, when these proxies are trusted.
 async fn seen(trusted: &str, headers: &str) -> String {
     let options = Options { trusted_proxies: trusted.parse().unwrap(), ..Options::default() };
-    let world = World::with(config(&[echo().await], Protocol::Http1, None), options);
+    let world = World::with(config(&[echo().await], UpstreamProtocol::Http1, None), options);
     let request = format!("GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{headers}\r\n");
     split(&world.raw(request.as_bytes()).await).1
 }

@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use synod_proxy::Options;
-use synod_routing::{ClusterIndex, Config, Listener, Protocol, Table, Target};
+use synod_routing::{
+    ClusterIndex, ListenerConfig, RouteTable, RouteTarget, RoutingConfig, UpstreamProtocol,
+};
 use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
@@ -19,35 +21,36 @@ const POST: &[u8] =
     b"POST / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 2\r\n\r\nhi";
 
 /// A service whose only instance is being replaced.
-fn replaced(protocol: Protocol, timeout: Option<Duration>) -> Config {
-    let target = Target { cluster: ClusterIndex(0), weight: 1 };
+fn replaced(protocol: UpstreamProtocol, timeout: Option<Duration>) -> RoutingConfig {
+    let target = RouteTarget { cluster: ClusterIndex(0), weight: 1 };
     let listener = match protocol {
-        Protocol::Tcp => Listener::Tcp(ClusterIndex(0)),
-        Protocol::Http1 | Protocol::Http2 => {
-            let timeout = timeout.map(synod_routing::Timeout::Silence);
-            let all = synod_routing::Route { timeout, ..route("*", "/", vec![target]) };
-            Listener::Http(Table::new([all]))
+        UpstreamProtocol::Tcp => ListenerConfig::Tcp(ClusterIndex(0)),
+        UpstreamProtocol::Http1 | UpstreamProtocol::Http2 => {
+            let timeout = timeout.map(synod_routing::RouteTimeout::Idle);
+            let all = synod_routing::HttpRoute { timeout, ..route("*", "/", vec![target]) };
+            ListenerConfig::Http(RouteTable::new([all]))
         }
     };
     let mut cluster = cluster("shop/stock", &[], protocol);
-    cluster.is_replaced = true;
-    Config::new(1, BTreeMap::from([("main".to_owned(), listener)]), vec![cluster]).unwrap()
+    cluster.is_being_replaced = true;
+    RoutingConfig::new(1, BTreeMap::from([("main".to_owned(), listener)]), vec![cluster]).unwrap()
 }
 
 /// The same service once the next instance is ready.
-fn back(protocol: Protocol, address: SocketAddr) -> Config {
-    let listener = Listener::Tcp(ClusterIndex(0));
+fn back(protocol: UpstreamProtocol, address: SocketAddr) -> RoutingConfig {
+    let listener = ListenerConfig::Tcp(ClusterIndex(0));
     match protocol {
-        Protocol::Tcp => {
+        UpstreamProtocol::Tcp => {
             let cluster = cluster("shop/stock", &[address], protocol);
-            Config::new(2, BTreeMap::from([("main".to_owned(), listener)]), vec![cluster]).unwrap()
+            RoutingConfig::new(2, BTreeMap::from([("main".to_owned(), listener)]), vec![cluster])
+                .unwrap()
         }
-        Protocol::Http1 | Protocol::Http2 => config(&[address], protocol, None),
+        UpstreamProtocol::Http1 | UpstreamProtocol::Http2 => config(&[address], protocol, None),
     }
 }
 
 /// A proxy whose service has just lost its only instance.
-async fn world(protocol: Protocol, timeout: Option<Duration>, options: Options) -> World {
+async fn world(protocol: UpstreamProtocol, timeout: Option<Duration>, options: Options) -> World {
     let world = World::with(back(protocol, says("before").await), options);
     world.proxy.apply(replaced(protocol, timeout));
     world
@@ -73,15 +76,15 @@ async fn until_open(world: &World, count: u64) {
 
 #[tokio::test]
 async fn requests_wait_for_the_next_instance() {
-    let world = world(Protocol::Http1, None, Options::default()).await;
+    let world = world(UpstreamProtocol::Http1, None, Options::default()).await;
     let mut clients = [world.connect().await, world.connect().await];
     for client in &mut clients {
         client.write_all(POST).await.unwrap();
     }
     until_held(&world, 2).await;
     // News of something else changes nothing.
-    world.proxy.apply(replaced(Protocol::Http1, None));
-    world.proxy.apply(back(Protocol::Http1, says("back").await));
+    world.proxy.apply(replaced(UpstreamProtocol::Http1, None));
+    world.proxy.apply(back(UpstreamProtocol::Http1, says("back").await));
     for client in &mut clients {
         let (status, body) = split(&read_to_end(client).await);
         assert_eq!((status, &*body), (200, "back"));
@@ -90,7 +93,7 @@ async fn requests_wait_for_the_next_instance() {
 
 #[tokio::test]
 async fn connections_to_tcp_ports_wait_for_the_next_instance() {
-    let world = world(Protocol::Tcp, None, Options::default()).await;
+    let world = world(UpstreamProtocol::Tcp, None, Options::default()).await;
     let mut client = world.connect().await;
     client.write_all(b"ping\n").await.unwrap();
     until_open(&world, 1).await;
@@ -98,19 +101,19 @@ async fn connections_to_tcp_ports_wait_for_the_next_instance() {
         read_until(&mut socket, "ping\n").await;
         socket.write_all(b"pong\n").await.unwrap();
     });
-    world.proxy.apply(back(Protocol::Tcp, upstream.await));
+    world.proxy.apply(back(UpstreamProtocol::Tcp, upstream.await));
     assert_eq!(read_to_end(&mut client).await, "pong\n");
 }
 
 #[tokio::test]
 async fn the_wait_counts_from_the_loss_of_the_last_instance() {
     let options = Options { hold_max: Duration::from_millis(100), ..Options::default() };
-    let world = world(Protocol::Http1, None, options).await;
+    let world = world(UpstreamProtocol::Http1, None, options).await;
     let (status, body) = split(&world.raw(POST).await);
     assert_eq!(status, 503);
     assert!(body.contains("no ready instance of shop/stock: stock-0-3 restarts"), "{body}");
     // Now the service has been away for too long, so that nobody waits any more.
-    world.proxy.apply(replaced(Protocol::Http1, None));
+    world.proxy.apply(replaced(UpstreamProtocol::Http1, None));
     let begun = std::time::Instant::now();
     let tries = 20;
     for _ in 0..tries {
@@ -122,7 +125,7 @@ async fn the_wait_counts_from_the_loss_of_the_last_instance() {
 #[tokio::test]
 async fn a_request_waits_no_longer_than_its_own_time() {
     let time = Some(Duration::from_millis(50));
-    let world = world(Protocol::Http1, time, Options::default()).await;
+    let world = world(UpstreamProtocol::Http1, time, Options::default()).await;
     let (status, body) = split(&world.raw(POST).await);
     assert_eq!(status, 503, "no instance was slow: {body}");
     assert!(body.contains("no ready instance of shop/stock"), "{body}");
@@ -130,37 +133,37 @@ async fn a_request_waits_no_longer_than_its_own_time() {
 
 #[tokio::test]
 async fn nobody_waits_for_a_service_that_only_begins() {
-    let world = World::with(replaced(Protocol::Http1, None), Options::default());
+    let world = World::with(replaced(UpstreamProtocol::Http1, None), Options::default());
     assert_eq!(split(&world.raw(POST).await).0, 503);
 }
 
 #[tokio::test]
 async fn only_so_many_wait() {
     let options = Options { held_max: 1, ..Options::default() };
-    let world = world(Protocol::Http1, None, options).await;
+    let world = world(UpstreamProtocol::Http1, None, options).await;
     let mut first = world.connect().await;
     first.write_all(POST).await.unwrap();
     until_held(&world, 1).await;
     assert_eq!(split(&world.raw(POST).await).0, 503);
-    world.proxy.apply(back(Protocol::Http1, says("back").await));
+    world.proxy.apply(back(UpstreamProtocol::Http1, says("back").await));
     assert_eq!(split(&read_to_end(&mut first).await).0, 200);
 }
 
 #[tokio::test]
 async fn who_is_served_leaves_its_place_to_others() {
     let options = Options { held_max: 1, ..Options::default() };
-    let world = world(Protocol::Http1, None, options).await;
+    let world = world(UpstreamProtocol::Http1, None, options).await;
     let (mut first, mut second) = (world.connect().await, world.connect().await);
     first.write_all(POST).await.unwrap();
     until_held(&world, 1).await;
     let (slow, mut has_request, release) = holding().await;
-    world.proxy.apply(back(Protocol::Http1, slow));
+    world.proxy.apply(back(UpstreamProtocol::Http1, slow));
     soon(has_request.wait_for(|got| *got)).await.unwrap();
     // It is replaced before it has answered.
-    world.proxy.apply(replaced(Protocol::Http1, None));
+    world.proxy.apply(replaced(UpstreamProtocol::Http1, None));
     second.write_all(POST).await.unwrap();
     until_held(&world, 2).await;
-    world.proxy.apply(back(Protocol::Http1, says("back").await));
+    world.proxy.apply(back(UpstreamProtocol::Http1, says("back").await));
     assert_eq!(split(&read_to_end(&mut second).await), (200, "back".to_owned()));
     release.send_replace(true);
     assert_eq!(split(&read_to_end(&mut first).await).0, 200);
@@ -169,7 +172,7 @@ async fn who_is_served_leaves_its_place_to_others() {
 #[tokio::test]
 async fn a_connection_that_was_given_up_waits_no_longer() {
     let options = Options { held_max: 1, ..Options::default() };
-    let world = world(Protocol::Tcp, None, options).await;
+    let world = world(UpstreamProtocol::Tcp, None, options).await;
     let mut first = world.connect().await;
     first.write_all(b"never answered").await.unwrap();
     until_open(&world, 1).await;
@@ -180,13 +183,13 @@ async fn a_connection_that_was_given_up_waits_no_longer() {
     let upstream = scripted(|number, mut socket| async move {
         socket.write_all(format!("connection {number}").as_bytes()).await.unwrap();
     });
-    world.proxy.apply(back(Protocol::Tcp, upstream.await));
+    world.proxy.apply(back(UpstreamProtocol::Tcp, upstream.await));
     assert_eq!(read_to_end(&mut second).await, "connection 0");
 }
 
 #[tokio::test]
 async fn who_waits_does_not_keep_the_proxy_from_ending() {
-    let world = world(Protocol::Http1, None, Options::default()).await;
+    let world = world(UpstreamProtocol::Http1, None, Options::default()).await;
     let mut client = world.connect().await;
     client.write_all(POST).await.unwrap();
     until_held(&world, 1).await;
@@ -219,7 +222,7 @@ async fn a_request_that_an_ended_instance_refused_goes_to_the_next() {
     let mut client = world.connect().await;
     client.write_all(POST).await.unwrap();
     until_held(&world, 1).await;
-    world.proxy.apply(replaced(Protocol::Http1, None));
-    world.proxy.apply(back(Protocol::Http1, says("next").await));
+    world.proxy.apply(replaced(UpstreamProtocol::Http1, None));
+    world.proxy.apply(back(UpstreamProtocol::Http1, says("next").await));
     assert_eq!(split(&read_to_end(&mut client).await), (200, "next".to_owned()));
 }

@@ -11,7 +11,7 @@ use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use synod_routing::Protocol;
+use synod_routing::UpstreamProtocol;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -55,7 +55,8 @@ async fn http2_clients_reach_http1_endpoints() {
 
 #[tokio::test]
 async fn http1_clients_reach_http2_endpoints() {
-    let world = World::with(config(&[echo().await], Protocol::Http2, None), Default::default());
+    let world =
+        World::with(config(&[echo().await], UpstreamProtocol::Http2, None), Default::default());
     let (status, seen) = world.get("shop.localhost", "/x").await;
     assert_eq!(status, 200);
     assert!(seen.starts_with("GET http://shop.localhost/x\n"), "{seen}");
@@ -63,7 +64,8 @@ async fn http1_clients_reach_http2_endpoints() {
 
 #[tokio::test]
 async fn bodies_and_trailers_pass_as_grpc_needs_them() {
-    let world = World::with(config(&[echo().await], Protocol::Http2, None), Default::default());
+    let world =
+        World::with(config(&[echo().await], UpstreamProtocol::Http2, None), Default::default());
     let trailers = HeaderMap::from_iter([(
         http::HeaderName::from_static("grpc-status"),
         http::HeaderValue::from_static("0"),
@@ -79,7 +81,7 @@ async fn bodies_and_trailers_pass_as_grpc_needs_them() {
 
 #[tokio::test]
 async fn a_grpc_caller_reads_why_it_is_refused() {
-    let world = World::with(config(&[], Protocol::Http2, None), Default::default());
+    let world = World::with(config(&[], UpstreamProtocol::Http2, None), Default::default());
     let call = Request::post("http://localhost/pkg.Service/Call");
     let call = call.header("content-type", "application/grpc+proto");
     let sent = call.body(Full::new(Bytes::from_static(b"\0\0\0\0\0"))).unwrap();
@@ -101,7 +103,7 @@ async fn a_grpc_caller_reads_why_it_is_refused() {
 async fn a_grpc_caller_may_try_again_when_its_instance_is_gone() {
     let listener = TcpListener::bind(any_port()).await.unwrap();
     let endpoints = [listener.local_addr().unwrap()];
-    let world = World::with(config(&endpoints, Protocol::Http2, None), Default::default());
+    let world = World::with(config(&endpoints, UpstreamProtocol::Http2, None), Default::default());
     let instance = tokio::spawn(async move {
         let (socket, _) = listener.accept().await.unwrap();
         let answer = service_fn(|_: Request<Incoming>| async {
@@ -212,7 +214,7 @@ async fn a_length_beside_chunks_does_not_reach_an_http2_client() {
 #[tokio::test]
 async fn paths_and_trusted_proxies_are_passed_on_to_either_version() {
     let path = "/fetch/https://example.org/@a%2fb/%7Ec";
-    for protocol in [Protocol::Http1, Protocol::Http2] {
+    for protocol in [UpstreamProtocol::Http1, UpstreamProtocol::Http2] {
         for (trusted, is_kept) in [("127.0.0.1", true), ("", false)] {
             let trusted_proxies = trusted.parse().unwrap();
             let options = synod_proxy::Options { trusted_proxies, ..Default::default() };

@@ -3,7 +3,7 @@
 use http::Response;
 use http_body_util::Full;
 use synod_proxy::Options;
-use synod_routing::Protocol;
+use synod_routing::UpstreamProtocol;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 
@@ -73,7 +73,8 @@ async fn an_http2_service_may_refuse_a_body_before_it_is_sent() {
     let head = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n";
     let refuses =
         serve(|_| async { Response::builder().status(417).body(Full::default()).unwrap() });
-    let world = World::with(config(&[refuses.await], Protocol::Http2, None), Options::default());
+    let world =
+        World::with(config(&[refuses.await], UpstreamProtocol::Http2, None), Options::default());
     let mut client = world.connect().await;
     client.write_all(head).await.unwrap();
     let answer = read_until(&mut client, "\r\n\r\n").await;
@@ -82,7 +83,8 @@ async fn an_http2_service_may_refuse_a_body_before_it_is_sent() {
 
 #[tokio::test]
 async fn an_http2_service_that_does_not_refuse_gets_the_body() {
-    let world = World::with(config(&[echo().await], Protocol::Http2, None), Options::default());
+    let world =
+        World::with(config(&[echo().await], UpstreamProtocol::Http2, None), Options::default());
     let mut client = world.connect().await;
     let head = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\
         Connection: close\r\n\r\n";

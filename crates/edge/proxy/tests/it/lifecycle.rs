@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use synod_proxy::Options;
-use synod_routing::{ClusterIndex, Config, Listener, Protocol};
+use synod_routing::{ClusterIndex, ListenerConfig, RoutingConfig, UpstreamProtocol};
 use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -25,7 +25,7 @@ async fn a_request_keeps_the_configuration_it_began_with() {
     let mut socket = world.connect().await;
     socket.write_all(GET).await.unwrap();
     soon(has_request.wait_for(|has| *has)).await.unwrap();
-    world.proxy.apply(config(&[says("new").await], Protocol::Http1, None));
+    world.proxy.apply(config(&[says("new").await], UpstreamProtocol::Http1, None));
     release.send(true).unwrap();
     assert!(read_until(&mut socket, "ok").await.starts_with("HTTP/1.1 200"));
     socket.write_all(GET).await.unwrap();
@@ -37,7 +37,7 @@ async fn a_withdrawal_is_over_when_the_last_request_is_answered() {
     let [(old, mut old_asked, old_release), (kept, mut kept_asked, kept_release)] =
         [holding().await, holding().await];
     let options = Options { withdrawal_max: LONG, ..Options::default() };
-    let world = World::with(config(&[old, kept], Protocol::Http1, None), options);
+    let world = World::with(config(&[old, kept], UpstreamProtocol::Http1, None), options);
     let mut clients = [world.connect().await, world.connect().await];
     for client in &mut clients {
         client.write_all(GET).await.unwrap();
@@ -45,9 +45,9 @@ async fn a_withdrawal_is_over_when_the_last_request_is_answered() {
     soon(old_asked.wait_for(|asked| *asked)).await.unwrap();
     soon(kept_asked.wait_for(|asked| *asked)).await.unwrap();
 
-    let withdrawal = world.proxy.apply(config(&[kept], Protocol::Http1, None));
+    let withdrawal = world.proxy.apply(config(&[kept], UpstreamProtocol::Http1, None));
     assert!(!withdrawal.is_over());
-    assert!(world.proxy.apply(config(&[kept], Protocol::Http1, None)).is_over());
+    assert!(world.proxy.apply(config(&[kept], UpstreamProtocol::Http1, None)).is_over());
     // The request at the endpoint that stays began with the old configuration, and does not count.
     old_release.send(true).unwrap();
     soon(withdrawal.over()).await;
@@ -56,14 +56,14 @@ async fn a_withdrawal_is_over_when_the_last_request_is_answered() {
         read_until(client, "ok").await;
     }
     // Nor does a connection that waits for its next request.
-    assert!(world.proxy.apply(config(&[], Protocol::Http1, None)).is_over());
+    assert!(world.proxy.apply(config(&[], UpstreamProtocol::Http1, None)).is_over());
 }
 
 #[tokio::test]
 async fn a_request_that_waits_for_a_withdrawn_endpoint_goes_elsewhere() {
     let (old, mut has_request, release) = holding().await;
     let options = Options { upstream_requests_max: 1, connect_timeout: LONG, ..Options::default() };
-    let world = World::with(config(&[old], Protocol::Http1, None), options);
+    let world = World::with(config(&[old], UpstreamProtocol::Http1, None), options);
     let mut first = world.connect().await;
     first.write_all(GET).await.unwrap();
     soon(has_request.wait_for(|has| *has)).await.unwrap();
@@ -75,7 +75,7 @@ async fn a_request_that_waits_for_a_withdrawn_endpoint_goes_elsewhere() {
         }
     })
     .await;
-    world.proxy.apply(config(&[says("new").await], Protocol::Http1, None));
+    world.proxy.apply(config(&[says("new").await], UpstreamProtocol::Http1, None));
     read_until(&mut second, "new").await;
     release.send(true).unwrap();
     read_until(&mut first, "ok").await;
@@ -102,7 +102,7 @@ async fn a_request_is_not_sent_again_to_a_withdrawn_endpoint() {
     read_until(&mut client, "ok").await;
     client.write_all(GET).await.unwrap();
     soon(has_second.wait_for(|got| *got)).await.unwrap();
-    world.proxy.apply(config(&[says("new").await], Protocol::Http1, None));
+    world.proxy.apply(config(&[says("new").await], UpstreamProtocol::Http1, None));
     end.send(true).unwrap();
     read_until(&mut client, "new").await;
 }
@@ -154,7 +154,7 @@ async fn swaps_under_load_fail_no_request() {
     let served = || world.proxy.counts()["main"].answers[1];
     for turn in 0..200 {
         let before = served();
-        world.proxy.apply(config(&endpoints[turn % 2..=turn % 2], Protocol::Http1, None));
+        world.proxy.apply(config(&endpoints[turn % 2..=turn % 2], UpstreamProtocol::Http1, None));
         soon(async {
             while served() < before + 5 {
                 tokio::task::yield_now().await;
@@ -237,9 +237,10 @@ async fn tcp_listeners_copy_bytes() {
         socket.write_all(b"bye\n").await.unwrap();
     })
     .await;
-    let listeners = BTreeMap::from([("main".to_owned(), Listener::Tcp(ClusterIndex(0)))]);
-    let clusters = vec![cluster("shop/db", &[upstream], Protocol::Tcp)];
-    let world = World::with(Config::new(1, listeners, clusters).unwrap(), Default::default());
+    let listeners = BTreeMap::from([("main".to_owned(), ListenerConfig::Tcp(ClusterIndex(0)))]);
+    let clusters = vec![cluster("shop/db", &[upstream], UpstreamProtocol::Tcp)];
+    let world =
+        World::with(RoutingConfig::new(1, listeners, clusters).unwrap(), Default::default());
     let mut socket = world.connect().await;
     read_until(&mut socket, "hello\n").await;
     socket.write_all(b"quit\n").await.unwrap();

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use synod_proxy::Options;
-use synod_routing::Protocol;
+use synod_routing::UpstreamProtocol;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -221,7 +221,7 @@ async fn a_client_that_leaves_ends_the_request_at_the_endpoint() {
         }
     });
     let options = Options { half_closed_max: Duration::from_millis(50), ..Options::default() };
-    let world = World::with(config(&[upstream.await], Protocol::Http1, None), options);
+    let world = World::with(config(&[upstream.await], UpstreamProtocol::Http1, None), options);
     let mut socket = world.connect().await;
     socket.write_all(GET).await.unwrap();
     soon(stage.wait_for(|stage| *stage == 1)).await.unwrap();

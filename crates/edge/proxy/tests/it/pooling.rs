@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use synod_proxy::Options;
-use synod_routing::Protocol;
+use synod_routing::UpstreamProtocol;
 use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -127,7 +127,7 @@ async fn an_endpoint_that_is_gone_is_passed_over() {
         assert_eq!(world.get("a", "/").await, (200, "here".to_owned()));
     }
     let options = Options { listen_max: Duration::ZERO, ..Options::default() };
-    let alone = World::with(config(&[gone], Protocol::Http1, None), options);
+    let alone = World::with(config(&[gone], UpstreamProtocol::Http1, None), options);
     let answer = alone.raw(b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await;
     assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
     assert!(answer.contains("x-synod-cause: connect_failed"), "{answer}");
@@ -142,7 +142,7 @@ async fn requests_over_the_cap_of_an_endpoint_are_refused_in_time() {
         connect_timeout: Duration::from_millis(50),
         ..Options::default()
     };
-    let world = World::with(config(&[upstream.await], Protocol::Http1, None), options);
+    let world = World::with(config(&[upstream.await], UpstreamProtocol::Http1, None), options);
     let mut first = world.connect().await;
     first.write_all(get().as_bytes()).await.unwrap();
     soon(async {

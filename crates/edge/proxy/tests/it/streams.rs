@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use synod_proxy::Options;
-use synod_routing::{Config, Protocol, Timeout};
+use synod_routing::{RouteTimeout, RoutingConfig, UpstreamProtocol};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -64,11 +64,11 @@ impl Endpoint {
 
     /// A client behind a route with a timeout, whose request has arrived.
     async fn asked(&mut self, request: &str) -> (World, TcpStream) {
-        self.asked_within(Timeout::Silence(TIMEOUT), request).await
+        self.asked_within(RouteTimeout::Idle(TIMEOUT), request).await
     }
 
-    async fn asked_within(&mut self, timeout: Timeout, request: &str) -> (World, TcpStream) {
-        let config = limited(&[self.address], Protocol::Http1, Some(timeout));
+    async fn asked_within(&mut self, timeout: RouteTimeout, request: &str) -> (World, TcpStream) {
+        let config = limited(&[self.address], UpstreamProtocol::Http1, Some(timeout));
         let world = World::with(config, Options::default());
         let mut client = world.connect().await;
         client.write_all(request.as_bytes()).await.unwrap();
@@ -128,7 +128,7 @@ async fn a_timeout_for_the_whole_ends_what_still_moves() {
     let clock = StillClock::new();
     let mut endpoint = Endpoint::new().await;
     let post = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n.";
-    let (_world, mut client) = endpoint.asked_within(Timeout::Whole(TIMEOUT), post).await;
+    let (_world, mut client) = endpoint.asked_within(RouteTimeout::Total(TIMEOUT), post).await;
     clock.pass(A_WHILE).await;
     client.write_all(b".").await.unwrap();
     endpoint.hear(".").await;
@@ -145,7 +145,11 @@ async fn a_timeout_for_uploads_leaves_the_answer_any_time() {
     for rest in ["\r\n", "Content-Length: 1\r\n\r\n.", chunked] {
         let clock = StillClock::new();
         let mut endpoint = Endpoint::new().await;
-        let config = limited(&[endpoint.address], Protocol::Http1, Some(Timeout::Upload(TIMEOUT)));
+        let config = limited(
+            &[endpoint.address],
+            UpstreamProtocol::Http1,
+            Some(RouteTimeout::Upload(TIMEOUT)),
+        );
         let world = World::with(config, Options::default());
         let mut client = world.connect().await;
         client.write_all(format!("POST / HTTP/1.1\r\nHost: a\r\n{rest}").as_bytes()).await.unwrap();
@@ -163,7 +167,7 @@ async fn a_timeout_for_uploads_leaves_the_answer_any_time() {
 #[tokio::test(start_paused = true)]
 async fn streams_may_be_silent() {
     let headers = ["Accept: text/event-stream", "Content-Type: application/grpc", "X: y"];
-    let timeouts = [Timeout::Silence(TIMEOUT), Timeout::Whole(TIMEOUT)];
+    let timeouts = [RouteTimeout::Idle(TIMEOUT), RouteTimeout::Total(TIMEOUT)];
     for (header, timeout) in headers.into_iter().flat_map(|one| timeouts.map(|other| (one, other)))
     {
         let clock = StillClock::new();
@@ -192,14 +196,14 @@ async fn events_end_when_their_instance_is_to_end_and_not_when_it_is_only_withdr
         "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n",
     );
     read_until(&mut client, "\r\n\r\n").await;
-    let mut cluster = cluster("shop/stock", &[], Protocol::Http1);
-    world.proxy.apply(Config::new(2, BTreeMap::new(), vec![cluster.clone()]).unwrap());
+    let mut cluster = cluster("shop/stock", &[], UpstreamProtocol::Http1);
+    world.proxy.apply(RoutingConfig::new(2, BTreeMap::new(), vec![cluster.clone()]).unwrap());
     clock.pass(TIMEOUT * 10).await;
     endpoint.say("5\r\nevent\r\n");
     read_until(&mut client, "event\r\n").await;
 
-    cluster.leaving.push(endpoint.address);
-    world.proxy.apply(Config::new(3, BTreeMap::new(), vec![cluster]).unwrap());
+    cluster.draining.push(endpoint.address);
+    world.proxy.apply(RoutingConfig::new(3, BTreeMap::new(), vec![cluster]).unwrap());
     endpoint.say("5\r\nevent\r\n");
     read_until(&mut client, "event\r\n").await;
     let Options { withdrawal_max, last_words, .. } = Options::default();

@@ -10,7 +10,7 @@ use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use synod_base::hex;
 use synod_proxy::{Options, RequestSpan, Served, UNANSWERED};
-use synod_routing::Protocol;
+use synod_routing::UpstreamProtocol;
 use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 
@@ -108,7 +108,8 @@ async fn failures_and_slow_requests_are_told_also_of_traces_that_nobody_records(
         tokio::time::sleep(Duration::from_secs(1)).await;
         drop(socket.write_all(OK).await);
     });
-    let world = World::with(config(&[slow.await], Protocol::Http1, None), Options::default());
+    let world =
+        World::with(config(&[slow.await], UpstreamProtocol::Http1, None), Options::default());
     let passing = async {
         loop {
             clock.pass(Duration::from_millis(100)).await;

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use synod_proxy::Options;
-use synod_routing::Protocol;
+use synod_routing::UpstreamProtocol;
 use tokio::io::AsyncWriteExt;
 
 use crate::http2::{request, send, text};
@@ -16,7 +16,7 @@ use crate::world::{World, config, echo, read_until, scripted};
 
 #[tokio::test]
 async fn trailers_of_http1_requests_reach_the_service_and_the_connection_goes_on() {
-    for protocol in [Protocol::Http1, Protocol::Http2] {
+    for protocol in [UpstreamProtocol::Http1, UpstreamProtocol::Http2] {
         let world = World::with(config(&[echo().await], protocol, None), Options::default());
         let post = |size: usize| {
             let data = "~".repeat(size);

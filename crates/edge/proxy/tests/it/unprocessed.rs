@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use synod_proxy::Options;
-use synod_routing::Protocol;
+use synod_routing::UpstreamProtocol;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::TcpStream;
 
@@ -61,7 +61,8 @@ async fn a_request_is_sent_again_if_the_endpoint_did_nothing_with_it_and_only_th
         ("CANCEL", RST_STREAM, 1, &[0, 0, 0, 8], 502),
     ] {
         let endpoint = first_answers(kind, stream, payload).await;
-        let world = World::with(config(&[endpoint], Protocol::Http2, None), Options::default());
+        let world =
+            World::with(config(&[endpoint], UpstreamProtocol::Http2, None), Options::default());
         let post =
             "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\nConnection: close\r\n\r\nbody";
         let (status, seen) = split(&world.raw(post.as_bytes()).await);

@@ -15,8 +15,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use synod_proxy::{Options, Proxy};
 use synod_routing::{
-    Cluster, ClusterIndex, Config, Endpoint, HostPattern, Listener, Protocol, Route, Table, Target,
-    Timeout,
+    ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RouteTimeout,
+    RoutingConfig, UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
 };
 use synod_task::Tasks;
 use synod_testkit::reserved_address;
@@ -39,10 +39,10 @@ pub(crate) struct World {
 impl World {
     /// A proxy in front of HTTP/1.1 endpoints.
     pub(crate) fn new(endpoints: &[SocketAddr]) -> Self {
-        Self::with(config(endpoints, Protocol::Http1, None), Options::default())
+        Self::with(config(endpoints, UpstreamProtocol::Http1, None), Options::default())
     }
 
-    pub(crate) fn with(config: Config, options: Options) -> Self {
+    pub(crate) fn with(config: RoutingConfig, options: Options) -> Self {
         let listeners = [("main", reserved_address())];
         let proxy = Proxy::start(listeners, config, options, &Tasks::new()).unwrap();
         let address = proxy.address("main").unwrap();
@@ -125,50 +125,55 @@ pub(crate) async fn soon<F: Future>(future: F) -> F::Output {
 /// One listener, one route for everything, one cluster.
 pub(crate) fn config(
     endpoints: &[SocketAddr],
-    protocol: Protocol,
+    protocol: UpstreamProtocol,
     timeout: Option<Duration>,
-) -> Config {
-    limited(endpoints, protocol, timeout.map(Timeout::Silence))
+) -> RoutingConfig {
+    limited(endpoints, protocol, timeout.map(RouteTimeout::Idle))
 }
 
 /// As [`config`], with any kind of timeout.
 pub(crate) fn limited(
     endpoints: &[SocketAddr],
-    protocol: Protocol,
-    timeout: Option<Timeout>,
-) -> Config {
+    protocol: UpstreamProtocol,
+    timeout: Option<RouteTimeout>,
+) -> RoutingConfig {
     let cluster = cluster("shop/stock", endpoints, protocol);
-    let target = Target { cluster: ClusterIndex(0), weight: 1 };
-    let route = Route { timeout, ..route("*", "/", vec![target]) };
-    let listeners = BTreeMap::from([("main".to_owned(), Listener::Http(Table::new([route])))]);
-    Config::new(1, listeners, vec![cluster]).unwrap()
+    let target = RouteTarget { cluster: ClusterIndex(0), weight: 1 };
+    let route = HttpRoute { timeout, ..route("*", "/", vec![target]) };
+    let listeners =
+        BTreeMap::from([("main".to_owned(), ListenerConfig::Http(RouteTable::new([route])))]);
+    RoutingConfig::new(1, listeners, vec![cluster]).unwrap()
 }
 
 /// As [`config`], but only for one host.
-pub(crate) fn only_for(host: &str, endpoints: &[SocketAddr]) -> Config {
-    let target = Target { cluster: ClusterIndex(0), weight: 1 };
-    let table = Table::new([route(host, "/", vec![target])]);
-    let listeners = BTreeMap::from([("main".to_owned(), Listener::Http(table))]);
-    let cluster = cluster("shop/stock", endpoints, Protocol::Http1);
-    Config::new(1, listeners, vec![cluster]).unwrap()
+pub(crate) fn only_for(host: &str, endpoints: &[SocketAddr]) -> RoutingConfig {
+    let target = RouteTarget { cluster: ClusterIndex(0), weight: 1 };
+    let table = RouteTable::new([route(host, "/", vec![target])]);
+    let listeners = BTreeMap::from([("main".to_owned(), ListenerConfig::Http(table))]);
+    let cluster = cluster("shop/stock", endpoints, UpstreamProtocol::Http1);
+    RoutingConfig::new(1, listeners, vec![cluster]).unwrap()
 }
 
-pub(crate) fn cluster(service: &str, endpoints: &[SocketAddr], protocol: Protocol) -> Cluster {
+pub(crate) fn cluster(
+    service: &str,
+    endpoints: &[SocketAddr],
+    protocol: UpstreamProtocol,
+) -> UpstreamCluster {
     let endpoints = endpoints.iter().enumerate();
-    let endpoint = |(n, &address)| Endpoint { instance: format!("stock-{n}"), address };
-    Cluster {
+    let endpoint = |(n, &address)| UpstreamEndpoint { instance: format!("stock-{n}"), address };
+    UpstreamCluster {
         service: service.into(),
         protocol,
         endpoints: endpoints.map(endpoint).collect(),
-        leaving: Vec::new(),
-        absent: vec!["stock-0-3 restarts in 4s: exited with code 3".into()],
-        is_replaced: false,
+        draining: Vec::new(),
+        unready_reasons: vec!["stock-0-3 restarts in 4s: exited with code 3".into()],
+        is_being_replaced: false,
     }
 }
 
-pub(crate) fn route(host: &str, path: &str, targets: Vec<Target>) -> Route {
+pub(crate) fn route(host: &str, path: &str, targets: Vec<RouteTarget>) -> HttpRoute {
     let host = HostPattern::parse(host);
-    Route { name: "all".into(), host, path: path.into(), targets, timeout: None }
+    HttpRoute { name: "all".into(), host, path: path.into(), targets, timeout: None }
 }
 
 /// An endpoint that answers with what it got: `METHOD target`, the headers, a blank line, the body.

@@ -3,7 +3,9 @@
 use askama::Template;
 use http::Uri;
 use synod_proxy::{Rejected, Routes};
-use synod_routing::{Host, HostPattern, Route, Timeout, as_matched, is_below, normalize};
+use synod_routing::{
+    HostPattern, HttpRoute, RequestHost, RouteTimeout, as_matched, has_path_prefix, normalize,
+};
 
 use crate::console::Console;
 use crate::figure::{Figure, Unit};
@@ -67,7 +69,7 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
                 timeout: Figure(
                     route
                         .timeout
-                        .filter(|timeout| !matches!(timeout, Timeout::Upload(_)))
+                        .filter(|timeout| !matches!(timeout, RouteTimeout::Upload(_)))
                         .map(|timeout| timeout.duration().as_micros() as f64),
                     Unit::Micros,
                 ),
@@ -91,7 +93,7 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
     })
 }
 
-fn targets(routes: &Routes, route: &Route) -> Vec<Target> {
+fn targets(routes: &Routes, route: &HttpRoute) -> Vec<Target> {
     let all: u64 = route.targets.iter().map(|target| u64::from(target.weight)).sum();
     let targets = route.targets.iter().map(|target| {
         let cluster = routes.config.cluster(target.cluster);
@@ -101,7 +103,7 @@ fn targets(routes: &Routes, route: &Route) -> Vec<Target> {
             service: service.to_owned(),
             share: Figure(Some(f64::from(target.weight) / all as f64), Unit::Share),
             ready: cluster.endpoints.len(),
-            absent: cluster.absent.clone(),
+            absent: cluster.unready_reasons.clone(),
         }
     });
     targets.collect()
@@ -118,10 +120,10 @@ fn test(routes: &Routes, url: &str, app: &str) -> Result<Test, String> {
         _ => format!("http://{url}"),
     };
     let uri: Uri = url.parse().map_err(|error| format!("`{url}` is no URL: {error}."))?;
-    let refused = |refusal: synod_routing::Refusal| {
+    let refused = |refusal: synod_routing::BadRequestError| {
         format!("The gateway answers {}: {refusal}.", refusal.status())
     };
-    let host = Host::parse(uri.host().unwrap_or_default()).map_err(refused)?;
+    let host = RequestHost::parse(uri.host().unwrap_or_default()).map_err(refused)?;
     let normal = normalize(uri.path()).map_err(refused)?;
     let (host, path, table) = (host.name(), as_matched(&normal), routes.public());
     let mut why = Vec::new();
@@ -138,13 +140,13 @@ fn test(routes: &Routes, url: &str, app: &str) -> Result<Test, String> {
     }
     let others =
         table.routes().filter(|route| winner.is_none_or(|winner| !std::ptr::eq(winner, *route)));
-    for other in others.filter(|route| route.host.covers(host)) {
+    for other in others.filter(|route| route.host.matches(host)) {
         let name = called(routes, other);
         why.push(match winner {
-            Some(winner) if is_below(&path, &other.path) && other.host == winner.host => {
+            Some(winner) if has_path_prefix(&path, &other.path) && other.host == winner.host => {
                 format!("{name} fits too, but its path `{}` is shorter.", other.path)
             }
-            _ if is_below(&path, &other.path) => {
+            _ if has_path_prefix(&path, &other.path) => {
                 format!("{name} fits too, but its host `{}` is less exact.", other.host)
             }
             _ => format!(
@@ -153,7 +155,7 @@ fn test(routes: &Routes, url: &str, app: &str) -> Result<Test, String> {
             ),
         });
     }
-    if winner.is_none() && !table.routes().any(|route| route.host.covers(host)) {
+    if winner.is_none() && !table.routes().any(|route| route.host.matches(host)) {
         why.push(format!("No rule has the host `{host}`. A route's host is `{app}.localhost` unless its `host` says otherwise."));
     }
     Ok(Test {
@@ -167,7 +169,7 @@ fn test(routes: &Routes, url: &str, app: &str) -> Result<Test, String> {
     })
 }
 
-fn called(routes: &Routes, route: &Route) -> String {
+fn called(routes: &Routes, route: &HttpRoute) -> String {
     let first = targets(routes, route).into_iter().next();
     let (app, service) = first.map(|target| (target.app, target.service)).unwrap_or_default();
     match route.name.is_empty() {

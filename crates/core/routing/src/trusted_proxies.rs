@@ -8,13 +8,13 @@ use thiserror::Error;
 
 /// Addresses and networks, as in `127.0.0.1, 10.0.0.0/8`. Written as they are read; empty for nobody.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TrustedProxies(Vec<Network>);
+pub struct TrustedProxies(Vec<IpNetwork>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Network {
+struct IpNetwork {
     address: IpAddr,
     /// How many bits from the front must be the same.
-    bits: u8,
+    prefix_len: u8,
 }
 
 /// What is neither an address nor a network.
@@ -25,9 +25,9 @@ pub struct TrustedProxiesError(String);
 impl TrustedProxies {
     /// Whether what comes from `peer` is believed.
     #[must_use]
-    pub fn covers(&self, peer: IpAddr) -> bool {
+    pub fn contains(&self, peer: IpAddr) -> bool {
         let peer = peer.to_canonical();
-        self.0.iter().any(|network| network.covers(peer))
+        self.0.iter().any(|network| network.contains(peer))
     }
 }
 
@@ -35,41 +35,46 @@ impl FromStr for TrustedProxies {
     type Err = TrustedProxiesError;
 
     fn from_str(text: &str) -> Result<Self, TrustedProxiesError> {
-        let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
-        let read = |word: &str| Network::parse(word).ok_or(TrustedProxiesError(word.to_owned()));
-        words.map(read).collect::<Result<_, _>>().map(Self)
+        let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+        let parse_entry =
+            |entry: &str| IpNetwork::parse(entry).ok_or(TrustedProxiesError(entry.to_owned()));
+        entries.map(parse_entry).collect::<Result<_, _>>().map(Self)
     }
 }
 
 impl fmt::Display for TrustedProxies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, Network { address, bits }) in self.0.iter().enumerate() {
-            let comma = if place == 0 { "" } else { "," };
-            write!(f, "{comma}{address}/{bits}")?;
+        for (index, IpNetwork { address, prefix_len }) in self.0.iter().enumerate() {
+            let comma = if index == 0 { "" } else { "," };
+            write!(f, "{comma}{address}/{prefix_len}")?;
         }
         Ok(())
     }
 }
 
-impl Network {
-    fn parse(word: &str) -> Option<Self> {
-        let (address, bits) = match word.split_once('/') {
-            Some((address, bits)) => (address, Some(bits.parse().ok()?)),
-            None => (word, None),
+impl IpNetwork {
+    fn parse(entry: &str) -> Option<Self> {
+        let (address, prefix_len) = match entry.split_once('/') {
+            Some((address, prefix_len)) => (address, Some(prefix_len.parse().ok()?)),
+            None => (entry, None),
         };
         let address: IpAddr = address.parse().ok()?;
         let max = if address.is_ipv4() { 32 } else { 128 };
-        let bits = bits.unwrap_or(max);
-        (bits <= max).then_some(Self { address, bits })
+        let prefix_len = prefix_len.unwrap_or(max);
+        (prefix_len <= max).then_some(Self { address, prefix_len })
     }
 
-    fn covers(&self, peer: IpAddr) -> bool {
-        let differing = match (self.address, peer) {
-            (IpAddr::V4(own), IpAddr::V4(peer)) => (own.to_bits() ^ peer.to_bits()).leading_zeros(),
-            (IpAddr::V6(own), IpAddr::V6(peer)) => (own.to_bits() ^ peer.to_bits()).leading_zeros(),
+    fn contains(&self, peer: IpAddr) -> bool {
+        let common_bits = match (self.address, peer) {
+            (IpAddr::V4(network), IpAddr::V4(peer)) => {
+                (network.to_bits() ^ peer.to_bits()).leading_zeros()
+            }
+            (IpAddr::V6(network), IpAddr::V6(peer)) => {
+                (network.to_bits() ^ peer.to_bits()).leading_zeros()
+            }
             _ => return false,
         };
-        differing >= u32::from(self.bits)
+        common_bits >= u32::from(self.prefix_len)
     }
 }
 
@@ -78,8 +83,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_named_is_covered_and_nobody_else() {
-        for (list, peer, want) in [
+    fn contains_only_listed_peers() {
+        for (list, peer, expected) in [
             ("127.0.0.1", "127.0.0.1", true),
             ("127.0.0.1", "::ffff:127.0.0.1", true),
             ("127.0.0.1", "127.0.0.2", false),
@@ -95,7 +100,7 @@ mod tests {
             ("", "127.0.0.1", false),
         ] {
             let proxies: TrustedProxies = list.parse().unwrap();
-            assert_eq!(proxies.covers(peer.parse().unwrap()), want, "{peer} in {list:?}");
+            assert_eq!(proxies.contains(peer.parse().unwrap()), expected, "{peer} in {list:?}");
             assert_eq!(
                 proxies.to_string().parse(),
                 Ok(proxies),
@@ -105,12 +110,12 @@ mod tests {
     }
 
     #[test]
-    fn what_names_nobody_is_an_error() {
-        for word in
+    fn rejects_invalid_entries() {
+        for entry in
             ["localhost", "10.0.0.0/33", "::1/129", "10.0.0.0/", "10.0.0.0/-1", "127.0.0.1:80"]
         {
-            let error = format!("127.0.0.1,{word}").parse::<TrustedProxies>().unwrap_err();
-            assert!(error.to_string().starts_with(&format!("`{word}`")), "{error}");
+            let error = format!("127.0.0.1,{entry}").parse::<TrustedProxies>().unwrap_err();
+            assert!(error.to_string().starts_with(&format!("`{entry}`")), "{error}");
         }
     }
 }

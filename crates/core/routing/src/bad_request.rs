@@ -6,7 +6,7 @@ use thiserror::Error;
 /// a request that is malformed in one respect cannot be trusted in where it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum Refusal {
+pub enum BadRequestError {
     /// A line of the head ends in a line feed alone.
     #[error("a line ends without a carriage return")]
     BareLineFeed,
@@ -34,7 +34,7 @@ pub enum Refusal {
     /// A header name or value with a byte that may not be there.
     #[error("a header line is malformed")]
     HeaderInvalid,
-    /// More bytes in the head than `Limits::head_size_max`.
+    /// More bytes in the head than `HeadLimits::head_size_max`.
     #[error("the header section is too large")]
     HeadersTooLarge,
     /// The head did not arrive in time.
@@ -63,7 +63,7 @@ pub enum Refusal {
     /// The path is not absolute or holds a raw byte that must be encoded.
     #[error("the path or query is malformed")]
     TargetInvalid,
-    /// More header lines than `Limits::headers_max`.
+    /// More header lines than `HeadLimits::headers_max`.
     #[error("too many headers")]
     TooManyHeaders,
     /// Not exactly `chunked`, once, in HTTP/1.1.
@@ -74,7 +74,7 @@ pub enum Refusal {
     VersionUnsupported,
 }
 
-impl Refusal {
+impl BadRequestError {
     /// The status code of the answer.
     #[must_use]
     pub fn status(self) -> u16 {
