@@ -5,35 +5,35 @@ pub const STUCK_AFTER: u32 = 10;
 
 /// What is stored of a saga. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Journal {
+pub struct SagaJournal {
     /// When it began.
-    pub begun_ms: u64,
+    pub started_ms: u64,
     /// Why it is being undone, or was given up, if that is so.
-    pub turned: Option<Turn>,
+    pub abort_reason: Option<AbortReason>,
     /// Whether it was restored from a backup and waits for an operator's decision.
     pub is_restored: bool,
     /// When an operator resumed it after a restore. The deadline counts from then, and any step may have been
     /// attempted between the backup and the restore.
     pub resumed_ms: Option<u64>,
-    pub steps: Vec<Entry>,
+    pub steps: Vec<StepEntry>,
 }
 
 /// Why a saga is undone, or goes on no more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum AbortReason {
     /// Somebody gave it up: it ends as it is.
     GivenUp,
     /// Its deadline has passed.
-    Late,
+    DeadlineExceeded,
     /// This step was refused.
     Refused(usize),
     /// Somebody wanted it.
-    Wanted,
+    UndoRequested,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Entry {
-    pub stage: Stage,
+pub struct StepEntry {
+    pub stage: StepStage,
     /// How often in a row its present stage has failed.
     pub failures: u32,
     /// When it is tried again at the earliest.
@@ -41,7 +41,7 @@ pub struct Entry {
     /// Since when it is in this stage.
     pub since_ms: u64,
     /// Whether nobody has been there for a while to be asked.
-    pub is_away: bool,
+    pub is_unavailable: bool,
     /// Whether only a person can say how it goes on.
     pub is_held: bool,
     /// Whether the saga has made no progress at this step for as long as its deadline. The step continues.
@@ -51,12 +51,12 @@ pub struct Entry {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Stage {
+pub enum StepStage {
     Done,
     /// Nobody knows whether it was done, and there is nobody to undo it.
-    Dropped,
+    Unknown,
     /// It may have been asked for, and may have been done.
-    Open,
+    Running,
     /// It can be asked for, and was not. Only a pivot stays there, while nobody is there to do it.
     Ready,
     /// It was refused: nothing was done.
@@ -71,20 +71,20 @@ pub enum Stage {
     Waiting,
 }
 
-impl Entry {
+impl StepEntry {
     /// The beginning of a stage.
-    pub(crate) fn begin(stage: Stage, now_ms: u64) -> Self {
+    pub(crate) fn new(stage: StepStage, now_ms: u64) -> Self {
         Self { stage, since_ms: now_ms, ..Self::default() }
     }
 
     /// Whether it needs a person, or a service that works again.
     #[must_use]
     pub fn is_stuck(&self) -> bool {
-        self.is_held || self.is_away || self.is_overdue || self.failures >= STUCK_AFTER
+        self.is_held || self.is_unavailable || self.is_overdue || self.failures >= STUCK_AFTER
     }
 }
 
-impl Stage {
+impl StepStage {
     /// Whether what follows can begin.
     pub(crate) fn is_finished(self) -> bool {
         matches!(self, Self::Done | Self::Skipped)
@@ -92,6 +92,6 @@ impl Stage {
 
     /// Whether nothing is left to undo.
     pub(crate) fn is_settled(self) -> bool {
-        !matches!(self, Self::Open | Self::Ready | Self::Undoing)
+        !matches!(self, Self::Running | Self::Ready | Self::Undoing)
     }
 }

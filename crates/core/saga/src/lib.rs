@@ -1,7 +1,7 @@
 //! Sagas: steps that several services do, and undo when a later one can't be done.
 //!
-//! [`Saga`] is a value. Whoever drives it tells [`step`](Saga::step) what happened, stores the [`Journal`] when it has
-//! changed, and then asks whom the [`Outputs`] name. A driver that dies is followed by one that goes on from the last
+//! [`SagaMachine`] is a value. Whoever drives it tells [`step`](SagaMachine::step) what happened, stores the [`SagaJournal`] when it has
+//! changed, and then asks whom the [`SagaOutputs`] name. A driver that dies is followed by one that goes on from the last
 //! journal: it asks again whoever may have been asked. So each step is asked at least once, in an order that holds
 //! across drivers, and services have to know a request again.
 //!
@@ -10,10 +10,13 @@
 //! Not here: what steps are about, what was answered, and how both travel.
 
 mod journal;
-mod order;
+mod machine;
 mod plan;
-mod saga;
+mod undo_order;
 
-pub use journal::{Entry, Journal, STUCK_AFTER, Stage, Turn};
-pub use plan::{Kind, Plan, Step};
-pub use saga::{Ask, Decision, Input, Outcome, Outputs, Saga, State, Way};
+pub use journal::{AbortReason, STUCK_AFTER, SagaJournal, StepEntry, StepStage};
+pub use machine::{
+    OperatorDecision, SagaInput, SagaMachine, SagaOutputs, SagaState, StepDirection, StepOutcome,
+    StepRequest,
+};
+pub use plan::{PlanStep, SagaPlan, StepKind};

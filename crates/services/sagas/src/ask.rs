@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde_json::value::{RawValue, to_raw_value};
 use synod_caller::{Answer, Body, Call, Caller, HOLD_MS};
-use synod_saga::{Ask, Outcome, Plan, Way};
+use synod_saga::{SagaPlan, StepDirection, StepOutcome, StepRequest};
 use synod_spec::Listener;
 use synod_store::{BoxFuture, Revision};
 
@@ -33,8 +33,8 @@ pub fn by_http(caller: Caller) -> Post {
 #[derive(Clone, Debug)]
 pub(crate) struct Heard {
     pub(crate) step: usize,
-    pub(crate) way: Way,
-    pub(crate) outcome: Outcome,
+    pub(crate) way: StepDirection,
+    pub(crate) outcome: StepOutcome,
     /// What was answered when it was done.
     pub(crate) answer: Option<Box<RawValue>>,
     /// Why it was not.
@@ -45,9 +45,10 @@ pub(crate) struct Heard {
 
 impl Heard {
     /// It is done, also when later steps can't be told what was answered.
-    pub(crate) fn done(step: usize, way: Way, answer: Option<Box<RawValue>>) -> Self {
+    pub(crate) fn done(step: usize, way: StepDirection, answer: Option<Box<RawValue>>) -> Self {
         let is_long = answer.as_ref().is_some_and(|answer| answer.get().len() > ANSWER_BYTES);
-        let heard = Self { step, way, outcome: Outcome::Done, answer, reason: None, event: None };
+        let heard =
+            Self { step, way, outcome: StepOutcome::Done, answer, reason: None, event: None };
         if is_long { heard.too_long() } else { heard }
     }
 
@@ -61,16 +62,21 @@ impl Heard {
         Self { answer: None, reason: Some(reason), ..self }
     }
 
-    pub(crate) fn not_done(step: usize, way: Way, outcome: Outcome, reason: &str) -> Self {
+    pub(crate) fn not_done(
+        step: usize,
+        way: StepDirection,
+        outcome: StepOutcome,
+        reason: &str,
+    ) -> Self {
         let reason = reason.chars().take(REASON_CHARS).collect();
         Self { step, way, outcome, answer: None, reason: Some(reason), event: None }
     }
 }
 
 /// What a service is asked. `fence` grows with everything that is stored of the saga.
-pub(crate) fn call(id: &str, record: &Record, ask: Ask, fence: Revision) -> Call {
+pub(crate) fn call(id: &str, record: &Record, ask: StepRequest, fence: Revision) -> Call {
     let step = &record.definition.spec.steps[ask.step];
-    let way = if ask.way == Way::Undo { "/undo" } else { "" };
+    let way = if ask.direction == StepDirection::Undo { "/undo" } else { "" };
     let text = |text: String| HeaderValue::try_from(text).expect("ids and names are ASCII");
     let mut headers = HeaderMap::with_capacity(8);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -89,10 +95,10 @@ pub(crate) fn call(id: &str, record: &Record, ask: Ask, fence: Revision) -> Call
 
 /// Whose answers a request has: of the steps that it waits for, and an undo also of its own and of those that waited
 /// for that. Steps beside it may answer between two attempts, which have one idempotency key and so must have one body.
-fn related(plan: &Plan, Ask { step, way, .. }: Ask) -> Vec<bool> {
+fn related(plan: &SagaPlan, StepRequest { step, direction: way, .. }: StepRequest) -> Vec<bool> {
     let mut related = vec![false; plan.steps.len()];
     related[step] = true;
-    if way == Way::Undo {
+    if way == StepDirection::Undo {
         for later in step + 1..plan.steps.len() {
             related[later] = plan.steps[later].after.iter().any(|before| related[*before]);
         }
@@ -102,7 +108,7 @@ fn related(plan: &Plan, Ask { step, way, .. }: Ask) -> Vec<bool> {
             plan.steps[earlier].after.iter().for_each(|before| related[*before] = true);
         }
     }
-    related[step] = way == Way::Undo;
+    related[step] = way == StepDirection::Undo;
     related
 }
 
@@ -132,11 +138,13 @@ pub(crate) fn answers(
 }
 
 /// What an answer means. 2xx is done, and most of 4xx refused; anything else may be done or not.
-pub(crate) fn heard(ask: Ask, to: &Listener, answer: Answer) -> Heard {
-    let Ask { step, way, .. } = ask;
-    let unknown = |retry_after| Outcome::Unknown { retry_after };
+pub(crate) fn heard(ask: StepRequest, to: &Listener, answer: Answer) -> Heard {
+    let StepRequest { step, direction: way, .. } = ask;
+    let unknown = |retry_after| StepOutcome::Unknown { retry_after };
     let (status, retry_after, location, body) = match answer {
-        Answer::Absent { reason } => return Heard::not_done(step, way, Outcome::Away, &reason),
+        Answer::Absent { reason } => {
+            return Heard::not_done(step, way, StepOutcome::Unavailable, &reason);
+        }
         Answer::Broken { reason } | Answer::Late { reason } => {
             return Heard::not_done(step, way, unknown(None), &reason);
         }
@@ -150,7 +158,7 @@ pub(crate) fn heard(ask: Ask, to: &Listener, answer: Answer) -> Heard {
         _ => {}
     }
     let outcome = match outcome(status, retry_after) {
-        Outcome::Refused if is_final(&body) => Outcome::RefusedFinally,
+        StepOutcome::Refused if is_final(&body) => StepOutcome::RefusedFinally,
         outcome => outcome,
     };
     let moved = location.filter(|_| (300..400).contains(&status));
@@ -168,12 +176,12 @@ fn is_final(body: &Body) -> bool {
     serde_json::from_slice::<serde_json::Value>(bytes).is_ok_and(|json| json["final"] == true)
 }
 
-fn outcome(status: u16, retry_after: Option<Duration>) -> Outcome {
+fn outcome(status: u16, retry_after: Option<Duration>) -> StepOutcome {
     match status {
-        425 => Outcome::Busy { retry_after },
-        401 | 403 | 408 | 429 => Outcome::Unknown { retry_after },
-        400..=499 => Outcome::Refused,
-        _ => Outcome::Unknown { retry_after },
+        425 => StepOutcome::InProgress { retry_after },
+        401 | 403 | 408 | 429 => StepOutcome::Unknown { retry_after },
+        400..=499 => StepOutcome::Refused,
+        _ => StepOutcome::Unknown { retry_after },
     }
 }
 
@@ -196,24 +204,24 @@ mod tests {
     fn the_status_says_what_became_of_a_step() {
         let retry_after = Some(Duration::from_secs(9));
         let to = Listener { service: "pay".into(), port: "http".into(), path: "/charges".into() };
-        let ask = Ask { step: 0, way: Way::Do, attempt: 1 };
+        let ask = StepRequest { step: 0, direction: StepDirection::Do, attempt: 1 };
         let of = |status, body: &'static [u8]| {
             let body = Body::Whole(body.into());
             heard(ask, &to, Answer::Answered { status, retry_after, location: None, body })
         };
-        let unknown = Outcome::Unknown { retry_after };
+        let unknown = StepOutcome::Unknown { retry_after };
         for (status, expect) in [
-            (200, Outcome::Done),
-            (204, Outcome::Done),
+            (200, StepOutcome::Done),
+            (204, StepOutcome::Done),
             (303, unknown),
-            (400, Outcome::Refused),
+            (400, StepOutcome::Refused),
             (401, unknown),
-            (402, Outcome::Refused),
+            (402, StepOutcome::Refused),
             (403, unknown),
-            (404, Outcome::Refused),
+            (404, StepOutcome::Refused),
             (408, unknown),
-            (409, Outcome::Refused),
-            (425, Outcome::Busy { retry_after }),
+            (409, StepOutcome::Refused),
+            (425, StepOutcome::InProgress { retry_after }),
             (429, unknown),
             (500, unknown),
             (503, unknown),
@@ -234,7 +242,7 @@ mod tests {
         let answered = |body| Answer::Answered { status: 200, retry_after, location: None, body };
         // Done it is, though nobody can tell later steps what it said.
         let long = answered(Body::TooLong);
-        assert_eq!(heard(ask, &to, long).outcome, Outcome::Done);
+        assert_eq!(heard(ask, &to, long).outcome, StepOutcome::Done);
         let broken = answered(Body::Broken);
         assert_eq!(heard(ask, &to, broken).outcome, unknown);
     }

@@ -19,7 +19,7 @@ use futures_util::stream::FuturesUnordered;
 use serde_json::value::RawValue;
 use synod_controller::{Follow, News};
 use synod_events::{Clock, Data, Event, Keyspaces, Resident, sleep_until};
-use synod_saga::{Ask, Input, Outcome, Stage, State, Way};
+use synod_saga::{SagaInput, SagaState, StepDirection, StepOutcome, StepRequest, StepStage};
 use synod_spec::{Action, App, Saga};
 use synod_store::{
     BoxFuture, Error, EventKind, KeyRange, KeyValue, KeyspaceId, Position, RecordsResponse,
@@ -81,7 +81,7 @@ enum Done {
         id: Arc<str>,
         /// The new version; `None` when others were first.
         version: Result<Option<Revision>, Error>,
-        end: Option<State>,
+        end: Option<SagaState>,
     },
 }
 
@@ -221,7 +221,7 @@ impl Conductor {
             self.timers.pop_first();
             if let Some(running) = self.running.get_mut(&id) {
                 running.wakes_ms = None;
-                running.step(now_ms, &id, Input::Timeout);
+                running.step(now_ms, &id, SagaInput::Timeout);
             }
             self.go_on(&id);
         }
@@ -291,7 +291,7 @@ impl Conductor {
                 if running.listens {
                     self.cursors.add(id, running.record.from);
                 }
-                running.step(now_ms, id, Input::Timeout);
+                running.step(now_ms, id, SagaInput::Timeout);
                 self.running.insert(Arc::clone(id), running);
             }
         }
@@ -326,13 +326,13 @@ impl Conductor {
         }
     }
 
-    fn ask(&mut self, id: &Arc<str>, ask: Ask) {
+    fn ask(&mut self, id: &Arc<str>, ask: StepRequest) {
         let record = &self.running[id].record;
         let step = &record.definition.spec.steps[ask.step];
-        let to = match (&step.action, ask.way) {
-            (Action::Call(to), Way::Do) => Some(to),
-            (_, Way::Do) => None,
-            (_, Way::Undo) => step.undo.as_ref(),
+        let to = match (&step.action, ask.direction) {
+            (Action::Call(to), StepDirection::Do) => Some(to),
+            (_, StepDirection::Do) => None,
+            (_, StepDirection::Undo) => step.undo.as_ref(),
         };
         let id = Arc::clone(id);
         if let Some(to) = to.cloned() {
@@ -343,7 +343,7 @@ impl Conductor {
             let above = String::from_utf8(ask::answers(record, |_| true)).expect("it is JSON");
             let above = Some(RawValue::from_string(above).expect("it is JSON"));
             let subject = Some(record.subject(&id).to_owned());
-            let rerun = record.saga.journal().resumed_ms.map(|_| ask.way);
+            let rerun = record.saga.journal().resumed_ms.map(|_| ask.direction);
             let given = Given { input: record.input.clone(), above, subject, rerun };
             let define = |sagas: &BTreeMap<String, Saga>| {
                 Some(Arc::new(Definition::new(sagas.get(name)?.clone(), sagas)))
@@ -358,7 +358,7 @@ impl Conductor {
     fn nest(
         &mut self,
         id: Arc<str>,
-        ask: Ask,
+        ask: StepRequest,
         name: String,
         definition: Option<Arc<Definition>>,
         child: String,
@@ -368,10 +368,10 @@ impl Conductor {
         let now = Timestamp { ms: (self.now_ms)(), timebase: self.timebase };
         self.calls += 1;
         self.work.push(Box::pin(async move {
-            let Ask { step, way, .. } = ask;
+            let StepRequest { step, direction: way, .. } = ask;
             let found = match (way, definition) {
                 // A nested saga that is missing from the backup may have run after it.
-                (Way::Undo, Some(definition)) if given.rerun.is_some() => {
+                (StepDirection::Undo, Some(definition)) if given.rerun.is_some() => {
                     match begin(&*store, keyspace, &child, definition, given, now).await {
                         Ok(_) | Err(SagaError::Gone { .. }) => {
                             take_back_step(&*store, keyspace, &child, &name, now).await
@@ -379,13 +379,15 @@ impl Conductor {
                         Err(error) => Err(error),
                     }
                 }
-                (Way::Undo, _) => take_back_step(&*store, keyspace, &child, &name, now).await,
-                (Way::Do, Some(definition)) => {
+                (StepDirection::Undo, _) => {
+                    take_back_step(&*store, keyspace, &child, &name, now).await
+                }
+                (StepDirection::Do, Some(definition)) => {
                     begin(&*store, keyspace, &child, definition, given, now).await
                 }
-                (Way::Do, None) => {
+                (StepDirection::Do, None) => {
                     let reason = format!("the manifest has no saga {name:?} any more");
-                    let unknown = Outcome::Unknown { retry_after: None };
+                    let unknown = StepOutcome::Unknown { retry_after: None };
                     return Done::Heard { id, heard: Heard::not_done(step, way, unknown, &reason) };
                 }
             };
@@ -393,13 +395,16 @@ impl Conductor {
                 Ok(Found::Runs { .. }) => Done::Begun,
                 Ok(Found::Past) => {
                     let reason = format!("saga {child} can't be undone any more");
-                    Done::Heard { id, heard: Heard::not_done(step, way, Outcome::Refused, &reason) }
+                    Done::Heard {
+                        id,
+                        heard: Heard::not_done(step, way, StepOutcome::Refused, &reason),
+                    }
                 }
                 Ok(Found::Ended(ended)) => {
                     Done::Heard { id, heard: of_child(step, way, &child, &ended.outline()) }
                 }
                 Err(error) => {
-                    let unknown = Outcome::Unknown { retry_after: None };
+                    let unknown = StepOutcome::Unknown { retry_after: None };
                     let heard = Heard::not_done(step, way, unknown, &error.to_string());
                     Done::Heard { id, heard }
                 }
@@ -431,7 +436,7 @@ impl Conductor {
 
     /// A service that is away is looked for by few of those who wait for it. Once it answers, each answer calls two more.
     fn on_answer(&mut self, now_ms: u64, id: &Arc<str>, service: String, mut heard: Heard) {
-        let (step, is_away) = (heard.step, heard.outcome == Outcome::Away);
+        let (step, is_away) = (heard.step, heard.outcome == StepOutcome::Unavailable);
         if is_away && !self.app.borrow().services.contains_key(&service) {
             heard.reason = Some(format!("the app has no service {service} any more"));
         }
@@ -440,9 +445,9 @@ impl Conductor {
             if is_away {
                 let waiting = self.waiting.entry(service).or_default();
                 waiting.insert((Arc::clone(id), step));
-                if running.record.saga.journal().steps[step].is_away {
+                if running.record.saga.journal().steps[step].is_unavailable {
                     let pause_ms = LOOK_MS * waiting.len() as u64;
-                    running.record.saga.look_later(step, now_ms + pause_ms);
+                    running.record.saga.defer_poll(step, now_ms + pause_ms);
                 }
                 return self.go_on(id);
             }
@@ -456,8 +461,8 @@ impl Conductor {
         }
         for (id, step) in next.into_iter().flatten() {
             if let Some(running) = self.running.get_mut(&id) {
-                running.record.saga.look_now(step);
-                running.step(now_ms, &id, Input::Timeout);
+                running.record.saga.poll_now(step);
+                running.step(now_ms, &id, SagaInput::Timeout);
             }
             self.go_on(&id);
         }
@@ -475,7 +480,7 @@ impl Conductor {
         now_ms: u64,
         id: &Arc<str>,
         version: Result<Option<Revision>, Error>,
-        end: Option<State>,
+        end: Option<SagaState>,
     ) {
         let Some(running) = self.running.get_mut(id) else { return };
         match version {
@@ -529,7 +534,7 @@ impl Conductor {
         self.remove(id);
         if let Some((parent, step, way)) = self.parent(id) {
             // Asked again, it finds how that was.
-            let outcome = Outcome::Busy { retry_after: None };
+            let outcome = StepOutcome::InProgress { retry_after: None };
             self.hear(
                 &parent,
                 Heard { step, way, outcome, answer: None, reason: None, event: None },
@@ -538,20 +543,20 @@ impl Conductor {
     }
 
     /// The saga that began this one, if it runs, with the step and what is wanted of it.
-    fn parent(&self, id: &str) -> Option<(Arc<str>, usize, Way)> {
+    fn parent(&self, id: &str) -> Option<(Arc<str>, usize, StepDirection)> {
         let (parent, running) = self.running.get_key_value(id::parent(id)?)?;
         let record = &running.record;
         let is_it = |step: &usize| record.child(parent, *step).is_some_and(|child| child == id);
         let step = (0..record.told.len()).find(is_it)?;
         let way = match record.saga.journal().steps[step].stage {
-            Stage::Undoing => Way::Undo,
-            _ => Way::Do,
+            StepStage::Undoing => StepDirection::Undo,
+            _ => StepDirection::Do,
         };
         Some((Arc::clone(parent), step, way))
     }
 
     /// A saga has ended. Whoever began it hears of it.
-    fn on_end(&mut self, now_ms: u64, id: &Arc<str>, end: State) {
+    fn on_end(&mut self, now_ms: u64, id: &Arc<str>, end: SagaState) {
         let Some(mut running) = self.remove(id) else { return };
         if !running.is_gone {
             self.ended.insert(Arc::clone(id), running.version);
@@ -567,7 +572,7 @@ impl Conductor {
         let view = View::new(id, &running.record, Some(now_ms)).to_json();
         let heard = of_child(step, way, id, &ended::outline(&view));
         // It was done while somebody wanted it undone: that request finds it so.
-        if (way, end) != (Way::Undo, State::Done) {
+        if (way, end) != (StepDirection::Undo, SagaState::Done) {
             self.hear(&parent, heard);
         }
     }
@@ -611,17 +616,17 @@ impl Conductor {
 }
 
 /// What the end of a saga means for the step that it was.
-fn of_child(step: usize, way: Way, child: &str, outline: &Outline) -> Heard {
+fn of_child(step: usize, way: StepDirection, child: &str, outline: &Outline) -> Heard {
     match (way, &*outline.state) {
-        (Way::Do, "done") => Heard::done(step, way, Some(outline.answers())),
+        (StepDirection::Do, "done") => Heard::done(step, way, Some(outline.answers())),
         (_, "given-up") => {
             let reason = format!("saga {child} was given up, and what it did stands");
-            Heard::not_done(step, way, Outcome::Abandoned, &reason)
+            Heard::not_done(step, way, StepOutcome::Abandoned, &reason)
         }
-        (Way::Undo, _) => Heard::done(step, way, None),
+        (StepDirection::Undo, _) => Heard::done(step, way, None),
         _ => {
             let reason = outline.why.as_deref().unwrap_or("it was undone");
-            Heard::not_done(step, way, Outcome::Refused, reason)
+            Heard::not_done(step, way, StepOutcome::Refused, reason)
         }
     }
 }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use synod_jobs::format::Record;
-use synod_saga::{Kind, Plan, Step};
+use synod_saga::{PlanStep, SagaPlan, StepKind};
 use synod_spec::{Action, Saga, SagaStep};
 
 /// What a saga does.
 #[derive(Debug)]
 pub(crate) struct Definition {
     pub(crate) spec: Saga,
-    pub(crate) plan: Arc<Plan>,
+    pub(crate) plan: Arc<SagaPlan>,
     /// The sagas that it begins, and those that they do. One that is missing is taken from the manifest.
     pub(crate) nested: BTreeMap<String, Saga>,
     /// As it is stored.
@@ -104,21 +104,21 @@ fn nested(spec: &Saga, others: &BTreeMap<String, Saga>) -> BTreeMap<String, Saga
     nested
 }
 
-fn plan(spec: &Saga) -> Plan {
+fn plan(spec: &Saga) -> SagaPlan {
     let pivot = spec.steps.iter().position(|step| step.is_pivot);
     let number = |name: &String| spec.steps.iter().position(|step| step.name == *name);
     let steps = spec.steps.iter().enumerate().map(|(place, step)| {
         let SagaStep { action, undo, after, is_pivot, retry_min, retry_max, .. } = step;
         let kind = match action {
-            Action::Call(_) | Action::Publish(_) => Kind::Asks,
-            Action::Approval(_) | Action::WaitFor(_) => Kind::Waits,
-            Action::Saga(_) => Kind::Nested,
-            Action::Expect(_) => Kind::Expects(spec.deadline),
-            Action::Sleep(pause) => Kind::Sleeps(*pause),
+            Action::Call(_) | Action::Publish(_) => StepKind::Call,
+            Action::Approval(_) | Action::WaitFor(_) => StepKind::Wait,
+            Action::Saga(_) => StepKind::Nested,
+            Action::Expect(_) => StepKind::Expect(spec.deadline),
+            Action::Sleep(pause) => StepKind::Sleep(*pause),
         };
         let undoes_itself =
             matches!(action, Action::Saga(_)) && pivot.is_none_or(|pivot| place < pivot);
-        Step {
+        PlanStep {
             after: after.iter().filter_map(number).collect(),
             kind,
             can_undo: undo.is_some() || undoes_itself,
@@ -128,6 +128,6 @@ fn plan(spec: &Saga) -> Plan {
         }
     });
     let steps: Vec<_> = steps.collect();
-    let is_mine = !steps.iter().any(|step| matches!(step.kind, Kind::Expects(_)));
-    Plan { deadline: is_mine.then_some(spec.deadline), steps }
+    let is_mine = !steps.iter().any(|step| matches!(step.kind, StepKind::Expect(_)));
+    SagaPlan { deadline: is_mine.then_some(spec.deadline), steps }
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
 use synod_controller::Corrupt;
 use synod_events::{Data, Event};
-use synod_saga::{Entry, Journal, Saga, Stage, State};
+use synod_saga::{SagaJournal, SagaMachine, SagaState, StepEntry, StepStage};
 use synod_store::{
     Append, AppendCondition, Consistency, Error, KeyspaceId, Op, Position, RecordSelector,
     RecordsRequest, Revision, Store,
@@ -39,7 +39,7 @@ pub(crate) fn at(keyspace: KeyspaceId, id: &str, times: Revision) -> Op {
 }
 
 /// What the end of a saga is, or that it needs somebody.
-pub(crate) fn event(view: &View, state: State, at_ms: u64) -> Event {
+pub(crate) fn event(view: &View, state: SagaState, at_ms: u64) -> Event {
     let kind = format!("{KINDS}{}", crate::view::state(state));
     let (source, id) = (id::source(&view.saga), format!("{}/{kind}/{at_ms}", view.id));
     // The end of a nested saga must not be taken for the end of the whole.
@@ -50,7 +50,7 @@ pub(crate) fn event(view: &View, state: State, at_ms: u64) -> Event {
         .and_then(|event| event.with_data("application/json", view.to_json().get().as_bytes()));
     let event = event.expect("ids and names of sagas are what events may have");
     // An alert for a stuck saga must not wait for a decision.
-    event.mark_restored(view.resumed_ms.is_some() && state != State::Stuck)
+    event.mark_restored(view.resumed_ms.is_some() && state != SagaState::Stuck)
 }
 
 /// Appends the end of a saga.
@@ -143,20 +143,20 @@ impl Ended {
                 } = step;
                 // Older ends lack the mark.
                 let may_be_done =
-                    may_be_done.unwrap_or(stage == Stage::Skipped && begun_ms.is_some());
+                    may_be_done.unwrap_or(stage == StepStage::Skipped && begun_ms.is_some());
                 let restarts = saga.as_deref().map_or(0, id::restarts);
                 let told = Told { begun_ms, attempts, restarts, answer, ..Told::default() };
-                (Entry { stage, since_ms, may_be_done, ..Entry::default() }, told)
+                (StepEntry { stage, since_ms, may_be_done, ..StepEntry::default() }, told)
             })
             .unzip();
-        let journal = Journal {
-            begun_ms: kept.begun_ms,
-            turned: None,
+        let journal = SagaJournal {
+            started_ms: kept.begun_ms,
+            abort_reason: None,
             is_restored: false,
             resumed_ms: kept.resumed_ms,
             steps,
         };
-        let saga = Saga::resume(Arc::clone(&definition.plan), journal);
+        let saga = SagaMachine::resume(Arc::clone(&definition.plan), journal);
         let Kept { input, given, above, subject, .. } = kept;
         let (refusal, from, is_marked) = (None, Position::ZERO, false);
         Ok(Record {

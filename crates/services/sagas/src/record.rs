@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_controller::{Corrupt, FIRST, decode, encode};
-use synod_saga::{Entry, Journal, Saga};
+use synod_saga::{SagaJournal, SagaMachine, StepEntry};
 use synod_spec::Action;
 use synod_store::{KeyValue, Position};
 
@@ -42,7 +42,7 @@ pub(crate) struct Record {
     pub(crate) is_marked: bool,
     /// The timebase of its times. Release 0.2.0 stores none.
     pub(crate) timebase: Option<Timebase>,
-    pub(crate) saga: Saga,
+    pub(crate) saga: SagaMachine,
     pub(crate) told: Vec<Told>,
 }
 
@@ -150,7 +150,7 @@ impl Record {
         from: Position,
         now: Timestamp,
     ) -> Self {
-        let saga = Saga::new(Arc::clone(&definition.plan), now.ms);
+        let saga = SagaMachine::new(Arc::clone(&definition.plan), now.ms);
         let told = vec![Told::default(); definition.spec.steps.len()];
         let (given, above, subject, refusal, is_marked) = (None, None, None, None, false);
         Self {
@@ -203,10 +203,16 @@ impl Record {
     }
 
     pub(crate) fn write(&self) -> Vec<u8> {
-        let Journal { begun_ms, turned, is_restored, resumed_ms, steps } = self.saga.journal();
+        let SagaJournal {
+            started_ms: begun_ms,
+            abort_reason: turned,
+            is_restored,
+            resumed_ms,
+            steps,
+        } = self.saga.journal();
         let steps = steps.iter().zip(&self.told).map(|(entry, told)| {
-            let Entry { failures, next_ms, since_ms, is_overdue: overdue, .. } = *entry;
-            let (away, held, open) = (entry.is_away, entry.is_held, entry.may_be_done);
+            let StepEntry { failures, next_ms, since_ms, is_overdue: overdue, .. } = *entry;
+            let (away, held, open) = (entry.is_unavailable, entry.is_held, entry.may_be_done);
             let (stage, told) = (StageForm(entry.stage), told.clone());
             EntryForm { stage, since_ms, failures, next_ms, away, held, overdue, open, told }
         });
@@ -242,12 +248,12 @@ impl Record {
         for entry in form.steps {
             let EntryForm { stage: StageForm(stage), since_ms, failures, next_ms, .. } = entry;
             let (is_away, is_held, may_be_done) = (entry.away, entry.held, entry.open);
-            steps.push(Entry {
+            steps.push(StepEntry {
                 stage,
                 failures,
                 next_ms,
                 since_ms,
-                is_away,
+                is_unavailable: is_away,
                 is_held,
                 is_overdue: entry.overdue,
                 may_be_done,
@@ -256,8 +262,14 @@ impl Record {
         }
         let (begun_ms, turned) = (form.begun_ms, form.turned.map(Into::into));
         let (is_restored, resumed_ms) = (form.restored, form.resumed_ms);
-        let journal = Journal { begun_ms, turned, is_restored, resumed_ms, steps };
-        let saga = Saga::resume(Arc::clone(&definition.plan), journal);
+        let journal = SagaJournal {
+            started_ms: begun_ms,
+            abort_reason: turned,
+            is_restored,
+            resumed_ms,
+            steps,
+        };
+        let saga = SagaMachine::resume(Arc::clone(&definition.plan), journal);
         let (input, given, from) = (form.input, form.given, Position::new(form.from));
         let (above, is_marked) = (form.above, form.marked);
         let (subject, refusal) = (form.subject, form.refusal);

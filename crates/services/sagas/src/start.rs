@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 use synod_events::{Keyspaces, last_position};
 use synod_keyspace::Error as Refused;
-use synod_saga::{Input, Way};
+use synod_saga::{SagaInput, StepDirection};
 use synod_store::{
     Compare, Error as StoreError, KeyCheck, KeyRange, KeyspaceId, Op, Position, Put, Store, Txn,
 };
@@ -39,7 +39,7 @@ pub(crate) struct Given {
     pub(crate) above: Option<Box<RawValue>>,
     pub(crate) subject: Option<String>,
     /// Set if the parent was restored from a backup, so that this saga may have run before: the direction to run in.
-    pub(crate) rerun: Option<Way>,
+    pub(crate) rerun: Option<StepDirection>,
 }
 
 /// Begins a saga, unless it runs or has ended.
@@ -59,8 +59,10 @@ pub(crate) async fn begin(
     if let Some(way) = rerun {
         record.saga.mark_restored();
         match way {
-            Way::Do => record.saga.resume_restored(now.ms),
-            Way::Undo => record.saga.note(now.ms, Input::Decided(synod_saga::Decision::Undo)),
+            StepDirection::Do => record.saga.resume_restored(now.ms),
+            StepDirection::Undo => {
+                record.saga.apply(now.ms, SagaInput::Decision(synod_saga::OperatorDecision::Undo))
+            }
         }
     }
     begin_from(store, keyspace, id, record.about(id, subject.as_deref())).await

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use synod_caller::{Answer, Body};
-use synod_saga::{Ask, Outcome, Way};
+use synod_saga::{StepDirection, StepOutcome, StepRequest};
 use synod_spec::{Action, Listener, Saga, SagaStep};
 use synod_store::{Position, Revision};
 
@@ -88,7 +88,7 @@ struct Said {
 
 impl Said {
     fn is_done(&self) -> bool {
-        self.heard.outcome == Outcome::Done
+        self.heard.outcome == StepOutcome::Done
     }
 
     fn reason(self) -> String {
@@ -114,7 +114,7 @@ impl Trial {
     async fn go_through(&mut self, steps: &[SagaStep], pivot: usize) {
         for (number, step) in steps.iter().enumerate() {
             let Action::Call(to) = &step.action else { continue };
-            let first = self.ask(&self.id.clone(), number, Way::Do, to).await;
+            let first = self.ask(&self.id.clone(), number, StepDirection::Do, to).await;
             if !first.is_done() {
                 self.tried.failed = Some((step.name.clone(), first.reason()));
                 return;
@@ -130,7 +130,7 @@ impl Trial {
         let mut done = Vec::new();
         for (number, step) in steps.iter().enumerate() {
             let Action::Call(to) = &step.action else { continue };
-            let first = self.ask(&self.id.clone(), number, Way::Do, to).await;
+            let first = self.ask(&self.id.clone(), number, StepDirection::Do, to).await;
             if !first.is_done() {
                 self.tried.failed = Some((step.name.clone(), first.reason()));
                 break;
@@ -154,7 +154,7 @@ impl Trial {
         if !self.names_something(first) {
             self.tried.unseen.push(step.name.clone());
         }
-        let again = self.ask(&self.id.clone(), number, Way::Do, to).await;
+        let again = self.ask(&self.id.clone(), number, StepDirection::Do, to).await;
         if !again.is_done() {
             let reason = again.reason();
             self.harm(step, format!("was done, and fails when it is asked for again: {reason}"));
@@ -172,12 +172,12 @@ impl Trial {
         first: &Said,
     ) {
         let id = format!("{}-early", self.id);
-        let undone = self.ask(&id, number, Way::Undo, undo).await;
+        let undone = self.ask(&id, number, StepDirection::Undo, undo).await;
         if !undone.is_done() {
             let reason = undone.reason();
             return self.harm(step, format!("can't be undone when it was never done: {reason}"));
         }
-        let late = self.ask(&id, number, Way::Do, to).await;
+        let late = self.ask(&id, number, StepDirection::Do, to).await;
         if let Some(Names { field, second, .. }) = self.differ_late(first, &late) {
             let what = format!(
                 "is done although it was undone before it came: `{field}` is {second}; if it was not done, \
@@ -196,13 +196,13 @@ impl Trial {
     ) {
         let id = self.id.clone();
         for when in ["can't be undone", "can't be undone twice"] {
-            let undone = self.ask(&id, number, Way::Undo, undo).await;
+            let undone = self.ask(&id, number, StepDirection::Undo, undo).await;
             if !undone.is_done() {
                 let reason = undone.reason();
                 return self.harm(step, format!("{when}: {reason}"));
             }
         }
-        let late = self.ask(&id, number, Way::Do, to).await;
+        let late = self.ask(&id, number, StepDirection::Do, to).await;
         if let Some(Names { field, first, second }) = self.differ_late(first, &late) {
             let what =
                 format!("is done again after its undo: `{field}` was {first}, then {second}");
@@ -242,10 +242,10 @@ impl Trial {
         self.tried.harms.push((step.name.clone(), how));
     }
 
-    async fn ask(&mut self, id: &str, step: usize, way: Way, to: &Listener) -> Said {
+    async fn ask(&mut self, id: &str, step: usize, way: StepDirection, to: &Listener) -> Said {
         let mut attempt = 1;
         loop {
-            let ask = Ask { step, way, attempt };
+            let ask = StepRequest { step, direction: way, attempt };
             self.asked += 1;
             let call = ask::call(id, &self.record, ask, Revision::new(self.asked));
             let answer = (self.post)(Arc::clone(&self.app), to.clone(), call).await;
@@ -257,7 +257,7 @@ impl Trial {
             };
             let heard = ask::heard(ask, to, answer);
             match heard.outcome {
-                Outcome::Away | Outcome::Busy { .. } if attempt < ATTEMPTS => {
+                StepOutcome::Unavailable | StepOutcome::InProgress { .. } if attempt < ATTEMPTS => {
                     tokio::time::sleep(PAUSE).await;
                     attempt += 1;
                 }

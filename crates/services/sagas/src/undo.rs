@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::value::RawValue;
 use synod_events::Keyspaces;
 use synod_keyspace::Error as Refused;
-use synod_saga::{self as core, Input, Turn};
+use synod_saga::{self as core, AbortReason, SagaInput};
 use synod_spec::Saga;
 use synod_store::{
     Compare, CompareOp, Error as StoreError, KeyCheck, KeyRange, KeyspaceId, Op, Position, Put,
@@ -55,7 +55,7 @@ pub(crate) async fn take_back(
             true if record.saga.journal().is_restored => record.saga.resume_restored(now.ms),
             true => return Ok(Found::Runs { is_new: false }),
             false if !record.saga.can_be_undone() => return Ok(Found::Past),
-            false => record.saga.note(now.ms, Input::Decided(core::Decision::Undo)),
+            false => record.saga.apply(now.ms, SagaInput::Decision(core::OperatorDecision::Undo)),
         }
         ops.push(Op::Put(Put::new(keyspace, &*key, record.write())));
         let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
@@ -85,7 +85,7 @@ pub(crate) async fn take_back_step(
         }
         let (nothing, input) = (Arc::clone(&nothing), RawValue::NULL.to_owned());
         let mut record = Record::new(nothing, input, Position::ZERO, now);
-        record.saga.note(now.ms, Input::Decided(core::Decision::Undo));
+        record.saga.apply(now.ms, SagaInput::Decision(core::OperatorDecision::Undo));
         match begin_from(store, keyspace, id, record).await {
             Ok(Found::Runs { is_new: true }) => return Ok(Found::Runs { is_new: true }),
             // It was done or undone, and nobody knows.
@@ -98,5 +98,5 @@ pub(crate) async fn take_back_step(
 }
 
 pub(crate) fn is_turned_back(record: &Record) -> bool {
-    !matches!(record.saga.journal().turned, None | Some(Turn::GivenUp))
+    !matches!(record.saga.journal().abort_reason, None | Some(AbortReason::GivenUp))
 }

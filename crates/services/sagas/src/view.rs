@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
-use synod_saga::{Entry, Stage, State, Turn};
+use synod_saga::{AbortReason, SagaState, StepEntry, StepStage};
 use synod_spec::Action;
 
 use crate::record::{Record, Told};
@@ -103,8 +103,8 @@ impl View {
             saga: definition.spec.name.clone(),
             subject: record.subject.clone(),
             why: why(id, record),
-            begun_ms: journal.begun_ms,
-            deadline_ms: saga.turns_ms(),
+            begun_ms: journal.started_ms,
+            deadline_ms: saga.undo_deadline_ms(),
             restored: journal.is_restored,
             resumed_ms: journal.resumed_ms,
             ended_ms,
@@ -125,12 +125,12 @@ impl StepView {
     fn new(id: &str, record: &Record, number: usize) -> Self {
         let step = &record.definition.spec.steps[number];
         let (entry, told) = (&record.saga.journal().steps[number], &record.told[number]);
-        let Entry { stage, since_ms, next_ms, failures, .. } = *entry;
+        let StepEntry { stage, since_ms, next_ms, failures, .. } = *entry;
         let Told { begun_ms, attempts, answer, reason, .. } = told.clone();
         Self {
             name: step.name.clone(),
             state: word(stage).into(),
-            may_be_done: (stage == Stage::Skipped || entry.may_be_done)
+            may_be_done: (stage == StepStage::Skipped || entry.may_be_done)
                 .then_some(entry.may_be_done),
             action: action(&step.action),
             saga: begun_ms.and_then(|_| record.child(id, number)),
@@ -144,13 +144,13 @@ impl StepView {
     }
 }
 
-pub(crate) fn state(state: State) -> &'static str {
+pub(crate) fn state(state: SagaState) -> &'static str {
     match state {
-        State::Done => "done",
-        State::GivenUp => "given-up",
-        State::Running => "running",
-        State::Stuck => "stuck",
-        State::Undone => "undone",
+        SagaState::Done => "done",
+        SagaState::GivenUp => "given-up",
+        SagaState::Running => "running",
+        SagaState::Stuck => "stuck",
+        SagaState::Undone => "undone",
     }
 }
 
@@ -184,27 +184,27 @@ fn why(id: &str, record: &Record) -> Option<String> {
             said(pivot)
         ));
     }
-    if saga.state() == State::Stuck {
+    if saga.state() == SagaState::Stuck {
         let entries = &saga.journal().steps;
-        let step = entries.iter().position(Entry::is_stuck)?;
+        let step = entries.iter().position(StepEntry::is_stuck)?;
         if definition.expects() {
             let within = humantime::format_duration(definition.spec.deadline);
             let late = (0..entries.len()).filter(|step| entries[*step].is_stuck()).map(name);
             let late = late.collect::<Vec<_>>().join(" and ");
             return Some(format!("{late} did not come within {within}"));
         }
-        let Entry { stage, failures, is_held, is_overdue, .. } = entries[step];
-        let what = if stage == Stage::Undoing { "undoing " } else { "" };
+        let StepEntry { stage, failures, is_held, is_overdue, .. } = entries[step];
+        let what = if stage == StepStage::Undoing { "undoing " } else { "" };
         let how = match (is_held, failures) {
             (true, _) if record.child(id, step).is_some() => "waits for a decision".to_owned(),
             (true, _) => "was refused, and waits for a decision".to_owned(),
             (false, _) if is_overdue => {
                 let limit = humantime::format_duration(definition.spec.deadline);
                 match &definition.spec.steps[step].action {
-                    Action::Approval(question) if stage == Stage::Open => {
+                    Action::Approval(question) if stage == StepStage::Running => {
                         format!("was not approved within {limit}: {question}")
                     }
-                    Action::WaitFor(kind) if stage == Stage::Open => {
+                    Action::WaitFor(kind) if stage == StepStage::Running => {
                         format!("received no {kind} event within {limit}")
                     }
                     _ => format!("is still in progress after {limit}"),
@@ -215,8 +215,9 @@ fn why(id: &str, record: &Record) -> Option<String> {
         };
         return Some(format!("{what}{} {how}{}", name(step), said(step)));
     }
-    if saga.state() == State::Running && saga.journal().turned.is_none() {
-        let open = (0..told.len()).filter(|step| saga.journal().steps[*step].stage == Stage::Open);
+    if saga.state() == SagaState::Running && saga.journal().abort_reason.is_none() {
+        let open =
+            (0..told.len()).filter(|step| saga.journal().steps[*step].stage == StepStage::Running);
         let waits = open.filter_map(|step| match &definition.spec.steps[step].action {
             Action::Approval(question) => Some(format!("{} asks: {question}", name(step))),
             _ => Some(format!("{} waits for saga {}", name(step), record.child(id, step)?)),
@@ -224,22 +225,22 @@ fn why(id: &str, record: &Record) -> Option<String> {
         let waits = waits.collect::<Vec<_>>().join("; ");
         return (!waits.is_empty()).then_some(waits);
     }
-    if saga.state() == State::Done {
+    if saga.state() == SagaState::Done {
         let entries = saga.journal().steps.iter().enumerate();
-        let skipped = entries.filter(|(_, entry)| entry.stage == Stage::Skipped);
+        let skipped = entries.filter(|(_, entry)| entry.stage == StepStage::Skipped);
         let names = skipped.map(|(step, _)| name(step)).collect::<Vec<_>>().join(" and ");
         return (!names.is_empty()).then(|| format!("somebody had {names} skipped"));
     }
-    Some(match saga.journal().turned? {
-        Turn::GivenUp => "somebody gave it up".to_owned(),
-        Turn::Late => {
+    Some(match saga.journal().abort_reason? {
+        AbortReason::GivenUp => "somebody gave it up".to_owned(),
+        AbortReason::DeadlineExceeded => {
             let deadline = humantime::format_duration(definition.spec.deadline);
             format!("it was not done within {deadline}")
         }
-        Turn::Refused(step) => match &record.refusal {
+        AbortReason::Refused(step) => match &record.refusal {
             Some(refusal) => format!("{} was refused: {refusal}", name(step)),
             None => format!("{} was refused{}", name(step), said(step)),
         },
-        Turn::Wanted => "somebody had it undone".to_owned(),
+        AbortReason::UndoRequested => "somebody had it undone".to_owned(),
     })
 }

@@ -1,21 +1,21 @@
 //! The words for how steps stand, in the store and in answers.
 
 use serde::{Deserialize, Serialize};
-use synod_saga::{Stage, Turn};
+use synod_saga::{AbortReason, StepStage};
 
-const STAGES: [(Stage, &str); 9] = [
-    (Stage::Done, "done"),
-    (Stage::Dropped, "unknown"),
-    (Stage::Open, "running"),
-    (Stage::Ready, "ready"),
-    (Stage::Refused, "refused"),
-    (Stage::Skipped, "skipped"),
-    (Stage::Undoing, "undoing"),
-    (Stage::Undone, "undone"),
-    (Stage::Waiting, "waiting"),
+const STAGES: [(StepStage, &str); 9] = [
+    (StepStage::Done, "done"),
+    (StepStage::Unknown, "unknown"),
+    (StepStage::Running, "running"),
+    (StepStage::Ready, "ready"),
+    (StepStage::Refused, "refused"),
+    (StepStage::Skipped, "skipped"),
+    (StepStage::Undoing, "undoing"),
+    (StepStage::Undone, "undone"),
+    (StepStage::Waiting, "waiting"),
 ];
 
-pub(crate) fn word(stage: Stage) -> &'static str {
+pub(crate) fn word(stage: StepStage) -> &'static str {
     let found = STAGES.iter().find(|(known, _)| *known == stage);
     found.expect("each stage has a word").1
 }
@@ -23,7 +23,7 @@ pub(crate) fn word(stage: Stage) -> &'static str {
 /// How far a step is, as a word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "&'static str")]
-pub(crate) struct StageForm(pub(crate) Stage);
+pub(crate) struct StageForm(pub(crate) StepStage);
 
 impl From<StageForm> for &'static str {
     fn from(StageForm(stage): StageForm) -> Self {
@@ -53,24 +53,24 @@ pub(crate) enum TurnForm {
     Wanted,
 }
 
-impl From<Turn> for TurnForm {
-    fn from(turn: Turn) -> Self {
+impl From<AbortReason> for TurnForm {
+    fn from(turn: AbortReason) -> Self {
         match turn {
-            Turn::GivenUp => Self::GivenUp,
-            Turn::Late => Self::Late,
-            Turn::Refused(step) => Self::Refused(step),
-            Turn::Wanted => Self::Wanted,
+            AbortReason::GivenUp => Self::GivenUp,
+            AbortReason::DeadlineExceeded => Self::Late,
+            AbortReason::Refused(step) => Self::Refused(step),
+            AbortReason::UndoRequested => Self::Wanted,
         }
     }
 }
 
-impl From<TurnForm> for Turn {
+impl From<TurnForm> for AbortReason {
     fn from(form: TurnForm) -> Self {
         match form {
             TurnForm::GivenUp => Self::GivenUp,
-            TurnForm::Late => Self::Late,
+            TurnForm::Late => Self::DeadlineExceeded,
             TurnForm::Refused(step) => Self::Refused(step),
-            TurnForm::Wanted => Self::Wanted,
+            TurnForm::Wanted => Self::UndoRequested,
         }
     }
 }
@@ -87,13 +87,13 @@ mod tests {
             assert_eq!(serde_json::from_str::<StageForm>(&json).unwrap(), StageForm(stage));
         }
         for (turn, text) in [
-            (Turn::GivenUp, r#""given-up""#),
-            (Turn::Late, r#""late""#),
-            (Turn::Refused(2), r#"{"refused":2}"#),
-            (Turn::Wanted, r#""wanted""#),
+            (AbortReason::GivenUp, r#""given-up""#),
+            (AbortReason::DeadlineExceeded, r#""late""#),
+            (AbortReason::Refused(2), r#"{"refused":2}"#),
+            (AbortReason::UndoRequested, r#""wanted""#),
         ] {
             assert_eq!(serde_json::to_string(&TurnForm::from(turn)).unwrap(), text);
-            assert_eq!(Turn::from(serde_json::from_str::<TurnForm>(text).unwrap()), turn);
+            assert_eq!(AbortReason::from(serde_json::from_str::<TurnForm>(text).unwrap()), turn);
         }
     }
 }

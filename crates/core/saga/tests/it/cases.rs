@@ -7,391 +7,445 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_saga::{
-    Decision, Input, Kind, Outcome, Plan, STUCK_AFTER, Saga, Stage, State, Step, Turn, Way,
+    AbortReason, OperatorDecision, PlanStep, STUCK_AFTER, SagaInput, SagaMachine, SagaPlan,
+    SagaState, StepDirection, StepKind, StepOutcome, StepStage,
 };
 
-use crate::world::{World, pivot, step};
+use crate::driver::{TestDriver, pivot, step};
 
-const UNKNOWN: Outcome = Outcome::Unknown { retry_after: None };
+const UNKNOWN: StepOutcome = StepOutcome::Unknown { retry_after: None };
 
-fn chain() -> World {
-    World::new(vec![step(&[]), step(&[0]), pivot(&[1]), step(&[2])])
+fn linear_saga() -> TestDriver {
+    TestDriver::new(vec![step(&[]), step(&[0]), pivot(&[1]), step(&[2])])
 }
 
 #[test]
-fn steps_are_done_in_their_order() {
-    let mut world = chain();
-    for expect in 0..4 {
-        assert_eq!((world.only().step, world.only().way), (expect, Way::Do));
-        world.serve();
+fn runs_steps_in_order() {
+    let mut driver = linear_saga();
+    for expected in 0..4 {
+        assert_eq!(
+            (driver.sole_request().step, driver.sole_request().direction),
+            (expected, StepDirection::Do)
+        );
+        driver.serve();
     }
-    assert_eq!((world.saga.state(), world.saga.next_timeout()), (State::Done, None));
-    assert!(world.is_balanced());
+    assert_eq!((driver.saga.state(), driver.saga.next_timeout()), (SagaState::Done, None));
+    assert!(driver.is_atomic());
 }
 
 #[test]
-fn s1_s2_a_request_that_was_lost_is_undone_all_the_same() {
-    let mut world = chain();
-    world.serve();
-    let lost = world.only();
-    world.answer(lost, UNKNOWN);
-    world.decide(Decision::Undo);
+fn s1_s2_undoes_step_with_lost_request() {
+    let mut driver = linear_saga();
+    driver.serve();
+    let lost = driver.sole_request();
+    driver.respond(lost, UNKNOWN);
+    driver.decide(OperatorDecision::Undo);
     // Nobody knows whether it was done. The service does, and that it must not be done any more.
-    assert_eq!((world.only().step, world.only().way), (1, Way::Undo));
-    world.serve();
-    assert_eq!(world.accounts[1].take(Way::Do), Outcome::Refused);
-    assert_eq!(world.accounts[1].changes, 0);
-    world.serve();
-    assert_eq!(world.saga.state(), State::Undone);
-    assert!(world.is_balanced());
+    assert_eq!(
+        (driver.sole_request().step, driver.sole_request().direction),
+        (1, StepDirection::Undo)
+    );
+    driver.serve();
+    assert_eq!(driver.services[1].handle(StepDirection::Do), StepOutcome::Refused);
+    assert_eq!(driver.services[1].changes, 0);
+    driver.serve();
+    assert_eq!(driver.saga.state(), SagaState::Undone);
+    assert!(driver.is_atomic());
 }
 
 #[test]
-fn s4_undoing_goes_on_after_a_crash_between_the_decision_and_the_request() {
-    let mut world = chain();
-    world.serve();
-    let refused = world.only();
-    world.answer(refused, Outcome::Refused);
-    assert_eq!(world.saga.journal().turned, Some(Turn::Refused(1)));
-    world.crash(None);
-    assert_eq!((world.only().step, world.only().way), (0, Way::Undo));
-    world.serve();
-    assert_eq!(world.stages(), [Stage::Undone, Stage::Refused, Stage::Waiting, Stage::Waiting]);
-    assert_eq!(world.saga.state(), State::Undone);
+fn s4_undo_resumes_after_crash() {
+    let mut driver = linear_saga();
+    driver.serve();
+    let refused = driver.sole_request();
+    driver.respond(refused, StepOutcome::Refused);
+    assert_eq!(driver.saga.journal().abort_reason, Some(AbortReason::Refused(1)));
+    driver.crash(None);
+    assert_eq!(
+        (driver.sole_request().step, driver.sole_request().direction),
+        (0, StepDirection::Undo)
+    );
+    driver.serve();
+    assert_eq!(
+        driver.stages(),
+        [StepStage::Undone, StepStage::Refused, StepStage::Waiting, StepStage::Waiting]
+    );
+    assert_eq!(driver.saga.state(), SagaState::Undone);
 }
 
 #[test]
-fn s5_an_undo_that_fails_is_tried_on_and_shown() {
-    let mut world = chain();
-    world.serve();
-    world.decide(Decision::Undo);
+fn s5_failing_undo_is_retried_and_reported_stuck() {
+    let mut driver = linear_saga();
+    driver.serve();
+    driver.decide(OperatorDecision::Undo);
     // The second step was asked for, and is heard out.
-    let second = world.only();
-    world.answer(second, Outcome::Refused);
-    let mut pauses = Vec::new();
+    let second = driver.sole_request();
+    driver.respond(second, StepOutcome::Refused);
+    let mut delays = Vec::new();
     for failures in 1..=STUCK_AFTER {
-        assert_eq!((world.saga.state(), world.only().attempt), (State::Running, failures));
-        let undo = world.only();
-        world.answer(undo, UNKNOWN);
-        let before = world.now_ms;
+        assert_eq!(
+            (driver.saga.state(), driver.sole_request().attempt),
+            (SagaState::Running, failures)
+        );
+        let undo = driver.sole_request();
+        driver.respond(undo, UNKNOWN);
+        let before = driver.now_ms;
         // Another driver does not begin to count anew.
-        world.crash(None);
+        driver.crash(None);
         if failures < STUCK_AFTER {
-            world.sleep();
-            pauses.push(world.now_ms - before);
+            driver.sleep();
+            delays.push(driver.now_ms - before);
         }
     }
-    assert!(pauses.windows(2).all(|pair| pair[0] * 6 / 5 < pair[1] || pair[1] >= 30_000));
-    assert_eq!(world.saga.state(), State::Stuck);
-    world.sleep();
-    world.serve();
-    assert_eq!(world.saga.state(), State::Undone);
+    assert!(delays.windows(2).all(|pair| pair[0] * 6 / 5 < pair[1] || pair[1] >= 30_000));
+    assert_eq!(driver.saga.state(), SagaState::Stuck);
+    driver.sleep();
+    driver.serve();
+    assert_eq!(driver.saga.state(), SagaState::Undone);
 }
 
 #[test]
-fn an_undo_that_is_refused_waits_for_a_person() {
-    let mut world = chain();
-    world.serve();
-    world.decide(Decision::Undo);
-    let second = world.only();
-    world.answer(second, Outcome::Refused);
-    let undo = world.only();
-    world.answer(undo, Outcome::Refused);
-    assert_eq!((world.saga.state(), world.saga.next_timeout()), (State::Stuck, None));
-    world.crash(None);
-    assert!(world.asked.is_empty());
-    world.decide(Decision::Retry(0));
-    assert_eq!(world.only().way, Way::Undo);
-    world.decide(Decision::Skip(0));
-    assert_eq!(world.saga.state(), State::Undone);
+fn refused_undo_waits_for_operator() {
+    let mut driver = linear_saga();
+    driver.serve();
+    driver.decide(OperatorDecision::Undo);
+    let second = driver.sole_request();
+    driver.respond(second, StepOutcome::Refused);
+    let undo = driver.sole_request();
+    driver.respond(undo, StepOutcome::Refused);
+    assert_eq!((driver.saga.state(), driver.saga.next_timeout()), (SagaState::Stuck, None));
+    driver.crash(None);
+    assert!(driver.in_flight.is_empty());
+    driver.decide(OperatorDecision::Retry(0));
+    assert_eq!(driver.sole_request().direction, StepDirection::Undo);
+    driver.decide(OperatorDecision::Skip(0));
+    assert_eq!(driver.saga.state(), SagaState::Undone);
 }
 
 #[test]
-fn s6_the_refused_step_itself_is_not_undone() {
-    let mut world = chain();
-    let first = world.only();
-    world.answer(first, Outcome::Refused);
-    assert_eq!((world.saga.state(), world.asked.len()), (State::Undone, 0));
+fn s6_refused_step_is_not_undone() {
+    let mut driver = linear_saga();
+    let first = driver.sole_request();
+    driver.respond(first, StepOutcome::Refused);
+    assert_eq!((driver.saga.state(), driver.in_flight.len()), (SagaState::Undone, 0));
 }
 
 #[test]
-fn s6_a_step_is_undone_that_is_refused_after_an_attempt_of_which_nobody_knows() {
-    let refused_now = |mut world: World| {
-        let again = world.only();
-        assert_eq!((again.step, again.way), (1, Way::Do));
+fn s6_undoes_step_refused_after_unknown_outcome() {
+    let refuse_and_check = |mut driver: TestDriver| {
+        let retry = driver.sole_request();
+        assert_eq!((retry.step, retry.direction), (1, StepDirection::Do));
         // Such as "this number was used before".
-        world.answer(again, Outcome::Refused);
-        assert_eq!((world.only().step, world.only().way), (1, Way::Undo));
-        world.serve();
-        world.serve();
-        assert_eq!((world.saga.state(), world.is_balanced()), (State::Undone, true));
-        assert_eq!(world.saga.journal().turned, Some(Turn::Refused(1)));
+        driver.respond(retry, StepOutcome::Refused);
+        assert_eq!(
+            (driver.sole_request().step, driver.sole_request().direction),
+            (1, StepDirection::Undo)
+        );
+        driver.serve();
+        driver.serve();
+        assert_eq!((driver.saga.state(), driver.is_atomic()), (SagaState::Undone, true));
+        assert_eq!(driver.saga.journal().abort_reason, Some(AbortReason::Refused(1)));
     };
     let lost = || {
-        let mut world = chain();
-        world.serve();
-        world.accounts[1].take(Way::Do);
-        world
+        let mut driver = linear_saga();
+        driver.serve();
+        driver.services[1].handle(StepDirection::Do);
+        driver
     };
     let mut late = lost();
-    let first = late.only();
-    late.answer(first, UNKNOWN);
+    let first = late.sole_request();
+    late.respond(first, UNKNOWN);
     late.sleep();
-    refused_now(late);
+    refuse_and_check(late);
     let mut crashed = lost();
     crashed.crash(None);
-    refused_now(crashed);
+    refuse_and_check(crashed);
 }
 
 #[test]
-fn s7_what_runs_beside_a_refused_step_is_heard_out_and_undone_in_reverse() {
+fn s7_awaits_parallel_steps_then_undoes_in_reverse() {
     // 0 before 1 and 2; 3 after 1; 4 after 0 alone.
     let steps = [step(&[]), step(&[0]), step(&[0]), step(&[1]), step(&[0])];
-    let mut world = World::new(steps.into());
-    world.serve();
-    let [one, two, four] = world.asked[..] else { panic!("three at once: {:?}", world.asked) };
-    world.accounts[1].take(Way::Do);
-    world.answer(one, Outcome::Done);
-    let three = world.asked[2];
-    world.answer(two, Outcome::Refused);
+    let mut driver = TestDriver::new(steps.into());
+    driver.serve();
+    let [one, two, four] = driver.in_flight[..] else {
+        panic!("three at once: {:?}", driver.in_flight)
+    };
+    driver.services[1].handle(StepDirection::Do);
+    driver.respond(one, StepOutcome::Done);
+    let three = driver.in_flight[2];
+    driver.respond(two, StepOutcome::Refused);
     // Two are still at work, and nobody undoes what stands below them.
-    assert_eq!(world.asked, [four, three]);
-    world.answer(four, UNKNOWN);
-    assert_eq!(world.asked.iter().map(|ask| ask.step).collect::<Vec<_>>(), [3, 4]);
-    world.accounts[3].take(Way::Do);
-    world.answer(three, Outcome::Done);
-    let undo: Vec<_> = world.asked.iter().map(|ask| (ask.step, ask.way)).collect();
-    assert_eq!(undo, [(4, Way::Undo), (3, Way::Undo)]);
-    for ask in world.asked.clone() {
-        world.accounts[ask.step].take(Way::Undo);
-        world.answer(ask, Outcome::Done);
+    assert_eq!(driver.in_flight, [four, three]);
+    driver.respond(four, UNKNOWN);
+    assert_eq!(driver.in_flight.iter().map(|request| request.step).collect::<Vec<_>>(), [3, 4]);
+    driver.services[3].handle(StepDirection::Do);
+    driver.respond(three, StepOutcome::Done);
+    let undo: Vec<_> =
+        driver.in_flight.iter().map(|request| (request.step, request.direction)).collect();
+    assert_eq!(undo, [(4, StepDirection::Undo), (3, StepDirection::Undo)]);
+    for request in driver.in_flight.clone() {
+        driver.services[request.step].handle(StepDirection::Undo);
+        driver.respond(request, StepOutcome::Done);
     }
-    assert_eq!((world.only().step, world.only().way), (1, Way::Undo));
-    world.serve();
-    assert_eq!((world.only().step, world.only().way), (0, Way::Undo));
-    world.serve();
-    assert!(world.is_balanced());
+    assert_eq!(
+        (driver.sole_request().step, driver.sole_request().direction),
+        (1, StepDirection::Undo)
+    );
+    driver.serve();
+    assert_eq!(
+        (driver.sole_request().step, driver.sole_request().direction),
+        (0, StepDirection::Undo)
+    );
+    driver.serve();
+    assert!(driver.is_atomic());
 }
 
 #[test]
-fn s8_who_is_at_work_is_asked_at_a_constant_rate() {
-    let mut world = chain();
+fn s8_polls_step_in_progress_at_constant_rate() {
+    let mut driver = linear_saga();
     for _ in 0..20 {
-        let (ask, before) = (world.only(), world.now_ms);
-        world.answer(ask, Outcome::Busy { retry_after: None });
-        world.sleep();
-        assert!((200..250).contains(&(world.now_ms - before)));
+        let (request, before) = (driver.sole_request(), driver.now_ms);
+        driver.respond(request, StepOutcome::InProgress { retry_after: None });
+        driver.sleep();
+        assert!((200..250).contains(&(driver.now_ms - before)));
     }
-    assert_eq!(world.saga.state(), State::Running);
+    assert_eq!(driver.saga.state(), SagaState::Running);
 }
 
 #[test]
-fn s9_at_the_deadline_a_step_on_its_way_is_heard_out_and_undone() {
-    let mut world = chain();
-    world.serve();
-    let late = world.only();
-    world.sleep();
-    assert_eq!(world.saga.journal().turned, Some(Turn::Late));
-    assert_eq!(world.asked, [late]);
-    world.accounts[1].take(Way::Do);
-    world.answer(late, Outcome::Done);
-    world.serve();
-    world.serve();
-    assert_eq!(world.saga.state(), State::Undone);
-    assert!(world.is_balanced());
+fn s9_deadline_awaits_and_undoes_step_in_flight() {
+    let mut driver = linear_saga();
+    driver.serve();
+    let late = driver.sole_request();
+    driver.sleep();
+    assert_eq!(driver.saga.journal().abort_reason, Some(AbortReason::DeadlineExceeded));
+    assert_eq!(driver.in_flight, [late]);
+    driver.services[1].handle(StepDirection::Do);
+    driver.respond(late, StepOutcome::Done);
+    driver.serve();
+    driver.serve();
+    assert_eq!(driver.saga.state(), SagaState::Undone);
+    assert!(driver.is_atomic());
 }
 
 #[test]
-fn the_deadline_holds_while_nobody_is_there_for_the_pivot() {
-    let mut world = chain();
-    world.serve();
-    world.serve();
-    let mut looks = 0;
-    while world.saga.journal().turned.is_none() {
-        let ask = world.only();
-        assert_eq!((ask.step, ask.attempt), (2, 1));
-        world.answer(ask, Outcome::Away);
-        assert_eq!(world.stages()[2], Stage::Ready);
-        world.sleep();
-        looks += 1;
+fn deadline_applies_while_pivot_is_unavailable() {
+    let mut driver = linear_saga();
+    driver.serve();
+    driver.serve();
+    let mut polls = 0;
+    while driver.saga.journal().abort_reason.is_none() {
+        let request = driver.sole_request();
+        assert_eq!((request.step, request.attempt), (2, 1));
+        driver.respond(request, StepOutcome::Unavailable);
+        assert_eq!(driver.stages()[2], StepStage::Ready);
+        driver.sleep();
+        polls += 1;
     }
-    assert!((300..400).contains(&looks), "{looks}");
-    world.serve();
-    world.serve();
-    assert!(world.is_balanced());
+    assert!((300..400).contains(&polls), "{polls}");
+    driver.serve();
+    driver.serve();
+    assert!(driver.is_atomic());
 }
 
 #[test]
-fn a_pivot_that_may_be_done_is_asked_until_it_is_known() {
-    let mut world = chain();
-    world.serve();
-    world.serve();
+fn retries_pivot_until_outcome_is_known() {
+    let mut driver = linear_saga();
+    driver.serve();
+    driver.serve();
     // The driver dies while it asks. The next one can't know whether somebody heard it.
-    world.accounts[2].take(Way::Do);
-    world.crash(None);
-    let pivot = world.only();
-    world.answer(pivot, Outcome::Away);
-    assert_eq!(world.stages()[2], Stage::Open);
-    world.now_ms = 3_600_000;
-    world.decide(Decision::Undo);
-    assert_eq!((world.saga.journal().turned, world.only().step), (None, 2));
-    world.serve();
-    world.serve();
-    assert!(world.is_balanced());
+    driver.services[2].handle(StepDirection::Do);
+    driver.crash(None);
+    let pivot = driver.sole_request();
+    driver.respond(pivot, StepOutcome::Unavailable);
+    assert_eq!(driver.stages()[2], StepStage::Running);
+    driver.now_ms = 3_600_000;
+    driver.decide(OperatorDecision::Undo);
+    assert_eq!((driver.saga.journal().abort_reason, driver.sole_request().step), (None, 2));
+    driver.serve();
+    driver.serve();
+    assert!(driver.is_atomic());
 }
 
 #[test]
-fn past_the_pivot_a_refusal_waits_for_a_person() {
-    let mut world = chain();
-    (0..3).for_each(|_| world.serve());
-    let last = world.only();
-    world.answer(last, Outcome::Refused);
-    assert_eq!(world.saga.state(), State::Stuck);
-    world.decide(Decision::Undo);
-    assert_eq!(world.saga.state(), State::Stuck);
-    world.decide(Decision::Retry(3));
-    world.serve();
-    assert_eq!(world.saga.state(), State::Done);
+fn refused_step_after_pivot_waits_for_operator() {
+    let mut driver = linear_saga();
+    (0..3).for_each(|_| driver.serve());
+    let last = driver.sole_request();
+    driver.respond(last, StepOutcome::Refused);
+    assert_eq!(driver.saga.state(), SagaState::Stuck);
+    driver.decide(OperatorDecision::Undo);
+    assert_eq!(driver.saga.state(), SagaState::Stuck);
+    driver.decide(OperatorDecision::Retry(3));
+    driver.serve();
+    assert_eq!(driver.saga.state(), SagaState::Done);
 }
 
 #[test]
-fn a_saga_that_is_given_up_ends_as_it_is() {
-    let mut world = chain();
-    world.serve();
-    world.decide(Decision::GiveUp);
-    assert_eq!(world.stages(), [Stage::Done, Stage::Skipped, Stage::Waiting, Stage::Waiting]);
-    assert_eq!((world.saga.state(), world.saga.next_timeout()), (State::GivenUp, None));
+fn give_up_undoes_nothing() {
+    let mut driver = linear_saga();
+    driver.serve();
+    driver.decide(OperatorDecision::GiveUp);
+    assert_eq!(
+        driver.stages(),
+        [StepStage::Done, StepStage::Skipped, StepStage::Waiting, StepStage::Waiting]
+    );
+    assert_eq!((driver.saga.state(), driver.saga.next_timeout()), (SagaState::GivenUp, None));
 }
 
 #[test]
-fn sleep_and_what_is_waited_for_are_left_at_once() {
+fn sleep_survives_crash_and_undo_cancels_wait() {
     let pause = Duration::from_secs(60);
-    let sleeps = Step { kind: Kind::Sleeps(pause), can_undo: false, ..step(&[0]) };
-    let waits = Step { kind: Kind::Waits, can_undo: false, ..step(&[1]) };
-    let mut world = World::new(vec![step(&[]), sleeps, waits]);
-    world.serve();
-    world.crash(None);
-    assert!(world.asked.is_empty());
-    world.sleep();
-    assert_eq!((world.now_ms, world.only().step), (60_000, 2));
-    world.decide(Decision::Undo);
-    assert_eq!(world.asked.last().map(|ask| (ask.step, ask.way)), Some((0, Way::Undo)));
-    let undo = world.asked[1];
-    world.answer(undo, Outcome::Done);
-    assert_eq!(world.stages(), [Stage::Undone, Stage::Done, Stage::Waiting]);
-    assert_eq!(world.saga.state(), State::Undone);
+    let sleeps = PlanStep { kind: StepKind::Sleep(pause), can_undo: false, ..step(&[0]) };
+    let waits = PlanStep { kind: StepKind::Wait, can_undo: false, ..step(&[1]) };
+    let mut driver = TestDriver::new(vec![step(&[]), sleeps, waits]);
+    driver.serve();
+    driver.crash(None);
+    assert!(driver.in_flight.is_empty());
+    driver.sleep();
+    assert_eq!((driver.now_ms, driver.sole_request().step), (60_000, 2));
+    driver.decide(OperatorDecision::Undo);
+    assert_eq!(
+        driver.in_flight.last().map(|request| (request.step, request.direction)),
+        Some((0, StepDirection::Undo))
+    );
+    let undo = driver.in_flight[1];
+    driver.respond(undo, StepOutcome::Done);
+    assert_eq!(driver.stages(), [StepStage::Undone, StepStage::Done, StepStage::Waiting]);
+    assert_eq!(driver.saga.state(), SagaState::Undone);
 }
 
 #[test]
-fn what_is_expected_and_late_is_shown_and_still_welcome() {
-    let (day_ms, kind) = (86_400_000, Kind::Expects(Duration::from_secs(86_400)));
-    let expects = Step { kind, can_undo: false, ..step(&[]) };
-    let mut world = World::new(vec![expects.clone(), expects]);
-    world.plan = Arc::new(Plan { deadline: None, steps: world.plan.steps.clone() });
-    world.saga = Saga::new(Arc::clone(&world.plan), 0);
-    world.stored = world.saga.journal().clone();
-    world.input(Input::Timeout);
-    world.input(Input::Answered { step: 0, way: Way::Do, outcome: Outcome::Done });
-    assert_eq!(world.saga.next_timeout(), Some(day_ms));
-    world.sleep();
-    assert_eq!((world.saga.state(), world.saga.next_timeout()), (State::Stuck, None));
-    world.crash(None);
-    assert_eq!(world.saga.state(), State::Stuck);
-    world.decide(Decision::Retry(1));
-    assert_eq!((world.saga.state(), world.saga.next_timeout()), (State::Running, Some(2 * day_ms)));
-    world.sleep();
-    world.input(Input::Answered { step: 1, way: Way::Do, outcome: Outcome::Done });
-    assert_eq!(world.saga.state(), State::Done);
+fn late_expected_event_is_reported_and_accepted() {
+    let (day_ms, kind) = (86_400_000, StepKind::Expect(Duration::from_secs(86_400)));
+    let expects = PlanStep { kind, can_undo: false, ..step(&[]) };
+    let mut driver = TestDriver::new(vec![expects.clone(), expects]);
+    driver.plan = Arc::new(SagaPlan { deadline: None, steps: driver.plan.steps.clone() });
+    driver.saga = SagaMachine::new(Arc::clone(&driver.plan), 0);
+    driver.stored = driver.saga.journal().clone();
+    driver.input(SagaInput::Timeout);
+    driver.input(SagaInput::Response {
+        step: 0,
+        direction: StepDirection::Do,
+        outcome: StepOutcome::Done,
+    });
+    assert_eq!(driver.saga.next_timeout(), Some(day_ms));
+    driver.sleep();
+    assert_eq!((driver.saga.state(), driver.saga.next_timeout()), (SagaState::Stuck, None));
+    driver.crash(None);
+    assert_eq!(driver.saga.state(), SagaState::Stuck);
+    driver.decide(OperatorDecision::Retry(1));
+    assert_eq!(
+        (driver.saga.state(), driver.saga.next_timeout()),
+        (SagaState::Running, Some(2 * day_ms))
+    );
+    driver.sleep();
+    driver.input(SagaInput::Response {
+        step: 1,
+        direction: StepDirection::Do,
+        outcome: StepOutcome::Done,
+    });
+    assert_eq!(driver.saga.state(), SagaState::Done);
 }
 
 #[test]
-fn a_saga_that_is_done_can_be_taken_back() {
-    let mut world = World::new(vec![step(&[]), step(&[0])]);
-    world.serve();
-    world.serve();
-    assert_eq!(world.saga.state(), State::Done);
-    world.decide(Decision::Undo);
-    world.serve();
-    world.serve();
-    assert_eq!(world.saga.state(), State::Undone);
-    assert!(world.is_balanced());
+fn finished_saga_can_be_undone() {
+    let mut driver = TestDriver::new(vec![step(&[]), step(&[0])]);
+    driver.serve();
+    driver.serve();
+    assert_eq!(driver.saga.state(), SagaState::Done);
+    driver.decide(OperatorDecision::Undo);
+    driver.serve();
+    driver.serve();
+    assert_eq!(driver.saga.state(), SagaState::Undone);
+    assert!(driver.is_atomic());
 }
 
 #[test]
-fn another_s_decision_does_not_undo_what_is_being_done() {
-    let mut world = chain();
-    let doing = world.only();
-    let mut other = synod_saga::Saga::resume(world.plan.clone(), world.stored.clone());
-    other.note(world.now_ms, Input::Decided(Decision::Undo));
-    world.saga.follow(other.journal().clone());
-    world.stored = other.journal().clone();
-    world.input(Input::Timeout);
-    assert_eq!(world.asked, [doing]);
-    world.accounts[0].take(Way::Do);
-    world.answer(doing, Outcome::Done);
-    assert_eq!((world.only().step, world.only().way), (0, Way::Undo));
+fn external_undo_awaits_request_in_flight() {
+    let mut driver = linear_saga();
+    let in_flight = driver.sole_request();
+    let mut other = synod_saga::SagaMachine::resume(driver.plan.clone(), driver.stored.clone());
+    other.apply(driver.now_ms, SagaInput::Decision(OperatorDecision::Undo));
+    driver.saga.replace_journal(other.journal().clone());
+    driver.stored = other.journal().clone();
+    driver.input(SagaInput::Timeout);
+    assert_eq!(driver.in_flight, [in_flight]);
+    driver.services[0].handle(StepDirection::Do);
+    driver.respond(in_flight, StepOutcome::Done);
+    assert_eq!(
+        (driver.sole_request().step, driver.sole_request().direction),
+        (0, StepDirection::Undo)
+    );
 }
 
 #[test]
-fn a_skipped_step_is_undone_if_it_may_have_been_done() {
-    let mut world = chain();
-    world.serve();
-    let pay = world.only();
-    world.accounts[1].take(Way::Do);
-    world.answer(pay, UNKNOWN);
-    world.decide(Decision::Skip(1));
-    let ship = world.only();
-    world.answer(ship, Outcome::Refused);
-    assert_eq!((world.only().step, world.only().way), (1, Way::Undo));
-    world.serve();
+fn undoes_skipped_step_in_doubt() {
+    let mut driver = linear_saga();
+    driver.serve();
+    let pay = driver.sole_request();
+    driver.services[1].handle(StepDirection::Do);
+    driver.respond(pay, UNKNOWN);
+    driver.decide(OperatorDecision::Skip(1));
+    let ship = driver.sole_request();
+    driver.respond(ship, StepOutcome::Refused);
+    assert_eq!(
+        (driver.sole_request().step, driver.sole_request().direction),
+        (1, StepDirection::Undo)
+    );
+    driver.serve();
     // Nobody goes on about what was not to be undone.
-    world.decide(Decision::Skip(0));
-    assert_eq!(world.saga.state(), State::Undone);
-    assert_eq!(world.stages()[..2], [Stage::Skipped, Stage::Undone]);
+    driver.decide(OperatorDecision::Skip(0));
+    assert_eq!(driver.saga.state(), SagaState::Undone);
+    assert_eq!(driver.stages()[..2], [StepStage::Skipped, StepStage::Undone]);
 }
 
 #[test]
-fn what_nobody_was_asked_to_do_need_not_be_undone() {
-    let mut world = chain();
-    world.serve();
-    let pay = world.only();
-    world.answer(pay, Outcome::Away);
-    world.decide(Decision::Undo);
-    assert_eq!((world.only().step, world.only().way), (0, Way::Undo));
-    world.serve();
-    assert_eq!(world.stages()[..2], [Stage::Undone, Stage::Waiting]);
-    assert!(world.is_balanced());
+fn undelivered_step_is_not_undone() {
+    let mut driver = linear_saga();
+    driver.serve();
+    let pay = driver.sole_request();
+    driver.respond(pay, StepOutcome::Unavailable);
+    driver.decide(OperatorDecision::Undo);
+    assert_eq!(
+        (driver.sole_request().step, driver.sole_request().direction),
+        (0, StepDirection::Undo)
+    );
+    driver.serve();
+    assert_eq!(driver.stages()[..2], [StepStage::Undone, StepStage::Waiting]);
+    assert!(driver.is_atomic());
 }
 
 #[test]
-fn a_clock_that_was_set_back_makes_no_pause_longer() {
+fn clock_rewind_does_not_extend_delays() {
     let day_ms = 86_400_000;
-    let sleeps = Step { kind: Kind::Sleeps(Duration::from_secs(60)), ..step(&[]) };
-    let mut world = World::new(vec![sleeps, step(&[]), step(&[0])]);
-    world.now_ms = 2 * day_ms;
-    world.saga = Saga::new(Arc::clone(&world.plan), world.now_ms);
-    world.stored = world.saga.journal().clone();
-    world.asked.clear();
-    world.input(Input::Timeout);
-    let failed = world.only();
-    world.answer(failed, UNKNOWN);
-    world.now_ms = day_ms;
-    world.crash(None);
-    world.sleep();
-    assert!(world.now_ms < day_ms + 300, "the retry");
-    assert_eq!(world.only().step, 1);
-    world.serve();
-    world.sleep();
-    assert_eq!(world.now_ms, day_ms + 60_000, "the step that sleeps");
-    assert_eq!(world.saga.next_timeout(), Some(day_ms + 600_000), "the deadline");
+    let sleeps = PlanStep { kind: StepKind::Sleep(Duration::from_secs(60)), ..step(&[]) };
+    let mut driver = TestDriver::new(vec![sleeps, step(&[]), step(&[0])]);
+    driver.now_ms = 2 * day_ms;
+    driver.saga = SagaMachine::new(Arc::clone(&driver.plan), driver.now_ms);
+    driver.stored = driver.saga.journal().clone();
+    driver.in_flight.clear();
+    driver.input(SagaInput::Timeout);
+    let failed = driver.sole_request();
+    driver.respond(failed, UNKNOWN);
+    driver.now_ms = day_ms;
+    driver.crash(None);
+    driver.sleep();
+    assert!(driver.now_ms < day_ms + 300, "the retry");
+    assert_eq!(driver.sole_request().step, 1);
+    driver.serve();
+    driver.sleep();
+    assert_eq!(driver.now_ms, day_ms + 60_000, "the step that sleeps");
+    assert_eq!(driver.saga.next_timeout(), Some(day_ms + 600_000), "the deadline");
 }
 
 #[test]
-fn a_saga_is_not_undone_before_its_steps_are() {
-    let mut world = chain();
-    world.serve();
-    let mut saga = Saga::resume(Arc::clone(&world.plan), world.stored.clone());
-    saga.note(world.now_ms, Input::Decided(Decision::Skip(1)));
-    saga.note(world.now_ms, Input::Decided(Decision::Undo));
-    assert_eq!(saga.state(), State::Running);
+fn stays_running_until_steps_are_undone() {
+    let mut driver = linear_saga();
+    driver.serve();
+    let mut saga = SagaMachine::resume(Arc::clone(&driver.plan), driver.stored.clone());
+    saga.apply(driver.now_ms, SagaInput::Decision(OperatorDecision::Skip(1)));
+    saga.apply(driver.now_ms, SagaInput::Decision(OperatorDecision::Undo));
+    assert_eq!(saga.state(), SagaState::Running);
 }

@@ -1,145 +1,163 @@
 //! Random sagas, with a crash at any moment, and requests that are lost, late, doubled and refused.
 
-use synod_saga::{Ask, Decision, Input, Outcome, Stage, State, Step, Way};
+use synod_saga::{
+    OperatorDecision, PlanStep, SagaInput, SagaState, StepDirection, StepOutcome, StepRequest,
+    StepStage,
+};
 
-use crate::world::{World, pivot, step};
+use crate::driver::{TestDriver, pivot, step};
 
 /// SplitMix64: the same numbers for a seed, for ever.
-struct Dice(u64);
+struct SplitMix64(u64);
 
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
+impl SplitMix64 {
+    fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (mixed ^ (mixed >> 31)) % sides
+        (mixed ^ (mixed >> 31)) % bound
     }
 
-    fn pick(&mut self, len: usize) -> usize {
-        usize::try_from(self.roll(len as u64)).expect("less than a length")
+    fn index(&mut self, len: usize) -> usize {
+        usize::try_from(self.below(len as u64)).expect("less than a length")
     }
 }
 
-fn steps(dice: &mut Dice) -> Vec<Step> {
-    let (count, pivot_at) = (1 + dice.pick(5), dice.pick(8));
-    let one = |number: usize| {
-        let all: Vec<_> = (0..number).collect();
-        if number == pivot_at {
-            return pivot(&all);
+fn random_steps(rng: &mut SplitMix64) -> Vec<PlanStep> {
+    let (count, pivot_index) = (1 + rng.index(5), rng.index(8));
+    let make_step = |index: usize| {
+        let earlier: Vec<_> = (0..index).collect();
+        if index == pivot_index {
+            return pivot(&earlier);
         }
-        let after = all.into_iter().filter(|before| *before == pivot_at || dice.roll(2) == 0);
+        let after =
+            earlier.into_iter().filter(|before| *before == pivot_index || rng.below(2) == 0);
         let mut step = step(&after.collect::<Vec<_>>());
-        if number > pivot_at {
-            step.after.push(pivot_at);
+        if index > pivot_index {
+            step.after.push(pivot_index);
             step.can_undo = false;
         }
         step
     };
-    (0..count).map(one).collect()
+    (0..count).map(make_step).collect()
 }
 
 /// What services answer, and what they are still to hear.
 fn run(seed: u64) {
-    let mut dice = Dice(seed);
-    let mut world = World::new(steps(&mut dice));
+    let mut rng = SplitMix64(seed);
+    let mut driver = TestDriver::new(random_steps(&mut rng));
     // Requests whose sender waits no longer. They may arrive at any time.
-    let mut late: Vec<Ask> = Vec::new();
-    let mut refuses = dice.roll(3) == 0;
-    for turn in 0..2000 {
-        let is_calm = turn > 200;
-        if matches!(world.saga.state(), State::Done | State::Undone) {
+    let mut late: Vec<StepRequest> = Vec::new();
+    let mut refuses = rng.below(3) == 0;
+    for round in 0..2000 {
+        let faults_stopped = round > 200;
+        if matches!(driver.saga.state(), SagaState::Done | SagaState::Undone) {
             break;
         }
-        match dice.roll(10) {
-            0 if !is_calm => {
-                late.append(&mut world.asked.clone());
-                let input = world.asked.first().map(|ask| {
-                    let Ask { step, way, .. } = *ask;
-                    let outcome = world.accounts[step].take(way);
-                    Input::Answered { step, way, outcome }
+        match rng.below(10) {
+            0 if !faults_stopped => {
+                late.append(&mut driver.in_flight.clone());
+                let input = driver.in_flight.first().map(|request| {
+                    let StepRequest { step, direction, .. } = *request;
+                    let outcome = driver.services[step].handle(direction);
+                    SagaInput::Response { step, direction, outcome }
                 });
-                world.crash(input.filter(|_| dice.roll(2) == 0));
+                driver.crash(input.filter(|_| rng.below(2) == 0));
             }
             1 if !late.is_empty() => {
-                let Ask { step, way, .. } = late.swap_remove(dice.pick(late.len()));
-                serve(&mut world, step, way);
+                let StepRequest { step, direction, .. } = late.swap_remove(rng.index(late.len()));
+                serve(&mut driver, step, direction);
             }
-            2 if !is_calm && !world.asked.is_empty() => {
-                let ask = world.asked[dice.pick(world.asked.len())];
-                late.push(ask);
-                world.answer(ask, Outcome::Unknown { retry_after: None });
+            2 if !faults_stopped && !driver.in_flight.is_empty() => {
+                let request = driver.in_flight[rng.index(driver.in_flight.len())];
+                late.push(request);
+                driver.respond(request, StepOutcome::Unknown { retry_after: None });
             }
-            3 if !is_calm && !world.asked.is_empty() => {
-                let ask = world.asked[dice.pick(world.asked.len())];
-                world.answer(ask, Outcome::Away);
+            3 if !faults_stopped && !driver.in_flight.is_empty() => {
+                let request = driver.in_flight[rng.index(driver.in_flight.len())];
+                driver.respond(request, StepOutcome::Unavailable);
             }
             // The operator checks that the service did not do the pivot.
-            _ if world.saga.unconfirmed_refusal().is_some() => world.decide(Decision::Undo),
-            _ if world.asked.is_empty() => world.sleep(),
+            _ if driver.saga.unconfirmed_refusal().is_some() => {
+                driver.decide(OperatorDecision::Undo)
+            }
+            _ if driver.in_flight.is_empty() => driver.sleep(),
             _ => {
-                let Ask { step, way, .. } = world.asked[dice.pick(world.asked.len())];
-                let is_past = world.plan.pivot().is_some_and(|pivot| pivot < step);
-                let is_fresh = world.accounts[step] == Default::default();
-                if refuses && way == Way::Do && is_fresh && !is_past && dice.roll(4) == 0 {
+                let StepRequest { step, direction, .. } =
+                    driver.in_flight[rng.index(driver.in_flight.len())];
+                let is_past = driver.plan.pivot().is_some_and(|pivot| pivot < step);
+                let is_fresh = driver.services[step] == Default::default();
+                if refuses
+                    && direction == StepDirection::Do
+                    && is_fresh
+                    && !is_past
+                    && rng.below(4) == 0
+                {
                     refuses = false;
-                    let refused = world.asked.iter().copied().find(|ask| ask.step == step);
-                    world.accounts[step].is_undone = true;
-                    world.answer(refused.expect("it was asked"), Outcome::Refused);
+                    let refused =
+                        driver.in_flight.iter().copied().find(|request| request.step == step);
+                    driver.services[step].is_undone = true;
+                    driver.respond(refused.expect("it was asked"), StepOutcome::Refused);
                     continue;
                 }
-                let outcome = serve(&mut world, step, way);
-                if dice.roll(4) == 0 {
-                    serve(&mut world, step, way);
+                let outcome = serve(&mut driver, step, direction);
+                if rng.below(4) == 0 {
+                    serve(&mut driver, step, direction);
                 }
-                let ask = world.asked.iter().copied().find(|ask| ask.step == step);
-                world.answer(ask.expect("it was asked"), outcome);
+                let request = driver.in_flight.iter().copied().find(|request| request.step == step);
+                driver.respond(request.expect("it was asked"), outcome);
             }
         }
     }
-    for Ask { step, way, .. } in late {
-        serve(&mut world, step, way);
+    for StepRequest { step, direction, .. } in late {
+        serve(&mut driver, step, direction);
     }
-    let state = world.saga.state();
-    assert!(matches!(state, State::Done | State::Undone), "seed {seed}: {:?}", world.saga);
-    assert!(world.is_balanced(), "seed {seed}: {:?} {:?}", world.accounts, world.saga);
-    assert!(world.accounts.iter().all(|account| account.changes <= 2), "seed {seed}");
+    let state = driver.saga.state();
+    assert!(matches!(state, SagaState::Done | SagaState::Undone), "seed {seed}: {:?}", driver.saga);
+    assert!(driver.is_atomic(), "seed {seed}: {:?} {:?}", driver.services, driver.saga);
+    assert!(driver.services.iter().all(|service| service.changes <= 2), "seed {seed}");
 }
 
 /// A service takes a request, and what it stands upon is there.
-fn serve(world: &mut World, step: usize, way: Way) -> Outcome {
-    let before = world.accounts[step];
-    let outcome = world.accounts[step].take(way);
-    if before.is_done && way == Way::Undo {
-        let users =
-            world.plan.steps.iter().enumerate().filter(|(_, one)| one.after.contains(&step));
-        let mut in_use = users.filter(|(user, _)| world.accounts[*user].is_done);
+fn serve(driver: &mut TestDriver, step: usize, direction: StepDirection) -> StepOutcome {
+    let before = driver.services[step];
+    let outcome = driver.services[step].handle(direction);
+    if before.is_done && direction == StepDirection::Undo {
+        let dependents =
+            driver.plan.steps.iter().enumerate().filter(|(_, other)| other.after.contains(&step));
+        let mut in_use = dependents.filter(|(dependent, _)| driver.services[*dependent].is_done);
         assert_eq!(in_use.next(), None, "step {step} is undone below another one");
     }
     outcome
 }
 
 #[test]
-fn all_steps_take_effect_or_none_whatever_happens() {
+fn sagas_are_atomic_under_faults() {
     (0..30_000).for_each(run);
 }
 
 #[test]
-fn the_dice_reach_every_stage() {
+fn random_sagas_cover_stages() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..300 {
-        let mut dice = Dice(seed);
-        let mut world = World::new(steps(&mut dice));
+        let mut rng = SplitMix64(seed);
+        let mut driver = TestDriver::new(random_steps(&mut rng));
         for _ in 0..40 {
-            seen.extend(world.stages().into_iter().map(|stage| format!("{stage:?}")));
-            let Some(ask) = world.asked.first().copied() else { break };
-            let outcomes = [Outcome::Away, Outcome::Done, Outcome::Refused, Outcome::Done];
-            world.answer(ask, outcomes[dice.pick(4)]);
-            seen.extend(world.stages().into_iter().map(|stage| format!("{stage:?}")));
-            if world.asked.is_empty() && world.saga.next_timeout().is_some() {
-                world.sleep();
+            seen.extend(driver.stages().into_iter().map(|stage| format!("{stage:?}")));
+            let Some(request) = driver.in_flight.first().copied() else { break };
+            let outcomes = [
+                StepOutcome::Unavailable,
+                StepOutcome::Done,
+                StepOutcome::Refused,
+                StepOutcome::Done,
+            ];
+            driver.respond(request, outcomes[rng.index(4)]);
+            seen.extend(driver.stages().into_iter().map(|stage| format!("{stage:?}")));
+            if driver.in_flight.is_empty() && driver.saga.next_timeout().is_some() {
+                driver.sleep();
             }
         }
     }
     assert!(seen.len() >= 6, "{seen:?}");
-    assert!(seen.contains(&format!("{:?}", Stage::Ready)));
+    assert!(seen.contains(&format!("{:?}", StepStage::Ready)));
 }

@@ -1,5 +1,5 @@
 //! Sagas among services that fail, as their drivers do.
 
 mod cases;
+mod driver;
 mod faults;
-mod world;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use synod_saga::{Ask, Input, Outcome};
+use synod_saga::{SagaInput, StepOutcome, StepRequest};
 use synod_spec::Listener;
 
 use super::{Conductor, Done};
@@ -17,11 +17,11 @@ const CONCURRENCY: usize = 256;
 pub(super) struct CallQueue {
     in_flight: usize,
     /// An entry is valid while its saga also lists the request as queued.
-    waiting: VecDeque<(Arc<str>, Ask)>,
+    waiting: VecDeque<(Arc<str>, StepRequest)>,
 }
 
 impl Conductor {
-    pub(super) fn send_or_queue(&mut self, id: Arc<str>, ask: Ask, to: Listener) {
+    pub(super) fn send_or_queue(&mut self, id: Arc<str>, ask: StepRequest, to: Listener) {
         let running = self.running.get_mut(&id).expect("only running sagas make requests");
         let queue = self.queues.entry(to.service.clone()).or_default();
         if queue.in_flight >= CONCURRENCY {
@@ -66,8 +66,12 @@ impl Conductor {
             self.queues.values_mut().flat_map(|queue| queue.waiting.drain(..)).collect();
         for (id, _) in queued {
             let Some(running) = self.running.get_mut(&id) else { continue };
-            for Ask { step, way, .. } in std::mem::take(&mut running.queued) {
-                running.step(now_ms, &id, Input::Answered { step, way, outcome: Outcome::Away });
+            for StepRequest { step, direction: way, .. } in std::mem::take(&mut running.queued) {
+                running.step(
+                    now_ms,
+                    &id,
+                    SagaInput::Response { step, direction: way, outcome: StepOutcome::Unavailable },
+                );
             }
             self.go_on(&id);
         }

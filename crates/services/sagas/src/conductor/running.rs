@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use serde_json::value::RawValue;
 use synod_events::Event;
-use synod_saga::{Ask, Input, Outcome, Outputs, Stage, State, Turn, Way};
+use synod_saga::{
+    AbortReason, SagaInput, SagaOutputs, SagaState, StepDirection, StepOutcome, StepRequest,
+    StepStage,
+};
 use synod_spec::Action;
 use synod_store::{
     Append, Bytes, Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, KeyValue, KeyspaceId, Op,
@@ -41,17 +44,17 @@ pub(super) struct Running {
     /// The same for a write of which nobody knows whether it was done.
     unsure: Option<Box<Sent>>,
     /// Whom to ask once what has changed is stored.
-    asks: Vec<Ask>,
+    asks: Vec<StepRequest>,
     /// The same for what is being stored.
-    asks_next: Vec<Ask>,
+    asks_next: Vec<StepRequest>,
     /// What is published with the next write.
     events: Vec<Event>,
     /// Steps whose events have no room in it.
-    unpublished: Vec<Ask>,
+    unpublished: Vec<StepRequest>,
     /// What was heard and is not stored.
     heard: Vec<Heard>,
     /// Requests that wait until their service has a free slot.
-    pub(super) queued: Vec<Ask>,
+    pub(super) queued: Vec<StepRequest>,
     /// When it is woken.
     pub(super) wakes_ms: Option<u64>,
 }
@@ -66,7 +69,7 @@ pub(super) struct Came {
 /// A write, and whether it is the last one of the saga.
 pub(super) struct Write {
     pub(super) txn: Txn,
-    pub(super) end: Option<State>,
+    pub(super) end: Option<SagaState>,
 }
 
 /// What is settled once a write is done.
@@ -81,12 +84,12 @@ struct Sent {
 
 impl Running {
     pub(super) fn new(record: Record, version: Revision) -> Self {
-        let is_forward = record.saga.journal().turned.is_none();
+        let is_forward = record.saga.journal().abort_reason.is_none();
         let entries = &record.saga.journal().steps;
         let awaits = record
             .definition
             .awaits()
-            .any(|(step, _)| !matches!(entries[step].stage, Stage::Done | Stage::Skipped));
+            .any(|(step, _)| !matches!(entries[step].stage, StepStage::Done | StepStage::Skipped));
         Self {
             listens: is_forward && awaits,
             record,
@@ -111,7 +114,7 @@ impl Running {
     /// Goes on from what others have written. What was heard since is told again, all of it before anything is
     /// decided: the journal alone would have somebody asked who has answered.
     pub(super) fn follow(&mut self, now_ms: u64, id: &str, record: Record, version: Revision) {
-        self.record.saga.follow(record.saga.journal().clone());
+        self.record.saga.replace_journal(record.saga.journal().clone());
         let previous = std::mem::take(&mut self.record.told);
         self.record = Record { saga: self.record.saga.clone(), ..record };
         (self.version, self.is_halted, self.is_dirty) = (version, false, false);
@@ -126,12 +129,17 @@ impl Running {
             self.recall(now_ms, heard);
         }
         let unsent = [&mut self.asks, &mut self.asks_next, &mut self.unpublished];
-        for Ask { step, way, .. } in unsent.map(std::mem::take).into_iter().flatten() {
+        for StepRequest { step, direction: way, .. } in
+            unsent.map(std::mem::take).into_iter().flatten()
+        {
             // Nobody was asked.
-            self.record.saga.note(now_ms, Input::Answered { step, way, outcome: Outcome::Away });
+            self.record.saga.apply(
+                now_ms,
+                SagaInput::Response { step, direction: way, outcome: StepOutcome::Unavailable },
+            );
         }
         self.is_dirty |= *self.record.saga.journal() != before;
-        self.step(now_ms, id, Input::Timeout);
+        self.step(now_ms, id, SagaInput::Timeout);
     }
 
     /// Takes note again of what was heard and not stored.
@@ -140,11 +148,11 @@ impl Running {
         let stage = self.record.saga.journal().steps[step].stage;
         match (&self.record.definition.spec.steps[step].action, way, event) {
             // The event went with the write that was lost, and is published anew.
-            (Action::Publish(_), Way::Do, _) => {}
-            (_, _, Some(_)) if stage == Stage::Waiting => self.store_early(step, heard),
+            (Action::Publish(_), StepDirection::Do, _) => {}
+            (_, _, Some(_)) if stage == StepStage::Waiting => self.store_early(step, heard),
             _ => {
                 self.keep(heard);
-                self.record.saga.recall(now_ms, step, way, outcome);
+                self.record.saga.replay_response(now_ms, step, way, outcome);
             }
         }
     }
@@ -153,7 +161,7 @@ impl Running {
     pub(super) fn hear(&mut self, now_ms: u64, id: &str, heard: Heard) {
         let Heard { step, way, outcome, .. } = heard;
         self.keep(heard);
-        self.step(now_ms, id, Input::Answered { step, way, outcome });
+        self.step(now_ms, id, SagaInput::Response { step, direction: way, outcome });
     }
 
     /// Drops the response body if the saga has no space for it.
@@ -171,7 +179,7 @@ impl Running {
 
     /// Stores an event with a step that has not started and has no event yet.
     fn store_early(&mut self, step: usize, heard: Heard) {
-        let is_waiting = self.record.saga.journal().steps[step].stage == Stage::Waiting;
+        let is_waiting = self.record.saga.journal().steps[step].stage == StepStage::Waiting;
         if !is_waiting || self.record.told[step].early.is_some() {
             return;
         }
@@ -189,8 +197,12 @@ impl Running {
         for asks in unsent {
             obsolete.extend(asks.extract_if(.., |ask| !self.record.saga.needs(*ask)));
         }
-        for Ask { step, way, .. } in obsolete {
-            self.step(now_ms, id, Input::Answered { step, way, outcome: Outcome::Away });
+        for StepRequest { step, direction: way, .. } in obsolete {
+            self.step(
+                now_ms,
+                id,
+                SagaInput::Response { step, direction: way, outcome: StepOutcome::Unavailable },
+            );
         }
     }
 
@@ -198,26 +210,28 @@ impl Running {
     fn keep(&mut self, heard: Heard) {
         let heard = self.limit_size(heard);
         let Heard { step, way, outcome, ref answer, ref reason, event } = heard;
-        let turned = self.record.saga.journal().turned;
+        let turned = self.record.saga.journal().abort_reason;
         let told = &mut self.record.told[step];
-        if outcome != Outcome::Away {
+        if outcome != StepOutcome::Unavailable {
             told.attempts += 1;
         }
         let is_news = told.reason != *reason;
         let before = std::mem::replace(&mut told.reason, reason.clone());
         match (way, outcome) {
-            (Way::Do, Outcome::Done) => (told.answer, told.event) = (answer.clone(), event),
+            (StepDirection::Do, StepOutcome::Done) => {
+                (told.answer, told.event) = (answer.clone(), event)
+            }
             // That it was refused is why all is undone, also when it is undone itself, for good measure.
-            (Way::Undo, _) if turned == Some(Turn::Refused(step)) => {
+            (StepDirection::Undo, _) if turned == Some(AbortReason::Refused(step)) => {
                 let refusal = self.record.refusal.take().or_else(|| before.map(Into::into));
-                if outcome == Outcome::Done {
+                if outcome == StepOutcome::Done {
                     told.reason = refusal.as_deref().map(str::to_owned);
                 }
                 self.record.refusal = refusal;
             }
             _ => {}
         }
-        if outcome != Outcome::Away || is_news {
+        if outcome != StepOutcome::Unavailable || is_news {
             self.heard.push(heard);
         }
     }
@@ -232,30 +246,35 @@ impl Running {
         let entries = &self.record.saga.journal().steps;
         let steps = self.record.definition.awaits().filter(|(_, kind)| *kind == came.kind);
         let step = steps.map(|(step, _)| step).find(|step| match entries[*step].stage {
-            Stage::Open => true,
-            Stage::Waiting => told[*step].early.is_none(),
+            StepStage::Running => true,
+            StepStage::Waiting => told[*step].early.is_none(),
             _ => false,
         });
         let Some(step) = step else { return };
-        let heard = Heard { event: Some(position), ..Heard::done(step, Way::Do, Some(came.data)) };
+        let heard = Heard {
+            event: Some(position),
+            ..Heard::done(step, StepDirection::Do, Some(came.data))
+        };
         match entries[step].stage {
-            Stage::Open => self.hear(now_ms, id, heard),
+            StepStage::Running => self.hear(now_ms, id, heard),
             _ => self.store_early(step, heard),
         }
     }
 
-    pub(super) fn step(&mut self, now_ms: u64, id: &str, input: Input) {
-        let Outputs { is_changed, ask } = self.record.saga.step(now_ms, input);
+    pub(super) fn step(&mut self, now_ms: u64, id: &str, input: SagaInput) {
+        let SagaOutputs { is_changed, requests: ask } = self.record.saga.step(now_ms, input);
         self.is_dirty |= is_changed;
         for ask in ask {
             let told = &mut self.record.told[ask.step];
             told.begun_ms.get_or_insert(now_ms);
-            match (&self.record.definition.spec.steps[ask.step].action, ask.way) {
-                (Action::Publish(_), Way::Do) => self.unpublished.push(ask),
-                (Action::Expect(_) | Action::WaitFor(_), Way::Do) => match told.early.take() {
-                    Some(early) => self.hear(now_ms, id, early_result(ask.step, *early)),
-                    None => self.asks_next.push(ask),
-                },
+            match (&self.record.definition.spec.steps[ask.step].action, ask.direction) {
+                (Action::Publish(_), StepDirection::Do) => self.unpublished.push(ask),
+                (Action::Expect(_) | Action::WaitFor(_), StepDirection::Do) => {
+                    match told.early.take() {
+                        Some(early) => self.hear(now_ms, id, early_result(ask.step, *early)),
+                        None => self.asks_next.push(ask),
+                    }
+                }
                 _ => self.asks_next.push(ask),
             }
         }
@@ -268,7 +287,7 @@ impl Running {
         while !self.unpublished.is_empty()
             && self.events.iter().map(len).sum::<usize>() < EVENTS_BYTES
         {
-            let Ask { step, way, .. } = self.unpublished.remove(0);
+            let StepRequest { step, direction: way, .. } = self.unpublished.remove(0);
             self.unpublished.shrink_to_fit();
             let spec = &self.record.definition.spec.steps[step];
             let Action::Publish(kind) = &spec.action else { continue };
@@ -289,13 +308,13 @@ impl Running {
     }
 
     fn is_over(&self) -> bool {
-        matches!(self.record.saga.state(), State::Done | State::GivenUp | State::Undone)
+        matches!(self.record.saga.state(), SagaState::Done | SagaState::GivenUp | SagaState::Undone)
     }
 
     /// What is to be stored now, if something is.
     pub(super) fn write(&mut self, now_ms: u64, id: &str, keyspace: KeyspaceId) -> Option<Write> {
         let state = self.record.saga.state();
-        let is_stuck = state == State::Stuck;
+        let is_stuck = state == SagaState::Stuck;
         // A person's decision changes the state, and not the mark.
         let is_due = self.is_dirty || self.is_over() || is_stuck != self.record.is_marked;
         if self.is_writing || self.is_halted || !is_due {
@@ -379,12 +398,12 @@ impl Running {
     }
 
     /// Whom to ask, now that what was written is stored.
-    pub(super) fn stored_asks(&mut self) -> Vec<Ask> {
+    pub(super) fn stored_asks(&mut self) -> Vec<StepRequest> {
         if self.is_writing { Vec::new() } else { std::mem::take(&mut self.asks) }
     }
 
     /// Whom to ask, since nothing is left to store.
-    pub(super) fn other_asks(&mut self) -> Vec<Ask> {
+    pub(super) fn other_asks(&mut self) -> Vec<StepRequest> {
         let is_stored = !self.is_writing && !self.is_dirty && !self.is_halted;
         if is_stored { std::mem::take(&mut self.asks_next) } else { Vec::new() }
     }
@@ -393,5 +412,5 @@ impl Running {
 /// The result of a step whose event arrived early.
 fn early_result(step: usize, EarlyEvent { position, data }: EarlyEvent) -> Heard {
     let reason = data.as_ref().err().cloned();
-    Heard { event: Some(position), reason, ..Heard::done(step, Way::Do, data.ok()) }
+    Heard { event: Some(position), reason, ..Heard::done(step, StepDirection::Do, data.ok()) }
 }

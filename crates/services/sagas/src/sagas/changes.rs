@@ -2,7 +2,7 @@
 
 use serde_json::value::RawValue;
 use synod_events::{Keyspaces, same_json};
-use synod_saga::{self as core, Input, Outcome, Stage, State, Way};
+use synod_saga::{self as core, SagaInput, SagaState, StepDirection, StepOutcome, StepStage};
 use synod_spec::{Action, SagaStep};
 use synod_store::{Compare, CompareOp, KeyCheck, KeyRange, KeyspaceId, Op, Put, Revision, Txn};
 
@@ -120,7 +120,7 @@ impl Sagas {
                 retried => retried,
             };
         }
-        if entry.stage != Stage::Open || !entry.is_held {
+        if entry.stage != StepStage::Running || !entry.is_held {
             return Ok(());
         }
         match ended::read(&*self.store, keyspace, &child).await? {
@@ -156,10 +156,10 @@ impl Sagas {
         for (step, spec) in record.definition.spec.steps.iter().enumerate() {
             let stage = record.saga.journal().steps[step].stage;
             let has_effect = matches!(spec.action, Action::Call(_) | Action::Publish(_));
-            if has_effect && matches!(stage, Stage::Done | Stage::Dropped) {
+            if has_effect && matches!(stage, StepStage::Done | StepStage::Unknown) {
                 return Ok(Some(format!("step {} of saga {id}", spec.name)));
             }
-            if matches!(stage, Stage::Refused | Stage::Undone)
+            if matches!(stage, StepStage::Refused | StepStage::Undone)
                 && let Some(child) = record.child(id, step)
                 && let Some(ended) = ended::read(&*self.store, keyspace, &child).await?
                 && let Some(standing) = Box::pin(self.standing(keyspace, &child, &ended)).await?
@@ -244,17 +244,17 @@ fn apply(id: &str, record: &mut Record, now_ms: u64, decision: &Decision) -> Res
             record.told[step].unnamed = name.is_none();
             answer.iter().try_for_each(|answer| check_len("answer", answer, ANSWER_BYTES))?;
             record.told[step].answer.clone_from(answer);
-            answered(record, now_ms, step, Outcome::Done);
+            answered(record, now_ms, step, StepOutcome::Done);
             return Ok(());
         }
         Decision::Refuse { step, reason } => {
             let step = find_waiting(id, record, step.as_deref())?;
             record.told[step].reason =
                 reason.clone().or_else(|| Some("somebody said no".to_owned()));
-            answered(record, now_ms, step, Outcome::Refused);
+            answered(record, now_ms, step, StepOutcome::Refused);
             return Ok(());
         }
-        Decision::GiveUp => core::Decision::GiveUp,
+        Decision::GiveUp => core::OperatorDecision::GiveUp,
         Decision::Retry { step, input } => {
             if let Some(input) = input {
                 check_len("input", input, INPUT_BYTES)?;
@@ -266,7 +266,7 @@ fn apply(id: &str, record: &mut Record, now_ms: u64, decision: &Decision) -> Res
             if was_restored && step.is_none() {
                 return Ok(());
             }
-            core::Decision::Retry(find(record, step.as_deref(), RETRIED, is_open)?)
+            core::OperatorDecision::Retry(find(record, step.as_deref(), RETRIED, is_open)?)
         }
         Decision::Skip { step: name } => {
             let step = find(record, name.as_deref(), "can be skipped", is_open)?;
@@ -274,20 +274,22 @@ fn apply(id: &str, record: &mut Record, now_ms: u64, decision: &Decision) -> Res
                 reject_repetition(record, now_ms, step, decision)?;
             }
             record.told[step].unnamed = name.is_none();
-            core::Decision::Skip(step)
+            core::OperatorDecision::Skip(step)
         }
         Decision::Undo if is_turned_back(record) => {
             record.saga.resume_restored(now_ms);
             return Ok(());
         }
-        Decision::Undo if record.saga.can_be_undone() => core::Decision::Undo,
-        Decision::Undo if record.saga.unconfirmed_refusal().is_some() => core::Decision::Undo,
+        Decision::Undo if record.saga.can_be_undone() => core::OperatorDecision::Undo,
+        Decision::Undo if record.saga.unconfirmed_refusal().is_some() => {
+            core::OperatorDecision::Undo
+        }
         Decision::Undo => {
             let reason = "its pivot was done, or may have been: it can only go forward".to_owned();
             return Err(SagaError::Misfit { reason });
         }
     };
-    record.saga.note(now_ms, Input::Decided(core));
+    record.saga.apply(now_ms, SagaInput::Decision(core));
     Ok(())
 }
 
@@ -311,12 +313,12 @@ fn reject_repetition(
             continue;
         }
         let decided = match (decision, entry.stage) {
-            (Decision::Approve { answer, .. }, Stage::Done)
+            (Decision::Approve { answer, .. }, StepStage::Done)
                 if same_json(json(answer.as_deref()), json(told.answer.as_deref())) =>
             {
                 "approved"
             }
-            (Decision::Skip { .. }, Stage::Skipped) => "skipped",
+            (Decision::Skip { .. }, StepStage::Skipped) => "skipped",
             _ => continue,
         };
         let (earlier, next) = (&steps[earlier].name, &steps[next].name);
@@ -328,15 +330,15 @@ fn reject_repetition(
     Ok(())
 }
 
-fn answered(record: &mut Record, now_ms: u64, step: usize, outcome: Outcome) {
-    record.saga.note(now_ms, Input::Answered { step, way: Way::Do, outcome });
+fn answered(record: &mut Record, now_ms: u64, step: usize, outcome: StepOutcome) {
+    record.saga.apply(now_ms, SagaInput::Response { step, direction: StepDirection::Do, outcome });
 }
 
 /// The step that waits for somebody. When none does, a nested saga may.
 fn find_waiting(id: &str, record: &Record, name: Option<&str>) -> Result<usize, SagaError> {
     find(record, name, "waits for somebody", waits).map_err(|error| {
         let entries = &record.saga.journal().steps;
-        let mut open = (0..entries.len()).filter(|step| entries[*step].stage == Stage::Open);
+        let mut open = (0..entries.len()).filter(|step| entries[*step].stage == StepStage::Running);
         match open.find_map(|step| record.child(id, step)) {
             Some(child) => {
                 SagaError::Misfit { reason: format!("{error}; it waits for saga {child}") }
@@ -346,13 +348,13 @@ fn find_waiting(id: &str, record: &Record, name: Option<&str>) -> Result<usize, 
     })
 }
 
-fn waits(step: &SagaStep, stage: Stage) -> bool {
+fn waits(step: &SagaStep, stage: StepStage) -> bool {
     let waits = matches!(step.action, Action::Approval(_) | Action::Expect(_) | Action::WaitFor(_));
-    waits && stage == Stage::Open
+    waits && stage == StepStage::Running
 }
 
-fn is_open(_: &SagaStep, stage: Stage) -> bool {
-    matches!(stage, Stage::Open | Stage::Ready | Stage::Undoing)
+fn is_open(_: &SagaStep, stage: StepStage) -> bool {
+    matches!(stage, StepStage::Running | StepStage::Ready | StepStage::Undoing)
 }
 
 /// The step that is named; without a name, the stuck one, or the only one that fits.
@@ -360,7 +362,7 @@ fn find(
     record: &Record,
     name: Option<&str>,
     what: &str,
-    fits: fn(&SagaStep, Stage) -> bool,
+    fits: fn(&SagaStep, StepStage) -> bool,
 ) -> Result<usize, SagaError> {
     let steps = &record.definition.spec.steps;
     let entries = &record.saga.journal().steps;
@@ -379,7 +381,7 @@ fn find(
                 ([only], ..) | (_, Some(only), None) => return Ok(*only),
                 ([], ..) => {
                     let state = record.saga.state();
-                    let state = if state == State::Stuck { "stuck" } else { "running" };
+                    let state = if state == SagaState::Stuck { "stuck" } else { "running" };
                     format!("no step {what} now; the saga is {state}")
                 }
                 _ => format!("name the step: {}", names.join(", ")),

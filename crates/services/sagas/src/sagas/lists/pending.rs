@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_saga::{Stage, State};
+use synod_saga::{SagaState, StepStage};
 use synod_spec::{Action, SagaStep};
 use synod_store::{BoxFuture, Consistency, KeyRange, KeyspaceId, RangeRequest};
 
@@ -76,7 +76,7 @@ impl Sagas {
                 found.extend(page.into_iter().map(|(id, record)| RunningSaga {
                     id,
                     saga: record.definition.spec.name.clone(),
-                    is_stuck: record.saga.state() == State::Stuck,
+                    is_stuck: record.saga.state() == SagaState::Stuck,
                     services: needed_services(&record),
                 }));
             }
@@ -118,12 +118,14 @@ impl Sagas {
 fn needed_services(record: &Record) -> BTreeSet<String> {
     let (definition, journal) = (&record.definition, record.saga.journal());
     let is_past_pivot =
-        definition.plan.pivot().is_some_and(|pivot| journal.steps[pivot].stage == Stage::Done);
+        definition.plan.pivot().is_some_and(|pivot| journal.steps[pivot].stage == StepStage::Done);
     let mut needed = BTreeSet::new();
     for (step, entry) in definition.spec.steps.iter().zip(&journal.steps) {
-        let is_ahead = matches!(entry.stage, Stage::Waiting | Stage::Ready);
-        let may_call = entry.stage == Stage::Open || is_ahead && journal.turned.is_none();
-        let has_effect = matches!(entry.stage, Stage::Done | Stage::Undoing) || entry.may_be_done;
+        let is_ahead = matches!(entry.stage, StepStage::Waiting | StepStage::Ready);
+        let may_call =
+            entry.stage == StepStage::Running || is_ahead && journal.abort_reason.is_none();
+        let has_effect =
+            matches!(entry.stage, StepStage::Done | StepStage::Undoing) || entry.may_be_done;
         let may_undo = !is_past_pivot && (may_call || has_effect);
         let (mut left, mut seen) = (vec![step], BTreeSet::new());
         while let Some(step) = left.pop() {

@@ -1,22 +1,23 @@
 //! Sagas restored from a backup. The journal lacks everything that happened after the backup.
 
-use super::{Saga, State};
-use crate::{Kind, Stage};
+use super::{SagaMachine, SagaState};
+use crate::{StepKind, StepStage};
 
-impl Saga {
+impl SagaMachine {
     /// Suspends the saga until an operator decides, and marks the steps that had not started as possibly done.
     pub fn mark_restored(&mut self) {
-        if !matches!(self.state(), State::Running | State::Stuck) {
+        if !matches!(self.state(), SagaState::Running | SagaState::Stuck) {
             return;
         }
         self.journal.is_restored = true;
         // A saga that was being undone started no further steps.
-        if self.journal.turned.is_some() {
+        if self.journal.abort_reason.is_some() {
             return;
         }
         for entry in &mut self.journal.steps {
-            if matches!(entry.stage, Stage::Ready | Stage::Waiting) {
-                (entry.stage, entry.may_be_done, entry.is_away) = (Stage::Waiting, true, false);
+            if matches!(entry.stage, StepStage::Ready | StepStage::Waiting) {
+                (entry.stage, entry.may_be_done, entry.is_unavailable) =
+                    (StepStage::Waiting, true, false);
             }
         }
     }
@@ -34,6 +35,6 @@ impl Saga {
     pub(super) fn is_pivot_in_doubt(&self) -> bool {
         self.plan.pivot().is_some_and(|pivot| self.journal.steps[pivot].may_be_done)
             || (self.journal.resumed_ms.is_some()
-                && self.plan.steps.iter().any(|step| step.kind == Kind::Nested))
+                && self.plan.steps.iter().any(|step| step.kind == StepKind::Nested))
     }
 }

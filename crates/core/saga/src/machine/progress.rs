@@ -1,32 +1,33 @@
 //! Detects sagas that make no progress where the deadline cannot undo them: from the pivot on, and while undoing.
 
-use super::Saga;
+use super::SagaMachine;
 use crate::plan::millis;
-use crate::{Kind, Stage};
+use crate::{StepKind, StepStage};
 
-impl Saga {
+impl SagaMachine {
     /// When the saga started, was resumed, or last moved a step to another stage.
     pub(super) fn last_progress_ms(&self) -> u64 {
         let changes = self.journal.steps.iter().map(|entry| entry.since_ms);
-        changes.chain(self.journal.resumed_ms).fold(self.journal.begun_ms, u64::max)
+        changes.chain(self.journal.resumed_ms).fold(self.journal.started_ms, u64::max)
     }
 
     fn overdue_ms(&self) -> Option<u64> {
-        let limit = self.plan.deadline.filter(|_| !self.can_return())?;
+        let limit = self.plan.deadline.filter(|_| !self.can_auto_undo())?;
         Some(self.last_progress_ms().saturating_add(millis(limit)))
     }
 
     /// When a step that waits for an event or an approval becomes overdue.
     pub(super) fn wait_overdue_ms(&self, step: usize) -> Option<u64> {
         let entry = &self.journal.steps[step];
-        let waits = self.plan.steps[step].kind == Kind::Waits && entry.stage == Stage::Open;
+        let waits =
+            self.plan.steps[step].kind == StepKind::Wait && entry.stage == StepStage::Running;
         if waits && !entry.is_stuck() { self.overdue_ms() } else { None }
     }
 
     /// Handles an "in progress" response. Calls have no timer, so that downtime alone raises no alert.
     pub(super) fn check_progress(&mut self, now_ms: u64, step: usize) {
         let is_late = self.overdue_ms().is_some_and(|at_ms| at_ms <= now_ms);
-        if is_late && self.plan.steps[step].kind != Kind::Nested {
+        if is_late && self.plan.steps[step].kind != StepKind::Nested {
             self.journal.steps[step].is_overdue = true;
         }
     }
