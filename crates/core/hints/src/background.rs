@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use synod_shell::Command;
+use synod_shell::SimpleCommand;
 use synod_spec::{Service, resolve_path};
 
 /// What tells whether a program goes into the background. Each is one or more whole words.
@@ -57,7 +57,7 @@ const PROGRAMS: [(&str, DaemonizeRule, &str); 27] = [
 /// What to write where the service's last program goes into the background. Those before it may.
 pub(crate) fn background_hint(
     service: &Service,
-    commands: &[Command],
+    commands: &[SimpleCommand],
     read_file: &dyn Fn(&Path) -> Option<String>,
 ) -> Option<String> {
     let (name, last) = (&service.name, commands.last()?);
@@ -96,14 +96,14 @@ pub(crate) fn background_hint(
 /// Whether the program's configuration sends it into the background, where it says anything about that.
 fn config_daemonizes(
     service: &Service,
-    command: &Command,
+    command: &SimpleCommand,
     read_file: &dyn Fn(&Path) -> Option<String>,
 ) -> Option<bool> {
     let resolve = |dir: &Path, file: &str| resolve_path(dir, file);
     let (file, key): (PathBuf, &str) = match command.program() {
         "nginx" => {
-            let prefix = command.value("-p").map(|prefix| resolve(&service.dir, prefix));
-            let file = command.value("-c").unwrap_or("/etc/nginx/nginx.conf");
+            let prefix = command.option_value("-p").map(|prefix| resolve(&service.dir, prefix));
+            let file = command.option_value("-c").unwrap_or("/etc/nginx/nginx.conf");
             (resolve(prefix.as_deref().unwrap_or(Path::new("/etc/nginx")), file), "daemon")
         }
         "keydb-server" | "redis-server" | "valkey-server" => {

@@ -12,7 +12,7 @@ use background::background_hint;
 use protocol::protocol_hint;
 use root::root_hint;
 use saga_cycle::saga_cycle_hint;
-use synod_shell::Command;
+use synod_shell::SimpleCommand;
 use synod_spec::{App, Kind, Service, only_install};
 use unexpanded::unexpanded_hints;
 
@@ -61,7 +61,7 @@ pub fn hints(app: &App, is_root: bool, read_file: &dyn Fn(&Path) -> Option<Strin
     hints
 }
 
-fn missing_data_hint(service: &Service, commands: &[Command]) -> Option<String> {
+fn missing_data_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
     let (name, program) = (&service.name, stateful_program(commands)?);
     (service.kind == Kind::Service && service.data.is_none()).then(|| {
         format!(
@@ -72,7 +72,7 @@ fn missing_data_hint(service: &Service, commands: &[Command]) -> Option<String> 
 }
 
 /// A task is done once, whatever becomes of the packages.
-fn install_task_hint(service: &Service, commands: &[Command]) -> Option<String> {
+fn install_task_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
     (service.kind == Kind::Task && only_install(commands)).then(|| {
         format!(
             "task {} only installs packages, and does not run again when they are gone: as `build` of the services \
@@ -83,12 +83,12 @@ fn install_task_hint(service: &Service, commands: &[Command]) -> Option<String> 
 }
 
 /// Redis keeps its files where it runs, whatever the service owns.
-fn redis_dir_hint(service: &Service, commands: &[Command]) -> Option<String> {
+fn redis_dir_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
     const REDIS: [&str; 3] = ["keydb-server", "redis-server", "valkey-server"];
     let data = service.data_dir(0)?;
-    let sets_dir = |command: &Command| {
+    let sets_dir = |command: &SimpleCommand| {
         let has_file = command.words.get(1).is_some_and(|word| !word.starts_with('-'));
-        has_file || command.value("--dir").is_some()
+        has_file || command.option_value("--dir").is_some()
     };
     let command = commands.iter().find(|command| REDIS.contains(&command.program()))?;
     let may_run_in_data_dir =
@@ -104,7 +104,7 @@ fn redis_dir_hint(service: &Service, commands: &[Command]) -> Option<String> {
 }
 
 /// The signal that asks some programs to end only keeps new clients away.
-fn postgres_signal_hint(service: &Service, commands: &[Command]) -> Option<String> {
+fn postgres_signal_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
     let applies = service.kind == Kind::Service
         && service.stop.signal == "TERM"
         && stateful_program(commands) == Some("postgres");
@@ -118,8 +118,8 @@ fn postgres_signal_hint(service: &Service, commands: &[Command]) -> Option<Strin
 }
 
 /// The program among the commands that keeps files, if there is one.
-fn stateful_program(commands: &[Command]) -> Option<&'static str> {
-    let stateful = |command: &Command| {
+fn stateful_program(commands: &[SimpleCommand]) -> Option<&'static str> {
+    let stateful = |command: &SimpleCommand| {
         let stateful =
             STATEFUL_PROGRAMS.into_iter().find(|stateful| *stateful == command.program())?;
         (!disables_persistence(command)).then_some(stateful)
@@ -128,8 +128,9 @@ fn stateful_program(commands: &[Command]) -> Option<&'static str> {
 }
 
 /// Whether this is Redis, or one of its kin, told to write nothing.
-fn disables_persistence(command: &Command) -> bool {
-    command.value("--save") == Some("") && command.value("--appendonly") != Some("yes")
+fn disables_persistence(command: &SimpleCommand) -> bool {
+    command.option_value("--save") == Some("")
+        && command.option_value("--appendonly") != Some("yes")
 }
 
 #[cfg(test)]

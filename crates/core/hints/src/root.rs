@@ -1,6 +1,6 @@
 //! Programs that refuse to run as root, which a daemon of root starts as root.
 
-use synod_shell::Command;
+use synod_shell::SimpleCommand;
 use synod_spec::Service;
 
 /// The programs, each with the user that its packages make for it.
@@ -12,13 +12,14 @@ const USER_SWITCHERS: [&str; 8] =
     ["chpst", "doas", "gosu", "runuser", "setpriv", "setuidgid", "su", "sudo"];
 
 /// What to write where the service runs such a program.
-pub(crate) fn root_hint(service: &Service, commands: &[Command]) -> Option<String> {
+pub(crate) fn root_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
     let switches_user =
         |word: &str| word.split(['/', ' ']).any(|part| USER_SWITCHERS.contains(&part));
     if service.user.is_some() || service.run_words().iter().any(|word| switches_user(word)) {
         return None;
     }
-    let found = |command: &Command| PROGRAMS.iter().find(|(name, _)| *name == command.program());
+    let found =
+        |command: &SimpleCommand| PROGRAMS.iter().find(|(name, _)| *name == command.program());
     let (program, user) = commands.iter().find_map(found)?;
     let name = &service.name;
     Some(format!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use synod_shell::{WordsError, is_assignment, split_words};
+use synod_shell::{SplitWordsError, is_assignment, split_words};
 use synod_spec::{Kind, Port, Segment, Service, Template, resolve_path};
 use synod_toml::{Entry, Node, Value};
 
@@ -172,8 +172,8 @@ fn read_run(scope: ServiceScope<'_>, node: &Node) -> Option<Vec<Template>> {
             Ok(words) => words.iter().map(|word| scope.template(node, word)).collect(),
             Err(error) => {
                 let help = match error {
-                    WordsError::Operator(_) => SHELL_HELP,
-                    WordsError::OpenQuote(_) | WordsError::TrailingBackslash => RUN_HELP,
+                    SplitWordsError::Operator(_) => SHELL_HELP,
+                    SplitWordsError::OpenQuote(_) | SplitWordsError::TrailingBackslash => RUN_HELP,
                 };
                 reader.report_help(node, error.to_string(), help);
                 None

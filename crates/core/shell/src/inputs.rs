@@ -1,6 +1,6 @@
 //! Finds the words of a script that may name the files it reads.
 
-use crate::lexer::{Dialect, Lexer, Token};
+use crate::lexer::{Dialect, Lexer, ShellToken};
 
 const DIALECT: Dialect = Dialect {
     is_separator: |c| " \t\n;&|()<>".contains(c),
@@ -18,17 +18,17 @@ pub fn input_words(script: &str) -> Vec<Vec<String>> {
     let mut lexer = Lexer::new(script, DIALECT);
     while let Some(token) = lexer.next() {
         match token {
-            Token::Word { text, .. } => {
+            ShellToken::Word { text, .. } => {
                 // As in `2> file`.
                 let is_descriptor = lexer.is_at('>') && text.parse::<u32>().is_ok();
                 if !text.is_empty() && !is_descriptor && !std::mem::take(&mut is_output) {
                     words.push(text);
                 }
             }
-            Token::Separator('>') => is_output = true,
-            Token::Separator('<' | ' ' | '\t') => {}
-            Token::Separator('&') if is_output => {}
-            Token::Separator(_) => commands.push(std::mem::take(&mut words)),
+            ShellToken::Separator('>') => is_output = true,
+            ShellToken::Separator('<' | ' ' | '\t') => {}
+            ShellToken::Separator('&') if is_output => {}
+            ShellToken::Separator(_) => commands.push(std::mem::take(&mut words)),
         }
     }
     commands.push(words);

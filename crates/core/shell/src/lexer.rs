@@ -26,7 +26,7 @@ pub struct Dialect {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Token {
+pub enum ShellToken {
     /// A blank, or one character of an operator.
     Separator(char),
     /// A word. It counts as quoted if any part of it was quoted or escaped.
@@ -54,7 +54,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Reads up to the next separator. Returns `None` if no word precedes it.
-    fn word(&mut self) -> Option<Token> {
+    fn word(&mut self) -> Option<ShellToken> {
         let Dialect { is_separator, has_comments, has_substitutions, .. } = self.dialect;
         let (mut text, mut is_quoted) = (String::new(), false);
         while let Some(next) = self.rest.next_if(|next| !is_separator(*next)) {
@@ -78,7 +78,7 @@ impl<'a> Lexer<'a> {
                 other => text.push(other),
             }
         }
-        (is_quoted || !text.is_empty()).then_some(Token::Word { text, is_quoted })
+        (is_quoted || !text.is_empty()).then_some(ShellToken::Word { text, is_quoted })
     }
 
     fn quoted(&mut self, quote: char, text: &mut String) {
@@ -117,9 +117,9 @@ impl<'a> Lexer<'a> {
 }
 
 impl Iterator for Lexer<'_> {
-    type Item = Token;
+    type Item = ShellToken;
 
-    fn next(&mut self) -> Option<Token> {
-        self.word().or_else(|| self.rest.next().map(Token::Separator))
+    fn next(&mut self) -> Option<ShellToken> {
+        self.word().or_else(|| self.rest.next().map(ShellToken::Separator))
     }
 }

@@ -12,10 +12,10 @@ mod script;
 mod words;
 mod wrapper;
 
-pub use command::{Command, is_assignment};
+pub use command::{SimpleCommand, is_assignment};
 pub use inputs::input_words;
-pub use lexer::{Dialect, Lexer, Token};
+pub use lexer::{Dialect, Lexer, ShellToken};
 pub use quote::{quote, quote_if_needed};
 pub use script::split_script;
-pub use words::{WordsError, split_words};
+pub use words::{SplitWordsError, split_words};
 pub use wrapper::{has_shell, unwrap_commands};

@@ -1,6 +1,6 @@
 //! Splits a command into words the way a shell does, and nothing else of a shell.
 
-use crate::lexer::{Dialect, Lexer, Token};
+use crate::lexer::{Dialect, Lexer, ShellToken};
 
 const DIALECT: Dialect = Dialect {
     is_separator: char::is_whitespace,
@@ -12,7 +12,7 @@ const DIALECT: Dialect = Dialect {
 
 /// Why a command cannot be split.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum WordsError {
+pub enum SplitWordsError {
     /// The quote that is never closed.
     #[error("the quote {0} is never closed")]
     OpenQuote(char),
@@ -29,20 +29,20 @@ const OPERATORS: [&str; 10] = ["&", "&&", "<", ">", ">>", "2>", "2>&1", ";", "|"
 
 /// Splits at blanks. `'...'` keeps everything, `"..."` keeps everything but `\"` and `\\`, and
 /// outside of quotes a backslash keeps the next character.
-pub fn split_words(text: &str) -> Result<Vec<String>, WordsError> {
+pub fn split_words(text: &str) -> Result<Vec<String>, SplitWordsError> {
     let mut words = Vec::new();
     let mut lexer = Lexer::new(text, DIALECT);
     for token in &mut lexer {
-        let Token::Word { text, is_quoted } = token else { continue };
+        let ShellToken::Word { text, is_quoted } = token else { continue };
         if !is_quoted && (OPERATORS.contains(&text.as_str()) || text.ends_with(';')) {
-            return Err(WordsError::Operator(text));
+            return Err(SplitWordsError::Operator(text));
         }
         words.push(text);
     }
     match lexer.unterminated() {
         None => Ok(words),
-        Some('\\') => Err(WordsError::TrailingBackslash),
-        Some(quote) => Err(WordsError::OpenQuote(quote)),
+        Some('\\') => Err(SplitWordsError::TrailingBackslash),
+        Some(quote) => Err(SplitWordsError::OpenQuote(quote)),
     }
 }
 
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_split_like_in_a_shell() {
+    fn splits_like_a_shell() {
         check("", &[]);
         check("  \t ", &[]);
         check("python3 -u  server.py", &["python3", "-u", "server.py"]);
@@ -67,16 +67,16 @@ mod tests {
     }
 
     #[test]
-    fn what_only_a_shell_can_do_is_refused() {
+    fn rejects_shell_operators() {
         for text in ["a && b", "a | b", "a > b", "a; b", "a ; b", "a &"] {
-            assert!(matches!(split_words(text), Err(WordsError::Operator(_))), "{text:?}");
+            assert!(matches!(split_words(text), Err(SplitWordsError::Operator(_))), "{text:?}");
         }
     }
 
     #[test]
-    fn open_ends_are_refused() {
-        assert_eq!(split_words("a 'b"), Err(WordsError::OpenQuote('\'')));
-        assert_eq!(split_words("a \"b\\"), Err(WordsError::OpenQuote('"')));
-        assert_eq!(split_words("a\\"), Err(WordsError::TrailingBackslash));
+    fn rejects_unterminated_quotes() {
+        assert_eq!(split_words("a 'b"), Err(SplitWordsError::OpenQuote('\'')));
+        assert_eq!(split_words("a \"b\\"), Err(SplitWordsError::OpenQuote('"')));
+        assert_eq!(split_words("a\\"), Err(SplitWordsError::TrailingBackslash));
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the programs that shells and wrappers such as `sudo` run.
 
-use crate::command::{Command, base, is_assignment};
+use crate::command::{SimpleCommand, basename, is_assignment};
 use crate::script::split_script;
 
 /// Programs that fill in variables.
@@ -13,19 +13,23 @@ const KEYWORDS: [&str; 15] = [
 ];
 
 /// A program that runs the one that is meant.
-struct Wrapper {
+struct CommandWrapper {
     name: &'static str,
     /// Options whose value is a word of its own.
     options: &'static [&'static str],
     /// How many words stand before the program.
-    words: usize,
+    positionals: usize,
 }
 
-const fn wrapper(name: &'static str, options: &'static [&'static str], words: usize) -> Wrapper {
-    Wrapper { name, options, words }
+const fn wrapper(
+    name: &'static str,
+    options: &'static [&'static str],
+    positionals: usize,
+) -> CommandWrapper {
+    CommandWrapper { name, options, positionals }
 }
 
-const WRAPPERS: [Wrapper; 22] = [
+const WRAPPERS: [CommandWrapper; 22] = [
     wrapper("chpst", &["-b", "-d", "-e", "-l", "-m", "-n", "-o", "-p", "-u", "-U"], 0),
     wrapper("chrt", &[], 1),
     wrapper("doas", &["-C", "-u"], 0),
@@ -51,65 +55,67 @@ const WRAPPERS: [Wrapper; 22] = [
 ];
 
 /// Returns the commands that an argument list runs, in order, without shells and wrappers.
-pub fn unwrap_commands(words: Vec<String>) -> Vec<Command> {
+pub fn unwrap_commands(words: Vec<String>) -> Vec<SimpleCommand> {
     let mut found = Vec::new();
-    unwrap(Command { words, is_background: false }, &mut found);
+    unwrap_into(SimpleCommand { words, is_background: false }, &mut found);
     found
 }
 
 /// Whether one of the words is a shell.
 pub fn has_shell(words: &[String]) -> bool {
-    words.iter().any(|word| SHELLS.contains(&base(word)))
+    words.iter().any(|word| SHELLS.contains(&basename(word)))
 }
 
 /// Takes shells and wrappers away, and adds what is left.
-fn unwrap(mut command: Command, found: &mut Vec<Command>) {
+fn unwrap_into(mut command: SimpleCommand, found: &mut Vec<SimpleCommand>) {
     loop {
         let first = command.words.iter().position(|word| !is_assignment(word));
         command.words.drain(..first.unwrap_or(command.words.len()));
-        let Some(program) = command.words.first().map(|word| base(word).to_owned()) else { return };
+        let Some(program) = command.words.first().map(|word| basename(word).to_owned()) else {
+            return;
+        };
         let known = WRAPPERS.iter().find(|wrapper| wrapper.name == program);
         if SHELLS.contains(&program.as_str()) || ["runuser", "su"].contains(&program.as_str()) {
             let is_script = |word: &String| {
                 word.starts_with('-') && !word.starts_with("--") && word.ends_with('c')
             };
-            if let Some(at) = command.words.iter().position(is_script) {
-                let script = command.words.get(at + 1).map(|script| split_script(script));
+            if let Some(index) = command.words.iter().position(is_script) {
+                let script = command.words.get(index + 1).map(|script| split_script(script));
                 let before = found.len();
-                script.into_iter().flatten().for_each(|part| unwrap(part, found));
+                script.into_iter().flatten().for_each(|part| unwrap_into(part, found));
                 if let Some(last) = found[before..].last_mut() {
                     last.is_background |= command.is_background;
                 }
                 return;
             }
         }
-        let own = match known {
-            Some(wrapper) => wrapper.own_words(&command.words),
+        let prefix_len = match known {
+            Some(wrapper) => wrapper.prefix_len(&command.words),
             None if KEYWORDS.contains(&program.as_str()) => 1,
             None => return found.push(command),
         };
-        command.words.drain(..own);
+        command.words.drain(..prefix_len);
     }
 }
 
-impl Wrapper {
+impl CommandWrapper {
     /// How many of the words are not of the program that it runs.
-    fn own_words(&self, words: &[String]) -> usize {
-        let mut at = 1;
-        let mut left = self.words;
-        while let Some(word) = words.get(at) {
+    fn prefix_len(&self, words: &[String]) -> usize {
+        let mut index = 1;
+        let mut remaining = self.positionals;
+        while let Some(word) = words.get(index) {
             match word.as_str() {
-                "--" => return at + 1 + left.min(words.len() - at - 1),
+                "--" => return index + 1 + remaining.min(words.len() - index - 1),
                 option if option.starts_with('-') => {
-                    at += if self.options.contains(&option) { 2 } else { 1 };
+                    index += if self.options.contains(&option) { 2 } else { 1 };
                 }
-                _ if left > 0 => {
-                    left -= 1;
-                    at += 1;
+                _ if remaining > 0 => {
+                    remaining -= 1;
+                    index += 1;
                 }
                 _ => break,
             }
         }
-        at.min(words.len())
+        index.min(words.len())
     }
 }

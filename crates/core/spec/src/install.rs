@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use synod_shell::{Command, is_assignment, split_script};
+use synod_shell::{SimpleCommand, is_assignment, split_script};
 
 use crate::Build;
 
@@ -70,7 +70,7 @@ impl Build {
     #[must_use]
     pub fn lists(command: &str) -> Option<impl Fn(&Path) -> bool + use<>> {
         let mut commands = split_script(command);
-        for Command { words, .. } in &mut commands {
+        for SimpleCommand { words, .. } in &mut commands {
             let own = words.iter().take_while(|word| is_assignment(word)).count();
             words.drain(..own);
         }
@@ -114,7 +114,7 @@ impl Build {
 }
 
 /// What installs packages by this command, and none from a directory here.
-fn manager_of(command: &Command) -> Option<&'static Manager> {
+fn manager_of(command: &SimpleCommand) -> Option<&'static Manager> {
     let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
     let program = command.program();
     let (program, rest) = match &words[1..] {
@@ -155,12 +155,12 @@ fn installs_here(words: &[&str]) -> bool {
 }
 
 /// Whether these only install packages.
-pub fn only_install(commands: &[Command]) -> bool {
+pub fn only_install(commands: &[SimpleCommand]) -> bool {
     commands.iter().any(|command| manager_of(command).is_some()) && commands.iter().all(is_harmless)
 }
 
 /// Whether it installs packages, or makes nothing of what is here.
-fn is_harmless(command: &Command) -> bool {
+fn is_harmless(command: &SimpleCommand) -> bool {
     let second = command.words.get(1).map(String::as_str);
     let third = command.words.get(2).map(String::as_str);
     match command.program() {

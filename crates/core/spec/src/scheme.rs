@@ -4,7 +4,7 @@
 //! `postgres://`. So each scheme here is one that the usual clients of all languages take. Where there is none,
 //! as for Memcached and Kafka, whose clients take host and port, the URL begins with `tcp://`.
 
-use synod_shell::Command;
+use synod_shell::SimpleCommand;
 
 use crate::{Port, Protocol, Service};
 
@@ -42,7 +42,7 @@ impl Service {
 
     /// The scheme of what is spoken on a port, as far as its name and the program of `run` tell.
     pub fn scheme_of(&self, port: &Port) -> Option<&'static str> {
-        let speaks = |command: &Command| {
+        let speaks = |command: &SimpleCommand| {
             let program = command.program();
             let row = SCHEMES.iter().find(|(_, programs, _)| programs.contains(&program));
             row.or_else(|| called(image(command)?))
@@ -59,7 +59,7 @@ fn called(name: &str) -> Option<&'static Row> {
 }
 
 /// The first word after `docker run` that names an image that is known, without its version.
-fn image(command: &Command) -> Option<&str> {
+fn image(command: &SimpleCommand) -> Option<&str> {
     let runs_image = ["docker", "podman"].contains(&command.program());
     let names = command.words.iter().filter(|_| runs_image).filter_map(|word| {
         let name = word.rsplit('/').next()?;

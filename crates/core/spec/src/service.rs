@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use synod_shell::{Command, unwrap_commands};
+use synod_shell::{SimpleCommand, unwrap_commands};
 
 use crate::{Kind, Protocol, Segment, Service, Template, UpdateOrder};
 
@@ -60,7 +60,7 @@ impl Service {
 
     /// Returns the commands that the service runs, in order. References are replaced with `x`.
     #[must_use]
-    pub fn commands(&self) -> Vec<Command> {
+    pub fn commands(&self) -> Vec<SimpleCommand> {
         unwrap_commands(self.run_words())
     }
 

@@ -1,6 +1,6 @@
 //! The simple commands of a shell script, as far as pages write them. Variables stay as they are.
 
-use synod_shell::{Dialect, Lexer, Token};
+use synod_shell::{Dialect, Lexer, ShellToken};
 
 const DIALECT: Dialect = Dialect {
     is_separator: |c| " \t\n;&|()".contains(c),
@@ -41,9 +41,9 @@ fn split(script: &str) -> (Vec<Vec<String>>, Option<char>) {
     let mut lexer = Lexer::new(&script, DIALECT);
     for token in &mut lexer {
         match token {
-            Token::Word { text, .. } => words.push(text),
-            Token::Separator(' ' | '\t') => {}
-            Token::Separator(_) => commands.push(std::mem::take(&mut words)),
+            ShellToken::Word { text, .. } => words.push(text),
+            ShellToken::Separator(' ' | '\t') => {}
+            ShellToken::Separator(_) => commands.push(std::mem::take(&mut words)),
         }
     }
     (commands, lexer.unterminated())
