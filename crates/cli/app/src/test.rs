@@ -20,7 +20,7 @@ use synod_datadir::test_sandbox;
 use synod_isolation::RealApp;
 use synod_jobs::AppState;
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
-use synod_spec::{App, Saga};
+use synod_spec::{App, SagaSpec};
 use synod_term::Exit;
 use tokio::process::Command;
 
@@ -83,7 +83,7 @@ pub struct TestArgs {
 /// A test that has passed its checks and has its data.
 struct Prepared {
     app: App,
-    sagas: Vec<(Saga, Box<RawValue>)>,
+    sagas: Vec<(SagaSpec, Box<RawValue>)>,
     turn: Turn,
     interrupts: Interrupts,
 }
@@ -223,7 +223,7 @@ async fn ready_and_run(
     session: &Session,
     client: &Client,
     args: &TestArgs,
-    sagas: Vec<(Saga, Box<RawValue>)>,
+    sagas: Vec<(SagaSpec, Box<RawValue>)>,
     app: &str,
     heir: &Heir,
     interrupts: &mut Interrupts,

@@ -13,7 +13,7 @@ use protocol::protocol_hint;
 use root::root_hint;
 use saga_cycle::saga_cycle_hint;
 use synod_shell::SimpleCommand;
-use synod_spec::{App, Kind, Service, only_install};
+use synod_spec::{App, Kind, Service, is_install_only};
 use unexpanded::unexpanded_hints;
 
 /// Programs that keep files which only one process at a time may use.
@@ -73,7 +73,7 @@ fn missing_data_hint(service: &Service, commands: &[SimpleCommand]) -> Option<St
 
 /// A task is done once, whatever becomes of the packages.
 fn install_task_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
-    (service.kind == Kind::Task && only_install(commands)).then(|| {
+    (service.kind == Kind::Task && is_install_only(commands)).then(|| {
         format!(
             "task {} only installs packages, and does not run again when they are gone: as `build` of the services \
              that need them it does",

@@ -11,7 +11,7 @@ pub(crate) fn protocol_hint(service: &Service) -> Option<String> {
         return None;
     }
     let tcp_scheme =
-        |port: &Port| service.scheme_of(port).filter(|scheme| !ALSO_HTTP.contains(scheme));
+        |port: &Port| service.infer_scheme(port).filter(|scheme| !ALSO_HTTP.contains(scheme));
     let (port, scheme) = service.ports.iter().find_map(|port| Some((port, tcp_scheme(port)?)))?;
     let (name, port_name) = (&service.name, &port.name);
     let number = port.number.map_or("\"auto\"".to_owned(), |number| number.to_string());

@@ -1,11 +1,11 @@
 //! Cycles through `synod.saga.done`, which no step of the manifest shows.
 
-use synod_spec::{Action, App, Saga, SagaStep};
+use synod_spec::{App, SagaAction, SagaSpec, SagaStep};
 
 const DONE: &str = "synod.saga.done";
 
 /// Warns if the end of every other saga starts `saga`, and `saga` starts another one.
-pub(crate) fn saga_cycle_hint(app: &App, saga: &Saga) -> Option<String> {
+pub(crate) fn saga_cycle_hint(app: &App, saga: &SagaSpec) -> Option<String> {
     saga.on.as_ref().filter(|on| *on == DONE)?;
     let name = &saga.name;
     let other = &app.sagas.values().find(|other| other.name != *name && starts(saga, other))?.name;
@@ -16,10 +16,10 @@ pub(crate) fn saga_cycle_hint(app: &App, saga: &Saga) -> Option<String> {
     ))
 }
 
-fn starts(saga: &Saga, other: &Saga) -> bool {
+fn starts(saga: &SagaSpec, other: &SagaSpec) -> bool {
     let step_starts = |step: &SagaStep| match &step.action {
-        Action::Publish(kind) => other.on.as_ref() == Some(kind),
-        Action::Saga(name) => other.name == *name,
+        SagaAction::Publish(kind) => other.on.as_ref() == Some(kind),
+        SagaAction::Saga(name) => other.name == *name,
         _ => false,
     };
     other.on.as_deref() == Some(DONE) || saga.steps.iter().any(step_starts)

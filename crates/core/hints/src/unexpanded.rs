@@ -25,7 +25,7 @@ pub(crate) fn unexpanded_hints(app: &App, service: &Service) -> Vec<String> {
     }
     let env_hints = service.env.iter().filter_map(|(key, value)| {
         let found = value.segments.iter().find_map(|part| match part {
-            synod_spec::Segment::Literal(text) => {
+            synod_spec::TemplateSegment::Literal(text) => {
                 find_variable(text).filter(|name| is_known_variable(service, name))
             }
             _ => None,

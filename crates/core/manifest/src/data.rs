@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use synod_spec::{Kind, Segment, Service, Template, resolve_path};
+use synod_spec::{Kind, Service, Template, TemplateSegment, resolve_path};
 use synod_toml::{Entry, Node, Value};
 
 use crate::reader::ManifestReader;
@@ -26,7 +26,9 @@ pub(crate) fn read_data(
         reader.report_help(node, "is empty", "name a directory: data = \"data\"");
         return None;
     }
-    let is_allowed = |part: &Segment| matches!(part, Segment::InstanceSlot | Segment::Literal(_));
+    let is_allowed = |part: &TemplateSegment| {
+        matches!(part, TemplateSegment::InstanceSlot | TemplateSegment::Literal(_))
+    };
     if let Some(other) = path.segments.iter().find(|part| !is_allowed(part)) {
         let help = "a directory outlives instances and addresses: only ${vars.NAME}, \
                     ${daemon.dir} and ${instance.slot} can be used here";
@@ -34,7 +36,7 @@ pub(crate) fn read_data(
         return None;
     }
     let path = map_path(&path, |path| resolve_path(base, path));
-    if instances > 1 && !path.segments.contains(&Segment::InstanceSlot) {
+    if instances > 1 && !path.segments.contains(&TemplateSegment::InstanceSlot) {
         let help = format!("give each its own: data = \"{text}/${{instance.slot}}\"");
         reader.report_help(node, format!("{instances} instances cannot own one directory"), help);
         return None;
@@ -46,15 +48,15 @@ pub(crate) fn read_data(
 pub(crate) fn map_path(path: &Template, change: impl FnOnce(&str) -> PathBuf) -> Template {
     // Stands for the slot meanwhile. No text of a manifest holds one.
     const SLOT: &str = "\0";
-    let text = |part: &Segment| match part {
-        Segment::Literal(text) => text.clone(),
+    let text = |part: &TemplateSegment| match part {
+        TemplateSegment::Literal(text) => text.clone(),
         _ => SLOT.to_owned(),
     };
     let changed = change(&path.segments.iter().map(text).collect::<String>());
     let mut mapped = Template::default();
     for (index, text) in changed.to_string_lossy().split(SLOT).enumerate() {
         if index > 0 {
-            mapped.segments.push(Segment::InstanceSlot);
+            mapped.segments.push(TemplateSegment::InstanceSlot);
         }
         mapped.push_literal(text);
     }

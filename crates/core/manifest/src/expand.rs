@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use synod_spec::{
-    Action, App, Kind, Listener, NeedCondition, OnDead, Overlap, Port, Probe, ProbeAction,
-    ProbeRole, Protocol, Retention, Route, Saga, SagaStep, Schedule, Service, StartAt,
+    App, Kind, Listener, NeedCondition, OnDead, Overlap, Port, Probe, ProbeAction, ProbeRole,
+    Protocol, Retention, Route, SagaAction, SagaSpec, SagaStep, Schedule, Service, StartAt,
     Subscription, Template,
 };
 use synod_text::{format_duration, format_size};
@@ -137,7 +137,7 @@ fn write_subscription(out: &mut String, subscription: &Subscription) -> std::fmt
     }
     if let Some(key) = &subscription.key {
         writeln!(out, "key = {}", quote_literal(key))?;
-        writeln!(out, "side_by_side = {}", subscription.side_by_side)?;
+        writeln!(out, "side_by_side = {}", subscription.concurrency)?;
     }
     let from = match subscription.from {
         StartAt::Now => "now",
@@ -149,7 +149,7 @@ fn write_subscription(out: &mut String, subscription: &Subscription) -> std::fmt
     writeln!(out, "backoff = \"{}..{}\"", format_duration(min), format_duration(max))?;
     writeln!(out, "give_up = \"{}\"", format_duration(subscription.give_up))?;
     let on_dead = match subscription.on_dead {
-        OnDead::GoOn => "go-on",
+        OnDead::Continue => "go-on",
         OnDead::Hold => "hold",
     };
     writeln!(out, "on_dead = \"{on_dead}\"")
@@ -172,13 +172,13 @@ fn write_retention(out: &mut String, retention: Retention) -> std::fmt::Result {
     Ok(())
 }
 
-fn write_saga(out: &mut String, saga: &Saga) -> std::fmt::Result {
+fn write_saga(out: &mut String, saga: &SagaSpec) -> std::fmt::Result {
     writeln!(out, "\n[saga.{}]", key(&saga.name))?;
     if let Some(on) = &saga.on {
         writeln!(out, "on = {}", quote_literal(on))?;
     }
     let expected = saga.steps.iter().filter_map(|step| match &step.action {
-        Action::Expect(kind) => Some(quote_literal(kind)),
+        SagaAction::Expect(kind) => Some(quote_literal(kind)),
         _ => None,
     });
     let expected: Vec<_> = expected.collect();
@@ -196,13 +196,13 @@ fn write_saga(out: &mut String, saga: &Saga) -> std::fmt::Result {
 
 fn saga_step_fields(step: &SagaStep) -> Vec<String> {
     let (word, value) = match &step.action {
-        Action::Approval(question) => ("approval", quote_literal(question)),
-        Action::Call(to) => ("call", quote_literal(&format_endpoint(to))),
-        Action::Expect(kind) => ("expect", quote_literal(kind)),
-        Action::Publish(kind) => ("publish", quote_literal(kind)),
-        Action::Saga(name) => ("saga", quote_literal(name)),
-        Action::Sleep(duration) => ("sleep", quote_literal(&format_duration(*duration))),
-        Action::WaitFor(kind) => ("wait_for", quote_literal(kind)),
+        SagaAction::Approval(question) => ("approval", quote_literal(question)),
+        SagaAction::Call(to) => ("call", quote_literal(&format_endpoint(to))),
+        SagaAction::Expect(kind) => ("expect", quote_literal(kind)),
+        SagaAction::Publish(kind) => ("publish", quote_literal(kind)),
+        SagaAction::Saga(name) => ("saga", quote_literal(name)),
+        SagaAction::Sleep(duration) => ("sleep", quote_literal(&format_duration(*duration))),
+        SagaAction::WaitFor(kind) => ("wait_for", quote_literal(kind)),
     };
     let mut fields =
         vec![format!("name = {}", quote_literal(&step.name)), format!("{word} = {value}")];
@@ -213,7 +213,7 @@ fn saga_step_fields(step: &SagaStep) -> Vec<String> {
     if step.is_pivot {
         fields.push("pivot = true".to_owned());
     }
-    if let Action::Call(_) = step.action {
+    if let SagaAction::Call(_) = step.action {
         let (min, max) = (format_duration(step.retry_min), format_duration(step.retry_max));
         fields.push(format!("retry = \"{min}..{max}\""));
         fields.push(format!("timeout = \"{}\"", format_duration(step.timeout)));
@@ -258,14 +258,14 @@ fn format_probe(role: ProbeRole, probe: Option<&Probe>) -> String {
         ProbeAction::Log { pattern } => format!("log:{pattern}"),
         ProbeAction::Tcp { port } => format!("tcp:{port}"),
     };
-    let every = probe.given_every(role).map_or_else(|| "auto".to_owned(), format_duration);
+    let every = probe.explicit_interval(role).map_or_else(|| "auto".to_owned(), format_duration);
     let mut fields = vec![
         format!("check = {}", quote_literal(&check)),
         format!("every = \"{every}\""),
         format!("timeout = \"{}\"", format_duration(probe.timeout)),
     ];
     if role != ProbeRole::Start {
-        fields.push(format!("fails = {}", probe.fails));
+        fields.push(format!("fails = {}", probe.failure_threshold));
     }
     fields.push(format!("grace = \"{}\"", format_duration(probe.grace)));
     inline_table(fields)

@@ -77,12 +77,12 @@ fn read_probe(
     };
     let fails = fails.map(|node| reader.integer(node, defaults::PROBE_FAILS_RANGE));
     let mut probe = Probe::with_defaults(role, action?);
-    let is_default = every == Some(Some(probe.every));
-    probe.every_given = is_default && role != ProbeRole::Start;
-    probe.every = every.unwrap_or(Some(probe.every))?;
+    let is_default = every == Some(Some(probe.interval));
+    probe.interval_is_explicit = is_default && role != ProbeRole::Start;
+    probe.interval = every.unwrap_or(Some(probe.interval))?;
     probe.timeout = timeout.unwrap_or(Some(probe.timeout))?;
     probe.grace = grace.unwrap_or(Some(probe.grace))?;
-    probe.fails = fails.unwrap_or(Some(probe.fails))?;
+    probe.failure_threshold = fails.unwrap_or(Some(probe.failure_threshold))?;
     Some(Some(probe))
 }
 

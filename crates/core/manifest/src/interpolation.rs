@@ -42,7 +42,7 @@ pub(crate) fn split_references(text: &str) -> Option<Vec<TextPiece>> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use synod_spec::{Segment, Template};
+    use synod_spec::{Template, TemplateSegment};
 
     use super::*;
 
@@ -77,7 +77,7 @@ mod tests {
         fn literals_round_trip(text in "[a${}]{0,12}", tail in any::<bool>()) {
             let mut template = Template::literal(&text);
             if tail {
-                template.segments.push(Segment::AppName);
+                template.segments.push(TemplateSegment::AppName);
             }
             let mut read = Template::default();
             for piece in split_references(&template.to_string()).unwrap() {
@@ -85,7 +85,7 @@ mod tests {
                     TextPiece::Literal(literal) => read.push_literal(&literal),
                     TextPiece::Reference(reference) => {
                         prop_assert_eq!(reference, "app.name");
-                        read.segments.push(Segment::AppName);
+                        read.segments.push(TemplateSegment::AppName);
                     }
                 }
             }

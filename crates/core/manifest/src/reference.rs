@@ -1,6 +1,6 @@
 //! References in text: `${service.api.url}` is found, resolved and checked.
 
-use synod_spec::{EndpointPart, Segment, Template};
+use synod_spec::{EndpointPart, Template, TemplateSegment};
 use synod_text::did_you_mean;
 use synod_toml::Node;
 
@@ -36,26 +36,26 @@ impl ServiceScope<'_> {
         Some(template)
     }
 
-    fn resolve(&self, reference: &str) -> Result<Segment, (String, String)> {
+    fn resolve(&self, reference: &str) -> Result<TemplateSegment, (String, String)> {
         if let Some(variable) = reference.strip_prefix("env.") {
             return read_env_reference(variable);
         }
         let keys: Vec<&str> = reference.split('.').collect();
         match keys.as_slice() {
-            ["app", "name"] => Ok(Segment::AppName),
-            ["instance", "id"] => Ok(Segment::InstanceId),
-            ["instance", "slot"] => Ok(Segment::InstanceSlot),
+            ["app", "name"] => Ok(TemplateSegment::AppName),
+            ["instance", "id"] => Ok(TemplateSegment::InstanceId),
+            ["instance", "slot"] => Ok(TemplateSegment::InstanceSlot),
             ["instance", "port"] => {
                 let port = resolve_port(self.service, None)?;
-                Ok(Segment::InstancePort { port })
+                Ok(TemplateSegment::InstancePort { port })
             }
             ["instance", "port", port] => {
                 let port = resolve_port(self.service, Some(port))?;
-                Ok(Segment::InstancePort { port })
+                Ok(TemplateSegment::InstancePort { port })
             }
             ["route", route, part] => {
                 let part = parse_endpoint_part(part)?;
-                Ok(Segment::Route { route: self.route(route)?, part })
+                Ok(TemplateSegment::Route { route: self.route(route)?, part })
             }
             ["service", service, part] => {
                 let part = parse_endpoint_part(part)?;
@@ -89,12 +89,12 @@ impl ServiceScope<'_> {
         service: &str,
         port: Option<&str>,
         part: EndpointPart,
-    ) -> Result<Segment, (String, String)> {
+    ) -> Result<TemplateSegment, (String, String)> {
         let Some(target) = self.outline.services.get(service) else {
             return Err(self.outline.unknown_service(service));
         };
         let port = resolve_port(target, port)?;
-        Ok(Segment::Service { service: service.to_owned(), port, part })
+        Ok(TemplateSegment::Service { service: service.to_owned(), port, part })
     }
 
     fn route(&self, route: &str) -> Result<String, (String, String)> {
@@ -108,7 +108,7 @@ impl ServiceScope<'_> {
 }
 
 /// `NAME` or `NAME:-default`, as in a shell.
-fn read_env_reference(text: &str) -> Result<Segment, (String, String)> {
+fn read_env_reference(text: &str) -> Result<TemplateSegment, (String, String)> {
     let (name, default) = match text.split_once(":-") {
         Some((name, default)) => (name, Some(default.to_owned())),
         None => (text, None),
@@ -122,7 +122,7 @@ fn read_env_reference(text: &str) -> Result<Segment, (String, String)> {
         let help = "write ${env.NAME}, or ${env.NAME:-default}";
         return Err((format!("{name:?} cannot be the name of a variable"), help.to_owned()));
     }
-    Ok(Segment::Env { name: name.to_owned(), default })
+    Ok(TemplateSegment::Env { name: name.to_owned(), default })
 }
 
 /// Whether this is a variable as shells write it, `NAME` or `NAME:-default`.

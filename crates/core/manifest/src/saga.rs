@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use synod_spec::{Action, Listener, Saga, SagaStep};
+use synod_spec::{Listener, SagaAction, SagaSpec, SagaStep};
 use synod_text::{did_you_mean, format_duration};
 use synod_toml::{Entry, Node};
 
@@ -45,7 +45,7 @@ pub(crate) fn read_saga(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
     entry: &Entry,
-) -> Option<Saga> {
+) -> Option<SagaSpec> {
     let name_is_valid = check_name(reader, entry, "saga");
     let saga = read_saga_table(reader, outline, &entry.key, &entry.node)?;
     name_is_valid.then_some(saga)
@@ -57,7 +57,7 @@ pub(crate) fn read_saga_table(
     outline: &ManifestOutline<'_>,
     name: &str,
     node: &Node,
-) -> Option<Saga> {
+) -> Option<SagaSpec> {
     let section = ManifestSection::open(reader, node, &SAGA_KEYS)?;
     let expect = section.get("expect");
     let conflicting_keys = if expect.is_some() { &STEPS_ONLY_KEYS[..] } else { &EXPECT_ONLY_KEYS };
@@ -93,7 +93,7 @@ pub(crate) fn read_saga_table(
         reader.report_help(section.get("deadline").unwrap_or(node), message, help);
         return None;
     }
-    Some(Saga { name: name.to_owned(), on, deadline, steps })
+    Some(SagaSpec { name: name.to_owned(), on, deadline, steps })
 }
 
 /// How long steps sleep, one after the other, before the saga can't be undone any more.
@@ -102,7 +102,7 @@ fn longest_sleep(steps: &[SagaStep]) -> Duration {
     for step in steps.iter().take_while(|step| !step.is_pivot) {
         let earlier = step.after.iter().filter_map(|name| finish_times.get(name.as_str())).max();
         let sleep =
-            if let Action::Sleep(duration) = step.action { duration } else { Duration::ZERO };
+            if let SagaAction::Sleep(duration) = step.action { duration } else { Duration::ZERO };
         finish_times.insert(&step.name, earlier.copied().unwrap_or_default().saturating_add(sleep));
     }
     finish_times.into_values().max().unwrap_or_default()
@@ -127,7 +127,7 @@ fn read_expected(reader: &ManifestReader<'_>, node: &Node) -> Option<Vec<SagaSte
         let (retry_min, retry_max) = defaults::SAGA_RETRY;
         steps.push(SagaStep {
             name: kind.clone(),
-            action: Action::Expect(kind),
+            action: SagaAction::Expect(kind),
             undo: None,
             after: Vec::new(),
             is_pivot: false,
@@ -180,7 +180,7 @@ fn read_step(
         }
         None => Some(None),
     };
-    let is_call = matches!(action, None | Some(Action::Call(_)));
+    let is_call = matches!(action, None | Some(SagaAction::Call(_)));
     let call_option = |key| {
         let node = section.get(key)?;
         if !is_call {
@@ -230,19 +230,19 @@ fn read_action(
     outline: &ManifestOutline<'_>,
     section: &ManifestSection<'_>,
     step: &Node,
-) -> Option<Action> {
+) -> Option<SagaAction> {
     let mut given = ACTIONS.into_iter().filter_map(|key| Some((key, section.get(key)?)));
     let (Some((key, node)), None) = (given.next(), given.next()) else {
         reader.report_help(step, "a step does one thing", ACTION_HELP);
         return None;
     };
     match key {
-        "approval" => read_approval_prompt(reader, node).map(Action::Approval),
-        "call" => read_handler_endpoint(reader, outline, node, CALL_HELP).map(Action::Call),
-        "publish" => read_event_type(reader, node).map(Action::Publish),
-        "saga" => read_nested(reader, outline, node).map(Action::Saga),
-        "sleep" => reader.duration(node, defaults::SAGA_DEADLINE_RANGE).map(Action::Sleep),
-        _ => read_event_type(reader, node).map(Action::WaitFor),
+        "approval" => read_approval_prompt(reader, node).map(SagaAction::Approval),
+        "call" => read_handler_endpoint(reader, outline, node, CALL_HELP).map(SagaAction::Call),
+        "publish" => read_event_type(reader, node).map(SagaAction::Publish),
+        "saga" => read_nested(reader, outline, node).map(SagaAction::Saga),
+        "sleep" => reader.duration(node, defaults::SAGA_DEADLINE_RANGE).map(SagaAction::Sleep),
+        _ => read_event_type(reader, node).map(SagaAction::WaitFor),
     }
 }
 
@@ -296,7 +296,7 @@ fn read_pivot(reader: &ManifestReader<'_>, pivot: Option<&SagaStep>, node: &Node
 fn read_undo(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    action: Option<&Action>,
+    action: Option<&SagaAction>,
     at_or_after_pivot: bool,
     node: &Node,
 ) -> Option<Listener> {
@@ -305,7 +305,7 @@ fn read_undo(
         reader.report_help(node, message, "leave `undo` out, or make a later step the pivot");
         return None;
     }
-    if matches!(action, Some(Action::Saga(_))) {
+    if matches!(action, Some(SagaAction::Saga(_))) {
         reader.report_help(node, "a saga undoes its own steps", "leave `undo` out");
         return None;
     }
@@ -362,7 +362,7 @@ fn read_earlier_step_name(
 pub(crate) fn check_nested(
     reader: &ManifestReader<'_>,
     entries: &[Entry],
-    sagas: &BTreeMap<String, Saga>,
+    sagas: &BTreeMap<String, SagaSpec>,
 ) {
     for entry in entries {
         let Some(saga) = sagas.get(&entry.key) else { continue };
@@ -377,7 +377,7 @@ pub(crate) fn check_nested(
 }
 
 /// Whether a saga begins itself by events, with no step on the way that could end or slow that.
-fn has_trigger_loop(saga: &Saga, sagas: &BTreeMap<String, Saga>) -> bool {
+fn has_trigger_loop(saga: &SagaSpec, sagas: &BTreeMap<String, SagaSpec>) -> bool {
     let (mut reached, mut pending) = (BTreeSet::new(), vec![saga]);
     while let Some(item) = pending.pop() {
         pending
@@ -388,30 +388,30 @@ fn has_trigger_loop(saga: &Saga, sagas: &BTreeMap<String, Saga>) -> bool {
 
 /// The sagas that the events of this one begin, if it does nothing but publish. No saga is begun by its own events.
 fn triggered_sagas<'s>(
-    saga: &'s Saga,
-    sagas: &'s BTreeMap<String, Saga>,
-) -> impl Iterator<Item = &'s Saga> {
+    saga: &'s SagaSpec,
+    sagas: &'s BTreeMap<String, SagaSpec>,
+) -> impl Iterator<Item = &'s SagaSpec> {
     let all = with_descendants(&saga.name, sagas).into_iter().filter_map(|name| sagas.get(name));
-    let mut all: Vec<&Saga> = all.collect();
+    let mut all: Vec<&SagaSpec> = all.collect();
     let is_immediate =
-        |step: &SagaStep| matches!(step.action, Action::Publish(_) | Action::Saga(_));
+        |step: &SagaStep| matches!(step.action, SagaAction::Publish(_) | SagaAction::Saga(_));
     if !all.iter().flat_map(|item| &item.steps).all(is_immediate) {
         all.clear();
     }
     sagas.values().filter(move |next| {
         let Some(on) = &next.on else { return false };
         let publishes_trigger =
-            |step: &SagaStep| matches!(&step.action, Action::Publish(kind) if kind == on);
+            |step: &SagaStep| matches!(&step.action, SagaAction::Publish(kind) if kind == on);
         let mut others = all.iter().filter(|item| item.name != next.name);
         others.any(|item| on == "synod.saga.done" || item.steps.iter().any(publishes_trigger))
     })
 }
 
 /// Why a step can't begin the saga that it names, if one can't.
-pub(crate) fn nesting_error(saga: &Saga, sagas: &BTreeMap<String, Saga>) -> Option<String> {
+pub(crate) fn nesting_error(saga: &SagaSpec, sagas: &BTreeMap<String, SagaSpec>) -> Option<String> {
     let pivot = saga.steps.iter().position(|step| step.is_pivot);
     saga.steps.iter().enumerate().find_map(|(index, SagaStep { name, action, .. })| {
-        let Action::Saga(child) = action else { return None };
+        let SagaAction::Saga(child) = action else { return None };
         let all = with_descendants(child, sagas);
         if all.contains(saga.name.as_str()) {
             return Some(format!("step {name:?} begins saga {child:?}, which begins this one"));
@@ -430,13 +430,13 @@ pub(crate) fn nesting_error(saga: &Saga, sagas: &BTreeMap<String, Saga>) -> Opti
 }
 
 /// A saga, and all that it begins.
-fn with_descendants<'s>(name: &'s str, sagas: &'s BTreeMap<String, Saga>) -> BTreeSet<&'s str> {
+fn with_descendants<'s>(name: &'s str, sagas: &'s BTreeMap<String, SagaSpec>) -> BTreeSet<&'s str> {
     let (mut all, mut pending) = (BTreeSet::new(), vec![name]);
     while let Some(name) = pending.pop() {
         if all.insert(name) {
             let steps = sagas.get(name).into_iter().flat_map(|saga| &saga.steps);
             pending.extend(steps.filter_map(|step| match &step.action {
-                Action::Saga(name) => Some(name.as_str()),
+                SagaAction::Saga(name) => Some(name.as_str()),
                 _ => None,
             }));
         }

@@ -1,7 +1,7 @@
 //! A saga that comes whole in a request.
 
 use serde_json::Value as Json;
-use synod_spec::{App, Saga};
+use synod_spec::{App, SagaSpec};
 use synod_toml::{Entry, Node, Problem, Value, join_key};
 
 use crate::outline::{ManifestOutline, OutlineService};
@@ -13,7 +13,7 @@ use crate::saga::{nesting_error, read_saga_table};
 ///
 /// # Errors
 /// With all that is wrong. The places are keys, such as `steps[0].call`.
-pub fn parse_saga_json(app: &App, name: &str, json: &Json) -> Result<Saga, Vec<Problem>> {
+pub fn parse_saga_json(app: &App, name: &str, json: &Json) -> Result<SagaSpec, Vec<Problem>> {
     let reader = ManifestReader::new("saga", "");
     let (node, placeholder) =
         (json_to_node(json, String::new()), json_to_node(&Json::Null, String::new()));

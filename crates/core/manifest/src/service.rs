@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use synod_shell::{SplitWordsError, is_assignment, split_words};
-use synod_spec::{Kind, Port, Segment, Service, Template, resolve_path};
+use synod_spec::{Kind, Port, Service, Template, TemplateSegment, resolve_path};
 use synod_toml::{Entry, Node, Value};
 
 use crate::data::read_data;
@@ -313,7 +313,9 @@ fn check_env_name(scope: ServiceScope<'_>, entry: &Entry, reserved: &[&str]) -> 
 
 /// The name in `NAME=value program`, which means something to shells alone.
 fn variable_before_program(words: &[Template]) -> Option<&str> {
-    let Some(Segment::Literal(first)) = words.first()?.segments.first() else { return None };
+    let Some(TemplateSegment::Literal(first)) = words.first()?.segments.first() else {
+        return None;
+    };
     let (name, _) = first.split_once('=')?;
     (words.len() > 1 && is_assignment(first)).then_some(name)
 }

@@ -49,7 +49,7 @@ pub(crate) fn read_subscription(
     };
     let on_dead = match section.get("on_dead") {
         Some(node) => read_choice(reader, node, "choice", &ON_DEAD),
-        None => Some(OnDead::GoOn),
+        None => Some(OnDead::Continue),
     };
     let (min, max) = defaults::SUBSCRIPTION_BACKOFF;
     let backoff =
@@ -82,7 +82,7 @@ pub(crate) fn read_subscription(
         backoff_max,
         give_up: give_up?,
         on_dead: on_dead?,
-        side_by_side: concurrency?,
+        concurrency: concurrency?,
     })
 }
 
@@ -210,7 +210,7 @@ fn read_key(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
 }
 
 const FROM: [(&str, StartAt); 2] = [("now", StartAt::Now), ("start", StartAt::Start)];
-const ON_DEAD: [(&str, OnDead); 2] = [("go-on", OnDead::GoOn), ("hold", OnDead::Hold)];
+const ON_DEAD: [(&str, OnDead); 2] = [("go-on", OnDead::Continue), ("hold", OnDead::Hold)];
 
 /// Reads one of a few words.
 pub(crate) fn read_choice<T: Copy>(

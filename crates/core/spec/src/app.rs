@@ -20,7 +20,7 @@ pub struct App {
     /// Who is told of events, by name.
     pub subscriptions: BTreeMap<String, Subscription>,
     /// Its sagas, by name.
-    pub sagas: BTreeMap<String, Saga>,
+    pub sagas: BTreeMap<String, SagaSpec>,
     /// The events that time brings, by name.
     pub schedules: BTreeMap<String, Schedule>,
     /// How much of its events is kept.
@@ -156,15 +156,15 @@ pub struct Health {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     pub action: ProbeAction,
-    /// From one question to the next; see also [`Health::ready_every`].
-    pub every: Duration,
+    /// From one question to the next; see also [`Health::ready_interval`].
+    pub interval: Duration,
     /// Whether the manifest itself gives the default of `every`. It then holds for an instance that is well,
     /// too, as any other value does. What the first release stored does not say it.
-    pub every_given: bool,
+    pub interval_is_explicit: bool,
     /// How long an answer may take.
     pub timeout: Duration,
     /// How many failures in a row count as a failure.
-    pub fails: u32,
+    pub failure_threshold: u32,
     /// How long after the start failures do not count. For `start`: the deadline to pass.
     pub grace: Duration,
 }
@@ -276,7 +276,7 @@ pub struct Subscription {
     /// What follows an event that was refused or given up.
     pub on_dead: OnDead,
     /// How many events are on their way at once.
-    pub side_by_side: u32,
+    pub concurrency: u32,
 }
 
 /// Where a service takes events.
@@ -301,7 +301,7 @@ pub enum StartAt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDead {
     /// The next one of its key.
-    GoOn,
+    Continue,
     /// Nothing of its key, until somebody decides.
     Hold,
 }
@@ -309,7 +309,7 @@ pub enum OnDead {
 /// Steps that several services do, and undo when a later one can't be done; or events that several services publish, each
 /// for its own reasons, and that belong together.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Saga {
+pub struct SagaSpec {
     pub name: String,
     /// The type of the events that begin it. Without one, requests do.
     pub on: Option<String>,
@@ -323,7 +323,7 @@ pub struct Saga {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SagaStep {
     pub name: String,
-    pub action: Action,
+    pub action: SagaAction,
     pub undo: Option<Listener>,
     /// The steps that have to be done before.
     pub after: Vec<String>,
@@ -338,7 +338,7 @@ pub struct SagaStep {
 
 /// What a step of a saga does.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum SagaAction {
     /// Asks a person this.
     Approval(String),
     /// Asks a service.

@@ -10,25 +10,25 @@ use synod_shell::{SimpleCommand, is_assignment, split_script};
 use crate::Build;
 
 /// A program that installs what lists name.
-struct Manager {
+struct PackageManager {
     name: &'static str,
     /// The first words that make it do so; an empty one where it needs none.
-    verbs: &'static [&'static str],
+    subcommands: &'static [&'static str],
     /// Its lists by name, or by a `.` and their ending.
-    lists: &'static [&'static str],
+    dependency_files: &'static [&'static str],
 }
 
 const fn manager(
     name: &'static str,
-    verbs: &'static [&'static str],
-    lists: &'static [&'static str],
-) -> Manager {
-    Manager { name, verbs, lists }
+    subcommands: &'static [&'static str],
+    dependency_files: &'static [&'static str],
+) -> PackageManager {
+    PackageManager { name, subcommands, dependency_files }
 }
 
-const PYTHON: [&str; 7] = [".cfg", ".in", ".lock", ".pip", ".toml", ".txt", ".whl"];
+const PYTHON_EXTENSIONS: [&str; 7] = [".cfg", ".in", ".lock", ".pip", ".toml", ".txt", ".whl"];
 
-const MANAGERS: [Manager; 12] = [
+const MANAGERS: [PackageManager; 12] = [
     manager("bun", &["ci", "i", "install"], &["bun.lock", "bun.lockb", "package.json"]),
     manager("bundle", &["", "install"], &[".gemspec", "Gemfile", "Gemfile.lock"]),
     manager("composer", &["i", "install"], &["composer.json", "composer.lock"]),
@@ -38,17 +38,17 @@ const MANAGERS: [Manager; 12] = [
         &["ci", "clean-install", "i", "install"],
         &["npm-shrinkwrap.json", "package-lock.json", "package.json"],
     ),
-    manager("pip", &["install"], &PYTHON),
+    manager("pip", &["install"], &PYTHON_EXTENSIONS),
     manager("pipenv", &["install", "sync"], &["Pipfile", "Pipfile.lock"]),
     manager("pnpm", &["i", "install"], &["package.json", "pnpm-lock.yaml", "pnpm-workspace.yaml"]),
     manager("poetry", &["install", "sync"], &["poetry.lock", "poetry.toml", "pyproject.toml"]),
     manager("uv", &["sync"], &["pyproject.toml", "uv.lock", "uv.toml"]),
-    manager("uv", &["pip install"], &PYTHON),
+    manager("uv", &["pip install"], &PYTHON_EXTENSIONS),
     manager("yarn", &["", "install"], &["package.json", "yarn.lock"]),
 ];
 
 /// Options of `pip install` whose value is a list, and not something to install.
-const LIST_OPTIONS: [&str; 4] = ["--constraint", "--requirement", "-c", "-r"];
+const REQUIREMENTS_OPTIONS: [&str; 4] = ["--constraint", "--requirement", "-c", "-r"];
 
 /// Options that have the sources here looked at.
 const SOURCE_OPTIONS: [&str; 5] =
@@ -68,22 +68,23 @@ const HOOKS: [&str; 7] = [
 impl Build {
     /// Which files list the packages, where `command` does nothing but install those.
     #[must_use]
-    pub fn lists(command: &str) -> Option<impl Fn(&Path) -> bool + use<>> {
+    pub fn dependency_file_filter(command: &str) -> Option<impl Fn(&Path) -> bool + use<>> {
         let mut commands = split_script(command);
         for SimpleCommand { words, .. } in &mut commands {
-            let own = words.iter().take_while(|word| is_assignment(word)).count();
-            words.drain(..own);
+            let assignments = words.iter().take_while(|word| is_assignment(word)).count();
+            words.drain(..assignments);
         }
         commands.retain(|command| !command.words.is_empty());
-        let installing: Vec<&Manager> = commands.iter().filter_map(manager_of).collect();
-        if installing.is_empty() || !commands.iter().all(is_harmless) {
+        let managers: Vec<&PackageManager> =
+            commands.iter().filter_map(find_package_manager).collect();
+        if managers.is_empty() || !commands.iter().all(is_install_or_setup) {
             return None;
         }
         let words: Vec<String> = commands.into_iter().flat_map(|command| command.words).collect();
         Some(move |file: &Path| {
             let name = file.file_name().unwrap_or_default().to_string_lossy();
-            let is_list = |list: &&str| {
-                if list.starts_with('.') { name.ends_with(*list) } else { name == **list }
+            let matches_pattern = |pattern: &&str| {
+                if pattern.starts_with('.') { name.ends_with(*pattern) } else { name == **pattern }
             };
             let is_named = |word: &String| {
                 // As in `--requirement=../list.txt`.
@@ -91,16 +92,17 @@ impl Build {
                 let path = path.trim_start_matches("../").trim_start_matches("./");
                 !path.is_empty() && file.ends_with(path)
             };
-            installing.iter().any(|manager| manager.lists.iter().any(&is_list))
+            managers.iter().any(|manager| manager.dependency_files.iter().any(&matches_pattern))
                 || words.iter().any(is_named)
         })
     }
 
     /// Whether what the list `file` says in `text` is made from sources here, too.
     #[must_use]
-    pub fn lists_sources(file: &Path, text: &str) -> bool {
-        let ending = file.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
-        let is_local = |line: &str| match ending {
+    pub fn refers_to_local_sources(file: &Path, text: &str) -> bool {
+        let extension =
+            file.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+        let is_local = |line: &str| match extension {
             "" | "in" | "pip" | "txt" => line.starts_with(['.', '/']) || line.contains("file:"),
             // Git hooks are made from nothing here.
             "json" => {
@@ -114,7 +116,7 @@ impl Build {
 }
 
 /// What installs packages by this command, and none from a directory here.
-fn manager_of(command: &SimpleCommand) -> Option<&'static Manager> {
+fn find_package_manager(command: &SimpleCommand) -> Option<&'static PackageManager> {
     let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
     let program = command.program();
     let (program, rest) = match &words[1..] {
@@ -122,27 +124,27 @@ fn manager_of(command: &SimpleCommand) -> Option<&'static Manager> {
         rest if program.starts_with("pip") && program != "pipenv" => ("pip", rest),
         rest => (program, rest),
     };
-    let is_verb = |verb: &&str| {
-        let mut said = rest.iter().filter(|word| !word.starts_with('-'));
+    let matches_subcommand = |subcommand: &&str| {
+        let mut positional = rest.iter().filter(|word| !word.starts_with('-'));
         // What redirections leave are no words of its own.
-        let first = said.next().filter(|word| !["/dev/null", "1", "2"].contains(*word));
-        match verb.split_once(' ') {
-            Some((one, two)) => first == Some(&one) && said.next() == Some(&two),
-            None => first.copied().unwrap_or_default() == *verb,
+        let first = positional.next().filter(|word| !["/dev/null", "1", "2"].contains(*word));
+        match subcommand.split_once(' ') {
+            Some((one, two)) => first == Some(&one) && positional.next() == Some(&two),
+            None => first.copied().unwrap_or_default() == *subcommand,
         }
     };
     let mut known = MANAGERS.iter().filter(|manager| manager.name == program);
-    let manager = known.find(|manager| manager.verbs.iter().any(&is_verb))?;
+    let manager = known.find(|manager| manager.subcommands.iter().any(&matches_subcommand))?;
     if rest.iter().any(|word| SOURCE_OPTIONS.contains(word)) {
         return None;
     }
     // Of the others no word is a path to install from.
     let takes_paths = ["bun", "npm", "pip", "pnpm", "uv"].contains(&manager.name);
-    (!takes_paths || !installs_here(rest)).then_some(manager)
+    (!takes_paths || !installs_local_path(rest)).then_some(manager)
 }
 
 /// Whether one of the words is a directory or file here that is to be installed.
-fn installs_here(words: &[&str]) -> bool {
+fn installs_local_path(words: &[&str]) -> bool {
     let is_option = |word: &str| {
         word.starts_with('-') && !["-e", "--editable"].iter().any(|local| word.starts_with(local))
     };
@@ -151,16 +153,19 @@ fn installs_here(words: &[&str]) -> bool {
         is_path && !word.starts_with('@') && !word.contains("://") && word != "/dev/null"
     };
     let mut pairs = words.windows(2);
-    !pairs.all(|pair| LIST_OPTIONS.contains(&pair[0]) || is_option(pair[1]) || !is_local(pair[1]))
+    !pairs.all(|pair| {
+        REQUIREMENTS_OPTIONS.contains(&pair[0]) || is_option(pair[1]) || !is_local(pair[1])
+    })
 }
 
 /// Whether these only install packages.
-pub fn only_install(commands: &[SimpleCommand]) -> bool {
-    commands.iter().any(|command| manager_of(command).is_some()) && commands.iter().all(is_harmless)
+pub fn is_install_only(commands: &[SimpleCommand]) -> bool {
+    commands.iter().any(|command| find_package_manager(command).is_some())
+        && commands.iter().all(is_install_or_setup)
 }
 
 /// Whether it installs packages, or makes nothing of what is here.
-fn is_harmless(command: &SimpleCommand) -> bool {
+fn is_install_or_setup(command: &SimpleCommand) -> bool {
     let second = command.words.get(1).map(String::as_str);
     let third = command.words.get(2).map(String::as_str);
     match command.program() {
@@ -169,9 +174,9 @@ fn is_harmless(command: &SimpleCommand) -> bool {
         "bundle" if second == Some("config") => true,
         "uv" if second == Some("venv") => true,
         python if python.starts_with("python") && second == Some("-m") => {
-            third == Some("venv") || manager_of(command).is_some()
+            third == Some("venv") || find_package_manager(command).is_some()
         }
-        _ => manager_of(command).is_some(),
+        _ => find_package_manager(command).is_some(),
     }
 }
 
@@ -180,9 +185,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn installing_listed_packages_reads_the_lists_and_no_sources() {
+    fn install_depends_only_on_dependency_files() {
         let check = |command: &str, list: &str| {
-            let is_list = Build::lists(command).expect(command);
+            let is_list = Build::dependency_file_filter(command).expect(command);
             for source in ["main.py", "server.js", "main.go", "app.rb", "templates/index.html"] {
                 assert!(!is_list(&Path::new("/app").join(source)), "{command}: {source}");
             }
@@ -215,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn all_other_builds_may_read_everything() {
+    fn other_builds_have_no_filter() {
         for command in [
             "make",
             "npm run install",
@@ -238,14 +243,18 @@ mod tests {
             "pip wheel lib",
             "",
         ] {
-            assert!(Build::lists(command).is_none(), "{command}");
+            assert!(Build::dependency_file_filter(command).is_none(), "{command}");
         }
     }
 
     #[test]
-    fn lists_tell_of_sources_that_are_installed() {
+    fn detects_local_sources() {
         let check = |file: &str, text: &str, expected| {
-            assert_eq!(Build::lists_sources(Path::new(file), text), expected, "{file}: {text}");
+            assert_eq!(
+                Build::refers_to_local_sources(Path::new(file), text),
+                expected,
+                "{file}: {text}"
+            );
         };
         check("requirements.txt", "flask\n./lib\n", true);
         check("requirements.txt", "flask\nlib @ file:///srv/lib\n", true);

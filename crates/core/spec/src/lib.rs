@@ -12,11 +12,11 @@ mod service;
 mod template;
 
 pub use app::{
-    Action, App, Build, Health, Kind, Listener, Need, NeedCondition, OnDead, Overlap, Port, Probe,
-    ProbeAction, Protocol, ROUTE_TIMEOUT, Restart, Retention, Route, RouteTarget, Saga, SagaStep,
-    Schedule, Service, StartAt, Stop, Subscription, UpdateOrder,
+    App, Build, Health, Kind, Listener, Need, NeedCondition, OnDead, Overlap, Port, Probe,
+    ProbeAction, Protocol, ROUTE_TIMEOUT, Restart, Retention, Route, RouteTarget, SagaAction,
+    SagaSpec, SagaStep, Schedule, Service, StartAt, Stop, Subscription, UpdateOrder,
 };
-pub use install::only_install;
+pub use install::is_install_only;
 pub use path::resolve_path;
 pub use probe::ProbeRole;
-pub use template::{EndpointPart, Segment, Template};
+pub use template::{EndpointPart, Template, TemplateSegment};

@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_are_resolved_by_their_text() {
+    fn resolves_lexically() {
         let check = |path, expect| {
             assert_eq!(resolve_path(Path::new("/srv/shop"), path), Path::new(expect), "{path:?}");
         };

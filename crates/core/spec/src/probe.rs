@@ -34,17 +34,25 @@ impl Probe {
             ProbeRole::Ready => (Duration::from_secs(1), 1, Duration::from_secs(0)),
             ProbeRole::Start => (Duration::from_secs(1), 1, Duration::from_secs(60)),
         };
-        Self { action, every: probe_every(role), every_given: false, timeout, fails, grace }
+        Self {
+            action,
+            interval: default_interval(role),
+            interval_is_explicit: false,
+            timeout,
+            failure_threshold: fails,
+            grace,
+        }
     }
 
     /// The interval that the manifest gives, if it gives one.
-    pub fn given_every(&self, role: ProbeRole) -> Option<Duration> {
-        (self.every_given || self.every != probe_every(role)).then_some(self.every)
+    pub fn explicit_interval(&self, role: ProbeRole) -> Option<Duration> {
+        (self.interval_is_explicit || self.interval != default_interval(role))
+            .then_some(self.interval)
     }
 }
 
 /// From one question to the next, unless the instance is known to be well.
-fn probe_every(role: ProbeRole) -> Duration {
+fn default_interval(role: ProbeRole) -> Duration {
     match role {
         ProbeRole::Live => Duration::from_secs(5),
         ProbeRole::Ready | ProbeRole::Start => Duration::from_millis(250),
@@ -53,21 +61,23 @@ fn probe_every(role: ProbeRole) -> Duration {
 
 /// How often an instance that is well is asked when the manifest does not say it: each question may be
 /// a line in its log, and a connection that fails at the gateway asks at once.
-const WELL_EVERY: Duration = Duration::from_secs(10);
+const HEALTHY_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Health {
     /// From one `ready` question to the next while the instance passes.
     #[must_use]
-    pub fn ready_every(&self) -> Duration {
-        let given = self.ready.as_ref().and_then(|probe| probe.given_every(ProbeRole::Ready));
-        given.unwrap_or(WELL_EVERY)
+    pub fn ready_interval(&self) -> Duration {
+        let explicit =
+            self.ready.as_ref().and_then(|probe| probe.explicit_interval(ProbeRole::Ready));
+        explicit.unwrap_or(HEALTHY_INTERVAL)
     }
 
     /// From one `live` question to the next while the instance passes.
     #[must_use]
-    pub fn live_every(&self) -> Duration {
-        let given = self.live.as_ref().and_then(|probe| probe.given_every(ProbeRole::Live));
-        given.unwrap_or(WELL_EVERY)
+    pub fn live_interval(&self) -> Duration {
+        let explicit =
+            self.live.as_ref().and_then(|probe| probe.explicit_interval(ProbeRole::Live));
+        explicit.unwrap_or(HEALTHY_INTERVAL)
     }
 }
 
@@ -76,30 +86,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_interval_that_was_given_holds_for_an_instance_that_is_well() {
+    fn only_explicit_interval_applies_while_healthy() {
         let tcp = || ProbeAction::Tcp { port: "http".into() };
-        let of = |ready, live| {
+        let intervals = |ready, live| {
             let health = Health { ready: Some(ready), live: Some(live), start: None };
-            (health.ready_every(), health.live_every())
+            (health.ready_interval(), health.live_interval())
         };
         let (ready, live) = (
             Probe::with_defaults(ProbeRole::Ready, tcp()),
             Probe::with_defaults(ProbeRole::Live, tcp()),
         );
-        assert_eq!(of(ready.clone(), live.clone()), (WELL_EVERY, WELL_EVERY));
-        let given = |probe: &Probe| Probe { every_given: true, ..probe.clone() };
+        assert_eq!(intervals(ready.clone(), live.clone()), (HEALTHY_INTERVAL, HEALTHY_INTERVAL));
+        let explicit = |probe: &Probe| Probe { interval_is_explicit: true, ..probe.clone() };
         assert_eq!(
-            of(given(&ready), given(&live)),
+            intervals(explicit(&ready), explicit(&live)),
             (Duration::from_millis(250), Duration::from_secs(5))
         );
         // As the first release stored them: only the values tell.
-        let stored = |every| Probe { every, ..ready.clone() };
+        let stored = |interval| Probe { interval, ..ready.clone() };
         assert_eq!(
-            of(stored(Duration::from_millis(250)), stored(Duration::from_millis(250))),
-            (WELL_EVERY, Duration::from_millis(250))
+            intervals(stored(Duration::from_millis(250)), stored(Duration::from_millis(250))),
+            (HEALTHY_INTERVAL, Duration::from_millis(250))
         );
         assert_eq!(
-            of(stored(Duration::from_secs(30)), stored(Duration::from_secs(30))),
+            intervals(stored(Duration::from_secs(30)), stored(Duration::from_secs(30))),
             (Duration::from_secs(30), Duration::from_secs(30))
         );
     }

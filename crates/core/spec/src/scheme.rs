@@ -9,9 +9,9 @@ use synod_shell::SimpleCommand;
 use crate::{Port, Protocol, Service};
 
 /// A scheme, the programs that speak it, and how people call such a port, service or image.
-type Row = (&'static str, &'static [&'static str], &'static [&'static str]);
+type SchemeRow = (&'static str, &'static [&'static str], &'static [&'static str]);
 
-const SCHEMES: [Row; 11] = [
+const SCHEMES: [SchemeRow; 11] = [
     ("amqp", &["lavinmq", "rabbitmq-server"], &["amqp", "rabbitmq"]),
     ("bolt", &["neo4j"], &["bolt", "neo4j"]),
     ("clickhouse", &["clickhouse-server"], &["clickhouse"]),
@@ -36,30 +36,30 @@ impl Service {
         if port.protocol != Protocol::Tcp {
             return "http";
         }
-        let by_name = || called(&self.name).map(|(scheme, ..)| *scheme);
-        self.scheme_of(port).or_else(by_name).unwrap_or("tcp")
+        let by_name = || find_by_name(&self.name).map(|(scheme, ..)| *scheme);
+        self.infer_scheme(port).or_else(by_name).unwrap_or("tcp")
     }
 
     /// The scheme of what is spoken on a port, as far as its name and the program of `run` tell.
-    pub fn scheme_of(&self, port: &Port) -> Option<&'static str> {
-        let speaks = |command: &SimpleCommand| {
+    pub fn infer_scheme(&self, port: &Port) -> Option<&'static str> {
+        let by_command = |command: &SimpleCommand| {
             let program = command.program();
             let row = SCHEMES.iter().find(|(_, programs, _)| programs.contains(&program));
-            row.or_else(|| called(image(command)?))
+            row.or_else(|| find_by_name(known_image(command)?))
         };
         // A broker may have a port for each of several protocols, so its name says most.
-        let row = called(&port.name).or_else(|| self.commands().iter().find_map(speaks));
+        let row = find_by_name(&port.name).or_else(|| self.commands().iter().find_map(by_command));
         row.map(|(scheme, ..)| *scheme)
     }
 }
 
 /// The row of those that people call so.
-fn called(name: &str) -> Option<&'static Row> {
+fn find_by_name(name: &str) -> Option<&'static SchemeRow> {
     SCHEMES.iter().find(|(_, _, names)| names.contains(&name))
 }
 
 /// The first word after `docker run` that names an image that is known, without its version.
-fn image(command: &SimpleCommand) -> Option<&str> {
+fn known_image(command: &SimpleCommand) -> Option<&str> {
     let runs_image = ["docker", "podman"].contains(&command.program());
     let names = command.words.iter().filter(|_| runs_image).filter_map(|word| {
         let name = word.rsplit('/').next()?;

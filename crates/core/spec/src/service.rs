@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use synod_shell::{SimpleCommand, unwrap_commands};
 
-use crate::{Kind, Protocol, Segment, Service, Template, UpdateOrder};
+use crate::{Kind, Protocol, Service, Template, TemplateSegment, UpdateOrder};
 
 impl Service {
     /// The directories that its instances own.
@@ -16,8 +16,8 @@ impl Service {
     /// The absolute directory that the instance in this slot owns.
     #[must_use]
     pub fn data_dir(&self, slot: u32) -> Option<PathBuf> {
-        let text = |part: &Segment| match part {
-            Segment::Literal(text) => text.clone(),
+        let text = |part: &TemplateSegment| match part {
+            TemplateSegment::Literal(text) => text.clone(),
             _ => slot.to_string(),
         };
         let path: String = self.data.as_ref()?.segments.iter().map(text).collect();
@@ -50,8 +50,9 @@ impl Service {
         let is_balanced = self.ports.iter().all(|port| {
             port.number.is_none() && matches!(port.protocol, Protocol::Grpc | Protocol::Http)
         });
-        let only_answers = self.kind == Kind::Service && !self.ports.is_empty() && is_balanced;
-        if only_answers && self.data.is_none() {
+        let only_serves_requests =
+            self.kind == Kind::Service && !self.ports.is_empty() && is_balanced;
+        if only_serves_requests && self.data.is_none() {
             UpdateOrder::StartFirst
         } else {
             UpdateOrder::StopFirst
@@ -67,13 +68,13 @@ impl Service {
     /// Returns the words of `run`. References are replaced with `x`.
     #[must_use]
     pub fn run_words(&self) -> Vec<String> {
-        self.run.iter().map(text).collect()
+        self.run.iter().map(mask_references).collect()
     }
 }
 
-fn text(word: &Template) -> String {
-    let part = |part: &Segment| match part {
-        Segment::Literal(text) => text.clone(),
+fn mask_references(word: &Template) -> String {
+    let part = |part: &TemplateSegment| match part {
+        TemplateSegment::Literal(text) => text.clone(),
         _ => "x".to_owned(),
     };
     word.segments.iter().map(part).collect()

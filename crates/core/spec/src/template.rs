@@ -6,7 +6,7 @@ use std::fmt;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Template {
     /// The parts, in order.
-    pub segments: Vec<Segment>,
+    pub segments: Vec<TemplateSegment>,
 }
 
 impl Template {
@@ -23,7 +23,7 @@ impl Template {
     pub fn as_literal(&self) -> Option<&str> {
         match self.segments.as_slice() {
             [] => Some(""),
-            [Segment::Literal(text)] => Some(text),
+            [TemplateSegment::Literal(text)] => Some(text),
             _ => None,
         }
     }
@@ -33,8 +33,8 @@ impl Template {
     pub fn push_literal(&mut self, text: &str) {
         match self.segments.last_mut() {
             _ if text.is_empty() => {}
-            Some(Segment::Literal(last)) => last.push_str(text),
-            _ => self.segments.push(Segment::Literal(text.to_owned())),
+            Some(TemplateSegment::Literal(last)) => last.push_str(text),
+            _ => self.segments.push(TemplateSegment::Literal(text.to_owned())),
         }
     }
 }
@@ -44,7 +44,7 @@ impl fmt::Display for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut literal = String::new();
         for segment in &self.segments {
-            if let Segment::Literal(text) = segment {
+            if let TemplateSegment::Literal(text) = segment {
                 literal.push_str(text);
                 continue;
             }
@@ -59,9 +59,9 @@ impl fmt::Display for Template {
 /// Doubles the dollars that stand before a brace, or before the `${` of a reference that follows.
 fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str, reference_next: bool) -> fmt::Result {
     let mut rest = text;
-    while let Some(at) = rest.find('$') {
-        let count = rest[at..].bytes().take_while(|byte| *byte == b'$').count();
-        let (dollars, after) = rest.split_at(at + count);
+    while let Some(index) = rest.find('$') {
+        let count = rest[index..].bytes().take_while(|byte| *byte == b'$').count();
+        let (dollars, after) = rest.split_at(index + count);
         let brace_next = if after.is_empty() { reference_next } else { after.starts_with('{') };
         f.write_str(dollars)?;
         f.write_str(&dollars[dollars.len() - if brace_next { count } else { 0 }..])?;
@@ -72,7 +72,7 @@ fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str, reference_next: bool) -
 
 /// A part of a template. `${vars.x}` is not among them: variables are filled in while parsing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Segment {
+pub enum TemplateSegment {
     AppName,
     /// `${env.NAME}` or `${env.NAME:-default}`: a variable of the caller's environment.
     Env {
@@ -103,7 +103,7 @@ pub enum Segment {
 }
 
 /// The reference as a manifest has it. A literal is given as it stands, without escapes.
-impl fmt::Display for Segment {
+impl fmt::Display for TemplateSegment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::AppName => f.write_str("${app.name}"),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use synod_agent::{Agent, AgentOptions, GatewayProgress};
 use synod_jobs::{AppRecord, AppState, keys};
 use synod_placement::{DataDirectories, Desired, Instance, InstanceStatus, Job, JobState, Phase};
-use synod_spec::{App, Health, Kind, Restart, Segment, Service, Stop, Template};
+use synod_spec::{App, Health, Kind, Restart, Service, Stop, Template, TemplateSegment};
 use synod_store::{
     DeleteRange, KeyRange, Op, Put, Revision, SYNOD, Store, Txn, Watch, WatchRequest,
 };
@@ -72,7 +72,7 @@ impl Drop for Ended<'_> {
 }
 
 async fn declare_app(store: &MemoryStore) {
-    let text = |text: &str| Template { segments: vec![Segment::Literal(text.into())] };
+    let text = |text: &str| Template { segments: vec![TemplateSegment::Literal(text.into())] };
     let service = Service {
         name: "web".into(),
         kind: Kind::Service,

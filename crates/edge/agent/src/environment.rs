@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use synod_registry::{Address, AddressKey};
-use synod_spec::{App, EndpointPart, Port, Segment, Service, Template};
+use synod_spec::{App, EndpointPart, Port, Service, Template, TemplateSegment};
 use synod_sys::user::User;
 
 use crate::opentelemetry;
@@ -171,23 +171,23 @@ impl Surroundings<'_> {
         let mut text = String::new();
         for segment in &template.segments {
             match segment {
-                Segment::AppName => text.push_str(&self.app.name),
-                Segment::Env { name, default } => {
+                TemplateSegment::AppName => text.push_str(&self.app.name),
+                TemplateSegment::Env { name, default } => {
                     let set = self.inherited.get(name).filter(|value| !value.is_empty());
                     text.push_str(set.or(default.as_ref()).map_or("", String::as_str));
                 }
-                Segment::InstanceId => text.push_str(self.instance),
-                Segment::InstancePort { port } => {
+                TemplateSegment::InstanceId => text.push_str(self.instance),
+                TemplateSegment::InstancePort { port } => {
                     if let Some(number) = self.ports.get(port) {
                         let _ = write!(text, "{number}");
                     }
                 }
-                Segment::InstanceSlot => {
+                TemplateSegment::InstanceSlot => {
                     let _ = write!(text, "{}", self.slot);
                 }
-                Segment::Literal(literal) => text.push_str(literal),
-                Segment::Route { route, part } => text.push_str(&self.route(route, *part)?),
-                Segment::Service { service, port, part } => {
+                TemplateSegment::Literal(literal) => text.push_str(literal),
+                TemplateSegment::Route { route, part } => text.push_str(&self.route(route, *part)?),
+                TemplateSegment::Service { service, port, part } => {
                     text.push_str(&self.service(service, port, *part)?);
                 }
             }
@@ -330,7 +330,7 @@ mod tests {
     }
 
     fn environment(
-        env: &[(&str, Segment)],
+        env: &[(&str, TemplateSegment)],
         addresses: &AddressBook,
     ) -> Result<BTreeMap<String, String>, Missing> {
         environment_as(None, &[], env, addresses)
@@ -339,7 +339,7 @@ mod tests {
     fn environment_as(
         user: Option<&User>,
         more: &[&str],
-        env: &[(&str, Segment)],
+        env: &[(&str, TemplateSegment)],
         addresses: &AddressBook,
     ) -> Result<BTreeMap<String, String>, Missing> {
         let app = app();
@@ -348,7 +348,7 @@ mod tests {
             let segments = vec![segment.clone()];
             service.env.insert((*key).into(), Template { segments });
         }
-        let slots = vec![Segment::Literal("/data/".into()), Segment::InstanceSlot];
+        let slots = vec![TemplateSegment::Literal("/data/".into()), TemplateSegment::InstanceSlot];
         service.data = Some(Template { segments: slots });
         let ports = BTreeMap::from([("http".into(), 8001), ("admin".into(), 8002)]);
         let inherited = ["HOME=/h", "PORT=x", "XDG_RUNTIME_DIR=/run/user/0"];
@@ -399,14 +399,14 @@ mod tests {
         assert_eq!(off["PYTHONUNBUFFERED"], "");
         let theirs = environment_as(None, &["SYNOD_URL=theirs"], &[], &book()).unwrap();
         assert_eq!(theirs["SYNOD_URL"], "theirs");
-        let of_manifest = [("OTEL_SDK_DISABLED", Segment::Literal("true".into()))];
+        let of_manifest = [("OTEL_SDK_DISABLED", TemplateSegment::Literal("true".into()))];
         for told in [
             environment_as(None, &["OTEL_SERVICE_NAME=theirs"], &[], &book()).unwrap(),
             environment_as(None, &[], &of_manifest, &book()).unwrap(),
         ] {
             assert_eq!(told.keys().filter(|name| name.starts_with("OTEL_")).count(), 1, "{told:?}");
         }
-        let home = ("HOME", Segment::Literal("/other".into()));
+        let home = ("HOME", TemplateSegment::Literal("/other".into()));
         let postgres = User {
             name: "postgres".into(),
             credentials: synod_sys::user::Credentials { user: 5, group: 6, groups: vec![6] },
@@ -423,18 +423,19 @@ mod tests {
 
     #[test]
     fn references_are_filled_in() {
-        let route = |route: &str, part| Segment::Route { route: route.into(), part };
-        let admin = |part| Segment::Service { service: "web".into(), port: "admin".into(), part };
+        let route = |route: &str, part| TemplateSegment::Route { route: route.into(), part };
+        let admin =
+            |part| TemplateSegment::Service { service: "web".into(), port: "admin".into(), part };
         for (segment, expected) in [
             (route("home", EndpointPart::Url), "http://127.0.0.1:4"),
             (route("api", EndpointPart::Url), "http://127.0.0.1:5/v1"),
             (route("api", EndpointPart::Host), "127.0.0.1"),
             (admin(EndpointPart::Url), "http://127.0.0.1:2"),
             (admin(EndpointPart::Port), "2"),
-            (Segment::InstancePort { port: "admin".into() }, "8002"),
-            (Segment::InstanceId, "web-1-9"),
-            (Segment::InstanceSlot, "1"),
-            (Segment::AppName, "shop"),
+            (TemplateSegment::InstancePort { port: "admin".into() }, "8002"),
+            (TemplateSegment::InstanceId, "web-1-9"),
+            (TemplateSegment::InstanceSlot, "1"),
+            (TemplateSegment::AppName, "shop"),
         ] {
             // The manifest's own value wins over what is injected.
             let told = environment(&[("PORT", segment.clone())], &book()).unwrap();
@@ -446,7 +447,7 @@ mod tests {
     fn only_what_is_referred_to_must_be_there() {
         let told = environment(&[], &AddressBook::new()).unwrap();
         assert!(!told.contains_key("WEB_URL") && told["PORT"] == "8001");
-        let home = Segment::Route { route: "home".into(), part: EndpointPart::Url };
+        let home = TemplateSegment::Route { route: "home".into(), part: EndpointPart::Url };
         let missing = environment(&[("HOME_URL", home)], &AddressBook::new()).unwrap_err();
         assert_eq!(missing.to_string(), "waits for the gateway to bind route home");
     }

@@ -121,7 +121,7 @@ impl Prober {
         let deadline = self.started + probe.grace;
         let mut last = "no answer yet".to_owned();
         let asking = async {
-            let mut waits = Waits::new(probe.every, probe.every);
+            let mut waits = Waits::new(probe.interval, probe.interval);
             while let Err(trouble) = self.ask(probe).await {
                 last.clone_from(&trouble.text);
                 self.say(|verdict| verdict.reason = self.reason("start", &trouble, verdict));
@@ -166,7 +166,7 @@ impl Prober {
             // It passed before a restart of ours, and the line may be gone from the log.
             return self.locate().await;
         }
-        let mut waits = Waits::new(probe.every, self.health.ready_every());
+        let mut waits = Waits::new(probe.interval, self.health.ready_interval());
         let mut doubts = self.place.doubts();
         let mut failures = 0;
         loop {
@@ -186,7 +186,7 @@ impl Prober {
                 }
                 Err(trouble) => {
                     failures += u32::from(self.counts(probe));
-                    let is_lost = failures >= probe.fails;
+                    let is_lost = failures >= probe.failure_threshold;
                     let serves = is_lost && self.place.failed(trouble.failure);
                     self.say(|verdict| {
                         verdict.ready = if is_lost { serves } else { verdict.ready };
@@ -205,7 +205,7 @@ impl Prober {
     }
 
     async fn watch_live(&self, probe: &Probe) {
-        let every = self.health.live_every();
+        let every = self.health.live_interval();
         let mut doubts = self.place.doubts();
         let mut failures = 0;
         loop {
@@ -217,11 +217,11 @@ impl Prober {
                 }
                 Err(trouble) => {
                     failures += u32::from(self.counts(probe));
-                    if failures >= probe.fails.max(1) {
+                    if failures >= probe.failure_threshold.max(1) {
                         self.fail("live", &trouble.text);
                         return pending().await;
                     }
-                    sleep(probe.every).await;
+                    sleep(probe.interval).await;
                 }
             }
         }

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use synod_spec::{Port, Segment, Template};
+use synod_spec::{Port, Template, TemplateSegment};
 use thiserror::Error;
 
 /// Why an instance can't be started.
@@ -80,7 +80,7 @@ impl StartError {
     /// The same in the words of `run` where a variable of the caller names the program: reasons get into the
     /// store, and values do not.
     pub(crate) fn without_values(self, run: &[Template]) -> Self {
-        let is_value = |segment: &Segment| matches!(segment, Segment::Env { .. });
+        let is_value = |segment: &TemplateSegment| matches!(segment, TemplateSegment::Env { .. });
         let of_caller = run.first().filter(|word| word.segments.iter().any(is_value));
         match (self, of_caller) {
             (error @ Self::DirectoryMissing(_), _) | (error, None) => error,
@@ -201,11 +201,11 @@ mod tests {
     #[test]
     fn a_program_that_the_environment_names_is_not_told() {
         let find = || find_program("s3cret", Path::new("/"), Some("/no/such")).unwrap_err();
-        let tool = Segment::Env { name: "TOOL".into(), default: None };
+        let tool = TemplateSegment::Env { name: "TOOL".into(), default: None };
         let of_caller = [Template { segments: vec![tool] }];
         let told = find().without_values(&of_caller).to_string();
         assert!(told.contains("${env.TOOL}") && !told.contains("s3cret"), "{told}");
-        let literal = [Template { segments: vec![Segment::Literal("s3cret".into())] }];
+        let literal = [Template { segments: vec![TemplateSegment::Literal("s3cret".into())] }];
         assert!(find().without_values(&literal).to_string().contains("s3cret"));
     }
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use synod_correlate::{Tree, details};
-use synod_spec::{Action, App, Kind, Listener};
+use synod_spec::{App, Kind, Listener, SagaAction};
 use synod_telemetry::{Span, Status, Trace, TraceQuery};
 
 use crate::figure::{Figure, Unit};
@@ -172,7 +172,7 @@ fn add_declared(app: &App, calls: &mut Vec<Call>) {
 fn listeners(app: &App) -> impl Iterator<Item = (Party, &Listener)> {
     let of_sagas = app.sagas.values().flat_map(|saga| {
         let listeners = saga.steps.iter().flat_map(|step| {
-            let call = if let Action::Call(to) = &step.action { Some(to) } else { None };
+            let call = if let SagaAction::Call(to) = &step.action { Some(to) } else { None };
             call.into_iter().chain(&step.undo)
         });
         listeners.map(|to| (Party::Saga(saga.name.clone()), to))

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use synod_spec::{Segment, Template};
+use synod_spec::{Template, TemplateSegment};
 use synod_text::truncate;
 
 pub(crate) const MASK: &str = "••••••";
@@ -15,9 +15,9 @@ const DEPTH_MAX: usize = 32;
 
 /// The value of a variable with its references, and without any of its text.
 pub(crate) fn template(value: &Template) -> String {
-    let shown = |segment: &Segment| match segment {
-        Segment::Literal(_) => MASK.to_owned(),
-        Segment::Env { name, default: Some(_) } => format!("${{env.{name}:-{MASK}}}"),
+    let shown = |segment: &TemplateSegment| match segment {
+        TemplateSegment::Literal(_) => MASK.to_owned(),
+        TemplateSegment::Env { name, default: Some(_) } => format!("${{env.{name}:-{MASK}}}"),
         reference => reference.to_string(),
     };
     value.segments.iter().map(shown).collect()
@@ -143,9 +143,9 @@ mod tests {
     #[test]
     fn no_text_of_a_variable_is_left() {
         let segments = vec![
-            Segment::Literal("secret".into()),
-            Segment::Env { name: "A".into(), default: Some("secret".into()) },
-            Segment::AppName,
+            TemplateSegment::Literal("secret".into()),
+            TemplateSegment::Env { name: "A".into(), default: Some("secret".into()) },
+            TemplateSegment::AppName,
         ];
         assert_eq!(template(&Template { segments }), "••••••${env.A:-••••••}${app.name}");
         let stored = |value| {

@@ -68,7 +68,7 @@ pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, Cor
 fn as_first_written(health: &Health) -> Health {
     let mut health = health.clone();
     let Health { ready, live, start } = &mut health;
-    [ready, live, start].into_iter().flatten().for_each(|probe| probe.every_given = false);
+    [ready, live, start].into_iter().flatten().for_each(|probe| probe.interval_is_explicit = false);
     health
 }
 

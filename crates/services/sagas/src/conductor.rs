@@ -20,7 +20,7 @@ use serde_json::value::RawValue;
 use synod_controller::{Follow, News};
 use synod_events::{Clock, Data, Event, Keyspaces, Resident, sleep_until};
 use synod_saga::{SagaInput, SagaState, StepDirection, StepOutcome, StepRequest, StepStage};
-use synod_spec::{Action, App, Saga};
+use synod_spec::{App, SagaAction, SagaSpec};
 use synod_store::{
     BoxFuture, Error, EventKind, KeyRange, KeyValue, KeyspaceId, Position, RecordsResponse,
     Revision, Store, Txn,
@@ -330,14 +330,14 @@ impl Conductor {
         let record = &self.running[id].record;
         let step = &record.definition.spec.steps[ask.step];
         let to = match (&step.action, ask.direction) {
-            (Action::Call(to), StepDirection::Do) => Some(to),
+            (SagaAction::Call(to), StepDirection::Do) => Some(to),
             (_, StepDirection::Do) => None,
             (_, StepDirection::Undo) => step.undo.as_ref(),
         };
         let id = Arc::clone(id);
         if let Some(to) = to.cloned() {
             self.send_or_queue(id, ask, to);
-        } else if let (Action::Saga(name), Some(child)) =
+        } else if let (SagaAction::Saga(name), Some(child)) =
             (&step.action, record.child(&id, ask.step))
         {
             let above = String::from_utf8(ask::answers(record, |_| true)).expect("it is JSON");
@@ -345,7 +345,7 @@ impl Conductor {
             let subject = Some(record.subject(&id).to_owned());
             let rerun = record.saga.journal().resumed_ms.map(|_| ask.direction);
             let given = Given { input: record.input.clone(), above, subject, rerun };
-            let define = |sagas: &BTreeMap<String, Saga>| {
+            let define = |sagas: &BTreeMap<String, SagaSpec>| {
                 Some(Arc::new(Definition::new(sagas.get(name)?.clone(), sagas)))
             };
             let definition =

@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use synod_jobs::format::Record;
 use synod_saga::{PlanStep, SagaPlan, StepKind};
-use synod_spec::{Action, Saga, SagaStep};
+use synod_spec::{SagaAction, SagaSpec, SagaStep};
 
 /// What a saga does.
 #[derive(Debug)]
 pub(crate) struct Definition {
-    pub(crate) spec: Saga,
+    pub(crate) spec: SagaSpec,
     pub(crate) plan: Arc<SagaPlan>,
     /// The sagas that it begins, and those that they do. One that is missing is taken from the manifest.
-    pub(crate) nested: BTreeMap<String, Saga>,
+    pub(crate) nested: BTreeMap<String, SagaSpec>,
     /// As it is stored.
     pub(crate) text: Box<RawValue>,
 }
@@ -24,25 +24,25 @@ pub(crate) struct Definition {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SagaDefinition"))]
 pub(crate) struct Form {
     #[serde(flatten)]
-    saga: <Saga as Record>::Form,
+    saga: <SagaSpec as Record>::Form,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    nested: Vec<<Saga as Record>::Form>,
+    nested: Vec<<SagaSpec as Record>::Form>,
 }
 
 impl Definition {
     /// One that keeps those of `others` that it begins.
-    pub(crate) fn new(spec: Saga, others: &BTreeMap<String, Saga>) -> Self {
+    pub(crate) fn new(spec: SagaSpec, others: &BTreeMap<String, SagaSpec>) -> Self {
         let nested = nested(&spec, others);
         let form =
-            Form { saga: spec.to_form(), nested: nested.values().map(Saga::to_form).collect() };
+            Form { saga: spec.to_form(), nested: nested.values().map(SagaSpec::to_form).collect() };
         let text = to_raw_value(&form).expect("text and numbers have a JSON form");
         Self { plan: Arc::new(plan(&spec)), spec, nested, text }
     }
 
     fn read(text: Box<RawValue>) -> serde_json::Result<Self> {
         let Form { saga, nested } = serde_json::from_str(text.get())?;
-        let spec = Saga::from_form(saga);
-        let nested = nested.into_iter().map(Saga::from_form);
+        let spec = SagaSpec::from_form(saga);
+        let nested = nested.into_iter().map(SagaSpec::from_form);
         let nested = nested.map(|saga| (saga.name.clone(), saga)).collect();
         Ok(Self { plan: Arc::new(plan(&spec)), spec, nested, text })
     }
@@ -56,14 +56,14 @@ impl Definition {
     /// The types of events that its steps wait for.
     pub(crate) fn awaits(&self) -> impl Iterator<Item = (usize, &str)> {
         self.spec.steps.iter().enumerate().filter_map(|(number, step)| match &step.action {
-            Action::Expect(kind) | Action::WaitFor(kind) => Some((number, kind.as_str())),
+            SagaAction::Expect(kind) | SagaAction::WaitFor(kind) => Some((number, kind.as_str())),
             _ => None,
         })
     }
 
     /// Whether it only expects events, which need not name it.
     pub(crate) fn expects(&self) -> bool {
-        matches!(self.spec.steps.first(), Some(SagaStep { action: Action::Expect(_), .. }))
+        matches!(self.spec.steps.first(), Some(SagaStep { action: SagaAction::Expect(_), .. }))
     }
 }
 
@@ -89,11 +89,11 @@ impl Definitions {
     }
 }
 
-fn nested(spec: &Saga, others: &BTreeMap<String, Saga>) -> BTreeMap<String, Saga> {
+fn nested(spec: &SagaSpec, others: &BTreeMap<String, SagaSpec>) -> BTreeMap<String, SagaSpec> {
     let (mut nested, mut left) = (BTreeMap::new(), vec![spec]);
     while let Some(saga) = left.pop() {
         for step in &saga.steps {
-            if let Action::Saga(name) = &step.action
+            if let SagaAction::Saga(name) = &step.action
                 && let Some(begun) = others.get(name)
                 && nested.insert(name.clone(), begun.clone()).is_none()
             {
@@ -104,20 +104,20 @@ fn nested(spec: &Saga, others: &BTreeMap<String, Saga>) -> BTreeMap<String, Saga
     nested
 }
 
-fn plan(spec: &Saga) -> SagaPlan {
+fn plan(spec: &SagaSpec) -> SagaPlan {
     let pivot = spec.steps.iter().position(|step| step.is_pivot);
     let number = |name: &String| spec.steps.iter().position(|step| step.name == *name);
     let steps = spec.steps.iter().enumerate().map(|(place, step)| {
         let SagaStep { action, undo, after, is_pivot, retry_min, retry_max, .. } = step;
         let kind = match action {
-            Action::Call(_) | Action::Publish(_) => StepKind::Call,
-            Action::Approval(_) | Action::WaitFor(_) => StepKind::Wait,
-            Action::Saga(_) => StepKind::Nested,
-            Action::Expect(_) => StepKind::Expect(spec.deadline),
-            Action::Sleep(pause) => StepKind::Sleep(*pause),
+            SagaAction::Call(_) | SagaAction::Publish(_) => StepKind::Call,
+            SagaAction::Approval(_) | SagaAction::WaitFor(_) => StepKind::Wait,
+            SagaAction::Saga(_) => StepKind::Nested,
+            SagaAction::Expect(_) => StepKind::Expect(spec.deadline),
+            SagaAction::Sleep(pause) => StepKind::Sleep(*pause),
         };
         let undoes_itself =
-            matches!(action, Action::Saga(_)) && pivot.is_none_or(|pivot| place < pivot);
+            matches!(action, SagaAction::Saga(_)) && pivot.is_none_or(|pivot| place < pivot);
         PlanStep {
             after: after.iter().filter_map(number).collect(),
             kind,

@@ -4,7 +4,7 @@
 
 use serde_json::value::RawValue;
 use synod_events::{Data, Event};
-use synod_spec::Action;
+use synod_spec::SagaAction;
 use synod_store::{
     Compare, DeleteRange, Error, KeyCheck, KeyRange, KeyspaceId, Op, Put, Store, Txn,
 };
@@ -23,7 +23,7 @@ pub(crate) fn on_end(keyspace: KeyspaceId, id: &str, record: &Record, end: &Even
         return Some(put(keyspace, id, view));
     }
     let steps = &record.definition.spec.steps;
-    let has_nested = steps.iter().any(|step| matches!(step.action, Action::Saga(_)));
+    let has_nested = steps.iter().any(|step| matches!(step.action, SagaAction::Saga(_)));
     has_nested
         .then(|| Op::Delete(DeleteRange::new(keyspace, KeyRange::prefix(key(&id::below(id))))))
 }

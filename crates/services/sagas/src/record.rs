@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_controller::{Corrupt, FIRST, decode, encode};
 use synod_saga::{SagaJournal, SagaMachine, StepEntry};
-use synod_spec::Action;
+use synod_spec::SagaAction;
 use synod_store::{KeyValue, Position};
 
 use crate::clock::{Timebase, Timestamp};
@@ -198,7 +198,7 @@ impl Record {
     /// The id of the saga that a step begins, if it begins one.
     pub(crate) fn child(&self, id: &str, step: usize) -> Option<String> {
         let spec = &self.definition.spec.steps[step];
-        let is_nested = matches!(spec.action, Action::Saga(_));
+        let is_nested = matches!(spec.action, SagaAction::Saga(_));
         is_nested.then(|| id::of_step(id, &spec.name, self.told[step].restarts))
     }
 

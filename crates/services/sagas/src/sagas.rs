@@ -17,7 +17,7 @@ use synod_controller::Follow;
 use synod_events::{Clock, Companion, Event, same_json};
 use synod_jobs::Jobs;
 use synod_manifest::parse_saga_json;
-use synod_spec::Saga;
+use synod_spec::SagaSpec;
 use synod_store::{
     BoxFuture, Consistency, EventKind, KeyRange, KeyValue, KeyspaceId, RangeRequest, Store,
 };
@@ -165,7 +165,7 @@ impl Sagas {
                 return Err(SagaError::NotFound { id: name, near });
             }
         };
-        let saga: Result<Saga, _> = parse_saga_json(&app.app, &name, &saga);
+        let saga: Result<SagaSpec, _> = parse_saga_json(&app.app, &name, &saga);
         saga.map(|saga| Arc::new(Definition::new(saga, &app.app.sagas))).map_err(|problems| {
             let told = problems.iter().map(|problem| {
                 let help =

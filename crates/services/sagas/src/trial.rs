@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 use synod_caller::{Answer, Body};
 use synod_saga::{StepDirection, StepOutcome, StepRequest};
-use synod_spec::{Action, Listener, Saga, SagaStep};
+use synod_spec::{Listener, SagaAction, SagaSpec, SagaStep};
 use synod_store::{Position, Revision};
 
 use crate::Post;
@@ -52,7 +52,7 @@ pub struct Tried {
 /// Tries the steps of a saga that call services. They take `input`, and really do what they do.
 pub async fn try_out(
     app: &str,
-    saga: Saga,
+    saga: SagaSpec,
     input: Box<RawValue>,
     post: Post,
     differ: Differ,
@@ -103,7 +103,8 @@ impl Trial {
         let steps = &definition.spec.steps;
         let pivot = definition.plan.pivot().unwrap_or(steps.len());
         self.there_and_back(&steps[..pivot]).await;
-        let calls_past = steps[pivot..].iter().any(|step| matches!(step.action, Action::Call(_)));
+        let calls_past =
+            steps[pivot..].iter().any(|step| matches!(step.action, SagaAction::Call(_)));
         if calls_past && self.tried.failed.is_none() {
             self.id.push_str("-whole");
             self.record.told.iter_mut().for_each(|told| told.answer = None);
@@ -113,7 +114,7 @@ impl Trial {
 
     async fn go_through(&mut self, steps: &[SagaStep], pivot: usize) {
         for (number, step) in steps.iter().enumerate() {
-            let Action::Call(to) = &step.action else { continue };
+            let SagaAction::Call(to) = &step.action else { continue };
             let first = self.ask(&self.id.clone(), number, StepDirection::Do, to).await;
             if !first.is_done() {
                 self.tried.failed = Some((step.name.clone(), first.reason()));
@@ -129,7 +130,7 @@ impl Trial {
     async fn there_and_back(&mut self, steps: &[SagaStep]) {
         let mut done = Vec::new();
         for (number, step) in steps.iter().enumerate() {
-            let Action::Call(to) = &step.action else { continue };
+            let SagaAction::Call(to) = &step.action else { continue };
             let first = self.ask(&self.id.clone(), number, StepDirection::Do, to).await;
             if !first.is_done() {
                 self.tried.failed = Some((step.name.clone(), first.reason()));

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use synod_events::Keyspaces;
 use synod_keyspace::Error as Refused;
 use synod_saga::{self as core, AbortReason, SagaInput};
-use synod_spec::Saga;
+use synod_spec::SagaSpec;
 use synod_store::{
     Compare, CompareOp, Error as StoreError, KeyCheck, KeyRange, KeyspaceId, Op, Position, Put,
     Store, Txn,
@@ -76,7 +76,8 @@ pub(crate) async fn take_back_step(
     name: &str,
     now: Timestamp,
 ) -> Result<Found, SagaError> {
-    let saga = Saga { name: name.to_owned(), on: None, deadline: Duration::ZERO, steps: vec![] };
+    let saga =
+        SagaSpec { name: name.to_owned(), on: None, deadline: Duration::ZERO, steps: vec![] };
     let nothing = Arc::new(Definition::new(saga, &BTreeMap::new()));
     for _ in 0..ATTEMPTS {
         match take_back(store, keyspace, id, now).await {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use synod_saga::{AbortReason, SagaState, StepEntry, StepStage};
-use synod_spec::Action;
+use synod_spec::SagaAction;
 
 use crate::record::{Record, Told};
 use crate::words::word;
@@ -154,15 +154,15 @@ pub(crate) fn state(state: SagaState) -> &'static str {
     }
 }
 
-fn action(action: &Action) -> String {
+fn action(action: &SagaAction) -> String {
     match action {
-        Action::Approval(question) => format!("approval: {question}"),
-        Action::Call(to) => format!("call {}:{}", to.service, to.path),
-        Action::Expect(kind) => format!("expect {kind}"),
-        Action::Publish(kind) => format!("publish {kind}"),
-        Action::Saga(name) => format!("saga {name}"),
-        Action::Sleep(pause) => format!("sleep {}", humantime::format_duration(*pause)),
-        Action::WaitFor(kind) => format!("wait for {kind}"),
+        SagaAction::Approval(question) => format!("approval: {question}"),
+        SagaAction::Call(to) => format!("call {}:{}", to.service, to.path),
+        SagaAction::Expect(kind) => format!("expect {kind}"),
+        SagaAction::Publish(kind) => format!("publish {kind}"),
+        SagaAction::Saga(name) => format!("saga {name}"),
+        SagaAction::Sleep(pause) => format!("sleep {}", humantime::format_duration(*pause)),
+        SagaAction::WaitFor(kind) => format!("wait for {kind}"),
     }
 }
 
@@ -201,10 +201,10 @@ fn why(id: &str, record: &Record) -> Option<String> {
             (false, _) if is_overdue => {
                 let limit = humantime::format_duration(definition.spec.deadline);
                 match &definition.spec.steps[step].action {
-                    Action::Approval(question) if stage == StepStage::Running => {
+                    SagaAction::Approval(question) if stage == StepStage::Running => {
                         format!("was not approved within {limit}: {question}")
                     }
-                    Action::WaitFor(kind) if stage == StepStage::Running => {
+                    SagaAction::WaitFor(kind) if stage == StepStage::Running => {
                         format!("received no {kind} event within {limit}")
                     }
                     _ => format!("is still in progress after {limit}"),
@@ -219,7 +219,7 @@ fn why(id: &str, record: &Record) -> Option<String> {
         let open =
             (0..told.len()).filter(|step| saga.journal().steps[*step].stage == StepStage::Running);
         let waits = open.filter_map(|step| match &definition.spec.steps[step].action {
-            Action::Approval(question) => Some(format!("{} asks: {question}", name(step))),
+            SagaAction::Approval(question) => Some(format!("{} asks: {question}", name(step))),
             _ => Some(format!("{} waits for saga {}", name(step), record.child(id, step)?)),
         });
         let waits = waits.collect::<Vec<_>>().join("; ");

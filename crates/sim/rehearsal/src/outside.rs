@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_spec::{App, Segment, Template};
+use synod_spec::{App, Template, TemplateSegment};
 
 /// An address outside the app, and the value that names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,9 +72,9 @@ pub fn outside(app: &App, files: &BTreeMap<String, BTreeMap<String, String>>) ->
 
 /// The text as an instance gets it that has nothing of a shell around it.
 fn text_of(template: &Template) -> String {
-    let text = |segment: &Segment| match segment {
-        Segment::Literal(text) => text.clone(),
-        Segment::Env { default, .. } => default.clone().unwrap_or_default(),
+    let text = |segment: &TemplateSegment| match segment {
+        TemplateSegment::Literal(text) => text.clone(),
+        TemplateSegment::Env { default, .. } => default.clone().unwrap_or_default(),
         _ => INSIDE.to_string(),
     };
     template.segments.iter().map(text).collect()

@@ -26,7 +26,7 @@ use synod_agent::youngest_ms;
 use synod_base::Digest;
 use synod_datadir::DataDir;
 use synod_jobs::Sources;
-use synod_spec::{App, Kind, Segment, Service, Template};
+use synod_spec::{App, Kind, Service, Template, TemplateSegment};
 
 use command::{Command, base_name, commands};
 use language::{Language, find_program, interpreter, is_interpreter, is_source};
@@ -137,12 +137,12 @@ pub(crate) fn named_by(dir: &Path, script: &str) -> Vec<PathBuf> {
 
 /// A text as the service gets it, but for what is known only when an instance starts.
 fn filled(text: &Template) -> String {
-    let known = |segment: &Segment| match segment {
-        Segment::Env { name, default } => {
+    let known = |segment: &TemplateSegment| match segment {
+        TemplateSegment::Env { name, default } => {
             let set = env::var(name).ok().filter(|value| !value.is_empty());
             set.or_else(|| default.clone()).unwrap_or_default()
         }
-        Segment::Literal(text) => text.clone(),
+        TemplateSegment::Literal(text) => text.clone(),
         _ => String::new(),
     };
     text.segments.iter().map(known).collect()

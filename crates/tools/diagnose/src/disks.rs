@@ -5,12 +5,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use synod_diagnosis::DiskFacts;
-use synod_spec::{Segment, Service};
+use synod_spec::{Service, TemplateSegment};
 
 /// Where a service of an app writes most, and its name as `app/service`.
 pub fn written(app: &str, service: &Service) -> (PathBuf, String) {
     let data = service.data.as_ref().and_then(|data| match data.segments.first() {
-        Some(Segment::Literal(path)) => Some(PathBuf::from(path)),
+        Some(TemplateSegment::Literal(path)) => Some(PathBuf::from(path)),
         _ => None,
     });
     let name = format!("{app}/{}", service.name);

@@ -13,7 +13,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use synod_operation::{Failure, FailureKind};
-use synod_spec::{App, Segment};
+use synod_spec::{App, TemplateSegment};
 use synod_sys::ownership::OwnedDirectory;
 use tempfile::TempDir;
 
@@ -62,7 +62,7 @@ impl DataCopy {
             let is_copied = service.directories().any(|dir| self.owners.contains_key(&dir));
             // The path is absolute, so it starts with a literal.
             let first = service.data.as_mut().and_then(|data| data.segments.first_mut());
-            if is_copied && let Some(Segment::Literal(path)) = first {
+            if is_copied && let Some(TemplateSegment::Literal(path)) = first {
                 path.insert_str(0, &self.base.join(DATA).to_string_lossy());
             }
         }

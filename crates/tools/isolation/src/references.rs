@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use synod_agent::CallerEnvironment;
 use synod_operation::{Failure, FailureKind};
-use synod_spec::{App, Segment, Service, Template};
+use synod_spec::{App, Service, Template, TemplateSegment};
 
 use crate::{is_allowed, resolve};
 
@@ -54,13 +54,13 @@ pub fn refuse_references(
 
 /// The service's arguments and variables, each with the name that `--allow` takes for it.
 fn settings(service: &Service, caller: &CallerEnvironment) -> Vec<(String, String)> {
-    let expand = |segment: &Segment| match segment {
-        Segment::Env { name, default } => {
+    let expand = |segment: &TemplateSegment| match segment {
+        TemplateSegment::Env { name, default } => {
             let value = caller.environment.get(name).or_else(|| caller.dotenv.get(name));
             let value = value.filter(|value| !value.is_empty());
             value.or(default.as_ref()).cloned().unwrap_or_default()
         }
-        Segment::InstanceSlot => "0".to_owned(),
+        TemplateSegment::InstanceSlot => "0".to_owned(),
         other => other.to_string(),
     };
     let text = |template: &Template| template.segments.iter().map(expand).collect::<String>();

@@ -12,7 +12,7 @@ use synod_client::Client;
 use synod_operation::{Failure, FailureKind};
 use synod_rehearsal::difference;
 use synod_sagas::{Names, Tried, by_http, try_out};
-use synod_spec::{Action, App, Listener, Saga};
+use synod_spec::{App, Listener, SagaAction, SagaSpec};
 use synod_term::Terminal;
 use synod_text::did_you_mean;
 
@@ -36,7 +36,7 @@ impl std::str::FromStr for Sample {
 }
 
 /// The sagas that are meant.
-pub(super) fn find(app: &App, samples: &[Sample]) -> Result<Vec<(Saga, Box<RawValue>)>> {
+pub(super) fn find(app: &App, samples: &[Sample]) -> Result<Vec<(SagaSpec, Box<RawValue>)>> {
     let find = |Sample { name, input }: &Sample| match app.sagas.get(name) {
         Some(saga) => Ok((saga.clone(), input.clone())),
         None => {
@@ -53,7 +53,7 @@ pub(super) async fn are_safe(
     client: &Client,
     terminal: &Terminal,
     app: &str,
-    sagas: Vec<(Saga, Box<RawValue>)>,
+    sagas: Vec<(SagaSpec, Box<RawValue>)>,
 ) -> Result<bool> {
     let known = addresses(&client.addresses(app).await);
     let address =
@@ -64,20 +64,20 @@ pub(super) async fn are_safe(
     for (saga, input) in sagas {
         let name = saga.name.clone();
         let nested = saga.steps.iter().filter_map(|step| match &step.action {
-            Action::Saga(nested) => {
+            SagaAction::Saga(nested) => {
                 Some(format!("{name}: {} is tried by --saga {nested}", step.name))
             }
             _ => None,
         });
         nested.for_each(|line| terminal.say(&line));
-        if !saga.steps.iter().any(|step| matches!(step.action, Action::Call(_))) {
+        if !saga.steps.iter().any(|step| matches!(step.action, SagaAction::Call(_))) {
             terminal.data(&format!("{name}: no step calls a service, so nothing was tried"))?;
             continue;
         }
         let undos: Vec<String> = saga
             .steps
             .iter()
-            .filter(|step| matches!(step.action, Action::Call(_)) && step.undo.is_some())
+            .filter(|step| matches!(step.action, SagaAction::Call(_)) && step.undo.is_some())
             .map(|step| step.name.clone())
             .collect();
         let Tried { harms, unseen, failed } =

@@ -33,7 +33,7 @@ fn minimal_manifest_gets_defaults() {
     assert_eq!(api.dir, Path::new("/srv/shop"));
     let ready = api.health.ready.as_ref().unwrap();
     assert_eq!(ready.action, ProbeAction::Tcp { port: "http".into() });
-    assert_eq!((ready.every, ready.fails), (Duration::from_millis(250), 1));
+    assert_eq!((ready.interval, ready.failure_threshold), (Duration::from_millis(250), 1));
     assert!(api.health.live.is_none() && api.health.start.is_none());
     assert_eq!(api.restart.ok_exit, [0, 143]);
     assert_eq!((api.stop.signal.as_str(), api.stop.grace), ("TERM", Duration::from_secs(10)));
@@ -71,10 +71,10 @@ fn checks_have_short_and_long_forms() {
     );
     let ready = api.health.ready.unwrap();
     let http = ProbeAction::Http { port: "http".into(), path: "/healthz?full=1".into() };
-    assert_eq!((ready.action, ready.fails), (http, 3));
-    assert_eq!(ready.every, Duration::from_secs(1));
+    assert_eq!((ready.action, ready.failure_threshold), (http, 3));
+    assert_eq!(ready.interval, Duration::from_secs(1));
     let live = api.health.live.unwrap();
-    assert_eq!((live.action, live.fails), (ProbeAction::Tcp { port: "db".into() }, 3));
+    assert_eq!((live.action, live.failure_threshold), (ProbeAction::Tcp { port: "db".into() }, 3));
     let start = api.health.start.unwrap();
     assert_eq!(start.action, ProbeAction::Log { pattern: "listening on [0-9]+".into() });
     assert_eq!(start.grace, Duration::from_secs(60));

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use synod_placement::{
     DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, Phase,
 };
-use synod_spec::{Kind, Segment, Template};
+use synod_spec::{Kind, Template, TemplateSegment};
 
 use crate::model::{JobModel, SimulatedExit, job};
 
@@ -63,7 +63,7 @@ fn any_job() -> impl Strategy<Value = Job> {
 /// A service that owns a directory.
 pub(crate) fn read_model() -> Job {
     let mut model = job(Kind::Service, 1, None);
-    model.spec.data = Some(Template { segments: vec![Segment::Literal("/data".into())] });
+    model.spec.data = Some(Template { segments: vec![TemplateSegment::Literal("/data".into())] });
     model
 }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 
 use synod_shim::InstanceDirectory;
-use synod_spec::Segment;
+use synod_spec::TemplateSegment;
 
 use crate::assignment_record::AssignmentRecord;
 use crate::surroundings::instance_environment;
@@ -42,7 +42,7 @@ impl Mask {
         let record: Option<AssignmentRecord> = directory.assignment()?;
         for (name, text) in record.iter().flat_map(|record| &record.service.env) {
             // The manifest is in the store anyway.
-            if !text.segments.iter().any(|segment| matches!(segment, Segment::Env { .. })) {
+            if !text.segments.iter().any(|segment| matches!(segment, TemplateSegment::Env { .. })) {
                 environment.remove(name);
             }
         }

@@ -43,10 +43,10 @@ fn http() -> ProbeAction {
 fn probe(fails: u32) -> Probe {
     Probe {
         action: http(),
-        every: Duration::from_millis(5),
-        every_given: true,
+        interval: Duration::from_millis(5),
+        interval_is_explicit: true,
         timeout: Duration::from_secs(5),
-        fails,
+        failure_threshold: fails,
         grace: Duration::ZERO,
     }
 }
@@ -129,7 +129,8 @@ async fn nothing_else_is_asked_before_start_has_passed() {
 #[tokio::test(start_paused = true)]
 async fn a_start_that_never_passes_fails_at_its_deadline() {
     let target = Target { ports: BTreeMap::new(), ..server(&[GOOD]).await };
-    let start = Probe { grace: Duration::from_secs(7), every: Duration::from_secs(1), ..probe(1) };
+    let start =
+        Probe { grace: Duration::from_secs(7), interval: Duration::from_secs(1), ..probe(1) };
     let health = Health { ready: None, live: None, start: Some(start) };
     let begun = Instant::now();
     let (prober, mut verdict) =
@@ -146,7 +147,8 @@ async fn a_start_that_never_passes_fails_at_its_deadline() {
 #[tokio::test(start_paused = true)]
 async fn live_failures_in_its_grace_do_not_count() {
     let target = Target { ports: BTreeMap::new(), ..server(&[GOOD]).await };
-    let live = Probe { grace: Duration::from_secs(60), every: Duration::from_secs(1), ..probe(2) };
+    let live =
+        Probe { grace: Duration::from_secs(60), interval: Duration::from_secs(1), ..probe(2) };
     let health = Health { ready: None, live: Some(live), start: None };
     let begun = Instant::now();
     let (prober, mut verdict) =
@@ -258,7 +260,7 @@ async fn a_server_that_does_not_listen_yet_is_no_trouble_until_it_takes_long() {
 async fn an_instance_that_is_doubted_is_asked_at_once() {
     let target = server(&[GOOD, BAD]).await;
     let roster = Roster::default();
-    let hourly = Probe { every: Duration::from_secs(3600), ..probe(1) };
+    let hourly = Probe { interval: Duration::from_secs(3600), ..probe(1) };
     let health = Health { ready: Some(hourly), live: None, start: None };
     let (prober, mut verdict) =
         Prober::new(Kind::Service, health, target, Before::default(), &roster);

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use synod_shim::MARK;
-use synod_spec::{Segment, Service, Template};
+use synod_spec::{Service, Template, TemplateSegment};
 
 use crate::opentelemetry;
 
@@ -51,7 +51,9 @@ pub struct Reference<'a> {
 pub fn references(service: &Service) -> impl Iterator<Item = Reference<'_>> {
     let texts = service.run.iter().chain(service.env.values());
     texts.flat_map(|text| &text.segments).filter_map(|segment| match segment {
-        Segment::Env { name, default } => Some(Reference { name, default: default.as_deref() }),
+        TemplateSegment::Env { name, default } => {
+            Some(Reference { name, default: default.as_deref() })
+        }
         _ => None,
     })
 }
@@ -72,9 +74,9 @@ impl CallerEnvironment {
     pub(crate) fn fill(&self, service: &Service) -> Service {
         let fill = |text: &Template| {
             let segments = text.segments.iter().map(|segment| match segment {
-                Segment::Env { name, default } => {
+                TemplateSegment::Env { name, default } => {
                     let reference = Reference { name, default: default.as_deref() };
-                    Segment::Literal(self.value(reference).unwrap_or_default().to_owned())
+                    TemplateSegment::Literal(self.value(reference).unwrap_or_default().to_owned())
                 }
                 other => other.clone(),
             });

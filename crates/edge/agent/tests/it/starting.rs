@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use synod_agent::instance_environment;
 use synod_placement::{Desired, ExitCause, Instance, Phase};
 use synod_registry::{AddressKey, Addresses};
-use synod_spec::{Kind, Segment, Template};
+use synod_spec::{Kind, Template, TemplateSegment};
 use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
 
 use crate::world::{APP, World, instance, port, text};
@@ -29,9 +29,9 @@ async fn an_instance_gets_its_environment_and_its_output_is_kept() {
     );
     service.ports = vec![port("http", None), port("admin-ui", None)];
     let segments = vec![
-        Segment::AppName,
-        Segment::Literal("/".into()),
-        Segment::InstancePort { port: "http".into() },
+        TemplateSegment::AppName,
+        TemplateSegment::Literal("/".into()),
+        TemplateSegment::InstancePort { port: "http".into() },
     ];
     service.env.insert("X".into(), Template { segments });
     world.assign("web-0-1", &service).await;
@@ -195,7 +195,7 @@ async fn an_instance_waits_for_the_addresses_it_refers_to() {
     let world = World::new().await;
     let mut service = world.script("echo told $AT; exec sleep 1000");
     let part = synod_spec::EndpointPart::Url;
-    let segments = vec![Segment::Route { route: "home".into(), part }];
+    let segments = vec![TemplateSegment::Route { route: "home".into(), part }];
     service.env.insert("AT".into(), Template { segments });
     world.assign("web-0-1", &service).await;
     let status = world.until("web-0-1", |status| status.reason.is_some()).await;

@@ -11,8 +11,8 @@ use synod_jobs::{AppRecord, AppState, keys};
 use synod_logs::{LogLine, LogQuery, LogReader, SegmentLimits, Stream};
 use synod_placement::{DataDirectories, Desired, Instance, InstanceStatus, Job, JobState, Phase};
 use synod_spec::{
-    App, Health, Kind, Port, Probe, ProbeAction, Protocol, Restart, Segment, Service, Stop,
-    Template,
+    App, Health, Kind, Port, Probe, ProbeAction, Protocol, Restart, Service, Stop, Template,
+    TemplateSegment,
 };
 use synod_store::{
     DeleteRange, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn, WatchRequest,
@@ -362,7 +362,7 @@ pub(crate) fn instance(id: &str, service: &str, desired: Desired) -> Instance {
 }
 
 pub(crate) fn text(literal: &str) -> Template {
-    Template { segments: vec![Segment::Literal(literal.into())] }
+    Template { segments: vec![TemplateSegment::Literal(literal.into())] }
 }
 
 pub(crate) fn port(name: &str, number: Option<u16>) -> Port {
@@ -372,10 +372,10 @@ pub(crate) fn port(name: &str, number: Option<u16>) -> Port {
 pub(crate) fn probe(action: ProbeAction) -> Probe {
     Probe {
         action,
-        every: Duration::from_millis(20),
-        every_given: true,
+        interval: Duration::from_millis(20),
+        interval_is_explicit: true,
         timeout: Duration::from_secs(5),
-        fails: 2,
+        failure_threshold: 2,
         grace: Duration::ZERO,
     }
 }

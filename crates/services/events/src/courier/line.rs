@@ -624,12 +624,12 @@ fn full() -> String {
 
 fn policy(spec: &Subscription) -> DeliveryPolicy {
     DeliveryPolicy {
-        concurrency: usize::try_from(spec.side_by_side).unwrap_or(usize::MAX),
+        concurrency: usize::try_from(spec.concurrency).unwrap_or(usize::MAX),
         backoff_min: spec.backoff_min,
         backoff_max: spec.backoff_max,
         give_up: spec.give_up,
         on_dead: match spec.on_dead {
-            synod_spec::OnDead::GoOn => OnDead::Continue,
+            synod_spec::OnDead::Continue => OnDead::Continue,
             synod_spec::OnDead::Hold => OnDead::Hold,
         },
         ..DeliveryPolicy::default()

@@ -28,7 +28,7 @@ async fn nothing_waits_for_a_slow_event_but_its_own_key() {
     // Where events are sent, and how many at once, holds from the next one on.
     let spec = world.app.subscriptions.get_mut("a").unwrap();
     spec.to.as_mut().unwrap().path = "/mails".into();
-    spec.side_by_side = 2;
+    spec.concurrency = 2;
     world.apply().await;
     world.is_quiet().await;
     world.publish("order.4", "new").await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 use synod_controller::Unreadable;
-use synod_spec::{App, Retention, Route, RouteTarget, Saga, Schedule, Service, Subscription};
+use synod_spec::{App, Retention, Route, RouteTarget, SagaSpec, Schedule, Service, Subscription};
 
 use super::{FIRST, Record, Stored, fields, service, words};
 use crate::{AppRecord, AppState, Apply, Sources};
@@ -91,7 +91,7 @@ fields!(App {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     subscriptions: BTreeMap<String, Subscription>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    sagas: BTreeMap<String, Saga>,
+    sagas: BTreeMap<String, SagaSpec>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     schedules: BTreeMap<String, Schedule>,
     #[serde(default = "all", skip_serializing_if = "is_all")]

@@ -17,7 +17,8 @@ fields!(Subscription {
     backoff_max: Duration,
     give_up: Duration,
     on_dead: OnDead,
-    side_by_side: u32,
+    #[serde(rename = "side_by_side")]
+    concurrency: u32,
 });
 
 fields!(Listener { service: String, port: String, path: String });
@@ -28,7 +29,7 @@ words!(StartAt {
 });
 
 words!(OnDead {
-    GoOn = "go-on",
+    Continue = "go-on",
     Hold = "hold",
 });
 

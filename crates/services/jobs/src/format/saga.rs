@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use synod_spec::{Action, Listener, Saga, SagaStep};
+use synod_spec::{Listener, SagaAction, SagaSpec, SagaStep};
 
 use super::Record;
 
@@ -75,7 +75,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Record for Saga {
+impl Record for SagaSpec {
     type Form = Form;
 
     fn to_form(&self) -> Form {
@@ -93,13 +93,13 @@ impl Record for Saga {
 fn step_form(step: &SagaStep) -> StepForm {
     let SagaStep { name, action, undo, after, is_pivot, retry_min, retry_max, timeout } = step;
     let action = match action {
-        Action::Approval(question) => ActionForm::Approval(question.clone()),
-        Action::Call(to) => ActionForm::Call(Place(to.clone())),
-        Action::Expect(kind) => ActionForm::Expect(kind.clone()),
-        Action::Publish(kind) => ActionForm::Publish(kind.clone()),
-        Action::Saga(name) => ActionForm::Saga(name.clone()),
-        Action::Sleep(pause) => ActionForm::SleepMs(millis(*pause)),
-        Action::WaitFor(kind) => ActionForm::WaitFor(kind.clone()),
+        SagaAction::Approval(question) => ActionForm::Approval(question.clone()),
+        SagaAction::Call(to) => ActionForm::Call(Place(to.clone())),
+        SagaAction::Expect(kind) => ActionForm::Expect(kind.clone()),
+        SagaAction::Publish(kind) => ActionForm::Publish(kind.clone()),
+        SagaAction::Saga(name) => ActionForm::Saga(name.clone()),
+        SagaAction::Sleep(pause) => ActionForm::SleepMs(millis(*pause)),
+        SagaAction::WaitFor(kind) => ActionForm::WaitFor(kind.clone()),
     };
     StepForm {
         name: name.clone(),
@@ -115,13 +115,13 @@ fn step_form(step: &SagaStep) -> StepForm {
 fn step_of(form: StepForm) -> SagaStep {
     let StepForm { name, action, undo, after, pivot, retry_ms, timeout_ms } = form;
     let action = match action {
-        ActionForm::Approval(question) => Action::Approval(question),
-        ActionForm::Call(Place(to)) => Action::Call(to),
-        ActionForm::Expect(kind) => Action::Expect(kind),
-        ActionForm::Publish(kind) => Action::Publish(kind),
-        ActionForm::Saga(name) => Action::Saga(name),
-        ActionForm::SleepMs(pause) => Action::Sleep(Duration::from_millis(pause)),
-        ActionForm::WaitFor(kind) => Action::WaitFor(kind),
+        ActionForm::Approval(question) => SagaAction::Approval(question),
+        ActionForm::Call(Place(to)) => SagaAction::Call(to),
+        ActionForm::Expect(kind) => SagaAction::Expect(kind),
+        ActionForm::Publish(kind) => SagaAction::Publish(kind),
+        ActionForm::Saga(name) => SagaAction::Saga(name),
+        ActionForm::SleepMs(pause) => SagaAction::Sleep(Duration::from_millis(pause)),
+        ActionForm::WaitFor(kind) => SagaAction::WaitFor(kind),
     };
     SagaStep {
         name,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_spec::{
-    Build, Health, Kind, Need, NeedCondition, Port, Probe, ProbeAction, Protocol, Restart, Segment,
-    Service, Stop, Template, UpdateOrder,
+    Build, Health, Kind, Need, NeedCondition, Port, Probe, ProbeAction, Protocol, Restart, Service,
+    Stop, Template, TemplateSegment, UpdateOrder,
 };
 
 use super::{FIRST, Record, fields, words};
@@ -57,7 +57,9 @@ pub(super) fn format(service: &Service) -> u32 {
         || probes.any(|probe| {
             matches!(probe.action, ProbeAction::Exec { .. } | ProbeAction::Grpc { .. })
         })
-        || texts.any(|text| text.segments.iter().any(|part| matches!(part, Segment::Env { .. })));
+        || texts.any(|text| {
+            text.segments.iter().any(|part| matches!(part, TemplateSegment::Env { .. }))
+        });
     if is_new { 2 } else { FIRST }
 }
 
@@ -101,11 +103,14 @@ fields!(Health {
 
 fields!(Probe {
     action: ProbeAction,
-    every: Duration,
+    #[serde(rename = "every")]
+    interval: Duration,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    every_given: bool,
+    #[serde(rename = "every_given")]
+    interval_is_explicit: bool,
     timeout: Duration,
-    fails: u32,
+    #[serde(rename = "fails")]
+    failure_threshold: u32,
     grace: Duration,
 });
 

@@ -1,12 +1,12 @@
 //! Text with references.
 
 use serde::{Deserialize, Serialize};
-use synod_spec::{EndpointPart, Segment, Template};
+use synod_spec::{EndpointPart, Template, TemplateSegment};
 
 use super::{Record, fields, words};
 
 fields!(Template {
-    segments: Vec<Segment>,
+    segments: Vec<TemplateSegment>,
 });
 
 words!(EndpointPart {
@@ -30,7 +30,7 @@ pub enum SegmentForm {
     Service { service: String, port: String, part: <EndpointPart as Record>::Form },
 }
 
-impl Record for Segment {
+impl Record for TemplateSegment {
     type Form = SegmentForm;
 
     fn to_form(&self) -> SegmentForm {

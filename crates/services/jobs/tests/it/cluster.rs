@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use synod_jobs::{AppStatus, Apply, Jobs, Loop, LoopOptions};
 use synod_spec::{
-    App, Health, Kind, Need, NeedCondition, Port, Protocol, Restart, Route, RouteTarget, Segment,
-    Service, Stop, Template,
+    App, Health, Kind, Need, NeedCondition, Port, Protocol, Restart, Route, RouteTarget, Service,
+    Stop, Template, TemplateSegment,
 };
 use synod_store::{KeyRange, KeyValue, Op, Put, RangeRequest, SYNOD, Store, Txn};
 use synod_testkit::MemoryStore;
@@ -144,7 +144,7 @@ pub(crate) fn needs(mut service: Service, needs: &[(&str, NeedCondition)]) -> Se
 }
 
 pub(crate) fn text(text: &str) -> Template {
-    Template { segments: vec![Segment::Literal(text.into())] }
+    Template { segments: vec![TemplateSegment::Literal(text.into())] }
 }
 
 pub(crate) fn route(name: &str, service: &str) -> Route {

@@ -28,8 +28,8 @@ fn shop(list: Service) -> Apply {
         backoff_min: second,
         backoff_max: second,
         give_up: second,
-        on_dead: OnDead::GoOn,
-        side_by_side: 1,
+        on_dead: OnDead::Continue,
+        concurrency: 1,
     };
     apply.app.subscriptions.insert(list.name.clone(), list);
     apply

@@ -8,7 +8,7 @@ use synod_saga::{
     AbortReason, SagaInput, SagaOutputs, SagaState, StepDirection, StepOutcome, StepRequest,
     StepStage,
 };
-use synod_spec::Action;
+use synod_spec::SagaAction;
 use synod_store::{
     Append, Bytes, Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, KeyValue, KeyspaceId, Op,
     Position, Put, Revision, Txn,
@@ -148,7 +148,7 @@ impl Running {
         let stage = self.record.saga.journal().steps[step].stage;
         match (&self.record.definition.spec.steps[step].action, way, event) {
             // The event went with the write that was lost, and is published anew.
-            (Action::Publish(_), StepDirection::Do, _) => {}
+            (SagaAction::Publish(_), StepDirection::Do, _) => {}
             (_, _, Some(_)) if stage == StepStage::Waiting => self.store_early(step, heard),
             _ => {
                 self.keep(heard);
@@ -268,8 +268,8 @@ impl Running {
             let told = &mut self.record.told[ask.step];
             told.begun_ms.get_or_insert(now_ms);
             match (&self.record.definition.spec.steps[ask.step].action, ask.direction) {
-                (Action::Publish(_), StepDirection::Do) => self.unpublished.push(ask),
-                (Action::Expect(_) | Action::WaitFor(_), StepDirection::Do) => {
+                (SagaAction::Publish(_), StepDirection::Do) => self.unpublished.push(ask),
+                (SagaAction::Expect(_) | SagaAction::WaitFor(_), StepDirection::Do) => {
                     match told.early.take() {
                         Some(early) => self.hear(now_ms, id, early_result(ask.step, *early)),
                         None => self.asks_next.push(ask),
@@ -290,7 +290,7 @@ impl Running {
             let StepRequest { step, direction: way, .. } = self.unpublished.remove(0);
             self.unpublished.shrink_to_fit();
             let spec = &self.record.definition.spec.steps[step];
-            let Action::Publish(kind) = &spec.action else { continue };
+            let SagaAction::Publish(kind) = &spec.action else { continue };
             let event = self.event(id, &spec.name, kind);
             self.events.push(event);
             self.hear(now_ms, id, Heard::done(step, way, None));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_events::Event;
-use synod_spec::Saga;
+use synod_spec::SagaSpec;
 use synod_store::StoredRecord;
 
 use crate::definition::{Definition, Definitions};
@@ -57,7 +57,7 @@ impl Triggers {
 
     /// Puts a manifest's sagas in force for the events after position `last`. Returns the names of the triggers that had
     /// to be dropped with unprocessed events, because their definitions were not stored.
-    pub(super) fn declare(&mut self, sagas: &BTreeMap<String, Saga>, last: u64) -> Vec<String> {
+    pub(super) fn declare(&mut self, sagas: &BTreeMap<String, SagaSpec>, last: u64) -> Vec<String> {
         let mut old = std::mem::take(self);
         self.to = if old.is_empty() { last } else { old.to };
         (self.retired, self.is_paused) = (old.retired, old.is_paused);
@@ -107,7 +107,7 @@ impl Triggers {
 impl Trigger {
     /// Returns the record's event if it starts this saga. The saga's own events do not.
     pub(super) fn matches(&self, record: &StoredRecord) -> Option<Event> {
-        let Saga { name, on, .. } = &self.definition.spec;
+        let SagaSpec { name, on, .. } = &self.definition.spec;
         let position = record.position.get();
         let applies = self.from < position && position <= self.until;
         if !applies || *on.as_ref()?.as_bytes() != *record.record.kind {

@@ -3,7 +3,7 @@
 use serde_json::value::RawValue;
 use synod_events::{Keyspaces, same_json};
 use synod_saga::{self as core, SagaInput, SagaState, StepDirection, StepOutcome, StepStage};
-use synod_spec::{Action, SagaStep};
+use synod_spec::{SagaAction, SagaStep};
 use synod_store::{Compare, CompareOp, KeyCheck, KeyRange, KeyspaceId, Op, Put, Revision, Txn};
 
 use super::Sagas;
@@ -155,7 +155,7 @@ impl Sagas {
         let record = ended.record(id)?;
         for (step, spec) in record.definition.spec.steps.iter().enumerate() {
             let stage = record.saga.journal().steps[step].stage;
-            let has_effect = matches!(spec.action, Action::Call(_) | Action::Publish(_));
+            let has_effect = matches!(spec.action, SagaAction::Call(_) | SagaAction::Publish(_));
             if has_effect && matches!(stage, StepStage::Done | StepStage::Unknown) {
                 return Ok(Some(format!("step {} of saga {id}", spec.name)));
             }
@@ -349,7 +349,10 @@ fn find_waiting(id: &str, record: &Record, name: Option<&str>) -> Result<usize, 
 }
 
 fn waits(step: &SagaStep, stage: StepStage) -> bool {
-    let waits = matches!(step.action, Action::Approval(_) | Action::Expect(_) | Action::WaitFor(_));
+    let waits = matches!(
+        step.action,
+        SagaAction::Approval(_) | SagaAction::Expect(_) | SagaAction::WaitFor(_)
+    );
     waits && stage == StepStage::Running
 }
 

@@ -40,7 +40,7 @@ impl Manifests {
             return Ok(Arc::clone(manifest));
         }
         let read = self.jobs.app(app).await?;
-        let define = |(name, saga): (&String, &synod_spec::Saga)| {
+        let define = |(name, saga): (&String, &synod_spec::SagaSpec)| {
             (name.clone(), Arc::new(Definition::new(saga.clone(), &read.sagas)))
         };
         let sagas = read.sagas.iter().map(define).collect();

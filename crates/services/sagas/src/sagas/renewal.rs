@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use synod_spec::{Action, Saga};
+use synod_spec::{SagaAction, SagaSpec};
 use synod_store::{KeyRange, KeyspaceId};
 
 use super::Sagas;
@@ -43,7 +43,7 @@ impl Sagas {
         &self,
         keyspace: KeyspaceId,
         id: &str,
-        present: &BTreeMap<String, Saga>,
+        present: &BTreeMap<String, SagaSpec>,
     ) -> Result<(), SagaError> {
         for _ in 0..ATTEMPTS {
             let Some((kv, mut record)) = self.read_for_update(keyspace, id).await? else {
@@ -61,12 +61,12 @@ impl Sagas {
     }
 }
 
-fn renewed(saga: &Saga, present: &BTreeMap<String, Saga>) -> Saga {
+fn renewed(saga: &SagaSpec, present: &BTreeMap<String, SagaSpec>) -> SagaSpec {
     let mut saga = saga.clone();
     let steps = present.get(&saga.name).map_or(&[][..], |saga| &saga.steps);
     for step in &mut saga.steps {
         let Some(new) = steps.iter().find(|new| new.name == step.name) else { continue };
-        if let (Action::Call(to), Action::Call(new)) = (&mut step.action, &new.action) {
+        if let (SagaAction::Call(to), SagaAction::Call(new)) = (&mut step.action, &new.action) {
             to.clone_from(new);
         }
         if let (Some(to), Some(new)) = (&mut step.undo, &new.undo) {

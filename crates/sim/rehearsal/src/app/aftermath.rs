@@ -10,7 +10,7 @@ use synod_client::Client;
 use synod_events::{DeadLetter, Failure, SubscriptionStatus};
 use synod_operation::Interrupts;
 use synod_sagas::{StepView, View};
-use synod_spec::{Action, App, Listener, SagaStep};
+use synod_spec::{App, Listener, SagaAction, SagaStep};
 use tokio::time::{Instant, sleep};
 
 use super::relay;
@@ -176,7 +176,7 @@ impl<'a> Aftermath<'a> {
         let steps = &self.app.sagas.get(&saga.saga)?.steps;
         match steps.iter().find(|spec| spec.name == step.name)? {
             SagaStep { undo, .. } if step.state == "undoing" => undo.as_ref(),
-            SagaStep { action: Action::Call(to), .. } => Some(to),
+            SagaStep { action: SagaAction::Call(to), .. } => Some(to),
             _ => None,
         }
     }

@@ -7,7 +7,9 @@ use anyhow::{Context, Result};
 use synod_agent::variable_name;
 use synod_api::ServiceUrls;
 use synod_client::Client;
-use synod_spec::{Action, App, EndpointPart, Listener, Port, Protocol, Segment, Service, Template};
+use synod_spec::{
+    App, EndpointPart, Listener, Port, Protocol, SagaAction, Service, Template, TemplateSegment,
+};
 
 use super::{LOAD, relay};
 use crate::{Caller, Edge, Intermediary, Upstream};
@@ -103,13 +105,13 @@ impl Detours {
         told
     }
 
-    fn fill(&self, app: &App, from: &str, segment: &Segment) -> Segment {
+    fn fill(&self, app: &App, from: &str, segment: &TemplateSegment) -> TemplateSegment {
         let Some((target, part)) = target_of(segment) else { return segment.clone() };
         let Some(address) = self.0.get(&(from.to_owned(), target)) else { return segment.clone() };
-        Segment::Literal(match (part, segment) {
+        TemplateSegment::Literal(match (part, segment) {
             (EndpointPart::Host, _) => address.ip().to_string(),
             (EndpointPart::Port, _) => address.port().to_string(),
-            (EndpointPart::Url, Segment::Route { route, .. }) => {
+            (EndpointPart::Url, TemplateSegment::Route { route, .. }) => {
                 let path = app.routes.get(route).map_or("", |route| &route.path);
                 format!("http://{address}{}", path.trim_end_matches('/'))
             }
@@ -149,7 +151,7 @@ fn listeners(app: &mut App) -> Vec<(String, &mut Listener)> {
     for saga in app.sagas.values_mut() {
         for step in &mut saga.steps {
             let of = format!("{} of saga {}", step.name, saga.name);
-            if let Action::Call(to) = &mut step.action {
+            if let SagaAction::Call(to) = &mut step.action {
                 listeners.push((format!("step {of}"), to));
             }
             listeners.extend(step.undo.as_mut().map(|to| (format!("undo of step {of}"), to)));
@@ -158,10 +160,10 @@ fn listeners(app: &mut App) -> Vec<(String, &mut Listener)> {
     listeners
 }
 
-fn target_of(segment: &Segment) -> Option<(Target, EndpointPart)> {
+fn target_of(segment: &TemplateSegment) -> Option<(Target, EndpointPart)> {
     match segment {
-        Segment::Route { route, part } => Some((Target::Route(route.clone()), *part)),
-        Segment::Service { service, port, part } => {
+        TemplateSegment::Route { route, part } => Some((Target::Route(route.clone()), *part)),
+        TemplateSegment::Service { service, port, part } => {
             Some((Target::Service(service.clone(), port.clone()), *part))
         }
         _ => None,
@@ -263,7 +265,7 @@ steps = [
         assert_eq!(detours.environment(&app, LOAD).len(), 9);
         let to = led.subscriptions["mail"].to.as_ref().expect("it is told");
         let pay = &led.sagas["checkout"].steps[0];
-        let Action::Call(charge) = &pay.action else { panic!("it calls a service") };
+        let SagaAction::Call(charge) = &pay.action else { panic!("it calls a service") };
         let refund = pay.undo.as_ref().expect("it can be undone");
         let ways: Vec<_> = led.services["rehearsal"].run.iter().map(ToString::to_string).collect();
         for (number, listener, path, from, target) in [

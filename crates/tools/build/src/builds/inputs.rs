@@ -172,12 +172,13 @@ fn is_binary(path: &Path) -> bool {
 
 /// Of the files that `command` reads.
 fn digest(command: &str, files: &Stamps) -> String {
-    let lists = Build::lists(command);
+    let lists = Build::dependency_file_filter(command);
     let is_list = |path: &Path| lists.as_ref().is_some_and(|is_list| is_list(path));
     let lists_sources = |path: &PathBuf| {
         is_list(path)
-            && fs::read(path)
-                .is_ok_and(|text| Build::lists_sources(path, &String::from_utf8_lossy(&text)))
+            && fs::read(path).is_ok_and(|text| {
+                Build::refers_to_local_sources(path, &String::from_utf8_lossy(&text))
+            })
     };
     let reads_all = lists.is_none() || files.keys().any(lists_sources);
     digest_if(command, files, |path| reads_all || is_list(path))

@@ -15,7 +15,7 @@ use synod_jobs::{AppStatus, ServiceStatus};
 use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind};
 use synod_placement::{JobSummary, Phase, ServiceState};
-use synod_spec::{Kind, Segment, Service as Applied};
+use synod_spec::{Kind, Service as Applied, TemplateSegment};
 
 use super::logged::{self, text};
 use super::past::Past;
@@ -67,11 +67,11 @@ fn calls<'a>(service: &Applied, others: impl Iterator<Item = &'a String>) -> Vec
         let variable = variable_name(other);
         let variables = ["URL", "HOST", "PORT"].map(|part| format!("{variable}_{part}"));
         segments.iter().any(|segment| match segment {
-            Segment::Literal(text) => {
+            TemplateSegment::Literal(text) => {
                 let mut words = text.split(|one: char| !one.is_ascii_alphanumeric() && one != '_');
                 words.any(|word| variables.iter().any(|name| name == word))
             }
-            Segment::Service { service, .. } => service == *other,
+            TemplateSegment::Service { service, .. } => service == *other,
             _ => false,
         })
     };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use synod_spec::{App, Retention, Saga, Schedule, Subscription};
+use synod_spec::{App, Retention, SagaSpec, Schedule, Subscription};
 
 use crate::plan::{Change, Row, Target};
 
@@ -72,7 +72,7 @@ fn subscription_fields(old: &Subscription, new: &Subscription) -> Vec<(&'static 
         backoff_max,
         give_up,
         on_dead,
-        side_by_side,
+        concurrency: side_by_side,
     } = old;
     vec![
         ("on", *on != new.on),
@@ -83,12 +83,12 @@ fn subscription_fields(old: &Subscription, new: &Subscription) -> Vec<(&'static 
         ("backoff", (*backoff_min, *backoff_max) != (new.backoff_min, new.backoff_max)),
         ("give_up", *give_up != new.give_up),
         ("on_dead", *on_dead != new.on_dead),
-        ("side_by_side", *side_by_side != new.side_by_side),
+        ("side_by_side", *side_by_side != new.concurrency),
     ]
 }
 
-fn saga_fields(old: &Saga, new: &Saga) -> Vec<(&'static str, bool)> {
-    let Saga { name: _, on, deadline, steps } = old;
+fn saga_fields(old: &SagaSpec, new: &SagaSpec) -> Vec<(&'static str, bool)> {
+    let SagaSpec { name: _, on, deadline, steps } = old;
     vec![
         ("on", *on != new.on),
         ("deadline", *deadline != new.deadline),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use synod_saga::{SagaState, StepStage};
-use synod_spec::{Action, SagaStep};
+use synod_spec::{SagaAction, SagaStep};
 use synod_store::{BoxFuture, Consistency, KeyRange, KeyspaceId, RangeRequest};
 
 use crate::error::SagaError;
@@ -130,7 +130,7 @@ fn needed_services(record: &Record) -> BTreeSet<String> {
         let (mut left, mut seen) = (vec![step], BTreeSet::new());
         while let Some(step) = left.pop() {
             needed.extend(services(step, may_call, may_undo));
-            if let Action::Saga(name) = &step.action
+            if let SagaAction::Saga(name) = &step.action
                 && let Some(nested) = definition.nested.get(name)
                 && seen.insert(name)
             {
@@ -143,7 +143,7 @@ fn needed_services(record: &Record) -> BTreeSet<String> {
 
 fn services(step: &SagaStep, may_call: bool, may_undo: bool) -> impl Iterator<Item = String> {
     let call = match &step.action {
-        Action::Call(to) if may_call => Some(to),
+        SagaAction::Call(to) if may_call => Some(to),
         _ => None,
     };
     call.into_iter().chain(step.undo.as_ref().filter(|_| may_undo)).map(|to| to.service.clone())
