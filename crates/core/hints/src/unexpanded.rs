@@ -11,7 +11,7 @@ pub(crate) fn unexpanded_hints(app: &App, service: &Service) -> Vec<String> {
     let mut hints = Vec::new();
     let confusable = words.iter().find_map(|word| find_confusable(word));
     hints.extend(confusable.map(|confusable| {
-        let (rendered, replacement) = (confusable.shown(), confusable.instead);
+        let (rendered, replacement) = (confusable.describe(), confusable.replacement);
         format!("service {name} has {rendered} in `run`, which no program takes for {replacement}")
     }));
     if !has_shell(&words) {
@@ -43,11 +43,11 @@ pub(crate) fn unexpanded_hints(app: &App, service: &Service) -> Vec<String> {
 
 /// A character that was typed for another one. Many are good inside of text, but not where a word begins.
 fn find_confusable(word: &str) -> Option<ConfusableChar> {
-    let first = word.chars().next().and_then(ConfusableChar::of);
+    let first = word.chars().next().and_then(ConfusableChar::lookup);
     first.or_else(|| {
         word.chars()
-            .filter_map(ConfusableChar::of)
-            .find(|confusable| confusable.instead == "nothing")
+            .filter_map(ConfusableChar::lookup)
+            .find(|confusable| confusable.replacement == "nothing")
     })
 }
 

@@ -19,8 +19,8 @@ impl SyntaxError {
         let line = text[start..].lines().next().unwrap_or_default();
         if let Some((index, confusable)) = find_confusable(line, span.start - start) {
             let span = start + index..start + index + confusable.character.len_utf8();
-            let message = format!("there is {} here, which is not TOML", confusable.shown());
-            let help = Some(format!("write {} instead", confusable.instead));
+            let message = format!("there is {} here, which is not TOML", confusable.describe());
+            let help = Some(format!("write {} instead", confusable.replacement));
             return Self { span, message, help };
         }
         if line.trim_start().starts_with("```") {
@@ -35,7 +35,7 @@ impl SyntaxError {
 /// nothing is missed only at the line's end.
 fn find_confusable(line: &str, index: usize) -> Option<(usize, ConfusableChar)> {
     let confusable =
-        || line.char_indices().filter_map(|(index, c)| Some((index, ConfusableChar::of(c)?)));
+        || line.char_indices().filter_map(|(index, c)| Some((index, ConfusableChar::lookup(c)?)));
     let is_reached = |(found, confusable): &(usize, ConfusableChar)| {
         found + confusable.character.len_utf8() >= index
     };

@@ -4,12 +4,12 @@
 pub struct ConfusableChar {
     pub character: char,
     pub name: &'static str,
-    pub instead: &'static str,
+    pub replacement: &'static str,
 }
 
 impl ConfusableChar {
-    pub fn of(character: char) -> Option<Self> {
-        let (name, instead) = match character {
+    pub fn lookup(character: char) -> Option<Self> {
+        let (name, replacement) = match character {
             '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", "a common space"),
             '\u{1680}' | '\u{2000}'..='\u{200a}' | '\u{205f}' | '\u{3000}' => {
                 ("a space of another width", "a common space")
@@ -23,11 +23,11 @@ impl ConfusableChar {
             '\u{ff01}'..='\u{ff5e}' => ("a full-width character", "the common one"),
             _ => return None,
         };
-        Some(Self { character, name, instead })
+        Some(Self { character, name, replacement })
     }
 
     /// The name and the number, for what cannot be told by eye.
-    pub fn shown(&self) -> String {
+    pub fn describe(&self) -> String {
         format!("{} (U+{:04X})", self.name, u32::from(self.character))
     }
 }

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_are_read() {
+    fn parses_units() {
         let ms = |text| parse_duration(text).map(|duration| duration.as_millis());
         assert_eq!(ms("250ms"), Some(250));
         assert_eq!(ms("5s"), Some(5_000));
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn rejects_invalid_durations() {
         for text in [
             "",
             "5",
@@ -89,7 +89,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn printing_and_reading_agree(ms in 0..=u64::MAX) {
+        fn format_round_trips(ms in 0..=u64::MAX) {
             let duration = Duration::from_millis(ms);
             prop_assert_eq!(parse_duration(&format_duration(duration)), Some(duration));
         }

@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_and_written() {
+    fn parses_and_formats_sizes() {
         for (text, bytes) in [("0B", 0), ("1000B", 1000), ("64MiB", 64 << 20), ("3TiB", 3 << 40)] {
             assert_eq!((parse_size(text), format_size(bytes)), (Some(bytes), text.to_owned()));
         }

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_near_words_are_suggested() {
+    fn suggests_only_similar_words() {
         assert_eq!(did_you_mean("helth", ["dir", "health"]), ", did you mean \"health\"?");
         assert_eq!(did_you_mean("prots", ["ports", "stop"]), ", did you mean \"ports\"?");
         assert_eq!(did_you_mean("colour", ["dir", "env", "run"]), "");
