@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use synod_spec::{Kind, Service, Template, TemplateSegment, resolve_path};
-use synod_toml::{Entry, Node, Value};
+use synod_toml::{NodeValue, TomlEntry, TomlNode};
 
 use crate::reader::ManifestReader;
 use crate::reference::ServiceScope;
@@ -12,12 +12,12 @@ use crate::reference::ServiceScope;
 /// Reads the directory of each of so many instances, as an absolute path.
 pub(crate) fn read_data(
     scope: ServiceScope<'_>,
-    node: &Node,
+    node: &TomlNode,
     base: &Path,
     instances: u32,
 ) -> Option<Template> {
     let reader = scope.reader;
-    let Value::String(text) = &node.value else {
+    let NodeValue::String(text) = &node.value else {
         reader.report(node, format!("must be a string, found {}", node.kind()));
         return None;
     };
@@ -67,7 +67,7 @@ pub(crate) fn map_path(path: &Template, change: impl FnOnce(&str) -> PathBuf) ->
 /// it prepares what the service that needs it will own.
 pub(crate) fn check_data_dirs_disjoint(
     reader: &ManifestReader<'_>,
-    entries: &[Entry],
+    entries: &[TomlEntry],
     services: &BTreeMap<String, Service>,
 ) {
     let mut owners: BTreeMap<PathBuf, &str> = BTreeMap::new();

@@ -2,7 +2,7 @@
 
 use synod_spec::{Health, Kind, Probe, ProbeAction, ProbeRole, Protocol};
 use synod_text::did_you_mean;
-use synod_toml::{Node, Value};
+use synod_toml::{NodeValue, TomlNode};
 
 use crate::defaults;
 use crate::outline::OutlineService;
@@ -21,7 +21,7 @@ pub(crate) const START_PROBE_KEYS: SectionKeys =
 /// Reads the probes of a service.
 pub(crate) fn read_health(
     reader: &ManifestReader<'_>,
-    node: &Node,
+    node: &TomlNode,
     service: &OutlineService<'_>,
 ) -> Option<Health> {
     if service.kind == Kind::Task {
@@ -44,11 +44,11 @@ pub(crate) fn read_health(
 /// Reads a probe. The outer `None` is a problem, the inner one a probe that is turned off.
 fn read_probe(
     reader: &ManifestReader<'_>,
-    node: &Node,
+    node: &TomlNode,
     service: &OutlineService<'_>,
     role: ProbeRole,
 ) -> Option<Option<Probe>> {
-    if let Value::String(_) = node.value {
+    if let NodeValue::String(_) = node.value {
         let text = reader.string(node)?;
         if text == "none" {
             return Some(None);
@@ -57,7 +57,7 @@ fn read_probe(
         return Some(Some(Probe::with_defaults(role, action)));
     }
     let keys = if role == ProbeRole::Start { &START_PROBE_KEYS } else { &PROBE_KEYS };
-    if !matches!(node.value, Value::Table(_)) {
+    if !matches!(node.value, NodeValue::Table(_)) {
         let message = format!("must be a check or a table, found {}", node.kind());
         reader.report_help(node, message, CHECK_HELP);
         return None;
@@ -87,13 +87,13 @@ fn read_probe(
 }
 
 /// What [`expand`](crate::expand) writes for the default: no single duration says it.
-fn is_auto(node: &Node) -> bool {
-    matches!(&node.value, Value::String(text) if text == "auto")
+fn is_auto(node: &TomlNode) -> bool {
+    matches!(&node.value, NodeValue::String(text) if text == "auto")
 }
 
 fn read_check(
     reader: &ManifestReader<'_>,
-    node: &Node,
+    node: &TomlNode,
     service: &OutlineService<'_>,
     role: ProbeRole,
 ) -> Option<ProbeAction> {
@@ -127,7 +127,7 @@ fn read_check(
 const CHECK_HELP: &str = "checks are \"http:/path\", \"http:PORT/path\", \"tcp\", \"tcp:PORT\", \
     \"grpc\", \"grpc:PORT\", \"grpc:PORT/SERVICE\", \"exec:COMMAND\", \"log:REGEX\", and \"none\" alone for no probe; PORT is the name of a port";
 
-fn read_exec(reader: &ManifestReader<'_>, node: &Node, command: &str) -> Option<ProbeAction> {
+fn read_exec(reader: &ManifestReader<'_>, node: &TomlNode, command: &str) -> Option<ProbeAction> {
     if command.trim().is_empty() {
         reader.report_help(node, "the command is empty", CHECK_HELP);
         return None;
@@ -137,7 +137,7 @@ fn read_exec(reader: &ManifestReader<'_>, node: &Node, command: &str) -> Option<
 
 fn read_grpc(
     reader: &ManifestReader<'_>,
-    node: &Node,
+    node: &TomlNode,
     service: &OutlineService<'_>,
     argument: Option<&str>,
 ) -> Option<ProbeAction> {
@@ -166,7 +166,7 @@ fn read_grpc(
 
 fn read_http(
     reader: &ManifestReader<'_>,
-    node: &Node,
+    node: &TomlNode,
     service: &OutlineService<'_>,
     argument: &str,
 ) -> Option<ProbeAction> {
@@ -205,7 +205,7 @@ fn read_http(
 
 fn read_log(
     reader: &ManifestReader<'_>,
-    node: &Node,
+    node: &TomlNode,
     role: ProbeRole,
     pattern: &str,
 ) -> Option<ProbeAction> {
@@ -229,7 +229,7 @@ fn read_log(
 /// A port by name, or the first one.
 fn find_port(
     reader: &ManifestReader<'_>,
-    node: &Node,
+    node: &TomlNode,
     service: &OutlineService<'_>,
     name: Option<&str>,
 ) -> Option<String> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use synod_spec::{Build, Kind, Restart, Stop};
 use synod_text::did_you_mean;
-use synod_toml::{Node, Value};
+use synod_toml::{NodeValue, TomlNode};
 
 use crate::defaults;
 use crate::reader::{ManifestReader, labeled_list};
@@ -21,12 +21,12 @@ pub(crate) const STOP_KEYS: SectionKeys =
 const SIGNALS: [&str; 9] = ["ABRT", "ALRM", "HUP", "INT", "KILL", "QUIT", "TERM", "USR1", "USR2"];
 
 /// Reads a command, or a table with one.
-pub(crate) fn read_build(reader: &ManifestReader<'_>, node: &Node) -> Option<Build> {
-    if let Value::String(_) = node.value {
+pub(crate) fn read_build(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Build> {
+    if let NodeValue::String(_) = node.value {
         let command = read_command(reader, node)?;
         return Some(Build { command, timeout: defaults::BUILD_TIMEOUT });
     }
-    let Value::Table(_) = node.value else {
+    let NodeValue::Table(_) = node.value else {
         let message = format!("must be a command or a table, found {}", node.kind());
         reader.report_help(node, message, BUILD_HELP);
         return None;
@@ -43,7 +43,7 @@ pub(crate) fn read_build(reader: &ManifestReader<'_>, node: &Node) -> Option<Bui
 
 const BUILD_HELP: &str = "a shell command, or { command = \"...\", timeout = \"10m\" }";
 
-fn read_command(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+fn read_command(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let command = reader.string(node)?;
     if command.trim().is_empty() {
         reader.report(node, "the command is empty");
@@ -55,7 +55,7 @@ fn read_command(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
 /// Reads what follows an exit.
 pub(crate) fn read_restart(
     reader: &ManifestReader<'_>,
-    node: &Node,
+    node: &TomlNode,
     kind: Kind,
 ) -> Option<Restart> {
     let section = ManifestSection::open(reader, node, &RESTART_KEYS)?;
@@ -80,7 +80,7 @@ pub(crate) fn read_restart(
     Some(Restart { backoff_min, backoff_max, reset: reset?, ok_exit: ok_exit?, tries: tries? })
 }
 
-fn read_tries(reader: &ManifestReader<'_>, node: &Node, kind: Kind) -> Option<u32> {
+fn read_tries(reader: &ManifestReader<'_>, node: &TomlNode, kind: Kind) -> Option<u32> {
     if kind == Kind::Service {
         let help = "leave tries out; `backoff` says how often it is started";
         reader.report_help(node, "a service is never given up, only a task is", help);
@@ -92,7 +92,7 @@ fn read_tries(reader: &ManifestReader<'_>, node: &Node, kind: Kind) -> Option<u3
 /// Reads `"1s..60s"`, or `"1s"` for a wait that never grows.
 pub(crate) fn read_backoff(
     reader: &ManifestReader<'_>,
-    node: &Node,
+    node: &TomlNode,
 ) -> Option<(Duration, Duration)> {
     let text = reader.string(node)?;
     let (min_text, max_text) = text.split_once("..").unwrap_or((&text, &text));
@@ -107,7 +107,7 @@ pub(crate) fn read_backoff(
 }
 
 /// Reads the good exit codes, sorted and each once.
-fn read_ok_exit(reader: &ManifestReader<'_>, node: &Node, kind: Kind) -> Option<Vec<i32>> {
+fn read_ok_exit(reader: &ManifestReader<'_>, node: &TomlNode, kind: Kind) -> Option<Vec<i32>> {
     let nodes = reader.list(node)?;
     if nodes.is_empty() && kind == Kind::Task {
         reader.report(node, "a task without a good exit code is never done");
@@ -123,7 +123,7 @@ fn read_ok_exit(reader: &ManifestReader<'_>, node: &Node, kind: Kind) -> Option<
 }
 
 /// Reads how an instance is asked to end.
-pub(crate) fn read_stop(reader: &ManifestReader<'_>, node: &Node) -> Option<Stop> {
+pub(crate) fn read_stop(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Stop> {
     let section = ManifestSection::open(reader, node, &STOP_KEYS)?;
     let default = defaults::stop();
     let signal = match section.get("signal") {
@@ -137,7 +137,7 @@ pub(crate) fn read_stop(reader: &ManifestReader<'_>, node: &Node) -> Option<Stop
     Some(Stop { signal: signal?, grace: grace? })
 }
 
-fn read_signal(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+fn read_signal(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let signal = reader.string(node)?;
     if SIGNALS.contains(&signal.as_str()) {
         return Some(signal);

@@ -1,6 +1,6 @@
 //! Names: of apps, services, ports, routes and variables, and host names.
 
-use synod_toml::{Entry, Node};
+use synod_toml::{TomlEntry, TomlNode};
 
 use crate::reader::ManifestReader;
 
@@ -24,7 +24,7 @@ const NAME_HELP: &str =
     "a letter, then letters, digits and hyphens; lower case, at most 40 characters";
 
 /// Reports an entry whose key is not a name.
-pub(crate) fn check_name(reader: &ManifestReader<'_>, entry: &Entry, kind: &str) -> bool {
+pub(crate) fn check_name(reader: &ManifestReader<'_>, entry: &TomlEntry, kind: &str) -> bool {
     let valid = is_name(&entry.key);
     if !valid {
         let message = format!("{:?} is not a {kind} name", entry.key);
@@ -34,7 +34,7 @@ pub(crate) fn check_name(reader: &ManifestReader<'_>, entry: &Entry, kind: &str)
     valid
 }
 
-pub(crate) fn read_app_name(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+pub(crate) fn read_app_name(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let name = reader.string(node)?;
     if is_name(&name) {
         return Some(name);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use synod_spec::{Kind, Need, NeedCondition};
 use synod_text::did_you_mean;
-use synod_toml::Node;
+use synod_toml::TomlNode;
 
 use crate::outline::ManifestOutline;
 use crate::reader::ManifestReader;
@@ -14,13 +14,13 @@ use crate::reference::ServiceScope;
 pub(crate) struct DependencyEdge<'a> {
     pub(crate) from: &'a str,
     pub(crate) to: String,
-    pub(crate) node: &'a Node,
+    pub(crate) node: &'a TomlNode,
 }
 
 /// Reads the list of needs and adds its edges.
 pub(crate) fn read_needs<'a>(
     scope: ServiceScope<'a>,
-    node: &'a Node,
+    node: &'a TomlNode,
     edges: &mut Vec<DependencyEdge<'a>>,
 ) -> Option<Vec<Need>> {
     let items = scope.reader.list(node)?;
@@ -45,7 +45,7 @@ pub(crate) fn read_needs<'a>(
 fn read_need(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    node: &Node,
+    node: &TomlNode,
 ) -> Option<Need> {
     let text = reader.string(node)?;
     let (name, condition) = match text.split_once(':') {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use synod_spec::{Kind, Port, Protocol};
 use synod_text::did_you_mean;
-use synod_toml::{Entry, Node};
+use synod_toml::{TomlEntry, TomlNode};
 
 use crate::port::{OutlinePort, read_ports};
 use crate::reader::{ManifestReader, labeled_list};
@@ -32,11 +32,11 @@ impl<'a> ManifestOutline<'a> {
     /// Reads the names, kinds and ports.
     pub(crate) fn read(
         reader: &ManifestReader<'_>,
-        services: &'a [Entry],
-        routes: &'a [Entry],
-        sagas: &'a [Entry],
+        services: &'a [TomlEntry],
+        routes: &'a [TomlEntry],
+        sagas: &'a [TomlEntry],
     ) -> Self {
-        let outline = |entry: &'a Entry| {
+        let outline = |entry: &'a TomlEntry| {
             let name = entry.key.as_str();
             let kind = entry.node.get("kind").map_or(Kind::Service, |node| read_kind(reader, node));
             let ports = entry.node.get("ports").map(|node| read_ports(reader, node));
@@ -78,7 +78,7 @@ impl OutlineService<'_> {
     }
 }
 
-fn read_kind(reader: &ManifestReader<'_>, node: &Node) -> Kind {
+fn read_kind(reader: &ManifestReader<'_>, node: &TomlNode) -> Kind {
     let Some(text) = reader.string(node) else { return Kind::Service };
     match text.as_str() {
         "service" => return Kind::Service,

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use synod_spec::App;
 use synod_text::did_you_mean;
-use synod_toml::{Entry, Node, Problem, Value};
+use synod_toml::{NodeValue, TomlEntry, TomlNode, TomlProblem};
 
 use crate::ManifestOptions;
 use crate::data::check_data_dirs_disjoint;
@@ -59,7 +59,7 @@ const PROFILES_MAX: usize = 32;
 ///
 /// All problems of the manifest in the order of its text, at most 100. A profile that was not
 /// chosen is checked too, as far as its own lines go.
-pub fn parse(text: &str, path: &Path, options: &ManifestOptions) -> Result<App, Vec<Problem>> {
+pub fn parse(text: &str, path: &Path, options: &ManifestOptions) -> Result<App, Vec<TomlProblem>> {
     let file = path.file_name().unwrap_or(path.as_os_str()).to_string_lossy();
     let reader = ManifestReader::new(&file, text);
     let root = match read_document(text, path) {
@@ -97,13 +97,13 @@ pub fn parse(text: &str, path: &Path, options: &ManifestOptions) -> Result<App, 
 /// The names of a manifest's profiles; none of one that is no TOML.
 #[must_use]
 pub fn profiles(text: &str) -> Vec<String> {
-    let root = Node::parse(text).ok();
+    let root = TomlNode::parse(text).ok();
     let profiles = root.as_ref().and_then(|root| root.get("profile"));
-    let entries = profiles.map(Node::entries).unwrap_or_default();
+    let entries = profiles.map(TomlNode::entries).unwrap_or_default();
     entries.iter().map(|entry| entry.key.clone()).collect()
 }
 
-fn read_document(text: &str, path: &Path) -> Result<Node, SyntaxError> {
+fn read_document(text: &str, path: &Path) -> Result<TomlNode, SyntaxError> {
     let file_error = |message| SyntaxError { span: 0..0, message, help: None };
     if path.to_str().is_none() {
         return Err(file_error(format!("the manifest's path {path:?} is not UTF-8")));
@@ -117,7 +117,7 @@ fn read_document(text: &str, path: &Path) -> Result<Node, SyntaxError> {
         let message = format!("a manifest has at most {TEXT_LEN_MAX} bytes, found {}", text.len());
         return Err(file_error(message));
     }
-    Node::parse(text).map_err(|error| {
+    TomlNode::parse(text).map_err(|error| {
         let end = text.trim_end().len();
         let span = error.span().unwrap_or(end..end);
         SyntaxError::new(text, span, &error.message().trim().replace('\n', ", "))
@@ -128,7 +128,7 @@ fn read_document(text: &str, path: &Path) -> Result<Node, SyntaxError> {
 /// over the manifest.
 fn check_profiles<'n>(
     reader: &ManifestReader<'_>,
-    root: &'n Node,
+    root: &'n TomlNode,
     chosen: Option<&str>,
 ) -> Vec<&'n str> {
     let entries = root.get("profile").and_then(|node| open_map(reader, node)).unwrap_or_default();
@@ -146,16 +146,16 @@ fn check_profiles<'n>(
         reader.report_at(&(0..0), "profile", message, help);
     }
     let usable =
-        |entry: &&Entry| ManifestSection::open(reader, &entry.node, &PROFILE_KEYS).is_some();
+        |entry: &&TomlEntry| ManifestSection::open(reader, &entry.node, &PROFILE_KEYS).is_some();
     entries.iter().filter(usable).map(|entry| entry.key.as_str()).collect()
 }
 
 /// The manifest with a profile laid over it.
-fn with_profile(root: &Node, name: Option<&str>) -> Node {
+fn with_profile(root: &TomlNode, name: Option<&str>) -> TomlNode {
     let mut merged = root.clone();
     if let Some(mut profile) = name.and_then(|name| root.get("profile")?.get(name)).cloned() {
         // The other keys are reported already; laid over the manifest they would confuse it.
-        if let Value::Table(entries) = &mut profile.value {
+        if let NodeValue::Table(entries) = &mut profile.value {
             entries.retain(|entry| PROFILE_KEYS.supported.contains(&entry.key.as_str()));
         }
         merged.merge(&profile);
@@ -163,7 +163,7 @@ fn with_profile(root: &Node, name: Option<&str>) -> Node {
     merged
 }
 
-fn profile_spans(root: &Node, name: Option<&str>) -> Vec<Range<usize>> {
+fn profile_spans(root: &TomlNode, name: Option<&str>) -> Vec<Range<usize>> {
     let mut spans = Vec::new();
     if let Some(profile) = name.and_then(|name| root.get("profile")?.get(name)) {
         profile.collect_spans(&mut spans);
@@ -179,9 +179,9 @@ fn read_app(
     file: &str,
     text: &str,
     path: &Path,
-    root: &Node,
+    root: &TomlNode,
     options: &ManifestOptions,
-) -> Result<App, Vec<Problem>> {
+) -> Result<App, Vec<TomlProblem>> {
     let mut reader = ManifestReader::new(file, text);
     let vars = read_vars(&reader, root.get("vars"), &options.vars);
     reader.set_vars(vars);
@@ -195,7 +195,7 @@ fn read_app(
     }
 }
 
-fn read_parts(reader: &ManifestReader<'_>, path: &Path, root: &Node) -> Option<App> {
+fn read_parts(reader: &ManifestReader<'_>, path: &Path, root: &TomlNode) -> Option<App> {
     let section = ManifestSection::open(reader, root, &APP_KEYS)?;
     let name = section.require("app", "name the app in the first line: app = \"shop\"");
     let name = name.and_then(|node| read_app_name(reader, node));

@@ -2,7 +2,7 @@
 
 use synod_spec::{Port, Protocol};
 use synod_text::did_you_mean;
-use synod_toml::{Node, Value};
+use synod_toml::{NodeValue, TomlNode};
 
 use crate::name::check_name;
 use crate::reader::ManifestReader;
@@ -14,10 +14,13 @@ pub(crate) const PORT_KEYS: SectionKeys =
 /// A port and where it is declared.
 pub(crate) struct OutlinePort<'a> {
     pub(crate) port: Port,
-    pub(crate) node: &'a Node,
+    pub(crate) node: &'a TomlNode,
 }
 
-pub(crate) fn read_ports<'a>(reader: &ManifestReader<'_>, node: &'a Node) -> Vec<OutlinePort<'a>> {
+pub(crate) fn read_ports<'a>(
+    reader: &ManifestReader<'_>,
+    node: &'a TomlNode,
+) -> Vec<OutlinePort<'a>> {
     let mut ports = Vec::new();
     for entry in open_map(reader, node).unwrap_or_default() {
         check_name(reader, entry, "port");
@@ -29,8 +32,8 @@ pub(crate) fn read_ports<'a>(reader: &ManifestReader<'_>, node: &'a Node) -> Vec
 }
 
 /// Reads a port; what is wrong is reported and read as the default.
-fn read_port(reader: &ManifestReader<'_>, node: &Node) -> (Option<u16>, Protocol) {
-    if !matches!(node.value, Value::Table(_)) {
+fn read_port(reader: &ManifestReader<'_>, node: &TomlNode) -> (Option<u16>, Protocol) {
+    if !matches!(node.value, NodeValue::Table(_)) {
         return (read_number(reader, node), Protocol::default());
     }
     let Some(section) = ManifestSection::open(reader, node, &PORT_KEYS) else {
@@ -41,13 +44,13 @@ fn read_port(reader: &ManifestReader<'_>, node: &Node) -> (Option<u16>, Protocol
     (number, protocol.unwrap_or_default())
 }
 
-fn read_number(reader: &ManifestReader<'_>, node: &Node) -> Option<u16> {
+fn read_number(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<u16> {
     match &node.value {
-        Value::Integer(_) => {
+        NodeValue::Integer(_) => {
             let number = reader.integer(node, 1..=u32::from(u16::MAX))?;
             u16::try_from(number).ok()
         }
-        Value::String(_) => {
+        NodeValue::String(_) => {
             let text = reader.string(node)?;
             if text != "auto" {
                 let message = format!("must be \"auto\" or a port number, found {text:?}");
@@ -63,7 +66,7 @@ fn read_number(reader: &ManifestReader<'_>, node: &Node) -> Option<u16> {
     }
 }
 
-fn read_protocol(reader: &ManifestReader<'_>, node: &Node) -> Option<Protocol> {
+fn read_protocol(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Protocol> {
     let text = reader.string(node)?;
     match text.as_str() {
         "grpc" => return Some(Protocol::Grpc),

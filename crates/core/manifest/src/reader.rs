@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use synod_text::{did_you_mean, format_duration, parse_duration};
-use synod_toml::{Node, Problem, SourceFile, Value};
+use synod_toml::{NodeValue, SourceFile, TomlNode, TomlProblem};
 
 use crate::interpolation::{TextPiece, split_references};
 
@@ -22,7 +22,7 @@ pub(crate) struct ManifestReader<'a> {
     source: SourceFile<'a>,
     vars: BTreeMap<String, String>,
     daemon_dir: String,
-    problems: RefCell<Vec<Problem>>,
+    problems: RefCell<Vec<TomlProblem>>,
 }
 
 impl<'a> ManifestReader<'a> {
@@ -46,7 +46,7 @@ impl<'a> ManifestReader<'a> {
     }
 
     /// The problems so far, in the order of the text.
-    pub(crate) fn into_problems(self) -> Vec<Problem> {
+    pub(crate) fn into_problems(self) -> Vec<TomlProblem> {
         let mut problems = self.problems.into_inner();
         sort_and_dedup(&mut problems);
         problems
@@ -57,14 +57,14 @@ impl<'a> ManifestReader<'a> {
     }
 
     /// Notes that a value is wrong.
-    pub(crate) fn report(&self, node: &Node, message: impl Into<String>) {
+    pub(crate) fn report(&self, node: &TomlNode, message: impl Into<String>) {
         self.report_at(&node.span, &node.path, message, None);
     }
 
     /// Notes that a value is wrong and what to do about it.
     pub(crate) fn report_help(
         &self,
-        node: &Node,
+        node: &TomlNode,
         message: impl Into<String>,
         help: impl Into<String>,
     ) {
@@ -87,8 +87,8 @@ impl<'a> ManifestReader<'a> {
     }
 
     /// A string without references once the variables are filled in.
-    pub(crate) fn string(&self, node: &Node) -> Option<String> {
-        let Value::String(text) = &node.value else {
+    pub(crate) fn string(&self, node: &TomlNode) -> Option<String> {
+        let NodeValue::String(text) = &node.value else {
             self.report(node, format!("must be a string, found {}", node.kind()));
             return None;
         };
@@ -111,7 +111,7 @@ impl<'a> ManifestReader<'a> {
     }
 
     /// Text cut into literals and references, with the variables filled in.
-    pub(crate) fn pieces(&self, node: &Node, text: &str) -> Option<Vec<TextPiece>> {
+    pub(crate) fn pieces(&self, node: &TomlNode, text: &str) -> Option<Vec<TextPiece>> {
         if text.contains('\0') {
             self.report(node, "holds a NUL character, which no program can be given");
             return None;
@@ -123,7 +123,7 @@ impl<'a> ManifestReader<'a> {
         pieces.into_iter().map(|piece| self.substitute(node, piece)).collect()
     }
 
-    fn substitute(&self, node: &Node, piece: TextPiece) -> Option<TextPiece> {
+    fn substitute(&self, node: &TomlNode, piece: TextPiece) -> Option<TextPiece> {
         let TextPiece::Reference(reference) = &piece else { return Some(piece) };
         if reference == "daemon.dir" {
             return Some(TextPiece::Literal(self.daemon_dir.clone()));
@@ -148,7 +148,7 @@ impl<'a> ManifestReader<'a> {
 
     /// Where a reference stands inside its string. Escapes in the string may hide it, then the
     /// whole string is meant.
-    pub(crate) fn reference_span(&self, node: &Node, reference: &str) -> Range<usize> {
+    pub(crate) fn reference_span(&self, node: &TomlNode, reference: &str) -> Range<usize> {
         let written = format!("${{{reference}}}");
         let raw = self.source.text().get(node.span.clone()).unwrap_or_default();
         match raw.find(&written) {
@@ -157,16 +157,16 @@ impl<'a> ManifestReader<'a> {
         }
     }
 
-    pub(crate) fn list<'n>(&self, node: &'n Node) -> Option<&'n [Node]> {
-        if let Value::Array(nodes) = &node.value {
+    pub(crate) fn list<'n>(&self, node: &'n TomlNode) -> Option<&'n [TomlNode]> {
+        if let NodeValue::Array(nodes) = &node.value {
             return Some(nodes);
         }
         self.report(node, format!("must be a list, found {}", node.kind()));
         None
     }
 
-    pub(crate) fn boolean(&self, node: &Node) -> Option<bool> {
-        if let Value::Boolean(boolean) = node.value {
+    pub(crate) fn boolean(&self, node: &TomlNode) -> Option<bool> {
+        if let NodeValue::Boolean(boolean) = node.value {
             return Some(boolean);
         }
         self.report(node, format!("must be true or false, found {}", node.kind()));
@@ -174,9 +174,9 @@ impl<'a> ManifestReader<'a> {
     }
 
     /// An integer within bounds.
-    pub(crate) fn integer(&self, node: &Node, range: RangeInclusive<u32>) -> Option<u32> {
+    pub(crate) fn integer(&self, node: &TomlNode, range: RangeInclusive<u32>) -> Option<u32> {
         let (min, max) = (range.start(), range.end());
-        let Value::Integer(integer) = node.value else {
+        let NodeValue::Integer(integer) = node.value else {
             let found = node.kind();
             self.report(node, format!("must be an integer from {min} to {max}, found {found}"));
             return None;
@@ -191,11 +191,11 @@ impl<'a> ManifestReader<'a> {
     /// A string with a duration within bounds.
     pub(crate) fn duration(
         &self,
-        node: &Node,
+        node: &TomlNode,
         range: RangeInclusive<Duration>,
     ) -> Option<Duration> {
         let text = match node.value {
-            Value::String(_) => self.string(node)?,
+            NodeValue::String(_) => self.string(node)?,
             _ => {
                 let message = format!("must be a duration, found {}", node.kind());
                 self.report_help(node, message, DURATION_HELP);
@@ -208,7 +208,7 @@ impl<'a> ManifestReader<'a> {
     /// A part of a string as a duration within bounds.
     pub(crate) fn duration_text(
         &self,
-        node: &Node,
+        node: &TomlNode,
         text: &str,
         range: RangeInclusive<Duration>,
     ) -> Option<Duration> {
@@ -248,7 +248,7 @@ pub(crate) fn labeled_list<T: AsRef<str>>(
 }
 
 /// Sorts problems by position and removes duplicates.
-pub(crate) fn sort_and_dedup(problems: &mut Vec<Problem>) {
+pub(crate) fn sort_and_dedup(problems: &mut Vec<TomlProblem>) {
     problems.sort_by_key(|problem| (problem.span.start, problem.span.end));
     problems.dedup();
 }

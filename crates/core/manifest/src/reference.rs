@@ -2,7 +2,7 @@
 
 use synod_spec::{EndpointPart, Template, TemplateSegment};
 use synod_text::did_you_mean;
-use synod_toml::Node;
+use synod_toml::TomlNode;
 
 use crate::interpolation::TextPiece;
 use crate::outline::{ManifestOutline, OutlineService};
@@ -18,7 +18,7 @@ pub(crate) struct ServiceScope<'a> {
 
 impl ServiceScope<'_> {
     /// Resolves the references of `text`, which stands in `node`.
-    pub(crate) fn template(&self, node: &Node, text: &str) -> Option<Template> {
+    pub(crate) fn template(&self, node: &TomlNode, text: &str) -> Option<Template> {
         let mut template = Template::default();
         for piece in self.reader.pieces(node, text)? {
             match piece {

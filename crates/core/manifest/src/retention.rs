@@ -2,7 +2,7 @@
 
 use synod_spec::Retention;
 use synod_text::parse_size;
-use synod_toml::Node;
+use synod_toml::TomlNode;
 
 use crate::defaults;
 use crate::reader::ManifestReader;
@@ -16,7 +16,7 @@ const SIZE_HELP: &str = "a whole number with a unit: keep_size = \"10GiB\"";
 /// Reads the table; without one all events are kept.
 pub(crate) fn read_retention(
     reader: &ManifestReader<'_>,
-    node: Option<&Node>,
+    node: Option<&TomlNode>,
 ) -> Option<Retention> {
     let Some(node) = node else { return Some(Retention::default()) };
     let section = ManifestSection::open(reader, node, &EVENTS_KEYS)?;
@@ -33,7 +33,7 @@ pub(crate) fn read_retention(
     })
 }
 
-fn read_size(reader: &ManifestReader<'_>, node: &Node) -> Option<u64> {
+fn read_size(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<u64> {
     let text = reader.string(node)?;
     let size = parse_size(&text).filter(|size| *size >= defaults::KEEP_SIZE_MIN);
     if size.is_none() {

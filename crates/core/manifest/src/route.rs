@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use synod_spec::{Kind, Protocol, Route, RouteTarget};
-use synod_toml::{Entry, Node, Value};
+use synod_toml::{NodeValue, TomlEntry, TomlNode};
 
 use crate::defaults;
 use crate::name::{check_name, is_host};
@@ -28,7 +28,7 @@ const TARGETS_MAX: usize = 100;
 pub(crate) fn read_route(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    entry: &Entry,
+    entry: &TomlEntry,
     app: Option<&str>,
 ) -> Option<Route> {
     let name_is_valid = check_name(reader, entry, "route");
@@ -54,7 +54,7 @@ pub(crate) fn read_route(
 const TO_HELP: &str = "to = \"api\", to = \"api:http\", or a list such as \
     [{ service = \"api\", weight = 90 }, { service = \"canary\", weight = 10 }]";
 
-fn read_host(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+fn read_host(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     // Host names are the same in either case, RFC 4343 §3.
     let host = reader.string(node)?.to_ascii_lowercase();
     if is_host(&host) {
@@ -65,7 +65,7 @@ fn read_host(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
     None
 }
 
-fn read_path(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+fn read_path(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let path = reader.string(node)?;
     match read_route_path(&path) {
         Ok(path) => Some(path),
@@ -79,11 +79,11 @@ fn read_path(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
 fn read_targets(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    node: &Node,
+    node: &TomlNode,
 ) -> Option<Vec<RouteTarget>> {
     let nodes = match &node.value {
-        Value::Array(nodes) => nodes,
-        Value::String(_) => {
+        NodeValue::Array(nodes) => nodes,
+        NodeValue::String(_) => {
             return read_endpoint(reader, outline, node, defaults::ROUTE_WEIGHT)
                 .map(|target| vec![target]);
         }
@@ -118,11 +118,11 @@ fn read_targets(
 fn read_target(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    node: &Node,
+    node: &TomlNode,
 ) -> Option<RouteTarget> {
     match node.value {
-        Value::String(_) => read_endpoint(reader, outline, node, defaults::ROUTE_WEIGHT),
-        Value::Table(_) => {
+        NodeValue::String(_) => read_endpoint(reader, outline, node, defaults::ROUTE_WEIGHT),
+        NodeValue::Table(_) => {
             let section = ManifestSection::open(reader, node, &TARGET_KEYS)?;
             let weight = section.get("weight").map_or(Some(defaults::ROUTE_WEIGHT), |node| {
                 reader.integer(node, defaults::ROUTE_WEIGHT_RANGE)
@@ -143,7 +143,7 @@ fn read_target(
 fn read_endpoint(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    node: &Node,
+    node: &TomlNode,
     weight: u32,
 ) -> Option<RouteTarget> {
     let text = reader.string(node)?;
@@ -190,7 +190,7 @@ fn find_port(service: &OutlineService<'_>, port: Option<&str>) -> Result<String,
 }
 
 /// Reports routes that answer to the same host and path.
-pub(crate) fn check_conflicts(reader: &ManifestReader<'_>, routes: &[(&Entry, Route)]) {
+pub(crate) fn check_conflicts(reader: &ManifestReader<'_>, routes: &[(&TomlEntry, Route)]) {
     let mut taken: BTreeMap<(&str, &str), &str> = BTreeMap::new();
     for (entry, route) in routes {
         let key = (route.host.as_str(), route.path.as_str());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_spec::{Listener, SagaAction, SagaSpec, SagaStep};
 use synod_text::{did_you_mean, format_duration};
-use synod_toml::{Entry, Node};
+use synod_toml::{TomlEntry, TomlNode};
 
 use crate::defaults;
 use crate::lifecycle::read_backoff;
@@ -44,7 +44,7 @@ const CALL_HELP: &str = "a service and the path where it takes the request: call
 pub(crate) fn read_saga(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    entry: &Entry,
+    entry: &TomlEntry,
 ) -> Option<SagaSpec> {
     let name_is_valid = check_name(reader, entry, "saga");
     let saga = read_saga_table(reader, outline, &entry.key, &entry.node)?;
@@ -56,7 +56,7 @@ pub(crate) fn read_saga_table(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
     name: &str,
-    node: &Node,
+    node: &TomlNode,
 ) -> Option<SagaSpec> {
     let section = ManifestSection::open(reader, node, &SAGA_KEYS)?;
     let expect = section.get("expect");
@@ -109,7 +109,7 @@ fn longest_sleep(steps: &[SagaStep]) -> Duration {
 }
 
 /// Reads the types of events that are expected: a step for each.
-fn read_expected(reader: &ManifestReader<'_>, node: &Node) -> Option<Vec<SagaStep>> {
+fn read_expected(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Vec<SagaStep>> {
     let nodes = reader.list(node)?;
     if nodes.is_empty() || nodes.len() > STEPS_MAX {
         let message = format!("must have 1 to {STEPS_MAX} types, found {}", nodes.len());
@@ -142,7 +142,7 @@ fn read_expected(reader: &ManifestReader<'_>, node: &Node) -> Option<Vec<SagaSte
 fn read_steps(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    node: &Node,
+    node: &TomlNode,
 ) -> Option<Vec<SagaStep>> {
     let nodes = reader.list(node)?;
     if nodes.is_empty() || nodes.len() > STEPS_MAX {
@@ -162,7 +162,7 @@ fn read_step(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
     earlier: &[SagaStep],
-    node: &Node,
+    node: &TomlNode,
 ) -> Option<SagaStep> {
     let section = ManifestSection::open(reader, node, &STEP_KEYS)?;
     let name = section.require("name", "name the step: name = \"pay\"");
@@ -210,7 +210,7 @@ fn read_step(
 fn read_step_name(
     reader: &ManifestReader<'_>,
     earlier: &[SagaStep],
-    node: &Node,
+    node: &TomlNode,
 ) -> Option<String> {
     let name = reader.string(node)?;
     if !is_name(&name) {
@@ -229,7 +229,7 @@ fn read_action(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
     section: &ManifestSection<'_>,
-    step: &Node,
+    step: &TomlNode,
 ) -> Option<SagaAction> {
     let mut given = ACTIONS.into_iter().filter_map(|key| Some((key, section.get(key)?)));
     let (Some((key, node)), None) = (given.next(), given.next()) else {
@@ -246,7 +246,7 @@ fn read_action(
     }
 }
 
-fn read_approval_prompt(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+fn read_approval_prompt(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let prompt = reader.string(node)?;
     if !prompt.trim().is_empty() && prompt.chars().count() <= PROMPT_LEN_MAX {
         return Some(prompt);
@@ -256,7 +256,7 @@ fn read_approval_prompt(reader: &ManifestReader<'_>, node: &Node) -> Option<Stri
     None
 }
 
-fn read_event_type(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+fn read_event_type(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let kind = reader.string(node)?;
     if is_event_type(&kind) {
         return Some(kind);
@@ -269,7 +269,7 @@ fn read_event_type(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
 fn read_nested(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    node: &Node,
+    node: &TomlNode,
 ) -> Option<String> {
     let name = reader.string(node)?;
     if outline.sagas.contains(name.as_str()) {
@@ -281,7 +281,11 @@ fn read_nested(
     None
 }
 
-fn read_pivot(reader: &ManifestReader<'_>, pivot: Option<&SagaStep>, node: &Node) -> Option<bool> {
+fn read_pivot(
+    reader: &ManifestReader<'_>,
+    pivot: Option<&SagaStep>,
+    node: &TomlNode,
+) -> Option<bool> {
     let is_pivot = reader.boolean(node)?;
     match pivot.filter(|_| is_pivot) {
         None => Some(is_pivot),
@@ -298,7 +302,7 @@ fn read_undo(
     outline: &ManifestOutline<'_>,
     action: Option<&SagaAction>,
     at_or_after_pivot: bool,
-    node: &Node,
+    node: &TomlNode,
 ) -> Option<Listener> {
     if at_or_after_pivot {
         let message = "from the pivot on nothing is undone";
@@ -318,7 +322,7 @@ fn read_after(
     reader: &ManifestReader<'_>,
     earlier: &[SagaStep],
     is_pivot: bool,
-    node: Option<&Node>,
+    node: Option<&TomlNode>,
 ) -> Option<Vec<String>> {
     let names = || earlier.iter().map(|step| step.name.clone());
     let mut after: Vec<String> = match node {
@@ -344,7 +348,7 @@ fn read_after(
 fn read_earlier_step_name(
     reader: &ManifestReader<'_>,
     earlier: &[SagaStep],
-    node: &Node,
+    node: &TomlNode,
 ) -> Option<String> {
     let name = reader.string(node)?;
     let names = || earlier.iter().map(|step| step.name.as_str());
@@ -361,7 +365,7 @@ fn read_earlier_step_name(
 /// a pivot.
 pub(crate) fn check_nested(
     reader: &ManifestReader<'_>,
-    entries: &[Entry],
+    entries: &[TomlEntry],
     sagas: &BTreeMap<String, SagaSpec>,
 ) {
     for entry in entries {

@@ -2,7 +2,7 @@
 
 use serde_json::Value as Json;
 use synod_spec::{App, SagaSpec};
-use synod_toml::{Entry, Node, Problem, Value, join_key};
+use synod_toml::{NodeValue, TomlEntry, TomlNode, TomlProblem, join_key};
 
 use crate::outline::{ManifestOutline, OutlineService};
 use crate::port::OutlinePort;
@@ -13,7 +13,7 @@ use crate::saga::{nesting_error, read_saga_table};
 ///
 /// # Errors
 /// With all that is wrong. The places are keys, such as `steps[0].call`.
-pub fn parse_saga_json(app: &App, name: &str, json: &Json) -> Result<SagaSpec, Vec<Problem>> {
+pub fn parse_saga_json(app: &App, name: &str, json: &Json) -> Result<SagaSpec, Vec<TomlProblem>> {
     let reader = ManifestReader::new("saga", "");
     let (node, placeholder) =
         (json_to_node(json, String::new()), json_to_node(&Json::Null, String::new()));
@@ -31,7 +31,7 @@ pub fn parse_saga_json(app: &App, name: &str, json: &Json) -> Result<SagaSpec, V
     saga.filter(|_| problems.is_empty()).ok_or(problems)
 }
 
-fn outline<'a>(app: &'a App, placeholder: &'a Node) -> ManifestOutline<'a> {
+fn outline<'a>(app: &'a App, placeholder: &'a TomlNode) -> ManifestOutline<'a> {
     let services = app.services.values().map(|service| {
         let ports = service.ports.iter().cloned();
         let ports = ports.map(|port| OutlinePort { port, node: placeholder }).collect();
@@ -43,25 +43,27 @@ fn outline<'a>(app: &'a App, placeholder: &'a Node) -> ManifestOutline<'a> {
     ManifestOutline { services: services.collect(), routes, sagas }
 }
 
-fn json_to_node(json: &Json, path: String) -> Node {
+fn json_to_node(json: &Json, path: String) -> TomlNode {
     let value = match json {
         Json::Array(items) => {
             let item = |(index, item)| json_to_node(item, format!("{path}[{index}]"));
-            Value::Array(items.iter().enumerate().map(item).collect())
+            NodeValue::Array(items.iter().enumerate().map(item).collect())
         }
-        Json::Bool(boolean) => Value::Boolean(*boolean),
+        Json::Bool(boolean) => NodeValue::Boolean(*boolean),
         // No key takes one.
-        Json::Null => Value::Datetime,
-        Json::Number(number) => number.as_i64().map_or(Value::Float, Value::Integer),
+        Json::Null => NodeValue::Datetime,
+        Json::Number(number) => number.as_i64().map_or(NodeValue::Float, NodeValue::Integer),
         Json::Object(entries) => {
             let entry = |(key, value): (&String, &Json)| {
                 let node = json_to_node(value, join_key(&path, key));
-                Entry { key: key.clone(), key_span: 0..0, node }
+                TomlEntry { key: key.clone(), key_span: 0..0, node }
             };
             // What is null is not given.
-            Value::Table(entries.iter().filter(|(_, value)| !value.is_null()).map(entry).collect())
+            NodeValue::Table(
+                entries.iter().filter(|(_, value)| !value.is_null()).map(entry).collect(),
+            )
         }
-        Json::String(text) => Value::String(text.clone()),
+        Json::String(text) => NodeValue::String(text.clone()),
     };
-    Node::detached(path, value)
+    TomlNode::detached(path, value)
 }

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use synod_spec::{Overlap, Schedule};
 use synod_text::did_you_mean;
-use synod_toml::{Entry, Node};
+use synod_toml::{TomlEntry, TomlNode};
 
 use crate::defaults;
 use crate::name::check_name;
@@ -18,7 +18,7 @@ use crate::subscription::{is_event_type, read_choice};
 pub(crate) const SCHEDULE_KEYS: SectionKeys =
     SectionKeys { supported: &["cron", "event", "overlap", "zone"], planned: &["data"] };
 
-pub(crate) fn read_schedule(reader: &ManifestReader<'_>, entry: &Entry) -> Option<Schedule> {
+pub(crate) fn read_schedule(reader: &ManifestReader<'_>, entry: &TomlEntry) -> Option<Schedule> {
     let name_is_valid = check_name(reader, entry, "schedule");
     let section = ManifestSection::open(reader, &entry.node, &SCHEDULE_KEYS)?;
     let cron = section.require("cron", CRON_HELP).and_then(|node| read_cron(reader, node));
@@ -44,7 +44,7 @@ const CRON_HELP: &str = "minute, hour, day of the month, month and day of the we
 /// 2026 begins. No schedule is older.
 const EARLIEST_TIME: Timestamp = Timestamp::constant(1_767_225_600, 0);
 
-fn read_cron(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+fn read_cron(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let text = reader.string(node)?;
     let reason = match Cron::from_str(&text) {
         Ok(cron) => {
@@ -65,7 +65,7 @@ fn read_cron(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
 
 const EVENT_HELP: &str = "the type of the event that is made each time: event = \"report.due\"";
 
-fn read_event(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+fn read_event(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let kind = reader.string(node)?;
     if is_event_type(&kind) {
         return Some(kind);
@@ -75,7 +75,7 @@ fn read_event(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
 }
 
 /// Reads the name of a time zone. What this build knows decides, so that every machine says the same.
-fn read_zone(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+fn read_zone(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let zone = reader.string(node)?;
     let known = TimeZoneDatabase::bundled();
     if known.get(&zone).is_ok() {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use synod_text::did_you_mean;
-use synod_toml::{Entry, Node, Value, join_key};
+use synod_toml::{NodeValue, TomlEntry, TomlNode, join_key};
 
 use crate::reader::{ManifestReader, labeled_list};
 
@@ -20,7 +20,7 @@ pub(crate) struct ManifestSection<'a> {
     reader: &'a ManifestReader<'a>,
     path: &'a str,
     span: &'a Range<usize>,
-    entries: &'a [Entry],
+    entries: &'a [TomlEntry],
     keys: &'static SectionKeys,
 }
 
@@ -28,7 +28,7 @@ impl<'a> ManifestSection<'a> {
     /// Opens a table and reports the keys that cannot be used in it.
     pub(crate) fn open(
         reader: &'a ManifestReader<'a>,
-        node: &'a Node,
+        node: &'a TomlNode,
         keys: &'static SectionKeys,
     ) -> Option<Self> {
         let entries = open_map(reader, node)?;
@@ -38,13 +38,13 @@ impl<'a> ManifestSection<'a> {
         Some(Self { reader, path: &node.path, span: &node.span, entries, keys })
     }
 
-    pub(crate) fn get(&self, key: &str) -> Option<&'a Node> {
+    pub(crate) fn get(&self, key: &str) -> Option<&'a TomlNode> {
         assert!(self.keys.supported.contains(&key), "{key} is read but not among the known keys");
         self.entries.iter().find(|entry| entry.key == key).map(|entry| &entry.node)
     }
 
     /// The value of a key that must be there.
-    pub(crate) fn require(&self, key: &str, help: &str) -> Option<&'a Node> {
+    pub(crate) fn require(&self, key: &str, help: &str) -> Option<&'a TomlNode> {
         let node = self.get(key);
         if node.is_none() {
             let path = join_key(self.path, key);
@@ -60,8 +60,11 @@ impl<'a> ManifestSection<'a> {
 }
 
 /// Opens a table whose keys are names that the user chose.
-pub(crate) fn open_map<'a>(reader: &ManifestReader<'_>, node: &'a Node) -> Option<&'a [Entry]> {
-    if let Value::Table(entries) = &node.value {
+pub(crate) fn open_map<'a>(
+    reader: &ManifestReader<'_>,
+    node: &'a TomlNode,
+) -> Option<&'a [TomlEntry]> {
+    if let NodeValue::Table(entries) = &node.value {
         return Some(entries);
     }
     reader.report(node, format!("must be a table, found {}", node.kind()));
@@ -81,7 +84,7 @@ const FOREIGN_KEYS: [(&str, &str); 9] = [
     ("working_dir", "dir"),
 ];
 
-fn check_key(reader: &ManifestReader<'_>, entry: &Entry, keys: &SectionKeys) {
+fn check_key(reader: &ManifestReader<'_>, entry: &TomlEntry, keys: &SectionKeys) {
     let key = entry.key.as_str();
     if keys.supported.contains(&key) {
         return;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use synod_shell::{SplitWordsError, is_assignment, split_words};
 use synod_spec::{Kind, Port, Service, Template, TemplateSegment, resolve_path};
-use synod_toml::{Entry, Node, Value};
+use synod_toml::{NodeValue, TomlEntry, TomlNode};
 
 use crate::data::read_data;
 use crate::defaults;
@@ -69,7 +69,7 @@ const RESERVED_WITH_DATA: [&str; 5] =
 /// Reads a service and adds what it waits for. `base` is the directory of the manifest.
 pub(crate) fn read_service<'a>(
     scope: ServiceScope<'a>,
-    entry: &'a Entry,
+    entry: &'a TomlEntry,
     base: &Path,
     edges: &mut Vec<DependencyEdge<'a>>,
 ) -> Option<Service> {
@@ -157,18 +157,18 @@ pub(crate) fn read_service<'a>(
 const RUN_HELP: &str =
     "the program and its arguments: run = \"./server --fast\" or run = [\"./server\", \"--fast\"]";
 
-fn read_run(scope: ServiceScope<'_>, node: &Node) -> Option<Vec<Template>> {
+fn read_run(scope: ServiceScope<'_>, node: &TomlNode) -> Option<Vec<Template>> {
     let reader = scope.reader;
     let words: Option<Vec<Template>> = match &node.value {
-        Value::Array(nodes) => {
-            let read = |node: &Node| match &node.value {
-                Value::String(text) => scope.template(node, text),
+        NodeValue::Array(nodes) => {
+            let read = |node: &TomlNode| match &node.value {
+                NodeValue::String(text) => scope.template(node, text),
                 _ => reader.string(node).map(|text| Template::literal(&text)),
             };
             let words: Vec<_> = nodes.iter().map(read).collect();
             words.into_iter().collect()
         }
-        Value::String(text) => match split_words(text) {
+        NodeValue::String(text) => match split_words(text) {
             Ok(words) => words.iter().map(|word| scope.template(node, word)).collect(),
             Err(error) => {
                 let help = match error {
@@ -201,7 +201,7 @@ fn read_run(scope: ServiceScope<'_>, node: &Node) -> Option<Vec<Template>> {
 const SHELL_HELP: &str =
     "for a shell write run = [\"sh\", \"-c\", \"...\"]; quote the word to pass it on as it is";
 
-fn read_dir(scope: ServiceScope<'_>, node: &Node, base: &Path) -> Option<PathBuf> {
+fn read_dir(scope: ServiceScope<'_>, node: &TomlNode, base: &Path) -> Option<PathBuf> {
     let dir = scope.reader.string(node)?;
     if dir.is_empty() {
         scope.reader.report_help(node, "is empty", "\".\" is the directory of the manifest");
@@ -211,10 +211,10 @@ fn read_dir(scope: ServiceScope<'_>, node: &Node, base: &Path) -> Option<PathBuf
 }
 
 /// Reads a path or a list of them, as absolute ones.
-fn read_paths(reader: &ManifestReader<'_>, node: &Node, base: &Path) -> Option<Vec<PathBuf>> {
+fn read_paths(reader: &ManifestReader<'_>, node: &TomlNode, base: &Path) -> Option<Vec<PathBuf>> {
     let nodes = match &node.value {
-        Value::Array(nodes) => nodes.as_slice(),
-        Value::String(_) => std::slice::from_ref(node),
+        NodeValue::Array(nodes) => nodes.as_slice(),
+        NodeValue::String(_) => std::slice::from_ref(node),
         _ => {
             reader
                 .report(node, format!("must be a path or a list of paths, found {}", node.kind()));
@@ -233,7 +233,7 @@ fn read_paths(reader: &ManifestReader<'_>, node: &Node, base: &Path) -> Option<V
     paths.into_iter().collect()
 }
 
-fn read_user(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+fn read_user(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let user = reader.string(node)?;
     if user.is_empty() || user.contains([':', '/', '\0', '\n']) {
         let help = "write a name of this machine's users: user = \"postgres\"";
@@ -244,7 +244,7 @@ fn read_user(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
 }
 
 /// Returns the value of [`Service::close_stdin`].
-fn read_stdin(reader: &ManifestReader<'_>, node: &Node, kind: Kind) -> Option<bool> {
+fn read_stdin(reader: &ManifestReader<'_>, node: &TomlNode, kind: Kind) -> Option<bool> {
     let (message, help) = match (reader.string(node)?.as_str(), kind) {
         ("closed", _) => return Some(kind == Kind::Service),
         ("open", Kind::Service) => return Some(false),
@@ -257,8 +257,8 @@ fn read_stdin(reader: &ManifestReader<'_>, node: &Node, kind: Kind) -> Option<bo
     None
 }
 
-fn read_instances(scope: ServiceScope<'_>, node: &Node) -> Option<u32> {
-    if let Value::Table(_) = node.value {
+fn read_instances(scope: ServiceScope<'_>, node: &TomlNode) -> Option<u32> {
+    if let NodeValue::Table(_) = node.value {
         let help = "write a number: instances = 2";
         scope.reader.report_help(node, "a range of instances: not supported yet", help);
         return None;
@@ -278,14 +278,14 @@ fn check_fixed_port_not_shared(scope: ServiceScope<'_>, instances: Option<u32>) 
 
 fn read_env(
     scope: ServiceScope<'_>,
-    node: &Node,
+    node: &TomlNode,
     reserved: &[&str],
 ) -> Option<BTreeMap<String, Template>> {
     let mut env = Some(BTreeMap::new());
     for entry in open_map(scope.reader, node)? {
         let valid = check_env_name(scope, entry, reserved);
         let value = match &entry.node.value {
-            Value::String(text) => scope.template(&entry.node, text),
+            NodeValue::String(text) => scope.template(&entry.node, text),
             _ => read_scalar(scope.reader, &entry.node).map(|text| Template::literal(&text)),
         };
         match (&mut env, value) {
@@ -298,7 +298,7 @@ fn read_env(
     env
 }
 
-fn check_env_name(scope: ServiceScope<'_>, entry: &Entry, reserved: &[&str]) -> bool {
+fn check_env_name(scope: ServiceScope<'_>, entry: &TomlEntry, reserved: &[&str]) -> bool {
     let key = entry.key.as_str();
     let message = if key.is_empty() || key.contains(['=', '\0']) {
         format!("{key:?} cannot be the name of a variable")

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use synod_spec::{Kind, Listener, OnDead, Protocol, StartAt, Subscription};
 use synod_text::did_you_mean;
-use synod_toml::{Entry, Node, Value};
+use synod_toml::{NodeValue, TomlEntry, TomlNode};
 
 use crate::defaults;
 use crate::lifecycle::read_backoff;
@@ -35,7 +35,7 @@ const TYPES_MAX: usize = 100;
 pub(crate) fn read_subscription(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    entry: &Entry,
+    entry: &TomlEntry,
 ) -> Option<Subscription> {
     let name_is_valid = check_name(reader, entry, "subscription");
     let section = ManifestSection::open(reader, &entry.node, &SUBSCRIPTION_KEYS)?;
@@ -86,17 +86,20 @@ pub(crate) fn read_subscription(
     })
 }
 
-fn optional<T>(node: Option<&Node>, read: impl FnOnce(&Node) -> Option<T>) -> Option<Option<T>> {
+fn optional<T>(
+    node: Option<&TomlNode>,
+    read: impl FnOnce(&TomlNode) -> Option<T>,
+) -> Option<Option<T>> {
     node.map_or(Some(None), |node| read(node).map(Some))
 }
 
 const ON_HELP: &str = "the types of events: on = \"order.placed\", or a list such as \
     [\"order.placed\", \"payment.*\"]; \"*\" stands for all";
 
-fn read_event_patterns(reader: &ManifestReader<'_>, node: &Node) -> Option<Vec<String>> {
+fn read_event_patterns(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Vec<String>> {
     let nodes = match &node.value {
-        Value::Array(nodes) => nodes.as_slice(),
-        Value::String(_) => std::slice::from_ref(node),
+        NodeValue::Array(nodes) => nodes.as_slice(),
+        NodeValue::String(_) => std::slice::from_ref(node),
         _ => {
             let message = format!("must be a type or a list of types, found {}", node.kind());
             reader.report_help(node, message, ON_HELP);
@@ -141,7 +144,7 @@ const TO_HELP: &str = "a service and the path where it takes events: to = \"mail
 pub(crate) fn read_handler_endpoint(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
-    node: &Node,
+    node: &TomlNode,
     syntax_help: &str,
 ) -> Option<Listener> {
     let text = reader.string(node)?;
@@ -197,7 +200,7 @@ const KEY_HELP: &str = "events with the same value of this attribute come in the
     side: key = \"subject\"; with key = \"id\" none waits for another";
 
 /// Reads the name of an attribute: small letters and digits, by CloudEvents 1.0, "Naming conventions".
-fn read_key(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+fn read_key(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     const LEN_MAX: usize = 20;
     let key = reader.string(node)?;
     let is_attribute = (1..=LEN_MAX).contains(&key.len())
@@ -215,7 +218,7 @@ const ON_DEAD: [(&str, OnDead); 2] = [("go-on", OnDead::Continue), ("hold", OnDe
 /// Reads one of a few words.
 pub(crate) fn read_choice<T: Copy>(
     reader: &ManifestReader<'_>,
-    node: &Node,
+    node: &TomlNode,
     label: &str,
     choices: &[(&str, T)],
 ) -> Option<T> {

@@ -6,7 +6,7 @@
 
 use synod_spec::{Kind, Service, UpdateOrder};
 use synod_text::did_you_mean;
-use synod_toml::Node;
+use synod_toml::TomlNode;
 
 use crate::reference::ServiceScope;
 use crate::section::{ManifestSection, SectionKeys};
@@ -16,7 +16,7 @@ pub(crate) const UPDATE_KEYS: SectionKeys = SectionKeys { supported: &["order"],
 /// Reads the order that `service` is to have, if it is another than it has by itself.
 pub(crate) fn read_update(
     scope: ServiceScope<'_>,
-    node: &Node,
+    node: &TomlNode,
     service: &Service,
 ) -> Option<Option<UpdateOrder>> {
     let reader = scope.reader;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use synod_text::did_you_mean;
-use synod_toml::{Node, Value};
+use synod_toml::{NodeValue, TomlNode};
 
 use crate::name::is_var_name;
 use crate::reader::{ManifestReader, labeled_list};
@@ -12,7 +12,7 @@ use crate::section::open_map;
 /// Reads the variables and lays `overrides` on them.
 pub(crate) fn read_vars(
     reader: &ManifestReader<'_>,
-    node: Option<&Node>,
+    node: Option<&TomlNode>,
     overrides: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
     let mut vars = BTreeMap::new();
@@ -46,15 +46,15 @@ pub(crate) fn read_vars(
 }
 
 /// A variable's value is plain text: it is not searched for references.
-fn read_var(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
-    if let Value::String(text) = &node.value
+fn read_var(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
+    if let NodeValue::String(text) = &node.value
         && text.contains("${")
     {
         let help = "the value of a variable is plain text; write the reference where it is used";
         reader.report_help(node, "a variable cannot hold a reference", help);
         return None;
     }
-    if let Value::String(text) = &node.value
+    if let NodeValue::String(text) = &node.value
         && text.contains('\0')
     {
         reader.report(node, "holds a NUL character, which no program can be given");
@@ -64,11 +64,11 @@ fn read_var(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
 }
 
 /// A string as it stands, an integer in decimal, or `true` or `false`.
-pub(crate) fn read_scalar(reader: &ManifestReader<'_>, node: &Node) -> Option<String> {
+pub(crate) fn read_scalar(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     match &node.value {
-        Value::Boolean(boolean) => Some(boolean.to_string()),
-        Value::Integer(integer) => Some(integer.to_string()),
-        Value::String(text) => Some(text.clone()),
+        NodeValue::Boolean(boolean) => Some(boolean.to_string()),
+        NodeValue::Integer(integer) => Some(integer.to_string()),
+        NodeValue::String(text) => Some(text.clone()),
         _ => {
             let found = node.kind();
             reader

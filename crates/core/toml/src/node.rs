@@ -9,7 +9,7 @@ use toml_edit::{Document, Item, Key, Table, TableLike, TomlError, Value as TomlV
 
 /// A value and where it stands.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub struct TomlNode {
     /// The key path, for people: `service.api.needs[1]`.
     pub path: String,
     /// The bytes of the text. For a table its header or its key.
@@ -18,30 +18,30 @@ pub struct Node {
     pub value_span: Option<Range<usize>>,
     /// Whether the value is written after `=`, as opposed to with headers or dotted keys.
     pub is_inline: bool,
-    pub value: Value,
+    pub value: NodeValue,
 }
 
 #[derive(Clone, Debug)]
-pub enum Value {
-    Array(Vec<Node>),
+pub enum NodeValue {
+    Array(Vec<TomlNode>),
     Boolean(bool),
     Datetime,
     Float,
     Integer(i64),
     String(String),
-    Table(Vec<Entry>),
+    Table(Vec<TomlEntry>),
 }
 
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct TomlEntry {
     pub key: String,
     pub key_span: Range<usize>,
-    pub node: Node,
+    pub node: TomlNode,
 }
 
-impl Node {
+impl TomlNode {
     /// Creates a node that has no position in a text.
-    pub fn detached(path: String, value: Value) -> Self {
+    pub fn detached(path: String, value: NodeValue) -> Self {
         Self { path, span: 0..0, value_span: None, is_inline: false, value }
     }
 
@@ -51,14 +51,14 @@ impl Node {
     /// If the text is not valid TOML.
     pub fn parse(text: &str) -> Result<Self, TomlError> {
         let document = Document::parse(text)?;
-        let entries = entries_of(document.as_table(), "");
-        Ok(Self::detached(String::new(), Value::Table(entries)))
+        let entries = table_entries(document.as_table(), "");
+        Ok(Self::detached(String::new(), NodeValue::Table(entries)))
     }
 
     /// The entries when this is a table, none otherwise.
-    pub fn entries(&self) -> &[Entry] {
+    pub fn entries(&self) -> &[TomlEntry] {
         match &self.value {
-            Value::Table(entries) => entries,
+            NodeValue::Table(entries) => entries,
             _ => &[],
         }
     }
@@ -69,40 +69,41 @@ impl Node {
     }
 
     /// Like [`get`](Self::get), but includes the key's span.
-    pub fn entry(&self, key: &str) -> Option<&Entry> {
+    pub fn entry(&self, key: &str) -> Option<&TomlEntry> {
         self.entries().iter().find(|entry| entry.key == key)
     }
 
     pub fn as_array(&self) -> Option<&[Self]> {
         match &self.value {
-            Value::Array(nodes) => Some(nodes),
+            NodeValue::Array(nodes) => Some(nodes),
             _ => None,
         }
     }
 
     pub fn as_str(&self) -> Option<&str> {
         match &self.value {
-            Value::String(text) => Some(text),
+            NodeValue::String(text) => Some(text),
             _ => None,
         }
     }
 
     pub fn is_table(&self) -> bool {
-        matches!(self.value, Value::Table(_))
+        matches!(self.value, NodeValue::Table(_))
     }
 
     /// Lays `over` on this value: tables are merged key by key, anything else is replaced.
-    pub fn merge(&mut self, over: &Self) {
-        let (Value::Table(entries), Value::Table(over_entries)) = (&mut self.value, &over.value)
+    pub fn merge(&mut self, overlay: &Self) {
+        let (NodeValue::Table(entries), NodeValue::Table(overlay_entries)) =
+            (&mut self.value, &overlay.value)
         else {
-            *self = over.clone();
+            *self = overlay.clone();
             return;
         };
-        for entry in over_entries {
-            match entries.iter_mut().find(|own| own.key == entry.key) {
-                Some(own) => {
-                    own.key_span = entry.key_span.clone();
-                    own.node.merge(&entry.node);
+        for entry in overlay_entries {
+            match entries.iter_mut().find(|existing| existing.key == entry.key) {
+                Some(existing) => {
+                    existing.key_span = entry.key_span.clone();
+                    existing.node.merge(&entry.node);
                 }
                 None => entries.push(entry.clone()),
             }
@@ -121,13 +122,13 @@ impl Node {
     /// What this is, for "must be ..., found ...".
     pub fn kind(&self) -> &'static str {
         match self.value {
-            Value::Array(_) => "a list",
-            Value::Boolean(_) => "a boolean",
-            Value::Datetime => "a date or time",
-            Value::Float => "a float",
-            Value::Integer(_) => "an integer",
-            Value::String(_) => "a string",
-            Value::Table(_) => "a table",
+            NodeValue::Array(_) => "a list",
+            NodeValue::Boolean(_) => "a boolean",
+            NodeValue::Datetime => "a date or time",
+            NodeValue::Float => "a float",
+            NodeValue::Integer(_) => "an integer",
+            NodeValue::String(_) => "a string",
+            NodeValue::Table(_) => "a table",
         }
     }
 
@@ -138,16 +139,16 @@ impl Node {
             Item::ArrayOfTables(tables) => {
                 let node =
                     |(index, table)| Self::from_table(table, format!("{path}[{index}]"), key_span);
-                Value::Array(tables.iter().enumerate().map(node).collect())
+                NodeValue::Array(tables.iter().enumerate().map(node).collect())
             }
-            Item::None => Value::Table(Vec::new()),
+            Item::None => NodeValue::Table(Vec::new()),
         };
         Self { path, span: key_span.clone(), value_span: item.span(), is_inline: false, value }
     }
 
     fn from_table(table: &Table, path: String, key_span: &Range<usize>) -> Self {
         let span = table.span().unwrap_or_else(|| key_span.clone());
-        let value = Value::Table(entries_of(table, &path));
+        let value = NodeValue::Table(table_entries(table, &path));
         Self { path, span, value_span: table.span(), is_inline: false, value }
     }
 
@@ -158,24 +159,24 @@ impl Node {
             TomlValue::Array(array) => {
                 let node =
                     |(index, value)| Self::from_value(value, format!("{path}[{index}]"), &span);
-                Value::Array(array.iter().enumerate().map(node).collect())
+                NodeValue::Array(array.iter().enumerate().map(node).collect())
             }
-            TomlValue::Boolean(boolean) => Value::Boolean(*boolean.value()),
-            TomlValue::Datetime(_) => Value::Datetime,
-            TomlValue::Float(_) => Value::Float,
-            TomlValue::InlineTable(table) => Value::Table(entries_of(table, &path)),
-            TomlValue::Integer(integer) => Value::Integer(*integer.value()),
-            TomlValue::String(string) => Value::String(string.value().clone()),
+            TomlValue::Boolean(boolean) => NodeValue::Boolean(*boolean.value()),
+            TomlValue::Datetime(_) => NodeValue::Datetime,
+            TomlValue::Float(_) => NodeValue::Float,
+            TomlValue::InlineTable(table) => NodeValue::Table(table_entries(table, &path)),
+            TomlValue::Integer(integer) => NodeValue::Integer(*integer.value()),
+            TomlValue::String(string) => NodeValue::String(string.value().clone()),
         };
         Self { path, span, value_span, is_inline: true, value }
     }
 }
 
-fn entries_of(table: &dyn TableLike, path: &str) -> Vec<Entry> {
+fn table_entries(table: &dyn TableLike, path: &str) -> Vec<TomlEntry> {
     let entry = |(name, item): (&str, &Item)| {
         let key_span = table.key(name).and_then(Key::span).unwrap_or_default();
-        let node = Node::from_item(item, join_key(path, name), &key_span);
-        Entry { key: name.to_owned(), key_span, node }
+        let node = TomlNode::from_item(item, join_key(path, name), &key_span);
+        TomlEntry { key: name.to_owned(), key_span, node }
     };
     table.iter().map(entry).collect()
 }
@@ -197,26 +198,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_know_their_path_and_place() {
+    fn records_paths_and_spans() {
         let text = "[a.\"b c\"]\nx.y = [1, { z = true }]\n";
-        let root = Node::parse(text).unwrap();
+        let root = TomlNode::parse(text).unwrap();
         let table = root.get("a").unwrap().get("b c").unwrap();
         assert_eq!(&text[table.span.clone()], "[a.\"b c\"]");
         let list = table.get("x").unwrap().get("y").unwrap();
         assert_eq!(list.path, "a.\"b c\".x.y");
-        let Value::Array(nodes) = &list.value else { panic!("a list") };
+        let NodeValue::Array(nodes) = &list.value else { panic!("a list") };
         assert_eq!(nodes[1].get("z").unwrap().path, "a.\"b c\".x.y[1].z");
         assert_eq!(&text[nodes[0].span.clone()], "1");
     }
 
     #[test]
     fn merging_replaces_values_and_joins_tables() {
-        let mut base = Node::parse("t = { a = 1, b = [1] }\nu = 1").unwrap();
-        base.merge(&Node::parse("t = { b = 2, c = 3 }").unwrap());
+        let mut base = TomlNode::parse("t = { a = 1, b = [1] }\nu = 1").unwrap();
+        base.merge(&TomlNode::parse("t = { b = 2, c = 3 }").unwrap());
         let table = base.get("t").unwrap();
         let keys: Vec<_> = table.entries().iter().map(|entry| entry.key.as_str()).collect();
         assert_eq!(keys, ["a", "b", "c"]);
-        assert!(matches!(table.get("b").unwrap().value, Value::Integer(2)));
+        assert!(matches!(table.get("b").unwrap().value, NodeValue::Integer(2)));
         assert!(base.get("u").is_some());
     }
 }

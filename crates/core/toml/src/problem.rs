@@ -9,7 +9,7 @@ use std::ops::Range;
 /// `app.toml:12:1: service.api.helth: unknown key, did you mean "health"?`;
 /// [`render`] adds the line of the file and the help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub struct Problem {
+pub struct TomlProblem {
     /// The name of the file, without its directory.
     pub file: String,
     /// The line, from 1.
@@ -25,7 +25,7 @@ pub struct Problem {
     pub help: Option<String>,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for TomlProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:", self.file)?;
         self.write_after_file(f)
@@ -37,16 +37,16 @@ impl fmt::Display for Problem {
 /// `text` is the text that was parsed; with another one the mark may miss its place. `shown` is
 /// the file as its user calls it.
 #[must_use]
-pub fn render(problem: &Problem, text: &str, shown: &str) -> String {
-    let mut out = format!("{shown}:");
+pub fn render(problem: &TomlProblem, text: &str, display_path: &str) -> String {
+    let mut out = format!("{display_path}:");
     // Writing to a string cannot fail.
     let _ = problem.write_after_file(&mut out);
     let number = problem.line.to_string();
     let margin = " ".repeat(number.len());
     if let Some(line) = text.lines().nth(problem.line - 1) {
-        let lead: String = line.chars().take(problem.column - 1).map(blank).collect();
+        let lead: String = line.chars().take(problem.column - 1).map(padding_for).collect();
         let marks = "^".repeat(problem.marked_characters(text, line));
-        let line: String = line.chars().map(visible).collect();
+        let line: String = line.chars().map(sanitize).collect();
         out.push_str(&format!("\n{margin} |\n{number} | {line}\n{margin} | {lead}{marks}"));
     }
     if let Some(help) = &problem.help {
@@ -55,7 +55,7 @@ pub fn render(problem: &Problem, text: &str, shown: &str) -> String {
     out
 }
 
-impl Problem {
+impl TomlProblem {
     fn write_after_file(&self, out: &mut impl fmt::Write) -> fmt::Result {
         write!(out, "{}:{}: ", self.line, self.column)?;
         if !self.key.is_empty() {
@@ -66,20 +66,20 @@ impl Problem {
 
     /// How many characters to mark: the span, cut at the end of its first line.
     fn marked_characters(&self, text: &str, line: &str) -> usize {
-        let meant = text.get(self.span.clone()).unwrap_or_default();
-        let on_first_line = meant.lines().next().unwrap_or_default().chars().count();
+        let spanned = text.get(self.span.clone()).unwrap_or_default();
+        let on_first_line = spanned.lines().next().unwrap_or_default().chars().count();
         let left_on_line = line.chars().count().saturating_sub(self.column - 1);
         on_first_line.min(left_on_line).max(1)
     }
 }
 
 /// Keeps tabs, so that the mark stands under its place whatever the width of a tab.
-fn blank(character: char) -> char {
+fn padding_for(character: char) -> char {
     if character == '\t' { '\t' } else { ' ' }
 }
 
 /// A file must not be able to steer the terminal it is shown on.
-fn visible(character: char) -> char {
+fn sanitize(character: char) -> char {
     if character.is_control() && character != '\t' { '\u{fffd}' } else { character }
 }
 
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     fn problem(text: &str, span: Range<usize>, column: usize) -> String {
-        let problem = Problem {
+        let problem = TomlProblem {
             file: "app.toml".into(),
             line: 1,
             column,
@@ -101,12 +101,12 @@ mod tests {
     }
 
     #[test]
-    fn a_tab_before_the_mark_stays_a_tab() {
+    fn caret_padding_keeps_tabs() {
         assert_eq!(problem("\tx = 1", 1..2, 2), "x/app.toml:1:2: wrong\n  |\n1 | \tx = 1\n  | \t^");
     }
 
     #[test]
-    fn a_mark_ends_with_its_line() {
+    fn carets_stop_at_end_of_line() {
         assert_eq!(
             problem("x = [\n1]", 4..8, 5),
             "x/app.toml:1:5: wrong\n  |\n1 | x = [\n  |     ^"
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn control_characters_are_not_passed_on() {
+    fn replaces_control_characters() {
         assert!(problem("x = \"\u{1b}[2J\"", 0..1, 1).contains("\"\u{fffd}[2J\""));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::Problem;
+use crate::TomlProblem;
 
 /// A file's name and text, indexed by line.
 pub struct SourceFile<'a> {
@@ -13,7 +13,7 @@ pub struct SourceFile<'a> {
 
 impl<'a> SourceFile<'a> {
     pub fn new(name: &'a str, text: &'a str) -> Self {
-        let after_breaks = text.match_indices('\n').map(|(at, _)| at + 1);
+        let after_breaks = text.match_indices('\n').map(|(index, _)| index + 1);
         let line_starts = std::iter::once(0).chain(after_breaks).collect();
         Self { name, text, line_starts }
     }
@@ -29,10 +29,10 @@ impl<'a> SourceFile<'a> {
         key: &str,
         message: String,
         help: Option<String>,
-    ) -> Problem {
+    ) -> TomlProblem {
         let (line, column) = self.position(span.start);
         let (file, key) = (self.name.to_owned(), key.to_owned());
-        Problem { file, line, column, span: span.clone(), key, message, help }
+        TomlProblem { file, line, column, span: span.clone(), key, message, help }
     }
 
     /// The line and the column, both from 1, the column in characters.

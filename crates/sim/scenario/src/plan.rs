@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use synod_toml::Problem;
+use synod_toml::TomlProblem;
 
 use crate::sheet::{Keys, Placed, Sheet};
 
@@ -85,7 +85,7 @@ impl Scenario {
     ///
     /// # Errors
     /// All that is wrong with it.
-    pub fn parse(file: &str, text: &str) -> Result<Self, Vec<Problem>> {
+    pub fn parse(file: &str, text: &str) -> Result<Self, Vec<TomlProblem>> {
         let sheet = Sheet::new(file, text);
         let scenario = sheet.document().map(|document| read(sheet.keys(&document)));
         let problems = sheet.problems();

@@ -8,18 +8,18 @@ use std::ops::Range;
 use std::time::Duration;
 
 use synod_text::{did_you_mean, parse_duration};
-use synod_toml::{Entry, Node, Problem, SourceFile, Value};
+use synod_toml::{NodeValue, SourceFile, TomlEntry, TomlNode, TomlProblem};
 
 /// The text of a file and what is wrong with it.
 pub(crate) struct Sheet<'t> {
     source: SourceFile<'t>,
-    problems: RefCell<Vec<Problem>>,
+    problems: RefCell<Vec<TomlProblem>>,
 }
 
 /// A table of which keys are asked for; those that nobody asked for are mistakes.
 pub(crate) struct Keys<'s> {
     sheet: &'s Sheet<'s>,
-    table: &'s Node,
+    table: &'s TomlNode,
     path: String,
     /// Where the table itself is written.
     pub(crate) span: Range<usize>,
@@ -40,8 +40,8 @@ impl<'t> Sheet<'t> {
     }
 
     /// The document, unless it is no TOML.
-    pub(crate) fn document(&self) -> Option<Node> {
-        match Node::parse(self.source.text()) {
+    pub(crate) fn document(&self) -> Option<TomlNode> {
+        match TomlNode::parse(self.source.text()) {
             Ok(document) => Some(document),
             Err(error) => {
                 let span = error.span().unwrap_or(0..0);
@@ -63,14 +63,14 @@ impl<'t> Sheet<'t> {
     }
 
     /// What was wrong, in the order of the text.
-    pub(crate) fn problems(&self) -> Vec<Problem> {
+    pub(crate) fn problems(&self) -> Vec<TomlProblem> {
         let mut problems = self.problems.take();
         problems.sort_by_key(|problem| (problem.span.start, problem.message.clone()));
         problems
     }
 
     /// The keys of the document itself.
-    pub(crate) fn keys<'s>(&'s self, table: &'s Node) -> Keys<'s> {
+    pub(crate) fn keys<'s>(&'s self, table: &'s TomlNode) -> Keys<'s> {
         Keys { sheet: self, table, path: String::new(), span: 0..0, asked: RefCell::default() }
     }
 }
@@ -85,12 +85,12 @@ impl<'s> Keys<'s> {
     }
 
     /// Returns the span of a value, or of `key` if the value has none.
-    fn span_of(&self, node: &Node, key: &str) -> Range<usize> {
+    fn span_of(&self, node: &TomlNode, key: &str) -> Range<usize> {
         node.value_span.clone().unwrap_or_else(|| self.key_span(key))
     }
 
     /// The item of a key. Lives as long as the document, not only as this.
-    fn item(&self, key: &'static str) -> Option<&'s Node> {
+    fn item(&self, key: &'static str) -> Option<&'s TomlNode> {
         self.asked.borrow_mut().insert(key);
         self.table.get(key)
     }
@@ -99,14 +99,14 @@ impl<'s> Keys<'s> {
         self.item(key).is_some()
     }
 
-    fn wrong(&self, key: &str, item: &Node, expected: &str) {
+    fn wrong(&self, key: &str, item: &TomlNode, expected: &str) {
         let span = self.span_of(item, key);
         let found = match item.value {
-            Value::Array(_) | Value::Integer(_) | Value::Table(_) => item.kind(),
-            Value::Boolean(_) => "boolean",
-            Value::Datetime => "datetime",
-            Value::Float => "float",
-            Value::String(_) => "string",
+            NodeValue::Array(_) | NodeValue::Integer(_) | NodeValue::Table(_) => item.kind(),
+            NodeValue::Boolean(_) => "boolean",
+            NodeValue::Datetime => "datetime",
+            NodeValue::Float => "float",
+            NodeValue::String(_) => "string",
         };
         let message = format!("must be {expected}, found {found}");
         self.sheet.report(&span, &self.path_of(key), message, None);
@@ -147,7 +147,7 @@ impl<'s> Keys<'s> {
     /// A whole number in a range.
     pub(crate) fn number(&self, key: &'static str, range: Range<u64>) -> Option<u64> {
         let item = self.item(key)?;
-        let Value::Integer(number) = item.value else {
+        let NodeValue::Integer(number) = item.value else {
             self.wrong(key, item, "an integer");
             return None;
         };
@@ -190,14 +190,14 @@ impl<'s> Keys<'s> {
         groups.map(|(group, at)| self.names_in(group, &format!("{path}[{at}]"), key)).collect()
     }
 
-    fn names_in(&self, value: &Node, path: &str, key: &str) -> Vec<Placed<String>> {
+    fn names_in(&self, value: &TomlNode, path: &str, key: &str) -> Vec<Placed<String>> {
         let span = self.span_of(value, key);
         match &value.value {
-            Value::String(name) => {
+            NodeValue::String(name) => {
                 let name = Placed { value: name.clone(), path: path.to_owned(), span };
                 vec![name]
             }
-            Value::Array(names) => names
+            NodeValue::Array(names) => names
                 .iter()
                 .zip(0_usize..)
                 .filter_map(|(name, at)| {
@@ -245,12 +245,12 @@ impl<'s> Keys<'s> {
     /// Tables under any names, in order.
     pub(crate) fn named_tables(&self, key: &'static str) -> Vec<(Placed<String>, Keys<'s>)> {
         let Some(item) = self.item(key) else { return Vec::new() };
-        let Value::Table(entries) = &item.value else {
+        let NodeValue::Table(entries) = &item.value else {
             self.wrong(key, item, "tables, each under a name");
             return Vec::new();
         };
         let mut tables = Vec::new();
-        for Entry { key: name, key_span, node: item } in entries {
+        for TomlEntry { key: name, key_span, node: item } in entries {
             let path = format!("{}.{name}", self.path_of(key));
             let span = key_span.clone();
             if !item.is_table() {
@@ -266,12 +266,12 @@ impl<'s> Keys<'s> {
     /// Durations under any names.
     pub(crate) fn named_micros(&self, key: &'static str) -> Vec<(Placed<String>, u64)> {
         let Some(item) = self.item(key) else { return Vec::new() };
-        let Value::Table(entries) = &item.value else {
+        let NodeValue::Table(entries) = &item.value else {
             self.wrong(key, item, "a table of durations");
             return Vec::new();
         };
         let mut durations = Vec::new();
-        for Entry { key: name, node: item, .. } in entries {
+        for TomlEntry { key: name, node: item, .. } in entries {
             let path = format!("{}.{name}", self.path_of(key));
             let span = self.span_of(item, key);
             let Some(text) = item.as_str() else {
@@ -286,7 +286,7 @@ impl<'s> Keys<'s> {
         durations
     }
 
-    fn below(&self, table: &'s Node, path: String, span: Range<usize>) -> Keys<'s> {
+    fn below(&self, table: &'s TomlNode, path: String, span: Range<usize>) -> Keys<'s> {
         Keys { sheet: self.sheet, table, path, span, asked: RefCell::default() }
     }
 

@@ -11,16 +11,16 @@ use std::path::Path;
 
 use synod_manifest::{ManifestOptions, parse};
 use synod_spec::App;
-use synod_toml::Problem;
+use synod_toml::TomlProblem;
 
 /// Where the manifests of these tests pretend to be.
 const PATH: &str = "/srv/shop/app.toml";
 
-fn read_with(text: &str, options: &ManifestOptions) -> Result<App, Vec<Problem>> {
+fn read_with(text: &str, options: &ManifestOptions) -> Result<App, Vec<TomlProblem>> {
     parse(text, Path::new(PATH), options)
 }
 
-fn read(text: &str) -> Result<App, Vec<Problem>> {
+fn read(text: &str) -> Result<App, Vec<TomlProblem>> {
     read_with(text, &ManifestOptions::default())
 }
 
@@ -29,7 +29,7 @@ fn app(text: &str) -> App {
     read(text).unwrap_or_else(|problems| panic!("{}", render(text, &problems)))
 }
 
-fn render(text: &str, problems: &[Problem]) -> String {
+fn render(text: &str, problems: &[TomlProblem]) -> String {
     let render = |problem| synod_toml::render(problem, text, "app.toml") + "\n";
     problems.iter().map(render).collect()
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use synod_crypto::ed25519::is_weak;
 use synod_pbft::{AccessLevel, Handover, PublicKey, RosterClient, RosterMember};
-use synod_toml::{Entry, Node};
+use synod_toml::{TomlEntry, TomlNode};
 
 use super::RosterFile;
 use crate::text::unpack;
@@ -20,11 +20,11 @@ struct Table<'a> {
     /// How messages call it.
     title: String,
     at: usize,
-    items: &'a Node,
+    items: &'a TomlNode,
 }
 
 pub(super) fn file(path: &Path, text: &str) -> Result<RosterFile, Mistake> {
-    let document = Node::parse(text).map_err(|error| Mistake {
+    let document = TomlNode::parse(text).map_err(|error| Mistake {
         at: error.span().map_or(0, |span| span.start),
         problem: format!("this is no TOML: {}", error.message().trim()),
     })?;
@@ -70,7 +70,7 @@ fn client(table: &Table<'_>) -> Result<RosterClient, Mistake> {
 
 fn handovers(root: &Table<'_>) -> Result<Vec<Handover>, Mistake> {
     let Some(item) = root.items.get("handovers") else { return Ok(Vec::new()) };
-    let one = |value: &Node| value.as_str().and_then(unpack);
+    let one = |value: &TomlNode| value.as_str().and_then(unpack);
     let all = item.as_array().and_then(|values| values.iter().map(one).collect());
     all.ok_or_else(|| root.mistake("handovers", "is damaged: run `synod roster export` again"))
 }
@@ -97,7 +97,7 @@ impl<'a> Table<'a> {
 
     fn allow(&self, keys: &[&str]) -> Result<(), Mistake> {
         match self.items.entries().iter().find(|entry| !keys.contains(&entry.key.as_str())) {
-            Some(Entry { key, .. }) => {
+            Some(TomlEntry { key, .. }) => {
                 Err(self.mistake(key, &format!("is unknown: the keys are {}", keys.join(", "))))
             }
             None => Ok(()),
@@ -105,7 +105,7 @@ impl<'a> Table<'a> {
     }
 
     fn text(&self, key: &str) -> Result<Option<&'a str>, Mistake> {
-        let text = |item: &'a Node| {
+        let text = |item: &'a TomlNode| {
             let text = item.as_str().filter(|text| !text.contains(char::is_control));
             text.ok_or_else(|| self.mistake(key, "must be one line of text in quotes"))
         };
@@ -146,7 +146,7 @@ impl<'a> Table<'a> {
         }
         let parent = Table { name: "", title: format!("[{kind}]"), at: self.place(kind), items };
         let mut tables = Vec::new();
-        for Entry { key: name, key_span, node } in items.entries() {
+        for TomlEntry { key: name, key_span, node } in items.entries() {
             if name.is_empty() || name.contains(char::is_control) {
                 return Err(parent.mistake(name, "is no name: use printable characters"));
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use synod_pbft::{AccessLevel, Roster, RosterMember};
-use synod_toml::Node;
+use synod_toml::TomlNode;
 
 use crate::doctor::Finding;
 
@@ -86,10 +86,10 @@ pub(super) fn keys(roster: &Roster) -> Finding {
 /// Explains a file that is refused as a roster, if members in it have one key.
 pub(super) fn duplicate_key(path: &Path) -> Option<Finding> {
     let text = std::fs::read_to_string(path).ok()?;
-    let document = Node::parse(&text).ok()?;
+    let document = TomlNode::parse(&text).ok()?;
     let mut groups = Groups::new();
     for member in document.get("member")?.entries() {
-        if let Some(key) = member.node.get("key").and_then(Node::as_str) {
+        if let Some(key) = member.node.get("key").and_then(TomlNode::as_str) {
             groups.entry(key.to_lowercase()).or_default().insert(member.key.as_str());
         }
     }
