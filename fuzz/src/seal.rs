@@ -5,7 +5,7 @@
 //! inputs are sealed after they were changed.
 
 use synod_base::{ClusterId, checksum};
-use synod_wal::{FRAME_HEADER_LEN, FileName, FrameStream};
+use synod_wal::{FRAME_HEADER_LEN, FileName, FrameCodec};
 
 /// Appends the checksum that formats without frames end with.
 pub(crate) fn with_sum(mut bytes: Vec<u8>) -> Vec<u8> {
@@ -24,7 +24,7 @@ pub(crate) fn frames(bytes: &mut [u8], cluster: ClusterId, file: FileName) {
     };
     let (mut at, mut chain) = (0, None);
     while let Some(header) = bytes[at..].first_chunk::<FRAME_HEADER_LEN>() {
-        let end = at.saturating_add(FrameStream::claimed_len(header));
+        let end = at.saturating_add(FrameCodec::claimed_len(header));
         if end > bytes.len() || header.iter().all(|byte| *byte == 0) {
             return;
         }

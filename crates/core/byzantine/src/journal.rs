@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use synod_base::{Encode, LogIndex, LogPosition, Term, Ticket, decode_all};
 use synod_machine::Machine;
 use synod_pbft::{JournalRecord, PbftMessage};
-use synod_wal::{Entry, FileName};
+use synod_wal::{FileName, WalEntry};
 
 #[derive(Debug, Default)]
 pub(crate) struct JournalLog {
@@ -48,11 +48,11 @@ impl JournalLog {
     /// The records that are needed, from the entries after `base`.
     pub(crate) fn read(
         base: LogIndex,
-        entries: &[Entry],
+        entries: &[WalEntry],
     ) -> Result<(Self, Vec<(Ticket, JournalRecord)>), JournalReadError> {
         let mut needed = Ticket::ZERO.next();
         let mut records = Vec::with_capacity(entries.len());
-        for Entry { position: LogPosition { index, .. }, payload } in entries {
+        for WalEntry { position: LogPosition { index, .. }, payload } in entries {
             let (from, record) =
                 decode_all(payload).map_err(|it| JournalReadError::Unreadable(*index, it))?;
             needed = needed.max(from);
@@ -75,7 +75,7 @@ impl JournalLog {
         self.first_needed.encode(&mut payload);
         record.encode(&mut payload);
         let (index, term) = (LogIndex::new(ticket.get()), Term::ZERO);
-        let batch = machine.append(synod_wal::Record::Entry { index, term, payload: &payload });
+        let batch = machine.append(synod_wal::WalRecord::Entry { index, term, payload: &payload });
         if self.batches.back().is_some_and(|(last, ..)| *last == batch) {
             self.batches.pop_back();
         }

@@ -11,7 +11,7 @@ use synod_machine::{
     StoreDirectory, StoreIdentity,
 };
 use synod_pbft::{EpochChain, Pbft, PbftMessage, PbftStartState, Signer};
-use synod_wal::{FileName, OnDamage, RecoverError, Recovery};
+use synod_wal::{DamagePolicy, FileName, RecoverError, WalRecovery};
 use thiserror::Error as ThisError;
 
 use crate::executor::BatchExecutor;
@@ -91,8 +91,9 @@ pub(crate) fn open(
         BootstrapConfig { identity, membership: Membership::new(founders.collect::<Vec<_>>()) };
     let directory = StoreDirectory::read(options.machine, fresh, image)?;
     let base = JournalLog::base(directory.files());
-    let open_log =
-        |_, _: &_| Recovery::new(directory.log_config(), base, directory.files(), OnDamage::Refuse);
+    let open_log = |_, _: &_| {
+        WalRecovery::new(directory.log_config(), base, directory.files(), DamagePolicy::Refuse)
+    };
     let (mut opening, mut recovery) = MachineLoader::new(now, &directory, image, open_log)?;
     while opening.read_segment(&mut recovery)? {}
     let meta = opening.snapshot().cloned();

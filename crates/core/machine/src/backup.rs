@@ -18,7 +18,7 @@ use synod_base::{
     SnapshotMeta, Term, encode_to_vec,
 };
 use synod_keyspace::{HoldLimits, KeyspaceStats, Keyspaces, SnapshotCursor};
-use synod_wal::{DiskOp, FRAME_HEADER_LEN, FileName, FrameKind, Record, Wal};
+use synod_wal::{DiskOp, FRAME_HEADER_LEN, FileName, FrameKind, Wal, WalRecord};
 use thiserror::Error as ThisError;
 
 pub use self::detached::DetachedState;
@@ -270,16 +270,16 @@ fn first_batch(
     position: LogPosition,
     format: &FormatFile,
 ) -> Vec<DiskOp> {
-    let mut wal = Wal::new(synod_wal::Config {
+    let mut wal = Wal::new(synod_wal::WalConfig {
         cluster: format.identity.cluster,
         group: options.group,
         segment_bytes: options.segment_bytes,
     });
-    wal.precede(format.ops());
+    wal.enqueue(format.ops());
     let LogPosition { index, term } = position;
-    wal.append(Record::HardState(HardState { term, vote: None }));
-    wal.append(Record::Last(position));
-    wal.append(Record::SnapshotMarker { index, term });
+    wal.append(WalRecord::HardState(HardState { term, vote: None }));
+    wal.append(WalRecord::Last(position));
+    wal.append(WalRecord::SnapshotMarker { index, term });
     wal.next_batch().expect("something was appended").ops
 }
 

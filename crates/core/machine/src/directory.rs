@@ -4,7 +4,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use synod_base::{LogIndex, LogPosition, Membership, Time, mark};
-use synod_wal::{DiskOp, FileName, RecoverError, Recovery, Wal};
+use synod_wal::{DiskOp, FileName, RecoverError, Wal, WalRecovery};
 
 use crate::base::{BaseState, SnapshotLoadError};
 use crate::format::{BootstrapConfig, FORMAT_VERSION, FormatFile, StoreIdentity};
@@ -49,9 +49,9 @@ impl StoreDirectory {
     }
 
     #[must_use]
-    pub fn log_config(&self) -> synod_wal::Config {
+    pub fn log_config(&self) -> synod_wal::WalConfig {
         let MachineOptions { group, segment_bytes, .. } = self.options;
-        synod_wal::Config { cluster: self.format.identity.cluster, group, segment_bytes }
+        synod_wal::WalConfig { cluster: self.format.identity.cluster, group, segment_bytes }
     }
 
     pub(crate) fn options(&self) -> &MachineOptions {
@@ -74,9 +74,9 @@ impl StoreDirectory {
         &self,
         now: Time,
         image: &impl DirectoryImage,
-        open_log: impl Fn(LogPosition, &Membership) -> Result<Recovery, RecoverError>,
+        open_log: impl Fn(LogPosition, &Membership) -> Result<WalRecovery, RecoverError>,
         report: &mut RecoveryReport,
-    ) -> Result<(BaseState, Recovery), MachineOpenError> {
+    ) -> Result<(BaseState, WalRecovery), MachineOpenError> {
         report.is_new = self.is_new;
         let recovery = |base: &BaseState| open_log(base.state.applied, &base.state.membership);
         let mut first_error = None;
@@ -113,9 +113,9 @@ impl StoreDirectory {
     /// Has the log's first batch put the format file in place, or remove a draft of it that a crash left.
     pub(crate) fn queue_format_ops(&self, wal: &mut Wal) {
         if self.is_new {
-            wal.precede(self.format.ops());
+            wal.enqueue(self.format.ops());
         } else if self.files.contains(&FileName::FormatDraft) {
-            wal.precede(vec![DiskOp::Remove { file: FileName::FormatDraft }]);
+            wal.enqueue(vec![DiskOp::Remove { file: FileName::FormatDraft }]);
         }
     }
 }

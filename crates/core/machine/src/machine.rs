@@ -7,7 +7,7 @@ use core::mem;
 
 use synod_base::{Bytes, LogIndex, LogPosition, MemberId, Membership, SnapshotMeta, Ticket, Time};
 use synod_keyspace::{ApplyEffects, Command, CommandRequest, Error as Refusal, Keyspaces};
-use synod_wal::{DiskOp, FileName, Record, Wal};
+use synod_wal::{DiskOp, FileName, Wal, WalRecord};
 
 use crate::backoff::{DiskBackoff, RECORDS_RETRY_DELAY};
 use crate::base::BaseState;
@@ -111,7 +111,7 @@ impl<M> Machine<M> {
     pub fn is_settled(&self) -> bool {
         let has_deferred =
             self.loading.as_ref().is_some_and(|loading| !loading.deferred.is_empty());
-        !has_deferred && self.scans.is_empty() && self.pages.is_empty() && self.wal.is_settled()
+        !has_deferred && self.scans.is_empty() && self.pages.is_empty() && self.wal.is_synced()
     }
 
     /// Whether a snapshot was installed and is not in memory yet. Until [`MachineNotice::SnapshotLoaded`] the state is empty,
@@ -218,8 +218,8 @@ impl<M> Machine<M> {
 /// The log and the disk.
 impl<M> Machine<M> {
     /// Adds a record to the batch being gathered, and answers that batch's ticket.
-    pub fn append(&mut self, record: Record<'_>) -> Ticket {
-        if let Record::Entry { payload, .. } = &record {
+    pub fn append(&mut self, record: WalRecord<'_>) -> Ticket {
+        if let WalRecord::Entry { payload, .. } = &record {
             self.writer.on_append(payload.len());
         }
         self.wal.append(record)
@@ -230,9 +230,9 @@ impl<M> Machine<M> {
         self.wal.commit(committed);
     }
 
-    /// Tells the log which of its entries are committed: [`Wal::note_committed`].
+    /// Tells the log which of its entries are committed: [`Wal::record_committed`].
     pub fn record_committed(&mut self, committed: LogPosition) {
-        self.wal.note_committed(committed);
+        self.wal.record_committed(committed);
     }
 
     /// Sends the next batch to the disk, unless one is on its way or a snapshot comes first.
@@ -268,7 +268,7 @@ impl<M> Machine<M> {
     /// A job of [`DiskLane::Snapshot`] is done.
     pub fn on_job_done(&mut self, now: Time, ticket: Ticket) {
         self.state.records.on_written(ticket);
-        let is_log_idle = self.wal.is_settled();
+        let is_log_idle = self.wal.is_synced();
         let is_written = self.write_context().on_durable(now, ticket, is_log_idle);
         let is_received = self.receiver.on_durable(ticket, &mut self.retained, &mut self.out);
         if is_written || is_received {

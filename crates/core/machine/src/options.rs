@@ -42,7 +42,7 @@ impl Default for MachineOptions {
         Self {
             group: GroupId::new(1),
             feature_level: synod_keyspace::FEATURE_LEVEL,
-            segment_bytes: synod_wal::Config::SEGMENT_BYTES,
+            segment_bytes: synod_wal::WalConfig::SEGMENT_BYTES,
             record_file_bytes: 64 << 20,
             snapshot_after_bytes: 64 << 20,
             replay_bytes_max: 64 << 20,

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use synod_base::{DecodeError, LogIndex, LogPosition, Term};
-use synod_wal::{FileName, REMEDY, RecoverError};
+use synod_wal::{FileName, RECOVERY_HINT, RecoverError};
 use thiserror::Error as ThisError;
 
 use crate::image::ImageReadError;
@@ -31,7 +31,7 @@ pub enum MachineOpenError {
         supported: u32,
     },
     /// The format file is damaged.
-    #[error("{} is damaged ({source}); {REMEDY}", FileName::Format)]
+    #[error("{} is damaged ({source}); {RECOVERY_HINT}", FileName::Format)]
     Format {
         /// What is wrong in it.
         source: DecodeError,
@@ -40,7 +40,7 @@ pub enum MachineOpenError {
     #[error(transparent)]
     Log(#[from] RecoverError),
     /// There is data, but nothing says whose.
-    #[error("{} is missing beside {data_file}; {REMEDY}", FileName::Format)]
+    #[error("{} is missing beside {data_file}; {RECOVERY_HINT}", FileName::Format)]
     MissingFormat { data_file: FileName },
     /// A file can't be read.
     #[error(transparent)]
@@ -48,7 +48,7 @@ pub enum MachineOpenError {
     /// A snapshot or its records are damaged, and no older one with the log after it can take its place.
     #[error(
         "{file} is damaged at byte {offset} ({reason}), and the log does not reach back far enough \
-         to do without it; {REMEDY}"
+         to do without it; {RECOVERY_HINT}"
     )]
     Snapshot {
         /// The newest damaged snapshot, or the file with its records.
@@ -60,7 +60,7 @@ pub enum MachineOpenError {
     /// A snapshot is newer than the log has ever been.
     #[error(
         "{file} is of term {term}, and the log knows of no term after {known}: they are not from \
-         one data directory; {REMEDY}"
+         one data directory; {RECOVERY_HINT}"
     )]
     ForeignSnapshot {
         file: FileName,

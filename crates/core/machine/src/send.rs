@@ -6,7 +6,7 @@
 use alloc::collections::BTreeMap;
 
 use synod_base::{Bytes, ClusterId, LogPosition, MemberId, Ticket, Time, mark};
-use synod_wal::{FileName, FrameStream};
+use synod_wal::{FileName, FrameCodec};
 
 use crate::frame::are_intact_frames;
 use crate::notice::MachineNotice;
@@ -86,7 +86,7 @@ impl<M> SnapshotSender<'_, M> {
             // Whoever receives it checks it: a part of it may begin and end within a record.
             return self.deliver_chunk(to, snapshot, offset, bytes);
         }
-        let stream = FrameStream::snapshot(self.cluster, snapshot.index);
+        let stream = FrameCodec::snapshot(self.cluster, snapshot.index);
         let intact = bytes.filter(|bytes| are_intact_frames(stream, offset, bytes));
         if intact.is_none() {
             mark!(ReplicaSnapshotReadDamaged);

@@ -11,7 +11,7 @@ use synod_base::{
     Reader, SnapshotMeta, checksum, decode_all, encode_to_vec,
 };
 use synod_keyspace::{HoldLimits, Keyspaces, KeyspacesRestorer};
-use synod_wal::{FileName, Flaw, FrameHead, FrameKind, FrameStream};
+use synod_wal::{FileName, FrameCodec, FrameDecodeError, FrameHeader, FrameKind};
 
 use crate::records::{RecordFile, RecordFileList};
 use crate::seal::{SealHasher, SnapshotSeal};
@@ -40,10 +40,10 @@ impl SnapshotHeader {
         payload: &[u8],
     ) -> (u64, Vec<u8>) {
         let LogPosition { term, index } = self.position;
-        let head = FrameHead { kind, group: self.group, batch: 0, index, term };
+        let head = FrameHeader { kind, group: self.group, batch: 0, index, term };
         let mut bytes = Vec::with_capacity(payload.len() + 64);
         let offset = frames.len();
-        FrameStream::snapshot(self.cluster, index)
+        FrameCodec::snapshot(self.cluster, index)
             .encode(&mut bytes, offset, &head, |out| out.extend_from_slice(payload));
         frames.add(&bytes);
         frames.seal(self, kind, payload);
@@ -166,7 +166,7 @@ impl FrameTracker {
     /// Adds a frame's payload to the seal, if the snapshot has one.
     fn seal(&mut self, header: &SnapshotHeader, kind: FrameKind, payload: &[u8]) {
         match (kind, &mut self.sealer) {
-            (FrameKind::SnapshotAnnex, _) => {
+            (FrameKind::SnapshotMetadata, _) => {
                 self.sealer = Some(SealHasher::new(&encode_to_vec(header), payload));
             }
             (FrameKind::SnapshotChunk, Some(sealer)) => sealer.add_chunk(payload),
@@ -252,11 +252,15 @@ impl SnapshotReader {
     /// Takes the frame at the beginning of `bytes` and answers how long it is, or what is wrong
     /// with it.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<usize, &'static str> {
-        let stream = FrameStream::snapshot(self.cluster, self.index);
+        let stream = FrameCodec::snapshot(self.cluster, self.index);
         let frame = match stream.decode(bytes, self.offset()) {
             Ok(frame) => frame,
-            Err(Flaw::Blank | Flaw::Broken) => return Err("no intact frame"),
-            Err(Flaw::Unsupported { .. }) => return Err("a frame that this release can't read"),
+            Err(FrameDecodeError::Blank | FrameDecodeError::Corrupt) => {
+                return Err("no intact frame");
+            }
+            Err(FrameDecodeError::Unsupported { .. }) => {
+                return Err("a frame that this release can't read");
+            }
         };
         match (frame.head.kind, &self.header) {
             _ if self.is_complete => return Err("a frame behind the end"),
@@ -268,7 +272,7 @@ impl SnapshotReader {
                 }
                 self.header = Some(header);
             }
-            (FrameKind::SnapshotAnnex, Some(_)) if self.frames.ends.len() == 1 => {}
+            (FrameKind::SnapshotMetadata, Some(_)) if self.frames.ends.len() == 1 => {}
             // Only fast checksums name the files of records, so a seal could not cover them.
             (FrameKind::SnapshotRecords, Some(_))
                 if self.chunks == 0 && self.frames.sealer.is_none() =>

@@ -197,7 +197,7 @@ impl<M> SnapshotWriteContext<'_, M> {
         };
         let create = DiskOp::Create { file: snapshot.draft(), len: 0 };
         let mut ops = vec![create, snapshot.write(FrameKind::SnapshotHeader, &payload)];
-        ops.extend(metadata.map(|metadata| snapshot.write(FrameKind::SnapshotAnnex, metadata)));
+        ops.extend(metadata.map(|metadata| snapshot.write(FrameKind::SnapshotMetadata, metadata)));
         if !snapshot.records.is_empty() {
             let payload = encode_to_vec(&snapshot.records);
             ops.push(snapshot.write(FrameKind::SnapshotRecords, &payload));

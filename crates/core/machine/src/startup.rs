@@ -9,7 +9,7 @@ use core::fmt;
 
 use synod_base::{LogPosition, Membership, SnapshotMeta, Time};
 use synod_keyspace::{CommandRequest, Keyspaces};
-use synod_wal::{Entry, FileName, RecoverError, Recovered, Recovery};
+use synod_wal::{FileName, RecoverError, RecoveredLog, WalEntry, WalRecovery};
 
 use crate::backup::DetachedState;
 use crate::base::BaseState;
@@ -41,7 +41,7 @@ pub struct MachineLoader<'a, I> {
 pub struct RecoveredMachine<M> {
     pub machine: Machine<M>,
     /// What the log holds behind the base of its recovery.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<WalEntry>,
     pub report: RecoveryReport,
 }
 
@@ -55,8 +55,8 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
         now: Time,
         directory: &'a StoreDirectory,
         image: &'a I,
-        open_log: impl Fn(LogPosition, &Membership) -> Result<Recovery, RecoverError>,
-    ) -> Result<(Self, Recovery), MachineOpenError> {
+        open_log: impl Fn(LogPosition, &Membership) -> Result<WalRecovery, RecoverError>,
+    ) -> Result<(Self, WalRecovery), MachineOpenError> {
         let mut report = RecoveryReport::default();
         let (base, recovery) = directory.find_base(now, image, open_log, &mut report)?;
         report.snapshot = base.state.applied.index;
@@ -100,7 +100,7 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
     ///
     /// # Errors
     /// When the segment can't be read, or `recovery` refuses it.
-    pub fn read_segment(&mut self, recovery: &mut Recovery) -> Result<bool, MachineOpenError> {
+    pub fn read_segment(&mut self, recovery: &mut WalRecovery) -> Result<bool, MachineOpenError> {
         let Some(file) = recovery.next_file() else { return Ok(false) };
         let image = self.image;
         let bytes = match image.read(file, 0, usize::MAX) {
@@ -115,11 +115,11 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
             }
             Err(error) => return Err(error.into()),
         };
-        let maybe_unsynced = recovery.doubtful();
+        let maybe_unsynced = recovery.unverified_range();
         if !maybe_unsynced.is_empty()
             && !image.is_on_disk(file, maybe_unsynced.start as u64, &bytes[maybe_unsynced])
         {
-            recovery.write_anew(&bytes);
+            recovery.rewrite_segment(&bytes);
             self.report.copied.push(file);
         }
         Ok(recovery.next_file().is_some())
@@ -167,9 +167,11 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
 
     /// Starts the machine on a log that was read to its end.
     #[must_use]
-    pub fn start<M>(self, now: Time, recovered: Recovered) -> RecoveredMachine<M> {
+    pub fn start<M>(self, now: Time, recovered: RecoveredLog) -> RecoveredMachine<M> {
         let Self { directory, mut base, verifier, mut report, applied_bytes, .. } = self;
-        let Recovered { mut wal, entries, marker, damage, unknown, committed, .. } = recovered;
+        let RecoveredLog {
+            mut wal, entries, marker, damage, maybe_lost: unknown, committed, ..
+        } = recovered;
         let snapshots = directory.snapshots();
         report.copied.extend(verifier.finish(&mut base.state.records));
         let newest = snapshots.last().copied();

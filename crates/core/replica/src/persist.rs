@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use synod_base::{Encode, LogPosition, Ticket, mark};
 use synod_raft::PersistRequest;
-use synod_wal::Record;
+use synod_wal::WalRecord;
 
 use crate::output::ReplicaMachine;
 
@@ -35,20 +35,21 @@ impl PersistQueue {
         let PersistRequest { ticket, hard_state, truncate_to, entries, is_repaired } = persist;
         machine.commit_log(machine.applied());
         if let Some(state) = hard_state {
-            self.last_batch = machine.append(Record::HardState(state));
+            self.last_batch = machine.append(WalRecord::HardState(state));
         }
         if let Some(truncate_to) = truncate_to {
-            self.last_batch = machine.append(Record::Last(truncate_to));
+            self.last_batch = machine.append(WalRecord::Last(truncate_to));
         }
         for entry in &entries {
             self.scratch.clear();
             entry.payload.encode(&mut self.scratch);
             let LogPosition { index, term } = entry.position;
-            self.last_batch = machine.append(Record::Entry { index, term, payload: &self.scratch });
+            self.last_batch =
+                machine.append(WalRecord::Entry { index, term, payload: &self.scratch });
         }
         if is_repaired {
             mark!(ReplicaLogRepaired);
-            self.last_batch = machine.append(Record::Unknown(LogPosition::ZERO));
+            self.last_batch = machine.append(WalRecord::MaybeLost(LogPosition::ZERO));
         }
         self.queue.push_back((ticket, self.last_batch));
         // One that holds nothing is as durable as what was before it.

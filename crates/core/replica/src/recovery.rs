@@ -15,7 +15,7 @@ use synod_machine::{
     RecoveryReport, StoreDirectory,
 };
 use synod_raft::{LogEntry, RestoredState};
-use synod_wal::{FileName, OnDamage, Recovery};
+use synod_wal::{DamagePolicy, FileName, WalRecovery};
 
 use crate::options::ReplicaOptions;
 use crate::output::ReplicaMachine;
@@ -32,8 +32,8 @@ pub(crate) fn recover(
     let id = directory.identity().member;
     let open_log = |base: LogPosition, membership: &Membership| {
         let is_sole_voter = membership.is_only_voter(id);
-        let on_corruption = if is_sole_voter { OnDamage::Refuse } else { OnDamage::Repair };
-        Recovery::new(directory.log_config(), base, directory.files(), on_corruption)
+        let on_corruption = if is_sole_voter { DamagePolicy::Refuse } else { DamagePolicy::Repair };
+        WalRecovery::new(directory.log_config(), base, directory.files(), on_corruption)
     };
     let (mut loader, mut recovery) = MachineLoader::new(now, &directory, image, open_log)?;
     let (base, snapshot) = (loader.applied(), loader.snapshot().cloned());
@@ -42,7 +42,7 @@ pub(crate) fn recover(
         apply_committed(&mut loader, &mut recovery, id)?;
     }
     let recovered = recovery.finish()?;
-    let (hard_state, lost_up_to) = (recovered.hard_state, recovered.unknown);
+    let (hard_state, lost_up_to) = (recovered.hard_state, recovered.maybe_lost);
     let RecoveredMachine { machine, entries, report } = loader.start(now, recovered);
     check_term(base, hard_state.term)?;
     let entries: Result<Vec<LogEntry>, MachineOpenError> =

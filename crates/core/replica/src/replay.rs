@@ -6,14 +6,14 @@
 use synod_base::{Decode, LogIndex, MemberId, decode_all};
 use synod_machine::{DirectoryImage, MachineLoader, MachineOpenError};
 use synod_raft::{EntryPayload, LogEntry};
-use synod_wal::Recovery;
+use synod_wal::WalRecovery;
 
 use crate::apply::noop_request;
 
 /// Moves the state on, if `recovery` holds too much of the log in memory.
 pub(crate) fn apply_committed(
     loader: &mut MachineLoader<'_, impl DirectoryImage>,
-    recovery: &mut Recovery,
+    recovery: &mut WalRecovery,
     member: MemberId,
 ) -> Result<(), MachineOpenError> {
     let entries = recovery.entries();
@@ -32,7 +32,7 @@ pub(crate) fn apply_committed(
     }
     loader.end_batch()?;
     if loader.applied() > before {
-        recovery.move_base(loader.applied());
+        recovery.advance_base(loader.applied());
     }
     Ok(())
 }
@@ -56,7 +56,7 @@ pub(crate) fn apply_entry(
 }
 
 /// An entry of the log as Raft wants it.
-pub(crate) fn decode_entry(entry: &synod_wal::Entry) -> Result<LogEntry, MachineOpenError> {
+pub(crate) fn decode_entry(entry: &synod_wal::WalEntry) -> Result<LogEntry, MachineOpenError> {
     Ok(LogEntry {
         position: entry.position,
         payload: decode(entry.position.index, &entry.payload)?,

@@ -14,7 +14,7 @@ use synod_raft::{
     CommitConflict, LogEntry, MessageBody, Raft, RaftError, RaftInput, RaftMessage, RaftOutput,
     RaftRole, RaftStatus,
 };
-use synod_wal::{FileName, Record, Wal};
+use synod_wal::{FileName, Wal, WalRecord};
 
 use crate::apply::{ApplyThrottle, EntryApplier};
 use crate::checksums::{ChecksumLookup, ChecksumRecorder};
@@ -675,7 +675,7 @@ impl Replica {
 
     /// Notes in the log that a snapshot is durable, and removes what that makes spare.
     fn mark_snapshot(&mut self, now: Time, LogPosition { index, term }: LogPosition) {
-        self.machine.append(Record::SnapshotMarker { index, term });
+        self.machine.append(WalRecord::SnapshotMarker { index, term });
         self.machine.remove_old_files(now, LOG_COVERED_BY_SNAPSHOT);
     }
 }

@@ -11,7 +11,7 @@ use synod_machine::{
     Backup, BackupError, BootstrapConfig, DirectoryImage, MachineLoader, MachineOpenError,
     StoreDirectory, StoreIdentity,
 };
-use synod_wal::{FileName, OnDamage, RecoverError, Recovered, Recovery};
+use synod_wal::{DamagePolicy, FileName, RecoverError, RecoveredLog, WalRecovery};
 use thiserror::Error as ThisError;
 
 use crate::options::ReplicaOptions;
@@ -73,7 +73,7 @@ pub fn salvage(
     let unused = BootstrapConfig { identity, membership: Membership::default() };
     let directory = StoreDirectory::read(options.into(), unused, &image)?;
     let open_log = |base: LogPosition, _: &Membership| {
-        Recovery::new(directory.log_config(), base, directory.files(), OnDamage::Repair)
+        WalRecovery::new(directory.log_config(), base, directory.files(), DamagePolicy::Repair)
     };
     let (mut loader, recovery) = MachineLoader::new(Time::ZERO, &directory, &image, open_log)?;
     if let Some(file) = loader.corrupt_record_file() {
@@ -89,13 +89,13 @@ pub fn salvage(
 
 fn apply_log(
     loader: &mut MachineLoader<'_, impl DirectoryImage>,
-    mut recovery: Recovery,
+    mut recovery: WalRecovery,
     identity: StoreIdentity,
 ) -> Result<SalvageReport, MachineOpenError> {
     while loader.read_segment(&mut recovery)? {
         apply_committed(loader, &mut recovery, identity.member)?;
     }
-    let Recovered { entries, damage: corruption, unknown: lost_up_to, committed, .. } =
+    let RecoveredLog { entries, damage: corruption, maybe_lost: lost_up_to, committed, .. } =
         recovery.finish_without_vote()?;
     let mut committed = committed.index;
     for entry in entries {

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_read_back_and_foreign_ones_do_not() {
+    fn parses_only_canonical_names() {
         let index = LogIndex::new(0xab);
         for name in [
             FileName::Format,

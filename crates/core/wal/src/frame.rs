@@ -58,7 +58,7 @@ pub enum FrameKind {
     /// A slot of the ring: up to where the log is known to be durable.
     Acknowledged = 8,
     /// Up to where the disk may have lost acknowledged entries.
-    Unknown = 9,
+    MaybeLost = 9,
     /// Part of the index behind the records of a full file: which records its streams have there.
     RecordLeaf = 10,
     /// The end of that index: where its parts are.
@@ -72,7 +72,7 @@ pub enum FrameKind {
     /// The files with the records of streams that a snapshot needs beside it.
     SnapshotRecords = 19,
     /// What the protocol keeps beside the keyspaces. It follows the header of a sealed snapshot.
-    SnapshotAnnex = 20,
+    SnapshotMetadata = 20,
 }
 
 impl FrameKind {
@@ -86,14 +86,14 @@ impl FrameKind {
             6 => Self::Last,
             7 => Self::Record,
             8 => Self::Acknowledged,
-            9 => Self::Unknown,
+            9 => Self::MaybeLost,
             10 => Self::RecordLeaf,
             11 => Self::RecordRoot,
             16 => Self::SnapshotHeader,
             17 => Self::SnapshotChunk,
             18 => Self::SnapshotTrailer,
             19 => Self::SnapshotRecords,
-            20 => Self::SnapshotAnnex,
+            20 => Self::SnapshotMetadata,
             _ => return None,
         })
     }
@@ -101,7 +101,7 @@ impl FrameKind {
 
 /// Everything a frame says about its payload, except where it lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FrameHead {
+pub struct FrameHeader {
     pub kind: FrameKind,
     pub group: GroupId,
     /// Offset in the same file at which the frame's batch began.
@@ -112,7 +112,7 @@ pub struct FrameHead {
     pub term: Term,
 }
 
-impl FrameHead {
+impl FrameHeader {
     /// Index and term together.
     pub(crate) fn position(&self) -> LogPosition {
         LogPosition::new(self.term, self.index)
@@ -121,7 +121,7 @@ impl FrameHead {
 
 /// What precedes a frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Before {
+pub(crate) struct ChainState {
     /// The checksum of the frame before it; zero for one that follows none.
     pub(crate) chain: u64,
     /// How many terms and votes its segment holds already.
@@ -130,9 +130,9 @@ pub(crate) struct Before {
 
 /// A frame read back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Frame<'a> {
+pub struct DiskFrame<'a> {
     /// What it says of itself.
-    pub head: FrameHead,
+    pub head: FrameHeader,
     /// The checksum of the frame that it follows.
     pub chain: u64,
     /// Its own checksum.
@@ -147,24 +147,24 @@ pub struct Frame<'a> {
 
 /// Why no frame could be read at an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flaw {
+pub enum FrameDecodeError {
     /// Nothing but zeros, or no bytes at all: nothing was written there.
     Blank,
     /// The bytes are not a frame written at this place.
-    Broken,
+    Corrupt,
     /// An intact frame of a kind or version that this release does not know.
     Unsupported { kind: u8, version: u8 },
 }
 
 /// The file that frames belong to: together with an offset, a frame's place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FrameStream {
+pub struct FrameCodec {
     cluster: ClusterId,
     class: u8,
     file: u64,
 }
 
-impl FrameStream {
+impl FrameCodec {
     /// The segment with this sequence number.
     #[must_use]
     pub const fn segment(cluster: ClusterId, sequence: u64) -> Self {
@@ -198,10 +198,10 @@ impl FrameStream {
         &self,
         out: &mut Vec<u8>,
         offset: u64,
-        head: &FrameHead,
+        head: &FrameHeader,
         payload: impl FnOnce(&mut Vec<u8>),
     ) {
-        self.encode_chained(out, offset, Before::default(), head, payload);
+        self.encode_chained(out, offset, ChainState::default(), head, payload);
     }
 
     /// Appends a frame that follows others. Answers its own checksum.
@@ -209,8 +209,8 @@ impl FrameStream {
         &self,
         out: &mut Vec<u8>,
         offset: u64,
-        before: Before,
-        head: &FrameHead,
+        previous: ChainState,
+        head: &FrameHeader,
         payload: impl FnOnce(&mut Vec<u8>),
     ) -> u64 {
         assert!(offset.is_multiple_of(ALIGNMENT as u64), "frames are aligned");
@@ -225,12 +225,12 @@ impl FrameStream {
         frame[12] = head.kind as u8;
         frame[13] = VERSION;
         let is_state = u16::from(head.kind == FrameKind::HardState);
-        frame[14..16].copy_from_slice(&(before.states + is_state).to_le_bytes());
+        frame[14..16].copy_from_slice(&(previous.states + is_state).to_le_bytes());
         frame[16..20].copy_from_slice(&head.group.get().to_le_bytes());
         frame[20..24].copy_from_slice(&head.batch.to_le_bytes());
         frame[24..32].copy_from_slice(&head.index.get().to_le_bytes());
         frame[32..40].copy_from_slice(&head.term.get().to_le_bytes());
-        frame[40..48].copy_from_slice(&before.chain.to_le_bytes());
+        frame[40..48].copy_from_slice(&previous.chain.to_le_bytes());
         let sum = checksum(self.seed(offset), &frame[8..]);
         frame[..8].copy_from_slice(&sum.to_le_bytes());
         sum
@@ -241,31 +241,35 @@ impl FrameStream {
     ///
     /// # Errors
     /// When there is none.
-    pub fn decode<'a>(&self, bytes: &'a [u8], offset: u64) -> Result<Frame<'a>, Flaw> {
+    pub fn decode<'a>(
+        &self,
+        bytes: &'a [u8],
+        offset: u64,
+    ) -> Result<DiskFrame<'a>, FrameDecodeError> {
         let Some(header) = bytes.first_chunk::<FRAME_HEADER_LEN>() else {
             return Err(if bytes.iter().all(|byte| *byte == 0) {
-                Flaw::Blank
+                FrameDecodeError::Blank
             } else {
-                Flaw::Broken
+                FrameDecodeError::Corrupt
             });
         };
         let len = u32_at(header, 8) as usize;
         let (kind, version) = (header[12], header[13]);
         if kind == 0 && header.iter().all(|byte| *byte == 0) {
-            return Err(Flaw::Blank);
+            return Err(FrameDecodeError::Blank);
         }
         let end = framed_len(len);
         if kind == 0 || version == 0 || end > bytes.len() {
-            return Err(Flaw::Broken);
+            return Err(FrameDecodeError::Corrupt);
         }
         let sum = u64_at(header, 0);
         if checksum(self.seed(offset), &bytes[8..end]) != sum {
-            return Err(Flaw::Broken);
+            return Err(FrameDecodeError::Corrupt);
         }
         let Some(kind) = FrameKind::from_number(kind).filter(|_| version == VERSION) else {
-            return Err(Flaw::Unsupported { kind, version });
+            return Err(FrameDecodeError::Unsupported { kind, version });
         };
-        let head = FrameHead {
+        let head = FrameHeader {
             kind,
             group: GroupId::new(u32_at(header, 16)),
             batch: u32_at(header, 20),
@@ -274,7 +278,7 @@ impl FrameStream {
         };
         let payload = &bytes[FRAME_HEADER_LEN..FRAME_HEADER_LEN + len];
         let states = u16::from_le_bytes([header[14], header[15]]);
-        Ok(Frame { head, chain: u64_at(header, 40), checksum: sum, states, payload, end })
+        Ok(DiskFrame { head, chain: u64_at(header, 40), checksum: sum, states, payload, end })
     }
 
     /// How many bytes the frame takes whose first [`FRAME_HEADER_LEN`] bytes these are. Nothing is
@@ -291,11 +295,11 @@ impl FrameStream {
     }
 
     fn seed(&self, offset: u64) -> u64 {
-        let mut place = [0; 17];
-        place[0] = self.class;
-        place[1..9].copy_from_slice(&self.file.to_le_bytes());
-        place[9..].copy_from_slice(&offset.to_le_bytes());
-        checksum(self.cluster.get(), &place)
+        let mut location = [0; 17];
+        location[0] = self.class;
+        location[1..9].copy_from_slice(&self.file.to_le_bytes());
+        location[9..].copy_from_slice(&offset.to_le_bytes());
+        checksum(self.cluster.get(), &location)
     }
 }
 
@@ -304,17 +308,17 @@ pub(crate) fn framed_len(payload_len: usize) -> usize {
     (FRAME_HEADER_LEN + payload_len).next_multiple_of(ALIGNMENT)
 }
 
-/// Appends the canonical bytes of `value`: a payload writer for [`FrameStream::encode`].
-pub(crate) fn payload_of(value: &impl Encode) -> impl FnOnce(&mut Vec<u8>) {
+/// Appends the canonical bytes of `value`: a payload writer for [`FrameCodec::encode`].
+pub(crate) fn payload_writer(value: &impl Encode) -> impl FnOnce(&mut Vec<u8>) {
     move |out| value.encode(out)
 }
 
-fn u32_at(bytes: &[u8; FRAME_HEADER_LEN], at: usize) -> u32 {
-    u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+fn u32_at(bytes: &[u8; FRAME_HEADER_LEN], offset: usize) -> u32 {
+    u32::from_le_bytes([bytes[offset], bytes[offset + 1], bytes[offset + 2], bytes[offset + 3]])
 }
 
-fn u64_at(bytes: &[u8; FRAME_HEADER_LEN], at: usize) -> u64 {
-    u64::from(u32_at(bytes, at)) | u64::from(u32_at(bytes, at + 4)) << 32
+fn u64_at(bytes: &[u8; FRAME_HEADER_LEN], offset: usize) -> u64 {
+    u64::from(u32_at(bytes, offset)) | u64::from(u32_at(bytes, offset + 4)) << 32
 }
 
 #[cfg(test)]

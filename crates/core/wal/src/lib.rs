@@ -9,16 +9,16 @@
 //!   batch: one write, one sync. There is no timer: a quiet log syncs at once, a busy one shares.
 //! - **Tickets.** [`Wal::append`] answers the [`Ticket`](synod_base::Ticket) of the batch that will
 //!   hold the record; the record is durable when that ticket completes.
-//! - **Truncation** ([`Record::Last`]) is a record too. What a member has written is never changed
+//! - **Truncation** ([`WalRecord::Last`]) is a record too. What a member has written is never changed
 //!   but for a torn tail.
 //! - **Recovery** reads segments back and tells a torn tail from damage. Each frame names the place
 //!   where its batch began. Everything before that place was durable when the frame was written, so
 //!   a flaw that lies *before* the batch of any later intact frame cannot be a torn write. For the
 //!   newest batch a small ring beside the log says whether it was acknowledged. Damage is never
 //!   cut as if it had not been written: a member without peers refuses to start
-//!   ([`OnDamage::Refuse`]); one with peers cuts the log before the damage, remembers up to which
+//!   ([`DamagePolicy::Refuse`]); one with peers cuts the log before the damage, remembers up to which
 //!   position it may have acknowledged entries that it no longer has, and must not vote or count
-//!   as having a shorter log until it has them again ([`OnDamage::Repair`]; "Protocol-Aware
+//!   as having a shorter log until it has them again ([`DamagePolicy::Repair`]; "Protocol-Aware
 //!   Recovery for Consensus-Based Storage", FAST 2018).
 //! - **A failed sync is final.** The kernel may have dropped the bytes and call the next sync good,
 //!   so whoever executes operations stops at the first error and never retries; the log has no
@@ -30,24 +30,26 @@
 extern crate alloc;
 
 mod disk;
-mod doubts;
 mod frame;
+mod hard_state_scan;
 mod model_disk;
-mod newest_state;
 mod record;
 mod recover_error;
 mod recovery;
 mod replay;
 mod ring;
 mod segment;
+mod verify;
 mod wal;
 
 pub use disk::{DiskOp, FileName};
-pub use frame::{FRAME_HEADER_LEN, Flaw, Frame, FrameHead, FrameKind, FrameStream};
-pub use model_disk::{ModelDisk, Unsynced, Unwritten};
-pub use record::Record;
-pub use recover_error::{OnDamage, REMEDY, RecoverError};
-pub use recovery::{Recovered, Recovery};
-pub use replay::Entry;
+pub use frame::{
+    DiskFrame, FRAME_HEADER_LEN, FrameCodec, FrameDecodeError, FrameHeader, FrameKind,
+};
+pub use model_disk::{ModelDisk, SyncFailureMode, UnsyncedChange};
+pub use record::WalRecord;
+pub use recover_error::{DamagePolicy, RECOVERY_HINT, RecoverError};
+pub use recovery::{RecoveredLog, WalRecovery};
+pub use replay::WalEntry;
 pub use ring::acknowledged_end;
-pub use wal::{Batch, Config, Wal};
+pub use wal::{Wal, WalBatch, WalConfig};

@@ -8,7 +8,7 @@
 //!
 //! Disks also fail otherwise, and whoever owns the model can have that too: bytes rot or can't be read,
 //! a sector is written in another one's place, a write that was reported good is lost. A sync can
-//! fail, and kernels differ in what becomes of the bytes that it did not write: see [`Unwritten`].
+//! fail, and kernels differ in what becomes of the bytes that it did not write: see [`SyncFailureMode`].
 //!
 //! Everything costs what was written since the last sync, never a file's length.
 
@@ -31,7 +31,7 @@ const PAGE: usize = 4096;
 #[derive(Clone, Debug, Default)]
 pub struct ModelDisk {
     inodes: BTreeMap<u64, Inode>,
-    created: u64,
+    last_inode: u64,
     names: BTreeMap<FileName, u64>,
     durable_names: BTreeMap<FileName, u64>,
     pending_names: Vec<NameChange>,
@@ -39,7 +39,7 @@ pub struct ModelDisk {
 
 /// One thing that a crash may keep or lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unsynced {
+pub enum UnsyncedChange {
     /// A file's preallocated length.
     Length { file: FileName },
     /// A creation, renaming or removal.
@@ -59,7 +59,7 @@ pub enum Unsynced {
 
 /// What the kernel does with bytes that a failed sync was to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unwritten {
+pub enum SyncFailureMode {
     /// It drops them: what is read then is what the disk has.
     Dropped,
     /// It keeps them in its cache and takes them for written, as ext4 and XFS do. They are read until
@@ -116,7 +116,7 @@ impl ModelDisk {
     /// Whether an operation fails because the kernel would have to read what can't be read: the rest
     /// of a page that is written in part.
     #[must_use]
-    pub fn refuses(&self, op: &DiskOp) -> bool {
+    pub fn would_fail(&self, op: &DiskOp) -> bool {
         let DiskOp::Write { file, offset, bytes } = op else { return false };
         let offset = usize::try_from(*offset).expect("model files are small");
         let inode = self.names.get(file).map(|inode| &self.inodes[inode]);
@@ -145,7 +145,7 @@ impl ModelDisk {
                 if !self.pending_names.is_empty() {
                     self.durable_names = self.names.clone();
                     self.pending_names.clear();
-                    self.forget_nameless();
+                    self.free_unlinked();
                 }
             }
             DiskOp::Write { file, offset, bytes } => {
@@ -160,18 +160,18 @@ impl ModelDisk {
 
     /// Loses power. `survives` is asked once for each thing that was not synced.
     pub fn crash(&mut self, mut survives: impl FnMut() -> bool) {
-        self.crash_choosing(|_| survives());
+        self.crash_with(|_| survives());
     }
 
     /// Loses power. `survives` says of each thing that was not synced whether the disk has it: first
     /// of names, then file by file, each in the order of the operations.
-    pub fn crash_choosing(&mut self, mut survives: impl FnMut(Unsynced) -> bool) {
+    pub fn crash_with(&mut self, mut survives: impl FnMut(UnsyncedChange) -> bool) {
         let mut last_names = BTreeMap::new();
         for (file, inode) in self.durable_names.iter().chain(&self.names) {
             last_names.insert(*inode, *file);
         }
         for change in self.pending_names.drain(..) {
-            if survives(Unsynced::Name { file: change.file() }) {
+            if survives(UnsyncedChange::Name { file: change.file() }) {
                 change.apply(&mut self.durable_names);
             }
         }
@@ -182,12 +182,12 @@ impl ModelDisk {
             }
         }
         self.names = self.durable_names.clone();
-        self.forget_nameless();
+        self.free_unlinked();
     }
 
     /// What a crash now could lose of a file's content, in the order of the writes.
     #[must_use]
-    pub fn unsynced(&self, file: FileName) -> Vec<Unsynced> {
+    pub fn unsynced(&self, file: FileName) -> Vec<UnsyncedChange> {
         self.names.get(&file).map_or(Vec::new(), |inode| self.inodes[inode].unsynced(file))
     }
 
@@ -197,7 +197,7 @@ impl ModelDisk {
         self.names
             .get(&file)
             .and_then(|inode| self.inodes.get_mut(inode))
-            .is_some_and(|inode| inode.lose(nth))
+            .is_some_and(|inode| inode.lose_write(nth))
     }
 
     /// Has a sync of the file fail. `reaches` says of each write that was not synced whether the disk
@@ -205,16 +205,16 @@ impl ModelDisk {
     pub fn fail_sync(
         &mut self,
         file: FileName,
-        unwritten: Unwritten,
-        reaches: impl FnMut(Unsynced) -> bool,
+        mode: SyncFailureMode,
+        persists: impl FnMut(UnsyncedChange) -> bool,
     ) {
-        self.inode(file).fail_sync(file, unwritten, reaches);
+        self.inode(file).fail_sync(file, mode, persists);
     }
 
     /// The kernel needs memory: of what a failed sync has left in its cache, `goes` says which sectors
     /// it forgets. What is read there then is what the disk has.
-    pub fn evict(&mut self, mut goes: impl FnMut() -> bool) {
-        self.inodes.values_mut().for_each(|inode| inode.evict(&mut goes));
+    pub fn evict(&mut self, mut should_evict: impl FnMut() -> bool) {
+        self.inodes.values_mut().for_each(|inode| inode.evict(&mut should_evict));
     }
 
     /// Whether the disk has what is read there, or is to get it with the next sync: nothing of it was left
@@ -232,9 +232,9 @@ impl ModelDisk {
     }
 
     /// The page with this byte can't be read any more, until all of it is written.
-    pub fn spoil(&mut self, file: FileName, offset: u64) {
+    pub fn make_unreadable(&mut self, file: FileName, offset: u64) {
         let offset = usize::try_from(offset).expect("model files are small");
-        self.inode(file).spoil(offset);
+        self.inode(file).make_unreadable(offset);
     }
 
     /// A file's content, to be damaged behind the log's back. The damage is durable, and so is what
@@ -245,32 +245,32 @@ impl ModelDisk {
 
     /// Flips the bits of `mask` in `len` bytes of a file from `offset` on, as far as it reaches.
     /// What is unsynced there is not touched and may still overwrite it.
-    pub fn rot(&mut self, file: FileName, offset: u64, len: usize, mask: u8) {
+    pub fn flip_bits(&mut self, file: FileName, offset: u64, len: usize, mask: u8) {
         let offset = usize::try_from(offset).expect("model files are small");
-        self.inode(file).rot(offset, len, mask);
+        self.inode(file).flip_bits(offset, len, mask);
     }
 
     /// Has the sector of `from` overwritten by that of `by`, each a file and an offset within the
     /// sector: a write that went to the wrong place.
-    pub fn misdirect(&mut self, from: (FileName, u64), by: (FileName, u64)) {
+    pub fn misdirect(&mut self, target: (FileName, u64), source: (FileName, u64)) {
         let sector = |offset: u64| offset / SECTOR as u64 * SECTOR as u64;
-        let bytes = self.read(by.0, sector(by.1), SECTOR).expect("the file exists");
-        let offset = usize::try_from(sector(from.1)).expect("model files are small");
-        self.inode(from.0).overwrite(offset, &bytes);
+        let bytes = self.read(source.0, sector(source.1), SECTOR).expect("the file exists");
+        let offset = usize::try_from(sector(target.1)).expect("model files are small");
+        self.inode(target.0).overwrite(offset, &bytes);
     }
 
     /// Unlinks a file behind the log's back, durably.
-    pub fn lose(&mut self, file: FileName) {
+    pub fn lose_file(&mut self, file: FileName) {
         self.names.remove(&file);
         self.durable_names.remove(&file);
     }
 
     fn create(&mut self, file: FileName, len: u64) {
         let len = usize::try_from(len).expect("model files are small");
-        self.created += 1;
-        self.inodes.insert(self.created, Inode::preallocated(len));
-        self.names.insert(file, self.created);
-        self.pending_names.push(NameChange::Link(file, self.created));
+        self.last_inode += 1;
+        self.inodes.insert(self.last_inode, Inode::preallocated(len));
+        self.names.insert(file, self.last_inode);
+        self.pending_names.push(NameChange::Link(file, self.last_inode));
     }
 
     fn inode(&mut self, file: FileName) -> &mut Inode {
@@ -279,7 +279,7 @@ impl ModelDisk {
     }
 
     /// Both rows of names agree now, so what neither has is gone.
-    fn forget_nameless(&mut self) {
+    fn free_unlinked(&mut self) {
         let named: Vec<u64> = self.names.values().copied().collect();
         self.inodes.retain(|inode, _| named.contains(inode));
     }

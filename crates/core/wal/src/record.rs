@@ -3,7 +3,7 @@
 use synod_base::{HardState, LogIndex, LogPosition, Term};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Record<'a> {
+pub enum WalRecord<'a> {
     /// A log entry. Its index must follow the one before.
     Entry {
         index: LogIndex,
@@ -26,5 +26,5 @@ pub enum Record<'a> {
     },
     /// This member may have acknowledged entries up to this position that its disk then lost. Until
     /// its log reaches the position it must not speak as if it had never had them. Zero ends that.
-    Unknown(LogPosition),
+    MaybeLost(LogPosition),
 }

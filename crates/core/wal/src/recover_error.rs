@@ -8,13 +8,13 @@ use thiserror::Error as ThisError;
 use crate::FileName;
 
 /// What an operator does about a data directory that can't be read back.
-pub const REMEDY: &str = "in a Raft cluster, replace the member (`synod member remove`, then --join with an empty \
+pub const RECOVERY_HINT: &str = "in a Raft cluster, replace the member (`synod member remove`, then --join with an empty \
     directory) and never put an old copy of its directory back; without one, restore a backup into an empty \
     directory (`synod snapshot restore`)";
 
 /// What to do about damage: bytes that were durable and are not what was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnDamage {
+pub enum DamagePolicy {
     /// Fail. For a member without peers: what it lost, nobody has.
     Refuse,
     /// Cut the log before the damage and remember what may have been lost. For a member whose peers
@@ -27,17 +27,17 @@ pub enum OnDamage {
 #[non_exhaustive]
 pub enum RecoverError {
     /// Bytes that were durable are not what was written.
-    #[error("{file} is damaged at byte {offset}: {what}; {REMEDY}")]
+    #[error("{file} is damaged at byte {offset}: {reason}; {RECOVERY_HINT}")]
     Damaged {
         file: FileName,
         offset: u64,
         /// What is wrong there.
-        what: &'static str,
+        reason: &'static str,
     },
     /// The log ends before the snapshot that was cut from it.
     #[error(
         "the log ends at entry {last}, before the snapshot at entry {base}: its newest segment is \
-         missing; {REMEDY}"
+         missing; {RECOVERY_HINT}"
     )]
     EndsEarly {
         /// The newest entry found.
@@ -51,12 +51,15 @@ pub enum RecoverError {
         "term and vote may be lost; remove this member from its cluster, and add it under a new \
          id with an empty data directory"
     )]
-    Forgotten {
+    HardStateLost {
         #[source]
         damage: Box<RecoverError>,
     },
     /// An entry is missing between two others.
-    #[error("{file} holds entry {found} at byte {offset} where entry {expected} must be; {REMEDY}")]
+    #[error(
+        "{file} holds entry {found} at byte {offset} where entry {expected} must be; \
+         {RECOVERY_HINT}"
+    )]
     Hole {
         file: FileName,
         offset: u64,
@@ -67,11 +70,12 @@ pub enum RecoverError {
     },
     /// The newest segment is missing.
     #[error(
-        "log segment {sequence} is missing, although records in it were acknowledged; {REMEDY}"
+        "log segment {sequence} is missing, although records in it were acknowledged; \
+         {RECOVERY_HINT}"
     )]
     MissingNewest { sequence: u64 },
     /// A segment is missing.
-    #[error("the log segment with entry {index} is missing (before {before}); {REMEDY}")]
+    #[error("the log segment with entry {index} is missing (before {before}); {RECOVERY_HINT}")]
     MissingSegment {
         /// The first entry that it must hold.
         index: LogIndex,

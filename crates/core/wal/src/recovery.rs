@@ -8,29 +8,29 @@ use core::ops::Range;
 
 use synod_base::{HardState, LogIndex, LogPosition, mark};
 
-use crate::doubts::{COMPARED, copy, doubtful};
-use crate::frame::{Flaw, Frame, FrameKind, FrameStream};
-use crate::newest_state::NewestState;
-use crate::replay::{Replay, decode_payload};
-use crate::ring::{Acknowledged, Ring};
-use crate::segment::{End, Reach, SegmentBytes, SegmentHeader};
-use crate::wal::{OpenSegment, Resume, Segment, create_ring, needed_from};
-use crate::{Config, DiskOp, Entry, FileName, OnDamage, Record, RecoverError, Wal};
+use crate::frame::{DiskFrame, FrameCodec, FrameDecodeError, FrameKind};
+use crate::hard_state_scan::HardStateScan;
+use crate::replay::{LogReplay, decode_payload};
+use crate::ring::{AckRecord, AckRing};
+use crate::segment::{AcknowledgedEnd, SegmentBytes, SegmentEnd, SegmentHeader};
+use crate::verify::{VERIFIED, rewrite_ops, unverified_range};
+use crate::wal::{OpenSegment, SegmentId, WalResumeState, create_ring, first_needed_segment};
+use crate::{DamagePolicy, DiskOp, FileName, RecoverError, Wal, WalConfig, WalEntry, WalRecord};
 
 /// The log, ready for more, and what it remembers.
 #[derive(Debug)]
-pub struct Recovered {
+pub struct RecoveredLog {
     /// Goes on where the durable log ends. Its first batch also repairs on disk what has to be.
     pub wal: Wal,
     /// Term and vote.
     pub hard_state: HardState,
     /// The entries after the base, in order.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<WalEntry>,
     /// The newest snapshot said to be durable.
     pub marker: Option<LogIndex>,
     /// The member may have acknowledged entries up to here that it no longer has; zero when the log
     /// reaches as far.
-    pub unknown: LogPosition,
+    pub maybe_lost: LogPosition,
     /// The last entry known to be committed, the base at least. Later ones may be committed too, and a damaged
     /// log may end before it.
     pub committed: LogPosition,
@@ -40,27 +40,27 @@ pub struct Recovered {
 
 /// Reads the log back: hand it each file that it asks for, then [`finish`](Self::finish).
 #[derive(Debug)]
-pub struct Recovery {
-    config: Config,
+pub struct WalRecovery {
+    config: WalConfig,
     base: LogPosition,
-    on_damage: OnDamage,
-    wants_ring: bool,
-    ring: Option<Ring>,
-    acknowledged: Option<Acknowledged>,
+    on_damage: DamagePolicy,
+    needs_ring: bool,
+    ring: Option<AckRing>,
+    acknowledged: Option<AckRecord>,
     /// Older segments, needed only to be removed later.
-    skipped: VecDeque<Segment>,
-    wanted: VecDeque<Segment>,
-    read: Vec<Segment>,
-    replay: Replay,
+    skipped: VecDeque<SegmentId>,
+    unread: VecDeque<SegmentId>,
+    read: Vec<SegmentId>,
+    replay: LogReplay,
     /// The last frame's checksum; `None` when the next segment has nothing to be compared with.
     chain: Option<u64>,
     open: Option<OpenSegment>,
     /// The part of the last segment that was read that the disk perhaps does not have.
-    doubtful: Range<usize>,
+    unverified: Range<usize>,
     repairs: Vec<DiskOp>,
 }
 
-impl Recovery {
+impl WalRecovery {
     /// A recovery from the directory's `files`, of the entries after `base`, the snapshot that the
     /// state starts from (zero for none).
     ///
@@ -68,51 +68,54 @@ impl Recovery {
     /// When damage is to be refused and the files' names show that the segment is missing with
     /// which the log must go on from the snapshot.
     pub fn new(
-        config: Config,
+        config: WalConfig,
         base: LogPosition,
         files: &[FileName],
-        on_damage: OnDamage,
+        on_damage: DamagePolicy,
     ) -> Result<Self, RecoverError> {
-        let mut segments: Vec<Segment> = Vec::new();
+        let mut segments: Vec<SegmentId> = Vec::new();
         let mut repairs = Vec::new();
         for file in files {
             match *file {
-                FileName::Segment { sequence, first } => segments.push(Segment { sequence, first }),
+                FileName::Segment { sequence, first } => {
+                    segments.push(SegmentId { sequence, first })
+                }
                 FileName::SegmentDraft { .. } => repairs.push(DiskOp::Remove { file: *file }),
                 _ => (),
             }
         }
         segments.sort_by_key(|segment| segment.sequence);
-        let needed = needed_from(segments.iter(), base.index);
+        let needed = first_needed_segment(segments.iter(), base.index);
         let oldest = segments.get(needed);
         if let Some(late) = oldest.filter(|oldest| oldest.first > base.index.next())
-            && on_damage == OnDamage::Refuse
+            && on_damage == DamagePolicy::Refuse
         {
             let index = base.index.next();
             return Err(RecoverError::MissingSegment { index, before: late.file() });
         }
         // Removals are not ordered by the disk: what lies before a gap is a leftover of a cut.
-        let run = dense_run(&segments[..segments.len().min(needed + 1)]);
-        repairs.extend(segments[..run].iter().map(|old| DiskOp::Remove { file: old.file() }));
-        let wants_ring = files.contains(&FileName::Ring);
-        if !wants_ring && !segments.is_empty() {
+        let suffix_start = contiguous_suffix_start(&segments[..segments.len().min(needed + 1)]);
+        repairs
+            .extend(segments[..suffix_start].iter().map(|old| DiskOp::Remove { file: old.file() }));
+        let needs_ring = files.contains(&FileName::Ring);
+        if !needs_ring && !segments.is_empty() {
             repairs.extend(create_ring());
         }
-        let ring = (wants_ring || !segments.is_empty()).then(Ring::default);
+        let ring = (needs_ring || !segments.is_empty()).then(AckRing::default);
         Ok(Self {
             config,
             base,
             on_damage,
-            wants_ring,
+            needs_ring,
             ring,
             acknowledged: None,
-            skipped: segments[run..needed].iter().copied().collect(),
-            wanted: segments[needed..].iter().copied().collect(),
+            skipped: segments[suffix_start..needed].iter().copied().collect(),
+            unread: segments[needed..].iter().copied().collect(),
             read: Vec::new(),
-            replay: Replay::new(base, on_damage),
+            replay: LogReplay::new(base, on_damage),
             chain: None,
             open: None,
-            doubtful: 0..0,
+            unverified: 0..0,
             repairs,
         })
     }
@@ -120,10 +123,10 @@ impl Recovery {
     /// The file to read next, if any: a segment, or the ring.
     #[must_use]
     pub fn next_file(&self) -> Option<FileName> {
-        if self.wants_ring {
+        if self.needs_ring {
             return Some(FileName::Ring);
         }
-        self.wanted.front().map(Segment::file)
+        self.unread.front().map(SegmentId::file)
     }
 
     /// Takes the whole content of [`next_file`](Self::next_file).
@@ -151,35 +154,35 @@ impl Recovery {
     }
 
     fn on_file(&mut self, bytes: &[u8], unreadable: Option<usize>) -> Result<(), RecoverError> {
-        if self.wants_ring {
-            self.wants_ring = false;
+        if self.needs_ring {
+            self.needs_ring = false;
             if unreadable.is_some() {
                 // A slot is a part of a page, which the kernel would have to read first.
                 self.repairs.extend(create_ring());
             }
-            let (ring, acknowledged) = Ring::read(self.config.cluster, bytes)?;
+            let (ring, acknowledged) = AckRing::read(self.config.cluster, bytes)?;
             (self.ring, self.acknowledged) = (Some(ring), acknowledged);
             return Ok(());
         }
-        let segment = self.wanted.pop_front().expect("a file was asked for");
+        let segment = self.unread.pop_front().expect("a file was asked for");
         let content = SegmentBytes {
             file: segment.file(),
-            stream: FrameStream::segment(self.config.cluster, segment.sequence),
+            codec: FrameCodec::segment(self.config.cluster, segment.sequence),
             bytes,
-            is_sealed: !self.wanted.is_empty(),
-            reach: self.reach(segment.sequence),
+            is_sealed: !self.unread.is_empty(),
+            acknowledged: self.acknowledged_end(segment.sequence),
             unreadable,
         };
-        if let Some(before) = self.read.last()
-            && before.sequence + 1 != segment.sequence
+        if let Some(previous) = self.read.last()
+            && previous.sequence + 1 != segment.sequence
         {
             let index = self.replay.last().index.next();
             self.replay.on_damage(RecoverError::MissingSegment { index, before: segment.file() });
         }
         self.read.push(segment);
         self.open = None;
-        self.doubtful = 0..0;
-        match self.open_header(segment, &content)? {
+        self.unverified = 0..0;
+        match self.read_header(segment, &content)? {
             Ok((header, frame)) => self.read_records(&content, &header, &frame)?,
             Err(damage) => self.on_damage(&content, 0, damage),
         }
@@ -187,10 +190,10 @@ impl Recovery {
     }
 
     /// The part of the segment taken last that was perhaps read from the kernel's cache and is nowhere
-    /// else. If the disk itself has other bytes there, [`write_anew`](Self::write_anew) is to be called.
+    /// else. If the disk itself has other bytes there, [`write_anew`](Self::rewrite_segment) is to be called.
     #[must_use]
-    pub fn doubtful(&self) -> Range<usize> {
-        self.doubtful.clone()
+    pub fn unverified_range(&self) -> Range<usize> {
+        self.unverified.clone()
     }
 
     /// The disk does not have all of the segment taken last, whose content this is: the log is to go on
@@ -198,19 +201,19 @@ impl Recovery {
     ///
     /// # Panics
     /// When no segment was taken.
-    pub fn write_anew(&mut self, bytes: &[u8]) {
+    pub fn rewrite_segment(&mut self, bytes: &[u8]) {
         mark!(WalCacheNotBelieved);
         let file = self.read.last().expect("a segment was taken").file();
         // What lies behind damage is evidence, and is kept; a torn end is not.
-        let is_whole = self.replay.is_damaged();
-        let end = if is_whole { bytes.len() } else { self.doubtful.end };
-        self.repairs.extend(copy(file, bytes.len(), &bytes[..end]));
+        let keep_all = self.replay.is_damaged();
+        let end = if keep_all { bytes.len() } else { self.unverified.end };
+        self.repairs.extend(rewrite_ops(file, bytes.len(), &bytes[..end]));
     }
 
     /// The entries read so far behind the base.
     #[must_use]
-    pub fn entries(&self) -> &[Entry] {
-        self.replay.entries_behind_base()
+    pub fn entries(&self) -> &[WalEntry] {
+        self.replay.entries_after_base()
     }
 
     /// Up to here the entries read so far are known to be committed.
@@ -224,8 +227,8 @@ impl Recovery {
     ///
     /// # Panics
     /// When it is none of them.
-    pub fn move_base(&mut self, base: LogPosition) {
-        self.replay.move_base(base);
+    pub fn advance_base(&mut self, base: LogPosition) {
+        self.replay.advance_base(base);
         self.base = base;
     }
 
@@ -236,14 +239,14 @@ impl Recovery {
     ///
     /// # Panics
     /// When a file is still asked for.
-    pub fn finish(mut self) -> Result<Recovered, RecoverError> {
+    pub fn finish(mut self) -> Result<RecoveredLog, RecoverError> {
         assert!(self.next_file().is_none(), "every file was read");
         self.check_newest();
-        self.check_joins_base();
+        self.check_gap_after_base();
         let (damage, harmless) = self.replay.take_damage();
         match damage {
             Some(damage) => self.finish_damaged(damage),
-            None => self.finish_whole(harmless),
+            None => self.finish_intact(harmless),
         }
     }
 
@@ -255,41 +258,43 @@ impl Recovery {
     ///
     /// # Panics
     /// When a file is still asked for.
-    pub fn finish_without_vote(mut self) -> Result<Recovered, RecoverError> {
+    pub fn finish_without_vote(mut self) -> Result<RecoveredLog, RecoverError> {
         assert!(self.next_file().is_none(), "every file was read");
         self.check_newest();
-        self.check_joins_base();
+        self.check_gap_after_base();
         self.replay.hard_state.get_or_insert_default();
         match self.replay.take_damage() {
-            (Some(lasting), _) => self.finish_damaged(lasting),
-            (None, past) => self.finish_whole(past),
+            (Some(unresolved), _) => self.finish_damaged(unresolved),
+            (None, harmless) => self.finish_intact(harmless),
         }
     }
 
-    fn reach(&self, sequence: u64) -> Option<Reach> {
-        self.acknowledged
-            .filter(|acknowledged| acknowledged.segment == sequence)
-            .map(|Acknowledged { offset, chain, .. }| Reach { offset: offset as usize, chain })
+    fn acknowledged_end(&self, sequence: u64) -> Option<AcknowledgedEnd> {
+        self.acknowledged.filter(|acknowledged| acknowledged.segment == sequence).map(
+            |AckRecord { offset, chain, .. }| AcknowledgedEnd { offset: offset as usize, chain },
+        )
     }
 
     /// Whether a start before this one has compared all that it read of the segment.
-    fn was_compared(&self, file: FileName) -> bool {
+    fn was_verified(&self, file: FileName) -> bool {
         let FileName::Segment { sequence, .. } = file else { return false };
-        self.acknowledged.is_some_and(|ring| ring.is_compared && ring.segment >= sequence)
+        self.acknowledged.is_some_and(|ring| ring.is_verified && ring.segment >= sequence)
     }
 
     /// The header, or what is damaged about it.
-    fn open_header<'a>(
+    fn read_header<'a>(
         &mut self,
-        segment: Segment,
+        segment: SegmentId,
         content: &SegmentBytes<'a>,
-    ) -> Result<Result<(SegmentHeader, Frame<'a>), RecoverError>, RecoverError> {
+    ) -> Result<Result<(SegmentHeader, DiskFrame<'a>), RecoverError>, RecoverError> {
         let file = content.file;
-        let damaged = |what| Ok(Err(RecoverError::Damaged { file, offset: 0, what }));
+        let damaged = |reason| Ok(Err(RecoverError::Damaged { file, offset: 0, reason }));
         let frame = match content.frame_at(0) {
             Ok(frame) => frame,
-            Err(Flaw::Blank | Flaw::Broken) => return damaged("no intact segment header"),
-            Err(Flaw::Unsupported { kind, version }) => {
+            Err(FrameDecodeError::Blank | FrameDecodeError::Corrupt) => {
+                return damaged("no intact segment header");
+            }
+            Err(FrameDecodeError::Unsupported { kind, version }) => {
                 return Err(RecoverError::Unsupported { file, offset: 0, kind, version });
             }
         };
@@ -317,57 +322,61 @@ impl Recovery {
         &mut self,
         content: &SegmentBytes<'_>,
         header: &SegmentHeader,
-        frame: &Frame<'_>,
+        frame: &DiskFrame<'_>,
     ) -> Result<(), RecoverError> {
         let file = content.file;
         self.replay.on_header(header, frame.chain);
         if self.replay.is_damaged() {
-            self.on_strays(content, frame.end);
+            self.scan_after_damage(content, frame.end);
             return Ok(());
         }
-        let walk = content.walk(frame)?;
-        let is_old = frame.head.batch != COMPARED && !self.was_compared(content.file);
-        self.doubtful = doubtful(content, is_old, walk.end.offset());
-        for (offset, frame) in &walk.frames {
+        let scan = content.scan(frame)?;
+        let never_verified = frame.head.batch != VERIFIED && !self.was_verified(content.file);
+        self.unverified = unverified_range(content, never_verified, scan.end.offset());
+        for (offset, frame) in &scan.frames {
             if let Err(damage) = self.replay.on_frame(file, *offset, frame) {
                 self.on_damage(content, *offset, damage);
                 return Ok(());
             }
         }
-        self.chain = Some(walk.before.chain);
-        let states = walk.before.states;
-        match walk.end {
-            End::Clean { offset } => self.go_on_at(offset, header.len, states),
-            End::Damaged { offset, what } => {
-                let damage = RecoverError::Damaged { file, offset: offset as u64, what };
+        self.chain = Some(scan.chain_state.chain);
+        let states = scan.chain_state.states;
+        match scan.end {
+            SegmentEnd::Clean { offset } => self.resume_at(offset, header.len, states),
+            SegmentEnd::Damaged { offset, reason } => {
+                let damage = RecoverError::Damaged { file, offset: offset as u64, reason };
                 self.on_damage(content, offset, damage);
             }
-            End::Sealed { offset, last, committed, .. } => {
+            SegmentEnd::Sealed { offset, last, committed, .. } => {
                 self.replay.committed = self.replay.committed.max(committed);
                 if last != self.replay.last() {
-                    let what = "the segment's end names another entry as its last";
-                    let damage = RecoverError::Damaged { file, offset: offset as u64, what };
+                    let reason = "the segment's end names another entry as its last";
+                    let damage = RecoverError::Damaged { file, offset: offset as u64, reason };
                     self.on_damage(content, offset, damage);
                 }
             }
-            End::Torn { offset, .. } if content.unreadable.is_some() => {
+            SegmentEnd::Torn { offset, .. } if content.unreadable.is_some() => {
                 // Nothing can be written beside what can't be read.
-                self.repairs.extend(copy(file, content.bytes.len(), &content.bytes[..offset]));
-                self.go_on_at(offset, header.len, states);
+                self.repairs.extend(rewrite_ops(
+                    file,
+                    content.bytes.len(),
+                    &content.bytes[..offset],
+                ));
+                self.resume_at(offset, header.len, states);
             }
-            End::Torn { offset, dirty_until } => {
+            SegmentEnd::Torn { offset, dirty_until } => {
                 mark!(WalTornTailCut);
                 // Left in place, a whole record of the torn batch could later be taken for the
                 // successor of a new one.
                 let zeros = vec![0; dirty_until - offset];
                 self.repairs.push(DiskOp::Write { file, offset: offset as u64, bytes: zeros });
-                self.go_on_at(offset, header.len, states);
+                self.resume_at(offset, header.len, states);
             }
         }
         Ok(())
     }
 
-    fn go_on_at(&mut self, offset: usize, len: u32, states: u16) {
+    fn resume_at(&mut self, offset: usize, len: u32, states: u16) {
         let offset = u32::try_from(offset).expect("a segment stays below 4 GiB");
         self.open = Some(OpenSegment { offset, batch: offset, len, states });
     }
@@ -377,33 +386,33 @@ impl Recovery {
         let damage = match content.unreadable.filter(|unreadable| *unreadable >= offset) {
             Some(unreadable) => {
                 let (file, offset) = (content.file, unreadable as u64);
-                RecoverError::Damaged { file, offset, what: "the disk can't read it" }
+                RecoverError::Damaged { file, offset, reason: "the disk can't read it" }
             }
             None => damage,
         };
         self.chain = None;
         self.replay.on_damage(damage);
-        self.on_strays(content, offset);
+        self.scan_after_damage(content, offset);
     }
 
     /// Gathers what intact records behind damage say.
-    fn on_strays(&mut self, content: &SegmentBytes<'_>, from: usize) {
-        let mut newest = NewestState::default();
+    fn scan_after_damage(&mut self, content: &SegmentBytes<'_>, from: usize) {
+        let mut newest = HardStateScan::default();
         let mut end = from;
-        for (offset, frame) in content.strays(0) {
-            newest.take(offset, &frame);
+        for (offset, frame) in content.intact_frames(0) {
+            newest.record_frame(offset, &frame);
             if offset >= from {
-                self.replay.on_stray(&frame);
+                self.replay.on_frame_after_damage(&frame);
                 end = frame.end;
             }
         }
-        if let Some(ring) = self.acknowledged.filter(|_| content.reach.is_some()) {
-            newest.acknowledge(ring.states, ring.hard_state);
+        if let Some(ring) = self.acknowledged.filter(|_| content.acknowledged.is_some()) {
+            newest.record_acknowledged(ring.states, ring.hard_state);
             end = end.max(ring.offset as usize);
         }
         // What is broken at the very end has nothing behind it that says what it was.
-        let is_whole = content.is_blank_from(end);
-        self.replay.hard_state = newest.known().filter(|_| is_whole);
+        let has_clean_tail = content.is_blank_from(end);
+        self.replay.hard_state = newest.newest_state().filter(|_| has_clean_tail);
     }
 
     /// The segment that the ring speaks of must be there.
@@ -418,8 +427,8 @@ impl Recovery {
     }
 
     /// The log must go on from the snapshot.
-    fn check_joins_base(&mut self) {
-        if let Some(oldest) = self.read.first().map(Segment::file)
+    fn check_gap_after_base(&mut self) {
+        if let Some(oldest) = self.read.first().map(SegmentId::file)
             && !self.replay.is_damaged()
             && self.replay.start().index > self.base.index
         {
@@ -431,57 +440,73 @@ impl Recovery {
         }
     }
 
-    fn finish_damaged(mut self, damage: RecoverError) -> Result<Recovered, RecoverError> {
+    fn finish_damaged(mut self, damage: RecoverError) -> Result<RecoveredLog, RecoverError> {
         if let Some(acknowledged) = self.acknowledged {
-            self.replay.fear(acknowledged.last);
-            self.replay.fear(acknowledged.unknown);
+            self.replay.observe(acknowledged.last);
+            self.replay.observe(acknowledged.maybe_lost);
         }
-        if self.on_damage == OnDamage::Refuse {
+        if self.on_damage == DamagePolicy::Refuse {
             return Err(damage);
         }
         let Some(hard_state) = self.replay.hard_state else {
-            return Err(RecoverError::Forgotten { damage: Box::new(damage) });
+            return Err(RecoverError::HardStateLost { damage: Box::new(damage) });
         };
-        let joins = self.replay.contains(self.base);
-        let last = if joins { self.replay.last() } else { self.base };
-        let feared = self.replay.feared();
-        let unknown = if feared > last { feared } else { LogPosition::ZERO };
+        let contains_base = self.replay.contains(self.base);
+        let last = if contains_base { self.replay.last() } else { self.base };
+        let max_acknowledged = self.replay.max_acknowledged();
+        let maybe_lost = if max_acknowledged > last { max_acknowledged } else { LogPosition::ZERO };
         mark!(WalDamageRepaired);
         self.open = None;
         let committed = self.last_committed();
-        let first = if joins { self.first() } else { self.base.index.next() };
-        let (mut wal, replay) = self.resume(first, last, hard_state, unknown);
-        wal.restart();
+        let first = if contains_base { self.first() } else { self.base.index.next() };
+        let (mut wal, replay) = self.resume(first, last, hard_state, maybe_lost);
+        wal.restart_chain();
         let marker = replay.marker;
-        let entries = if joins { replay.into_entries() } else { Vec::new() };
-        Ok(Recovered { wal, hard_state, entries, marker, unknown, committed, damage: Some(damage) })
+        let entries = if contains_base { replay.into_entries() } else { Vec::new() };
+        Ok(RecoveredLog {
+            wal,
+            hard_state,
+            entries,
+            marker,
+            maybe_lost,
+            committed,
+            damage: Some(damage),
+        })
     }
 
-    fn finish_whole(self, harmless: Option<RecoverError>) -> Result<Recovered, RecoverError> {
+    fn finish_intact(self, harmless: Option<RecoverError>) -> Result<RecoveredLog, RecoverError> {
         let base = self.base;
         let last = self.replay.last();
-        if last.index < base.index && self.on_damage == OnDamage::Refuse {
+        if last.index < base.index && self.on_damage == DamagePolicy::Refuse {
             return Err(RecoverError::EndsEarly { last: last.index, base: base.index });
         }
         // A snapshot was installed, and power failed before the log was told.
         let is_replaced = last.index < base.index || !self.replay.contains(base);
         let hard_state = self.replay.hard_state.expect("only damage makes it doubtful");
         let reached = if is_replaced { base } else { last };
-        let unknown = self.replay.unknown();
+        let maybe_lost = self.replay.maybe_lost();
         let (first, committed) = (self.first(), self.last_committed());
-        let (mut wal, replay) = self.resume(first, last, hard_state, unknown);
+        let (mut wal, replay) = self.resume(first, last, hard_state, maybe_lost);
         if is_replaced {
             mark!(WalSnapshotWins);
-            wal.append(Record::Last(base));
+            wal.append(WalRecord::Last(base));
         }
-        if unknown <= reached && unknown != LogPosition::ZERO {
+        if maybe_lost <= reached && maybe_lost != LogPosition::ZERO {
             // Or a later truncation would bring it back.
-            wal.append(Record::Unknown(LogPosition::ZERO));
+            wal.append(WalRecord::MaybeLost(LogPosition::ZERO));
         }
         let marker = replay.marker;
         let entries = if is_replaced { Vec::new() } else { replay.into_entries() };
-        let unknown = wal.unknown();
-        Ok(Recovered { wal, hard_state, entries, marker, unknown, committed, damage: harmless })
+        let maybe_lost = wal.maybe_lost();
+        Ok(RecoveredLog {
+            wal,
+            hard_state,
+            entries,
+            marker,
+            maybe_lost,
+            committed,
+            damage: harmless,
+        })
     }
 
     /// The last entry that the ring, a segment's end or the base shows to be committed.
@@ -504,8 +529,8 @@ impl Recovery {
         first: LogIndex,
         last: LogPosition,
         hard_state: HardState,
-        unknown: LogPosition,
-    ) -> (Wal, Replay) {
+        maybe_lost: LogPosition,
+    ) -> (Wal, LogReplay) {
         let mut segments = self.skipped;
         segments.extend(self.read);
         // A process that was killed leaves the newest bytes and names in the kernel's cache: what
@@ -515,7 +540,7 @@ impl Recovery {
         }
         self.repairs.push(DiskOp::SyncDirectory);
         let newest = segments.back().map_or(0, |newest| newest.sequence);
-        let resume = Resume {
+        let resume = WalResumeState {
             segments,
             open: self.open,
             next_sequence: newest + 1,
@@ -523,7 +548,7 @@ impl Recovery {
             first,
             last,
             hard_state,
-            unknown,
+            maybe_lost,
             ring: self.ring,
             repairs: self.repairs,
         };
@@ -532,7 +557,7 @@ impl Recovery {
 }
 
 /// The position from which sequence numbers are dense up to the newest segment.
-fn dense_run(segments: &[Segment]) -> usize {
+fn contiguous_suffix_start(segments: &[SegmentId]) -> usize {
     let gap = segments.windows(2).rposition(|pair| pair[0].sequence + 1 != pair[1].sequence);
     gap.map_or(0, |gap| gap + 1)
 }

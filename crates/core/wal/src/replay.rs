@@ -9,42 +9,42 @@ use alloc::vec::Vec;
 
 use synod_base::{Bytes, Decode, HardState, LogIndex, LogPosition, decode_all, mark};
 
-use crate::frame::{Frame, FrameKind};
+use crate::frame::{DiskFrame, FrameKind};
 use crate::segment::SegmentHeader;
-use crate::{FRAME_HEADER_LEN, FileName, OnDamage, RecoverError};
+use crate::{DamagePolicy, FRAME_HEADER_LEN, FileName, RecoverError};
 
 /// An entry read back.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct WalEntry {
     pub position: LogPosition,
     pub payload: Bytes,
 }
 
 /// The log as read so far.
 #[derive(Debug)]
-pub(crate) struct Replay {
+pub(crate) struct LogReplay {
     /// The snapshot's position. Entries up to it are kept without their bytes.
     base: LogPosition,
-    on_damage: OnDamage,
+    on_damage: DamagePolicy,
     /// The position before the first entry; `None` before the first record.
     start: Option<LogPosition>,
-    entries: Vec<Entry>,
+    entries: Vec<WalEntry>,
     /// `None` when a newer one may be lost.
     pub(crate) hard_state: Option<HardState>,
     pub(crate) marker: Option<LogIndex>,
-    unknown: LogPosition,
+    maybe_lost: LogPosition,
     /// The greatest position that a segment's end calls committed.
     pub(crate) committed: LogPosition,
     /// The greatest position that anything names.
-    seen: LogPosition,
+    max_seen: LogPosition,
     /// What is damaged and was not repaired.
     damage: Option<RecoverError>,
     /// Damage that has lost nothing.
     harmless: Option<RecoverError>,
 }
 
-impl Replay {
-    pub(crate) fn new(base: LogPosition, on_damage: OnDamage) -> Self {
+impl LogReplay {
+    pub(crate) fn new(base: LogPosition, on_damage: DamagePolicy) -> Self {
         Self {
             base,
             on_damage,
@@ -52,9 +52,9 @@ impl Replay {
             entries: Vec::new(),
             hard_state: Some(HardState::default()),
             marker: None,
-            unknown: LogPosition::ZERO,
+            maybe_lost: LogPosition::ZERO,
             committed: LogPosition::ZERO,
-            seen: LogPosition::ZERO,
+            max_seen: LogPosition::ZERO,
             damage: None,
             harmless: None,
         }
@@ -77,29 +77,29 @@ impl Replay {
         };
         match distance.checked_sub(1) {
             None => position == self.start(),
-            Some(at) => usize::try_from(at)
+            Some(index) => usize::try_from(index)
                 .ok()
-                .and_then(|at| self.entries.get(at))
+                .and_then(|index| self.entries.get(index))
                 .is_some_and(|entry| entry.position == position),
         }
     }
 
     /// The entries that the state does not have; none when the log does not go on from it, or is in
     /// doubt.
-    pub(crate) fn entries_behind_base(&self) -> &[Entry] {
+    pub(crate) fn entries_after_base(&self) -> &[WalEntry] {
         if self.is_damaged() || !self.contains(self.base) {
             return &[];
         }
-        let held = self.base.index.get() - self.start().index.get();
-        &self.entries[usize::try_from(held).expect("as many as there are")..]
+        let applied = self.base.index.get() - self.start().index.get();
+        &self.entries[usize::try_from(applied).expect("as many as there are")..]
     }
 
-    pub(crate) fn move_base(&mut self, base: LogPosition) {
+    pub(crate) fn advance_base(&mut self, base: LogPosition) {
         assert!(self.contains(base) && base > self.base, "{base} lies behind {}", self.base);
         self.base = base;
         let end = base.index.get() - self.start().index.get();
-        let held = &mut self.entries[..usize::try_from(end).expect("as many as there are")];
-        for entry in held.iter_mut().rev().take_while(|entry| !entry.payload.is_empty()) {
+        let applied = &mut self.entries[..usize::try_from(end).expect("as many as there are")];
+        for entry in applied.iter_mut().rev().take_while(|entry| !entry.payload.is_empty()) {
             entry.payload = Bytes::default();
         }
     }
@@ -114,16 +114,16 @@ impl Replay {
     }
 
     /// The greatest position that the member may have acknowledged.
-    pub(crate) fn feared(&self) -> LogPosition {
-        self.seen.max(self.unknown)
+    pub(crate) fn max_acknowledged(&self) -> LogPosition {
+        self.max_seen.max(self.maybe_lost)
     }
 
     /// As the records say, if nothing is damaged.
-    pub(crate) fn unknown(&self) -> LogPosition {
-        self.unknown
+    pub(crate) fn maybe_lost(&self) -> LogPosition {
+        self.maybe_lost
     }
 
-    pub(crate) fn into_entries(self) -> Vec<Entry> {
+    pub(crate) fn into_entries(self) -> Vec<WalEntry> {
         self.entries.into_iter().filter(|entry| entry.position.index > self.base.index).collect()
     }
 
@@ -135,14 +135,14 @@ impl Replay {
     }
 
     /// Evidence of what was acknowledged, from elsewhere than the log.
-    pub(crate) fn fear(&mut self, position: LogPosition) {
-        self.seen = self.seen.max(position);
+    pub(crate) fn observe(&mut self, position: LogPosition) {
+        self.max_seen = self.max_seen.max(position);
     }
 
     pub(crate) fn on_header(&mut self, header: &SegmentHeader, chain: u64) {
         self.hard_state = Some(header.hard_state);
-        self.fear(header.last);
-        self.fear(header.unknown);
+        self.observe(header.last);
+        self.observe(header.maybe_lost);
         let is_known = self.contains(header.last);
         if let Some(damage) = &self.damage
             && is_known
@@ -150,7 +150,7 @@ impl Replay {
             // A repair follows nothing, and a truncation ends before what was there. A segment that
             // simply goes on proves that the damage hit no entry.
             if chain != 0 && header.last == self.last() {
-                if self.on_damage == OnDamage::Refuse {
+                if self.on_damage == DamagePolicy::Refuse {
                     return;
                 }
                 self.harmless.get_or_insert(damage.clone());
@@ -159,7 +159,7 @@ impl Replay {
             self.damage = None;
         }
         if self.damage.is_none() {
-            self.unknown = header.unknown;
+            self.maybe_lost = header.maybe_lost;
             self.on_last(header.last);
         }
     }
@@ -169,7 +169,7 @@ impl Replay {
         &mut self,
         file: FileName,
         offset: usize,
-        frame: &Frame<'_>,
+        frame: &DiskFrame<'_>,
     ) -> Result<(), RecoverError> {
         let position = frame.head.position();
         match frame.head.kind {
@@ -183,7 +183,7 @@ impl Replay {
                 let is_needed = found > self.base.index;
                 let payload = if is_needed { frame.payload } else { &[] };
                 let payload = Bytes::from(payload);
-                self.entries.push(Entry { position, payload });
+                self.entries.push(WalEntry { position, payload });
             }
             FrameKind::HardState => {
                 self.hard_state = Some(decode_payload(file, offset, frame)?);
@@ -193,7 +193,7 @@ impl Replay {
                 let snapshot: LogPosition = decode_payload(file, offset, frame)?;
                 self.marker = self.marker.max(Some(snapshot.index));
             }
-            FrameKind::Unknown => self.unknown = decode_payload(file, offset, frame)?,
+            FrameKind::MaybeLost => self.maybe_lost = decode_payload(file, offset, frame)?,
             FrameKind::Acknowledged
             | FrameKind::Record
             | FrameKind::RecordLeaf
@@ -202,29 +202,29 @@ impl Replay {
             | FrameKind::SegmentTrailer
             | FrameKind::SnapshotChunk
             | FrameKind::SnapshotHeader
-            | FrameKind::SnapshotAnnex
+            | FrameKind::SnapshotMetadata
             | FrameKind::SnapshotRecords
             | FrameKind::SnapshotTrailer => {
-                let what = "a record of a kind that does not belong there";
-                return Err(RecoverError::Damaged { file, offset: offset as u64, what });
+                let reason = "a record of a kind that does not belong there";
+                return Err(RecoverError::Damaged { file, offset: offset as u64, reason });
             }
         }
-        self.fear(position);
+        self.observe(position);
         Ok(())
     }
 
     /// Takes an intact record that lies behind damage. Term and vote are gathered elsewhere.
-    pub(crate) fn on_stray(&mut self, frame: &Frame<'_>) {
-        self.fear(frame.head.position());
+    pub(crate) fn on_frame_after_damage(&mut self, frame: &DiskFrame<'_>) {
+        self.observe(frame.head.position());
         match frame.head.kind {
             FrameKind::SnapshotMarker => {
                 if let Ok(snapshot) = decode_all::<LogPosition>(frame.payload) {
                     self.marker = self.marker.max(Some(snapshot.index));
                 }
             }
-            FrameKind::Unknown => {
+            FrameKind::MaybeLost => {
                 if let Ok(position) = decode_all(frame.payload) {
-                    self.fear(position);
+                    self.observe(position);
                 }
             }
             _ => (),
@@ -249,10 +249,10 @@ impl Replay {
 pub(crate) fn decode_payload<T: Decode>(
     file: FileName,
     offset: usize,
-    frame: &Frame<'_>,
+    frame: &DiskFrame<'_>,
 ) -> Result<T, RecoverError> {
     decode_all(frame.payload).map_err(|error| {
         let offset = (offset + FRAME_HEADER_LEN + error.offset) as u64;
-        RecoverError::Damaged { file, offset, what: error.expected }
+        RecoverError::Damaged { file, offset, reason: error.expected }
     })
 }

@@ -25,22 +25,24 @@ use synod_base::{
     ClusterId, Decode, DecodeError, Encode, GroupId, HardState, LogPosition, Reader, decode_all,
 };
 
-use crate::doubts::COMPARED;
-use crate::frame::{Before, Flaw, FrameHead, FrameKind, FrameStream, payload_of};
+use crate::frame::{
+    ChainState, FrameCodec, FrameDecodeError, FrameHeader, FrameKind, payload_writer,
+};
+use crate::verify::VERIFIED;
 use crate::{DiskOp, FileName, RecoverError};
 
 const SLOTS: u64 = 8;
 const SLOT_BYTES: usize = 512;
 
 /// Where in a slot the frame begins that names what is committed.
-const COMMITTED_AT: usize = SLOT_BYTES / 2;
+const COMMITTED_OFFSET: usize = SLOT_BYTES / 2;
 
 /// The length of the ring's file.
 pub(crate) const RING_BYTES: u64 = SLOTS * SLOT_BYTES as u64;
 
 /// What was durable at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Acknowledged {
+pub(crate) struct AckRecord {
     /// The segment that was being written.
     pub(crate) segment: u64,
     /// The offset in it below which every byte was durable, as in all segments before.
@@ -50,45 +52,45 @@ pub(crate) struct Acknowledged {
     /// How many terms and votes the segment held; the newest is the hard state.
     pub(crate) states: u16,
     /// Whether it was written by a release that [compares](crate::doubts) what it reads with the disk.
-    pub(crate) is_compared: bool,
+    pub(crate) is_verified: bool,
     /// The log's last entry.
     pub(crate) last: LogPosition,
     pub(crate) hard_state: HardState,
-    pub(crate) unknown: LogPosition,
+    pub(crate) maybe_lost: LogPosition,
 }
 
 /// Where the next slot goes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Ring {
+pub(crate) struct AckRing {
     /// Slots written so far.
     pub(crate) written: u64,
     /// The last entry that is known to be committed. The next slot names it.
     pub(crate) committed: LogPosition,
 }
 
-impl Ring {
+impl AckRing {
     /// The write of the next slot.
     pub(crate) fn write(
         &mut self,
         cluster: ClusterId,
         group: GroupId,
-        acknowledged: Acknowledged,
+        acknowledged: AckRecord,
     ) -> DiskOp {
         self.written += 1;
         let offset = self.written % SLOTS * SLOT_BYTES as u64;
         let (index, term) = (acknowledged.last.index, acknowledged.last.term);
-        let batch = if acknowledged.is_compared { COMPARED } else { 0 };
-        let head = FrameHead { kind: FrameKind::Acknowledged, group, batch, index, term };
-        let slot = Slot { sequence: self.written, acknowledged };
+        let batch = if acknowledged.is_verified { VERIFIED } else { 0 };
+        let head = FrameHeader { kind: FrameKind::Acknowledged, group, batch, index, term };
+        let slot = RingSlot { sequence: self.written, acknowledged };
         let mut bytes = Vec::with_capacity(SLOT_BYTES);
-        let before = Before { chain: 0, states: acknowledged.states };
-        let stream = FrameStream::ring(cluster);
-        stream.encode_chained(&mut bytes, offset, before, &head, payload_of(&slot));
+        let previous = ChainState { chain: 0, states: acknowledged.states };
+        let codec = FrameCodec::ring(cluster);
+        codec.encode_chained(&mut bytes, offset, previous, &head, payload_writer(&slot));
         if self.committed != LogPosition::ZERO {
-            bytes.resize(COMMITTED_AT, 0);
+            bytes.resize(COMMITTED_OFFSET, 0);
             let LogPosition { index, term } = self.committed;
-            let head = FrameHead { index, term, ..head };
-            stream.encode(&mut bytes, offset + COMMITTED_AT as u64, &head, |_| ());
+            let head = FrameHeader { index, term, ..head };
+            codec.encode(&mut bytes, offset + COMMITTED_OFFSET as u64, &head, |_| ());
         }
         bytes.resize(SLOT_BYTES, 0);
         DiskOp::Write { file: FileName::Ring, offset, bytes }
@@ -99,23 +101,23 @@ impl Ring {
     pub(crate) fn read(
         cluster: ClusterId,
         bytes: &[u8],
-    ) -> Result<(Self, Option<Acknowledged>), RecoverError> {
-        let mut newest: Option<Slot> = None;
+    ) -> Result<(Self, Option<AckRecord>), RecoverError> {
+        let mut newest: Option<RingSlot> = None;
         for (offset, bytes) in (0_u64..).step_by(SLOT_BYTES).zip(bytes.chunks(SLOT_BYTES)) {
-            let frame = match FrameStream::ring(cluster).decode(bytes, offset) {
+            let frame = match FrameCodec::ring(cluster).decode(bytes, offset) {
                 Ok(frame) => frame,
-                Err(Flaw::Unsupported { kind, version }) => {
+                Err(FrameDecodeError::Unsupported { kind, version }) => {
                     let file = FileName::Ring;
                     return Err(RecoverError::Unsupported { file, offset, kind, version });
                 }
-                Err(Flaw::Blank | Flaw::Broken) => continue,
+                Err(FrameDecodeError::Blank | FrameDecodeError::Corrupt) => continue,
             };
             if frame.head.kind == FrameKind::Acknowledged
-                && let Ok(mut slot) = decode_all::<Slot>(frame.payload)
+                && let Ok(mut slot) = decode_all::<RingSlot>(frame.payload)
                 && newest.is_none_or(|newest| newest.sequence < slot.sequence)
             {
                 slot.acknowledged.states = frame.states;
-                slot.acknowledged.is_compared = frame.head.batch == COMPARED;
+                slot.acknowledged.is_verified = frame.head.batch == VERIFIED;
                 newest = Some(slot);
             }
         }
@@ -127,30 +129,30 @@ impl Ring {
 
 /// The last entry that any slot calls committed; zero when none does.
 fn read_committed(cluster: ClusterId, bytes: &[u8]) -> LogPosition {
-    let named = (COMMITTED_AT..bytes.len()).step_by(SLOT_BYTES).filter_map(|offset| {
-        let frame = FrameStream::ring(cluster).decode(&bytes[offset..], offset as u64).ok()?;
+    let positions = (COMMITTED_OFFSET..bytes.len()).step_by(SLOT_BYTES).filter_map(|offset| {
+        let frame = FrameCodec::ring(cluster).decode(&bytes[offset..], offset as u64).ok()?;
         Some(frame.head.position())
     });
-    named.max().unwrap_or_default()
+    positions.max().unwrap_or_default()
 }
 
 /// Where everything before was acknowledged, as the ring's file has it: a segment's sequence number
 /// and an offset in that segment. For those who look at a disk from outside.
 #[must_use]
 pub fn acknowledged_end(cluster: ClusterId, bytes: &[u8]) -> Option<(u64, u32)> {
-    let (_, newest) = Ring::read(cluster, bytes).ok()?;
+    let (_, newest) = AckRing::read(cluster, bytes).ok()?;
     newest.map(|newest| (newest.segment, newest.offset))
 }
 
 /// A slot's payload: all but the number of states and whether it compares, which are in the frame's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Slot {
+struct RingSlot {
     /// The greatest one is the newest.
     sequence: u64,
-    acknowledged: Acknowledged,
+    acknowledged: AckRecord,
 }
 
-impl Encode for Slot {
+impl Encode for RingSlot {
     fn encode(&self, out: &mut Vec<u8>) {
         let Self { sequence, acknowledged } = self;
         sequence.encode(out);
@@ -159,23 +161,23 @@ impl Encode for Slot {
         acknowledged.chain.encode(out);
         acknowledged.last.encode(out);
         acknowledged.hard_state.encode(out);
-        acknowledged.unknown.encode(out);
+        acknowledged.maybe_lost.encode(out);
     }
 }
 
-impl Decode for Slot {
+impl Decode for RingSlot {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             sequence: u64::decode(input)?,
-            acknowledged: Acknowledged {
+            acknowledged: AckRecord {
                 segment: u64::decode(input)?,
                 offset: u32::decode(input)?,
                 chain: u64::decode(input)?,
                 states: 0,
-                is_compared: false,
+                is_verified: false,
                 last: LogPosition::decode(input)?,
                 hard_state: HardState::decode(input)?,
-                unknown: LogPosition::decode(input)?,
+                maybe_lost: LogPosition::decode(input)?,
             },
         })
     }
@@ -189,73 +191,73 @@ mod tests {
 
     const CLUSTER: ClusterId = ClusterId::new(0xc1);
 
-    fn acknowledged(offset: u32) -> Acknowledged {
-        Acknowledged {
+    fn acknowledged(offset: u32) -> AckRecord {
+        AckRecord {
             segment: 3,
             offset,
             chain: 0xfeed,
             states: 6,
-            is_compared: offset % 2 == 1,
+            is_verified: offset % 2 == 1,
             last: LogPosition::new(Term::new(4), LogIndex::new(9)),
             hard_state: HardState { term: Term::new(5), vote: Some(MemberId::new(7)) },
-            unknown: LogPosition::ZERO,
+            maybe_lost: LogPosition::ZERO,
         }
     }
 
-    fn written(count: u32) -> (Ring, Vec<u8>) {
-        let (mut ring, mut file) = (Ring::default(), alloc::vec![0; SLOT_BYTES * 8]);
+    fn ring_with_slots(count: u32) -> (AckRing, Vec<u8>) {
+        let (mut ring, mut file) = (AckRing::default(), alloc::vec![0; SLOT_BYTES * 8]);
         for offset in 1..=count {
             let op = ring.write(CLUSTER, GroupId::new(1), acknowledged(offset));
             let DiskOp::Write { offset, bytes, .. } = op else { panic!("a write: {op:?}") };
             assert_eq!(bytes.len(), SLOT_BYTES);
-            let at = usize::try_from(offset).expect("small");
-            file[at..at + SLOT_BYTES].copy_from_slice(&bytes);
+            let start = usize::try_from(offset).expect("small");
+            file[start..start + SLOT_BYTES].copy_from_slice(&bytes);
         }
         (ring, file)
     }
 
     #[test]
-    fn the_newest_intact_slot_speaks() {
-        assert_eq!(Ring::read(CLUSTER, &[]).expect("supported").1, None);
+    fn reads_newest_intact_slot() {
+        assert_eq!(AckRing::read(CLUSTER, &[]).expect("supported").1, None);
         for count in 1..20 {
-            let (ring, mut file) = written(count);
-            let (read, newest) = Ring::read(CLUSTER, &file).expect("supported");
+            let (ring, mut file) = ring_with_slots(count);
+            let (read, newest) = AckRing::read(CLUSTER, &file).expect("supported");
             assert_eq!((read.written, newest), (ring.written, Some(acknowledged(count))));
             let slot = usize::try_from(ring.written % SLOTS).expect("small") * SLOT_BYTES;
             file[slot + 60] ^= 1;
-            let (_, older) = Ring::read(CLUSTER, &file).expect("supported");
+            let (_, older) = AckRing::read(CLUSTER, &file).expect("supported");
             assert_eq!(older, (count > 1).then(|| acknowledged(count - 1)));
         }
     }
 
     #[test]
-    fn what_is_committed_leaves_the_first_frame_as_it_is() {
+    fn committed_position_keeps_first_frame_unchanged() {
         let committed = LogPosition::new(Term::new(4), LogIndex::new(8));
         let [without, with] = [LogPosition::ZERO, committed].map(|committed| {
-            let mut ring = Ring { written: SLOTS - 1, committed };
+            let mut ring = AckRing { written: SLOTS - 1, committed };
             let op = ring.write(CLUSTER, GroupId::new(1), acknowledged(1));
             let DiskOp::Write { offset: 0, bytes, .. } = op else { panic!("a write: {op:?}") };
-            let (read, newest) = Ring::read(CLUSTER, &bytes).expect("supported");
+            let (read, newest) = AckRing::read(CLUSTER, &bytes).expect("supported");
             assert_eq!((read.committed, newest), (committed, Some(acknowledged(1))));
             bytes
         });
-        assert_eq!(with[..COMMITTED_AT], without[..COMMITTED_AT]);
+        assert_eq!(with[..COMMITTED_OFFSET], without[..COMMITTED_OFFSET]);
         assert_eq!(with.len(), SLOT_BYTES);
     }
 
     #[test]
-    fn a_slot_in_another_slots_place_says_nothing() {
-        let (_, mut file) = written(1);
+    fn ignores_misplaced_slot() {
+        let (_, mut file) = ring_with_slots(1);
         file.copy_within(SLOT_BYTES..2 * SLOT_BYTES, 2 * SLOT_BYTES);
         file[SLOT_BYTES..2 * SLOT_BYTES].fill(0);
-        assert_eq!(Ring::read(CLUSTER, &file).expect("supported").1, None);
+        assert_eq!(AckRing::read(CLUSTER, &file).expect("supported").1, None);
     }
 
     /// The payload as later releases must read it: sequence, segment, offset, chain, last, hard
     /// state, unknown.
     #[test]
     fn golden_bytes() {
-        let (_, file) = written(1);
+        let (_, file) = ring_with_slots(1);
         let payload = &file[SLOT_BYTES + crate::FRAME_HEADER_LEN..][..77];
         let mut expected = alloc::vec![1, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0];
         expected.extend_from_slice(&[0xed, 0xfe, 0, 0, 0, 0, 0, 0]);

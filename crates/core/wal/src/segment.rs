@@ -23,7 +23,7 @@ use synod_base::{
     mark,
 };
 
-use crate::frame::{Before, Flaw, Frame, FrameKind, FrameStream, framed_len};
+use crate::frame::{ChainState, DiskFrame, FrameCodec, FrameDecodeError, FrameKind, framed_len};
 use crate::{FileName, RecoverError};
 
 const MAGIC: [u8; 8] = *b"SYNODWAL";
@@ -42,8 +42,8 @@ pub(crate) struct SegmentHeader {
     /// The log's last entry before the segment. When older segments hold more, it is gone; when
     /// they do not hold it, nothing of them counts any more.
     pub(crate) last: LogPosition,
-    /// As in [`Record::Unknown`](crate::Record::Unknown).
-    pub(crate) unknown: LogPosition,
+    /// As in [`WalRecord::MaybeLost`](crate::WalRecord::MaybeLost).
+    pub(crate) maybe_lost: LogPosition,
 }
 
 impl SegmentHeader {
@@ -62,15 +62,15 @@ impl Encode for SegmentHeader {
         self.len.encode(out);
         self.hard_state.encode(out);
         self.last.encode(out);
-        self.unknown.encode(out);
+        self.maybe_lost.encode(out);
     }
 }
 
 impl Decode for SegmentHeader {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         if input.array()? != MAGIC {
-            return Err(at.error("the magic of a segment"));
+            return Err(start.error("the magic of a segment"));
         }
         Ok(Self {
             cluster: ClusterId::decode(input)?,
@@ -79,18 +79,18 @@ impl Decode for SegmentHeader {
             len: u32::decode(input)?,
             hard_state: HardState::decode(input)?,
             last: LogPosition::decode(input)?,
-            unknown: LogPosition::decode(input)?,
+            maybe_lost: LogPosition::decode(input)?,
         })
     }
 }
 
 /// Where a segment's intact frames end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum SegmentEnd {
     /// Nothing follows but zeros.
     Clean { offset: usize },
     /// What was durable is not there.
-    Damaged { offset: usize, what: &'static str },
+    Damaged { offset: usize, reason: &'static str },
     /// The trailer ends it.
     Sealed { offset: usize, end: usize, last: LogPosition, committed: LogPosition },
     /// A write that was never acknowledged left these bytes.
@@ -99,16 +99,16 @@ pub(crate) enum End {
 
 /// A segment's frames behind the header, up to and without the trailer.
 #[derive(Debug)]
-pub(crate) struct Walk<'a> {
-    pub(crate) frames: Vec<(usize, Frame<'a>)>,
-    pub(crate) end: End,
+pub(crate) struct SegmentScan<'a> {
+    pub(crate) frames: Vec<(usize, DiskFrame<'a>)>,
+    pub(crate) end: SegmentEnd,
     /// What the next frame follows: the last one, the trailer included.
-    pub(crate) before: Before,
+    pub(crate) chain_state: ChainState,
 }
 
 /// How far the ring acknowledges a segment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reach {
+pub(crate) struct AcknowledgedEnd {
     pub(crate) offset: usize,
     /// The checksum of the frame that ends there.
     pub(crate) chain: u64,
@@ -118,16 +118,16 @@ pub(crate) struct Reach {
 #[derive(Clone, Copy)]
 pub(crate) struct SegmentBytes<'a> {
     pub(crate) file: FileName,
-    pub(crate) stream: FrameStream,
+    pub(crate) codec: FrameCodec,
     pub(crate) bytes: &'a [u8],
     /// A later segment exists, so every byte up to the trailer was durable.
     pub(crate) is_sealed: bool,
-    pub(crate) reach: Option<Reach>,
+    pub(crate) acknowledged: Option<AcknowledgedEnd>,
     /// The first byte that the disk can't read.
     pub(crate) unreadable: Option<usize>,
 }
 
-impl End {
+impl SegmentEnd {
     /// Where the intact frames end.
     pub(crate) fn offset(self) -> usize {
         match self {
@@ -141,27 +141,27 @@ impl End {
 
 impl<'a> SegmentBytes<'a> {
     /// The frame at `offset`, with its end relative to the segment.
-    pub(crate) fn frame_at(&self, offset: usize) -> Result<Frame<'a>, Flaw> {
-        let mut frame = self.stream.decode(&self.bytes[offset..], offset as u64)?;
+    pub(crate) fn frame_at(&self, offset: usize) -> Result<DiskFrame<'a>, FrameDecodeError> {
+        let mut frame = self.codec.decode(&self.bytes[offset..], offset as u64)?;
         frame.end += offset;
         Ok(frame)
     }
 
     /// The frames behind the `header`, and how they end.
-    pub(crate) fn walk(&self, header: &Frame<'a>) -> Result<Walk<'a>, RecoverError> {
+    pub(crate) fn scan(&self, header: &DiskFrame<'a>) -> Result<SegmentScan<'a>, RecoverError> {
         let mut frames = Vec::new();
-        let (mut before, mut offset, mut chain) = (0, header.end, header.checksum);
+        let (mut previous, mut offset, mut chain) = (0, header.end, header.checksum);
         let mut states = header.states;
         let end = loop {
-            if self.contradicts(before, offset, chain) {
+            if self.contradicts_ring(previous, offset, chain) {
                 frames.pop();
-                let what = "an older record where an acknowledged one must be";
-                break End::Damaged { offset: before, what };
+                let reason = "an older record where an acknowledged one must be";
+                break SegmentEnd::Damaged { offset: previous, reason };
             }
             match self.frame_at(offset) {
                 Ok(frame) if frame.chain != chain => {
-                    let end = self.judge(before, offset);
-                    if let End::Damaged { .. } = end {
+                    let end = self.classify_end(previous, offset);
+                    if let SegmentEnd::Damaged { .. } = end {
                         frames.pop();
                     }
                     break end;
@@ -171,32 +171,37 @@ impl<'a> SegmentBytes<'a> {
                     let last = frame.head.position();
                     // Earlier releases say nothing there.
                     let committed = decode_all(frame.payload).unwrap_or_default();
-                    break End::Sealed { offset, end: frame.end, last, committed };
+                    break SegmentEnd::Sealed { offset, end: frame.end, last, committed };
                 }
                 Ok(frame) => {
                     frames.push((offset, frame));
-                    (before, offset, chain) = (offset, frame.end, frame.checksum);
+                    (previous, offset, chain) = (offset, frame.end, frame.checksum);
                     states = frame.states;
                 }
-                Err(Flaw::Unsupported { kind, version }) => {
+                Err(FrameDecodeError::Unsupported { kind, version }) => {
                     let (file, offset) = (self.file, offset as u64);
                     return Err(RecoverError::Unsupported { file, offset, kind, version });
                 }
-                Err(Flaw::Blank | Flaw::Broken) => break self.judge(offset, offset),
+                Err(FrameDecodeError::Blank | FrameDecodeError::Corrupt) => {
+                    break self.classify_end(offset, offset);
+                }
             }
         };
-        Ok(Walk { frames, end, before: Before { chain, states } })
+        Ok(SegmentScan { frames, end, chain_state: ChainState { chain, states } })
     }
 
     /// The intact frames from `offset` on, whatever lies between them.
-    pub(crate) fn strays(&self, mut offset: usize) -> impl Iterator<Item = (usize, Frame<'a>)> {
+    pub(crate) fn intact_frames(
+        &self,
+        mut offset: usize,
+    ) -> impl Iterator<Item = (usize, DiskFrame<'a>)> {
         core::iter::from_fn(move || {
             // Frames begin at multiples of 8, so these are all the places where one can lie.
             while offset < self.bytes.len() {
-                let at = offset;
-                if let Ok(frame) = self.frame_at(at) {
+                let start = offset;
+                if let Ok(frame) = self.frame_at(start) {
                     offset = frame.end;
-                    return Some((at, frame));
+                    return Some((start, frame));
                 }
                 offset += 8;
             }
@@ -210,45 +215,49 @@ impl<'a> SegmentBytes<'a> {
     }
 
     /// Whether the ring says that another frame than the one from `before` to `offset` was there.
-    fn contradicts(&self, before: usize, offset: usize, chain: u64) -> bool {
-        self.reach.is_some_and(|reach| {
-            (before < reach.offset && reach.offset < offset)
-                || (reach.offset == offset && reach.chain != chain)
+    fn contradicts_ring(&self, previous: usize, offset: usize, chain: u64) -> bool {
+        self.acknowledged.is_some_and(|acknowledged| {
+            (previous < acknowledged.offset && acknowledged.offset < offset)
+                || (acknowledged.offset == offset && acknowledged.chain != chain)
         })
     }
 
     /// Decides about a flaw that shows at `offset` and may have begun at `flaw`.
-    fn judge(&self, flaw: usize, offset: usize) -> End {
+    fn classify_end(&self, suspect_offset: usize, offset: usize) -> SegmentEnd {
         let dirty = self.bytes[offset..].iter().rposition(|byte| *byte != 0);
         let dirty_until = dirty.map_or(offset, |last| offset + last + 1);
-        let evidence = Evidence {
+        let evidence = TailEvidence {
             is_sealed: self.is_sealed,
-            is_acknowledged: self.reach.is_some_and(|reach| reach.offset > offset),
-            is_proven: !self.is_sealed && self.proves(flaw, offset, dirty_until),
+            is_acknowledged: self
+                .acknowledged
+                .is_some_and(|acknowledged| acknowledged.offset > offset),
+            is_proven: !self.is_sealed && self.has_later_batch(suspect_offset, offset, dirty_until),
             is_dirty: dirty_until > offset,
         };
         match evidence.verdict() {
-            Verdict::Clean => End::Clean { offset },
-            Verdict::Damaged { what } => End::Damaged { offset: flaw, what },
-            Verdict::Torn => End::Torn { offset, dirty_until },
+            TailVerdict::Clean => SegmentEnd::Clean { offset },
+            TailVerdict::Damaged { reason } => {
+                SegmentEnd::Damaged { offset: suspect_offset, reason }
+            }
+            TailVerdict::Torn => SegmentEnd::Torn { offset, dirty_until },
         }
     }
 
     /// Whether an intact frame from `offset` on belongs to a batch that began behind `flaw`.
-    fn proves(&self, flaw: usize, offset: usize, dirty_until: usize) -> bool {
+    fn has_later_batch(&self, suspect_offset: usize, offset: usize, dirty_until: usize) -> bool {
         // What does not even claim to prove anything is not checked: a checksum costs the length
         // that it claims.
         (offset..dirty_until).step_by(8).any(|offset| {
             let header = self.bytes[offset..].first_chunk();
-            let claim = header.map_or(0, FrameStream::claimed_batch) as usize;
-            (flaw + 1..=offset).contains(&claim) && self.frame_at(offset).is_ok()
+            let claim = header.map_or(0, FrameCodec::claimed_batch) as usize;
+            (suspect_offset + 1..=offset).contains(&claim) && self.frame_at(offset).is_ok()
         })
     }
 }
 
 /// What is known about a flaw.
 #[derive(Clone, Copy, Debug)]
-struct Evidence {
+struct TailEvidence {
     is_sealed: bool,
     is_acknowledged: bool,
     is_proven: bool,
@@ -256,28 +265,28 @@ struct Evidence {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum TailVerdict {
     Clean,
-    Damaged { what: &'static str },
+    Damaged { reason: &'static str },
     Torn,
 }
 
-impl Evidence {
-    fn verdict(self) -> Verdict {
+impl TailEvidence {
+    fn verdict(self) -> TailVerdict {
         if self.is_sealed {
             mark!(WalSealedSegmentDamaged);
-            let what = "no intact record where a sealed segment must have one";
-            Verdict::Damaged { what }
+            let reason = "no intact record where a sealed segment must have one";
+            TailVerdict::Damaged { reason }
         } else if self.is_proven {
-            let what = "a broken record although a later one proves that it was durable";
-            Verdict::Damaged { what }
+            let reason = "a broken record although a later one proves that it was durable";
+            TailVerdict::Damaged { reason }
         } else if self.is_acknowledged {
             mark!(WalRingProvedDamage);
-            Verdict::Damaged { what: "a broken record although it was acknowledged" }
+            TailVerdict::Damaged { reason: "a broken record although it was acknowledged" }
         } else if self.is_dirty {
-            Verdict::Torn
+            TailVerdict::Torn
         } else {
-            Verdict::Clean
+            TailVerdict::Clean
         }
     }
 }
@@ -288,24 +297,25 @@ mod tests {
 
     /// The table at the top of the file; each input matches exactly one row.
     #[test]
-    fn the_decision_table_holds_for_every_input() {
-        type Row = ([Option<bool>; 4], fn(Verdict) -> bool);
-        let is_damaged = |verdict| matches!(verdict, Verdict::Damaged { .. });
-        let rows: [Row; 5] = [
+    fn verdict_matches_decision_table() {
+        type DecisionRow = ([Option<bool>; 4], fn(TailVerdict) -> bool);
+        let is_damaged = |verdict| matches!(verdict, TailVerdict::Damaged { .. });
+        let rows: [DecisionRow; 5] = [
             ([Some(true), None, None, None], is_damaged),
             ([Some(false), Some(true), None, None], is_damaged),
             ([Some(false), Some(false), Some(true), None], is_damaged),
-            ([Some(false), Some(false), Some(false), Some(false)], |v| v == Verdict::Clean),
-            ([Some(false), Some(false), Some(false), Some(true)], |v| v == Verdict::Torn),
+            ([Some(false), Some(false), Some(false), Some(false)], |v| v == TailVerdict::Clean),
+            ([Some(false), Some(false), Some(false), Some(true)], |v| v == TailVerdict::Torn),
         ];
         for bits in 0..16_u8 {
             let input = [0, 1, 2, 3].map(|bit| bits >> bit & 1 == 1);
             let [is_sealed, is_acknowledged, is_proven, is_dirty] = input;
-            let verdict = Evidence { is_sealed, is_acknowledged, is_proven, is_dirty }.verdict();
+            let verdict =
+                TailEvidence { is_sealed, is_acknowledged, is_proven, is_dirty }.verdict();
             let matching: Vec<_> = rows
                 .iter()
                 .filter(|(row, _)| {
-                    row.iter().zip(input).all(|(want, is)| want.is_none_or(|w| w == is))
+                    row.iter().zip(input).all(|(want, actual)| want.is_none_or(|w| w == actual))
                 })
                 .collect();
             assert_eq!(matching.len(), 1, "{input:?}");

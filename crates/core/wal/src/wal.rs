@@ -12,15 +12,15 @@ use core::mem;
 
 use synod_base::{ClusterId, Encode, GroupId, HardState, LogIndex, LogPosition, Ticket, mark};
 
-use crate::doubts::COMPARED;
-use crate::frame::{Before, FrameHead, FrameKind, FrameStream, framed_len, payload_of};
-use crate::ring::{Acknowledged, RING_BYTES, Ring};
+use crate::frame::{ChainState, FrameCodec, FrameHeader, FrameKind, framed_len, payload_writer};
+use crate::ring::{AckRecord, AckRing, RING_BYTES};
 use crate::segment::SegmentHeader;
-use crate::{DiskOp, FileName, Record};
+use crate::verify::VERIFIED;
+use crate::{DiskOp, FileName, WalRecord};
 
 /// What a log is made with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Config {
+pub struct WalConfig {
     /// The cluster; part of every checksum.
     pub cluster: ClusterId,
     /// The group whose log it is.
@@ -29,14 +29,14 @@ pub struct Config {
     pub segment_bytes: u32,
 }
 
-impl Config {
+impl WalConfig {
     /// The usual segment size.
     pub const SEGMENT_BYTES: u32 = 64 << 20;
 }
 
 /// Operations that make records durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Batch {
+pub struct WalBatch {
     /// Completes when all operations have.
     pub ticket: Ticket,
     /// To be executed in order.
@@ -46,9 +46,9 @@ pub struct Batch {
 /// A group's log.
 #[derive(Debug)]
 pub struct Wal {
-    config: Config,
+    config: WalConfig,
     /// In the order of their sequence numbers; the last is the one being written.
-    segments: VecDeque<Segment>,
+    segments: VecDeque<SegmentId>,
     /// `None` when the next record starts a segment.
     open: Option<OpenSegment>,
     /// The sequence number of the next segment.
@@ -60,27 +60,27 @@ pub struct Wal {
     first: LogIndex,
     last: LogPosition,
     hard_state: HardState,
-    unknown: LogPosition,
+    maybe_lost: LogPosition,
     committed: LogPosition,
     queued: Vec<DiskOp>,
     /// A record was appended since the last batch.
     needs_sync: bool,
-    in_flight: Option<InFlight>,
+    in_flight: Option<InFlightBatch>,
     /// The ticket of the batch that is being gathered.
-    gathering: Ticket,
+    next_ticket: Ticket,
     /// `None` as long as the ring's file is not known to exist.
-    ring: Option<Ring>,
+    ring: Option<AckRing>,
     /// What is durable and not yet in the ring.
-    unrecorded: Option<Acknowledged>,
+    unrecorded: Option<AckRecord>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Segment {
+pub(crate) struct SegmentId {
     pub(crate) sequence: u64,
     pub(crate) first: LogIndex,
 }
 
-impl Segment {
+impl SegmentId {
     pub(crate) fn file(&self) -> FileName {
         FileName::Segment { sequence: self.sequence, first: self.first }
     }
@@ -100,41 +100,41 @@ pub(crate) struct OpenSegment {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct InFlight {
+struct InFlightBatch {
     ticket: Ticket,
     /// What is durable once it completes; `None` for a batch that only writes the ring.
-    durable: Option<Durable>,
+    durable: Option<DurableEnd>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Durable {
+struct DurableEnd {
     /// The sequence number of the newest segment.
     segment: u64,
     /// `None` when no segment was open.
-    acknowledged: Option<Acknowledged>,
+    acknowledged: Option<AckRecord>,
 }
 
 /// What recovery found, from which a log goes on.
-pub(crate) struct Resume {
-    pub(crate) segments: VecDeque<Segment>,
+pub(crate) struct WalResumeState {
+    pub(crate) segments: VecDeque<SegmentId>,
     pub(crate) open: Option<OpenSegment>,
     pub(crate) next_sequence: u64,
     pub(crate) chain: u64,
     pub(crate) first: LogIndex,
     pub(crate) last: LogPosition,
     pub(crate) hard_state: HardState,
-    pub(crate) unknown: LogPosition,
-    pub(crate) ring: Option<Ring>,
+    pub(crate) maybe_lost: LogPosition,
+    pub(crate) ring: Option<AckRing>,
     pub(crate) repairs: Vec<DiskOp>,
 }
 
 impl Wal {
     /// A log without any entry, for an empty directory.
     #[must_use]
-    pub fn new(config: Config) -> Self {
+    pub fn new(config: WalConfig) -> Self {
         Self::resume(
             config,
-            Resume {
+            WalResumeState {
                 segments: VecDeque::new(),
                 open: None,
                 next_sequence: 1,
@@ -142,14 +142,14 @@ impl Wal {
                 first: LogIndex::ZERO.next(),
                 last: LogPosition::ZERO,
                 hard_state: HardState::default(),
-                unknown: LogPosition::ZERO,
+                maybe_lost: LogPosition::ZERO,
                 ring: None,
                 repairs: Vec::new(),
             },
         )
     }
 
-    pub(crate) fn resume(config: Config, resume: Resume) -> Self {
+    pub(crate) fn resume(config: WalConfig, resume: WalResumeState) -> Self {
         Self {
             config,
             segments: resume.segments,
@@ -160,12 +160,12 @@ impl Wal {
             first: resume.first,
             last: resume.last,
             hard_state: resume.hard_state,
-            unknown: resume.unknown,
+            maybe_lost: resume.maybe_lost,
             committed: LogPosition::ZERO,
             queued: resume.repairs,
             needs_sync: false,
             in_flight: None,
-            gathering: Ticket::ZERO.next(),
+            next_ticket: Ticket::ZERO.next(),
             ring: resume.ring,
             unrecorded: None,
         }
@@ -197,13 +197,13 @@ impl Wal {
 
     /// Up to where acknowledged entries may have been lost, durable or not; zero when none were.
     #[must_use]
-    pub fn unknown(&self) -> LogPosition {
-        self.unknown
+    pub fn maybe_lost(&self) -> LogPosition {
+        self.maybe_lost
     }
 
     /// Whether everything appended is durable.
     #[must_use]
-    pub fn is_settled(&self) -> bool {
+    pub fn is_synced(&self) -> bool {
         let is_writing = self.in_flight.is_some_and(|batch| batch.durable.is_some());
         !is_writing && self.queued.is_empty()
     }
@@ -215,15 +215,15 @@ impl Wal {
     }
 
     /// The entries up to here are committed. The ring says so with its next slot, for
-    /// [`Recovered::committed`](crate::Recovered::committed). Nothing is written for this alone.
-    pub fn note_committed(&mut self, committed: LogPosition) {
+    /// [`RecoveredLog::committed`](crate::RecoveredLog::committed). Nothing is written for this alone.
+    pub fn record_committed(&mut self, committed: LogPosition) {
         if let Some(ring) = &mut self.ring {
             ring.committed = ring.committed.max(committed);
         }
     }
 
     /// Has operations executed before anything that is appended from now on.
-    pub fn precede(&mut self, ops: Vec<DiskOp>) {
+    pub fn enqueue(&mut self, ops: Vec<DiskOp>) {
         self.queued.extend(ops);
     }
 
@@ -231,37 +231,37 @@ impl Wal {
     ///
     /// # Panics
     /// When an entry's index does not follow the one before.
-    pub fn append(&mut self, record: Record<'_>) -> Ticket {
+    pub fn append(&mut self, record: WalRecord<'_>) -> Ticket {
         self.needs_sync = true;
         match record {
-            Record::Entry { index, term, payload } => {
+            WalRecord::Entry { index, term, payload } => {
                 let last = self.last.index;
                 assert!(index == last.next(), "entry {index} follows entry {last}");
                 self.reserve(framed_len(payload.len()));
                 self.last = LogPosition::new(term, index);
                 self.push_frame(FrameKind::Entry, |out| out.extend_from_slice(payload));
             }
-            Record::HardState(state) => self.append_hard_state(state),
-            Record::Last(position) => self.append_last(position),
-            Record::SnapshotMarker { index, term } => {
+            WalRecord::HardState(state) => self.append_hard_state(state),
+            WalRecord::Last(position) => self.append_last(position),
+            WalRecord::SnapshotMarker { index, term } => {
                 self.reserve(SegmentHeader::max_framed_len());
                 let position = LogPosition::new(term, index);
-                self.push_frame(FrameKind::SnapshotMarker, payload_of(&position));
+                self.push_frame(FrameKind::SnapshotMarker, payload_writer(&position));
             }
-            Record::Unknown(position) => {
+            WalRecord::MaybeLost(position) => {
                 self.reserve(SegmentHeader::max_framed_len());
-                self.unknown = position;
-                self.push_frame(FrameKind::Unknown, payload_of(&position));
+                self.maybe_lost = position;
+                self.push_frame(FrameKind::MaybeLost, payload_writer(&position));
             }
         }
-        self.gathering
+        self.next_ticket
     }
 
     /// The next batch, unless one is in flight or there is nothing to do.
     ///
     /// A batch may hold nothing but a write of the ring, when the log is idle; it is completed like
     /// any other.
-    pub fn next_batch(&mut self) -> Option<Batch> {
+    pub fn next_batch(&mut self) -> Option<WalBatch> {
         if self.in_flight.is_some() {
             return None;
         }
@@ -269,7 +269,7 @@ impl Wal {
         if ops.is_empty() && self.queued.is_empty() {
             return None;
         }
-        let durable = (!self.queued.is_empty()).then(|| Durable {
+        let durable = (!self.queued.is_empty()).then(|| DurableEnd {
             segment: self.segments.back().map_or(0, |segment| segment.sequence),
             acknowledged: self.acknowledged_by_next_batch(),
         });
@@ -280,13 +280,13 @@ impl Wal {
         {
             ops.push(DiskOp::Sync { file: segment.file() });
         }
-        let ticket = self.gathering;
-        self.gathering = ticket.next();
-        self.in_flight = Some(InFlight { ticket, durable });
+        let ticket = self.next_ticket;
+        self.next_ticket = ticket.next();
+        self.in_flight = Some(InFlightBatch { ticket, durable });
         if let Some(open) = &mut self.open {
             open.batch = open.offset;
         }
-        Some(Batch { ticket, ops })
+        Some(WalBatch { ticket, ops })
     }
 
     /// The batch in flight is durable.
@@ -307,9 +307,9 @@ impl Wal {
     pub fn remove_until(&mut self, index: LogIndex) -> Vec<DiskOp> {
         // The same rule as recovery's: reading starts at the newest segment that begins in time.
         // One that is not yet durable may not be there then.
-        let is_durable = |segment: &&Segment| segment.sequence <= self.durable_segment;
+        let is_durable = |segment: &&SegmentId| segment.sequence <= self.durable_segment;
         let durable = self.segments.iter().filter(is_durable).count();
-        let needed = needed_from(self.segments.range(..durable), index);
+        let needed = first_needed_segment(self.segments.range(..durable), index);
         let removed = self.segments.drain(..needed);
         let mut ops: Vec<_> =
             removed.map(|segment| DiskOp::Remove { file: segment.file() }).collect();
@@ -321,7 +321,7 @@ impl Wal {
     }
 
     /// Starts a segment that follows nothing, because what it would follow is damaged.
-    pub(crate) fn restart(&mut self) {
+    pub(crate) fn restart_chain(&mut self) {
         self.open = None;
         self.chain = 0;
         self.start_segment(0);
@@ -334,7 +334,7 @@ impl Wal {
             self.start_segment(SegmentHeader::max_framed_len());
         }
         self.hard_state = state;
-        self.push_frame(FrameKind::HardState, payload_of(&state));
+        self.push_frame(FrameKind::HardState, payload_writer(&state));
     }
 
     fn append_last(&mut self, position: LogPosition) {
@@ -389,8 +389,8 @@ impl Wal {
     }
 
     fn start_segment(&mut self, frame_len: usize) {
-        let least = SegmentHeader::max_framed_len() + frame_len + framed_len(0);
-        let len = u32::try_from(least.max(self.config.segment_bytes as usize))
+        let min_len = SegmentHeader::max_framed_len() + frame_len + framed_len(0);
+        let len = u32::try_from(min_len.max(self.config.segment_bytes as usize))
             .expect("a record stays below 4 GiB");
         let sequence = self.next_sequence;
         self.next_sequence += 1;
@@ -402,17 +402,17 @@ impl Wal {
             len,
             hard_state: self.hard_state,
             last: self.last,
-            unknown: self.unknown,
+            maybe_lost: self.maybe_lost,
         };
-        let head = self.head(FrameKind::SegmentHeader, COMPARED);
+        let head = self.frame_header(FrameKind::SegmentHeader, VERIFIED);
         let mut bytes = Vec::new();
-        let stream = FrameStream::segment(self.config.cluster, sequence);
-        let before = Before { chain: self.chain, states: 0 };
-        self.chain = stream.encode_chained(&mut bytes, 0, before, &head, payload_of(&header));
+        let codec = FrameCodec::segment(self.config.cluster, sequence);
+        let previous = ChainState { chain: self.chain, states: 0 };
+        self.chain = codec.encode_chained(&mut bytes, 0, previous, &head, payload_writer(&header));
         let offset = u32::try_from(bytes.len()).expect("a header is small");
         if self.ring.is_none() {
             self.queued.extend(create_ring());
-            self.ring = Some(Ring::default());
+            self.ring = Some(AckRing::default());
         }
         let (from, to) =
             (FileName::SegmentDraft { sequence, first }, FileName::Segment { sequence, first });
@@ -423,29 +423,29 @@ impl Wal {
             DiskOp::Rename { from, to },
             DiskOp::SyncDirectory,
         ]);
-        self.segments.push_back(Segment { sequence, first });
+        self.segments.push_back(SegmentId { sequence, first });
         self.open = Some(OpenSegment { offset, batch: offset, len, states: 0 });
     }
 
     fn push_frame(&mut self, kind: FrameKind, payload: impl FnOnce(&mut Vec<u8>)) {
         let open = self.open.expect("room was reserved");
         let segment = *self.segments.back().expect("an open segment is the last");
-        let head = self.head(kind, open.batch);
-        let stream = FrameStream::segment(self.config.cluster, segment.sequence);
+        let head = self.frame_header(kind, open.batch);
+        let codec = FrameCodec::segment(self.config.cluster, segment.sequence);
         let bytes = tail_write(&mut self.queued, segment.file(), open.offset);
         let len = bytes.len();
         let offset = u64::from(open.offset);
-        let before = Before { chain: self.chain, states: open.states };
-        self.chain = stream.encode_chained(bytes, offset, before, &head, payload);
+        let previous = ChainState { chain: self.chain, states: open.states };
+        self.chain = codec.encode_chained(bytes, offset, previous, &head, payload);
         let added = bytes.len() - len;
         let added = u32::try_from(added).expect("a record stays below 4 GiB");
         let states = open.states + u16::from(kind == FrameKind::HardState);
         self.open = Some(OpenSegment { offset: open.offset + added, states, ..open });
     }
 
-    fn head(&self, kind: FrameKind, batch: u32) -> FrameHead {
+    fn frame_header(&self, kind: FrameKind, batch: u32) -> FrameHeader {
         let LogPosition { term, index } = self.last;
-        FrameHead { kind, group: self.config.group, batch, index, term }
+        FrameHeader { kind, group: self.config.group, batch, index, term }
     }
 
     /// The write that notes in the ring what the last batch has made durable.
@@ -455,17 +455,17 @@ impl Wal {
         Some(ring.write(self.config.cluster, self.config.group, acknowledged))
     }
 
-    fn acknowledged_by_next_batch(&self) -> Option<Acknowledged> {
+    fn acknowledged_by_next_batch(&self) -> Option<AckRecord> {
         let (open, segment) = (self.open?, self.segments.back()?);
-        Some(Acknowledged {
+        Some(AckRecord {
             segment: segment.sequence,
             offset: open.offset,
             chain: self.chain,
             states: open.states,
-            is_compared: true,
+            is_verified: true,
             last: self.last,
             hard_state: self.hard_state,
-            unknown: self.unknown,
+            maybe_lost: self.maybe_lost,
         })
     }
 }
@@ -488,8 +488,8 @@ pub(crate) fn create_ring() -> [DiskOp; 2] {
 
 /// The position of the segment at which reading the entries after `index` starts: the newest that
 /// begins at or before the first of them. Older ones hold such entries only if they are gone.
-pub(crate) fn needed_from<'a>(
-    segments: impl DoubleEndedIterator<Item = &'a Segment> + ExactSizeIterator,
+pub(crate) fn first_needed_segment<'a>(
+    segments: impl DoubleEndedIterator<Item = &'a SegmentId> + ExactSizeIterator,
     index: LogIndex,
 ) -> usize {
     let mut segments = segments;

@@ -9,7 +9,7 @@ use synod_base::{MemberId, Position, Revision};
 use synod_keyspace::StoredRecord;
 use synod_record::{Key, Recorded, Serial};
 use synod_replica::{DiskJob, DiskLane, ReplicaOutput};
-use synod_wal::{DiskOp, FileName, FrameKind, FrameStream};
+use synod_wal::{DiskOp, FileName, FrameCodec, FrameKind};
 
 /// A member writes a record to a file, or a part of the index that ends one.
 pub(crate) struct Written<'a> {
@@ -89,7 +89,7 @@ pub(crate) fn written(
         for op in ops {
             let DiskOp::Write { file, offset, bytes } = op else { continue };
             let FileName::Records { keyspace, first } = *file else { continue };
-            let stream = FrameStream::records(keyspace, first);
+            let stream = FrameCodec::records(keyspace, first);
             let mut at = 0;
             while let Ok(frame) = stream.decode(&bytes[at..], offset + at as u64) {
                 let record = match frame.head.kind {

@@ -15,7 +15,7 @@ use synod_base::{
     ClusterId, HardState, LogIndex, LogPosition, MemberId, Term, Ticket, checksum, decode_all,
 };
 use synod_replica::DiskJob;
-use synod_wal::{DiskOp, FileName, FrameKind, FrameStream};
+use synod_wal::{DiskOp, FileName, FrameCodec, FrameKind};
 
 /// What the log says, read from frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -388,7 +388,7 @@ impl Shadow {
             match op {
                 DiskOp::Write { file, offset, bytes } => {
                     if let (Some(segment), Some(cluster)) = (segment_of(*file), self.cluster) {
-                        let stream = FrameStream::segment(cluster, segment);
+                        let stream = FrameCodec::segment(cluster, segment);
                         if is_copy(&stream, *file, bytes) {
                             continue;
                         }
@@ -428,12 +428,12 @@ fn segment_of(file: FileName) -> Option<u64> {
 }
 
 /// Whether a segment is copied: a new one begins with its header alone. What a copy says was said before.
-fn is_copy(stream: &FrameStream, file: FileName, bytes: &[u8]) -> bool {
+fn is_copy(stream: &FrameCodec, file: FileName, bytes: &[u8]) -> bool {
     matches!(file, FileName::SegmentDraft { .. })
         && stream.decode(bytes, 0).is_ok_and(|header| header.end < bytes.len())
 }
 
-fn read_frames(stream: &FrameStream, offset: u64, bytes: &[u8], mut each: impl FnMut(Record)) {
+fn read_frames(stream: &FrameCodec, offset: u64, bytes: &[u8], mut each: impl FnMut(Record)) {
     let mut at = 0;
     while let Ok(frame) = stream.decode(&bytes[at..], offset + at as u64) {
         let position = LogPosition::new(frame.head.term, frame.head.index);
@@ -447,7 +447,7 @@ fn read_frames(stream: &FrameStream, offset: u64, bytes: &[u8], mut each: impl F
             FrameKind::SnapshotMarker => {
                 decode_all(frame.payload).into_iter().for_each(|of| each(Record::Marker(of)));
             }
-            FrameKind::Unknown => {
+            FrameKind::MaybeLost => {
                 decode_all(frame.payload).into_iter().for_each(|of| each(Record::Unknown(of)));
             }
             _ => (),

@@ -10,7 +10,7 @@
 
 use synod_base::{ClusterId, LogIndex, Xoshiro256};
 use synod_record::Keep;
-use synod_wal::{FileName, FrameKind, FrameStream, ModelDisk, acknowledged_end};
+use synod_wal::{FileName, FrameCodec, FrameKind, ModelDisk, acknowledged_end};
 
 use crate::guest::Guest;
 use crate::keyed::About;
@@ -42,14 +42,14 @@ impl<G: Guest> World<'_, G> {
         self.damage(number, place, down_us, |disk, sites, dice| {
             let is_any = sites.iter().any(|site| !site.is_entry);
             if dice.chance(60_000) && is_any && disk.files().contains(&FileName::Format) {
-                disk.lose(FileName::Format);
+                disk.lose_file(FileName::Format);
                 return Some(false);
             }
             let site = pick(sites, dice)?;
             let len = (site.end - site.start).min(1 + below(dice, 64));
             let start = site.start + below(dice, site.end - site.start - len + 1);
             let mask = u8::try_from(1 + dice.below(255)).expect("it is a byte");
-            disk.rot(site.file, start as u64, len, mask);
+            disk.flip_bits(site.file, start as u64, len, mask);
             Some(site.is_entry)
         })
     }
@@ -58,7 +58,7 @@ impl<G: Guest> World<'_, G> {
     pub(crate) fn spoil(&mut self, number: u32, place: u64, down_us: u64) -> bool {
         self.damage(number, place, down_us, |disk, sites, dice| {
             let (file, start, is_entry) = *pick_of(&whole(sites, PAGE), dice)?;
-            disk.spoil(file, start as u64);
+            disk.make_unreadable(file, start as u64);
             Some(is_entry)
         })
     }
@@ -74,7 +74,7 @@ impl<G: Guest> World<'_, G> {
             let others = sites.iter().filter(|site| !site.is_entry);
             let files: Vec<FileName> = others.map(|site| site.file).filter(is_proven).collect();
             let file = if dice.chance(500_000) { files.last() } else { pick_of(&files, dice) };
-            disk.lose(*file?);
+            disk.lose_file(*file?);
             Some(false)
         })
     }
@@ -91,7 +91,7 @@ impl<G: Guest> World<'_, G> {
             return false;
         }
         let mask = u8::try_from(1 + dice.below(255)).expect("it is a byte");
-        disk.rot(file, below(&mut dice, len) as u64, 1, mask);
+        disk.flip_bits(file, below(&mut dice, len) as u64, 1, mask);
         member.rotten = Some(file);
         self.hub.stats.damages += 1;
         true
@@ -243,7 +243,7 @@ fn sites(disk: &ModelDisk, prefers_snapshot: bool, prefers_records: bool) -> Vec
 /// A segment's intact frames: start, end, start of the batch, kind.
 fn frames(file: FileName, bytes: &[u8]) -> Vec<(usize, usize, usize, FrameKind)> {
     let FileName::Segment { sequence, .. } = file else { return Vec::new() };
-    let stream = FrameStream::segment(CLUSTER, sequence);
+    let stream = FrameCodec::segment(CLUSTER, sequence);
     let mut frames = Vec::new();
     let mut offset = 0;
     while let Ok(frame) = stream.decode(&bytes[offset..], offset as u64) {
@@ -294,18 +294,18 @@ pub(crate) fn below(dice: &mut Xoshiro256, bound: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use synod_base::{GroupId, LogIndex, Term};
-    use synod_wal::{Config, Record, Wal};
+    use synod_wal::{Wal, WalConfig, WalRecord};
 
     use super::*;
 
     /// A log of so many batches with one entry each, all durable.
     fn disk(batches: u64, segment_bytes: u32) -> ModelDisk {
         let mut disk = ModelDisk::new();
-        let config = Config { cluster: CLUSTER, group: GroupId::new(1), segment_bytes };
+        let config = WalConfig { cluster: CLUSTER, group: GroupId::new(1), segment_bytes };
         let mut wal = Wal::new(config);
         for index in 1..=batches {
             let (index, term) = (LogIndex::new(index), Term::new(1));
-            wal.append(Record::Entry { index, term, payload: &[7; 300] });
+            wal.append(WalRecord::Entry { index, term, payload: &[7; 300] });
             while let Some(batch) = wal.next_batch() {
                 batch.ops.iter().for_each(|op| disk.execute(op));
                 wal.on_durable(batch.ticket);
@@ -319,7 +319,7 @@ mod tests {
         let mut disk = disk(6, 64 << 10);
         let entries = |sites: &[Site]| sites.iter().filter(|site| site.is_entry).count();
         assert_eq!(entries(&sites(&disk, false, false)), 6);
-        disk.lose(FileName::Ring);
+        disk.lose_file(FileName::Ring);
         let sites = sites(&disk, false, false);
         assert_eq!(entries(&sites), 5);
         let [file] = disk

@@ -10,7 +10,7 @@ use std::time::Duration;
 use synod_base::{Bytes, Ticket, Time, Xoshiro256};
 use synod_record::{DiskDials, EventId, Keep};
 use synod_replica::{DiskJob, DiskLane};
-use synod_wal::{DiskOp, FileName, ModelDisk, Unwritten};
+use synod_wal::{DiskOp, FileName, ModelDisk, SyncFailureMode};
 
 use crate::keyed::{About, Keyed, exponential};
 
@@ -32,7 +32,7 @@ pub(crate) struct Drive {
     /// Syncs do not return before.
     stuck: Time,
     /// The next sync fails, what the kernel does then, and how long the member is to be down.
-    failing: Option<(Unwritten, u64)>,
+    failing: Option<(SyncFailureMode, u64)>,
     /// There is no room before.
     full: Time,
     /// So many operations that need room find some nevertheless.
@@ -140,13 +140,13 @@ impl Drive {
                 if let DiskOp::Sync { file } = op {
                     let mut dice =
                         at.keyed.dice(About::Unwritten, u64::from(at.member), self.syncs);
-                    let reached = if unwritten == Unwritten::Kept { 500_000 } else { 0 };
+                    let reached = if unwritten == SyncFailureMode::Kept { 500_000 } else { 0 };
                     self.model.fail_sync(*file, unwritten, |_| dice.chance(reached));
                 }
                 let ticket = job.ticket;
                 return self.fail(ticket, op, Failure::Sync { down_us }, "a sync failed");
             }
-            if self.model.refuses(op) {
+            if self.model.would_fail(op) {
                 return self.fail(job.ticket, op, Failure::Page, "a write failed");
             }
             if let Some(growth) = growth(op)
@@ -303,7 +303,7 @@ impl Drive {
         self.spared = spared;
     }
 
-    pub(crate) fn fail_next_sync(&mut self, unwritten: Unwritten, down_us: u64) {
+    pub(crate) fn fail_next_sync(&mut self, unwritten: SyncFailureMode, down_us: u64) {
         self.failing = Some((unwritten, down_us));
     }
 

@@ -120,7 +120,7 @@ impl Guest for Store {
                     reason: error.to_string(),
                     is_forgetful: matches!(
                         error,
-                        MachineOpenError::Log(RecoverError::Forgotten { .. })
+                        MachineOpenError::Log(RecoverError::HardStateLost { .. })
                     ),
                 },
             )?;

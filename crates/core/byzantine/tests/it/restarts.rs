@@ -64,7 +64,7 @@ fn fails_to_start_with_missing_segment() {
     assert!(segments.len() > 2, "{segments:?}");
     for segment in segments {
         let mut damaged = disk.clone();
-        damaged.lose(segment);
+        damaged.lose_file(segment);
         cluster.disks.insert(id(2), damaged);
         let error = cluster.start(2).expect_err("its votes are gone");
         assert!(error.to_string().contains("synod roster set-key"), "{segment}: {error}");

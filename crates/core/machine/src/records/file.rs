@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use synod_base::{Decode, DecodeError, Encode, KeyspaceId, Position, Reader, Time, checksum};
 use synod_keyspace::StoredRecordHeader;
-use synod_wal::{DiskOp, FileName, FrameKind, FrameStream};
+use synod_wal::{DiskOp, FileName, FrameCodec, FrameKind};
 
 use super::index::MemoryIndex;
 use super::part::{FilePart, FilePartKind};
@@ -95,7 +95,7 @@ impl RecordFile {
         bytes: &[u8],
         index: &mut MemoryIndex,
     ) -> Result<usize, &'static str> {
-        let stream = FrameStream::records(self.keyspace, self.first);
+        let stream = FrameCodec::records(self.keyspace, self.first);
         let mut consumed = 0;
         while let Some(len) = claimed_len(&bytes[consumed..])
             && let Some(frame) = bytes[consumed..].get(..len)

@@ -9,7 +9,7 @@ use synod_base::{Bytes, Decode, KeyspaceId, Position, Revision, Ticket, decode_a
 use synod_keyspace::{
     Error as Refusal, Keyspaces, RecordSelector, StoredRecord, StoredRecordHeader,
 };
-use synod_wal::{FileName, FrameKind, FrameStream};
+use synod_wal::{FileName, FrameCodec, FrameKind};
 
 use super::cursor::{ForwardCursor, PositionHints, SearchStep, StreamSearch};
 use super::index::{IndexLeaf, IndexRoot};
@@ -350,7 +350,7 @@ impl<M> PageReader<'_, M> {
 
     fn on_part(&mut self, mut page: PageRead, part: FilePart, bytes: &[u8]) {
         let FileName::Records { keyspace, first } = part.file else { return };
-        let stream = FrameStream::records(keyspace, first);
+        let stream = FrameCodec::records(keyspace, first);
         let (mut consumed, mut payloads) = (0, Vec::new());
         while let Some(len) = claimed_len(&bytes[consumed..])
             && let Some(frame) = bytes[consumed..].get(..len)
@@ -397,6 +397,6 @@ impl<M> PageReader<'_, M> {
 /// A frame of a file's index.
 fn read_frame<T: Decode>(part: FilePart, bytes: &[u8]) -> Option<T> {
     let FileName::Records { keyspace, first } = part.file else { return None };
-    let frame = FrameStream::records(keyspace, first).decode(bytes, part.offset).ok()?;
+    let frame = FrameCodec::records(keyspace, first).decode(bytes, part.offset).ok()?;
     decode_all(frame.payload).ok()
 }

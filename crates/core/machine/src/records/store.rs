@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use synod_base::{Encode, KeyspaceId, LogPosition, Position, Ticket, mark};
 use synod_keyspace::StoredRecord;
-use synod_wal::{DiskOp, FileName, FrameHead, FrameKind, FrameStream};
+use synod_wal::{DiskOp, FileName, FrameCodec, FrameHeader, FrameKind};
 
 use super::file::{ActiveIndexes, RecordFile};
 use super::index::MemoryIndex;
@@ -191,7 +191,7 @@ impl RecordStore {
     ) {
         for record in appended {
             let LogPosition { index, term } = position;
-            let frame = |kind| FrameHead { kind, group: options.group, batch: 0, index, term };
+            let frame = |kind| FrameHeader { kind, group: options.group, batch: 0, index, term };
             let key = self.file_for(record, options.record_file_bytes, &frame);
             let offset =
                 self.append_frame(key, &frame(FrameKind::Record), |out| record.encode(out));
@@ -211,7 +211,7 @@ impl RecordStore {
         &mut self,
         record: &StoredRecord,
         file_bytes: u64,
-        frame: &impl Fn(FrameKind) -> FrameHead,
+        frame: &impl Fn(FrameKind) -> FrameHeader,
     ) -> (KeyspaceId, Position) {
         let (keyspace, first) = (record.keyspace, record.position);
         let local = self.files.range((keyspace, Position::ZERO)..=(keyspace, first));
@@ -233,7 +233,11 @@ impl RecordStore {
     }
 
     /// Ends a full file with the index of its records.
-    fn close_file(&mut self, key: (KeyspaceId, Position), frame: &impl Fn(FrameKind) -> FrameHead) {
+    fn close_file(
+        &mut self,
+        key: (KeyspaceId, Position),
+        frame: &impl Fn(FrameKind) -> FrameHeader,
+    ) {
         let index = self.indexes.get(&key).expect("a file has records");
         let (leaves, mut root) = index.to_frames();
         for leaf in leaves {
@@ -251,7 +255,7 @@ impl RecordStore {
     fn append_frame(
         &mut self,
         key: (KeyspaceId, Position),
-        head: &FrameHead,
+        head: &FrameHeader,
         payload: impl FnOnce(&mut Vec<u8>),
     ) -> u64 {
         let file = self.files.get_mut(&key).expect("it was chosen or made");
@@ -266,7 +270,7 @@ impl RecordStore {
             unreachable!("the last one is a write")
         };
         let start = bytes.len();
-        FrameStream::records(key.0, key.1).encode(bytes, offset, head, payload);
+        FrameCodec::records(key.0, key.1).encode(bytes, offset, head, payload);
         file.add_frame(head.kind, &bytes[start..]);
         offset
     }

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use synod_base::{LeaseId, Revision};
 use synod_keyspace::{Command, DeleteRange, KeyRange, Op, Put, Txn};
 use synod_replica::{DiskLane, Error, MachineResponse, ReplicaInput, ReplicaOptions, RequestToken};
-use synod_wal::{FileName, ModelDisk, Unwritten};
+use synod_wal::{FileName, ModelDisk, SyncFailureMode};
 
 use crate::fixture::{
     ReplicaFixture, SYNOD, append, put, small_options, stored_records, without_snapshots,
@@ -128,7 +128,7 @@ fn random_step(node: &mut ReplicaFixture, rng: &mut Lcg64) {
 fn fail_log_sync(disk: &mut ModelDisk, rng: &mut Lcg64) {
     let is_segment = |file: &FileName| matches!(file, FileName::Segment { .. });
     let Some(file) = disk.files().into_iter().rfind(is_segment) else { return };
-    disk.fail_sync(file, Unwritten::Kept, |_| rng.coin());
+    disk.fail_sync(file, SyncFailureMode::Kept, |_| rng.coin());
     if rng.coin() {
         disk.evict(|| rng.coin());
     }

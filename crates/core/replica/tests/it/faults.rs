@@ -45,7 +45,7 @@ fn reports_corrupt_or_missing_format_file() {
     corrupt.damage(FileName::Format, |bytes| bytes[13] ^= 1);
     let error = ReplicaFixture::open(small_options(), corrupt, seconds(2)).expect_err("damaged");
     assert!(error.to_string().contains("synod.format"), "{error}");
-    node.disk.lose(FileName::Format);
+    node.disk.lose_file(FileName::Format);
     let error = node.reopen().expect_err("missing");
     assert!(matches!(error, MachineOpenError::MissingFormat { .. }), "{error}");
 }

@@ -18,7 +18,7 @@ use synod_replica::{
     ReplicaInput, ReplicaOptions, ReplicaOutput, ReplicaOutputs, RequestToken, StoreIdentity,
     WatchId,
 };
-use synod_wal::{DiskOp, FileName, FrameKind, FrameStream, ModelDisk};
+use synod_wal::{DiskOp, FileName, FrameCodec, FrameKind, ModelDisk};
 
 pub(crate) const SYNOD: KeyspaceId = KeyspaceId::new(1);
 
@@ -390,7 +390,7 @@ impl ReplicaFixture {
         let DiskOp::Write { file: FileName::Segment { sequence, .. }, offset, bytes } = op else {
             return;
         };
-        let stream = FrameStream::segment(IDENTITY.cluster, *sequence);
+        let stream = FrameCodec::segment(IDENTITY.cluster, *sequence);
         let mut cursor = 0;
         while cursor < bytes.len()
             && let Ok(frame) = stream.decode(&bytes[cursor..], offset + cursor as u64)
@@ -428,7 +428,7 @@ pub(crate) fn stored_records(disk: &ModelDisk) -> Vec<StoredRecord> {
     let mut stored = Vec::new();
     for file in disk.files() {
         let FileName::Records { keyspace, first } = file else { continue };
-        let (stream, bytes) = (FrameStream::records(keyspace, first), disk.content(file));
+        let (stream, bytes) = (FrameCodec::records(keyspace, first), disk.content(file));
         let (bytes, mut cursor) = (bytes.expect("it can be read"), 0);
         while cursor < bytes.len() {
             let frame =

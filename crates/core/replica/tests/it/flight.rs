@@ -14,7 +14,7 @@ use synod_replica::{
     DiskLane, FlightRecorder, FlightRecording, MembershipChange, RaftMessage, ReadConsistency,
     ReplayDivergence, Replica, ReplicaInput, ReplicaOptions, ReplicaOutput, RequestToken, WatchId,
 };
-use synod_wal::{DiskOp, ModelDisk, Unwritten};
+use synod_wal::{DiskOp, ModelDisk, SyncFailureMode};
 
 use crate::fixture::{DiskImage, SYNOD, put, seconds, small_options, sole_voter};
 
@@ -133,7 +133,7 @@ fn replays_startup_after_failed_sync() {
             match op {
                 // The kernel goes on as if it had not failed.
                 DiskOp::Sync { file } => {
-                    disk.fail_sync(*file, Unwritten::Kept, |_| false);
+                    disk.fail_sync(*file, SyncFailureMode::Kept, |_| false);
                     unsynced = Some(*file);
                 }
                 op => disk.execute(op),

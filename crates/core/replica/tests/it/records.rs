@@ -86,9 +86,9 @@ type CorruptFile = fn(&mut ModelDisk, FileName);
 #[test]
 fn repairs_corrupt_records_from_peer() {
     let corruptions: [CorruptFile; 3] = [
-        |disk, file| disk.rot(file, 200, 1, 7),
-        |disk, file| disk.spoil(file, 0),
-        |disk, file| disk.lose(file),
+        |disk, file| disk.flip_bits(file, 200, 1, 7),
+        |disk, file| disk.make_unreadable(file, 0),
+        |disk, file| disk.lose_file(file),
     ];
     for corrupt in corruptions {
         // The first file is full, and the last one still grows.
@@ -135,7 +135,7 @@ fn sole_member_reports_lost_records_and_continues() {
     node.finish_jobs();
     let file = node.disk.files().into_iter().find(|file| matches!(file, FileName::Records { .. }));
     let file = file.expect("there are some");
-    node.disk.rot(file, 200, 1, 7);
+    node.disk.flip_bits(file, 200, 1, 7);
     let mut node = node.reopen().expect("only the last file is needed");
     node.finish_jobs();
     while !node.replica.has_all_records() {

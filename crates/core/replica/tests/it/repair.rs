@@ -58,7 +58,7 @@ fn peers_repair_unreadable_log() {
         let victim = cluster.live_members().into_iter().find(|id| *id != leader).expect("three");
         cluster.crash(victim);
         let file = first_segment(&mut cluster, victim);
-        cluster.node(victim).disk.spoil(file, page << 12);
+        cluster.node(victim).disk.make_unreadable(file, page << 12);
         for _ in 0..2 {
             cluster.start(victim).expect("peers can repair it");
             cluster.apply(put("k", "1"));
@@ -82,13 +82,13 @@ fn sole_voter_tolerates_unreadable_page_only_if_unused() {
     cluster.crash(id);
     let file = first_segment(&mut cluster, id);
     let intact = cluster.node(id).disk.clone();
-    cluster.node(id).disk.spoil(file, 4096);
+    cluster.node(id).disk.make_unreadable(file, 4096);
     let error = cluster.start(id).expect_err("acknowledged entries are gone").to_string();
     assert!(error.contains(&file.to_string()) && error.contains("at byte 4096"), "{error}");
 
     // Behind the end of the log.
     cluster.node(id).disk = intact;
-    cluster.node(id).disk.spoil(file, 16 << 10);
+    cluster.node(id).disk.make_unreadable(file, 16 << 10);
     for _ in 0..2 {
         cluster.start(id).expect("nothing is lost");
         cluster.apply(put("k", "1"));
@@ -106,7 +106,7 @@ fn skips_unreadable_snapshot() {
     cluster.converge();
     cluster.crash(victim);
     let file = cluster.snapshots(victim)[0];
-    cluster.node(victim).disk.spoil(file, 0);
+    cluster.node(victim).disk.make_unreadable(file, 0);
     cluster.start(victim).expect("the log goes back to the beginning, or peers help");
     assert_eq!(cluster.replica(victim).recovery_report().corrupt_snapshots, [file]);
     cluster.converge();
@@ -203,7 +203,7 @@ fn open_fails_on_unrepairable_log_or_missing_format() {
     let (mut cluster, leader) = cluster_with_writes(10);
     cluster.crash(leader);
     let files = cluster.node(leader).disk.files();
-    cluster.node(leader).disk.lose(FileName::Format);
+    cluster.node(leader).disk.lose_file(FileName::Format);
     let error = cluster.start(leader).expect_err("nothing says whose data it is");
     assert!(matches!(error, MachineOpenError::MissingFormat { .. }), "{error}");
     let left = cluster.node(leader).disk.files();

@@ -3,7 +3,7 @@
 use synod_base::Position;
 use synod_keyspace::{Command, RecordSelector};
 use synod_replica::{ReadConsistency, Replica, ReplicaInput, ReplicaOptions, ReplicaOutput};
-use synod_wal::{DiskOp, FileName, ModelDisk, Unwritten};
+use synod_wal::{DiskOp, FileName, ModelDisk, SyncFailureMode};
 
 use crate::fixture::{
     DiskImage, ReplicaFixture, SYNOD, append, sole_voter, stored_records, without_snapshots,
@@ -70,7 +70,7 @@ fn does_not_rewrite_or_cache_stored_records() {
 fn rebuilds_each_missing_file_in_one_write() {
     let node = replica_with_records(400, 15_000);
     let (mut disk, files) = (node.disk.clone(), record_files(&node.disk));
-    files.iter().for_each(|file| disk.lose(*file));
+    files.iter().for_each(|file| disk.lose_file(*file));
     let writes = startup_record_ops(&node, &disk)
         .into_iter()
         .filter(|op| matches!(op, DiskOp::Write { .. }));
@@ -80,17 +80,17 @@ fn rebuilds_each_missing_file_in_one_write() {
 #[test]
 fn rewrites_missing_or_corrupt_records() {
     let corruptions: [fn(&mut ModelDisk, FileName); 6] = [
-        |disk, file| disk.lose(file),
+        |disk, file| disk.lose_file(file),
         |disk, file| disk.damage(file, |bytes| bytes.truncate(bytes.len() / 2)),
         |disk, file| disk.damage(file, |bytes| bytes.truncate(bytes.len() - 1)),
         |disk, file| disk.damage(file, |bytes| bytes[512..1024].fill(0)),
-        |disk, file| disk.rot(file, 200, 1, 7),
+        |disk, file| disk.flip_bits(file, 200, 1, 7),
         // It can be read as it should be, until the power is lost.
         |disk, file| {
             let bytes = disk.content(file).expect("it is there");
             disk.damage(file, |bytes| bytes.fill(0));
             disk.execute(&DiskOp::Write { file, offset: 0, bytes });
-            disk.fail_sync(file, Unwritten::Kept, |_| false);
+            disk.fail_sync(file, SyncFailureMode::Kept, |_| false);
         },
     ];
     let node = replica_with_records(200, 300);

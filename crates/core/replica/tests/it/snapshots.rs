@@ -185,7 +185,7 @@ fn reports_and_skips_missing_snapshot_covered_by_log() {
     let [older, newer] = snapshots(&node)[..] else { panic!("two snapshots") };
     for (lost, missing) in [(older, None), (newer, Some(newer))] {
         let mut disk = node.disk.clone();
-        disk.lose(lost);
+        disk.lose_file(lost);
         let mut node =
             ReplicaFixture::open(without_snapshots(), disk, seconds(9)).expect("the log covers it");
         node.finish_jobs();

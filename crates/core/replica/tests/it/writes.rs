@@ -5,7 +5,7 @@ use synod_keyspace::{Command, CommandOutcome, KeyRange, Op, Put, RangeRequest, T
 use synod_replica::{
     DiskLane, Error, MachineResponse, ReadConsistency, ReplicaInput, ReplicaOptions,
 };
-use synod_wal::{Config, OnDamage, Recovery};
+use synod_wal::{DamagePolicy, WalConfig, WalRecovery};
 
 use crate::fixture::{IDENTITY, ReplicaFixture, SYNOD, put, small_options, without_snapshots};
 
@@ -123,14 +123,14 @@ fn each_restart_persists_new_term_and_vote() {
         node = node.reopen().expect("intact");
     }
     node.finish_jobs();
-    let config = Config {
+    let config = WalConfig {
         cluster: IDENTITY.cluster,
         group: node.options.group,
         segment_bytes: node.options.segment_bytes,
     };
     let files = node.disk.files();
     let mut recovery =
-        Recovery::new(config, LogPosition::ZERO, &files, OnDamage::Refuse).expect("whole");
+        WalRecovery::new(config, LogPosition::ZERO, &files, DamagePolicy::Refuse).expect("whole");
     while let Some(file) = recovery.next_file() {
         recovery.on_segment(&node.disk.content(file).expect("listed")).expect("intact");
     }

@@ -1,11 +1,11 @@
 use super::*;
 
-fn stream() -> FrameStream {
-    FrameStream::segment(ClusterId::new(0x51), 3)
+fn codec() -> FrameCodec {
+    FrameCodec::segment(ClusterId::new(0x51), 3)
 }
 
 fn entry(payload: &[u8]) -> Vec<u8> {
-    let head = FrameHead {
+    let head = FrameHeader {
         kind: FrameKind::Entry,
         group: GroupId::new(1),
         batch: 64,
@@ -13,10 +13,15 @@ fn entry(payload: &[u8]) -> Vec<u8> {
         term: Term::new(2),
     };
     let mut out = Vec::new();
-    let sum =
-        stream().encode_chained(&mut out, 128, Before { chain: 0xfeed, states: 5 }, &head, |out| {
+    let sum = codec().encode_chained(
+        &mut out,
+        128,
+        ChainState { chain: 0xfeed, states: 5 },
+        &head,
+        |out| {
             out.extend_from_slice(payload);
-        });
+        },
+    );
     assert_eq!(out[..8], sum.to_le_bytes());
     out
 }
@@ -38,44 +43,47 @@ fn golden_bytes() {
 }
 
 #[test]
-fn a_frame_reads_back_only_at_its_place() {
+fn decodes_only_at_original_location() {
     let bytes = entry(b"abc");
-    let frame = stream().decode(&bytes, 128).expect("intact");
+    let frame = codec().decode(&bytes, 128).expect("intact");
     assert_eq!((frame.payload, frame.end, frame.head.batch), (&b"abc"[..], 56, 64));
     assert_eq!((frame.chain, frame.states), (0xfeed, 5));
-    assert_eq!(stream().decode(&bytes, 136), Err(Flaw::Broken), "another offset");
+    assert_eq!(codec().decode(&bytes, 136), Err(FrameDecodeError::Corrupt), "another offset");
     let elsewhere = [
-        FrameStream::segment(ClusterId::new(0x51), 4),
-        FrameStream::segment(ClusterId::new(0x52), 3),
-        FrameStream::snapshot(ClusterId::new(0x51), LogIndex::new(3)),
-        FrameStream::ring(ClusterId::new(0x51)),
+        FrameCodec::segment(ClusterId::new(0x51), 4),
+        FrameCodec::segment(ClusterId::new(0x52), 3),
+        FrameCodec::snapshot(ClusterId::new(0x51), LogIndex::new(3)),
+        FrameCodec::ring(ClusterId::new(0x51)),
     ];
     for other in elsewhere {
-        assert_eq!(other.decode(&bytes, 128), Err(Flaw::Broken), "{other:?}");
+        assert_eq!(other.decode(&bytes, 128), Err(FrameDecodeError::Corrupt), "{other:?}");
     }
 }
 
 #[test]
-fn every_flipped_bit_and_every_cut_is_seen() {
+fn detects_bit_flips_and_truncation() {
     let bytes = entry(b"abc");
     for bit in 0..bytes.len() * 8 {
         let mut flipped = bytes.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
-        assert_eq!(stream().decode(&flipped, 128), Err(Flaw::Broken), "bit {bit}");
+        assert_eq!(codec().decode(&flipped, 128), Err(FrameDecodeError::Corrupt), "bit {bit}");
     }
     for cut in 1..bytes.len() {
-        let flaw = stream().decode(&bytes[..cut], 128).expect_err("cut");
-        assert_eq!(flaw, Flaw::Broken, "cut at {cut}");
+        let error = codec().decode(&bytes[..cut], 128).expect_err("cut");
+        assert_eq!(error, FrameDecodeError::Corrupt, "cut at {cut}");
     }
 }
 
 #[test]
-fn zeros_are_blank_and_newer_frames_unsupported() {
-    assert_eq!(stream().decode(&[], 128), Err(Flaw::Blank));
-    assert_eq!(stream().decode(&[0; 99], 128), Err(Flaw::Blank));
+fn reports_blank_and_unsupported_frames() {
+    assert_eq!(codec().decode(&[], 128), Err(FrameDecodeError::Blank));
+    assert_eq!(codec().decode(&[0; 99], 128), Err(FrameDecodeError::Blank));
     let mut newer = entry(b"abc");
     newer[13] = 2;
-    let sum = checksum(stream().seed(128), &newer[8..]);
+    let sum = checksum(codec().seed(128), &newer[8..]);
     newer[..8].copy_from_slice(&sum.to_le_bytes());
-    assert_eq!(stream().decode(&newer, 128), Err(Flaw::Unsupported { kind: 3, version: 2 }));
+    assert_eq!(
+        codec().decode(&newer, 128),
+        Err(FrameDecodeError::Unsupported { kind: 3, version: 2 })
+    );
 }

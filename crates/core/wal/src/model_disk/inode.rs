@@ -3,7 +3,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::{PAGE, SECTOR, Unsynced, Unwritten};
+use super::{PAGE, SECTOR, SyncFailureMode, UnsyncedChange};
 use crate::FileName;
 
 /// Unsynced versions of one sector that are told apart. Kernels write pages back by themselves
@@ -13,25 +13,25 @@ const VERSIONS_MAX: usize = 4;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
-    current: Content,
-    durable: Content,
+    current: SparseContent,
+    durable: SparseContent,
     /// In order: sectors written and lengths set since the last sync.
-    pending: Vec<Pending>,
+    pending: Vec<PendingChange>,
     /// What failed syncs have left in the cache and not on the disk.
-    unwritten: Vec<Pending>,
+    unwritten: Vec<PendingChange>,
     /// The numbers of pages that can't be read.
-    spoilt: BTreeSet<usize>,
+    unreadable_pages: BTreeSet<usize>,
 }
 
 /// Bytes of which those behind the last write are zero and take no memory.
 #[derive(Clone, Debug, Default)]
-struct Content {
+struct SparseContent {
     written: Vec<u8>,
     len: usize,
 }
 
 #[derive(Clone, Debug)]
-enum Pending {
+enum PendingChange {
     Length(usize),
     Sector { offset: usize, bytes: Vec<u8> },
 }
@@ -40,7 +40,7 @@ impl Inode {
     pub(super) fn preallocated(len: usize) -> Self {
         let mut inode = Self::default();
         inode.current.len = len;
-        inode.pending.push(Pending::Length(len));
+        inode.pending.push(PendingChange::Length(len));
         inode
     }
 
@@ -54,36 +54,37 @@ impl Inode {
 
     pub(super) fn is_readable(&self, offset: usize, len: usize) -> bool {
         let end = offset.saturating_add(len).min(self.current.len);
-        offset >= end || self.spoilt.range(offset / PAGE..end.div_ceil(PAGE)).next().is_none()
+        offset >= end
+            || self.unreadable_pages.range(offset / PAGE..end.div_ceil(PAGE)).next().is_none()
     }
 
     /// Whether the pages can be read that are written in part.
     pub(super) fn is_writable(&self, offset: usize, len: usize) -> bool {
         let ends = [offset, offset + len].into_iter().filter(|end| !end.is_multiple_of(PAGE));
-        ends.into_iter().all(|end| !self.spoilt.contains(&(end / PAGE)))
+        ends.into_iter().all(|end| !self.unreadable_pages.contains(&(end / PAGE)))
     }
 
-    pub(super) fn spoil(&mut self, offset: usize) {
-        self.spoilt.insert(offset / PAGE);
+    pub(super) fn make_unreadable(&mut self, offset: usize) {
+        self.unreadable_pages.insert(offset / PAGE);
     }
 
     pub(super) fn write(&mut self, offset: usize, bytes: &[u8]) {
-        let whole = offset.div_ceil(PAGE)..(offset + bytes.len()) / PAGE;
-        self.spoilt.retain(|page| !whole.contains(page));
+        let full_pages = offset.div_ceil(PAGE)..(offset + bytes.len()) / PAGE;
+        self.unreadable_pages.retain(|page| !full_pages.contains(page));
         self.current.put(offset, bytes);
         let mut start = offset;
         while start < offset + bytes.len() {
             let end = ((start / SECTOR + 1) * SECTOR).min(offset + bytes.len());
             self.write_back_versions(start, end - start);
             let bytes = bytes[start - offset..end - offset].to_vec();
-            self.pending.push(Pending::Sector { offset: start, bytes });
+            self.pending.push(PendingChange::Sector { offset: start, bytes });
             start = end;
         }
     }
 
     pub(super) fn is_on_disk(&self, offset: usize, len: usize) -> bool {
         self.unwritten.iter().all(|unwritten| {
-            let (start, unwritten_len) = unwritten.place();
+            let (start, unwritten_len) = unwritten.extent();
             start + unwritten_len <= offset || offset + len <= start
         })
     }
@@ -93,8 +94,8 @@ impl Inode {
             self.durable.apply(&pending);
         }
         let Self { current, durable, .. } = self;
-        self.unwritten.retain(|of| {
-            let (offset, len) = of.place();
+        self.unwritten.retain(|change| {
+            let (offset, len) = change.extent();
             current.read(offset, len) != durable.read(offset, len)
         });
     }
@@ -102,26 +103,26 @@ impl Inode {
     pub(super) fn fail_sync(
         &mut self,
         file: FileName,
-        unwritten: Unwritten,
-        mut reaches: impl FnMut(Unsynced) -> bool,
+        mode: SyncFailureMode,
+        mut persists: impl FnMut(UnsyncedChange) -> bool,
     ) {
         let mut lost = Vec::new();
         for pending in core::mem::take(&mut self.pending) {
-            if matches!(pending, Pending::Length(_)) || reaches(pending.name(file)) {
+            if matches!(pending, PendingChange::Length(_)) || persists(pending.describe(file)) {
                 self.durable.apply(&pending);
             } else {
                 lost.push(pending);
             }
         }
-        match unwritten {
-            Unwritten::Dropped => self.revert(&lost),
-            Unwritten::Kept => self.unwritten.append(&mut lost),
+        match mode {
+            SyncFailureMode::Dropped => self.revert(&lost),
+            SyncFailureMode::Kept => self.unwritten.append(&mut lost),
         }
     }
 
-    pub(super) fn evict(&mut self, goes: &mut impl FnMut() -> bool) {
+    pub(super) fn evict(&mut self, should_evict: &mut impl FnMut() -> bool) {
         let unwritten = core::mem::take(&mut self.unwritten);
-        let (evicted, kept): (Vec<_>, Vec<_>) = unwritten.into_iter().partition(|_| goes());
+        let (evicted, kept): (Vec<_>, Vec<_>) = unwritten.into_iter().partition(|_| should_evict());
         self.unwritten = kept;
         if !evicted.is_empty() {
             self.revert(&evicted);
@@ -133,10 +134,14 @@ impl Inode {
         !self.unwritten.is_empty()
     }
 
-    pub(super) fn crash(&mut self, file: FileName, survives: &mut impl FnMut(Unsynced) -> bool) {
+    pub(super) fn crash(
+        &mut self,
+        file: FileName,
+        survives: &mut impl FnMut(UnsyncedChange) -> bool,
+    ) {
         let mut pending = core::mem::take(&mut self.pending);
         for pending in &pending {
-            if survives(pending.name(file)) {
+            if survives(pending.describe(file)) {
                 self.durable.apply(pending);
             }
         }
@@ -144,11 +149,11 @@ impl Inode {
         self.revert(&pending);
     }
 
-    pub(super) fn unsynced(&self, file: FileName) -> Vec<Unsynced> {
-        self.pending.iter().map(|pending| pending.name(file)).collect()
+    pub(super) fn unsynced(&self, file: FileName) -> Vec<UnsyncedChange> {
+        self.pending.iter().map(|pending| pending.describe(file)).collect()
     }
 
-    pub(super) fn lose(&mut self, nth: usize) -> bool {
+    pub(super) fn lose_write(&mut self, nth: usize) -> bool {
         if nth >= self.pending.len() {
             return false;
         }
@@ -163,13 +168,13 @@ impl Inode {
     pub(super) fn damage(&mut self, damage: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = self.current.read(0, usize::MAX);
         damage(&mut bytes);
-        self.current = Content { len: bytes.len(), written: bytes };
+        self.current = SparseContent { len: bytes.len(), written: bytes };
         self.durable = self.current.clone();
         self.pending.clear();
         self.unwritten.clear();
     }
 
-    pub(super) fn rot(&mut self, offset: usize, len: usize, mask: u8) {
+    pub(super) fn flip_bits(&mut self, offset: usize, len: usize, mask: u8) {
         for content in [&mut self.current, &mut self.durable] {
             let mut bytes = content.read(offset, len);
             bytes.iter_mut().for_each(|byte| *byte ^= mask);
@@ -186,19 +191,19 @@ impl Inode {
     }
 
     /// Has what is read there be what the disk has.
-    fn revert(&mut self, pending: &[Pending]) {
+    fn revert(&mut self, pending: &[PendingChange]) {
         for pending in pending {
-            if let Pending::Sector { offset, bytes } = pending {
+            if let PendingChange::Sector { offset, bytes } = pending {
                 let durable = self.durable.read_padded(*offset, bytes.len());
                 self.current.put(*offset, &durable);
             }
         }
-        let longest = self.pending.iter().map(Pending::end).max().unwrap_or(0);
+        let longest = self.pending.iter().map(PendingChange::end).max().unwrap_or(0);
         self.current.set_len(self.durable.len.max(longest));
     }
 
     fn write_back_versions(&mut self, start: usize, len: usize) {
-        let is_version = |pending: &Pending| matches!(pending, Pending::Sector { offset, bytes } if *offset == start && bytes.len() == len);
+        let is_version = |pending: &PendingChange| matches!(pending, PendingChange::Sector { offset, bytes } if *offset == start && bytes.len() == len);
         // The newest are enough: only what is rewritten again and again can pile up.
         let recent = self.pending.len().saturating_sub(8 * VERSIONS_MAX);
         let versions = self.pending[recent..].iter().filter(|pending| is_version(pending)).count();
@@ -211,7 +216,7 @@ impl Inode {
     }
 }
 
-impl Content {
+impl SparseContent {
     fn read(&self, offset: usize, len: usize) -> Vec<u8> {
         self.read_padded(offset, len.min(self.len.saturating_sub(offset)))
     }
@@ -238,26 +243,26 @@ impl Content {
         self.len = len;
     }
 
-    fn apply(&mut self, pending: &Pending) {
+    fn apply(&mut self, pending: &PendingChange) {
         match pending {
-            Pending::Length(len) => self.set_len(*len),
-            Pending::Sector { offset, bytes } => self.put(*offset, bytes),
+            PendingChange::Length(len) => self.set_len(*len),
+            PendingChange::Sector { offset, bytes } => self.put(*offset, bytes),
         }
     }
 }
 
-impl Pending {
-    fn name(&self, file: FileName) -> Unsynced {
+impl PendingChange {
+    fn describe(&self, file: FileName) -> UnsyncedChange {
         match self {
-            Self::Length(_) => Unsynced::Length { file },
+            Self::Length(_) => UnsyncedChange::Length { file },
             Self::Sector { offset, bytes } => {
-                Unsynced::Sector { file, offset: *offset as u64, len: bytes.len() as u64 }
+                UnsyncedChange::Sector { file, offset: *offset as u64, len: bytes.len() as u64 }
             }
         }
     }
 
     /// Where its bytes lie, and how many they are.
-    fn place(&self) -> (usize, usize) {
+    fn extent(&self) -> (usize, usize) {
         match self {
             Self::Length(_) => (0, 0),
             Self::Sector { offset, bytes } => (*offset, bytes.len()),

@@ -18,18 +18,18 @@ fn write(disk: &mut ModelDisk, offset: u64, bytes: &[u8]) {
 }
 
 #[test]
-fn a_crash_keeps_what_was_synced_and_what_it_chooses() {
+fn crash_keeps_synced_and_selected_writes() {
     let mut before = disk(2048);
     write(&mut before, 0, &[1; 1024]);
     before.execute(&DiskOp::Sync { file: FILE });
     write(&mut before, 256, &[2; 512]);
-    let mut asked = Vec::new();
-    before.crash_choosing(|unsynced| {
-        asked.push(unsynced);
-        asked.len() == 2
+    let mut changes = Vec::new();
+    before.crash_with(|unsynced| {
+        changes.push(unsynced);
+        changes.len() == 2
     });
-    let sector = |offset, len| Unsynced::Sector { file: FILE, offset, len };
-    assert_eq!(asked, [sector(256, 256), sector(512, 256)]);
+    let sector = |offset, len| UnsyncedChange::Sector { file: FILE, offset, len };
+    assert_eq!(changes, [sector(256, 256), sector(512, 256)]);
     let content = before.content(FILE).expect("it is there");
     assert_eq!(content.len(), 2048);
     assert_eq!(content[..512], [1; 512], "lost");
@@ -39,7 +39,7 @@ fn a_crash_keeps_what_was_synced_and_what_it_chooses() {
 }
 
 #[test]
-fn of_two_surviving_writes_the_later_shows() {
+fn later_surviving_write_wins() {
     let mut disk = disk(1024);
     write(&mut disk, 0, &[1; 100]);
     write(&mut disk, 50, &[2; 100]);
@@ -49,24 +49,24 @@ fn of_two_surviving_writes_the_later_shows() {
 }
 
 #[test]
-fn an_unsynced_length_and_name_can_be_lost() {
+fn crash_can_lose_length_and_name() {
     let mut disk = ModelDisk::new();
     disk.execute(&DiskOp::Create { file: FILE, len: 4096 });
     disk.execute(&DiskOp::SyncDirectory);
     write(&mut disk, 100, &[1; 10]);
     let mut without_length = disk.clone();
-    without_length.crash_choosing(|unsynced| !matches!(unsynced, Unsynced::Length { .. }));
+    without_length.crash_with(|unsynced| !matches!(unsynced, UnsyncedChange::Length { .. }));
     assert_eq!(without_length.len(FILE), Some(110));
 
     let other = FileName::Format;
     disk.execute(&DiskOp::Rename { from: FILE, to: other });
-    disk.crash_choosing(|unsynced| !matches!(unsynced, Unsynced::Name { .. }));
+    disk.crash_with(|unsynced| !matches!(unsynced, UnsyncedChange::Name { .. }));
     assert_eq!(disk.files(), [FILE]);
     assert_eq!(disk.len(FILE), Some(4096));
 }
 
 #[test]
-fn a_lost_write_leaves_what_was_there_before() {
+fn lost_write_leaves_old_content() {
     let mut disk = disk(1024);
     write(&mut disk, 0, &[1; 512]);
     disk.execute(&DiskOp::Sync { file: FILE });
@@ -81,12 +81,12 @@ fn a_lost_write_leaves_what_was_there_before() {
 }
 
 #[test]
-fn a_failed_sync_can_drop_everything_unsynced() {
+fn failed_sync_drops_dirty_pages() {
     let mut disk = disk(1024);
     write(&mut disk, 0, &[1; 10]);
     disk.execute(&DiskOp::Sync { file: FILE });
     write(&mut disk, 5, &[2; 3000]);
-    disk.fail_sync(FILE, Unwritten::Dropped, |_| false);
+    disk.fail_sync(FILE, SyncFailureMode::Dropped, |_| false);
     let mut expected = vec![1; 10];
     expected.resize(1024, 0);
     assert_eq!(disk.content(FILE), Some(expected));
@@ -94,11 +94,11 @@ fn a_failed_sync_can_drop_everything_unsynced() {
 }
 
 #[test]
-fn a_failed_sync_can_leave_bytes_that_no_later_one_writes() {
+fn failed_sync_marks_dirty_pages_clean() {
     let mut disk = disk(2048);
     write(&mut disk, 0, &[1; 2048]);
-    disk.fail_sync(FILE, Unwritten::Kept, |unsynced| {
-        matches!(unsynced, Unsynced::Sector { offset: 0, .. })
+    disk.fail_sync(FILE, SyncFailureMode::Kept, |unsynced| {
+        matches!(unsynced, UnsyncedChange::Sector { offset: 0, .. })
     });
     assert_eq!(disk.content(FILE), Some(vec![1; 2048]));
     disk.execute(&DiskOp::Sync { file: FILE });
@@ -119,17 +119,17 @@ fn a_failed_sync_can_leave_bytes_that_no_later_one_writes() {
 }
 
 #[test]
-fn a_spoilt_page_is_read_again_once_all_of_it_was_written() {
+fn full_overwrite_heals_unreadable_page() {
     let mut disk = disk(12 << 10);
-    disk.spoil(FILE, 5000);
+    disk.make_unreadable(FILE, 5000);
     assert_eq!(disk.content(FILE), None);
     assert!(disk.read(FILE, 0, 4096).is_some() && disk.read(FILE, 4095, 2).is_none());
     assert!(disk.read(FILE, 8192, 4096).is_some());
     let write = |offset, len| DiskOp::Write { file: FILE, offset, bytes: vec![2; len] };
     for (offset, len) in [(5000, 8), (4096, 8), (100, 4000), (8000, 500)] {
-        assert!(disk.refuses(&write(offset, len)), "the rest of the page has to be read");
+        assert!(disk.would_fail(&write(offset, len)), "the rest of the page has to be read");
     }
-    assert!(!disk.refuses(&write(4096, 4096)) && !disk.refuses(&write(8192, 8)));
+    assert!(!disk.would_fail(&write(4096, 4096)) && !disk.would_fail(&write(8192, 8)));
     disk.execute(&write(4096, 4096));
     assert_eq!(disk.read(FILE, 4096, 4096), Some(vec![2; 4096]));
 }
@@ -140,7 +140,7 @@ fn rot_and_misdirected_writes_are_durable() {
     write(&mut disk, 0, &[1; 512]);
     write(&mut disk, 512, &[2; 512]);
     disk.execute(&DiskOp::Sync { file: FILE });
-    disk.rot(FILE, 2, 3, 0x80);
+    disk.flip_bits(FILE, 2, 3, 0x80);
     disk.misdirect((FILE, 600), (FILE, 511));
     disk.crash(|| false);
     let content = disk.content(FILE).expect("it is there");
@@ -149,7 +149,7 @@ fn rot_and_misdirected_writes_are_durable() {
 }
 
 #[test]
-fn a_sector_rewritten_for_ever_does_not_pile_up() {
+fn bounds_unsynced_sector_versions() {
     let mut disk = disk(1024);
     for round in 0..100_u8 {
         write(&mut disk, 0, &[round; 512]);
@@ -162,7 +162,7 @@ fn a_sector_rewritten_for_ever_does_not_pile_up() {
 }
 
 #[test]
-fn files_without_a_name_are_forgotten() {
+fn frees_unlinked_inodes() {
     let mut disk = disk(10);
     for _ in 0..10 {
         disk.execute(&DiskOp::Create { file: FILE, len: 10 });

@@ -2,9 +2,9 @@
 
 use proptest::prelude::*;
 use synod_base::{HardState, MemberId, Term, Xoshiro256};
-use synod_wal::{ModelDisk, Record, Wal};
+use synod_wal::{ModelDisk, Wal, WalRecord};
 
-use crate::history::{State, varied};
+use crate::harness::{ModelLog, mixed_log};
 use crate::log::{CONFIG, append, recover, sync};
 
 /// Entries by batch: each number is a payload's length.
@@ -14,8 +14,8 @@ fn workload() -> impl Strategy<Value = Vec<Vec<usize>>> {
 
 /// What must be there after a crash.
 #[derive(Clone, Default)]
-struct Promise {
-    acknowledged: usize,
+struct AcknowledgedState {
+    entries: usize,
     term: u64,
 }
 
@@ -26,13 +26,13 @@ fn run_until(
     batches: &[Vec<usize>],
     stop: usize,
     with_idle: bool,
-) -> (Promise, Vec<usize>) {
-    let mut promise = Promise::default();
+) -> (AcknowledgedState, Vec<usize>) {
+    let mut acknowledged = AcknowledgedState::default();
     let mut written = Vec::new();
     let mut executed = 0;
     for (term, batch) in (1_u64..).zip(batches) {
         let vote = Some(MemberId::new(1));
-        wal.append(Record::HardState(HardState { term: Term::new(term), vote }));
+        wal.append(WalRecord::HardState(HardState { term: Term::new(term), vote }));
         for len in batch {
             append(wal, &payload(written.len(), *len));
             written.push(*len);
@@ -40,7 +40,7 @@ fn run_until(
         let batch = wal.next_batch().expect("records were appended");
         for op in &batch.ops {
             if executed == stop {
-                return (promise, written);
+                return (acknowledged, written);
             }
             disk.execute(op);
             executed += 1;
@@ -51,19 +51,19 @@ fn run_until(
             idle.ops.iter().for_each(|op| disk.execute(op));
             wal.on_durable(idle.ticket);
         }
-        promise = Promise { acknowledged: written.len(), term };
+        acknowledged = AcknowledgedState { entries: written.len(), term };
     }
-    (promise, written)
+    (acknowledged, written)
 }
 
 fn payload(position: usize, len: usize) -> Vec<u8> {
     vec![u8::try_from(position % 250).expect("below 250") + 1; len]
 }
 
-fn check(disk: &mut ModelDisk, promise: &Promise, written: &[usize]) {
+fn check(disk: &mut ModelDisk, acknowledged: &AcknowledgedState, written: &[usize]) {
     let mut found = recover(disk, 0).expect("a crash is never damage");
-    assert!(found.entries.len() >= promise.acknowledged, "an acknowledged entry is gone");
-    assert!(found.hard_state.term.get() >= promise.term, "a vote is forgotten");
+    assert!(found.entries.len() >= acknowledged.entries, "an acknowledged entry is gone");
+    assert!(found.hard_state.term.get() >= acknowledged.term, "a vote is forgotten");
     for (position, (index, bytes)) in found.entries.iter().enumerate() {
         assert_eq!(*index as usize, position + 1);
         assert_eq!(*bytes, payload(position, written[position]));
@@ -78,23 +78,23 @@ fn check(disk: &mut ModelDisk, promise: &Promise, written: &[usize]) {
 
 /// Truncations, a snapshot installed, votes and several segments, cut off after each operation.
 #[test]
-fn a_crash_after_any_operation_leaves_a_state_since_the_last_durable_one() {
+fn crash_recovers_durable_or_later_state() {
     for with_snapshot in [false, true] {
         let mut stops = 0;
         for stop in 1.. {
-            let history = varied(with_snapshot, stop);
-            if !history.is_over() {
+            let harness = mixed_log(with_snapshot, stop);
+            if !harness.is_exhausted() {
                 break;
             }
             stops += 1;
             for round in 0..12 {
-                let mut crashed = varied(with_snapshot, stop);
-                let mut random = Xoshiro256::new(stop as u64 * 12 + round);
+                let mut crashed = mixed_log(with_snapshot, stop);
+                let mut rng = Xoshiro256::new(stop as u64 * 12 + round);
                 let share = [0, 1_000_000, 500_000, 900_000][round as usize % 4];
-                crashed.disk.crash(|| random.chance(share));
-                let states = &history.states[history.durable..];
-                let allowed: Vec<State> =
-                    states.iter().map(|state| state.after(history.base)).collect();
+                crashed.disk.crash(|| rng.chance(share));
+                let states = &harness.states[harness.durable..];
+                let allowed: Vec<ModelLog> =
+                    states.iter().map(|state| state.after(harness.base)).collect();
                 let found = crashed.recover().expect("a crash is never damage");
                 assert!(allowed.contains(&found), "stop {stop}: {found:?} is none of {allowed:?}");
             }
@@ -111,27 +111,27 @@ proptest! {
     })]
 
     #[test]
-    fn every_acknowledged_record_survives_any_crash(
+    fn acknowledged_records_survive_crash(
         batches in workload(),
         seed in any::<u64>(),
     ) {
         for stop in 0.. {
             let (mut wal, mut disk) = (Wal::new(CONFIG), ModelDisk::new());
-            let (promise, written) = run_until(&mut wal, &mut disk, &batches, stop, seed & 1 == 0);
+            let (acknowledged, written) = run_until(&mut wal, &mut disk, &batches, stop, seed & 1 == 0);
             for round in 0..4_u64 {
                 let mut crashed = disk.clone();
-                let mut random = seed ^ round.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ stop as u64;
+                let mut rng = seed ^ round.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ stop as u64;
                 crashed.crash(|| match round {
                     0 => false,
                     1 => true,
                     _ => {
-                        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                        random >> 63 == 1
+                        rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                        rng >> 63 == 1
                     }
                 });
-                check(&mut crashed, &promise, &written);
+                check(&mut crashed, &acknowledged, &written);
             }
-            if promise.acknowledged == batches.iter().map(Vec::len).sum::<usize>() {
+            if acknowledged.entries == batches.iter().map(Vec::len).sum::<usize>() {
                 break;
             }
         }

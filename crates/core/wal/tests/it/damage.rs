@@ -2,22 +2,22 @@
 
 use proptest::prelude::*;
 use synod_base::{HardState, LogIndex, MemberId, Term};
-use synod_wal::{DiskOp, FileName, Record, RecoverError, Wal};
+use synod_wal::{DiskOp, FileName, RecoverError, Wal, WalRecord};
 
-use crate::log::{CONFIG, append, filled, frames, recover, segments, sync};
+use crate::log::{CONFIG, append, filled_log, frames, recover, segments, sync};
 
 fn offset_of(content: &[u8], number: u8) -> usize {
     content.windows(100).position(|window| window == [number; 100]).expect("the entry is there")
 }
 
 #[test]
-fn damage_before_a_later_batch_is_reported_with_its_place() {
-    let (_, mut disk) = filled(8);
+fn reports_damage_location() {
+    let (_, mut disk) = filled_log(8);
     let file = segments(&disk)[0];
-    let at = offset_of(&disk.content(file).expect("listed"), 4);
-    disk.damage(file, |bytes| bytes[at + 50] ^= 1);
+    let start = offset_of(&disk.content(file).expect("listed"), 4);
+    disk.damage(file, |bytes| bytes[start + 50] ^= 1);
     let error = recover(&disk, 0).expect_err("damage");
-    let frame = (at - synod_wal::FRAME_HEADER_LEN) as u64;
+    let frame = (start - synod_wal::FRAME_HEADER_LEN) as u64;
     assert!(
         matches!(error, RecoverError::Damaged { file: f, offset, .. } if f == file && offset == frame),
         "{error}"
@@ -27,11 +27,11 @@ fn damage_before_a_later_batch_is_reported_with_its_place() {
 }
 
 #[test]
-fn a_zeroed_record_before_a_later_batch_is_damage_too() {
-    let (_, mut disk) = filled(8);
+fn zeroed_record_is_damage() {
+    let (_, mut disk) = filled_log(8);
     let file = segments(&disk)[0];
-    let at = offset_of(&disk.content(file).expect("listed"), 4) - synod_wal::FRAME_HEADER_LEN;
-    disk.damage(file, |bytes| bytes[at..at + 152].fill(0));
+    let start = offset_of(&disk.content(file).expect("listed"), 4) - synod_wal::FRAME_HEADER_LEN;
+    disk.damage(file, |bytes| bytes[start..start + 152].fill(0));
     assert!(matches!(recover(&disk, 0), Err(RecoverError::Damaged { .. })));
 }
 
@@ -39,9 +39,9 @@ fn a_zeroed_record_before_a_later_batch_is_damage_too() {
 /// It is as long as the one that was, and names the same position: a leader that restarts may make
 /// its entries anew. Only its neighbour knows, in the same segment or the next one.
 #[test]
-fn an_older_record_among_newer_ones_is_damage() {
+fn stale_record_is_damage() {
     for seals in [false, true] {
-        let (mut wal, mut disk) = filled(4);
+        let (mut wal, mut disk) = filled_log(4);
         let file = segments(&disk)[0];
         let mut older = disk.clone();
         let mut lost = recover(&older, 0).expect("intact").wal;
@@ -57,16 +57,16 @@ fn an_older_record_among_newer_ones_is_damage() {
         sync(&mut wal, &mut disk);
         assert_eq!(segments(&disk).len(), if seals { 2 } else { 1 });
         let end = frames(&older, file).last().expect("an entry").end;
-        let shows = older.content(file).expect("listed");
-        disk.damage(file, |bytes| bytes[start..end].copy_from_slice(&shows[start..end]));
+        let stale = older.content(file).expect("listed");
+        disk.damage(file, |bytes| bytes[start..end].copy_from_slice(&stale[start..end]));
         let error = recover(&disk, 0).expect_err("the newer record was acknowledged");
         assert!(matches!(error, RecoverError::Damaged { .. }), "{error}");
     }
 }
 
 #[test]
-fn a_segment_under_another_name_is_refused() {
-    let (_, mut disk) = filled(4);
+fn rejects_renamed_segment() {
+    let (_, mut disk) = filled_log(4);
     let from = segments(&disk)[0];
     let to = FileName::Segment { sequence: 1, first: LogIndex::ZERO };
     disk.execute(&DiskOp::Rename { from, to });
@@ -74,40 +74,41 @@ fn a_segment_under_another_name_is_refused() {
 }
 
 #[test]
-fn a_segment_cut_between_two_records_is_refused() {
-    let (_, disk) = filled(8);
+fn rejects_truncated_segment() {
+    let (_, disk) = filled_log(8);
     let file = segments(&disk)[0];
     for frame in frames(&disk, file) {
         let mut cut = disk.clone();
-        cut.lose(FileName::Ring);
+        cut.lose_file(FileName::Ring);
         cut.damage(file, |bytes| bytes.truncate(frame.end));
         assert!(matches!(recover(&cut, 0), Err(RecoverError::Damaged { offset: 0, .. })));
     }
 }
 
 #[test]
-fn every_flipped_byte_of_a_sealed_segment_is_reported() {
-    let (_, disk) = filled(40);
+fn detects_bit_flips_in_sealed_segment() {
+    let (_, disk) = filled_log(40);
     let file = segments(&disk)[0];
     let content = disk.content(file).expect("listed");
     let used = content.iter().rposition(|byte| *byte != 0).expect("not blank") + 1;
-    for at in 0..used {
+    for offset in 0..used {
         let mut damaged = disk.clone();
-        damaged.damage(file, |bytes| bytes[at] ^= 0x20);
+        damaged.damage(file, |bytes| bytes[offset] ^= 0x20);
         let error = recover(&damaged, 0).expect_err("damage");
-        let names_it = matches!(error, RecoverError::Damaged { file: named, .. } if named == file);
-        assert!(names_it, "byte {at}: {error}");
+        let names_file =
+            matches!(error, RecoverError::Damaged { file: named, .. } if named == file);
+        assert!(names_file, "byte {offset}: {error}");
     }
 }
 
 #[test]
-fn a_missing_segment_is_reported_unless_the_snapshot_covers_it() {
-    let (wal, disk) = filled(60);
+fn reports_missing_segment_unless_snapshotted() {
+    let (wal, disk) = filled_log(60);
     let files = segments(&disk);
     assert!(files.len() > 4, "{files:?}");
     let (middle, after) = (files[2], files[3]);
     let mut damaged = disk.clone();
-    damaged.lose(middle);
+    damaged.lose_file(middle);
     let error = recover(&damaged, 0).expect_err("a hole");
     assert!(matches!(error, RecoverError::MissingSegment { .. }), "{error}");
 
@@ -119,20 +120,20 @@ fn a_missing_segment_is_reported_unless_the_snapshot_covers_it() {
     sync(&mut found.wal, &mut damaged);
     assert_eq!(segments(&damaged).first(), Some(&after), "leftovers before the gap are removed");
 
-    let mut beheaded = disk.clone();
-    beheaded.lose(files[0]);
-    assert!(matches!(recover(&beheaded, 0), Err(RecoverError::MissingSegment { .. })));
+    let mut without_first = disk.clone();
+    without_first.lose_file(files[0]);
+    assert!(matches!(recover(&without_first, 0), Err(RecoverError::MissingSegment { .. })));
 }
 
 #[test]
-fn a_log_that_ends_before_the_snapshot_is_reported() {
-    let (_, disk) = filled(3);
+fn reports_log_ending_before_snapshot() {
+    let (_, disk) = filled_log(3);
     assert!(matches!(recover(&disk, 4), Err(RecoverError::EndsEarly { .. })));
 }
 
 #[test]
-fn segments_covered_by_a_snapshot_go() {
-    let (mut wal, mut disk) = filled(60);
+fn removes_snapshotted_segments() {
+    let (mut wal, mut disk) = filled_log(60);
     let keep = wal.last_index().get() - 5;
     for op in wal.remove_until(LogIndex::new(keep)) {
         disk.execute(&op);
@@ -144,8 +145,8 @@ fn segments_covered_by_a_snapshot_go() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_on_disk_before_new_records() {
-    let (mut wal, disk) = filled(2);
+fn zeroes_torn_tail_before_appending() {
+    let (mut wal, disk) = filled_log(2);
     let file = segments(&disk)[0];
     // A batch of two of which only the second record reached the disk.
     append(&mut wal, &[3; 100]);
@@ -153,24 +154,24 @@ fn a_torn_tail_is_cut_on_disk_before_new_records() {
     let batch = wal.next_batch().expect("two records");
     let mut torn = disk.clone();
     batch.ops.iter().for_each(|op| torn.execute(op));
-    let at = offset_of(&torn.content(file).expect("listed"), 3);
-    torn.damage(file, |bytes| bytes[at - 48..at + 104].fill(0));
+    let start = offset_of(&torn.content(file).expect("listed"), 3);
+    torn.damage(file, |bytes| bytes[start - 48..start + 104].fill(0));
 
     let mut found = recover(&torn, 0).expect("a torn tail is no damage");
     assert_eq!(found.entries.len(), 2);
     append(&mut found.wal, &[5; 10]);
     sync(&mut found.wal, &mut torn);
     let end = frames(&torn, file).last().expect("entries").end;
-    let behind = torn.content(file).expect("listed").split_off(end);
-    assert!(behind.iter().all(|byte| *byte == 0), "nothing of it is evidence of anything later");
+    let tail = torn.content(file).expect("listed").split_off(end);
+    assert!(tail.iter().all(|byte| *byte == 0), "nothing of it is evidence of anything later");
     let found = recover(&torn, 0).expect("intact");
     let payloads: Vec<u8> = found.entries.iter().map(|entry| entry.1[0]).collect();
     assert_eq!(payloads, [1, 2, 5], "entry 4 must not come back behind entry 5");
 }
 
 #[test]
-fn a_record_larger_than_a_segment_gets_its_own() {
-    let (mut wal, mut disk) = filled(2);
+fn oversized_record_gets_own_segment() {
+    let (mut wal, mut disk) = filled_log(2);
     append(&mut wal, &[9; 10_000]);
     append(&mut wal, &[7; 10]);
     sync(&mut wal, &mut disk);
@@ -180,7 +181,7 @@ fn a_record_larger_than_a_segment_gets_its_own() {
 }
 
 #[test]
-fn one_batch_is_in_flight_and_the_next_gathers_meanwhile() {
+fn queues_records_while_batch_is_in_flight() {
     let mut wal = Wal::new(CONFIG);
     append(&mut wal, b"a");
     let first = wal.next_batch().expect("a record");
@@ -190,22 +191,22 @@ fn one_batch_is_in_flight_and_the_next_gathers_meanwhile() {
     wal.on_durable(first.ticket);
     let second = wal.next_batch().expect("two records");
     assert_eq!(second.ops.len(), 3, "the ring's write, one write, one sync: {second:?}");
-    assert!(!wal.is_settled());
+    assert!(!wal.is_synced());
     wal.on_durable(second.ticket);
-    assert!(wal.is_settled());
+    assert!(wal.is_synced());
     let idle = wal.next_batch().expect("the ring is to say that the second is durable");
     let is_ring = |op: &DiskOp| matches!(op, DiskOp::Write { file: FileName::Ring, .. });
     assert!(idle.ops.len() == 1 && is_ring(&idle.ops[0]), "no sync: {idle:?}");
-    assert!(wal.is_settled() && wal.next_batch().is_none());
+    assert!(wal.is_synced() && wal.next_batch().is_none());
     wal.on_durable(idle.ticket);
     assert_eq!(wal.next_batch(), None);
 }
 
 #[test]
-fn a_batch_is_synced_whatever_follows_its_write() {
-    let (mut wal, disk) = filled(1);
+fn syncs_batch_with_trailing_operations() {
+    let (mut wal, disk) = filled_log(1);
     append(&mut wal, b"a");
-    wal.precede(vec![DiskOp::Remove { file: FileName::FormatDraft }]);
+    wal.enqueue(vec![DiskOp::Remove { file: FileName::FormatDraft }]);
     let batch = wal.next_batch().expect("a record");
     let file = segments(&disk)[0];
     assert_eq!(batch.ops.last(), Some(&DiskOp::Sync { file }), "{batch:?}");
@@ -213,12 +214,12 @@ fn a_batch_is_synced_whatever_follows_its_write() {
 
 /// A vote must not be taken for another because their numbers are the same.
 #[test]
-fn a_segment_ends_before_its_votes_can_no_longer_be_counted() {
-    let config = synod_wal::Config { segment_bytes: 8 << 20, ..CONFIG };
+fn seals_segment_before_state_count_overflows() {
+    let config = synod_wal::WalConfig { segment_bytes: 8 << 20, ..CONFIG };
     let mut wal = Wal::new(config);
     for vote in 0..u64::from(u16::MAX) + 2 {
         let vote = Some(MemberId::new(vote));
-        wal.append(Record::HardState(HardState { term: Term::new(1), vote }));
+        wal.append(WalRecord::HardState(HardState { term: Term::new(1), vote }));
     }
     let ops = wal.next_batch().expect("votes").ops;
     let sequences: Vec<u64> = ops
@@ -233,12 +234,12 @@ fn a_segment_ends_before_its_votes_can_no_longer_be_counted() {
 
 proptest! {
     #[test]
-    fn mutated_bytes_never_panic_and_never_lose_what_a_later_batch_proves(
+    fn corruption_never_silently_drops_older_batches(
         at in 0_usize..2048,
         bytes in proptest::collection::vec(any::<u8>(), 1..64),
         newest in any::<bool>(),
     ) {
-        let (_, mut disk) = filled(20);
+        let (_, mut disk) = filled_log(20);
         let files = segments(&disk);
         let file = if newest { files[files.len() - 1] } else { files[0] };
         let last = disk.content(file).map_or(0, |content| {
@@ -257,7 +258,7 @@ proptest! {
 
     #[test]
     fn arbitrary_files_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..4096)) {
-        let (_, mut disk) = filled(2);
+        let (_, mut disk) = filled_log(2);
         let file = segments(&disk)[0];
         disk.damage(file, |content| *content = bytes);
         prop_assert!(recover(&disk, 0).is_err());

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use synod_base::{HardState, LogIndex, LogPosition, MemberId, Term};
-use synod_wal::{DiskOp, FileName, ModelDisk, Record, Unwritten, Wal};
+use synod_wal::{DiskOp, FileName, ModelDisk, SyncFailureMode, Wal, WalRecord};
 
-use crate::log::{CONFIG, append, compared, recover, segments, sync};
+use crate::log::{CONFIG, append, recover, segments, sync, unverified_bytes};
 
 const SEGMENT: &str = include_str!("../../testdata/golden/segment.hex");
 /// As the first release wrote it, zeros included.
@@ -15,17 +15,17 @@ const TRAILER: usize = 0x1e8;
 const RING: &str = include_str!("../../testdata/golden/ring.hex");
 
 #[test]
-fn a_segments_and_the_rings_bytes_stay_as_they_are() {
+fn segment_and_ring_match_golden_files() {
     let (mut wal, mut disk) = (Wal::new(CONFIG), ModelDisk::new());
     let state = HardState { term: Term::new(7), vote: Some(MemberId::new(0xa)) };
-    wal.append(Record::HardState(state));
+    wal.append(WalRecord::HardState(state));
     append(&mut wal, b"first");
     sync(&mut wal, &mut disk);
     append(&mut wal, b"second");
-    wal.append(Record::SnapshotMarker { index: LogIndex::new(1), term: Term::new(7) });
+    wal.append(WalRecord::SnapshotMarker { index: LogIndex::new(1), term: Term::new(7) });
     sync(&mut wal, &mut disk);
-    wal.append(Record::Unknown(LogPosition::new(Term::new(7), LogIndex::new(4))));
-    wal.append(Record::Last(wal.last()));
+    wal.append(WalRecord::MaybeLost(LogPosition::new(Term::new(7), LogIndex::new(4))));
+    wal.append(WalRecord::Last(wal.last()));
     append(&mut wal, &[0xee; 1600]);
     sync(&mut wal, &mut disk);
 
@@ -47,9 +47,10 @@ fn a_segments_and_the_rings_bytes_stay_as_they_are() {
 /// The first release went on after a failed sync, and what it read then may still be in the kernel's
 /// cache only. The first start of this one puts it on disk.
 #[test]
-fn a_segment_of_the_first_release_is_compared_whole_and_once() {
+fn verifies_first_release_segment_once() {
     let digits = FIRST_RELEASE.split_whitespace().collect::<String>();
-    let digit = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).expect("two digits");
+    let digit =
+        |index: usize| u8::from_str_radix(&digits[index..index + 2], 16).expect("two digits");
     let sealed: Vec<u8> = (0..digits.len()).step_by(2).map(digit).collect();
     let open = sealed[..TRAILER].to_vec();
     for bytes in [sealed, open] {
@@ -58,13 +59,13 @@ fn a_segment_of_the_first_release_is_compared_whole_and_once() {
         disk.execute(&DiskOp::Create { file, len: CONFIG.segment_bytes.into() });
         disk.execute(&DiskOp::SyncDirectory);
         disk.execute(&DiskOp::Write { file, offset: 0, bytes });
-        disk.fail_sync(file, Unwritten::Kept, |_| false);
+        disk.fail_sync(file, SyncFailureMode::Kept, |_| false);
         let mut found = recover(&disk, 0).expect("an intact log");
         assert_eq!(found.entries, [(1, b"first".to_vec()), (2, b"second".to_vec())]);
         assert_eq!(found.hard_state.term, Term::new(7));
         append(&mut found.wal, b"third");
         sync(&mut found.wal, &mut disk);
-        assert_eq!(compared(&disk), 0, "all is known to be on disk");
+        assert_eq!(unverified_bytes(&disk), 0, "all is known to be on disk");
         disk.crash(|| false);
         let found = recover(&disk, 0).expect("an intact log");
         assert_eq!(found.entries.len(), 3);

@@ -2,16 +2,16 @@
 
 use synod_base::{ClusterId, GroupId, HardState, LogIndex, LogPosition, Term};
 use synod_wal::{
-    Config, FileName, FrameKind, FrameStream, ModelDisk, OnDamage, Record, RecoverError, Recovered,
-    Recovery, Wal,
+    DamagePolicy, FileName, FrameCodec, FrameKind, ModelDisk, RecoverError, RecoveredLog, Wal,
+    WalConfig, WalRecord, WalRecovery,
 };
 
-pub(crate) const CONFIG: Config =
-    Config { cluster: ClusterId::new(0xc1), group: GroupId::new(1), segment_bytes: 2048 };
+pub(crate) const CONFIG: WalConfig =
+    WalConfig { cluster: ClusterId::new(0xc1), group: GroupId::new(1), segment_bytes: 2048 };
 
 /// What a recovery found.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct RecoverySummary {
     pub(crate) wal: Wal,
     pub(crate) entries: Vec<(u64, Vec<u8>)>,
     pub(crate) hard_state: HardState,
@@ -19,7 +19,7 @@ pub(crate) struct Found {
 }
 
 /// A position in term 1, in which most tests write.
-pub(crate) fn at(index: u64) -> LogPosition {
+pub(crate) fn term_one_position(index: u64) -> LogPosition {
     if index == 0 { LogPosition::ZERO } else { position(1, index) }
 }
 
@@ -28,41 +28,47 @@ pub(crate) fn position(term: u64, index: u64) -> LogPosition {
 }
 
 /// A recovery that refuses damage.
-pub(crate) fn recover(disk: &ModelDisk, base: u64) -> Result<Found, RecoverError> {
-    let found = recover_from(disk, at(base), OnDamage::Refuse)?;
+pub(crate) fn recover(disk: &ModelDisk, base: u64) -> Result<RecoverySummary, RecoverError> {
+    let found = recover_from(disk, term_one_position(base), DamagePolicy::Refuse)?;
     let entries = found
         .entries
         .iter()
         .map(|entry| (entry.position.index.get(), entry.payload.to_vec()))
         .collect();
-    Ok(Found { wal: found.wal, entries, hard_state: found.hard_state, marker: found.marker })
+    Ok(RecoverySummary {
+        wal: found.wal,
+        entries,
+        hard_state: found.hard_state,
+        marker: found.marker,
+    })
 }
 
 pub(crate) fn recover_from(
     disk: &ModelDisk,
     base: LogPosition,
-    on_damage: OnDamage,
-) -> Result<Recovered, RecoverError> {
-    let mut recovery = Recovery::new(CONFIG, base, &disk.files(), on_damage)?;
+    on_damage: DamagePolicy,
+) -> Result<RecoveredLog, RecoverError> {
+    let mut recovery = WalRecovery::new(CONFIG, base, &disk.files(), on_damage)?;
     while let Some(file) = recovery.next_file() {
         let bytes = disk.content(file).expect("it was listed");
         recovery.on_segment(&bytes)?;
-        let doubtful = recovery.doubtful();
-        if !disk.is_on_disk(file, doubtful.start as u64, doubtful.len()) {
-            recovery.write_anew(&bytes);
+        let unverified = recovery.unverified_range();
+        if !disk.is_on_disk(file, unverified.start as u64, unverified.len()) {
+            recovery.rewrite_segment(&bytes);
         }
     }
     recovery.finish()
 }
 
 /// How many bytes a start would compare with the disk.
-pub(crate) fn compared(disk: &ModelDisk) -> usize {
+pub(crate) fn unverified_bytes(disk: &ModelDisk) -> usize {
     let mut recovery =
-        Recovery::new(CONFIG, at(0), &disk.files(), OnDamage::Refuse).expect("a log");
+        WalRecovery::new(CONFIG, term_one_position(0), &disk.files(), DamagePolicy::Refuse)
+            .expect("a log");
     let mut bytes = 0;
     while let Some(file) = recovery.next_file() {
         recovery.on_segment(&disk.content(file).expect("it was listed")).expect("supported");
-        bytes += recovery.doubtful().len();
+        bytes += recovery.unverified_range().len();
     }
     bytes
 }
@@ -76,7 +82,7 @@ pub(crate) fn segments(disk: &ModelDisk) -> Vec<FileName> {
 
 /// An intact frame of a segment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct FrameSpan {
     pub(crate) start: usize,
     pub(crate) end: usize,
     pub(crate) kind: FrameKind,
@@ -85,21 +91,21 @@ pub(crate) struct Place {
 }
 
 /// A segment's frames up to the first that is not intact.
-pub(crate) fn frames(disk: &ModelDisk, file: FileName) -> Vec<Place> {
+pub(crate) fn frames(disk: &ModelDisk, file: FileName) -> Vec<FrameSpan> {
     let FileName::Segment { sequence, .. } = file else { panic!("{file} is a segment") };
     let bytes = disk.content(file).expect("it was listed");
-    let stream = FrameStream::segment(CONFIG.cluster, sequence);
+    let codec = FrameCodec::segment(CONFIG.cluster, sequence);
     let (mut frames, mut start) = (Vec::new(), 0);
-    while let Ok(frame) = stream.decode(&bytes[start..], start as u64) {
+    while let Ok(frame) = codec.decode(&bytes[start..], start as u64) {
         let (end, batch) = (start + frame.end, frame.head.batch as usize);
-        frames.push(Place { start, end, kind: frame.head.kind, batch });
+        frames.push(FrameSpan { start, end, kind: frame.head.kind, batch });
         start = end;
     }
     frames
 }
 
 /// The frames that the log itself proves to have been durable: all but those of the newest batch.
-pub(crate) fn proven(disk: &ModelDisk, file: FileName) -> Vec<Place> {
+pub(crate) fn proven_frames(disk: &ModelDisk, file: FileName) -> Vec<FrameSpan> {
     let mut frames = frames(disk, file);
     if segments(disk).last() == Some(&file) {
         let newest = frames.last().map_or(0, |frame| frame.batch);
@@ -114,7 +120,7 @@ pub(crate) fn append(wal: &mut Wal, payload: &[u8]) {
 
 pub(crate) fn append_in(wal: &mut Wal, term: u64, payload: &[u8]) {
     let index = wal.last().index.next();
-    wal.append(Record::Entry { index, term: Term::new(term), payload });
+    wal.append(WalRecord::Entry { index, term: Term::new(term), payload });
 }
 
 /// Executes batches until none is left.
@@ -128,7 +134,7 @@ pub(crate) fn sync(wal: &mut Wal, disk: &mut ModelDisk) {
 }
 
 /// A log of `count` entries of 100 bytes, synced one by one.
-pub(crate) fn filled(count: u8) -> (Wal, ModelDisk) {
+pub(crate) fn filled_log(count: u8) -> (Wal, ModelDisk) {
     let (mut wal, mut disk) = (Wal::new(CONFIG), ModelDisk::new());
     for number in 1..=count {
         append(&mut wal, &[number; 100]);

@@ -3,7 +3,7 @@
 mod crash;
 mod damage;
 mod golden;
-mod history;
+mod harness;
 mod log;
 mod model;
 mod repair;

@@ -3,14 +3,15 @@
 use proptest::prelude::*;
 use synod_base::{LogIndex, LogPosition, Term, Xoshiro256};
 use synod_wal::{
-    DiskOp, FileName, FrameKind, ModelDisk, OnDamage, RecoverError, Unsynced, Unwritten,
+    DamagePolicy, DiskOp, FileName, FrameKind, ModelDisk, RecoverError, SyncFailureMode,
+    UnsyncedChange,
 };
 
-use crate::history::{History, State, beyond};
-use crate::log::{frames, proven, recover_from, segments};
+use crate::harness::{ModelLog, WalHarness, beyond};
+use crate::log::{frames, proven_frames, recover_from, segments};
 
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum WalStep {
     /// Loses power within the next batch.
     Crash {
         ops: usize,
@@ -32,7 +33,7 @@ enum Step {
     },
     /// A record rots that the log itself proves to have been durable.
     Rot {
-        place: u64,
+        seed: u64,
     },
     /// A snapshot of another history, at an index that the log has.
     Replace {
@@ -46,7 +47,7 @@ enum Step {
     Truncate {
         count: usize,
     },
-    Unknown {
+    MaybeLost {
         ahead: u64,
     },
     Vote {
@@ -54,71 +55,71 @@ enum Step {
     },
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = WalStep> {
     prop_oneof![
-        8 => (0_usize..700).prop_map(|len| Step::Entry { len }),
-        4 => Just(Step::Sync),
-        2 => (0_usize..30, any::<u64>()).prop_map(|(ops, seed)| Step::Crash { ops, seed }),
-        2 => any::<u64>().prop_map(|seed| Step::FailSync { seed }),
-        1 => (0_usize..30).prop_map(|ops| Step::Kill { ops }),
-        2 => Just(Step::Term),
-        2 => (0_usize..12).prop_map(|count| Step::Truncate { count }),
-        1 => (0_usize..4).prop_map(|back| Step::Snapshot { back }),
-        1 => (1_u64..5).prop_map(|ahead| Step::Install { ahead }),
-        1 => (0_usize..3).prop_map(|back| Step::Replace { back }),
-        2 => any::<u64>().prop_map(|place| Step::Rot { place }),
-        1 => (0_u64..3).prop_map(|ahead| Step::Unknown { ahead }),
-        2 => (1_u64..9).prop_map(|member| Step::Vote { member }),
+        8 => (0_usize..700).prop_map(|len| WalStep::Entry { len }),
+        4 => Just(WalStep::Sync),
+        2 => (0_usize..30, any::<u64>()).prop_map(|(ops, seed)| WalStep::Crash { ops, seed }),
+        2 => any::<u64>().prop_map(|seed| WalStep::FailSync { seed }),
+        1 => (0_usize..30).prop_map(|ops| WalStep::Kill { ops }),
+        2 => Just(WalStep::Term),
+        2 => (0_usize..12).prop_map(|count| WalStep::Truncate { count }),
+        1 => (0_usize..4).prop_map(|back| WalStep::Snapshot { back }),
+        1 => (1_u64..5).prop_map(|ahead| WalStep::Install { ahead }),
+        1 => (0_usize..3).prop_map(|back| WalStep::Replace { back }),
+        2 => any::<u64>().prop_map(|seed| WalStep::Rot { seed }),
+        1 => (0_u64..3).prop_map(|ahead| WalStep::MaybeLost { ahead }),
+        2 => (1_u64..9).prop_map(|member| WalStep::Vote { member }),
     ]
 }
 
 /// Goes on after a crash or kill: the log must be in a state that it was in since the last batch
 /// known to be durable.
-fn recovered(history: &mut History, is_kill: bool) {
-    let allowed: Vec<State> =
-        history.states[history.durable..].iter().map(|state| state.after(history.base)).collect();
-    let found = if is_kill { history.restart() } else { history.recover() };
+fn assert_recovers(harness: &mut WalHarness, is_kill: bool) {
+    let allowed: Vec<ModelLog> =
+        harness.states[harness.durable..].iter().map(|state| state.after(harness.base)).collect();
+    let found = if is_kill { harness.restart() } else { harness.recover() };
     let found = found.expect("a crash is never damage");
     assert!(allowed.contains(&found), "{found:?} is none of {allowed:?}");
 }
 
 /// Loses power; what survives of names, of the ring and of the segments is drawn for each apart.
-fn lose_power(disk: &mut ModelDisk, random: &mut Xoshiro256) {
-    let shares =
-        [0; 3].map(|_: u8| [0, 1_000_000, 100_000, 500_000, 900_000][random.below(5) as usize]);
-    disk.crash_choosing(|unsynced| {
-        random.chance(match unsynced {
-            Unsynced::Name { .. } => shares[0],
-            Unsynced::Length { file: FileName::Ring }
-            | Unsynced::Sector { file: FileName::Ring, .. } => shares[1],
-            Unsynced::Length { .. } | Unsynced::Sector { .. } => shares[2],
+fn lose_power(disk: &mut ModelDisk, rng: &mut Xoshiro256) {
+    let rates =
+        [0; 3].map(|_: u8| [0, 1_000_000, 100_000, 500_000, 900_000][rng.below(5) as usize]);
+    disk.crash_with(|unsynced| {
+        rng.chance(match unsynced {
+            UnsyncedChange::Name { .. } => rates[0],
+            UnsyncedChange::Length { file: FileName::Ring }
+            | UnsyncedChange::Sector { file: FileName::Ring, .. } => rates[1],
+            UnsyncedChange::Length { .. } | UnsyncedChange::Sector { .. } => rates[2],
         })
     });
 }
 
 /// Executes the next batch up to one of its syncs, which fails.
-fn fail_sync(history: &mut History, random: &mut Xoshiro256) {
-    let batch = history.take_ops();
+fn fail_sync(harness: &mut WalHarness, rng: &mut Xoshiro256) {
+    let batch = harness.take_ops();
     let is_sync = |op: &&DiskOp| matches!(op, DiskOp::Sync { .. });
     let syncs = batch.iter().filter(is_sync).count() as u64;
-    let mut left = random.below(syncs.max(1));
+    let mut left = rng.below(syncs.max(1));
     for op in &batch {
         match op {
             DiskOp::Sync { file } if left == 0 => {
-                let reached = [0, 500_000, 900_000][random.below(3) as usize];
-                history.disk.fail_sync(*file, Unwritten::Kept, |_| random.chance(reached));
+                let persist_rate = [0, 500_000, 900_000][rng.below(3) as usize];
+                harness.disk.fail_sync(*file, SyncFailureMode::Kept, |_| rng.chance(persist_rate));
                 break;
             }
-            op => history.disk.execute(op),
+            op => harness.disk.execute(op),
         }
         left -= u64::from(is_sync(&op));
     }
-    let forgotten = [0, 0, 500_000, 1_000_000][random.below(4) as usize];
-    history.disk.evict(|| random.chance(forgotten));
+    let evict_rate = [0, 0, 500_000, 1_000_000][rng.below(4) as usize];
+    harness.disk.evict(|| rng.chance(evict_rate));
 }
 
 /// Whether something shows behind the log's last record once the power is lost.
-fn has_torn_remains(mut disk: ModelDisk) -> bool {
+fn has_torn_tail(mut disk: ModelDisk) -> bool {
     disk.crash(|| false);
     let Some(newest) = segments(&disk).pop() else { return false };
     let end = frames(&disk, newest).last().map_or(0, |frame| frame.end);
@@ -128,95 +129,98 @@ fn has_torn_remains(mut disk: ModelDisk) -> bool {
 /// In a copy of the disk, a record rots. The member must start, know its term and vote, and forget
 /// nothing, also when power fails again and again while it repairs that. It can't know them when a torn end
 /// shows again behind the log, because the sync failed that was to remove it: the newest may have been there.
-fn rot(history: &mut History, place: u64) {
+fn check_bit_rot(harness: &mut WalHarness, seed: u64) {
     // What an earlier crash has torn is cut by then.
-    history.sync();
-    let (mut disk, mut random) = (history.disk.clone(), Xoshiro256::new(place));
+    harness.sync();
+    let (mut disk, mut rng) = (harness.disk.clone(), Xoshiro256::new(seed));
     let sites: Vec<_> = segments(&disk)
         .into_iter()
-        .flat_map(|file| proven(&disk, file).into_iter().map(move |frame| (file, frame)))
+        .flat_map(|file| proven_frames(&disk, file).into_iter().map(move |frame| (file, frame)))
         .filter(|(_, frame)| !matches!(frame.kind, FrameKind::HardState | FrameKind::SegmentHeader))
         .collect();
-    let before = recover_from(&disk, history.base, OnDamage::Repair).expect("not damaged");
-    let before = State::found(history.base, &before);
+    let before = recover_from(&disk, harness.base, DamagePolicy::Repair).expect("not damaged");
+    let before = ModelLog::from_recovered(harness.base, &before);
     if sites.is_empty() {
         return;
     }
-    let has_remains = has_torn_remains(disk.clone());
-    let (file, frame) = sites[random.below(sites.len() as u64) as usize];
-    let offset = frame.start as u64 + random.below((frame.end - frame.start) as u64);
-    disk.rot(file, offset, 1, 1 << random.below(8));
+    let is_torn = has_torn_tail(disk.clone());
+    let (file, frame) = sites[rng.below(sites.len() as u64) as usize];
+    let offset = frame.start as u64 + rng.below((frame.end - frame.start) as u64);
+    disk.flip_bits(file, offset, 1, 1 << rng.below(8));
     for _ in 0..4 {
-        let found = recover_from(&disk, history.base, OnDamage::Repair);
-        if has_remains && matches!(found, Err(RecoverError::Forgotten { .. })) {
+        let found = recover_from(&disk, harness.base, DamagePolicy::Repair);
+        if is_torn && matches!(found, Err(RecoverError::HardStateLost { .. })) {
             return;
         }
         let mut found = found.unwrap_or_else(|error| panic!("{:?} rots: {error}", frame.kind));
-        let state = State::found(history.base, &found);
+        let state = ModelLog::from_recovered(harness.base, &found);
         assert_eq!(state.hard_state, before.hard_state, "{:?} rots", frame.kind);
-        assert!(state.last().max(state.unknown) >= before.last(), "{state:?} forgets {before:?}");
+        assert!(
+            state.last().max(state.maybe_lost) >= before.last(),
+            "{state:?} forgets {before:?}"
+        );
         // Entries may be back whose truncation has rotted, but none is another than it was.
         for (position, payload) in &state.entries {
             let same = before.entries.iter().find(|entry| entry.0 == *position);
             assert!(same.is_none_or(|entry| entry.1 == *payload), "other bytes at {position}");
         }
         let ops = found.wal.next_batch().expect("what was read is synced").ops;
-        let stop = random.below(ops.len() as u64 + 1) as usize;
+        let stop = rng.below(ops.len() as u64 + 1) as usize;
         ops.iter().take(stop).for_each(|op| disk.execute(op));
-        lose_power(&mut disk, &mut random);
+        lose_power(&mut disk, &mut rng);
     }
 }
 
-fn take(history: &mut History, term: &mut u64, step: Step) {
+fn apply_step(harness: &mut WalHarness, term: &mut u64, step: WalStep) {
     match step {
-        Step::Crash { ops, seed } => {
-            let batch = history.take_ops();
-            batch.iter().take(ops).for_each(|op| history.disk.execute(op));
-            lose_power(&mut history.disk, &mut Xoshiro256::new(seed));
-            recovered(history, false);
+        WalStep::Crash { ops, seed } => {
+            let batch = harness.take_ops();
+            batch.iter().take(ops).for_each(|op| harness.disk.execute(op));
+            lose_power(&mut harness.disk, &mut Xoshiro256::new(seed));
+            assert_recovers(harness, false);
         }
-        Step::Entry { len } => history.entry(*term, len),
-        Step::FailSync { seed } => {
-            fail_sync(history, &mut Xoshiro256::new(seed));
-            recovered(history, true);
+        WalStep::Entry { len } => harness.append_entry(*term, len),
+        WalStep::FailSync { seed } => {
+            fail_sync(harness, &mut Xoshiro256::new(seed));
+            assert_recovers(harness, true);
         }
-        Step::Install { ahead } => {
+        WalStep::Install { ahead } => {
             // A newer leader's: positions of snapshots only grow.
-            let LogPosition { term: newer, index } = beyond(history.state(), ahead);
+            let LogPosition { term: newer, index } = beyond(harness.state(), ahead);
             *term = newer.get().max(*term + 1);
-            history.install(LogPosition::new(Term::new(*term), index));
+            harness.install(LogPosition::new(Term::new(*term), index));
         }
-        Step::Kill { ops } => {
-            let batch = history.take_ops();
-            batch.iter().take(ops).for_each(|op| history.disk.execute(op));
-            recovered(history, true);
+        WalStep::Kill { ops } => {
+            let batch = harness.take_ops();
+            batch.iter().take(ops).for_each(|op| harness.disk.execute(op));
+            assert_recovers(harness, true);
         }
-        Step::Rot { place } => rot(history, place),
-        Step::Replace { back } => {
-            let index = history.state().last().index.get().saturating_sub(back as u64);
-            if index > history.base.index.get() {
+        WalStep::Rot { seed } => check_bit_rot(harness, seed),
+        WalStep::Replace { back } => {
+            let index = harness.state().last().index.get().saturating_sub(back as u64);
+            if index > harness.base.index.get() {
                 *term += 1;
-                history.install(LogPosition::new(Term::new(*term), LogIndex::new(index)));
+                harness.install(LogPosition::new(Term::new(*term), LogIndex::new(index)));
             }
         }
-        Step::Snapshot { back } => history.snapshot(back),
-        Step::Sync => {
-            history.sync();
+        WalStep::Snapshot { back } => harness.snapshot(back),
+        WalStep::Sync => {
+            harness.sync();
         }
-        Step::Term => {
+        WalStep::Term => {
             *term += 1;
-            history.vote(*term, *term % 3);
+            harness.vote(*term, *term % 3);
         }
-        Step::Truncate { count } => {
+        WalStep::Truncate { count } => {
             *term += 1;
-            history.truncate(count);
+            harness.truncate(count);
         }
-        Step::Unknown { ahead } => {
-            let unknown =
-                if ahead == 0 { LogPosition::ZERO } else { beyond(history.state(), ahead) };
-            history.unknown(unknown);
+        WalStep::MaybeLost { ahead } => {
+            let maybe_lost =
+                if ahead == 0 { LogPosition::ZERO } else { beyond(harness.state(), ahead) };
+            harness.set_maybe_lost(maybe_lost);
         }
-        Step::Vote { member } => history.vote(*term, member),
+        WalStep::Vote { member } => harness.vote(*term, member),
     }
 }
 
@@ -228,16 +232,16 @@ proptest! {
     })]
 
     #[test]
-    fn the_log_is_what_the_model_says_after_any_crash(
+    fn log_matches_model(
         steps in proptest::collection::vec(step(), 1..60),
     ) {
-        let (mut history, mut term) = (History::new(), 1);
+        let (mut harness, mut term) = (WalHarness::new(), 1);
         for step in steps {
-            take(&mut history, &mut term, step);
+            apply_step(&mut harness, &mut term, step);
         }
-        history.settle();
-        let expected = history.state().after(history.base);
-        prop_assert_eq!(history.recover().expect("intact"), expected);
-        prop_assert!(history.wal.first_index() <= history.base.index.next());
+        harness.sync_all();
+        let expected = harness.state().after(harness.base);
+        prop_assert_eq!(harness.recover().expect("intact"), expected);
+        prop_assert!(harness.wal.first_index() <= harness.base.index.next());
     }
 }

@@ -1,156 +1,167 @@
 //! Damage anywhere: what was acknowledged is there, or known to be missing; never silently gone.
 
 use synod_base::{LogPosition, Xoshiro256};
-use synod_wal::{DiskOp, FileName, FrameKind, ModelDisk, OnDamage, RecoverError};
+use synod_wal::{DamagePolicy, DiskOp, FileName, FrameKind, ModelDisk, RecoverError};
 
-use crate::history::{History, State, beyond, varied};
-use crate::log::{append_in, frames, proven, recover_from, segments, sync};
+use crate::harness::{ModelLog, WalHarness, beyond, mixed_log};
+use crate::log::{append_in, frames, proven_frames, recover_from, segments, sync};
 
 /// What is left of the ring when the damage is found.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Ring {
+enum RingCondition {
     /// It acknowledges everything.
     Current,
     /// Power failed before the newest slot was written back.
-    Late,
+    Stale,
     /// The file is gone.
     Lost,
 }
 
-struct Case {
+struct RepairCase {
     disk: ModelDisk,
-    ring: Ring,
+    ring: RingCondition,
     base: LogPosition,
-    full: State,
+    full: ModelLog,
     /// Without the newest batch or its second entry: rot and tearing of the newest batch are told
     /// apart by nothing but the ring.
-    older: [State; 2],
+    older: [ModelLog; 2],
 }
 
-impl Case {
-    fn new(mut history: History, ring: Ring) -> Self {
-        let newest = history.states.len() - 1;
-        let older = [newest - 2, newest - 1].map(|at| history.states[at].after(history.base));
-        let full = history.state().after(history.base);
+impl RepairCase {
+    fn new(mut harness: WalHarness, ring: RingCondition) -> Self {
+        let newest = harness.states.len() - 1;
+        let older = [newest - 2, newest - 1].map(|index| harness.states[index].after(harness.base));
+        let full = harness.state().after(harness.base);
         match ring {
-            Ring::Current => history.settle(),
-            Ring::Late => (),
-            Ring::Lost => history.disk.lose(FileName::Ring),
+            RingCondition::Current => harness.sync_all(),
+            RingCondition::Stale => (),
+            RingCondition::Lost => harness.disk.lose_file(FileName::Ring),
         }
         // As by the kernel, some time later.
-        if ring != Ring::Lost {
-            history.disk.execute(&DiskOp::Sync { file: FileName::Ring });
+        if ring != RingCondition::Lost {
+            harness.disk.execute(&DiskOp::Sync { file: FileName::Ring });
         }
-        Self { disk: history.disk, ring, base: history.base, full, older }
+        Self { disk: harness.disk, ring, base: harness.base, full, older }
     }
 
     /// Answers whether term and vote are still known for certain.
-    fn check(&self, disk: &ModelDisk, what: &str, with_crashes: bool) -> bool {
-        let what = format!("{what}, ring {:?}", self.ring);
-        let is_allowed = |state: &State| {
-            *state == self.full || (self.ring != Ring::Current && self.older.contains(state))
+    fn check(&self, disk: &ModelDisk, context: &str, with_crashes: bool) -> bool {
+        let context = format!("{context}, ring {:?}", self.ring);
+        let is_allowed = |state: &ModelLog| {
+            *state == self.full
+                || (self.ring != RingCondition::Current && self.older.contains(state))
         };
-        let refusing = recover_from(disk, self.base, OnDamage::Refuse);
+        let refusing = recover_from(disk, self.base, DamagePolicy::Refuse);
         if let Ok(found) = &refusing {
-            assert!(is_allowed(&State::found(self.base, found)), "{what}: silently lost");
+            assert!(
+                is_allowed(&ModelLog::from_recovered(self.base, found)),
+                "{context}: silently lost"
+            );
         }
-        let found = match recover_from(disk, self.base, OnDamage::Repair) {
+        let found = match recover_from(disk, self.base, DamagePolicy::Repair) {
             Ok(found) => found,
-            Err(RecoverError::Forgotten { .. }) => {
-                assert!(refusing.is_err(), "{what}");
+            Err(RecoverError::HardStateLost { .. }) => {
+                assert!(refusing.is_err(), "{context}");
                 return false;
             }
-            Err(error) => panic!("{what}: {error}"),
+            Err(error) => panic!("{context}: {error}"),
         };
-        let state = State::found(self.base, &found);
+        let state = ModelLog::from_recovered(self.base, &found);
         if is_allowed(&state) {
             return true;
         }
-        assert!(refusing.is_err() && found.damage.is_some(), "{what}");
-        self.check_repaired(&state, &what);
+        assert!(refusing.is_err() && found.damage.is_some(), "{context}");
+        self.check_repaired(&state, &context);
         if with_crashes {
-            self.check_repair_survives_crashes(disk, &state, &what);
+            self.check_repair_survives_crashes(disk, &state, &context);
         }
         true
     }
 
-    fn check_repaired(&self, state: &State, what: &str) {
+    fn check_repaired(&self, state: &ModelLog, context: &str) {
         let (full, older) = (&self.full, &self.older[0]);
-        assert_eq!(state.hard_state, full.hard_state, "{what}");
-        let last = if self.ring == Ring::Current { full.last() } else { older.last() };
-        assert!(state.last().max(state.unknown) >= last, "{what}: {state:?} forgets {last}");
+        assert_eq!(state.hard_state, full.hard_state, "{context}");
+        let last = if self.ring == RingCondition::Current { full.last() } else { older.last() };
+        assert!(state.last().max(state.maybe_lost) >= last, "{context}: {state:?} forgets {last}");
         for (position, payload) in &state.entries {
             let same = full.entries.iter().find(|entry| entry.0 == *position);
-            assert!(same.is_none_or(|entry| entry.1 == *payload), "{what}: other bytes");
+            assert!(same.is_none_or(|entry| entry.1 == *payload), "{context}: other bytes");
         }
     }
 
     /// Power fails within the repair, too.
-    fn check_repair_survives_crashes(&self, disk: &ModelDisk, state: &State, what: &str) {
-        let mut random = Xoshiro256::new(disk.files().len() as u64);
+    fn check_repair_survives_crashes(&self, disk: &ModelDisk, state: &ModelLog, context: &str) {
+        let mut rng = Xoshiro256::new(disk.files().len() as u64);
         for stop in [0, 3, 6, usize::MAX] {
             let mut disk = disk.clone();
-            let mut found = recover_from(&disk, self.base, OnDamage::Repair).expect("as before");
+            let mut found =
+                recover_from(&disk, self.base, DamagePolicy::Repair).expect("as before");
             let batch = found.wal.next_batch().expect("a repair");
             batch.ops.iter().take(stop).for_each(|op| disk.execute(op));
-            disk.crash(|| random.chance(500_000));
-            let mut again = recover_from(&disk, self.base, OnDamage::Repair).expect("as before");
-            assert_eq!(State::found(self.base, &again), *state, "{what}, crash at {stop}");
+            disk.crash(|| rng.chance(500_000));
+            let mut again =
+                recover_from(&disk, self.base, DamagePolicy::Repair).expect("as before");
+            assert_eq!(
+                ModelLog::from_recovered(self.base, &again),
+                *state,
+                "{context}, crash at {stop}"
+            );
             if stop == usize::MAX {
-                assert_eq!(again.damage, None, "{what}: repaired for good");
-                self.check_goes_on(&mut again.wal, &mut disk, state, what);
+                assert_eq!(again.damage, None, "{context}: repaired for good");
+                self.check_accepts_entries(&mut again.wal, &mut disk, state, context);
             }
         }
     }
 
     /// The log takes entries after the repair, and is no longer damaged for anyone.
-    fn check_goes_on(
+    fn check_accepts_entries(
         &self,
         wal: &mut synod_wal::Wal,
         disk: &mut ModelDisk,
-        state: &State,
-        what: &str,
+        state: &ModelLog,
+        context: &str,
     ) {
-        let term = state.unknown.term.get().max(state.last().term.get()) + 1;
+        let term = state.maybe_lost.term.get().max(state.last().term.get()) + 1;
         append_in(wal, term, b"after the repair");
         sync(wal, disk);
-        let found = recover_from(disk, self.base, OnDamage::Refuse).expect(what);
-        assert_eq!(found.unknown, LogPosition::ZERO, "{what}: the log has reached it");
-        assert_eq!(found.entries.len(), state.entries.len() + 1, "{what}");
+        let found = recover_from(disk, self.base, DamagePolicy::Refuse).expect(context);
+        assert_eq!(found.maybe_lost, LogPosition::ZERO, "{context}: the log has reached it");
+        assert_eq!(found.entries.len(), state.entries.len() + 1, "{context}");
     }
 }
 
-fn cases() -> Vec<Case> {
-    let rings = [Ring::Current, Ring::Late, Ring::Lost];
+fn cases() -> Vec<RepairCase> {
+    let rings = [RingCondition::Current, RingCondition::Stale, RingCondition::Lost];
     let histories = |ring| {
-        [false, true].map(|with_snapshot| Case::new(varied(with_snapshot, usize::MAX), ring))
+        [false, true]
+            .map(|with_snapshot| RepairCase::new(mixed_log(with_snapshot, usize::MAX), ring))
     };
     rings.into_iter().flat_map(histories).collect()
 }
 
 /// One segment, in which only entries follow the newest vote.
-fn quiet() -> History {
-    let mut history = History::new();
-    history.vote(1, 1);
-    history.entry(1, 30);
-    history.sync();
-    history.vote(2, 3);
+fn single_segment_log() -> WalHarness {
+    let mut harness = WalHarness::new();
+    harness.vote(1, 1);
+    harness.append_entry(1, 30);
+    harness.sync();
+    harness.vote(2, 3);
     for len in 0..9 {
-        history.entry(2, 50 + len);
-        history.sync();
+        harness.append_entry(2, 50 + len);
+        harness.sync();
     }
-    history.entry(2, 30);
-    history.entry(2, 31);
-    history.sync();
-    history
+    harness.append_entry(2, 30);
+    harness.append_entry(2, 31);
+    harness.sync();
+    harness
 }
 
 #[test]
-fn the_varied_log_is_whole_before_any_damage() {
+fn fixtures_are_intact() {
     for case in cases() {
-        for on_damage in [OnDamage::Refuse, OnDamage::Repair] {
+        for on_damage in [DamagePolicy::Refuse, DamagePolicy::Repair] {
             let found = recover_from(&case.disk, case.base, on_damage).expect("intact");
-            assert_eq!(State::found(case.base, &found), case.full);
+            assert_eq!(ModelLog::from_recovered(case.base, &found), case.full);
             assert_eq!(found.damage, None);
         }
         assert!(segments(&case.disk).len() > 4 && !case.older.contains(&case.full));
@@ -158,19 +169,19 @@ fn the_varied_log_is_whole_before_any_damage() {
 }
 
 #[test]
-fn a_flipped_byte_anywhere_loses_nothing_silently() {
+fn bit_flip_loses_nothing_silently() {
     for case in cases() {
         for file in case.disk.files() {
             let content = case.disk.content(file).expect("listed");
             let used = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
             // Frames begin at multiples of 8, so that five meets each of their fields somewhere.
-            let step = if case.ring == Ring::Current { 1 } else { 5 };
+            let step = if case.ring == RingCondition::Current { 1 } else { 5 };
             for offset in (0..used).step_by(step) {
                 let mut disk = case.disk.clone();
-                disk.rot(file, offset as u64, 1, 0x20);
-                let what = format!("{file} byte {offset}");
-                let is_known = case.check(&disk, &what, offset % 32 == 0);
-                assert!(is_known || case.ring != Ring::Current, "{what}");
+                disk.flip_bits(file, offset as u64, 1, 0x20);
+                let context = format!("{file} byte {offset}");
+                let is_known = case.check(&disk, &context, offset % 32 == 0);
+                assert!(is_known || case.ring != RingCondition::Current, "{context}");
             }
         }
     }
@@ -179,22 +190,27 @@ fn a_flipped_byte_anywhere_loses_nothing_silently() {
 /// However late the ring is: the records behind the damage say how many terms and votes were
 /// written, so only the loss of the newest one itself makes them doubtful.
 #[test]
-fn a_record_that_rots_takes_no_newer_vote_with_it() {
-    let quiet = [Ring::Current, Ring::Late, Ring::Lost].map(|ring| Case::new(quiet(), ring));
+fn corrupt_record_keeps_newest_vote() {
+    let quiet = [RingCondition::Current, RingCondition::Stale, RingCondition::Lost]
+        .map(|ring| RepairCase::new(single_segment_log(), ring));
     for case in cases().into_iter().chain(quiet) {
         for file in segments(&case.disk) {
             let frames = frames(&case.disk, file);
             let newest = frames.iter().rfind(|frame| frame.kind == FrameKind::HardState);
             let spared = newest.map(|frame| frame.start);
-            for frame in proven(&case.disk, file) {
+            for frame in proven_frames(&case.disk, file) {
                 if frame.kind == FrameKind::SegmentHeader || spared == Some(frame.start) {
                     continue;
                 }
                 for offset in (frame.start..frame.end).step_by(7) {
                     let mut disk = case.disk.clone();
-                    disk.rot(file, offset as u64, 1, 0x20);
-                    let what = format!("{:?} in {file} byte {offset}", frame.kind);
-                    assert!(case.check(&disk, &what, offset % 21 == 0), "{what}: {:?}", case.ring);
+                    disk.flip_bits(file, offset as u64, 1, 0x20);
+                    let context = format!("{:?} in {file} byte {offset}", frame.kind);
+                    assert!(
+                        case.check(&disk, &context, offset % 21 == 0),
+                        "{context}: {:?}",
+                        case.ring
+                    );
                 }
             }
         }
@@ -202,72 +218,72 @@ fn a_record_that_rots_takes_no_newer_vote_with_it() {
 }
 
 #[test]
-fn the_ring_remembers_what_may_be_lost() {
-    let mut history = quiet();
-    history.sync();
-    let unknown = beyond(history.state(), 3);
-    history.unknown(unknown);
-    history.settle();
-    let file = segments(&history.disk)[0];
-    let record = *frames(&history.disk, file).last().expect("the record");
-    assert_eq!(record.kind, FrameKind::Unknown);
-    history.disk.rot(file, record.start as u64, 1, 1);
-    let found = recover_from(&history.disk, history.base, OnDamage::Repair).expect("known");
-    assert_eq!(found.unknown, unknown);
+fn ring_preserves_maybe_lost_position() {
+    let mut harness = single_segment_log();
+    harness.sync();
+    let maybe_lost = beyond(harness.state(), 3);
+    harness.set_maybe_lost(maybe_lost);
+    harness.sync_all();
+    let file = segments(&harness.disk)[0];
+    let record = *frames(&harness.disk, file).last().expect("the record");
+    assert_eq!(record.kind, FrameKind::MaybeLost);
+    harness.disk.flip_bits(file, record.start as u64, 1, 1);
+    let found = recover_from(&harness.disk, harness.base, DamagePolicy::Repair).expect("known");
+    assert_eq!(found.maybe_lost, maybe_lost);
 }
 
 /// Nothing lies behind the newest vote to say that it was one, and the ring is late. Something else
 /// is damaged too, so the broken bytes at the end are not taken for a torn write.
 #[test]
-fn an_older_vote_is_not_taken_for_the_newest_broken_one() {
-    let mut history = quiet();
-    history.vote(3, 4);
-    history.sync();
-    history.disk.lose(FileName::Ring);
-    let file = segments(&history.disk)[0];
-    let frames = frames(&history.disk, file);
+fn never_falls_back_to_older_vote() {
+    let mut harness = single_segment_log();
+    harness.vote(3, 4);
+    harness.sync();
+    harness.disk.lose_file(FileName::Ring);
+    let file = segments(&harness.disk)[0];
+    let frames = frames(&harness.disk, file);
     let (older, newest) = (frames[3], frames[frames.len() - 1]);
     assert_eq!((older.kind, newest.kind), (FrameKind::HardState, FrameKind::HardState));
-    history.disk.rot(file, frames[4].start as u64, 1, 1);
-    assert!(recover_from(&history.disk, history.base, OnDamage::Repair).is_ok());
-    history.disk.rot(file, newest.start as u64, 1, 1);
-    let found = recover_from(&history.disk, history.base, OnDamage::Repair);
-    assert!(matches!(found, Err(RecoverError::Forgotten { .. })), "{found:?}");
+    harness.disk.flip_bits(file, frames[4].start as u64, 1, 1);
+    assert!(recover_from(&harness.disk, harness.base, DamagePolicy::Repair).is_ok());
+    harness.disk.flip_bits(file, newest.start as u64, 1, 1);
+    let found = recover_from(&harness.disk, harness.base, DamagePolicy::Repair);
+    assert!(matches!(found, Err(RecoverError::HardStateLost { .. })), "{found:?}");
 }
 
 /// A sector comes back as it was before a crash: intact records that nobody ever acknowledged lie
 /// where acknowledged ones must. Only the ring knows.
 #[test]
-fn an_older_record_in_an_acknowledged_ones_place_is_damage() {
+fn ring_detects_stale_record() {
     for (older, newer) in [(98, 90), (198, 90), (98, 190)] {
-        let mut history = quiet();
-        history.settle();
-        let mut before = history.disk.clone();
+        let mut harness = single_segment_log();
+        harness.sync_all();
+        let mut before = harness.disk.clone();
         // In flight when power failed, and lost; then another is written in the same place.
-        let torn = recover_from(&before, history.base, OnDamage::Refuse).expect("intact");
+        let torn = recover_from(&before, harness.base, DamagePolicy::Refuse).expect("intact");
         let mut wal = torn.wal;
         append_in(&mut wal, 2, &vec![0xaa; older]);
         sync(&mut wal, &mut before);
-        history.entry(3, newer);
-        history.settle();
-        let full = history.state().clone();
+        harness.append_entry(3, newer);
+        harness.sync_all();
+        let full = harness.state().clone();
         let file = segments(&before)[0];
-        let shows = before.content(file).expect("listed");
-        history.disk.damage(file, |bytes| bytes.copy_from_slice(&shows));
-        let what = format!("{older} bytes in the place of {newer}");
-        let refusing = recover_from(&history.disk, history.base, OnDamage::Refuse);
-        assert!(matches!(refusing, Err(RecoverError::Damaged { .. })), "{what}");
-        let found = recover_from(&history.disk, history.base, OnDamage::Repair).expect("known");
-        let state = State::found(history.base, &found);
-        assert_eq!(state.hard_state, full.hard_state, "{what}");
-        assert!(state.last().max(state.unknown) >= full.last(), "{what}");
+        let stale = before.content(file).expect("listed");
+        harness.disk.damage(file, |bytes| bytes.copy_from_slice(&stale));
+        let context = format!("{older} bytes in the place of {newer}");
+        let refusing = recover_from(&harness.disk, harness.base, DamagePolicy::Refuse);
+        assert!(matches!(refusing, Err(RecoverError::Damaged { .. })), "{context}");
+        let found = recover_from(&harness.disk, harness.base, DamagePolicy::Repair).expect("known");
+        let state = ModelLog::from_recovered(harness.base, &found);
+        assert_eq!(state.hard_state, full.hard_state, "{context}");
+        assert!(state.last().max(state.maybe_lost) >= full.last(), "{context}");
         let acknowledged = &full.entries[..full.entries.len() - 1];
-        assert_eq!(state.entries[..acknowledged.len()], *acknowledged, "{what}");
+        assert_eq!(state.entries[..acknowledged.len()], *acknowledged, "{context}");
     }
 }
 
 #[test]
-fn a_sector_zeroed_or_overwritten_by_another_loses_nothing_silently() {
+fn bad_sector_loses_nothing_silently() {
     for case in cases() {
         let files = segments(&case.disk);
         for file in files.iter().copied() {
@@ -277,22 +293,25 @@ fn a_sector_zeroed_or_overwritten_by_another_loses_nothing_silently() {
             let used = content.iter().rposition(|byte| *byte != 0).expect("a header");
             let newest = if file == files[files.len() - 1] { used / 512 } else { usize::MAX };
             for offset in (0..len).step_by(512) {
-                if case.ring != Ring::Current && offset / 512 == newest as u64 {
+                if case.ring != RingCondition::Current && offset / 512 == newest as u64 {
                     continue;
                 }
                 let mut disk = case.disk.clone();
                 disk.damage(file, |bytes| {
-                    let at = usize::try_from(offset).expect("small");
-                    bytes[at..len.min(offset + 512) as usize].fill(0);
+                    let index = usize::try_from(offset).expect("small");
+                    bytes[index..len.min(offset + 512) as usize].fill(0);
                 });
                 let is_known = case.check(&disk, &format!("{file} zeroed at {offset}"), true);
-                assert!(is_known || case.ring != Ring::Current, "{file} zeroed at {offset}");
-                for by in files.iter().copied().filter(|_| case.base == LogPosition::ZERO) {
-                    for from in (0..case.disk.len(by).expect("listed") as u64).step_by(512) {
+                assert!(
+                    is_known || case.ring != RingCondition::Current,
+                    "{file} zeroed at {offset}"
+                );
+                for source in files.iter().copied().filter(|_| case.base == LogPosition::ZERO) {
+                    for from in (0..case.disk.len(source).expect("listed") as u64).step_by(512) {
                         let mut disk = case.disk.clone();
-                        disk.misdirect((file, offset), (by, from));
-                        let what = format!("{file} {offset} overwritten by {by} {from}");
-                        case.check(&disk, &what, false);
+                        disk.misdirect((file, offset), (source, from));
+                        let context = format!("{file} {offset} overwritten by {source} {from}");
+                        case.check(&disk, &context, false);
                     }
                 }
             }
@@ -301,20 +320,20 @@ fn a_sector_zeroed_or_overwritten_by_another_loses_nothing_silently() {
 }
 
 #[test]
-fn a_missing_segment_loses_nothing_silently() {
+fn missing_segment_loses_nothing_silently() {
     for case in cases() {
         let files = segments(&case.disk);
         for (position, file) in files.iter().enumerate() {
             let mut disk = case.disk.clone();
-            disk.lose(*file);
+            disk.lose_file(*file);
             if position + 1 < files.len() {
                 assert!(case.check(&disk, &format!("{file} is gone"), true));
-            } else if case.ring != Ring::Lost {
+            } else if case.ring != RingCondition::Lost {
                 // Term and vote were in it, and the ring may be late.
-                let refusing = recover_from(&disk, case.base, OnDamage::Refuse);
+                let refusing = recover_from(&disk, case.base, DamagePolicy::Refuse);
                 assert!(matches!(refusing, Err(RecoverError::MissingNewest { .. })));
-                let repairing = recover_from(&disk, case.base, OnDamage::Repair);
-                assert!(matches!(repairing, Err(RecoverError::Forgotten { .. })));
+                let repairing = recover_from(&disk, case.base, DamagePolicy::Repair);
+                assert!(matches!(repairing, Err(RecoverError::HardStateLost { .. })));
             }
         }
     }
@@ -322,41 +341,41 @@ fn a_missing_segment_loses_nothing_silently() {
 
 /// Each write of the history in turn is lost although the disk has called it good.
 #[test]
-fn a_lost_write_loses_nothing_silently() {
+fn lost_write_loses_nothing_silently() {
     let mut lost = 0;
     for nth in 0.. {
-        let mut history = History::new();
+        let mut harness = WalHarness::new();
         let mut seen = 0;
         for round in 0..12_u64 {
-            history.vote(round + 1, 1);
-            history.entry(round + 1, 300);
-            let ops = history.wal.next_batch().expect("records");
+            harness.vote(round + 1, 1);
+            harness.append_entry(round + 1, 300);
+            let ops = harness.wal.next_batch().expect("records");
             for op in &ops.ops {
-                history.disk.execute(op);
+                harness.disk.execute(op);
                 let DiskOp::Write { file, .. } = op else { continue };
                 if !matches!(file, FileName::Ring) {
-                    let unsynced = history.disk.unsynced(*file).len();
+                    let unsynced = harness.disk.unsynced(*file).len();
                     if (seen..seen + unsynced).contains(&nth) {
-                        assert!(history.disk.lose_write(*file, nth - seen));
+                        assert!(harness.disk.lose_write(*file, nth - seen));
                         lost += 1;
                     }
                     seen += unsynced;
                 }
             }
-            history.wal.on_durable(ops.ticket);
+            harness.wal.on_durable(ops.ticket);
         }
-        history.settle();
+        harness.sync_all();
         if nth >= seen {
             break;
         }
-        let full = history.state().clone();
-        if let Ok(found) = recover_from(&history.disk, history.base, OnDamage::Refuse) {
-            assert_eq!(State::found(history.base, &found), full, "write {nth}");
+        let full = harness.state().clone();
+        if let Ok(found) = recover_from(&harness.disk, harness.base, DamagePolicy::Refuse) {
+            assert_eq!(ModelLog::from_recovered(harness.base, &found), full, "write {nth}");
         }
         let found =
-            recover_from(&history.disk, history.base, OnDamage::Repair).expect("repairable");
-        let state = State::found(history.base, &found);
-        assert!(state.last().max(state.unknown) >= full.last(), "write {nth}");
+            recover_from(&harness.disk, harness.base, DamagePolicy::Repair).expect("repairable");
+        let state = ModelLog::from_recovered(harness.base, &found);
+        assert!(state.last().max(state.maybe_lost) >= full.last(), "write {nth}");
         assert_eq!(state.hard_state, full.hard_state, "write {nth}");
     }
     assert!(lost > 20, "{lost} writes were lost in turn");

@@ -97,7 +97,7 @@ fn a_process_that_dies_leaves_its_writes_to_a_later_loss_of_power() {
 fn a_failed_sync_drops_the_pages_and_the_next_one_lies() {
     let dials = dials();
     let mut drive = drive(&dials);
-    drive.fail_next_sync(Unwritten::Dropped, 77);
+    drive.fail_next_sync(SyncFailureMode::Dropped, 77);
     drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None);
     drive.advance(at(200, &dials), DiskLane::Log);
     assert!(matches!(drive.advance(at(300, &dials), DiskLane::Log), Advance::Failed { .. }));
@@ -162,7 +162,7 @@ fn bytes_of_a_failed_sync_can_stay_until_the_kernel_forgets_them() {
     let (mut kept, mut reached) = (0, 0);
     for seed in 0..20 {
         let mut drive = drive(&dials);
-        drive.fail_next_sync(Unwritten::Kept, 77);
+        drive.fail_next_sync(SyncFailureMode::Kept, 77);
         drive.submit(job(2, vec![write(0, 1, 4096), DiskOp::Sync { file: FILE }]), None);
         let at = |us| At { keyed: Keyed::new(seed), ..at(us, &dials) };
         drive.advance(at(200), DiskLane::Log);

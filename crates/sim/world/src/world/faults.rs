@@ -5,7 +5,7 @@ use std::time::Duration;
 use synod_base::MemberId;
 use synod_record::{Fault, Keep, Lie, LinkState, Observation, Operator, Script, What};
 
-use synod_wal::{FileName, Unwritten};
+use synod_wal::{FileName, SyncFailureMode};
 
 use crate::guest::Guest;
 use crate::guest::hub::Happening;
@@ -79,7 +79,8 @@ impl<G: Guest> World<'_, G> {
             Fault::DiskStuck { member, for_us } => self.member(*member).drive.stick(until(*for_us)),
             Fault::DiskSwap { first, second } => return self.swap_disks(*first, *second),
             Fault::DiskSyncError { member, down_us, is_kept } => {
-                let unwritten = if *is_kept { Unwritten::Kept } else { Unwritten::Dropped };
+                let unwritten =
+                    if *is_kept { SyncFailureMode::Kept } else { SyncFailureMode::Dropped };
                 self.member(*member).drive.fail_next_sync(unwritten, *down_us);
             }
             Fault::Forced { member, keep } => return self.force(*member, *keep),

@@ -16,7 +16,7 @@ use synod_record::{
     key_name, value_of,
 };
 use synod_replica::{DiskJob, DiskLane};
-use synod_wal::{DiskOp, FileName, FrameHead, FrameKind, FrameStream};
+use synod_wal::{DiskOp, FileName, FrameCodec, FrameHeader, FrameKind};
 
 use crate::cluster::{Log, LogEntry, State};
 use crate::oracles::Oracles;
@@ -164,7 +164,7 @@ impl Story {
         *ticket += 1;
         let ticket = *ticket;
         let file = FileName::Segment { sequence: ticket, first: LogIndex::new(1) };
-        let stream = FrameStream::segment(CLUSTER, ticket);
+        let stream = FrameCodec::segment(CLUSTER, ticket);
         let mut bytes = Vec::new();
         for frame in frames {
             let offset = bytes.len() as u64;
@@ -243,15 +243,15 @@ pub(super) enum Frame {
 }
 
 impl Frame {
-    fn head(self) -> FrameHead {
+    fn head(self) -> FrameHeader {
         let (kind, position) = match self {
             Self::Entry(position) => (FrameKind::Entry, position),
             Self::HardState(..) => (FrameKind::HardState, LogPosition::ZERO),
             Self::Last(position) => (FrameKind::Last, position),
-            Self::Unknown(_) => (FrameKind::Unknown, LogPosition::ZERO),
+            Self::Unknown(_) => (FrameKind::MaybeLost, LogPosition::ZERO),
         };
         let LogPosition { term, index } = position;
-        FrameHead { kind, group: GroupId::new(1), batch: 0, index, term }
+        FrameHeader { kind, group: GroupId::new(1), batch: 0, index, term }
     }
 
     fn payload(self) -> Vec<u8> {

@@ -3,31 +3,31 @@
 use std::fmt;
 
 use synod_base::{HardState, LogIndex, LogPosition, MemberId, Term};
-use synod_wal::{DiskOp, ModelDisk, OnDamage, Record, RecoverError, Recovered, Wal};
+use synod_wal::{DamagePolicy, DiskOp, ModelDisk, RecoverError, RecoveredLog, Wal, WalRecord};
 
 use crate::log::{CONFIG, position, recover_from};
 
 /// What a log says.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct State {
+pub(crate) struct ModelLog {
     pub(crate) start: LogPosition,
     pub(crate) entries: Vec<(LogPosition, Vec<u8>)>,
     pub(crate) hard_state: HardState,
-    pub(crate) unknown: LogPosition,
+    pub(crate) maybe_lost: LogPosition,
 }
 
-impl fmt::Debug for State {
+impl fmt::Debug for ModelLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "after {}:", self.start)?;
         for (position, payload) in &self.entries {
             write!(f, " {position}({})", payload.len())?;
         }
         let HardState { term, vote } = self.hard_state;
-        write!(f, ", term {term} vote {vote:?}, unknown {}", self.unknown)
+        write!(f, ", term {term} vote {vote:?}, unknown {}", self.maybe_lost)
     }
 }
 
-impl State {
+impl ModelLog {
     pub(crate) fn last(&self) -> LogPosition {
         self.entries.last().map_or(self.start, |entry| entry.0)
     }
@@ -45,33 +45,37 @@ impl State {
         } else {
             state.entries.clear();
         }
-        if state.unknown <= state.last() {
-            state.unknown = LogPosition::ZERO;
+        if state.maybe_lost <= state.last() {
+            state.maybe_lost = LogPosition::ZERO;
         }
         state
     }
 
-    pub(crate) fn found(base: LogPosition, found: &Recovered) -> Self {
+    pub(crate) fn from_recovered(base: LogPosition, found: &RecoveredLog) -> Self {
         let entries: Vec<_> =
             found.entries.iter().map(|entry| (entry.position, entry.payload.to_vec())).collect();
-        let state =
-            Self { start: base, entries, hard_state: found.hard_state, unknown: found.unknown };
+        let state = Self {
+            start: base,
+            entries,
+            hard_state: found.hard_state,
+            maybe_lost: found.maybe_lost,
+        };
         assert_eq!(found.wal.last(), state.last());
         assert_eq!(found.wal.hard_state(), state.hard_state);
-        assert_eq!(found.wal.unknown(), state.unknown);
+        assert_eq!(found.wal.maybe_lost(), state.maybe_lost);
         state
     }
 }
 
 /// A log, its disk, and every state since the last start.
 #[derive(Debug)]
-pub(crate) struct History {
+pub(crate) struct WalHarness {
     pub(crate) wal: Wal,
     pub(crate) disk: ModelDisk,
     /// The newest snapshot, which is durable.
     pub(crate) base: LogPosition,
     /// The state after each record, oldest first.
-    pub(crate) states: Vec<State>,
+    pub(crate) states: Vec<ModelLog>,
     /// How many of them are known to be passed for good.
     pub(crate) durable: usize,
     /// Disk operations that still succeed. Nothing happens after the last.
@@ -80,7 +84,7 @@ pub(crate) struct History {
     payloads: u64,
 }
 
-impl History {
+impl WalHarness {
     pub(crate) fn new() -> Self {
         Self::with_budget(usize::MAX)
     }
@@ -91,42 +95,42 @@ impl History {
             wal: Wal::new(CONFIG),
             disk: ModelDisk::new(),
             base: LogPosition::ZERO,
-            states: vec![State::default()],
+            states: vec![ModelLog::default()],
             durable: 0,
             budget,
             payloads: 0,
         }
     }
 
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.budget == 0
     }
 
-    pub(crate) fn state(&self) -> &State {
+    pub(crate) fn state(&self) -> &ModelLog {
         self.states.last().expect("there is one at least")
     }
 
-    pub(crate) fn entry(&mut self, term: u64, len: usize) {
+    pub(crate) fn append_entry(&mut self, term: u64, len: usize) {
         self.payloads += 1;
         let mut payload = vec![self.payloads as u8; len];
         payload.extend_from_slice(&self.payloads.to_le_bytes());
         let mut state = self.state().clone();
         let index = state.last().index.next();
         let term = Term::new(term.max(state.last().term.get()));
-        self.wal.append(Record::Entry { index, term, payload: &payload });
+        self.wal.append(WalRecord::Entry { index, term, payload: &payload });
         state.entries.push((LogPosition::new(term, index), payload));
         self.states.push(state);
     }
 
     pub(crate) fn vote(&mut self, term: u64, vote: u64) {
         let hard_state = HardState { term: Term::new(term), vote: Some(MemberId::new(vote)) };
-        self.wal.append(Record::HardState(hard_state));
-        self.states.push(State { hard_state, ..self.state().clone() });
+        self.wal.append(WalRecord::HardState(hard_state));
+        self.states.push(ModelLog { hard_state, ..self.state().clone() });
     }
 
-    pub(crate) fn unknown(&mut self, unknown: LogPosition) {
-        self.wal.append(Record::Unknown(unknown));
-        self.states.push(State { unknown, ..self.state().clone() });
+    pub(crate) fn set_maybe_lost(&mut self, maybe_lost: LogPosition) {
+        self.wal.append(WalRecord::MaybeLost(maybe_lost));
+        self.states.push(ModelLog { maybe_lost, ..self.state().clone() });
     }
 
     /// Drops the newest entries, but none that the snapshot holds.
@@ -135,20 +139,20 @@ impl History {
         let keep = state.entries.len().saturating_sub(count);
         let covered = state.entries.iter().filter(|entry| entry.0.index <= self.base.index).count();
         state.entries.truncate(keep.max(covered));
-        self.wal.append(Record::Last(state.last()));
+        self.wal.append(WalRecord::Last(state.last()));
         self.states.push(state);
     }
 
     /// Installs a snapshot that the log does not reach, or that belongs to another history.
     pub(crate) fn install(&mut self, base: LogPosition) {
-        if self.is_over() {
+        if self.is_exhausted() {
             return;
         }
         self.base = base;
-        self.wal.append(Record::Last(base));
-        let state = State { start: base, entries: Vec::new(), ..self.state().clone() };
+        self.wal.append(WalRecord::Last(base));
+        let state = ModelLog { start: base, entries: Vec::new(), ..self.state().clone() };
         self.states.push(state);
-        self.mark();
+        self.append_marker();
     }
 
     /// Cuts a snapshot at an entry that is durable in every state that a crash may leave.
@@ -164,13 +168,13 @@ impl History {
             for op in self.wal.remove_until(base.index) {
                 self.disk.execute(&op);
             }
-            self.mark();
+            self.append_marker();
         }
     }
 
-    fn mark(&mut self) {
+    fn append_marker(&mut self) {
         let LogPosition { term, index } = self.base;
-        self.wal.append(Record::SnapshotMarker { index, term });
+        self.wal.append(WalRecord::SnapshotMarker { index, term });
     }
 
     /// Executes the next batch. Answers whether there was one.
@@ -178,7 +182,7 @@ impl History {
         let Some(batch) = self.wal.next_batch() else { return false };
         let newest = self.states.len() - 1;
         for op in &batch.ops {
-            if self.is_over() {
+            if self.is_exhausted() {
                 return false;
             }
             self.budget -= 1;
@@ -190,7 +194,7 @@ impl History {
     }
 
     /// Everything durable, and the ring says so.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn sync_all(&mut self) {
         while self.sync() {}
     }
 
@@ -200,7 +204,7 @@ impl History {
     }
 
     /// Goes on after a crash, from what is durable.
-    pub(crate) fn recover(&mut self) -> Result<State, RecoverError> {
+    pub(crate) fn recover(&mut self) -> Result<ModelLog, RecoverError> {
         let state = self.restart()?;
         self.states = vec![state.clone()];
         self.durable = 0;
@@ -208,13 +212,13 @@ impl History {
     }
 
     /// Goes on after a kill, from what was written. Nothing more is durable than before.
-    pub(crate) fn restart(&mut self) -> Result<State, RecoverError> {
-        let refusing = recover_from(&self.disk, self.base, OnDamage::Refuse);
-        let found = recover_from(&self.disk, self.base, OnDamage::Repair)?;
+    pub(crate) fn restart(&mut self) -> Result<ModelLog, RecoverError> {
+        let refusing = recover_from(&self.disk, self.base, DamagePolicy::Refuse);
+        let found = recover_from(&self.disk, self.base, DamagePolicy::Repair)?;
         assert_eq!(found.damage, None);
-        let state = State::found(self.base, &found);
+        let state = ModelLog::from_recovered(self.base, &found);
         match refusing {
-            Ok(found) => assert_eq!(State::found(self.base, &found), state),
+            Ok(found) => assert_eq!(ModelLog::from_recovered(self.base, &found), state),
             // A snapshot was installed that the log does not reach: only with peers.
             Err(RecoverError::EndsEarly { .. }) => assert!(state.entries.is_empty()),
             Err(error) => return Err(error),
@@ -227,50 +231,50 @@ impl History {
 
 /// Some of everything in several segments, each record or two a batch of its own. The newest batch
 /// is two entries.
-pub(crate) fn varied(with_snapshot: bool, budget: usize) -> History {
-    let mut history = History::with_budget(budget);
-    history.vote(1, 1);
+pub(crate) fn mixed_log(with_snapshot: bool, budget: usize) -> WalHarness {
+    let mut harness = WalHarness::with_budget(budget);
+    harness.vote(1, 1);
     for round in 0..4 {
         for len in [10, 300, 40] {
-            history.entry(1, len + round);
-            history.sync();
+            harness.append_entry(1, len + round);
+            harness.sync();
         }
     }
-    history.vote(2, 3);
-    history.sync();
-    history.vote(2, 4);
-    history.sync();
-    history.truncate(2);
-    history.entry(2, 100);
-    history.entry(2, 700);
-    history.sync();
+    harness.vote(2, 3);
+    harness.sync();
+    harness.vote(2, 4);
+    harness.sync();
+    harness.truncate(2);
+    harness.append_entry(2, 100);
+    harness.append_entry(2, 700);
+    harness.sync();
     // Into an older segment.
-    history.vote(3, 2);
-    history.truncate(8);
-    history.sync();
+    harness.vote(3, 2);
+    harness.truncate(8);
+    harness.sync();
     for len in [20, 600, 600] {
-        history.entry(3, len);
-        history.entry(3, 5);
-        history.sync();
+        harness.append_entry(3, len);
+        harness.append_entry(3, 5);
+        harness.sync();
     }
     if with_snapshot {
-        history.install(position(3, 20));
-        history.sync();
+        harness.install(position(3, 20));
+        harness.sync();
     }
     for len in [50, 900, 900, 60] {
-        history.entry(4, len);
-        history.sync();
+        harness.append_entry(4, len);
+        harness.sync();
     }
-    history.vote(5, 1);
-    history.sync();
-    history.entry(5, 30);
-    history.entry(5, 31);
-    history.sync();
-    history
+    harness.vote(5, 1);
+    harness.sync();
+    harness.append_entry(5, 30);
+    harness.append_entry(5, 31);
+    harness.sync();
+    harness
 }
 
 /// A place behind everything.
-pub(crate) fn beyond(state: &State, count: u64) -> LogPosition {
+pub(crate) fn beyond(state: &ModelLog, count: u64) -> LogPosition {
     let last = state.last();
     let index = LogIndex::new(last.index.get() + count);
     LogPosition::new(Term::new(last.term.get() + 1), index)

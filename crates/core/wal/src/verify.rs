@@ -10,7 +10,7 @@
 //! - all of a segment that has a successor.
 //!
 //! Earlier releases compared nothing and wrote behind such holes, so both hold only for segments whose
-//! header says [`COMPARED`]. Others are compared whole by the first start of a release that compares, which the
+//! header says [`VERIFIED`]. Others are compared whole by the first start of a release that compares, which the
 //! ring's slots say from then on.
 //!
 //! Writing the bytes again in their place would not help: ext4 then forgets that preallocated blocks
@@ -24,21 +24,25 @@ use crate::{DiskOp, FileName};
 
 /// A segment's header and a slot of the ring belong to no batch, and have this in the place of its batch's
 /// beginning: whoever wrote them has compared what it read with the disk. Earlier releases have zero there.
-pub(crate) const COMPARED: u32 = 1;
+pub(crate) const VERIFIED: u32 = 1;
 
 /// The part of a segment, read up to `end`, that is to be compared. `is_old` is one that was never compared.
-pub(crate) fn doubtful(content: &SegmentBytes<'_>, is_old: bool, end: usize) -> Range<usize> {
-    let start = match content.reach {
-        _ if is_old => 0,
+pub(crate) fn unverified_range(
+    content: &SegmentBytes<'_>,
+    never_verified: bool,
+    end: usize,
+) -> Range<usize> {
+    let start = match content.acknowledged {
+        _ if never_verified => 0,
         _ if content.is_sealed => end,
-        Some(reach) => reach.offset.min(end),
+        Some(acknowledged) => acknowledged.offset.min(end),
         None => 0,
     };
     start..end
 }
 
 /// What puts a copy in the place of a segment.
-pub(crate) fn copy(file: FileName, len: usize, bytes: &[u8]) -> [DiskOp; 5] {
+pub(crate) fn rewrite_ops(file: FileName, len: usize, bytes: &[u8]) -> [DiskOp; 5] {
     let FileName::Segment { sequence, first } = file else { panic!("{file} is a segment") };
     let draft = FileName::SegmentDraft { sequence, first };
     [

@@ -9,12 +9,12 @@ use alloc::collections::btree_map::Entry;
 
 use synod_base::{HardState, decode_all};
 
-use crate::frame::{Frame, FrameKind};
+use crate::frame::{DiskFrame, FrameKind};
 use crate::segment::SegmentHeader;
 
 /// Gathers what is left of a segment's terms and votes.
 #[derive(Debug, Default)]
-pub(crate) struct NewestState {
+pub(crate) struct HardStateScan {
     /// By their numbers; zero is what the header repeats. `None` when two records contradict each
     /// other.
     states: BTreeMap<u16, Option<HardState>>,
@@ -24,22 +24,22 @@ pub(crate) struct NewestState {
     end: usize,
     checksum: u64,
     /// Its number, if it is a term and vote.
-    neighbour: Option<u16>,
+    previous_number: Option<u16>,
 }
 
-impl NewestState {
+impl HardStateScan {
     /// Takes an intact frame; in order.
-    pub(crate) fn take(&mut self, offset: usize, frame: &Frame<'_>) {
+    pub(crate) fn record_frame(&mut self, offset: usize, frame: &DiskFrame<'_>) {
         // Of two neighbours that do not fit, one is an older record that shows through.
-        let fits = offset != self.end || offset == 0 || frame.chain == self.checksum;
-        if let Some(number) = self.neighbour.filter(|_| !fits) {
+        let is_chained = offset != self.end || offset == 0 || frame.chain == self.checksum;
+        if let Some(number) = self.previous_number.filter(|_| !is_chained) {
             self.states.insert(number, None);
         }
         (self.end, self.checksum) = (frame.end, frame.checksum);
-        self.neighbour = (frame.head.kind == FrameKind::HardState).then_some(frame.states);
+        self.previous_number = (frame.head.kind == FrameKind::HardState).then_some(frame.states);
         self.newest = self.newest.max(frame.states);
         let state = match frame.head.kind {
-            FrameKind::HardState => decode_all(frame.payload).ok().filter(|_| fits),
+            FrameKind::HardState => decode_all(frame.payload).ok().filter(|_| is_chained),
             FrameKind::SegmentHeader => {
                 decode_all(frame.payload).ok().map(|header: SegmentHeader| header.hard_state)
             }
@@ -57,13 +57,13 @@ impl NewestState {
     }
 
     /// Takes what the ring says, which was durable.
-    pub(crate) fn acknowledge(&mut self, number: u16, state: HardState) {
+    pub(crate) fn record_acknowledged(&mut self, number: u16, state: HardState) {
         self.newest = self.newest.max(number);
         self.states.insert(number, Some(state));
     }
 
     /// The newest, if it is known for certain.
-    pub(crate) fn known(&self) -> Option<HardState> {
+    pub(crate) fn newest_state(&self) -> Option<HardState> {
         self.states.get(&self.newest).copied().flatten()
     }
 }
@@ -75,25 +75,25 @@ mod tests {
     use synod_base::{ClusterId, GroupId, LogIndex, MemberId, Term};
 
     use super::*;
-    use crate::frame::{Before, FrameHead, FrameStream, payload_of};
+    use crate::frame::{ChainState, FrameCodec, FrameHeader, payload_writer};
 
-    const STREAM: FrameStream = FrameStream::segment(ClusterId::new(1), 1);
+    const CODEC: FrameCodec = FrameCodec::segment(ClusterId::new(1), 1);
 
     fn state(term: u64) -> HardState {
         HardState { term: Term::new(term), vote: Some(MemberId::new(1)) }
     }
 
     /// Frames one behind the other: a term's state, or an entry. Each follows the one before.
-    fn stream(records: &[Option<u64>]) -> Vec<Vec<u8>> {
-        let (mut before, mut offset) = (Before::default(), 0);
+    fn encode_frames(records: &[Option<u64>]) -> Vec<Vec<u8>> {
+        let (mut before, mut offset) = (ChainState::default(), 0);
         let frame = |record: &Option<u64>| {
             let kind = record.map_or(FrameKind::Entry, |_| FrameKind::HardState);
             let (group, index, term) = (GroupId::new(1), LogIndex::new(1), Term::new(1));
-            let head = FrameHead { kind, group, batch: 0, index, term };
+            let head = FrameHeader { kind, group, batch: 0, index, term };
             let mut bytes = Vec::new();
             let state = state(record.unwrap_or_default());
-            let payload = payload_of(&state);
-            before.chain = STREAM.encode_chained(&mut bytes, offset, before, &head, payload);
+            let payload = payload_writer(&state);
+            before.chain = CODEC.encode_chained(&mut bytes, offset, before, &head, payload);
             before.states += u16::from(record.is_some());
             offset += bytes.len() as u64;
             bytes
@@ -102,49 +102,49 @@ mod tests {
     }
 
     /// What is known when only these frames of the file are intact.
-    fn known(file: &[Vec<u8>], intact: &[usize]) -> Option<HardState> {
-        let (mut newest, mut offset) = (NewestState::default(), 0);
-        for (at, bytes) in file.iter().enumerate() {
-            if intact.contains(&at) {
-                let mut frame = STREAM.decode(bytes, offset as u64).expect("intact");
+    fn recover_state(file: &[Vec<u8>], intact: &[usize]) -> Option<HardState> {
+        let (mut newest, mut offset) = (HardStateScan::default(), 0);
+        for (index, bytes) in file.iter().enumerate() {
+            if intact.contains(&index) {
+                let mut frame = CODEC.decode(bytes, offset as u64).expect("intact");
                 frame.end += offset;
-                newest.take(offset, &frame);
+                newest.record_frame(offset, &frame);
             }
             offset += bytes.len();
         }
-        newest.known()
+        newest.newest_state()
     }
 
     #[test]
-    fn the_newest_is_known_while_its_own_record_is_intact() {
-        let file = stream(&[Some(1), None, Some(2), None, None]);
-        assert_eq!(known(&file, &[0, 1, 2, 3, 4]), Some(state(2)));
-        assert_eq!(known(&file, &[2]), Some(state(2)));
-        assert_eq!(known(&file, &[2, 4]), Some(state(2)), "an entry is broken");
-        assert_eq!(known(&file, &[0, 1]), Some(state(1)), "nothing speaks of another");
-        assert_eq!(known(&file, &[0, 1, 4]), None, "a later entry does");
-        assert_eq!(known(&file, &[]), None);
+    fn recovers_intact_newest_state() {
+        let file = encode_frames(&[Some(1), None, Some(2), None, None]);
+        assert_eq!(recover_state(&file, &[0, 1, 2, 3, 4]), Some(state(2)));
+        assert_eq!(recover_state(&file, &[2]), Some(state(2)));
+        assert_eq!(recover_state(&file, &[2, 4]), Some(state(2)), "an entry is broken");
+        assert_eq!(recover_state(&file, &[0, 1]), Some(state(1)), "nothing speaks of another");
+        assert_eq!(recover_state(&file, &[0, 1, 4]), None, "a later entry does");
+        assert_eq!(recover_state(&file, &[]), None);
     }
 
     #[test]
-    fn an_older_record_that_shows_through_is_not_believed() {
-        let mut file = stream(&[Some(1), Some(2), None]);
-        let older = stream(&[Some(1), Some(9), None]);
+    fn rejects_stale_record() {
+        let mut file = encode_frames(&[Some(1), Some(2), None]);
+        let older = encode_frames(&[Some(1), Some(9), None]);
         file[1].clone_from(&older[1]);
-        assert_eq!(known(&file, &[0, 1, 2]), None);
+        assert_eq!(recover_state(&file, &[0, 1, 2]), None);
     }
 
     #[test]
-    fn the_ring_speaks_for_a_broken_record() {
-        let file = stream(&[Some(1), Some(2), None]);
-        let (mut newest, mut late) = (NewestState::default(), NewestState::default());
-        let frame = STREAM.decode(&file[2], (file[0].len() * 2) as u64).expect("intact");
+    fn ring_replaces_corrupt_record() {
+        let file = encode_frames(&[Some(1), Some(2), None]);
+        let (mut newest, mut late) = (HardStateScan::default(), HardStateScan::default());
+        let frame = CODEC.decode(&file[2], (file[0].len() * 2) as u64).expect("intact");
         for newest in [&mut newest, &mut late] {
-            newest.take(0, &frame);
+            newest.record_frame(0, &frame);
         }
-        newest.acknowledge(2, state(2));
-        assert_eq!(newest.known(), Some(state(2)));
-        late.acknowledge(1, state(1));
-        assert_eq!(late.known(), None);
+        newest.record_acknowledged(2, state(2));
+        assert_eq!(newest.newest_state(), Some(state(2)));
+        late.record_acknowledged(1, state(1));
+        assert_eq!(late.newest_state(), None);
     }
 }
