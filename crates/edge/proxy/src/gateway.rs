@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use synod_controller::Follow;
+use synod_controller::RangeWatcher;
 use synod_registry::{Address, AddressKey};
 use synod_store::{Error as StoreError, KeyRange, Revision, SYNOD, Store};
 use synod_task::{TaskKind, Tasks};
@@ -124,7 +124,7 @@ impl Gateway {
         tasks: Tasks,
     ) -> Result<Self, StartError> {
         // From its first request on it knows the routes, and denies none that is there.
-        let mut follow = Follow::new(store.clone(), SYNOD, [KeyRange::all()]);
+        let mut follow = RangeWatcher::new(store.clone(), SYNOD, [KeyRange::all()]);
         let mut mirror = Mirror::new(&store, &options.node);
         mirror.apply(&follow.try_next().await?);
         let proxy = Proxy::start([], compile(&mirror).config, options.proxy, &tasks)?;
@@ -254,7 +254,7 @@ struct Follower {
 
 impl Follower {
     /// Follows for ever.
-    async fn run(mut self, mut follow: Follow) {
+    async fn run(mut self, mut follow: RangeWatcher) {
         loop {
             let news = tokio::select! {
                 biased;
@@ -264,7 +264,7 @@ impl Follower {
             if !self.mirror.apply(&news) {
                 self.acknowledged.reached(self.mirror.revision());
             } else if let Err(error) = self.apply().await {
-                follow.start_over(&error);
+                follow.resync(&error);
             }
         }
     }

@@ -9,14 +9,14 @@ use synod_store::{
     SYNOD, Store, Txn,
 };
 
-use crate::{Epoch, Follow, Interrupt, StoreBackoff, renew};
+use crate::{Epoch, RangeWatcher, RoundError, StoreBackoff, renew};
 
 /// Above the keys of epochs, under the names of the loops.
-const LOOPS: &str = "loops/";
+const LOOPS_PREFIX: &str = "loops/";
 
 /// Who wants to run a loop that runs once in the cluster.
 #[derive(Clone)]
-pub struct Candidate {
+pub struct LoopCandidate {
     /// Where the loop's state is.
     pub store: Arc<dyn Store>,
     pub name: &'static str,
@@ -27,7 +27,7 @@ pub struct Candidate {
     pub lease_ttl: Duration,
 }
 
-impl Candidate {
+impl LoopCandidate {
     /// Waits until nobody else runs the loop, and runs `rounds` until `cancel` completes; then gives
     /// the epoch up for another. A round reads everything and acts on it until something interrupts
     /// it: then the next one begins, in a new epoch if that was lost.
@@ -36,30 +36,30 @@ impl Candidate {
     ///
     /// # Errors
     /// When the store stopped.
-    pub async fn run<R: Future<Output = Interrupt>>(
+    pub async fn run<R: Future<Output = RoundError>>(
         self,
         cancel: impl Future<Output = ()>,
-        rounds: impl FnMut(Epoch) -> R,
+        run_round: impl FnMut(Epoch) -> R,
     ) -> Result<(), Error> {
         let mut held = None;
         // Biased, so that a loop that was cancelled starts nothing new.
-        let ended = tokio::select! {
+        let result = tokio::select! {
             biased;
             () = cancel => Ok(()),
-            stopped = self.rule(&mut held, rounds) => stopped,
+            stopped = self.run_epochs(&mut held, run_round) => stopped,
         };
         if let Some(Epoch { lease, .. }) = held {
             // It ends by itself, too.
             let _ = self.store.lease_revoke(lease).await;
         }
-        ended
+        result
     }
 
     /// Holds epoch after epoch; returns only when the store stopped.
-    async fn rule<R: Future<Output = Interrupt>>(
+    async fn run_epochs<R: Future<Output = RoundError>>(
         &self,
         held: &mut Option<Epoch>,
-        mut rounds: impl FnMut(Epoch) -> R,
+        mut run_round: impl FnMut(Epoch) -> R,
     ) -> Result<(), Error> {
         let Self { store, name, holder, lease_ttl } = self;
         let mut backoff = StoreBackoff::default();
@@ -67,7 +67,7 @@ impl Candidate {
             let epoch = match self.campaign().await {
                 Ok(epoch) => epoch,
                 Err(error) => {
-                    backoff.outlast(error).await?;
+                    backoff.wait_unless_stopped(error).await?;
                     continue;
                 }
             };
@@ -77,7 +77,7 @@ impl Candidate {
             tokio::select! {
                 biased;
                 () = renew(&**store, epoch.lease, *lease_ttl) => {}
-                ended = repeat(&epoch, &mut rounds, &mut backoff) => ended?,
+                result = run_rounds(&epoch, &mut run_round, &mut backoff) => result?,
             }
             tracing::warn!(name, holder, "epoch lost");
             *held = None;
@@ -89,18 +89,18 @@ impl Candidate {
     /// A holder of our own name is an earlier life of this process, which cannot write any more
     /// once its key is gone: its epoch is ended at once.
     async fn campaign(&self) -> Result<Epoch, Error> {
-        let key = format!("{LOOPS}{}", self.name);
-        let mut seat = Follow::new(self.store.clone(), SYNOD, [KeyRange::key(&*key)]);
+        let key = format!("{LOOPS_PREFIX}{}", self.name);
+        let mut watcher = RangeWatcher::new(self.store.clone(), SYNOD, [KeyRange::key(&*key)]);
         loop {
-            match seat.try_next().await?.changes().last() {
+            match watcher.try_next().await?.changes().last() {
                 Some((EventKind::Put, kv)) if *kv.value == *self.holder.as_bytes() => {
-                    self.depose(kv).await?;
+                    self.revoke_epoch(kv).await?;
                 }
                 Some((EventKind::Put, _)) => {
                     tracing::debug!(name = self.name, "another holds the epoch");
                 }
                 Some((EventKind::Delete, _)) | None => {
-                    if let Some(epoch) = self.take(&key).await? {
+                    if let Some(epoch) = self.try_acquire(&key).await? {
                         return Ok(epoch);
                     }
                 }
@@ -108,15 +108,15 @@ impl Candidate {
         }
     }
 
-    async fn take(&self, key: &str) -> Result<Option<Epoch>, Error> {
+    async fn try_acquire(&self, key: &str) -> Result<Option<Epoch>, Error> {
         let lease = self.store.lease_grant(None, self.lease_ttl).await?.id;
         let put = Put::new(SYNOD, key, &*self.holder).with_lease(lease);
         let is_free =
             Compare { keyspace: SYNOD, range: KeyRange::key(key), check: KeyCheck::Absent };
-        let answer = self.store.txn(Txn::new(vec![Op::Put(put)]).when(is_free)).await?;
-        let changed = answer.changed.iter().find(|(keyspace, _)| *keyspace == SYNOD);
+        let response = self.store.txn(Txn::new(vec![Op::Put(put)]).when(is_free)).await?;
+        let changed = response.changed.iter().find(|(keyspace, _)| *keyspace == SYNOD);
         match changed {
-            Some((_, created)) if answer.succeeded => {
+            Some((_, created)) if response.succeeded => {
                 let (store, created) = (self.store.clone(), *created);
                 Ok(Some(Epoch { store, key: key.into(), lease, created }))
             }
@@ -128,26 +128,26 @@ impl Candidate {
     }
 
     /// Ends an epoch that was read just now, unless it ended meanwhile.
-    async fn depose(&self, kv: &KeyValue) -> Result<(), Error> {
+    async fn revoke_epoch(&self, kv: &KeyValue) -> Result<(), Error> {
         let range = KeyRange::Key(kv.key.clone());
         let check = KeyCheck::CreateRevision(CompareOp::Equal, kv.create_revision);
-        let is_same = Compare { keyspace: SYNOD, range: range.clone(), check };
+        let is_unchanged = Compare { keyspace: SYNOD, range: range.clone(), check };
         let delete = Op::Delete(DeleteRange::new(SYNOD, range));
-        self.store.txn(Txn::new(vec![delete]).when(is_same)).await.map(drop)
+        self.store.txn(Txn::new(vec![delete]).when(is_unchanged)).await.map(drop)
     }
 }
 
 /// Begins round after round until the epoch is lost.
-async fn repeat<R: Future<Output = Interrupt>>(
+async fn run_rounds<R: Future<Output = RoundError>>(
     epoch: &Epoch,
-    rounds: &mut impl FnMut(Epoch) -> R,
+    run_round: &mut impl FnMut(Epoch) -> R,
     backoff: &mut StoreBackoff,
 ) -> Result<(), Error> {
     loop {
-        match rounds(epoch.clone()).await {
-            Interrupt::Deposed => return Ok(()),
-            Interrupt::Stale => {}
-            Interrupt::Store(error) => backoff.outlast(error).await?,
+        match run_round(epoch.clone()).await {
+            RoundError::EpochLost => return Ok(()),
+            RoundError::Stale => {}
+            RoundError::Store(error) => backoff.wait_unless_stopped(error).await?,
         }
     }
 }

@@ -19,15 +19,15 @@ pub struct Epoch {
 
 /// Why a loop is to begin anew.
 #[derive(Debug)]
-pub enum Interrupt {
+pub enum RoundError {
     /// Another holds the epoch, or nobody.
-    Deposed,
+    EpochLost,
     /// Something else than was read is in the store: read it again.
     Stale,
     Store(Error),
 }
 
-impl From<Error> for Interrupt {
+impl From<Error> for RoundError {
     fn from(error: Error) -> Self {
         Self::Store(error)
     }
@@ -43,22 +43,22 @@ impl Epoch {
         &self,
         compares: Vec<Compare>,
         then: Vec<Op>,
-    ) -> Result<Revision, Interrupt> {
+    ) -> Result<Revision, RoundError> {
         let key = KeyRange::key(&*self.key);
         let otherwise = vec![Op::Range(RangeRequest::new(SYNOD, key.clone()))];
         let check = KeyCheck::CreateRevision(CompareOp::Equal, self.created);
         let is_ours = Compare { keyspace: SYNOD, range: key, check };
         let compares = [is_ours].into_iter().chain(compares).collect();
-        let answer = self.store.txn(Txn { compares, then, otherwise }).await?;
-        if answer.succeeded {
-            let changed = answer.changed.iter().find(|(keyspace, _)| *keyspace == SYNOD);
+        let response = self.store.txn(Txn { compares, then, otherwise }).await?;
+        if response.succeeded {
+            let changed = response.changed.iter().find(|(keyspace, _)| *keyspace == SYNOD);
             return Ok(changed.map_or(Revision::ZERO, |(_, revision)| *revision));
         }
-        let kv = match answer.responses.first() {
-            Some(OpResponse::Range(found)) => found.kvs.first(),
+        let kv = match response.responses.first() {
+            Some(OpResponse::Range(range)) => range.kvs.first(),
             _ => None,
         };
         let is_ours = kv.is_some_and(|kv| kv.create_revision == self.created);
-        Err(if is_ours { Interrupt::Stale } else { Interrupt::Deposed })
+        Err(if is_ours { RoundError::Stale } else { RoundError::EpochLost })
     }
 }

@@ -13,10 +13,10 @@ const ATTEMPTS_PER_TTL: u32 = 10;
 /// Renews a lease, and returns when it is lost: after a long pause of the process, or when the store
 /// was restored.
 pub async fn renew(store: &dyn Store, lease: LeaseId, ttl: Duration) {
-    let mut next = ttl / RENEWALS_PER_TTL;
+    let mut delay = ttl / RENEWALS_PER_TTL;
     loop {
-        sleep(next).await;
-        next = match store.lease_keep_alive(lease).await {
+        sleep(delay).await;
+        delay = match store.lease_keep_alive(lease).await {
             Ok(_) => ttl / RENEWALS_PER_TTL,
             Err(Error::Refused(synod_keyspace::Error::LeaseNotFound(_))) => return,
             Err(error) => {

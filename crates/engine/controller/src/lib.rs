@@ -3,10 +3,10 @@
 //! A layer keeps all its state in the store, so that any part of it may be killed at any moment and
 //! go on elsewhere. Three things are the same in each:
 //!
-//! - [`Record`]: a value with a version, so that releases can share a store.
-//! - [`Follow`]: everything in a range of keys, and then each change. [`Records`] is the same for
+//! - [`VersionedRecord`]: a value with a version, so that releases can share a store.
+//! - [`RangeWatcher`]: everything in a range of keys, and then each change. [`RecordWatcher`] is the same for
 //!   records of one type.
-//! - [`Candidate`]: a loop that one process of the cluster runs at a time. [`Epoch`] is its right to
+//! - [`LoopCandidate`]: a loop that one process of the cluster runs at a time. [`Epoch`] is its right to
 //!   do so, and every write compares it.
 //!
 //! ```
@@ -35,17 +35,19 @@
 mod backoff;
 mod candidate;
 mod epoch;
-mod follow;
 mod lease;
 mod list;
+mod range_watcher;
 mod record;
-mod records;
+mod record_watcher;
 
 pub use backoff::StoreBackoff;
-pub use candidate::Candidate;
-pub use epoch::{Epoch, Interrupt};
-pub use follow::{Follow, News};
+pub use candidate::LoopCandidate;
+pub use epoch::{Epoch, RoundError};
 pub use lease::renew;
-pub use list::{Listing, list};
-pub use record::{Corrupt, FIRST, Record, Unreadable, decode, encode};
-pub use records::{Change, Changes, Entries, Records};
+pub use list::{RangeListing, list};
+pub use range_watcher::{RangeUpdate, RangeWatcher};
+pub use record::{
+    CorruptValueError, FIRST_FORMAT, RecordDecodeError, VersionedRecord, decode, encode,
+};
+pub use record_watcher::{RecordChange, RecordChanges, RecordSnapshot, RecordWatcher};

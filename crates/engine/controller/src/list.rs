@@ -8,7 +8,7 @@ use synod_store::{
 
 /// Everything in some ranges of keys.
 #[derive(Clone, Debug, Default)]
-pub struct Listing {
+pub struct RangeListing {
     /// Range after range, by key.
     pub kvs: Vec<Arc<KeyValue>>,
     /// When all of it stood so.
@@ -23,7 +23,7 @@ pub fn list<'a>(
     store: &'a dyn Store,
     keyspace: KeyspaceId,
     ranges: &'a [KeyRange],
-) -> BoxFuture<'a, Result<Listing, Error>> {
+) -> BoxFuture<'a, Result<RangeListing, Error>> {
     Box::pin(async move {
         loop {
             match list_once(store, keyspace, ranges).await {
@@ -38,17 +38,17 @@ async fn list_once(
     store: &dyn Store,
     keyspace: KeyspaceId,
     ranges: &[KeyRange],
-) -> Result<Listing, Error> {
-    let mut listing = Listing::default();
+) -> Result<RangeListing, Error> {
+    let mut listing = RangeListing::default();
     for range in ranges {
         let mut request = RangeRequest::new(keyspace, range.clone());
         // The first read sets the revision.
         request.revision = (listing.revision > Revision::ZERO).then_some(listing.revision);
-        let found = store.range(request, Consistency::Linearizable).await?;
+        let response = store.range(request, Consistency::Linearizable).await?;
         if listing.revision == Revision::ZERO {
-            listing.revision = found.revision;
+            listing.revision = response.revision;
         }
-        listing.kvs.extend(found.kvs);
+        listing.kvs.extend(response.kvs);
     }
     Ok(listing)
 }

@@ -18,22 +18,22 @@ use serde::{Deserialize, Serialize};
 use synod_store::KeyValue;
 
 /// What the first release writes.
-pub const FIRST: u32 = 1;
+pub const FIRST_FORMAT: u32 = 1;
 
 /// A value kept under a key that says whose it is.
-pub trait Record: Clone + Debug + Serialize + DeserializeOwned {
+pub trait VersionedRecord: Clone + Debug + Serialize + DeserializeOwned {
     /// The key, taken apart.
     type Key: Clone + Debug + Ord;
 
     /// The newest format that this build reads.
-    const NEWEST: u32 = FIRST;
+    const NEWEST_FORMAT: u32 = FIRST_FORMAT;
 
     /// Takes the text of a key apart; `None` when it is not this record's.
     fn parse_key(key: &str) -> Option<Self::Key>;
 
     /// The oldest format that can say all of it.
     fn format(&self) -> u32 {
-        FIRST
+        FIRST_FORMAT
     }
 
     /// Refuses a value that belongs under another key.
@@ -53,7 +53,7 @@ pub trait Record: Clone + Debug + Serialize + DeserializeOwned {
     /// # Errors
     /// When the value is not this record's, belongs under another key, or is of a later release.
     fn decode(key: &Self::Key, value: &[u8]) -> Result<Self, String> {
-        let this: Self = decode(Self::NEWEST, value).map_err(|error| error.to_string())?;
+        let this: Self = decode(Self::NEWEST_FORMAT, value).map_err(|error| error.to_string())?;
         this.check(key)?;
         Ok(this)
     }
@@ -62,24 +62,24 @@ pub trait Record: Clone + Debug + Serialize + DeserializeOwned {
     ///
     /// # Errors
     /// When it is not usable.
-    fn read(kv: &KeyValue) -> Result<(Self::Key, Self), Corrupt> {
+    fn result(kv: &KeyValue) -> Result<(Self::Key, Self), CorruptValueError> {
         let text = kv.key.to_text_lossy();
         let read = Self::parse_key(&text).ok_or_else(|| "the key has no place here".into());
         let read = read.and_then(|key| Self::decode(&key, &kv.value).map(|value| (key, value)));
-        read.map_err(|reason| Corrupt { key: text, reason })
+        read.map_err(|reason| CorruptValueError { key: text, reason })
     }
 }
 
 /// A value in the store that is not what its key promises, or one that cannot be written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the value at `{key}` is not usable: {reason}")]
-pub struct Corrupt {
+pub struct CorruptValueError {
     pub key: String,
     /// What is wrong with the value.
     pub reason: String,
 }
 
-impl Corrupt {
+impl CorruptValueError {
     /// The value at `key`, and what is wrong with it.
     pub fn new(key: impl Into<String>, reason: &impl Display) -> Self {
         Self { key: key.into(), reason: reason.to_string() }
@@ -88,7 +88,7 @@ impl Corrupt {
 
 /// Why bytes are not the value that they should be.
 #[derive(Debug, thiserror::Error)]
-pub enum Unreadable {
+pub enum RecordDecodeError {
     /// It is damaged, or somebody else's.
     #[error(transparent)]
     Malformed(#[from] serde_json::Error),
@@ -97,7 +97,7 @@ pub enum Unreadable {
         "it was written by a newer synod, in format {format}, and this one reads up to {newest}; \
          use the newer one"
     )]
-    Newer {
+    NewerFormat {
         /// What it is written in.
         format: u32,
         /// What this build reads.
@@ -107,13 +107,13 @@ pub enum Unreadable {
 
 /// A value that needs more than the first format.
 #[derive(Serialize, Deserialize)]
-struct Envelope<T> {
+struct FormatEnvelope<T> {
     format: u32,
     value: T,
 }
 
 /// How a value in a format behind the first begins.
-const WRAPPED: &[u8] = br#"{"format":"#;
+const ENVELOPE_PREFIX: &[u8] = br#"{"format":"#;
 
 /// The bytes of a value in a format.
 ///
@@ -121,8 +121,8 @@ const WRAPPED: &[u8] = br#"{"format":"#;
 /// When the value has no JSON form, such as a path that is not UTF-8.
 pub fn encode<T: Serialize>(format: u32, value: &T) -> serde_json::Result<Vec<u8>> {
     match format {
-        FIRST => serde_json::to_vec(value),
-        format => serde_json::to_vec(&Envelope { format, value }),
+        FIRST_FORMAT => serde_json::to_vec(value),
+        format => serde_json::to_vec(&FormatEnvelope { format, value }),
     }
 }
 
@@ -130,18 +130,18 @@ pub fn encode<T: Serialize>(format: u32, value: &T) -> serde_json::Result<Vec<u8
 ///
 /// # Errors
 /// When the bytes are something else, or of a later format.
-pub fn decode<T: DeserializeOwned>(newest: u32, bytes: &[u8]) -> Result<T, Unreadable> {
+pub fn decode<T: DeserializeOwned>(newest: u32, bytes: &[u8]) -> Result<T, RecordDecodeError> {
     #[derive(Deserialize)]
-    struct Head {
+    struct FormatHeader {
         format: u32,
     }
-    if !bytes.starts_with(WRAPPED) {
+    if !bytes.starts_with(ENVELOPE_PREFIX) {
         return Ok(serde_json::from_slice(bytes)?);
     }
     // A value of a later format may have any form.
-    let Head { format } = serde_json::from_slice(bytes)?;
+    let FormatHeader { format } = serde_json::from_slice(bytes)?;
     if format > newest {
-        return Err(Unreadable::Newer { format, newest });
+        return Err(RecordDecodeError::NewerFormat { format, newest });
     }
-    Ok(serde_json::from_slice::<Envelope<T>>(bytes)?.value)
+    Ok(serde_json::from_slice::<FormatEnvelope<T>>(bytes)?.value)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::MemberId;
-use synod_controller::{Follow, StoreBackoff};
+use synod_controller::{RangeWatcher, StoreBackoff};
 use synod_net::Handle;
 use synod_store::{ChangeError, Consistency, Error, SYNOD};
 
@@ -58,14 +58,14 @@ impl Presence {
             // Most often there is no leader yet.
             let Err(error) = self.keep().await;
             tracing::debug!(%error, "the members' records can't be read or written now");
-            backoff.rest().await;
+            backoff.wait().await;
         }
     }
 
     async fn keep(&mut self) -> Result<Infallible, Error> {
         let mut roster = self.announce().await?;
         let store = Arc::new(self.store.clone());
-        let mut changes = Follow::since(store, SYNOD, roster::range(), roster.revision);
+        let mut changes = RangeWatcher::since(store, SYNOD, roster::range(), roster.revision);
         loop {
             self.note_addresses(&roster).await?;
             self.raise_features(&roster).await?;

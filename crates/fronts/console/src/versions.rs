@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use synod_agent::KeptSurroundings;
-use synod_controller::Follow;
+use synod_controller::RangeWatcher;
 use synod_jobs::{AppRecord, AppState, keys};
 use synod_placement::Job;
 use synod_store::{Consistency, EventKind, KeyRange, RangeRequest, SYNOD, Store};
@@ -48,7 +48,8 @@ impl Versions {
 
     /// Keeps each version that is applied, for ever.
     pub(crate) async fn keep(self, store: Arc<dyn Store>, surroundings: KeptSurroundings) {
-        let mut follow = Follow::new(Arc::clone(&store), SYNOD, [KeyRange::prefix(keys::APPS)]);
+        let mut follow =
+            RangeWatcher::new(Arc::clone(&store), SYNOD, [KeyRange::prefix(keys::APPS)]);
         loop {
             let news = follow.next().await;
             let at_us = now_us();
@@ -57,7 +58,8 @@ impl Versions {
                 if record.state != AppState::Run {
                     continue;
                 }
-                let revision = Some(if news.is_all() { news.revision() } else { kv.mod_revision });
+                let revision =
+                    Some(if news.is_snapshot() { news.revision() } else { kv.mod_revision });
                 let range = KeyRange::prefix(keys::jobs(&record.app.name));
                 let request = RangeRequest { revision, ..RangeRequest::new(SYNOD, range) };
                 let Ok(jobs) = store.range(request, Consistency::Linearizable).await else {

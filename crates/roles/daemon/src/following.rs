@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use synod_controller::Follow;
+use synod_controller::RangeWatcher;
 use synod_datadir::{DataDir, OutsideStore, StoreChoice, StoreClient, StoreMembers, StoreUrl};
 use synod_dial::Learned;
 use synod_store::SYNOD;
@@ -53,9 +53,11 @@ impl Following {
         // Synod's members have records, whose changes tell at once. Etcd can only be asked.
         let mut records = match &self.store.client {
             StoreClient::Etcd(_) => None,
-            StoreClient::Synod(store) => {
-                Some(Follow::new(Arc::new(store.clone()), SYNOD, [synod_member::roster_range()]))
-            }
+            StoreClient::Synod(store) => Some(RangeWatcher::new(
+                Arc::new(store.clone()),
+                SYNOD,
+                [synod_member::roster_range()],
+            )),
         };
         loop {
             let changed = async {

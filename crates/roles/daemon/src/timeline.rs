@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_controller::Follow;
+use synod_controller::RangeWatcher;
 use synod_events::Keyspaces;
 use synod_jobs::{AppStatus, Jobs, ReadError, ServiceStatus};
 use synod_placement::{Exit, JobState};
@@ -80,7 +80,7 @@ impl Apps {
     /// Cancel safety: an app is known as it was when its events were told.
     async fn follow(&mut self, store: Arc<dyn Store>) {
         let ranges = ["apps/", "instances/", "status/"].map(KeyRange::prefix);
-        let mut follow = Follow::new(store, SYNOD, ranges);
+        let mut follow = RangeWatcher::new(store, SYNOD, ranges);
         loop {
             let news = follow.next().await;
             let names = news.changes().filter_map(|(_, kv)| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_controller::{Follow, News};
+use synod_controller::{RangeUpdate, RangeWatcher};
 use synod_store::{
     Consistency, Error as StoreError, KeyRange, KeyspaceId, RangeRequest, Revision, Store,
 };
@@ -30,7 +30,7 @@ impl StateCache {
         keyspace: KeyspaceId,
         tasks: &Tasks,
     ) -> Result<Arc<Self>, StoreError> {
-        let mut follow = Follow::new(store.clone(), keyspace, [KeyRange::all()]);
+        let mut follow = RangeWatcher::new(store.clone(), keyspace, [KeyRange::all()]);
         let cache = Arc::new(Self { store, keyspace, state: watch::Sender::default() });
         cache.take(follow.try_next().await?);
         tasks.spawn(FOLLOW, Arc::clone(&cache).follow(follow));
@@ -74,16 +74,16 @@ impl StateCache {
         }
     }
 
-    async fn follow(self: Arc<Self>, mut follow: Follow) {
+    async fn follow(self: Arc<Self>, mut follow: RangeWatcher) {
         loop {
             self.take(follow.next().await);
         }
     }
 
-    fn take(&self, news: News) {
+    fn take(&self, news: RangeUpdate) {
         let state = match news {
-            News::All(all) => State::new(all.kvs, all.revision),
-            News::Since(batch) => self.state().after(&batch.events, batch.revision),
+            RangeUpdate::Snapshot(all) => State::new(all.kvs, all.revision),
+            RangeUpdate::Delta(batch) => self.state().after(&batch.events, batch.revision),
         };
         self.state.send_replace(Arc::new(state));
     }

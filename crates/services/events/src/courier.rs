@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use synod_controller::{Follow, News};
+use synod_controller::{RangeUpdate, RangeWatcher};
 use synod_store::{EventKind, KeyRange};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -87,7 +87,7 @@ impl Courier {
         end: impl Future<Output = bool>,
     ) {
         let range = [KeyRange::prefix(SUBSCRIPTIONS)];
-        let mut follow = Follow::new(Arc::clone(&self.desk.store), self.desk.keyspace, range);
+        let mut follow = RangeWatcher::new(Arc::clone(&self.desk.store), self.desk.keyspace, range);
         let mut scene = scenes.borrow_and_update().clone();
         self.desk.begin(&scene.app);
         let now_ms = Arc::clone(&self.desk.now_ms);
@@ -135,8 +135,8 @@ impl Courier {
         wakes_ms
     }
 
-    fn on_news(&mut self, news: &News) {
-        if news.is_all() {
+    fn on_news(&mut self, news: &RangeUpdate) {
+        if news.is_snapshot() {
             self.stored.clear();
         }
         for (kind, kv) in news.changes() {

@@ -69,7 +69,7 @@ impl Deliveries {
                 tokio::select! {
                     biased;
                     () = tasks.cancelled() => return,
-                    () = backoff.rest() => {}
+                    () = backoff.wait() => {}
                 }
             }
             let mut residents = Residents::new(Arc::clone(&self.store), &self.node);
@@ -186,7 +186,7 @@ async fn keyspace(keyspaces: &Keyspaces, app: &str, ends: &Tasks) -> Option<Keys
                 Ok(keyspace) => return keyspace,
                 Err(error) => {
                     tracing::warn!(app, %error, "its events can't be delivered yet");
-                    backoff.rest().await;
+                    backoff.wait().await;
                 }
             }
         }

@@ -196,7 +196,7 @@ impl Rebuilds {
 
     async fn rest(&self, backoff: &mut StoreBackoff, error: &ReadError) {
         tracing::warn!(app = self.app, %error, "its rebuilds can't be looked after yet");
-        backoff.rest().await;
+        backoff.wait().await;
     }
 
     /// Looks how far each rebuild is, and does what is due.

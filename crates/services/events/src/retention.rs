@@ -39,7 +39,7 @@ async fn tell(store: &dyn Store, keyspace: KeyspaceId, wanted: synod_spec::Reten
             Ok(_) | Err(Error::Stopped { .. } | Error::Unsupported { .. }) => return,
             Err(error) => {
                 tracing::warn!(%error, "the store does not know yet which events it keeps");
-                backoff.rest().await;
+                backoff.wait().await;
             }
         }
     }

@@ -40,7 +40,7 @@ pub(crate) async fn run(store: Arc<dyn Store>, keyspace: KeyspaceId, app: Arc<Ap
     let mut backoff = StoreBackoff::default();
     while let Err(error) = forget_others(&*store, keyspace, &app).await {
         tracing::warn!(app = app.name, %error, "its schedules can't begin yet");
-        backoff.rest().await;
+        backoff.wait().await;
     }
     let mut first_ms = u64::MAX;
     loop {
@@ -53,7 +53,7 @@ pub(crate) async fn run(store: Arc<dyn Store>, keyspace: KeyspaceId, app: Arc<Ap
                 Err(error) => {
                     let schedule = &*schedule.name;
                     tracing::warn!(app = app.name, schedule, %error, "its event can't be published yet");
-                    backoff.rest().await;
+                    backoff.wait().await;
                     wakes_ms = 0;
                 }
             }

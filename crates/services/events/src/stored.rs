@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_base::Bytes;
-use synod_controller::{Corrupt, FIRST, decode, encode};
+use synod_controller::{CorruptValueError, FIRST_FORMAT, decode, encode};
 use synod_delivery::{Checkpoint, DeliveryLease, KeyBacklog, OpenRecord, RemovedRange};
 use synod_store::{Error, KeyRange, KeyValue, Op, Position, Store, StoredRecord, Txn, TxnResponse};
 
@@ -137,7 +137,7 @@ pub(crate) fn write_checkpoint(checkpoint: &Checkpoint) -> Vec<u8> {
     write(&CheckpointForm { done: done.get(), open, behind, moves: *moves, copies, removed })
 }
 
-pub(crate) fn read_checkpoint(kv: &KeyValue) -> Result<Checkpoint, Corrupt> {
+pub(crate) fn read_checkpoint(kv: &KeyValue) -> Result<Checkpoint, CorruptValueError> {
     let CheckpointForm { done, open, behind, moves, copies, removed } = read(kv)?;
     let open = open.into_iter().map(|(position, form)| {
         let OpenForm { since_ms, held, lent, by } = form;
@@ -161,9 +161,10 @@ pub(crate) fn read_checkpoint(kv: &KeyValue) -> Result<Checkpoint, Corrupt> {
 }
 
 pub(crate) fn write(value: &impl Serialize) -> Vec<u8> {
-    encode(FIRST, value).expect("text and numbers have a JSON form")
+    encode(FIRST_FORMAT, value).expect("text and numbers have a JSON form")
 }
 
-pub(crate) fn read<T: serde::de::DeserializeOwned>(kv: &KeyValue) -> Result<T, Corrupt> {
-    decode(FIRST, &kv.value).map_err(|error| Corrupt::new(kv.key.to_text_lossy(), &error))
+pub(crate) fn read<T: serde::de::DeserializeOwned>(kv: &KeyValue) -> Result<T, CorruptValueError> {
+    decode(FIRST_FORMAT, &kv.value)
+        .map_err(|error| CorruptValueError::new(kv.key.to_text_lossy(), &error))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use synod_controller::{Corrupt, list};
+use synod_controller::{CorruptValueError, list};
 use synod_delivery::{Checkpoint, RemovedRange};
 use synod_keyspace::Error as Refused;
 use synod_spec::{App, Subscription};
@@ -129,7 +129,7 @@ pub enum SubscriptionError {
     Conflict { name: String },
     /// It can't be read.
     #[error(transparent)]
-    Corrupt(#[from] Corrupt),
+    Corrupt(#[from] CorruptValueError),
     /// The event is kept nowhere.
     #[error(
         "the event at position {position} was kept no longer when it became a dead letter: skip it"

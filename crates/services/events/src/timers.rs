@@ -85,7 +85,7 @@ pub(crate) async fn run(store: Arc<dyn Store>, keyspace: KeyspaceId, now_ms: Clo
     loop {
         if let Err(error) = publish_due(&*store, keyspace, started_ms, &now_ms).await {
             tracing::warn!(%error, "events that are due can't be published yet");
-            backoff.rest().await;
+            backoff.wait().await;
         }
     }
 }

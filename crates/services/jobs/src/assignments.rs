@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use synod_controller::Follow;
+use synod_controller::RangeWatcher;
 use synod_placement::{Instance, InstanceStatus, Job, JobState, ObservedInstance};
 use synod_spec::Kind;
 use synod_store::{Error as StoreError, Store};
@@ -87,7 +87,7 @@ pub struct Assignments {
     store: Arc<dyn Store>,
     node: String,
     mirror: Mirror,
-    follow: Follow,
+    follow: RangeWatcher,
     known: BTreeMap<(String, String), Assignment>,
     /// The apps that can't be read whole.
     unreadable: BTreeSet<String>,

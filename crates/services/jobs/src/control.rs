@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_controller::Candidate;
+use synod_controller::LoopCandidate;
 use synod_store::{BoxFuture, Error as StoreError, Store};
 
 use reign::Reign;
@@ -72,7 +72,7 @@ impl Loop {
     pub fn run(self, cancel: BoxFuture<'static, ()>) -> BoxFuture<'static, Result<(), StoreError>> {
         Box::pin(async move {
             let Self { store, options } = &self;
-            let candidate = Candidate {
+            let candidate = LoopCandidate {
                 store: store.clone(),
                 name: "jobs",
                 holder: options.holder.clone(),

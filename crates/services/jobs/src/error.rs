@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use synod_store::Error as StoreError;
 use thiserror::Error as ThisError;
 
-use crate::keys::Corrupt;
+use crate::keys::CorruptValueError;
 
 /// Something was asked for by a name that nothing has.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
@@ -48,7 +48,7 @@ impl fmt::Display for NotFound {
 pub enum ReadError {
     /// A value in the store cannot be read.
     #[error(transparent)]
-    Corrupt(#[from] Corrupt),
+    Corrupt(#[from] CorruptValueError),
     /// There is no such app.
     #[error(transparent)]
     NotFound(#[from] NotFound),
@@ -65,7 +65,7 @@ pub enum ApplyError {
     Conflict { app: String },
     /// A value in the store cannot be read.
     #[error(transparent)]
-    Corrupt(#[from] Corrupt),
+    Corrupt(#[from] CorruptValueError),
     /// The app would move away from the node that has its data.
     #[error(
         "cannot move app `{app}` to this node: service `{service}` has its `data` on node {node}, where it may \
@@ -119,7 +119,7 @@ pub enum ChangeError {
     Conflict { app: String },
     /// A value in the store cannot be read.
     #[error(transparent)]
-    Corrupt(#[from] Corrupt),
+    Corrupt(#[from] CorruptValueError),
     /// There is no such app or service.
     #[error(transparent)]
     NotFound(#[from] NotFound),

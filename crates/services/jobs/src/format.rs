@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-pub use synod_controller::FIRST;
-use synod_controller::Unreadable;
+pub use synod_controller::FIRST_FORMAT;
+use synod_controller::RecordDecodeError;
 
 /// The newest format that this build reads: the second one has services that own directories, and
 /// subscriptions, schedules and sagas, and says which of two instances goes first. The third has `stdin`.
@@ -47,7 +47,7 @@ pub type FormOf<T> = <T as Record>::Form;
 pub trait Stored: Record {
     /// The oldest format that can say all of it.
     fn format(&self) -> u32 {
-        FIRST
+        FIRST_FORMAT
     }
 
     /// Decodes a value in any format up to [`NEWEST`].
@@ -56,7 +56,7 @@ pub trait Stored: Record {
     ///
     /// # Errors
     /// If the bytes are malformed or have a newer format.
-    fn decode(bytes: &[u8]) -> Result<Self, Unreadable>;
+    fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError>;
 }
 
 pub(crate) fn encode<T: Stored>(value: &T) -> serde_json::Result<Vec<u8>> {
@@ -64,7 +64,7 @@ pub(crate) fn encode<T: Stored>(value: &T) -> serde_json::Result<Vec<u8>> {
 }
 
 /// The value of bytes in any format up to ours.
-pub(crate) fn decode<T: Stored>(bytes: &[u8]) -> Result<T, Unreadable> {
+pub(crate) fn decode<T: Stored>(bytes: &[u8]) -> Result<T, RecordDecodeError> {
     synod_controller::decode(NEWEST, bytes).map(T::from_form)
 }
 

@@ -14,7 +14,7 @@ use synod_store::{
 
 use crate::format;
 use crate::kept_directories::KeptDirectories;
-use crate::keys::{self, Corrupt};
+use crate::keys::{self, CorruptValueError};
 use crate::mirror::{Mirror, MirroredApp, Scope, Stored};
 use crate::plan::Plan;
 use crate::version::version;
@@ -384,7 +384,7 @@ impl Change {
         Self { compares, puts: Vec::new() }
     }
 
-    fn put<T: format::Stored>(&mut self, key: String, value: &T) -> Result<(), Corrupt> {
+    fn put<T: format::Stored>(&mut self, key: String, value: &T) -> Result<(), CorruptValueError> {
         let value = keys::encode(&key, value)?;
         self.puts.push(Op::Put(Put::new(SYNOD, key, value)));
         Ok(())
@@ -398,7 +398,7 @@ pub(crate) fn unchanged(key: String, revision: Revision) -> Compare {
 }
 
 /// Records the files that the job's next instances run from, as far as files were recorded.
-fn run_from(job: &mut Job, record: &mut AppRecord, files: &Files) -> Result<(), Corrupt> {
+fn run_from(job: &mut Job, record: &mut AppRecord, files: &Files) -> Result<(), CorruptValueError> {
     let name = &job.spec.name;
     if let (Some(known), Some(now)) = (record.sources.get_mut(name), files.sources.get(name)) {
         known.renew(now);

@@ -2,7 +2,7 @@
 //! name goes on with the one that was current.
 
 use serde::{Deserialize, Serialize};
-use synod_controller::Unreadable;
+use synod_controller::RecordDecodeError;
 use synod_placement::{DataDirectories, Job};
 use synod_spec::{Service, Template};
 
@@ -17,7 +17,7 @@ pub(crate) struct KeptDirectories {
 }
 
 impl Stored for KeptDirectories {
-    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+    fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         crate::format::decode(bytes)
     }
 }

@@ -16,7 +16,7 @@
 //! What vanishes for good is deleted by the loop: jobs, instances with their status, and apps. Directories stay on
 //! disk, and so does what is known of them.
 
-pub use synod_controller::Corrupt;
+pub use synod_controller::CorruptValueError;
 use synod_store::{Bytes, KeyValue};
 
 use crate::format::{self, Stored};
@@ -135,8 +135,8 @@ impl<'a> Key<'a> {
 ///
 /// # Errors
 /// When the value has no JSON form, such as a path that is not UTF-8.
-pub fn encode<T: Stored>(key: &str, value: &T) -> Result<Bytes, Corrupt> {
-    let bytes = format::encode(value).map_err(|error| Corrupt::new(key, &error))?;
+pub fn encode<T: Stored>(key: &str, value: &T) -> Result<Bytes, CorruptValueError> {
+    let bytes = format::encode(value).map_err(|error| CorruptValueError::new(key, &error))?;
     Ok(bytes.into())
 }
 
@@ -144,8 +144,8 @@ pub fn encode<T: Stored>(key: &str, value: &T) -> Result<Bytes, Corrupt> {
 ///
 /// # Errors
 /// When the bytes are not a `T`, or one of a later release; the error names the key.
-pub fn decode<T: Stored>(kv: &KeyValue) -> Result<T, Corrupt> {
-    T::decode(&kv.value).map_err(|error| Corrupt::new(kv.key.to_text_lossy(), &error))
+pub fn decode<T: Stored>(kv: &KeyValue) -> Result<T, CorruptValueError> {
+    T::decode(&kv.value).map_err(|error| CorruptValueError::new(kv.key.to_text_lossy(), &error))
 }
 
 #[cfg(test)]

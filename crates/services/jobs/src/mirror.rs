@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use synod_controller::{Follow, News, list};
+use synod_controller::{RangeUpdate, RangeWatcher, list};
 use synod_placement::{Instance, InstanceStatus, Job, Node, ObservedInstance, summary};
 use synod_store::{Error as StoreError, EventKind, KeyRange, KeyValue, Revision, SYNOD, Store};
 
 use crate::format;
-use crate::keys::{self, Corrupt, Key};
+use crate::keys::{self, CorruptValueError, Key};
 use crate::status::{AppOverview, AppStatus, InstanceReport, ServiceStatus};
 use crate::{AppRecord, NotFound, ReadError};
 
@@ -27,7 +27,7 @@ pub(crate) struct MirroredApp {
     pub(crate) instances: BTreeMap<String, Stored<Instance>>,
     pub(crate) statuses: BTreeMap<String, InstanceStatus>,
     /// Values that cannot be read, by key.
-    pub(crate) corrupt: BTreeMap<String, Corrupt>,
+    pub(crate) corrupt: BTreeMap<String, CorruptValueError>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +62,7 @@ impl Mirror {
     /// Reads everything in `scope` at one revision.
     pub(crate) async fn load(store: &dyn Store, scope: Scope<'_>) -> Result<Self, StoreError> {
         let mut mirror = Self::default();
-        mirror.apply(&News::All(list(store, SYNOD, &scope.ranges()).await?));
+        mirror.apply(&RangeUpdate::Snapshot(list(store, SYNOD, &scope.ranges()).await?));
         Ok(mirror)
     }
 
@@ -70,20 +70,21 @@ impl Mirror {
     pub(crate) async fn follow(
         store: Arc<dyn Store>,
         scope: Scope<'_>,
-    ) -> Result<(Self, Follow), StoreError> {
-        let mut follow = Follow::new(store, SYNOD, scope.ranges());
+    ) -> Result<(Self, RangeWatcher), StoreError> {
+        let mut follow = RangeWatcher::new(store, SYNOD, scope.ranges());
         let mut mirror = Self::default();
         mirror.apply(&follow.try_next().await?);
         Ok((mirror, follow))
     }
 
     /// Takes in news; says whether they may be about any object.
-    pub(crate) fn apply(&mut self, news: &News) -> bool {
-        if news.is_all() {
+    pub(crate) fn apply(&mut self, news: &RangeUpdate) -> bool {
+        if news.is_snapshot() {
             *self = Self::default();
         }
         self.revision = news.revision();
-        news.changes().fold(news.is_all(), |is_news, (kind, kv)| self.on_change(kind, kv) | is_news)
+        news.changes()
+            .fold(news.is_snapshot(), |is_news, (kind, kv)| self.on_change(kind, kv) | is_news)
     }
 
     /// Takes in a version of a key; says whether it is of an object.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use synod_controller::Follow;
+use synod_controller::RangeWatcher;
 use synod_store::{BoxFuture, KeyRange, SYNOD, Store};
 
 use crate::mirror::{Mirror, MirroredApp};
@@ -14,7 +14,7 @@ use crate::{AppRecord, AppState, keys};
 pub struct Residents {
     node: String,
     mirror: Mirror,
-    follow: Follow,
+    follow: RangeWatcher,
     known: BTreeMap<String, Arc<AppRecord>>,
 }
 
@@ -23,7 +23,7 @@ impl Residents {
     #[must_use]
     pub fn new(store: Arc<dyn Store>, node: &str) -> Self {
         let ranges = [keys::APPS, keys::INSTANCES, keys::JOBS].map(KeyRange::prefix);
-        let follow = Follow::new(store, SYNOD, ranges);
+        let follow = RangeWatcher::new(store, SYNOD, ranges);
         let (mirror, known) = Default::default();
         Self { node: node.to_owned(), mirror, follow, known }
     }
@@ -36,7 +36,7 @@ impl Residents {
         Box::pin(async move {
             loop {
                 let news = self.follow.next().await;
-                let is_first = news.is_all();
+                let is_first = news.is_snapshot();
                 self.mirror.apply(&news);
                 let now = self.read();
                 if is_first || now != self.known {

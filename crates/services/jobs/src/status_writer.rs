@@ -9,7 +9,7 @@ use synod_store::{
 };
 use thiserror::Error as ThisError;
 
-use crate::keys::{self, Corrupt};
+use crate::keys::{self, CorruptValueError};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatusUpdate {
@@ -23,7 +23,7 @@ pub struct StatusUpdate {
 pub enum WriteError {
     /// The value has no form in the store.
     #[error(transparent)]
-    Corrupt(#[from] Corrupt),
+    Corrupt(#[from] CorruptValueError),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -51,7 +51,7 @@ impl StatusWriter {
     pub async fn write(&self, updates: &[StatusUpdate]) -> Result<(), WriteError> {
         let most = self.store.capabilities().max_ops.max(1);
         for chunk in updates.chunks(most) {
-            let ops: Result<_, Corrupt> = chunk.iter().map(write_if_there).collect();
+            let ops: Result<_, CorruptValueError> = chunk.iter().map(write_if_there).collect();
             self.store.txn(Txn::new(ops?)).await?;
         }
         Ok(())
@@ -70,7 +70,7 @@ impl StatusWriter {
     }
 }
 
-fn write_if_there(update: &StatusUpdate) -> Result<Op, Corrupt> {
+fn write_if_there(update: &StatusUpdate) -> Result<Op, CorruptValueError> {
     let StatusUpdate { app, status } = update;
     let key = keys::status(app, &status.id);
     let value = keys::encode(&key, status)?;

@@ -12,10 +12,10 @@ use synod_base::Digest;
 use synod_spec::{Health, Service};
 
 use crate::format::Record;
-use crate::keys::Corrupt;
+use crate::keys::CorruptValueError;
 
 /// The version that runs `spec` as built with the fingerprint `build`.
-pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, Corrupt> {
+pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, CorruptValueError> {
     // Spelt out, so that a field added to the manifest must be given its place here.
     let Service {
         name: _,
@@ -37,8 +37,10 @@ pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, Cor
         stop,
         update_order: _,
     } = spec;
-    let corrupt =
-        |error: serde_json::Error| Corrupt { key: spec.name.clone(), reason: error.to_string() };
+    let corrupt = |error: serde_json::Error| CorruptValueError {
+        key: spec.name.clone(),
+        reason: error.to_string(),
+    };
     let fields = [
         ("kind", text(kind)),
         ("run", text(run)),
@@ -56,7 +58,7 @@ pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, Cor
     ];
     let fields = fields.into_iter().chain(added.into_iter().flatten());
     let fields = fields.map(|(name, text)| Ok((name, text.map_err(corrupt)?)));
-    let fields: Vec<(&str, String)> = fields.collect::<Result<_, Corrupt>>()?;
+    let fields: Vec<(&str, String)> = fields.collect::<Result<_, CorruptValueError>>()?;
     let mut digest = Digest::default();
     digest.add(&serde_json::to_vec(&(fields, build)).map_err(corrupt)?);
     let mut text = digest.to_string();

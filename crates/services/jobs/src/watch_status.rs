@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use synod_controller::Follow;
+use synod_controller::RangeWatcher;
 use synod_store::{BoxFuture, Store};
 
 use crate::mirror::{Mirror, Scope};
@@ -12,7 +12,7 @@ use crate::{AppStatus, ReadError};
 pub struct StatusWatch {
     app: String,
     mirror: Mirror,
-    follow: Follow,
+    follow: RangeWatcher,
     /// Whether the state as it is now was not handed out yet.
     is_news: bool,
 }

@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use synod_controller::{Record, Records, list};
+use synod_controller::{RecordWatcher, VersionedRecord, list};
 use synod_store::{BoxFuture, DeleteRange, KeyRange, Op, Put, Revision, SYNOD, Store, Txn};
 
 use crate::Error;
@@ -118,7 +118,7 @@ impl fmt::Display for AddressKey {
     }
 }
 
-impl Record for Address {
+impl VersionedRecord for Address {
     type Key = AddressKey;
 
     /// Of any node: whoever reads several nodes' records tells them apart by
@@ -193,7 +193,7 @@ impl Addresses {
     pub async fn get(&self, key: &AddressKey) -> Result<Option<Address>, Error> {
         let found = list(&*self.store, SYNOD, &[KeyRange::key(self.path(key)?)]).await?;
         let Some(kv) = found.kvs.first() else { return Ok(None) };
-        let (_, address) = Address::read(kv)?;
+        let (_, address) = Address::result(kv)?;
         Ok(Some(address))
     }
 
@@ -233,12 +233,12 @@ impl Addresses {
     pub fn watch<'a>(
         &'a self,
         app: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Records<Address>, Error>> {
+    ) -> BoxFuture<'a, Result<RecordWatcher<Address>, Error>> {
         Box::pin(async move {
             let app_only = app.map(str::to_owned);
             let wanted =
                 move |key: &AddressKey| app_only.as_ref().is_none_or(|app| app == key.app());
-            Ok(Records::start(Arc::clone(&self.store), self.range_of(app), wanted).await?)
+            Ok(RecordWatcher::start(Arc::clone(&self.store), self.range_of(app), wanted).await?)
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Why the registry could not do something.
 
-use crate::{Corrupt, RegistrationKey};
+use crate::{CorruptValueError, RegistrationKey};
 
 /// Why the registry could not do something. Nothing was changed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -14,7 +14,7 @@ pub enum Error {
     },
     /// The value to change cannot be read.
     #[error(transparent)]
-    Corrupt(#[from] Corrupt),
+    Corrupt(#[from] CorruptValueError),
     /// There is no registration to change: it was never made, or its lease ended.
     #[error("instance {0} is not registered; register it again")]
     NotRegistered(RegistrationKey),

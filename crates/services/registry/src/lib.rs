@@ -28,5 +28,7 @@ pub use node_lease::{NODE_LEASE_TTL, NodeLease};
 pub use registration::{Filter, Health, RegisteredPort, Registration};
 pub use registration_key::RegistrationKey;
 pub use registry::{Listing, Registry};
-pub use synod_controller::{Change, Changes, Corrupt, Entries, Record, Records};
+pub use synod_controller::{
+    CorruptValueError, RecordChange, RecordChanges, RecordSnapshot, RecordWatcher, VersionedRecord,
+};
 pub use synod_spec::Protocol;

@@ -66,7 +66,7 @@ impl NodeLease {
                 Ok(granted) => return granted.id,
                 Err(error) => tracing::warn!(%error, "the node's lease is lost"),
             }
-            backoff.rest().await;
+            backoff.wait().await;
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
-use synod_controller::Record;
+use synod_controller::VersionedRecord;
 use synod_spec::Protocol;
 use synod_store::KeyRange;
 
@@ -90,7 +90,7 @@ pub enum Health {
     Passing,
 }
 
-impl Record for Registration {
+impl VersionedRecord for Registration {
     type Key = RegistrationKey;
 
     fn parse_key(key: &str) -> Option<RegistrationKey> {

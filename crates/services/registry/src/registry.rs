@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_controller::{Corrupt, Follow, Record, Records, list};
+use synod_controller::{CorruptValueError, RangeWatcher, RecordWatcher, VersionedRecord, list};
 use synod_store::{
     BoxFuture, Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, KeyValue, LeaseChange, LeaseId,
     Op, Put, Revision, SYNOD, Store, Txn, TxnResponse,
@@ -26,7 +26,7 @@ pub struct Listing {
     /// By app, service and instance.
     pub registrations: Vec<Registration>,
     /// Values that could not be read and are missing above.
-    pub corrupt: Vec<Corrupt>,
+    pub corrupt: Vec<CorruptValueError>,
 }
 
 impl Registry {
@@ -71,7 +71,7 @@ impl Registry {
         loop {
             let found = list(&*self.store, SYNOD, std::slice::from_ref(&range)).await?;
             let Some(kv) = found.kvs.first() else { return Err(Error::NotRegistered(key)) };
-            let (_, mut registration) = Registration::read(kv)?;
+            let (_, mut registration) = Registration::result(kv)?;
             if registration.health == health {
                 return Ok(kv.mod_revision);
             }
@@ -157,20 +157,20 @@ impl Registry {
     pub fn watch<'a>(
         &'a self,
         filter: &'a Filter,
-    ) -> BoxFuture<'a, Result<Records<Registration>, Error>> {
+    ) -> BoxFuture<'a, Result<RecordWatcher<Registration>, Error>> {
         Box::pin(async move {
             let (range, filter) = (filter.range(), filter.clone());
             let wanted = move |key: &RegistrationKey| filter.matches(key);
-            Ok(Records::start(Arc::clone(&self.store), range, wanted).await?)
+            Ok(RecordWatcher::start(Arc::clone(&self.store), range, wanted).await?)
         })
     }
 
     /// Returns once the history after `revision` holds an event of the filter, or is gone.
     async fn change_after(&self, filter: &Filter, revision: Revision) -> Result<(), Error> {
-        let mut follow = Follow::since(self.store.clone(), SYNOD, filter.range(), revision);
+        let mut follow = RangeWatcher::since(self.store.clone(), SYNOD, filter.range(), revision);
         loop {
             let news = follow.try_next().await?;
-            if news.is_all() || news.changes().any(|(_, kv)| concerns(filter, kv)) {
+            if news.is_snapshot() || news.changes().any(|(_, kv)| concerns(filter, kv)) {
                 return Ok(());
             }
         }
@@ -200,12 +200,13 @@ pub(crate) fn changed(done: &TxnResponse) -> Option<Revision> {
 }
 
 /// Reads versions of keys, putting aside and reporting those that are not usable.
-pub(crate) fn read_all<'a, R: Record>(
+pub(crate) fn read_all<'a, R: VersionedRecord>(
     kvs: impl IntoIterator<Item = &'a Arc<KeyValue>>,
-    corrupt: &mut Vec<Corrupt>,
+    corrupt: &mut Vec<CorruptValueError>,
 ) -> impl Iterator<Item = (R::Key, R)> {
     kvs.into_iter().filter_map(|kv| {
-        let read = R::read(kv).inspect_err(|corrupt| tracing::warn!(%corrupt, "skipping a value"));
+        let read =
+            R::result(kv).inspect_err(|corrupt| tracing::warn!(%corrupt, "skipping a value"));
         read.map_err(|bad| corrupt.push(bad)).ok()
     })
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde_json::value::RawValue;
-use synod_controller::{Follow, News};
+use synod_controller::{RangeUpdate, RangeWatcher};
 use synod_events::{Clock, Data, Event, Keyspaces, Resident, sleep_until};
 use synod_saga::{SagaInput, SagaState, StepDirection, StepOutcome, StepRequest, StepStage};
 use synod_spec::{App, SagaAction, SagaSpec};
@@ -169,7 +169,7 @@ impl Conductor {
     /// Drives them until the app or the daemon ends, and then hears out who is at work.
     pub(crate) async fn run(mut self) {
         let ranges = [KeyRange::prefix(SAGAS)];
-        let mut follow = Follow::new(Arc::clone(&self.store), self.keyspace, ranges);
+        let mut follow = RangeWatcher::new(Arc::clone(&self.store), self.keyspace, ranges);
         let ends = self.ends.child();
         loop {
             self.follow_wall_clock();
@@ -182,7 +182,7 @@ impl Conductor {
                 () = ends.cancelled() => break,
                 Some(done) = self.work.next() => self.on_done(done),
                 news = follow.next() => {
-                    if news.is_all() {
+                    if news.is_snapshot() {
                         tokio::select! {
                             () = ends.cancelled() => break,
                             () = self.check_restore() => {}
@@ -227,8 +227,8 @@ impl Conductor {
         }
     }
 
-    fn on_news(&mut self, news: &News) {
-        if news.is_all() {
+    fn on_news(&mut self, news: &RangeUpdate) {
+        if news.is_snapshot() {
             let there: BTreeSet<String> =
                 news.changes().map(|(_, kv)| kv.key.to_text_lossy()).collect();
             let is_there = |id: &str| there.contains(&crate::record::key(id));

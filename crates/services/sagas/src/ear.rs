@@ -37,7 +37,7 @@ pub(crate) async fn read(
             }
             Err(error) => {
                 tracing::warn!(%error, "the events that sagas wait for can't be read yet");
-                backoff.rest().await;
+                backoff.wait().await;
             }
         }
     }

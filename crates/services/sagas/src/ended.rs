@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
-use synod_controller::Corrupt;
+use synod_controller::CorruptValueError;
 use synod_events::{Data, Event};
 use synod_saga::{SagaJournal, SagaMachine, SagaState, StepEntry, StepStage};
 use synod_store::{
@@ -124,8 +124,8 @@ struct KeptStep {
 
 impl Ended {
     /// The saga as it was before it ended.
-    pub(crate) fn record(&self, id: &str) -> Result<Record, Corrupt> {
-        let corrupt = |error: serde_json::Error| Corrupt::new(id, &error);
+    pub(crate) fn record(&self, id: &str) -> Result<Record, CorruptValueError> {
+        let corrupt = |error: serde_json::Error| CorruptValueError::new(id, &error);
         let kept: Kept = serde_json::from_str(self.view.get()).map_err(corrupt)?;
         let definition = Definitions::default().read(kept.definition).map_err(corrupt)?;
         let (steps, told) = kept

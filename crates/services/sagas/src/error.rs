@@ -1,7 +1,7 @@
 //! The error of all operations on sagas.
 
 use serde_json::value::RawValue;
-use synod_controller::Corrupt;
+use synod_controller::CorruptValueError;
 use synod_jobs::ReadError;
 use synod_store::Error as StoreError;
 use thiserror::Error;
@@ -17,7 +17,7 @@ pub enum SagaError {
     Conflict { id: String },
     /// It can't be read.
     #[error(transparent)]
-    Corrupt(#[from] Corrupt),
+    Corrupt(#[from] CorruptValueError),
     /// It is not kept any more.
     #[error("saga {id} has ended, and `[events]` of the manifest let its result go")]
     Gone { id: String },

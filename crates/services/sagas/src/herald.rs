@@ -82,7 +82,7 @@ impl Herald {
             && let Err(error) = backfill::copy_nested_ends(&*self.store, self.keyspace).await
         {
             tracing::warn!(app = self.name, %error, "cannot copy the ends of nested sagas; retrying");
-            backoff.rest().await;
+            backoff.wait().await;
         }
         future::pending().await
     }
@@ -92,7 +92,7 @@ impl Herald {
         loop {
             if let Err(error) = self.follow().await {
                 tracing::warn!(app = self.name, %error, "cannot start sagas from events; retrying");
-                backoff.rest().await;
+                backoff.wait().await;
             }
         }
     }

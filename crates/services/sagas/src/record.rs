@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use synod_controller::{Corrupt, FIRST, decode, encode};
+use synod_controller::{CorruptValueError, FIRST_FORMAT, decode, encode};
 use synod_saga::{SagaJournal, SagaMachine, StepEntry};
 use synod_spec::SagaAction;
 use synod_store::{KeyValue, Position};
@@ -232,13 +232,17 @@ impl Record {
             timebase: self.timebase,
             steps: steps.collect(),
         };
-        encode(FIRST, &form).expect("text and numbers have a JSON form")
+        encode(FIRST_FORMAT, &form).expect("text and numbers have a JSON form")
     }
 
-    pub(crate) fn read(kv: &KeyValue, definitions: &mut Definitions) -> Result<Self, Corrupt> {
-        let corrupt =
-            |reason: &dyn std::fmt::Display| Corrupt::new(kv.key.to_text_lossy(), &reason);
-        let form: Form = decode(FIRST, &kv.value).map_err(|error| corrupt(&error))?;
+    pub(crate) fn read(
+        kv: &KeyValue,
+        definitions: &mut Definitions,
+    ) -> Result<Self, CorruptValueError> {
+        let corrupt = |reason: &dyn std::fmt::Display| {
+            CorruptValueError::new(kv.key.to_text_lossy(), &reason)
+        };
+        let form: Form = decode(FIRST_FORMAT, &kv.value).map_err(|error| corrupt(&error))?;
         let definition = definitions.read(form.saga).map_err(|error| corrupt(&error))?;
         if form.steps.len() != definition.plan.steps.len() {
             return Err(corrupt(&"it has other steps than its definition"));

@@ -3,7 +3,7 @@
 //! A restore writes one marker into the app's keyspace. Every writer of a saga applies the marker first, so a saga
 //! that was written after the marker has the restore in its journal.
 
-use synod_controller::{Corrupt, StoreBackoff};
+use synod_controller::{CorruptValueError, StoreBackoff};
 use synod_events::RESTORE_MARKER;
 use synod_store::{KeyRange, KeyValue, KeyspaceId, Position, Revision, Store};
 
@@ -25,7 +25,7 @@ impl Restore {
             synod_controller::list(store, keyspace, &[KeyRange::key(RESTORE_MARKER)]).await?;
         let Some(kv) = found.kvs.first() else { return Ok(Self::default()) };
         let position = kv.value.to_text_lossy().parse::<u64>();
-        let position = position.map_err(|error| Corrupt::new(RESTORE_MARKER, &error))?;
+        let position = position.map_err(|error| CorruptValueError::new(RESTORE_MARKER, &error))?;
         Ok(Self { revision: kv.mod_revision, position: Position::new(position) })
     }
 
@@ -37,7 +37,7 @@ impl Restore {
                 Ok(restore) => return restore,
                 Err(error) => tracing::warn!(%error, "cannot check sagas for a restore; retrying"),
             }
-            backoff.rest().await;
+            backoff.wait().await;
         }
     }
 

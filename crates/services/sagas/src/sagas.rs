@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use synod_controller::Follow;
+use synod_controller::RangeWatcher;
 use synod_events::{Clock, Companion, Event, same_json};
 use synod_jobs::Jobs;
 use synod_manifest::parse_saga_json;
@@ -230,11 +230,12 @@ impl Sagas {
                 Err(_) => break,
             }
         }
-        let mut follow = Follow::new(Arc::clone(&self.store), keyspace, [KeyRange::key(key(id))]);
+        let mut follow =
+            RangeWatcher::new(Arc::clone(&self.store), keyspace, [KeyRange::key(key(id))]);
         loop {
             let news = follow.next().await;
             let last = news.changes().last().map(|(kind, _)| kind);
-            if last == Some(EventKind::Delete) || (news.is_all() && last.is_none()) {
+            if last == Some(EventKind::Delete) || (news.is_snapshot() && last.is_none()) {
                 return;
             }
         }

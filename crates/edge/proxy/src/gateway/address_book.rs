@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use synod_controller::Record;
+use synod_controller::VersionedRecord;
 use synod_jobs::keys;
 use synod_registry::{Address, AddressKey, Addresses};
 use synod_store::{

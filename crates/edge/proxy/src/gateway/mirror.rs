@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use synod_controller::{News, Record};
+use synod_controller::{RangeUpdate, VersionedRecord};
 use synod_jobs::AppRecord;
 use synod_jobs::keys::{self, Key};
 use synod_placement::{Instance, InstanceStatus, Job, Node};
@@ -47,11 +47,11 @@ impl Mirror {
     }
 
     /// Takes in news; true when they matter here.
-    pub(super) fn apply(&mut self, news: &News) -> bool {
-        if news.is_all() {
+    pub(super) fn apply(&mut self, news: &RangeUpdate) -> bool {
+        if news.is_snapshot() {
             self.clear();
         }
-        let mut matters = news.is_all();
+        let mut matters = news.is_snapshot();
         for (kind, kv) in news.changes() {
             matters |= self.take(kv, kind);
         }

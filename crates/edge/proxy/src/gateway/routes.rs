@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use synod_controller::Follow;
+use synod_controller::RangeWatcher;
 use synod_routing::{ListenerConfig, RouteTable, RoutingConfig};
 use synod_store::{Error, KeyRange, SYNOD, Store};
 
@@ -26,7 +26,9 @@ impl Routes {
     /// When the store can't be read.
     pub async fn read(store: &Arc<dyn Store>, node: &str) -> Result<Self, Error> {
         let mut mirror = Mirror::new(store, node);
-        mirror.apply(&Follow::new(Arc::clone(store), SYNOD, [KeyRange::all()]).try_next().await?);
+        mirror.apply(
+            &RangeWatcher::new(Arc::clone(store), SYNOD, [KeyRange::all()]).try_next().await?,
+        );
         let compiled = compile(&mirror);
         Ok(Self { config: compiled.config, rejected: compiled.rejected })
     }

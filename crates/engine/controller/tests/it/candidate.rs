@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use synod_controller::{Candidate, Interrupt};
+use synod_controller::{LoopCandidate, RoundError};
 use synod_store::{Op, Put, SYNOD};
 use synod_testkit::{FaultyStore, unreachable_error};
 use tokio::sync::mpsc;
@@ -12,33 +12,33 @@ use tokio::time::{Instant, sleep};
 const TTL: Duration = Duration::from_secs(5);
 
 #[tokio::test(start_paused = true)]
-async fn a_loop_that_cannot_work_keeps_its_epoch_until_it_is_cancelled() {
+async fn failing_loop_keeps_epoch_until_cancelled() {
     let store = FaultyStore::in_memory();
     store.yield_in_reads();
     let candidate = |holder: &str| {
         let (store, holder) = (store.clone(), holder.to_owned());
-        Candidate { store, name: "test", holder, lease_ttl: TTL }
+        LoopCandidate { store, name: "test", holder, lease_ttl: TTL }
     };
-    let (rounds, mut begun) = mpsc::unbounded_channel();
+    let (rounds, mut started) = mpsc::unbounded_channel();
     let start = Instant::now();
     let first = candidate("first").run(sleep(TTL * 10), move |_| {
         // Fails when there is nobody left to be told.
         let _ = rounds.send(());
-        async { Interrupt::Store(unreachable_error()) }
+        async { RoundError::Store(unreachable_error()) }
     });
     tokio::spawn(first);
-    begun.recv().await;
-    let (works, mut working) = mpsc::unbounded_channel();
+    started.recv().await;
+    let (sender, mut results) = mpsc::unbounded_channel();
     let second = candidate("second").run(pending(), move |epoch| {
-        let works = works.clone();
+        let sender = sender.clone();
         async move {
             let put = Op::Put(Put::new(SYNOD, "done", "by the second"));
-            works.send(epoch.write(Vec::new(), vec![put]).await.is_ok()).unwrap();
+            sender.send(epoch.write(Vec::new(), vec![put]).await.is_ok()).unwrap();
             pending().await
         }
     });
     let second = tokio::spawn(second);
-    assert_eq!(working.recv().await, Some(true));
+    assert_eq!(results.recv().await, Some(true));
     assert!((TTL * 10..TTL * 11).contains(&start.elapsed()), "{:?}", start.elapsed());
     second.abort();
 }

@@ -1,4 +1,4 @@
 //! What layers rely on, over an in-memory store that can fail.
 
 mod candidate;
-mod follow;
+mod range_watcher;

@@ -117,7 +117,7 @@ impl Desk {
             let mut backoff = StoreBackoff::default();
             while let Err(error) = begin(&*store, keyspace, &app).await {
                 tracing::warn!(app = app.name, %error, "subscriptions can't begin yet");
-                backoff.rest().await;
+                backoff.wait().await;
             }
             Done::Begun
         }));

@@ -1,6 +1,6 @@
 //! The transaction that gives a subscription the place of the one that filled another directory.
 
-use synod_controller::{Listing, list};
+use synod_controller::{RangeListing, list};
 use synod_store::{
     Compare, CompareOp, DeleteRange, Error, KeyCheck, KeyRange, KeyValue, KeyspaceId, Op, Put,
     Revision, Store,
@@ -23,7 +23,7 @@ pub(super) async fn hand_over(
     let keys = [subscription(own), subscription(&beside)];
     let letters = KeyRange::prefix(dead_letters(&beside));
     let ranges = [KeyRange::key(&*keys[0]), KeyRange::key(&*keys[1]), letters.clone()];
-    let Listing { kvs, .. } = list(store, keyspace, &ranges).await?;
+    let RangeListing { kvs, .. } = list(store, keyspace, &ranges).await?;
     let find = |key: &str| kvs.iter().find(|kv| *kv.key == *key.as_bytes());
     let unchanged = |key: &String| {
         let version = find(key).map_or(Revision::ZERO, |kv| kv.mod_revision);

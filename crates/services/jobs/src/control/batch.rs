@@ -5,7 +5,7 @@ use synod_store::{Compare, DeleteRange, KeyCheck, KeyRange, Op, Put, SYNOD};
 
 use crate::jobs::unchanged;
 use crate::kept_directories::KeptDirectories;
-use crate::keys::{self, Corrupt};
+use crate::keys::{self, CorruptValueError};
 use crate::mirror::{MirroredApp, Stored};
 
 /// What a transaction must hold for the loop to get on at all: its guards and one action.
@@ -43,7 +43,7 @@ impl Batch {
         service: &str,
         state: &MirroredApp,
         action: ReconcileAction,
-    ) -> Result<(), Corrupt> {
+    ) -> Result<(), CorruptValueError> {
         match action {
             ReconcileAction::Create(instance) => {
                 let range = KeyRange::key(keys::instance(app, &instance.id));
@@ -79,7 +79,7 @@ impl Batch {
     }
 
     /// Keeps what is known of the directories of a job that vanishes, for the next one of its name.
-    fn keep_directories(&mut self, job: &Job) -> Result<(), Corrupt> {
+    fn keep_directories(&mut self, job: &Job) -> Result<(), CorruptValueError> {
         let Some(data) = job.spec.data.clone() else { return Ok(()) };
         let key = keys::directories(&job.app, &job.spec.name);
         let kept = KeptDirectories { data, directories: job.directories.clone() };
@@ -103,7 +103,7 @@ impl Batch {
         state: &MirroredApp,
         id: &str,
         edit: impl FnOnce(&mut Instance),
-    ) -> Result<(), Corrupt> {
+    ) -> Result<(), CorruptValueError> {
         self.guard_instance(app, state, id);
         let Some(old) = state.instances.get(id) else { return Ok(()) };
         let mut instance = (*old.value).clone();
@@ -117,7 +117,7 @@ impl Batch {
         }
     }
 
-    fn write(&mut self, instance: &Instance) -> Result<(), Corrupt> {
+    fn write(&mut self, instance: &Instance) -> Result<(), CorruptValueError> {
         let key = keys::instance(&instance.app, &instance.id);
         let value = keys::encode(&key, instance)?;
         self.ops.push(Op::Put(Put::new(SYNOD, key, value)));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_controller::{Epoch, Follow, Interrupt, News};
+use synod_controller::{Epoch, RangeUpdate, RangeWatcher, RoundError};
 use synod_placement::{
     Desired, JobState, JobSummary, JobView, Node, NodeLoad, ObservedInstance, ReconcileAction,
     ReconcilePlan, ServiceState, reconcile, summary,
@@ -28,7 +28,7 @@ pub(super) struct Reign<'a> {
     options: &'a LoopOptions,
     epoch: Epoch,
     mirror: Mirror,
-    follow: Follow,
+    follow: RangeWatcher,
     /// The most operations in a transaction.
     most: usize,
     /// What to reconsider: apps, and services of them.
@@ -73,7 +73,7 @@ impl<'a> Reign<'a> {
     }
 
     /// Reconsiders what changed until the reign ends.
-    pub(super) async fn rule(&mut self) -> Interrupt {
+    pub(super) async fn rule(&mut self) -> RoundError {
         loop {
             let acted = match self.dirty.keys().next().cloned() {
                 Some(app) => self.act(&app).await,
@@ -86,7 +86,7 @@ impl<'a> Reign<'a> {
     }
 
     /// Waits for the next thing to happen, and takes note of it.
-    async fn advance(&mut self) -> Result<(), Interrupt> {
+    async fn advance(&mut self) -> Result<(), RoundError> {
         let wake = self.wakes.values().copied().chain(self.lost_at).min();
         // The far end of time where nothing is to be waited for.
         let deadline = wake.unwrap_or_else(|| Instant::now() + Duration::from_secs(86_400));
@@ -99,8 +99,8 @@ impl<'a> Reign<'a> {
         Ok(())
     }
 
-    fn on_news(&mut self, news: &News) {
-        if news.is_all() {
+    fn on_news(&mut self, news: &RangeUpdate) {
+        if news.is_snapshot() {
             self.mirror.apply(news);
             return self.mark_all();
         }
@@ -195,7 +195,7 @@ impl<'a> Reign<'a> {
     }
 
     /// Reconsiders what is marked of an app, in one transaction.
-    async fn act(&mut self, app: &str) -> Result<(), Interrupt> {
+    async fn act(&mut self, app: &str) -> Result<(), RoundError> {
         let services = self.dirty.remove(app).unwrap_or_default();
         let Some(state) = self.mirror.apps.get(app).cloned() else { return Ok(()) };
         if self.report(&state) {
@@ -309,7 +309,7 @@ impl<'a> Reign<'a> {
     }
 
     /// Writes the batch, and reads up to it.
-    async fn commit(&mut self, batch: Batch) -> Result<(), Interrupt> {
+    async fn commit(&mut self, batch: Batch) -> Result<(), RoundError> {
         if batch.ops.is_empty() {
             return Ok(());
         }

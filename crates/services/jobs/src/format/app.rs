@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Serialize, Serializer};
-use synod_controller::Unreadable;
+use synod_controller::RecordDecodeError;
 use synod_spec::{App, Retention, Route, RouteTarget, SagaSpec, Schedule, Service, Subscription};
 
-use super::{FIRST, Record, Stored, fields, service, words};
+use super::{FIRST_FORMAT, Record, Stored, fields, service, words};
 use crate::{AppRecord, AppState, Apply, Sources};
 
 impl Stored for AppRecord {
-    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+    fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         super::decode(bytes)
     }
 
@@ -25,7 +25,7 @@ impl Stored for AppRecord {
 fn format(app: &App) -> u32 {
     let keeps_all = app.retention == Retention::default();
     let has_events = !app.subscriptions.is_empty() || !app.schedules.is_empty() || !keeps_all;
-    let least = if has_events || !app.sagas.is_empty() { 2 } else { FIRST };
+    let least = if has_events || !app.sagas.is_empty() { 2 } else { FIRST_FORMAT };
     app.services.values().map(service::format).fold(least, u32::max)
 }
 
@@ -48,7 +48,7 @@ impl Serialize for Apply {
             on_save: bool,
         }
         let &Self { ref app, ref builds, ref sources, orphan_after_ms, force, on_save } = self;
-        let format = Some(format(app)).filter(|format| *format > FIRST);
+        let format = Some(format(app)).filter(|format| *format > FIRST_FORMAT);
         let (app, sources) = (app.to_form(), sources.to_form());
         let form = Form { format, app, builds, sources, orphan_after_ms, force, on_save };
         form.serialize(serializer)

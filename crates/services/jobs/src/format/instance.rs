@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use synod_controller::Unreadable;
+use synod_controller::RecordDecodeError;
 use synod_placement::{
     DataDirectories, Desired, Exit, ExitCause, Instance, InstanceStatus, Job, JobState, Node,
     Phase, Surroundings,
@@ -14,7 +14,7 @@ use synod_spec::Service;
 use super::{Record, Stored, fields, service, words};
 
 impl Stored for Job {
-    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+    fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         super::decode(bytes)
     }
 
@@ -24,19 +24,19 @@ impl Stored for Job {
 }
 
 impl Stored for Instance {
-    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+    fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         super::decode(bytes)
     }
 }
 
 impl Stored for InstanceStatus {
-    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+    fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         super::decode(bytes)
     }
 }
 
 impl Stored for Node {
-    fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+    fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         super::decode(bytes)
     }
 }

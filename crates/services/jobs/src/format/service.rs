@@ -10,7 +10,7 @@ use synod_spec::{
     Stop, Template, TemplateSegment, UpdateOrder,
 };
 
-use super::{FIRST, Record, fields, words};
+use super::{FIRST_FORMAT, Record, fields, words};
 
 fields!(Service {
     name: String,
@@ -60,7 +60,7 @@ pub(super) fn format(service: &Service) -> u32 {
         || texts.any(|text| {
             text.segments.iter().any(|part| matches!(part, TemplateSegment::Env { .. }))
         });
-    if is_new { 2 } else { FIRST }
+    if is_new { 2 } else { FIRST_FORMAT }
 }
 
 words!(UpdateOrder {

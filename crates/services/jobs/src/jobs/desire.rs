@@ -11,7 +11,7 @@ use synod_store::Revision;
 use super::Snapshot;
 use crate::caller::{passed_over, surround, surround_anew};
 use crate::kept_directories::succeed;
-use crate::keys::Corrupt;
+use crate::keys::CorruptValueError;
 use crate::mirror::MirroredApp;
 use crate::plan::{Change, Plan, Row, Target};
 use crate::version::{changed, version};
@@ -79,7 +79,7 @@ impl Desire {
         snapshot: &Snapshot,
         caller: Option<&dyn Caller>,
         target: Option<&Surroundings>,
-    ) -> Result<(), Corrupt> {
+    ) -> Result<(), CorruptValueError> {
         let there = &snapshot.found.jobs;
         for (name, spec) in &apply.app.services {
             let build = builds.get(name).map(String::as_str);
@@ -201,7 +201,7 @@ fn service(
     found: &MirroredApp,
     caller: Option<&dyn Caller>,
     target: Option<&Surroundings>,
-) -> Result<(Change, Option<Job>), Corrupt> {
+) -> Result<(Change, Option<Job>), CorruptValueError> {
     let record = found.record.as_ref().map(|record| &*record.value);
     let old = found.jobs.get(&spec.name);
     let mut job = Job {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use synod_registry::{Address, AddressKey, Addresses, Change, Error};
+use synod_registry::{Address, AddressKey, Addresses, Error, RecordChange};
 
 use crate::World;
 
@@ -47,7 +47,7 @@ async fn addresses_are_listed_and_watched_by_app() {
     addresses.put(&other, address("127.0.0.1:3")).await.unwrap();
     addresses.put(&mine, address("[::1]:4")).await.unwrap();
     let changes = follow.next().await.changes;
-    let [Change::Put(key, at)] = &changes[..] else { panic!("one change, not {changes:?}") };
+    let [RecordChange::Put(key, at)] = &changes[..] else { panic!("one change, not {changes:?}") };
     assert_eq!((key, at.to_string().as_str()), (&mine, "[::1]:4"));
 }
 

@@ -1,19 +1,19 @@
 //! Copies that stay current.
 
 use proptest::prelude::*;
-use synod_registry::{Change, Changes, Filter, Health, Records, Registration};
+use synod_registry::{Filter, Health, RecordChange, RecordChanges, RecordWatcher, Registration};
 use synod_store::{Revision, SYNOD, Store};
 
 use crate::{World, ids, registration};
 
 /// Changes in brief: `+instance` and `-instance`.
-fn brief(changes: &Changes<Registration>) -> Vec<String> {
-    let one = |change: &Change<Registration>| match change {
-        Change::Put(key, it) => {
+fn brief(changes: &RecordChanges<Registration>) -> Vec<String> {
+    let one = |change: &RecordChange<Registration>| match change {
+        RecordChange::Put(key, it) => {
             assert_eq!(*key, it.key());
             format!("+{}", key.instance)
         }
-        Change::Remove(key) => format!("-{}", key.instance),
+        RecordChange::Remove(key) => format!("-{}", key.instance),
     };
     changes.changes.iter().map(one).collect()
 }
@@ -122,7 +122,7 @@ fn step() -> impl Strategy<Value = Step> {
 async fn catch_up(
     world: &World,
     filter: &Filter,
-    follow: &mut Records<Registration>,
+    follow: &mut RecordWatcher<Registration>,
     to: Revision,
 ) {
     while follow.revision() < to {
@@ -131,8 +131,10 @@ async fn catch_up(
         let mut replayed = before;
         for change in changes.changes {
             match change {
-                Change::Put(key, it) => drop(replayed.insert(key, it)),
-                Change::Remove(key) => assert!(replayed.remove(&key).is_some(), "{key} was there"),
+                RecordChange::Put(key, it) => drop(replayed.insert(key, it)),
+                RecordChange::Remove(key) => {
+                    assert!(replayed.remove(&key).is_some(), "{key} was there")
+                }
             }
         }
         assert_eq!(replayed, *follow.entries(), "the changes make the copy");

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_registry::{Change, Filter, NODE_LEASE_TTL, NodeLease};
+use synod_registry::{Filter, NODE_LEASE_TTL, NodeLease, RecordChange};
 use synod_store::Store;
 
 use crate::{World, registration};
@@ -57,7 +57,10 @@ async fn when_nobody_keeps_it_a_nodes_registrations_end_with_its_lease() {
     let mut follow = world.registry.watch(&Filter::all()).await.unwrap();
     keeper.abort();
     let changes = follow.next().await.changes;
-    assert!(matches!(&changes[..], [Change::Remove(key)] if key.instance == "a"), "{changes:?}");
+    assert!(
+        matches!(&changes[..], [RecordChange::Remove(key)] if key.instance == "a"),
+        "{changes:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use synod_registry::{Address, Filter, Record, Registration};
+use synod_registry::{Address, Filter, Registration, VersionedRecord};
 
 use crate::World;
 
-fn check<R: Record>(key: &str, value: &str) {
+fn check<R: VersionedRecord>(key: &str, value: &str) {
     let parsed = R::parse_key(key).unwrap();
     let read = R::decode(&parsed, value.as_bytes()).unwrap();
     assert_eq!(serde_json::to_string(&read).unwrap(), value);

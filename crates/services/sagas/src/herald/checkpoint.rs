@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde::Serialize;
-use synod_controller::{Corrupt, FIRST, decode, encode};
+use synod_controller::{CorruptValueError, FIRST_FORMAT, decode, encode};
 use synod_events::{Keyspaces, last_position};
 use synod_jobs::{Jobs, ReadError};
 use synod_keyspace::RETENTION_HOLDS;
@@ -33,11 +33,12 @@ pub(crate) async fn load(store: &dyn Store, keyspace: KeyspaceId) -> Result<Chec
     let find = |key: &str| found.kvs.iter().find(|kv| *kv.key == *key.as_bytes());
     let mut triggers = Triggers::default();
     if let Some(kv) = find(HEARD) {
-        triggers = decode(FIRST, &kv.value).map_err(|error| Corrupt::new(HEARD, &error))?;
+        triggers = decode(FIRST_FORMAT, &kv.value)
+            .map_err(|error| CorruptValueError::new(HEARD, &error))?;
     }
     if let Some(kv) = find(DEFINITIONS) {
-        triggers.definitions =
-            serde_json::from_slice(&kv.value).map_err(|error| Corrupt::new(DEFINITIONS, &error))?;
+        triggers.definitions = serde_json::from_slice(&kv.value)
+            .map_err(|error| CorruptValueError::new(DEFINITIONS, &error))?;
     }
     Ok(Checkpoint { triggers, keyspace, revision: find(HEARD).map(|kv| kv.mod_revision) })
 }
@@ -93,8 +94,8 @@ pub(crate) async fn sync(
 }
 
 impl Checkpoint {
-    pub(super) fn parse(&self) -> Result<Vec<Trigger>, Corrupt> {
-        self.triggers.parse().map_err(|error| Corrupt::new(HEARD, &error))
+    pub(super) fn parse(&self) -> Result<Vec<Trigger>, CorruptValueError> {
+        self.triggers.parse().map_err(|error| CorruptValueError::new(HEARD, &error))
     }
 
     /// Returns the condition that the stored triggers are still these.
@@ -131,5 +132,5 @@ impl Checkpoint {
 }
 
 fn to_bytes(value: &impl Serialize) -> Vec<u8> {
-    encode(FIRST, value).expect("text and numbers have a JSON form")
+    encode(FIRST_FORMAT, value).expect("text and numbers have a JSON form")
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
-use synod_controller::{FIRST, encode, list};
+use synod_controller::{FIRST_FORMAT, encode, list};
 use synod_events::{Event, Keyspaces, last_position};
 use synod_keyspace::{Command, RequestOrigin};
 use synod_sagas::Decision;
@@ -131,7 +131,7 @@ async fn an_outdated_checkpoint_of_the_previous_release_starts_nothing_twice() {
     assert_eq!(calls(&mut world).await, old_calls(1..=2));
     let rest = world.crash().await;
     let old = json!({ "to": 0, "from": { "bill": 0 }, "on": { "bill": "placed" } });
-    let put = Put::new(storage.keyspace, "sagas-heard", encode(FIRST, &old).unwrap());
+    let put = Put::new(storage.keyspace, "sagas-heard", encode(FIRST_FORMAT, &old).unwrap());
     storage.write(Op::Put(put)).await;
     storage.publish(2).await;
     assert_eq!(calls(&mut World::over(rest, BILL).await).await, old_calls(5..=6));

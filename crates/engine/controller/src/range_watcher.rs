@@ -17,44 +17,44 @@ use synod_store::{
 use tokio::time::{Instant, sleep};
 
 use crate::StoreBackoff;
-use crate::list::{Listing, is_compacted, list};
+use crate::list::{RangeListing, is_compacted, list};
 
 /// Follows some ranges of keys. Reads nothing until it is asked.
-pub struct Follow {
-    source: Source,
-    state: State,
+pub struct RangeWatcher {
+    source: WatchSource,
+    state: WatcherState,
     backoff: StoreBackoff,
 }
 
 /// What a step brought.
 #[derive(Clone, Debug)]
-pub enum News {
+pub enum RangeUpdate {
     /// Everything there is. What was known before is void.
-    All(Listing),
+    Snapshot(RangeListing),
     /// What has changed since the news before, in order: whole revisions, each once.
-    Since(WatchBatch),
+    Delta(WatchBatch),
 }
 
 #[derive(Clone)]
-struct Source {
+struct WatchSource {
     store: Arc<dyn Store>,
     keyspace: KeyspaceId,
     ranges: Arc<[KeyRange]>,
 }
 
-enum State {
+enum WatcherState {
     /// It goes on where it was when a future of ours is dropped. The mutex is never locked: it makes
     /// the follower `Sync`.
-    Starting(Mutex<BoxFuture<'static, Result<Start, Error>>>),
+    Starting(Mutex<BoxFuture<'static, Result<StartOutcome, Error>>>),
     Watching(Watch),
 }
 
-enum Start {
-    Listed(Listing),
+enum StartOutcome {
+    Listed(RangeListing),
     Watching(Watch),
 }
 
-impl Follow {
+impl RangeWatcher {
     /// Follows `ranges`: the first news is everything.
     #[must_use]
     pub fn new(
@@ -62,8 +62,8 @@ impl Follow {
         keyspace: KeyspaceId,
         ranges: impl IntoIterator<Item = KeyRange>,
     ) -> Self {
-        let source = Source { store, keyspace, ranges: ranges.into_iter().collect() };
-        let state = State::start(source.clone().list(Duration::ZERO));
+        let source = WatchSource { store, keyspace, ranges: ranges.into_iter().collect() };
+        let state = WatcherState::start(source.clone().list(Duration::ZERO));
         Self { source, state, backoff: StoreBackoff::default() }
     }
 
@@ -76,19 +76,19 @@ impl Follow {
         range: KeyRange,
         revision: Revision,
     ) -> Self {
-        let mut follow = Self::new(store, keyspace, [range]);
-        follow.state = State::start(follow.source.clone().watch(revision));
-        follow
+        let mut watcher = Self::new(store, keyspace, [range]);
+        watcher.state = WatcherState::start(watcher.source.clone().watch(revision));
+        watcher
     }
 
     /// Waits for news. A store that fails is asked again, after pauses that grow; one that has
     /// stopped is waited for for ever, since the process is about to end.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
-    pub async fn next(&mut self) -> News {
+    pub async fn next(&mut self) -> RangeUpdate {
         loop {
             match self.try_next().await {
-                Ok(news) => return news,
+                Ok(update) => return update,
                 Err(Error::Stopped { .. }) => std::future::pending().await,
                 Err(_) => {}
             }
@@ -102,22 +102,22 @@ impl Follow {
     ///
     /// # Errors
     /// When the store fails or has stopped. That a watch was overtaken, or cut off, is no error.
-    pub async fn try_next(&mut self) -> Result<News, Error> {
+    pub async fn try_next(&mut self) -> Result<RangeUpdate, Error> {
         loop {
             match &mut self.state {
-                State::Starting(start) => {
+                WatcherState::Starting(start) => {
                     let start = start.get_mut().expect("nobody locks it").await;
                     match start.inspect_err(|error| self.on_failure(error))? {
-                        Start::Listed(listing) => {
+                        StartOutcome::Listed(listing) => {
                             let watch = self.source.clone().watch(listing.revision);
-                            self.state = State::start(watch);
-                            return Ok(News::All(listing));
+                            self.state = WatcherState::start(watch);
+                            return Ok(RangeUpdate::Snapshot(listing));
                         }
-                        Start::Watching(watch) => self.state = State::Watching(watch),
+                        StartOutcome::Watching(watch) => self.state = WatcherState::Watching(watch),
                     }
                 }
-                State::Watching(watch) => match watch.next().await {
-                    Ok(batch) => return Ok(News::Since(self.gather(batch))),
+                WatcherState::Watching(watch) => match watch.next().await {
+                    Ok(batch) => return Ok(RangeUpdate::Delta(self.coalesce(batch))),
                     Err(error) => self.on_failure(&error),
                 },
             }
@@ -125,22 +125,22 @@ impl Follow {
     }
 
     /// Has the next news be everything, for somebody who could not do what the last ones ask for.
-    pub fn start_over(&mut self, error: &Error) {
+    pub fn resync(&mut self, error: &Error) {
         self.on_failure(error);
     }
 
     fn on_failure(&mut self, error: &Error) {
-        let pause = self.backoff.on_failure(Instant::now());
+        let delay = self.backoff.on_failure(Instant::now());
         // The first of a row says it all. Everybody hears of a store that has stopped.
-        if pause.is_zero() && !is_compacted(error) && !matches!(error, Error::Stopped { .. }) {
+        if delay.is_zero() && !is_compacted(error) && !matches!(error, Error::Stopped { .. }) {
             tracing::warn!(%error, "lost sight of the store; it is read anew");
         }
-        self.state = State::start(self.source.clone().list(pause));
+        self.state = WatcherState::start(self.source.clone().list(delay));
     }
 
     /// Adds what else has arrived, so that a burst is one piece of news.
-    fn gather(&mut self, mut batch: WatchBatch) -> WatchBatch {
-        while let State::Watching(watch) = &mut self.state {
+    fn coalesce(&mut self, mut batch: WatchBatch) -> WatchBatch {
+        while let WatcherState::Watching(watch) = &mut self.state {
             match poll_now(watch.next()) {
                 None => break,
                 Some(Ok(next)) => {
@@ -151,56 +151,57 @@ impl Follow {
             }
         }
         if let [_, _, ..] = &*self.source.ranges {
-            let is_ours = |key: &[u8]| self.source.ranges.iter().any(|range| range.contains(key));
-            batch.events.retain(|event| is_ours(&event.kv.key));
+            let is_watched =
+                |key: &[u8]| self.source.ranges.iter().any(|range| range.contains(key));
+            batch.events.retain(|event| is_watched(&event.kv.key));
         }
         batch
     }
 }
 
-impl News {
+impl RangeUpdate {
     /// Whether what was known before is void.
     #[must_use]
-    pub fn is_all(&self) -> bool {
-        matches!(self, Self::All(_))
+    pub fn is_snapshot(&self) -> bool {
+        matches!(self, Self::Snapshot(_))
     }
 
     /// The revision that is known now.
     #[must_use]
     pub fn revision(&self) -> Revision {
         match self {
-            Self::All(listing) => listing.revision,
-            Self::Since(batch) => batch.revision,
+            Self::Snapshot(listing) => listing.revision,
+            Self::Delta(batch) => batch.revision,
         }
     }
 
     /// What to do to a copy, in order; to an empty one when this is all.
     pub fn changes(&self) -> impl Iterator<Item = (EventKind, &Arc<KeyValue>)> {
-        let (all, since) = match self {
-            Self::All(listing) => (&*listing.kvs, &[][..]),
-            Self::Since(batch) => (&[][..], &*batch.events),
+        let (listed, events) = match self {
+            Self::Snapshot(listing) => (&*listing.kvs, &[][..]),
+            Self::Delta(batch) => (&[][..], &*batch.events),
         };
-        let all = all.iter().map(|kv| (EventKind::Put, kv));
-        all.chain(since.iter().map(|event| (event.kind(), &event.kv)))
+        let listed = listed.iter().map(|kv| (EventKind::Put, kv));
+        listed.chain(events.iter().map(|event| (event.kind(), &event.kv)))
     }
 }
 
-impl State {
-    fn start(start: impl Future<Output = Result<Start, Error>> + Send + 'static) -> Self {
+impl WatcherState {
+    fn start(start: impl Future<Output = Result<StartOutcome, Error>> + Send + 'static) -> Self {
         Self::Starting(Mutex::new(Box::pin(start)))
     }
 }
 
-impl Source {
-    async fn list(self, pause: Duration) -> Result<Start, Error> {
-        if !pause.is_zero() {
-            sleep(pause).await;
+impl WatchSource {
+    async fn list(self, delay: Duration) -> Result<StartOutcome, Error> {
+        if !delay.is_zero() {
+            sleep(delay).await;
         }
-        list(&*self.store, self.keyspace, &self.ranges).await.map(Start::Listed)
+        list(&*self.store, self.keyspace, &self.ranges).await.map(StartOutcome::Listed)
     }
 
     /// Watches what comes after `revision`, or lists when the history since is gone.
-    async fn watch(self, revision: Revision) -> Result<Start, Error> {
+    async fn watch(self, revision: Revision) -> Result<StartOutcome, Error> {
         let range = match &*self.ranges {
             [range] => range.clone(),
             // One watch costs less than several, and tells of them in their order.
@@ -209,7 +210,7 @@ impl Source {
         let request = WatchRequest { keyspace: self.keyspace, range, from: Some(revision.next()) };
         match self.store.watch(request).await {
             Err(error) if is_compacted(&error) => self.list(Duration::ZERO).await,
-            watch => watch.map(Start::Watching),
+            watch => watch.map(StartOutcome::Watching),
         }
     }
 }
