@@ -30,7 +30,7 @@ pub(crate) const TARGET: Target = Target {
         assert_eq!(split_url(&text).is_ok(), host_and_port(&text).is_some());
         let certificate = bytes.into();
         let _ = common_name(&certificate);
-        let _ = MemberIdentity::of(&certificate);
+        let _ = MemberIdentity::from_certificate(&certificate);
     },
     heap_per_byte: 128,
     heap_base: 64 << 10,

@@ -14,10 +14,10 @@ use synod_base::{ClusterId, MemberId};
 use synod_sys::file::{Durability, replace};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::pem::{key_in, pem};
-use crate::{Credentials, Error, Hash, MemberIdentity, MemberKey, identity, sha256};
+use crate::pem::{parse_key, pem};
+use crate::{Error, MemberCredentials, MemberIdentity, MemberKey, Sha256Digest, identity, sha256};
 
-const WHAT: &str = "the cluster's authority";
+const ERROR_SUBJECT: &str = "the cluster's authority";
 
 /// How long the authority and its certificates are good for. A member is kept out by taking it from
 /// the membership, so a short life would only add a day on which the cluster falls apart.
@@ -39,12 +39,12 @@ impl ClusterCa {
     /// # Errors
     /// When the system has no randomness.
     pub fn create(cluster: ClusterId) -> Result<Self, Error> {
-        let key = KeyPair::generate().map_err(Error::invalid(WHAT))?;
+        let key = KeyPair::generate().map_err(Error::invalid(ERROR_SUBJECT))?;
         let mut params =
             params(&format!("Synod cluster {cluster}"), identity::cluster_uri(cluster))?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-        let certificate = params.self_signed(&key).map_err(Error::invalid(WHAT))?;
+        let certificate = params.self_signed(&key).map_err(Error::invalid(ERROR_SUBJECT))?;
         let certificate = certificate.der().clone();
         Ok(Self { cluster, certificate, issuer: Issuer::new(params, key) })
     }
@@ -64,17 +64,20 @@ impl ClusterCa {
     /// # Errors
     /// When the text holds something else, or the key is not that of the certificate.
     pub fn from_pem(pem: &str) -> Result<Self, Error> {
-        let key = key_in(pem, WHAT)?;
-        let certificate =
-            CertificateDer::from_pem_slice(pem.as_bytes()).map_err(Error::invalid(WHAT))?;
+        let key = parse_key(pem, ERROR_SUBJECT)?;
+        let certificate = CertificateDer::from_pem_slice(pem.as_bytes())
+            .map_err(Error::invalid(ERROR_SUBJECT))?;
         let uri = identity::uri(&certificate)?;
-        let cluster = identity::parse_cluster_uri(&uri)
-            .ok_or_else(|| Error::invalid(WHAT)(format!("{uri} does not name a cluster")))?;
-        let (_, parsed) = X509Certificate::from_der(&certificate).map_err(Error::invalid(WHAT))?;
+        let cluster = identity::parse_cluster_uri(&uri).ok_or_else(|| {
+            Error::invalid(ERROR_SUBJECT)(format!("{uri} does not name a cluster"))
+        })?;
+        let (_, parsed) =
+            X509Certificate::from_der(&certificate).map_err(Error::invalid(ERROR_SUBJECT))?;
         if *parsed.public_key().subject_public_key.data != *key.public_key_raw() {
-            return Err(Error::invalid(WHAT)("its key is not that of its certificate"));
+            return Err(Error::invalid(ERROR_SUBJECT)("its key is not that of its certificate"));
         }
-        let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(Error::invalid(WHAT))?;
+        let issuer =
+            Issuer::from_ca_cert_der(&certificate, key).map_err(Error::invalid(ERROR_SUBJECT))?;
         Ok(Self { cluster, certificate, issuer })
     }
 
@@ -101,7 +104,7 @@ impl ClusterCa {
 
     /// SHA-256 of the certificate: what a [`JoinToken`](crate::JoinToken) carries.
     #[must_use]
-    pub fn digest(&self) -> Hash {
+    pub fn digest(&self) -> Sha256Digest {
         sha256(&self.certificate)
     }
 
@@ -128,7 +131,7 @@ impl ClusterCa {
         &self,
         identity: MemberIdentity,
         hosts: &[String],
-    ) -> Result<Credentials, Error> {
+    ) -> Result<MemberCredentials, Error> {
         let key = MemberKey::create()?;
         let certificates = self.issue_to(identity, &key.request()?, hosts)?;
         key.with_certificates(certificates)

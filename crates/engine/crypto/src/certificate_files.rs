@@ -12,12 +12,12 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 use crate::Error;
-use crate::pem::certificates_in;
+use crate::pem::parse_certificates;
 use crate::provider::provider;
 
 /// How long files are taken to be as they were. They are small and looked at while a client waits, but
 /// not for each of many that come at once.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Shows the certificate that the files hold at the time, so that a new one needs no restart. What can't
 /// be used, as when only one of the two is written yet, changes nothing.
@@ -25,44 +25,44 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct CertificateFiles {
     certificate: PathBuf,
     key: PathBuf,
-    read: Mutex<Read>,
+    cache: Mutex<CachedCertificate>,
 }
 
 /// What the files held when they were good, and how they looked last.
 #[derive(Debug)]
-struct Read {
+struct CachedCertificate {
     pair: Arc<CertifiedKey>,
-    looks: Looks,
-    looked_at: Instant,
+    stamps: PemFileStamps,
+    checked_at: Instant,
 }
 
 /// Time of change and length of both files, where they are there.
-type Looks = [Option<(SystemTime, u64)>; 2];
+type PemFileStamps = [Option<(SystemTime, u64)>; 2];
 
 impl CertificateFiles {
     /// Certificates, leaf first, and their key (PEM).
     pub(crate) fn open(certificate: &Path, key: &Path) -> Result<Self, Error> {
-        let looks = look(certificate, key);
+        let stamps = stat_files(certificate, key);
         let pair = Arc::new(load(certificate, key)?);
-        let read = Mutex::new(Read { pair, looks, looked_at: Instant::now() });
-        Ok(Self { certificate: certificate.into(), key: key.into(), read })
+        let cache = Mutex::new(CachedCertificate { pair, stamps, checked_at: Instant::now() });
+        Ok(Self { certificate: certificate.into(), key: key.into(), cache })
     }
 
-    fn at(&self, now: Instant) -> Arc<CertifiedKey> {
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        if now.saturating_duration_since(read.looked_at) >= LOOK_INTERVAL {
-            read.looked_at = now;
+    fn current(&self, now: Instant) -> Arc<CertifiedKey> {
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if now.saturating_duration_since(cache.checked_at) >= CHECK_INTERVAL {
+            cache.checked_at = now;
             // Before they are read: what is written meanwhile is a change for the next time.
-            let looks = look(&self.certificate, &self.key);
-            if looks != read.looks {
-                read.looks = looks;
-                self.renew(&mut read.pair);
+            let stamps = stat_files(&self.certificate, &self.key);
+            if stamps != cache.stamps {
+                cache.stamps = stamps;
+                self.reload(&mut cache.pair);
             }
         }
-        Arc::clone(&read.pair)
+        Arc::clone(&cache.pair)
     }
 
-    fn renew(&self, pair: &mut Arc<CertifiedKey>) {
+    fn reload(&self, pair: &mut Arc<CertifiedKey>) {
         let file = self.certificate.display();
         match load(&self.certificate, &self.key) {
             Ok(new) => {
@@ -79,13 +79,13 @@ impl CertificateFiles {
 
 impl ResolvesServerCert for CertificateFiles {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.at(Instant::now()))
+        Some(self.current(Instant::now()))
     }
 }
 
 impl ResolvesClientCert for CertificateFiles {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(self.at(Instant::now()))
+        Some(self.current(Instant::now()))
     }
 
     fn has_certs(&self) -> bool {
@@ -93,7 +93,7 @@ impl ResolvesClientCert for CertificateFiles {
     }
 }
 
-fn look(certificate: &Path, key: &Path) -> Looks {
+fn stat_files(certificate: &Path, key: &Path) -> PemFileStamps {
     [certificate, key].map(|path| {
         let metadata = std::fs::metadata(path).ok()?;
         Some((metadata.modified().ok()?, metadata.len()))
@@ -104,7 +104,7 @@ pub(crate) fn load(certificate: &Path, key: &Path) -> Result<CertifiedKey, Error
     let read = |path: &Path| {
         std::fs::read(path).map_err(|source| Error::File { path: path.into(), source })
     };
-    let certificates = certificates_in(&read(certificate)?)?;
+    let certificates = parse_certificates(&read(certificate)?)?;
     let key =
         PrivateKeyDer::from_pem_slice(&read(key)?).map_err(Error::invalid("the private key"))?;
     CertifiedKey::from_der(certificates, key, &provider())
@@ -119,7 +119,7 @@ mod tests {
     use crate::{ClusterCa, MemberKey};
 
     #[test]
-    fn a_new_certificate_is_shown_once_it_is_whole() {
+    fn reloads_once_both_files_are_valid() {
         let directory = tempfile::tempdir().unwrap();
         let [certificate, key, new] =
             ["certificate", "key", "new"].map(|name| directory.path().join(name));
@@ -135,18 +135,18 @@ mod tests {
         let old = issue("old", &certificate);
         std::fs::copy(&certificate, &key).unwrap();
         let files = CertificateFiles::open(&certificate, &key).unwrap();
-        let start = files.read.lock().unwrap().looked_at;
-        let shown = |seconds| files.at(start + Duration::from_secs(seconds)).cert.clone();
+        let start = files.cache.lock().unwrap().checked_at;
+        let presented = |seconds| files.current(start + Duration::from_secs(seconds)).cert.clone();
 
         let renewed = issue("renewed.example", &new);
         std::fs::copy(&new, &certificate).unwrap();
-        assert_eq!(shown(1), old, "the key is not there yet");
+        assert_eq!(presented(1), old, "the key is not there yet");
         std::fs::write(&key, "half a k").unwrap();
-        assert_eq!(shown(2), old, "the key is half written");
+        assert_eq!(presented(2), old, "the key is half written");
         std::fs::copy(&new, &key).unwrap();
-        assert_eq!(shown(2), old, "it was looked at just now");
-        assert_eq!(shown(3), renewed);
+        assert_eq!(presented(2), old, "it was looked at just now");
+        assert_eq!(presented(3), renewed);
         std::fs::remove_file(&key).unwrap();
-        assert_eq!(shown(4), renewed);
+        assert_eq!(presented(4), renewed);
     }
 }

@@ -9,10 +9,10 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use synod_sys::file::{Durability, replace};
 
-use crate::pem::{key_in, pem};
+use crate::pem::{parse_key, pem};
 use crate::{Error, MemberIdentity};
 
-const WHAT: &str = "the member's certificate";
+const ERROR_SUBJECT: &str = "the member's certificate";
 
 /// A member's private key before it has a certificate. It never leaves the member.
 pub struct MemberKey(KeyPair);
@@ -42,8 +42,8 @@ impl MemberKey {
     pub fn with_certificates(
         self,
         certificates: Vec<CertificateDer<'static>>,
-    ) -> Result<Credentials, Error> {
-        Credentials::new(self.0, certificates)
+    ) -> Result<MemberCredentials, Error> {
+        MemberCredentials::new(self.0, certificates)
     }
 }
 
@@ -54,18 +54,20 @@ impl std::fmt::Debug for MemberKey {
 }
 
 /// What a member proves itself with: its key, its certificate and its cluster's authority.
-pub struct Credentials {
+pub struct MemberCredentials {
     identity: MemberIdentity,
     key: KeyPair,
     certificates: Vec<CertificateDer<'static>>,
 }
 
-impl Credentials {
+impl MemberCredentials {
     fn new(key: KeyPair, certificates: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
         let [certificate, _authority] = &certificates[..] else {
-            return Err(Error::invalid(WHAT)("it does not come with its authority's and no other"));
+            return Err(Error::invalid(ERROR_SUBJECT)(
+                "it does not come with its authority's and no other",
+            ));
         };
-        let identity = MemberIdentity::of(certificate)?;
+        let identity = MemberIdentity::from_certificate(certificate)?;
         let credentials = Self { identity, key, certificates };
         // The one check of key against certificate is that of whoever signs with them.
         member_tls::member_server(&credentials)?;
@@ -79,9 +81,10 @@ impl Credentials {
     pub fn load(path: &Path) -> Result<Self, Error> {
         let pem = std::fs::read_to_string(path)
             .map_err(|source| Error::File { path: path.into(), source })?;
-        let key = key_in(&pem, WHAT)?;
+        let key = parse_key(&pem, ERROR_SUBJECT)?;
         let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
-        let certificates = certificates.collect::<Result<_, _>>().map_err(Error::invalid(WHAT))?;
+        let certificates =
+            certificates.collect::<Result<_, _>>().map_err(Error::invalid(ERROR_SUBJECT))?;
         Self::new(key, certificates)
     }
 
@@ -117,7 +120,7 @@ impl Credentials {
     }
 }
 
-impl std::fmt::Debug for Credentials {
+impl std::fmt::Debug for MemberCredentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Credentials").field("identity", &self.identity).finish_non_exhaustive()
     }

@@ -6,11 +6,11 @@ use ring::{digest, hmac};
 use crate::Error;
 
 /// The 32 bytes of a SHA-256 hash.
-pub type Hash = [u8; 32];
+pub type Sha256Digest = [u8; 32];
 
 /// SHA-256 of `bytes`.
 #[must_use]
-pub fn sha256(bytes: &[u8]) -> Hash {
+pub fn sha256(bytes: &[u8]) -> Sha256Digest {
     let digest = digest::digest(&digest::SHA256, bytes);
     digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
@@ -33,14 +33,14 @@ impl Sha256 {
 
     /// The hash of all parts.
     #[must_use]
-    pub fn finish(self) -> Hash {
+    pub fn finish(self) -> Sha256Digest {
         self.0.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
     }
 }
 
 /// HMAC-SHA-256 of `bytes` under `key` (RFC 2104).
 #[must_use]
-pub fn hmac_sha256(key: &[u8], bytes: &[u8]) -> Hash {
+pub fn hmac_sha256(key: &[u8], bytes: &[u8]) -> Sha256Digest {
     HmacKey::new(key).sign(bytes)
 }
 
@@ -56,7 +56,7 @@ impl HmacKey {
 
     /// Returns the tag of `bytes`.
     #[must_use]
-    pub fn sign(&self, bytes: &[u8]) -> Hash {
+    pub fn sign(&self, bytes: &[u8]) -> Sha256Digest {
         hmac::sign(&self.0, bytes).as_ref().try_into().expect("HMAC-SHA-256 has 32 bytes")
     }
 
@@ -69,7 +69,7 @@ impl HmacKey {
 
 /// Whether two secrets are equal, in a time that tells only whether their lengths are.
 #[must_use]
-pub fn is_equal(one: &[u8], other: &[u8]) -> bool {
+pub fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     // Hashing both under a key that nobody knows hides where they differ. The key is drawn once per
     // comparison; without one the answer is no.
     let Ok(key) = random::<32>() else { return false };
@@ -108,10 +108,10 @@ mod tests {
     }
 
     #[test]
-    fn equal_means_every_byte() {
-        assert!(is_equal(b"secret", b"secret"));
-        assert!(!is_equal(b"secret", b"secreT"));
-        assert!(!is_equal(b"secret", b"secret "));
+    fn compares_every_byte() {
+        assert!(constant_time_eq(b"secret", b"secret"));
+        assert!(!constant_time_eq(b"secret", b"secreT"));
+        assert!(!constant_time_eq(b"secret", b"secret "));
         assert_ne!(random::<16>().unwrap(), random::<16>().unwrap());
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::{Clients, Error, OwnCertificate, client_config, server_config};
+use crate::{ClientAuth, ClientCertificate, Error, client_config, server_config};
 
 /// What a member shows to the others where an operator makes the certificates, as is usual with etcd.
 ///
@@ -26,8 +26,9 @@ impl HostCredentials {
     pub fn open(certificate: &Path, key: &Path, authorities: &Path) -> Result<Self, Error> {
         let authorities = std::fs::read(authorities)
             .map_err(|source| Error::File { path: authorities.into(), source })?;
-        let server = server_config(certificate, key, Clients::Of(&authorities), &[])?;
-        let client = client_config(&authorities, Some(OwnCertificate { certificate, key }), &[])?;
+        let server = server_config(certificate, key, ClientAuth::Required(&authorities), &[])?;
+        let client =
+            client_config(&authorities, Some(ClientCertificate { certificate, key }), &[])?;
         Ok(Self { server, client })
     }
 

@@ -20,7 +20,7 @@ impl MemberIdentity {
     ///
     /// # Errors
     /// When it is no certificate of a member.
-    pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
+    pub fn from_certificate(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
         let uri = uri(certificate)?;
         Self::parse(&uri).ok_or_else(|| Error::Invalid {
             what: "the certificate",
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_has_a_common_name() {
+    fn extracts_common_name() {
         let ca = crate::ClusterCa::create(ClusterId::new(1)).unwrap();
         let request = crate::MemberKey::create().unwrap().request().unwrap();
         let certificates = ca.issue(MemberId::new(7), &request, &[]).unwrap();
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_has_one_spelling() {
+    fn parses_only_canonical_identity() {
         let identity = MemberIdentity { cluster: ClusterId::new(0xc1), member: MemberId::new(7) };
         let uri = identity.uri();
         assert_eq!(uri, "spiffe://00000000000000c1.synod/member/0000000000000007");

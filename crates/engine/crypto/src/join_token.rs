@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use synod_base::{Decode, DecodeError, Encode, Reader};
 
-use crate::{ClusterCa, Error, Hash, random, sha256};
+use crate::{ClusterCa, Error, Sha256Digest, random, sha256};
 
 const PREFIX: &str = "synod-join-";
 
@@ -17,14 +17,14 @@ const PREFIX: &str = "synod-join-";
 /// Displayed as the text to hand over; its `Debug` hides the secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    authority: Hash,
+    authority: Sha256Digest,
     secret: [u8; 32],
 }
 
 impl JoinToken {
-    /// The digest of the authority, for [`Trust::Digest`](crate::Trust::Digest).
+    /// The digest of the authority, for [`ClusterTrust::Digest`](crate::ClusterTrust::Digest).
     #[must_use]
-    pub fn authority(&self) -> Hash {
+    pub fn authority(&self) -> Sha256Digest {
         self.authority
     }
 }
@@ -43,20 +43,20 @@ impl fmt::Display for JoinToken {
 }
 
 impl FromStr for JoinToken {
-    type Err = TokenError;
+    type Err = JoinTokenError;
 
-    fn from_str(text: &str) -> Result<Self, TokenError> {
-        let text = text.trim().strip_prefix(PREFIX).ok_or(TokenError::Malformed)?;
-        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TokenError::Malformed)?;
-        let (authority, secret) = bytes.split_at_checked(32).ok_or(TokenError::Malformed)?;
-        let array = |bytes: &[u8]| bytes.try_into().map_err(|_| TokenError::Malformed);
+    fn from_str(text: &str) -> Result<Self, JoinTokenError> {
+        let text = text.trim().strip_prefix(PREFIX).ok_or(JoinTokenError::Malformed)?;
+        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| JoinTokenError::Malformed)?;
+        let (authority, secret) = bytes.split_at_checked(32).ok_or(JoinTokenError::Malformed)?;
+        let array = |bytes: &[u8]| bytes.try_into().map_err(|_| JoinTokenError::Malformed);
         Ok(Self { authority: array(authority)?, secret: array(secret)? })
     }
 }
 
 /// Why a token lets nobody in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TokenError {
+pub enum JoinTokenError {
     /// Its time is over.
     #[error("the join token has expired: make a new one")]
     Expired,
@@ -73,7 +73,7 @@ pub enum TokenError {
 /// A value to be kept in the store, written with a compare, so that no two members redeem the same
 /// token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct JoinTokens(BTreeMap<Hash, u64>);
+pub struct JoinTokens(BTreeMap<Sha256Digest, u64>);
 
 impl JoinTokens {
     /// Makes a token that is good for `valid_for` from `now` on, and forgets those whose time is
@@ -97,11 +97,11 @@ impl JoinTokens {
     ///
     /// # Errors
     /// When it is not good, or no longer.
-    pub fn redeem(&mut self, token: &JoinToken, now: SystemTime) -> Result<(), TokenError> {
+    pub fn redeem(&mut self, token: &JoinToken, now: SystemTime) -> Result<(), JoinTokenError> {
         // Looked up by hash, so the time this takes says nothing about the secrets.
         match self.0.remove(&sha256(&token.secret)) {
-            None => Err(TokenError::Unknown),
-            Some(expires) if expires <= unix_seconds(now) => Err(TokenError::Expired),
+            None => Err(JoinTokenError::Unknown),
+            Some(expires) if expires <= unix_seconds(now) => Err(JoinTokenError::Expired),
             Some(_) => Ok(()),
         }
     }
@@ -143,7 +143,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn a_token_is_good_once_and_for_its_time() {
+    fn token_is_single_use_and_expires() {
         let authority = ClusterCa::create(ClusterId::new(1)).unwrap();
         let now = SystemTime::now();
         let mut tokens = JoinTokens::default();
@@ -151,13 +151,13 @@ mod tests {
         let late = tokens.create(&authority, now, HOUR).unwrap();
         let mut tokens: JoinTokens = decode_all(&encode_to_vec(&tokens)).unwrap();
         assert_eq!(tokens.redeem(&used, now), Ok(()));
-        assert_eq!(tokens.redeem(&used, now), Err(TokenError::Unknown));
-        assert_eq!(tokens.redeem(&late, now + HOUR), Err(TokenError::Expired));
+        assert_eq!(tokens.redeem(&used, now), Err(JoinTokenError::Unknown));
+        assert_eq!(tokens.redeem(&late, now + HOUR), Err(JoinTokenError::Expired));
         assert_eq!(tokens, JoinTokens::default());
     }
 
     #[test]
-    fn its_text_carries_the_authority_and_is_not_what_is_stored() {
+    fn token_round_trips_and_secret_is_not_stored() {
         let authority = ClusterCa::create(ClusterId::new(1)).unwrap();
         let mut tokens = JoinTokens::default();
         let token = tokens.create(&authority, SystemTime::now(), HOUR).unwrap();
@@ -168,7 +168,7 @@ mod tests {
         let stored = encode_to_vec(&tokens);
         assert!(!stored.windows(32).any(|window| window == token.secret));
         for text in ["", "synod-join-", "synod-join-AAAA", &text[1..], &text[..text.len() - 2]] {
-            assert_eq!(text.parse::<JoinToken>(), Err(TokenError::Malformed), "{text}");
+            assert_eq!(text.parse::<JoinToken>(), Err(JoinTokenError::Malformed), "{text}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! TLS 1.3 between parties that know each other only by their ed25519 keys (raw public keys, RFC 7250).
 //!
 //! The handshake proves that each side holds the key that it shows, and no more. The caller must ask
-//! [`proven_key`] and decide whose key that is, before it sends or believes anything.
+//! [`peer_key`] and decide whose key that is, before it sends or believes anything.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::provider::provider;
 
 /// What precedes the key in a `SubjectPublicKeyInfo` (RFC 8410 §4): the algorithm 1.3.101.112, and the head
 /// of a bit string.
-const SPKI_HEAD: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
+const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
 
 /// For accepting connections as the holder of `key`. A client must prove a key too, but any will do.
 #[must_use]
@@ -38,16 +38,16 @@ pub fn key_client(key: &SigningKey) -> Arc<ClientConfig> {
 
 /// The key that the other side holds, once the handshake is over.
 #[must_use]
-pub fn proven_key(connection: &CommonState) -> Option<PublicKey> {
-    let shown = connection.peer_certificates().filter(|_| !connection.is_handshaking())?;
-    key_in(shown.first()?).ok()
+pub fn peer_key(connection: &CommonState) -> Option<PublicKey> {
+    let presented = connection.peer_certificates().filter(|_| !connection.is_handshaking())?;
+    parse_spki(presented.first()?).ok()
 }
 
 fn server(own: Arc<CertifiedKey>) -> Arc<ServerConfig> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .expect("the provider speaks TLS 1.3")
-        .with_client_cert_verifier(Arc::new(AnyKey))
+        .with_client_cert_verifier(Arc::new(AnyKeyVerifier))
         .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
     // Each connection proves its key anew.
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -60,51 +60,51 @@ fn client(own: Arc<CertifiedKey>) -> Arc<ClientConfig> {
         .with_protocol_versions(&[&TLS13])
         .expect("the provider speaks TLS 1.3")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyKey))
+        .with_custom_certificate_verifier(Arc::new(AnyKeyVerifier))
         .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own)));
     config.resumption = Resumption::disabled();
     Arc::new(config)
 }
 
-fn certified(shown: &PublicKey, key: &SigningKey) -> Arc<CertifiedKey> {
+fn certified(presented: &PublicKey, key: &SigningKey) -> Arc<CertifiedKey> {
     let key = PrivateKeyDer::Pkcs8(key.to_pkcs8().into());
     let key = provider().key_provider.load_private_key(key).expect("every seed is a key");
-    Arc::new(CertifiedKey::new(vec![[&SPKI_HEAD[..], shown].concat().into()], key))
+    Arc::new(CertifiedKey::new(vec![[&SPKI_PREFIX[..], presented].concat().into()], key))
 }
 
-fn key_in(shown: &[u8]) -> Result<PublicKey, rustls::Error> {
-    let key = shown.strip_prefix(&SPKI_HEAD).and_then(|key| key.try_into().ok());
+fn parse_spki(presented: &[u8]) -> Result<PublicKey, rustls::Error> {
+    let key = presented.strip_prefix(&SPKI_PREFIX).and_then(|key| key.try_into().ok());
     key.ok_or_else(|| CertificateError::BadEncoding.into())
 }
 
 /// A signature proves nothing for a weak key, since anyone can make it.
-fn check_proof(
+fn verify_handshake_signature(
     message: &[u8],
-    shown: &[u8],
+    presented: &[u8],
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, rustls::Error> {
-    let key = key_in(shown)?;
-    let is_proof = signed.scheme == SignatureScheme::ED25519
+    let key = parse_spki(presented)?;
+    let is_valid = signed.scheme == SignatureScheme::ED25519
         && !is_weak(&key)
         && signed.signature().try_into().is_ok_and(|signature| verify(&key, message, signature));
-    let valid = is_proof.then(HandshakeSignatureValid::assertion);
+    let valid = is_valid.then(HandshakeSignatureValid::assertion);
     valid.ok_or_else(|| CertificateError::BadSignature.into())
 }
 
 /// Accepts whoever holds the ed25519 key that it shows.
 #[derive(Debug)]
-struct AnyKey;
+struct AnyKeyVerifier;
 
-impl ServerCertVerifier for AnyKey {
+impl ServerCertVerifier for AnyKeyVerifier {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _intermediates: &[CertificateDer<'_>],
         _server_name: &ServerName<'_>,
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        key_in(shown).map(|_| ServerCertVerified::assertion())
+        parse_spki(presented).map(|_| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -119,10 +119,10 @@ impl ServerCertVerifier for AnyKey {
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        check_proof(message, shown, signed)
+        verify_handshake_signature(message, presented, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -134,18 +134,18 @@ impl ServerCertVerifier for AnyKey {
     }
 }
 
-impl ClientCertVerifier for AnyKey {
+impl ClientCertVerifier for AnyKeyVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
 
     fn verify_client_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        key_in(shown).map(|_| ClientCertVerified::assertion())
+        parse_spki(presented).map(|_| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -160,10 +160,10 @@ impl ClientCertVerifier for AnyKey {
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        check_proof(message, shown, signed)
+        verify_handshake_signature(message, presented, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     /// The keys that the server and the client see, or why one of the two gave up.
-    fn shake_hands(
+    fn handshake(
         client: Arc<ClientConfig>,
         server: Arc<ServerConfig>,
     ) -> Result<[Option<PublicKey>; 2], rustls::Error> {
@@ -198,17 +198,17 @@ mod tests {
             client.read_tls(&mut &bytes[..]).unwrap();
             client.process_new_packets()?;
         }
-        Ok([proven_key(&server), proven_key(&client)])
+        Ok([peer_key(&server), peer_key(&client)])
     }
 
     #[test]
-    fn each_side_must_hold_the_key_that_it_shows() {
+    fn requires_possession_of_presented_key() {
         let [one, two, other] = [1, 2, 3].map(|seed| SigningKey::from_seed([seed; 32]));
-        let seen = shake_hands(key_client(&one), key_server(&two));
+        let seen = handshake(key_client(&one), key_server(&two));
         assert_eq!(seen, Ok([Some(one.public_key()), Some(two.public_key())]));
-        let borrowed = || certified(&other.public_key(), &one);
-        let refused = Err(CertificateError::BadSignature.into());
-        assert_eq!(shake_hands(client(borrowed()), key_server(&two)), refused);
-        assert_eq!(shake_hands(key_client(&two), server(borrowed())), refused);
+        let mismatched = || certified(&other.public_key(), &one);
+        let rejected = Err(CertificateError::BadSignature.into());
+        assert_eq!(handshake(client(mismatched()), key_server(&two)), rejected);
+        assert_eq!(handshake(key_client(&two), server(mismatched())), rejected);
     }
 }

@@ -5,11 +5,11 @@
 //! One that joins has no certificate yet: its [`JoinToken`] carries the authority's digest, so that
 //! it talks to the right cluster from the first byte.
 //!
-//! 1. The joining member makes a [`MemberKey`] and connects with [`Trust::Digest`].
+//! 1. The joining member makes a [`MemberKey`] and connects with [`ClusterTrust::Digest`].
 //! 2. It sends the token and [`MemberKey::request`].
 //! 3. A member that holds the authority redeems the token from its [`JoinTokens`] and answers with
 //!    [`ClusterCa::issue`].
-//! 4. The key and the answer make the [`Credentials`] for everything after.
+//! 4. The key and the answer make the [`MemberCredentials`] for everything after.
 //!
 //! An operator may make the members' certificates instead, as [`HostCredentials`]. They name hosts, and
 //! whoever has one of the right authority is taken for a member.
@@ -39,16 +39,16 @@ mod validity;
 
 pub use authority::ClusterCa;
 pub use credentials::member_tls::{member_client, member_server};
-pub use credentials::{Credentials, MemberKey};
+pub use credentials::{MemberCredentials, MemberKey};
 pub use error::Error;
-pub use hash::{Hash, HmacKey, Sha256, hmac_sha256, is_equal, random, sha256};
+pub use hash::{HmacKey, Sha256, Sha256Digest, constant_time_eq, hmac_sha256, random, sha256};
 pub use host_credentials::HostCredentials;
 pub use identity::{MemberIdentity, common_name};
-pub use join_token::{JoinToken, JoinTokens, TokenError};
-pub use key_tls::{key_client, key_server, proven_key};
+pub use join_token::{JoinToken, JoinTokenError, JoinTokens};
+pub use key_tls::{key_client, key_server, peer_key};
 pub use password::PasswordHash;
 pub use provider::install_provider;
 pub use signer::Ed25519;
-pub use tls::{Clients, OwnCertificate, client_config, server_config};
-pub use trust::Trust;
-pub use validity::{authorities_end, chain_end};
+pub use tls::{ClientAuth, ClientCertificate, client_config, server_config};
+pub use trust::ClusterTrust;
+pub use validity::{ca_expiry, chain_expiry};

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::pbkdf2;
 
-use crate::{Error, Hash, random};
+use crate::{Error, Sha256Digest, random};
 
 const ALGORITHM: pbkdf2::Algorithm = pbkdf2::PBKDF2_HMAC_SHA256;
 
@@ -25,7 +25,7 @@ const ROUNDS_MAX: u32 = 10_000_000;
 pub struct PasswordHash {
     rounds: NonZeroU32,
     salt: [u8; 16],
-    hash: Hash,
+    hash: Sha256Digest,
 }
 
 impl PasswordHash {
@@ -45,7 +45,7 @@ impl PasswordHash {
 
     /// Whether `password` is the one. Takes as long as making the hash did.
     #[must_use]
-    pub fn is_of(&self, password: &str) -> bool {
+    pub fn verify(&self, password: &str) -> bool {
         let Self { rounds, salt, hash } = self;
         pbkdf2::verify(ALGORITHM, *rounds, salt, password.as_bytes(), hash).is_ok()
     }
@@ -88,11 +88,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_password_passes_and_the_text_keeps_it() {
+    fn verifies_password_and_round_trips() {
         let rounds = NonZeroU32::new(10).unwrap();
         let hash = PasswordHash::with_rounds("correct horse", rounds).unwrap();
-        assert!(hash.is_of("correct horse"));
-        assert!(!hash.is_of("correct horsf") && !hash.is_of(""));
+        assert!(hash.verify("correct horse"));
+        assert!(!hash.verify("correct horsf") && !hash.verify(""));
         let again = PasswordHash::with_rounds("correct horse", rounds).unwrap();
         assert_ne!(hash, again, "the salt is drawn anew");
         let text = hash.to_string();

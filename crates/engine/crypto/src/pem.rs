@@ -9,13 +9,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use crate::Error;
 
 /// The one private key in a text that may hold certificates too.
-pub(crate) fn key_in(pem: &str, what: &'static str) -> Result<KeyPair, Error> {
+pub(crate) fn parse_key(pem: &str, what: &'static str) -> Result<KeyPair, Error> {
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(Error::invalid(what))?;
     KeyPair::try_from(&key).map_err(Error::invalid(what))
 }
 
 /// The certificates in a text, of which there must be one.
-pub(crate) fn certificates_in(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
+pub(crate) fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
     let certificates = certificates.map_err(Error::invalid("the certificate"))?;
     if certificates.is_empty() {

@@ -9,20 +9,20 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::Error;
 use crate::certificate_files::CertificateFiles;
-use crate::pem::certificates_in;
+use crate::pem::parse_certificates;
 use crate::provider::provider;
 
-pub(crate) const WHAT: &str = "the TLS configuration";
+pub(crate) const ERROR_SUBJECT: &str = "the TLS configuration";
 
 /// Which clients a server accepts.
 #[derive(Clone, Copy, Debug)]
-pub enum Clients<'a> {
+pub enum ClientAuth<'a> {
     /// Everyone: no certificate is asked for.
-    Any,
+    Disabled,
     /// Those with a certificate of one of these authorities (PEM).
-    Of(&'a [u8]),
+    Required(&'a [u8]),
     /// Those, and clients without any certificate.
-    OfOrWithout(&'a [u8]),
+    Optional(&'a [u8]),
 }
 
 /// For a front that speaks TLS with a certificate of the operator's own, in files (PEM, leaf first). New
@@ -34,23 +34,23 @@ pub enum Clients<'a> {
 pub fn server_config(
     certificate: &Path,
     key: &Path,
-    clients: Clients<'_>,
+    client_auth: ClientAuth<'_>,
     protocols: &[&str],
 ) -> Result<Arc<ServerConfig>, Error> {
     let provider = provider();
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
-        .map_err(Error::invalid(WHAT))?;
+        .map_err(Error::invalid(ERROR_SUBJECT))?;
     let verifier = |authorities, is_optional| {
-        let roots = Arc::new(roots(certificates_in(authorities)?)?);
+        let roots = Arc::new(roots(parse_certificates(authorities)?)?);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
         let verifier = if is_optional { verifier.allow_unauthenticated() } else { verifier };
-        verifier.build().map_err(Error::invalid(WHAT))
+        verifier.build().map_err(Error::invalid(ERROR_SUBJECT))
     };
-    let builder = match clients {
-        Clients::Any => builder.with_no_client_auth(),
-        Clients::Of(roots) => builder.with_client_cert_verifier(verifier(roots, false)?),
-        Clients::OfOrWithout(roots) => builder.with_client_cert_verifier(verifier(roots, true)?),
+    let builder = match client_auth {
+        ClientAuth::Disabled => builder.with_no_client_auth(),
+        ClientAuth::Required(roots) => builder.with_client_cert_verifier(verifier(roots, false)?),
+        ClientAuth::Optional(roots) => builder.with_client_cert_verifier(verifier(roots, true)?),
     };
     let mut config =
         builder.with_cert_resolver(Arc::new(CertificateFiles::open(certificate, key)?));
@@ -60,7 +60,7 @@ pub fn server_config(
 
 /// Files with what a client shows to a server that asks for it (PEM, leaf first).
 #[derive(Clone, Copy, Debug)]
-pub struct OwnCertificate<'a> {
+pub struct ClientCertificate<'a> {
     pub certificate: &'a Path,
     pub key: &'a Path,
 }
@@ -71,16 +71,16 @@ pub struct OwnCertificate<'a> {
 /// When the PEM text holds no certificate, or the client's own can't be used.
 pub fn client_config(
     authorities: &[u8],
-    own: Option<OwnCertificate<'_>>,
+    own: Option<ClientCertificate<'_>>,
     protocols: &[&str],
 ) -> Result<Arc<ClientConfig>, Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(Error::invalid(WHAT))?
-        .with_root_certificates(roots(certificates_in(authorities)?)?);
+        .map_err(Error::invalid(ERROR_SUBJECT))?
+        .with_root_certificates(roots(parse_certificates(authorities)?)?);
     let mut config = match own {
         None => builder.with_no_client_auth(),
-        Some(OwnCertificate { certificate, key }) => {
+        Some(ClientCertificate { certificate, key }) => {
             let files = CertificateFiles::open(certificate, key)?;
             builder.with_client_cert_resolver(Arc::new(files))
         }

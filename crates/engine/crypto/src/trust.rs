@@ -9,33 +9,33 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-use crate::{Hash, MemberIdentity, sha256};
+use crate::{MemberIdentity, Sha256Digest, sha256};
 
 /// Whom a client takes for a member of its cluster.
 #[derive(Clone, Debug)]
-pub enum Trust {
+pub enum ClusterTrust {
     /// Whoever has a member's certificate of this authority.
     Authority(CertificateDer<'static>),
     /// The same, of an authority that shows itself and has this digest: what a join token says.
-    Digest(Hash),
+    Digest(Sha256Digest),
 }
 
 /// Members are known by the identity in their certificate. Host names are not looked at: members
 /// move, and an address proves nothing that the identity does not.
 #[derive(Debug)]
 pub(crate) struct MemberVerifier {
-    pub(crate) trust: Trust,
+    pub(crate) trust: ClusterTrust,
     pub(crate) provider: Arc<CryptoProvider>,
 }
 
 impl MemberVerifier {
     fn authority<'a>(
         &'a self,
-        shown: &'a [CertificateDer<'a>],
+        presented: &'a [CertificateDer<'a>],
     ) -> Result<&'a CertificateDer<'a>, rustls::Error> {
         match &self.trust {
-            Trust::Authority(authority) => Ok(authority),
-            Trust::Digest(digest) => shown
+            ClusterTrust::Authority(authority) => Ok(authority),
+            ClusterTrust::Digest(digest) => presented
                 .iter()
                 .find(|certificate| sha256(certificate) == *digest)
                 .ok_or_else(|| CertificateError::UnknownIssuer.into()),
@@ -57,7 +57,7 @@ impl ServerCertVerifier for MemberVerifier {
         let algorithms = self.provider.signature_verification_algorithms.all;
         let parsed = ParsedCertificate::try_from(end_entity)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)?;
-        MemberIdentity::of(end_entity)
+        MemberIdentity::from_certificate(end_entity)
             .map_err(|_| CertificateError::ApplicationVerificationFailure)?;
         Ok(ServerCertVerified::assertion())
     }

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use synod_base::{ClusterId, Decode, DecodeError, Encode, MemberId, Reader, decode_all};
-use synod_crypto::{Credentials, HostCredentials, JoinToken, MemberKey, Trust};
+use synod_crypto::{ClusterTrust, HostCredentials, JoinToken, MemberCredentials, MemberKey};
 use synod_net::{JoinError, JoinSecurity};
 use synod_replica::StoreIdentity;
 use synod_store::{ChangeError, Error};
@@ -97,11 +97,11 @@ pub(crate) struct No {
 pub async fn join(
     address: &str,
     request: JoinRequest,
-) -> Result<(Beginning, Option<Credentials>), JoinFailure> {
+) -> Result<(Beginning, Option<MemberCredentials>), JoinFailure> {
     let JoinRequest { peer_urls, token, hosts, may_add, feature_level, is_open } = request;
     let key = token.is_some().then(MemberKey::create).transpose()?;
     let security = match (&token, hosts) {
-        (Some(token), _) => JoinSecurity::Trust(Trust::Digest(token.authority())),
+        (Some(token), _) => JoinSecurity::Trust(ClusterTrust::Digest(token.authority())),
         (None, Some(credentials)) => JoinSecurity::Hosts(credentials),
         (None, None) if is_open => JoinSecurity::None,
         (None, None) => JoinSecurity::LoopbackOnly,

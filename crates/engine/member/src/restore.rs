@@ -62,7 +62,7 @@ pub fn read_backup(path: &Path) -> Result<Backup, BackupError> {
 /// The length of a file without the SHA-256 of all the rest, which etcd's clients put at its end.
 fn content_len(file: &File) -> io::Result<u64> {
     let len = file.metadata()?.len();
-    let Some(content) = len.checked_sub(synod_crypto::Hash::default().len() as u64) else {
+    let Some(content) = len.checked_sub(synod_crypto::Sha256Digest::default().len() as u64) else {
         return Ok(len);
     };
     let (mut hash, mut bytes) = (synod_crypto::Sha256::default(), vec![0; HASHED_AT_ONCE]);
@@ -73,7 +73,7 @@ fn content_len(file: &File) -> io::Result<u64> {
         hash.update(&bytes[..part]);
         at += part as u64;
     }
-    let mut found = synod_crypto::Hash::default();
+    let mut found = synod_crypto::Sha256Digest::default();
     file.read_exact_at(&mut found, content)?;
     Ok(if found == hash.finish() { content } else { len })
 }

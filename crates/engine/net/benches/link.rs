@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Instant;
 
 use synod_base::{ClusterId, GroupId, MemberId};
-use synod_crypto::{ClusterCa, Credentials, MemberIdentity, MemberKey};
+use synod_crypto::{ClusterCa, MemberCredentials, MemberIdentity, MemberKey};
 use synod_net::{Frame, Handler, Messages, Options, Question, Security, Transport};
 
 const LEN: usize = 300;
@@ -31,7 +31,7 @@ fn main() {
     measure("tls", |member| Security::Certificates(Arc::new(credentials(&authority, member))));
 }
 
-fn credentials(authority: &ClusterCa, member: MemberId) -> Credentials {
+fn credentials(authority: &ClusterCa, member: MemberId) -> MemberCredentials {
     let key = MemberKey::create().expect("a key");
     let request = key.request().expect("a request");
     let issued = authority.issue(member, &request, &[]).expect("a certificate");

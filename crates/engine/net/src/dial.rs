@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::{GroupId, decode_all};
-use synod_crypto::{MemberIdentity, proven_key};
+use synod_crypto::{MemberIdentity, peer_key};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -139,7 +139,7 @@ async fn greet(
         }
         Guard::Keys(keyring) => {
             let stream = keyring.connector().connect(any_name(), stream).await?;
-            let shown = proven_key(stream.get_ref().1);
+            let shown = peer_key(stream.get_ref().1);
             let ((member, _), shown) = hello.to.zip(shown).ok_or(DialError::WrongMember)?;
             // Before the hello: a liar's address may lead to a third member, whose connection it would end.
             keyring.check(member, shown)?;
@@ -149,7 +149,7 @@ async fn greet(
         Guard::Members(config) => {
             let stream = config.connector().connect(any_name(), stream).await?;
             let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-            let shown = shown.and_then(|shown| MemberIdentity::of(shown).ok());
+            let shown = shown.and_then(|shown| MemberIdentity::from_certificate(shown).ok());
             check_shown(hello, shown.ok_or(DialError::WrongMember)?)?;
             let (reader, writer) = tokio::io::split(stream);
             (Box::new(reader), Box::new(writer))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use synod_base::MemberId;
-use synod_crypto::{HostCredentials, Trust, member_client};
+use synod_crypto::{ClusterTrust, HostCredentials, member_client};
 use tokio::io::AsyncWriteExt;
 
 use crate::dial::{DialError, Guard, Link, dial, parse_answer};
@@ -46,7 +46,7 @@ pub enum JoinSecurity {
     /// Not at all, on any address, because the operator said so.
     None,
     /// By what the join token says of the cluster's authority.
-    Trust(Trust),
+    Trust(ClusterTrust),
 }
 
 /// Asks the member at `address` (`host:port`) something without being a member. Members answer

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use synod_base::{GroupId, MemberId, Reader as ByteReader, decode_all};
 use synod_crypto::ed25519::PublicKey;
-use synod_crypto::{MemberIdentity, proven_key};
+use synod_crypto::{MemberIdentity, peer_key};
 use synod_serve::{Connection, Io, Limit};
 use synod_task::{BoxFuture, Tasks};
 use tokio::io::AsyncWriteExt;
@@ -217,14 +217,14 @@ impl Listen {
             }
             Door::Keys(keyring, _) if !is_unfit => {
                 let stream = keyring.acceptor().accept(stream).await?;
-                let shown = proven_key(stream.get_ref().1).ok_or_else(|| invalid(KEY_DEMAND))?;
+                let shown = peer_key(stream.get_ref().1).ok_or_else(|| invalid(KEY_DEMAND))?;
                 let (reader, writer) = tokio::io::split(stream);
                 (Box::new(reader), Box::new(writer), Proof::Key(shown))
             }
             Door::Members(tls) if !is_unfit => {
                 let stream = tls.accept(stream).await?;
                 let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                let shown = shown.map(MemberIdentity::of).transpose();
+                let shown = shown.map(MemberIdentity::from_certificate).transpose();
                 let shown = shown.map_err(|error| invalid(error.to_string()))?;
                 // One of another cluster hangs up when it has seen this member's certificate.
                 self.note_outsider(shown, address);

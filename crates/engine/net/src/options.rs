@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use synod_base::MemberId;
 use synod_crypto::ed25519::{PublicKey, SigningKey};
-use synod_crypto::{Credentials, HostCredentials, MemberIdentity};
+use synod_crypto::{HostCredentials, MemberCredentials, MemberIdentity};
 use synod_task::Tasks;
 
 use crate::frame::{KEYED_PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX};
@@ -17,7 +17,7 @@ use crate::notebook::Notebook;
 #[derive(Clone, Debug)]
 pub enum Security {
     /// By certificates of the cluster's authority, both ways.
-    Certificates(Arc<Credentials>),
+    Certificates(Arc<MemberCredentials>),
     /// By certificates of an operator's authority, both ways: whoever has one is a member, and says
     /// itself which.
     Hosts(HostCredentials),

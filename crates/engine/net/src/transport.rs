@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use synod_base::{GroupId, MemberId};
 use synod_crypto::ed25519::{PublicKey, SigningKey};
-use synod_crypto::{Trust, member_client, member_server};
+use synod_crypto::{ClusterTrust, member_client, member_server};
 use synod_peer_identity::LocalMembership;
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_task::{TaskKind, Tasks};
@@ -271,7 +271,7 @@ fn secure(options: &Options) -> Result<(Door, Guard), BindError> {
                 return Err(BindError::WrongCertificate);
             }
             let server = member_server(credentials).map_err(BindError::Certificate)?;
-            let trust = Trust::Authority(credentials.authority_certificate().clone());
+            let trust = ClusterTrust::Authority(credentials.authority_certificate().clone());
             let client = member_client(trust, Some(credentials)).map_err(BindError::Certificate)?;
             Ok((Door::Members(server.into()), Guard::Members(client.into())))
         }

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
 use synod_api::{ConsoleRole, ConsoleUser};
-use synod_crypto::is_equal;
+use synod_crypto::constant_time_eq;
 
 use crate::grants::{Grants, SESSION_LASTS};
 use crate::link::Link;
@@ -69,7 +69,7 @@ async fn admit(
     let headers = request.headers();
     let host = text(headers, header::HOST).unwrap_or_default().to_ascii_lowercase();
     let name = host.split(':').next().unwrap_or_default();
-    if !is_equal(name.as_bytes(), grants.host().as_bytes()) {
+    if !constant_time_eq(name.as_bytes(), grants.host().as_bytes()) {
         let text = "The console has a name of its own. `synod console` prints a link with it.";
         return Err(Trouble::new(StatusCode::MISDIRECTED_REQUEST, "Not at this address", text));
     }

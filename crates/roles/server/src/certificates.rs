@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Result, ensure};
-use synod_crypto::{ClusterCa, Credentials, HostCredentials, authorities_end, chain_end, sha256};
+use synod_crypto::{
+    ClusterCa, HostCredentials, MemberCredentials, ca_expiry, chain_expiry, sha256,
+};
 use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
 use synod_member::Member;
@@ -110,7 +112,7 @@ impl Certificates {
             Set::Peer { ca, .. } => Some(("peer CA", ca)),
         };
         if let Some((purpose, file)) = authorities
-            && let Ok(ends) = authorities_end(file)
+            && let Ok(ends) = ca_expiry(file)
         {
             self.noted().insert(purpose, ends);
         }
@@ -120,10 +122,12 @@ impl Certificates {
     fn note_chain(&self, set: &Set) {
         let (purpose, ends) = match set {
             Set::Client { certificate, key, .. } => {
-                ("client certificate", chain_end(certificate, key))
+                ("client certificate", chain_expiry(certificate, key))
             }
-            Set::Member(file) => ("member certificate", chain_end(file, file)),
-            Set::Peer { certificate, key, .. } => ("peer certificate", chain_end(certificate, key)),
+            Set::Member(file) => ("member certificate", chain_expiry(file, file)),
+            Set::Peer { certificate, key, .. } => {
+                ("peer certificate", chain_expiry(certificate, key))
+            }
         };
         if let Ok(ends) = ends {
             self.noted().insert(purpose, ends);
@@ -139,7 +143,7 @@ impl Set {
     fn reload(&self, fronts: &Fronts, member: Option<&Member>) -> Result<()> {
         let security = match self {
             Self::Client { .. } => return fronts.reload(),
-            Self::Member(file) => Security::Certificates(Arc::new(Credentials::load(file)?)),
+            Self::Member(file) => Security::Certificates(Arc::new(MemberCredentials::load(file)?)),
             Self::Peer { certificate, key, ca } => {
                 Security::Hosts(HostCredentials::open(certificate, key, ca)?)
             }
@@ -162,7 +166,7 @@ impl Set {
 /// Members would trust nobody whose certificate another authority has signed.
 fn reload_authority(member: &Member, data_dir: &DataDir) -> Result<()> {
     let authority = ClusterCa::load(&authority_file(data_dir))?;
-    let own = Credentials::load(&credentials_file(data_dir))?;
+    let own = MemberCredentials::load(&credentials_file(data_dir))?;
     let is_trusted = authority.digest() == sha256(own.authority_certificate());
     ensure!(is_trusted, "it is not the authority of this cluster");
     member.sign_with(authority);

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use synod_crypto::Clients;
+use synod_crypto::ClientAuth;
 use synod_etcd::Front;
 use synod_http::ClusterApi;
 use synod_member::split_url;
@@ -149,7 +149,7 @@ fn read_tls(files: &config::Tls) -> Result<Arc<ServerConfig>> {
     let read =
         |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
     let authorities = files.client_ca.as_deref().map(read).transpose()?;
-    let clients = authorities.as_deref().map_or(Clients::Any, Clients::Of);
+    let clients = authorities.as_deref().map_or(ClientAuth::Disabled, ClientAuth::Required);
     let protocols = ["h2", "http/1.1"];
     Ok(synod_crypto::server_config(&files.certificate, &files.key, clients, &protocols)?)
 }

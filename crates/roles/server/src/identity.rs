@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use synod_crypto::{ClusterCa, Credentials, HostCredentials, MemberIdentity, Trust};
+use synod_crypto::{ClusterCa, ClusterTrust, HostCredentials, MemberCredentials, MemberIdentity};
 use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
 use synod_member::{
@@ -85,7 +85,7 @@ async fn refuse_other_cluster(
         return Ok(());
     }
     let security = match token {
-        Some(token) => JoinSecurity::Trust(Trust::Digest(token.authority())),
+        Some(token) => JoinSecurity::Trust(ClusterTrust::Digest(token.authority())),
         None => stranger(network(config, data_dir)?.map(|network| network.security)),
     };
     for address in peers.iter().map(|url| host_and_port(url).unwrap_or_else(|| url.clone())) {
@@ -108,7 +108,7 @@ async fn refuse_other_cluster(
 pub(crate) fn stranger(security: Option<Security>) -> JoinSecurity {
     match security {
         Some(Security::Certificates(own)) => {
-            JoinSecurity::Trust(Trust::Authority(own.authority_certificate().clone()))
+            JoinSecurity::Trust(ClusterTrust::Authority(own.authority_certificate().clone()))
         }
         Some(Security::Hosts(credentials)) => JoinSecurity::Hosts(credentials),
         _ => JoinSecurity::None,
@@ -247,7 +247,7 @@ fn security(config: &Config, data_dir: &DataDir, listen: SocketAddr) -> Result<S
         if config.peer_tls.is_some() {
             tracing::warn!("this cluster makes its members' certificates; others are not shown");
         }
-        return Ok(Security::Certificates(Arc::new(Credentials::load(&own)?)));
+        return Ok(Security::Certificates(Arc::new(MemberCredentials::load(&own)?)));
     }
     if let Some(credentials) = host_credentials(config)? {
         return Ok(Security::Hosts(credentials));

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use synod_base::MemberId;
-use synod_crypto::{Credentials, JoinToken, MemberIdentity, sha256};
+use synod_crypto::{JoinToken, MemberCredentials, MemberIdentity, sha256};
 use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
 use synod_member::{Beginning, StoreIdentity};
@@ -64,7 +64,7 @@ pub(crate) fn resume(
     let joined: Joined = serde_json::from_str(&text).with_context(|| {
         format!("{} is damaged; remove it, and join with a new token", path.display())
     })?;
-    let MemberIdentity { cluster, member } = Credentials::load(&own)?.identity();
+    let MemberIdentity { cluster, member } = MemberCredentials::load(&own)?.identity();
     if joined.member != member.get() || token.is_some_and(|token| Some(hash(token)) != joined.token)
     {
         return Ok(None);

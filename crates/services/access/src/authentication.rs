@@ -1,6 +1,6 @@
 //! Enabling and disabling authentication, and logging in.
 
-use synod_crypto::{Hash, random};
+use synod_crypto::{Sha256Digest, random};
 
 use crate::change::Change;
 use crate::control::{AccessControl, Permit};
@@ -18,7 +18,7 @@ pub struct AuthStatus {
 impl AccessControl {
     /// Enables authentication. The root user must exist and have the root role.
     pub async fn enable(&self, permit: &Permit) -> Result<(), AdminError> {
-        let tokens: Hash = random().map_err(|_| AccessError::Crypto)?;
+        let tokens: Sha256Digest = random().map_err(|_| AccessError::Crypto)?;
         self.change(permit, &|state| {
             if state.is_enabled {
                 return Ok(None);

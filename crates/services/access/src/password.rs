@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::available_parallelism;
 
 use bytes::Bytes;
-use synod_crypto::{Hash, PasswordHash, hmac_sha256, is_equal, random};
+use synod_crypto::{PasswordHash, Sha256Digest, constant_time_eq, hmac_sha256, random};
 use tokio::sync::Semaphore;
 
 use crate::error::AccessError;
@@ -14,9 +14,9 @@ use crate::error::AccessError;
 /// ever do it, and what was right is remembered as a fast hash under a key that never leaves memory.
 pub(crate) struct Passwords {
     slots: Arc<Semaphore>,
-    key: Hash,
+    key: Sha256Digest,
     /// By user.
-    right: Mutex<HashMap<String, Hash>>,
+    right: Mutex<HashMap<String, Sha256Digest>>,
 }
 
 impl Passwords {
@@ -42,14 +42,14 @@ impl Passwords {
         // The stored hash is part of it, so that another password is another entry.
         let fast = hmac_sha256(&self.key, &[&stored[..], b"\0", password.as_bytes()].concat());
         let known = self.right().get(user).copied();
-        if known.is_some_and(|known| is_equal(&known, &fast)) {
+        if known.is_some_and(|known| constant_time_eq(&known, &fast)) {
             return Ok(true);
         }
         let Some(hash) = std::str::from_utf8(stored).ok().and_then(|text| text.parse().ok()) else {
             return Ok(false);
         };
         let password = password.to_owned();
-        let is_right = self.slowly(move || PasswordHash::is_of(&hash, &password)).await?;
+        let is_right = self.slowly(move || PasswordHash::verify(&hash, &password)).await?;
         if is_right {
             self.right().insert(user.into(), fast);
         }
@@ -67,7 +67,7 @@ impl Passwords {
         Ok(work.await.map_err(|_| AccessError::Crypto)?.0)
     }
 
-    fn right(&self) -> std::sync::MutexGuard<'_, HashMap<String, Hash>> {
+    fn right(&self) -> std::sync::MutexGuard<'_, HashMap<String, Sha256Digest>> {
         self.right.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use synod_crypto::{Hash, hmac_sha256};
+use synod_crypto::{Sha256Digest, hmac_sha256};
 use synod_store::{Event, EventKind, KeyValue, Revision};
 
 use crate::access::{Access, KeyAccess};
@@ -54,7 +54,7 @@ pub(crate) struct State {
 pub(crate) struct Grants {
     pub(crate) user: User,
     /// Signs the user's tokens. It is another one when the password is.
-    pub(crate) token_key: Hash,
+    pub(crate) token_key: Sha256Digest,
     is_root: bool,
     reads: Ranges,
     writes: Ranges,
@@ -64,7 +64,7 @@ pub(crate) struct Grants {
 pub(crate) struct Identity {
     pub(crate) name: String,
     /// What signed the token that said so; `None` for a certificate.
-    pub(crate) token_key: Option<Hash>,
+    pub(crate) token_key: Option<Sha256Digest>,
 }
 
 impl Identity {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
-use synod_crypto::{Hash, hmac_sha256, is_equal};
+use synod_crypto::{Sha256Digest, constant_time_eq, hmac_sha256};
 use synod_sys::clock::unix_time;
 
 use crate::state::{Identity, State};
@@ -31,7 +31,7 @@ struct Claims {
 }
 
 /// A token for a user whose tokens `key` signs.
-pub(crate) fn make(user: &str, key: &Hash, ttl: Duration) -> String {
+pub(crate) fn make(user: &str, key: &Sha256Digest, ttl: Duration) -> String {
     let claims = Claims { username: user.into(), exp: (unix_time() + ttl).as_secs() };
     let claims = serde_json::to_vec(&claims).expect("a name and a number are JSON");
     let signed = format!("{HEADER}.{}", URL_SAFE_NO_PAD.encode(claims));
@@ -46,7 +46,7 @@ fn read(token: &str, state: &State) -> Option<Identity> {
     let claims: Claims = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?;
     let key = state.users.get(&claims.username)?.token_key;
     let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-    let is_genuine = is_equal(&hmac_sha256(&key, signed.as_bytes()), &signature);
+    let is_genuine = constant_time_eq(&hmac_sha256(&key, signed.as_bytes()), &signature);
     let is_good = unix_time().as_secs() < claims.exp;
     (is_genuine && is_good).then_some(Identity { name: claims.username, token_key: Some(key) })
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use synod_crypto::OwnCertificate;
+use synod_crypto::ClientCertificate;
 use synod_dial::{Protection, is_loopback};
 use synod_etcd_store::User;
 use synod_member::split_url;
@@ -29,7 +29,8 @@ impl Access {
     /// How to encrypt what speaks one of these protocols.
     pub fn tls(&self, protocols: &[&str]) -> Result<Option<Arc<ClientConfig>>> {
         let Some(cacert) = &self.cacert else { return Ok(None) };
-        let own = self.cert.as_ref().map(|(certificate, key)| OwnCertificate { certificate, key });
+        let own =
+            self.cert.as_ref().map(|(certificate, key)| ClientCertificate { certificate, key });
         Ok(Some(synod_crypto::client_config(&read(cacert)?, own, protocols)?))
     }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
-use synod_crypto::{Credentials, Trust, member_client};
+use synod_crypto::{ClusterTrust, MemberCredentials, member_client};
 use tokio_rustls::rustls::ClientConfig;
 
 use crate::data_dir::DataDir;
@@ -16,7 +16,7 @@ pub fn credentials_file(data_dir: &DataDir) -> PathBuf {
 
 /// How to speak with the members of a cluster as the one whose directory this is. Nobody else is spoken to.
 pub fn tls_of_member(data_dir: &DataDir) -> Result<Arc<ClientConfig>> {
-    let credentials = Credentials::load(&credentials_file(data_dir))?;
-    let trust = Trust::Authority(credentials.authority_certificate().clone());
+    let credentials = MemberCredentials::load(&credentials_file(data_dir))?;
+    let trust = ClusterTrust::Authority(credentials.authority_certificate().clone());
     Ok(member_client(trust, Some(&credentials))?)
 }

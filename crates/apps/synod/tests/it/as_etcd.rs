@@ -134,7 +134,12 @@ async fn a_renewed_certificate_is_shown_without_a_restart() {
         let socket = TcpStream::connect((&**address, 2379)).await.ok()?;
         let stream = TlsConnector::from(config.clone()).connect(name, socket).await.ok()?;
         let certificate = stream.get_ref().1.peer_certificates()?.first()?.clone();
-        Some(MemberIdentity::of(&certificate).expect("it was issued here").member.get())
+        Some(
+            MemberIdentity::from_certificate(&certificate)
+                .expect("it was issued here")
+                .member
+                .get(),
+        )
     };
     let eventually = async |member: u64| {
         let is_shown = async {

@@ -8,28 +8,28 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 
 use crate::provider::provider;
-use crate::tls::{WHAT, roots};
+use crate::tls::{ERROR_SUBJECT, roots};
 use crate::trust::MemberVerifier;
-use crate::{Credentials, Error, Trust};
+use crate::{ClusterTrust, Error, MemberCredentials};
 
 /// For the member's port. Members show their certificates, which are checked; one that joins has
 /// none, so whoever accepts must look whether there is one.
 ///
 /// # Errors
 /// When the key does not fit the certificate.
-pub fn member_server(credentials: &Credentials) -> Result<Arc<ServerConfig>, Error> {
+pub fn member_server(credentials: &MemberCredentials) -> Result<Arc<ServerConfig>, Error> {
     let provider = provider();
     let roots = Arc::new(roots([credentials.authority_certificate().clone()])?);
     let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
         .allow_unauthenticated()
         .build()
-        .map_err(Error::invalid(WHAT))?;
+        .map_err(Error::invalid(ERROR_SUBJECT))?;
     let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
-        .map_err(Error::invalid(WHAT))?
+        .map_err(Error::invalid(ERROR_SUBJECT))?
         .with_client_cert_verifier(clients)
         .with_single_cert(credentials.certificates(), credentials.key())
-        .map_err(Error::invalid(WHAT))?;
+        .map_err(Error::invalid(ERROR_SUBJECT))?;
     Ok(Arc::new(config))
 }
 
@@ -38,21 +38,21 @@ pub fn member_server(credentials: &Credentials) -> Result<Arc<ServerConfig>, Err
 /// # Errors
 /// When the key does not fit the certificate.
 pub fn member_client(
-    trust: Trust,
-    credentials: Option<&Credentials>,
+    trust: ClusterTrust,
+    credentials: Option<&MemberCredentials>,
 ) -> Result<Arc<ClientConfig>, Error> {
     let provider = provider();
     let verifier = Arc::new(MemberVerifier { trust, provider: provider.clone() });
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
-        .map_err(Error::invalid(WHAT))?
+        .map_err(Error::invalid(ERROR_SUBJECT))?
         .dangerous()
         .with_custom_certificate_verifier(verifier);
     let mut config = match credentials {
         None => builder.with_no_client_auth(),
         Some(credentials) => builder
             .with_client_auth_cert(credentials.certificates(), credentials.key())
-            .map_err(Error::invalid(WHAT))?,
+            .map_err(Error::invalid(ERROR_SUBJECT))?,
     };
     // All members pass for one server name, and a session must not be resumed with another member.
     config.resumption = Resumption::disabled();

@@ -13,7 +13,7 @@ use crate::pem::pem;
 
 /// What precedes the seed (RFC 8410 §7): version 0, the algorithm 1.3.101.112, and the heads of two nested
 /// octet strings. DER allows no other bytes for a key without attributes.
-const PKCS8_HEAD: [u8; 16] =
+const PKCS8_PREFIX: [u8; 16] =
     [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
 /// A key has 119 bytes. The bound keeps a wrong path, such as a device's, from being read for ever.
@@ -72,12 +72,12 @@ impl SigningKey {
     }
 
     pub(crate) fn to_pkcs8(&self) -> Vec<u8> {
-        [&PKCS8_HEAD, self.seed()].concat()
+        [&PKCS8_PREFIX, self.seed()].concat()
     }
 
     fn from_pem(text: &[u8]) -> Option<Self> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(text).ok()?;
-        let seed = der.secret_pkcs8_der().strip_prefix(&PKCS8_HEAD)?;
+        let seed = der.secret_pkcs8_der().strip_prefix(&PKCS8_PREFIX)?;
         seed.try_into().ok().map(Self::from_seed)
     }
 }

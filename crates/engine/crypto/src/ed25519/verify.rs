@@ -26,10 +26,10 @@ pub fn verify_all<'a, M: AsRef<[u8]>>(
 ) -> bool {
     let mut items = items.into_iter().peekable();
     let Some(first) = items.next() else { return true };
-    let weights = items.peek().and_then(|_| Weights::draw());
+    let rng = items.peek().and_then(|_| BatchRng::new());
     let mut items = std::iter::once(first).chain(items);
     // One item gains nothing from a batch, and a batch without randomness proves nothing.
-    let Some(weights) = weights else {
+    let Some(rng) = rng else {
         return items.all(|(key, message, signature)| verify(key, message.as_ref(), signature));
     };
     let mut batch = batch::Verifier::new();
@@ -37,7 +37,7 @@ pub fn verify_all<'a, M: AsRef<[u8]>>(
         let signature = ed25519_zebra::Signature::from_bytes(signature);
         batch.queue((VerificationKeyBytes::from(*key), signature, message.as_ref()));
     }
-    batch.verify(weights).is_ok()
+    batch.verify(rng).is_ok()
 }
 
 /// Whether `key` is no point of the curve, or one of small order. Nobody can sign for the first kind, and
@@ -54,18 +54,18 @@ pub fn is_weak(key: &PublicKey) -> bool {
 ///
 /// They are HMACs of a counter under a fresh secret. So a batch costs one system call, and that call fails
 /// before the batch begins or not at all.
-struct Weights {
+struct BatchRng {
     secret: [u8; 32],
     counter: u64,
 }
 
-impl Weights {
-    fn draw() -> Option<Self> {
+impl BatchRng {
+    fn new() -> Option<Self> {
         random().ok().map(|secret| Self { secret, counter: 0 })
     }
 }
 
-impl TryRng for Weights {
+impl TryRng for BatchRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -86,4 +86,4 @@ impl TryRng for Weights {
     }
 }
 
-impl TryCryptoRng for Weights {}
+impl TryCryptoRng for BatchRng {}

@@ -54,13 +54,13 @@ const SMALL_ORDER: [&str; 14] = [
 const ORDER: &str = "edd3f55c1a631258d69cf7a2def9de1400000000000000000000000000000010";
 
 /// No point has y = 2.
-const NO_POINT: &str = "0200000000000000000000000000000000000000000000000000000000000000";
+const OFF_CURVE: &str = "0200000000000000000000000000000000000000000000000000000000000000";
 
 /// The first key of RFC 8032 as `openssl pkey` writes it, between the marks.
 const OPENSSL: &str = "MC4CAQAwBQYDK2VwBCIEIJ1hsZ3v/VpguoRK9JLsLMREScVpezJpGXA7rAMcrn9g";
 
 fn bytes(hex: &str) -> Vec<u8> {
-    let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+    let byte = |index| u8::from_str_radix(&hex[index..index + 2], 16).unwrap();
     (0..hex.len()).step_by(2).map(byte).collect()
 }
 
@@ -74,7 +74,7 @@ fn pem(label: &str, body: &str) -> String {
 
 /// The verdict alone, in a batch of one, and at either end of a batch with an honest signature.
 #[track_caller]
-fn check(key: &PublicKey, message: &[u8], signature: &Signature, is_valid: bool) {
+fn assert_validity(key: &PublicKey, message: &[u8], signature: &Signature, is_valid: bool) {
     let honest = SigningKey::from_seed([7; 32]);
     let honest = (&honest.public_key(), &b"honest"[..], &honest.sign(b"honest"));
     let item = (key, message, signature);
@@ -97,37 +97,37 @@ fn add_to_s(mut signature: Signature, term: [u8; 32]) -> Signature {
 }
 
 #[test]
-fn rfc_8032_vectors_are_made_and_accepted() {
+fn signs_and_verifies_rfc_8032_vectors() {
     for [seed, public, message, signature] in RFC_8032 {
         let key = SigningKey::from_seed(array(seed));
         assert_eq!(to_hex(&key.public_key()), public);
         assert_eq!(key.sign(&bytes(message)), array(signature));
-        check(&array(public), &bytes(message), &array(signature), true);
-        check(&array(public), b"another message", &array(signature), false);
+        assert_validity(&array(public), &bytes(message), &array(signature), true);
+        assert_validity(&array(public), b"another message", &array(signature), false);
     }
 }
 
 #[test]
-fn zip_215_vectors_are_valid_alone_and_in_batches() {
+fn accepts_zip_215_vectors() {
     let mut all: Vec<(PublicKey, Signature)> = Vec::new();
     for key in SMALL_ORDER {
         all.extend(SMALL_ORDER.map(|r| (array(key), array(&format!("{r:0<128}")))));
     }
     for (key, signature) in &all {
-        check(key, b"Zcash", signature, true);
-        check(key, b"Zcash", &add_to_s(*signature, array(ORDER)), false);
+        assert_validity(key, b"Zcash", signature, true);
+        assert_validity(key, b"Zcash", &add_to_s(*signature, array(ORDER)), false);
     }
     assert!(verify_all(all.iter().map(|(key, signature)| (key, b"Zcash", signature))));
 }
 
 #[test]
-fn an_s_beyond_the_order_and_what_is_no_point_are_invalid() {
+fn rejects_unreduced_scalar_and_off_curve_points() {
     let key = SigningKey::from_seed([1; 32]);
     let mut signature = key.sign(b"m");
-    check(&key.public_key(), b"m", &add_to_s(signature, array(ORDER)), false);
-    check(&array(NO_POINT), b"m", &signature, false);
-    signature[..32].copy_from_slice(&bytes(NO_POINT));
-    check(&key.public_key(), b"m", &signature, false);
+    assert_validity(&key.public_key(), b"m", &add_to_s(signature, array(ORDER)), false);
+    assert_validity(&array(OFF_CURVE), b"m", &signature, false);
+    signature[..32].copy_from_slice(&bytes(OFF_CURVE));
+    assert_validity(&key.public_key(), b"m", &signature, false);
 }
 
 #[test]
@@ -141,20 +141,20 @@ fn two_wrong_signatures_do_not_cancel_out() {
 }
 
 #[test]
-fn an_empty_batch_is_valid() {
+fn empty_batch_is_valid() {
     assert!(verify_all::<&[u8]>([]));
 }
 
 #[test]
-fn keys_of_small_order_and_what_is_no_point_are_weak() {
-    for key in SMALL_ORDER.into_iter().chain([NO_POINT]) {
+fn small_order_and_off_curve_keys_are_weak() {
+    for key in SMALL_ORDER.into_iter().chain([OFF_CURVE]) {
         assert!(is_weak(&array(key)), "{key}");
     }
     assert!(!is_weak(&SigningKey::generate().unwrap().public_key()));
 }
 
 #[test]
-fn a_key_file_is_private_like_openssls_and_never_overwritten() {
+fn key_file_matches_openssl_and_is_never_overwritten() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("key.pem");
     let key = SigningKey::from_seed(array(RFC_8032[0][0]));
@@ -167,7 +167,7 @@ fn a_key_file_is_private_like_openssls_and_never_overwritten() {
 }
 
 #[test]
-fn errors_name_the_file_and_the_remedy() {
+fn errors_include_path_and_hint() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("key.pem");
     let mut errors = vec![SigningKey::read(&path).unwrap_err()];
@@ -190,6 +190,6 @@ fn errors_name_the_file_and_the_remedy() {
 #[test]
 fn debug_shows_only_the_public_key() {
     let [seed, public, ..] = RFC_8032[0];
-    let shown = format!("{:?}", SigningKey::from_seed(array(seed)));
-    assert_eq!(shown, format!("SigningKey {{ public_key: \"{public}\", .. }}"));
+    let debug = format!("{:?}", SigningKey::from_seed(array(seed)));
+    assert_eq!(debug, format!("SigningKey {{ public_key: \"{public}\", .. }}"));
 }

@@ -88,7 +88,7 @@ async fn place_for_token(desk: &Desk, store: &MemberStore, asked: &Asked) -> Res
     let token = asked.token.as_ref();
     let token = token.ok_or("a join token is needed: `synod member invite` makes one")?;
     let token: JoinToken =
-        token.parse().map_err(|error: synod_crypto::TokenError| error.to_string())?;
+        token.parse().map_err(|error: synod_crypto::JoinTokenError| error.to_string())?;
     // Two that show the same token would otherwise both get a place. Whoever waited here might be gone
     // before its turn.
     let Ok(_turn) = desk.letting_in.try_lock() else {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::{MemberId, decode_all, encode_to_vec};
-use synod_crypto::{ClusterCa, Hash, sha256};
+use synod_crypto::{ClusterCa, Sha256Digest, sha256};
 use synod_net::{AskError, Security};
 use synod_store::{ChangeError, Consistency, Error};
 use tokio::sync::watch;
@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(crate) struct Custody {
     /// The digest of the authority that has signed this member's certificate.
-    trusted: watch::Sender<Option<Hash>>,
+    trusted: watch::Sender<Option<Sha256Digest>>,
     file: Option<PathBuf>,
 }
 
@@ -36,7 +36,7 @@ impl Custody {
     }
 
     /// The member shows another certificate from now on.
-    pub(crate) fn trust(&self, signer: Option<Hash>) {
+    pub(crate) fn trust(&self, signer: Option<Sha256Digest>) {
         self.trusted.send_replace(signer);
     }
 
@@ -57,7 +57,7 @@ impl Custody {
 }
 
 /// The digest of the authority behind the certificate that a member shows.
-pub(crate) fn signer(security: &Security) -> Option<Hash> {
+pub(crate) fn signer(security: &Security) -> Option<Sha256Digest> {
     match security {
         Security::Certificates(own) => Some(sha256(own.authority_certificate())),
         _ => None,

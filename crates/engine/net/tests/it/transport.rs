@@ -8,7 +8,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use synod_base::{Bytes, ClusterId, GroupId, MemberId};
-use synod_crypto::{ClusterCa, Credentials, HostCredentials, MemberIdentity, MemberKey, Trust};
+use synod_crypto::{
+    ClusterCa, ClusterTrust, HostCredentials, MemberCredentials, MemberIdentity, MemberKey,
+};
 use synod_net::{
     AskError, BindError, Frame, Handler, JoinError, JoinSecurity, Messages, Options, Question,
     Security, Transport, ask_to_join,
@@ -66,7 +68,7 @@ fn plain(cluster: u64, member: u64) -> Member {
 fn certified(authority: &ClusterCa, member: u64) -> Member {
     let key = MemberKey::create().unwrap();
     let issued = authority.issue(MemberId::new(member), &key.request().unwrap(), &[]).unwrap();
-    let credentials: Credentials = key.with_certificates(issued).unwrap();
+    let credentials: MemberCredentials = key.with_certificates(issued).unwrap();
     let security = Security::Certificates(Arc::new(credentials));
     start(options(authority.cluster().get(), member, security))
 }
@@ -310,7 +312,7 @@ async fn one_that_joins_asks_the_cluster_of_its_token_and_no_other() {
     let address = member.transport.address().to_string();
     let ask = |authority: &ClusterCa, topic| {
         let (address, trust) =
-            (address.clone(), JoinSecurity::Trust(Trust::Digest(authority.digest())));
+            (address.clone(), JoinSecurity::Trust(ClusterTrust::Digest(authority.digest())));
         async move { ask_to_join(&address, trust, topic, b"?", PATIENCE).await }
     };
     assert_eq!(ask(&ours, 1).await.unwrap(), b"\0?");
@@ -331,7 +333,7 @@ async fn one_that_joins_asks_the_cluster_of_its_token_and_no_other() {
 #[tokio::test]
 async fn one_that_joins_is_told_that_no_member_speaks_there() {
     let authority = ClusterCa::create(ClusterId::new(1)).unwrap();
-    let trust = JoinSecurity::Trust(Trust::Digest(authority.digest()));
+    let trust = JoinSecurity::Trust(ClusterTrust::Digest(authority.digest()));
     // What servers of HTTP and of TLS answer to what they do not understand.
     for answer in [&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], b"\x15\x03\x03\0\x02\x02\x32"] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
