@@ -11,7 +11,7 @@ use synod_client::{Candidate, Client};
 use synod_datadir::access::{self, Access, is_tls};
 use synod_datadir::credentials::{credentials_file, tls_of_member};
 use synod_datadir::{DataDir, LocalCluster, StoreChoice, StoreMembers};
-use synod_dial::{Address, AddressBook, Protection, is_loopback};
+use synod_dial::{AddressBook, ConnectionSecurity, DialTarget, is_loopback};
 use synod_etcd_store::User;
 use synod_member::host_and_port;
 use synod_operation::{Failure, FailureKind};
@@ -105,10 +105,13 @@ impl EndpointArgs {
         };
         let learned = StoreMembers::of(data_dir, &store).and_then(|known| known.for_commands());
         let is_encrypted = self.cacert.is_some() || store.access().cacert.is_some();
-        let (protection, scheme) =
-            if is_encrypted { (Protection::Tls, "https") } else { (Protection::Plain, "http") };
-        let book = AddressBook { learned, protection, ..AddressBook::default() };
-        let candidate = |Address { address, cluster }| {
+        let (protection, scheme) = if is_encrypted {
+            (ConnectionSecurity::Tls, "https")
+        } else {
+            (ConnectionSecurity::Plain, "http")
+        };
+        let book = AddressBook { learned, security: protection, ..AddressBook::default() };
+        let candidate = |DialTarget { address, cluster }| {
             Ok(Candidate {
                 client: self.client_at(&format!("{scheme}://{address}"), session)?,
                 cluster,

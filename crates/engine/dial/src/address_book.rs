@@ -17,16 +17,16 @@ use synod_base::ClusterId;
 /// Where a client looks for its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressBook {
-    pub named: Vec<String>,
-    pub learned: Option<Learned>,
-    pub protection: Protection,
+    pub configured: Vec<String>,
+    pub learned: Option<LearnedUrls>,
+    pub security: ConnectionSecurity,
     /// The address to try first, if it is among the others.
-    pub first: Option<String>,
+    pub preferred: Option<String>,
 }
 
 /// What a cluster has said of its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Learned {
+pub struct LearnedUrls {
     pub cluster: ClusterId,
     /// As the members announce them, such as `https://10.0.0.1:2379`.
     pub urls: Vec<String>,
@@ -34,9 +34,9 @@ pub struct Learned {
 
 /// What a client's connections carry, and what protects that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Protection {
+pub enum ConnectionSecurity {
     /// A password, in clear.
-    BarePassword,
+    PlaintextPassword,
     /// Nothing secret, in clear.
     #[default]
     Plain,
@@ -46,7 +46,7 @@ pub enum Protection {
 
 /// One place to try.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Address {
+pub struct DialTarget {
     /// `host:port`, or whatever was named.
     pub address: String,
     /// The cluster that has to answer there. None for a named address.
@@ -56,47 +56,47 @@ pub struct Address {
 impl AddressBook {
     /// What to try, in order, each once.
     #[must_use]
-    pub fn addresses(&self) -> Vec<Address> {
-        let named = self.named.iter().map(|address| (address.as_str(), None));
+    pub fn addresses(&self) -> Vec<DialTarget> {
+        let configured = self.configured.iter().map(|address| (address.as_str(), None));
         let learned = self.learned.iter().flat_map(|learned| {
-            let usable = learned.urls.iter().filter_map(|url| self.protection.admit(url));
+            let usable = learned.urls.iter().filter_map(|url| self.security.admit(url));
             usable.map(|address| (address, Some(learned.cluster)))
         });
-        let mut addresses: Vec<Address> = Vec::new();
-        for (address, cluster) in named.chain(learned) {
+        let mut addresses: Vec<DialTarget> = Vec::new();
+        for (address, cluster) in configured.chain(learned) {
             if addresses.iter().all(|known| known.address != address) {
-                addresses.push(Address { address: address.to_owned(), cluster });
+                addresses.push(DialTarget { address: address.to_owned(), cluster });
             }
         }
-        addresses.sort_by_key(|one| self.first.as_ref() != Some(&one.address));
+        addresses.sort_by_key(|candidate| self.preferred.as_ref() != Some(&candidate.address));
         addresses
     }
 }
 
-impl Learned {
+impl LearnedUrls {
     /// What a client keeps of the URLs that a member has listed.
     pub fn new(
         cluster: ClusterId,
         urls: impl IntoIterator<Item = String>,
         is_from_loopback: bool,
     ) -> Self {
-        let leads_there = |url: &String| {
+        let is_usable = |url: &String| {
             split(url).is_some_and(|(address, _)| {
-                let is_nowhere = ip(address).is_some_and(|ip| ip.is_unspecified());
-                !is_nowhere && (is_from_loopback || !is_loopback(address))
+                let is_unspecified = ip(address).is_some_and(|ip| ip.is_unspecified());
+                !is_unspecified && (is_from_loopback || !is_loopback(address))
             })
         };
-        Self { cluster, urls: urls.into_iter().filter(leads_there).collect() }
+        Self { cluster, urls: urls.into_iter().filter(is_usable).collect() }
     }
 }
 
-impl Protection {
+impl ConnectionSecurity {
     /// The `host:port` of a learned URL, if such a client may connect there.
     #[must_use]
     pub fn admit(self, url: &str) -> Option<&str> {
         let (address, is_tls) = split(url)?;
         match self {
-            Self::BarePassword => None,
+            Self::PlaintextPassword => None,
             Self::Plain => (!is_tls).then_some(address),
             Self::Tls => is_tls.then_some(address),
         }
@@ -120,10 +120,10 @@ fn split(url: &str) -> Option<(&str, bool)> {
     };
     let address = rest.strip_suffix('/').unwrap_or(rest);
     let (host, port) = address.rsplit_once(':')?;
-    let is_name = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     // To the native client, `unix:1` is the path of a socket.
     let is_host =
-        ip(address).is_some() || !["", "unix"].contains(&host) && host.chars().all(is_name);
+        ip(address).is_some() || !["", "unix"].contains(&host) && host.chars().all(is_name_char);
     (is_host && port.parse::<u16>().is_ok()).then_some((address, is_tls))
 }
 
@@ -142,51 +142,69 @@ mod tests {
 
     const CLUSTER: ClusterId = ClusterId::new(7);
 
-    fn book(urls: &[&str], is_from_loopback: bool, protection: Protection) -> AddressBook {
+    fn book(urls: &[&str], is_from_loopback: bool, security: ConnectionSecurity) -> AddressBook {
         let urls = urls.iter().map(|url| (*url).to_owned());
-        let learned = Some(Learned::new(CLUSTER, urls, is_from_loopback));
-        AddressBook { named: vec!["named:1".into()], learned, protection, first: None }
+        let learned = Some(LearnedUrls::new(CLUSTER, urls, is_from_loopback));
+        AddressBook { configured: vec!["named:1".into()], learned, security, preferred: None }
     }
 
-    fn tried(book: &AddressBook) -> Vec<String> {
-        book.addresses().into_iter().map(|one| one.address).collect()
+    fn dial_order(book: &AddressBook) -> Vec<String> {
+        book.addresses().into_iter().map(|candidate| candidate.address).collect()
     }
 
     #[test]
-    fn learned_addresses_follow_the_named_ones_and_count_for_their_cluster_only() {
-        let mut book =
-            book(&["http://a:1/", "http://named:1", "synod://a:1"], false, Protection::Plain);
-        let named = Address { address: "named:1".into(), cluster: None };
-        let learned = Address { address: "a:1".into(), cluster: Some(CLUSTER) };
-        assert_eq!(book.addresses(), [named.clone(), learned.clone()]);
-        book.first = Some("a:1".into());
-        assert_eq!(book.addresses(), [learned, named]);
+    fn learned_addresses_come_last_and_carry_cluster_id() {
+        let mut book = book(
+            &["http://a:1/", "http://named:1", "synod://a:1"],
+            false,
+            ConnectionSecurity::Plain,
+        );
+        let configured = DialTarget { address: "named:1".into(), cluster: None };
+        let learned = DialTarget { address: "a:1".into(), cluster: Some(CLUSTER) };
+        assert_eq!(book.addresses(), [configured.clone(), learned.clone()]);
+        book.preferred = Some("a:1".into());
+        assert_eq!(book.addresses(), [learned, configured]);
         book.learned = None;
-        assert_eq!(tried(&book), ["named:1"]);
+        assert_eq!(dial_order(&book), ["named:1"]);
     }
 
     #[test]
-    fn loopback_is_taken_only_from_loopback() {
+    fn accepts_loopback_only_from_loopback() {
         for address in
             ["127.0.0.1:1", "127.1.2.3:1", "[::1]:1", "[::ffff:127.0.0.1]:1", "LocalHost:1"]
         {
             let url = format!("http://{address}");
             let urls = [url.as_str(), "http://a:1"];
-            assert_eq!(tried(&book(&urls, false, Protection::Plain)), ["named:1", "a:1"]);
-            assert_eq!(tried(&book(&urls, true, Protection::Plain)), ["named:1", address, "a:1"]);
+            assert_eq!(
+                dial_order(&book(&urls, false, ConnectionSecurity::Plain)),
+                ["named:1", "a:1"]
+            );
+            assert_eq!(
+                dial_order(&book(&urls, true, ConnectionSecurity::Plain)),
+                ["named:1", address, "a:1"]
+            );
         }
     }
 
     #[test]
-    fn credentials_go_only_where_a_certificate_is_checked() {
+    fn filters_learned_urls_by_security() {
         let urls = ["http://127.0.0.1:1", "https://b:1", "synods://c:1"];
-        assert_eq!(tried(&book(&urls, true, Protection::Tls)), ["named:1", "b:1", "c:1"]);
-        assert_eq!(tried(&book(&urls, true, Protection::Plain)), ["named:1", "127.0.0.1:1"]);
-        assert_eq!(tried(&book(&urls, true, Protection::BarePassword)), ["named:1"]);
+        assert_eq!(
+            dial_order(&book(&urls, true, ConnectionSecurity::Tls)),
+            ["named:1", "b:1", "c:1"]
+        );
+        assert_eq!(
+            dial_order(&book(&urls, true, ConnectionSecurity::Plain)),
+            ["named:1", "127.0.0.1:1"]
+        );
+        assert_eq!(
+            dial_order(&book(&urls, true, ConnectionSecurity::PlaintextPassword)),
+            ["named:1"]
+        );
     }
 
     #[test]
-    fn what_leads_to_no_member_is_left_out() {
+    fn skips_invalid_urls() {
         let urls = [
             "",
             "a:1",
@@ -199,6 +217,6 @@ mod tests {
             "http://0.0.0.0:1",
             "http://[::]:1",
         ];
-        assert_eq!(tried(&book(&urls, true, Protection::Plain)), ["named:1"]);
+        assert_eq!(dial_order(&book(&urls, true, ConnectionSecurity::Plain)), ["named:1"]);
     }
 }

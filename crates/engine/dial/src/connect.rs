@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
 
 /// For looking up a name, and for connecting to each of its addresses.
-pub const STEP_TIME_MAX: Duration = Duration::from_secs(3);
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects to `host:port`.
 ///
@@ -22,7 +22,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 /// # Errors
 /// When the name is not known, or the resolver does not answer in time.
 pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
-    Ok(within(lookup_host(address)).await?.collect())
+    Ok(with_timeout(lookup_host(address)).await?.collect())
 }
 
 /// Connects to the first address that accepts. An address that swallows packets does not use up the time of the
@@ -33,7 +33,7 @@ pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
 pub async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for address in addresses {
-        match within(TcpStream::connect(address)).await {
+        match with_timeout(TcpStream::connect(address)).await {
             Ok(stream) => return Ok(stream),
             Err(failed) => error = failed,
         }
@@ -41,7 +41,7 @@ pub async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     Err(error)
 }
 
-async fn within<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time"));
-    tokio::time::timeout(STEP_TIME_MAX, step).await.unwrap_or_else(late)
+async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time"));
+    tokio::time::timeout(STEP_TIMEOUT, step).await.unwrap_or_else(timed_out)
 }

@@ -112,7 +112,7 @@ pub(crate) async fn answer<T>(
 mod tests {
     use std::sync::Arc;
 
-    use synod_dial::Endpoints;
+    use synod_dial::SharedEndpoints;
 
     use super::*;
     use crate::User;
@@ -121,7 +121,8 @@ mod tests {
     async fn of_watches_that_are_refused_together_one_gets_another_token() {
         // Nobody is asked here.
         let user = User { name: "guest".into(), password: "secret".into() };
-        let members = Members::new(Endpoints::named(["127.0.0.1:1"]), None, Some(user));
+        let members =
+            Members::new(SharedEndpoints::from_addresses(["127.0.0.1:1"]), None, Some(user));
         let mut one = Connection::new(members, &Tasks::new());
         let mut other = one.clone();
         let token = |connection: &Connection| connection.caller().login.unwrap().token();

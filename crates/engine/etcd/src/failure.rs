@@ -120,7 +120,7 @@ fn is_refusal(code: Code) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use synod_dial::Endpoints;
+    use synod_dial::SharedEndpoints;
     use synod_etcd_proto::etcdserverpb::TxnRequest;
     use synod_task::Tasks;
 
@@ -161,7 +161,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_that_no_member_took_was_not_done() {
         // Nobody listens on port 1.
-        let members = Members::new(Endpoints::named(["127.0.0.1:1"]), None, None);
+        let members = Members::new(SharedEndpoints::from_addresses(["127.0.0.1:1"]), None, None);
         let connection = Connection::new(members, &Tasks::new());
         let refused = connection.unary(TxnRequest::default()).await.unwrap_err();
         let write = Failure::new(Asked::Write, &refused);

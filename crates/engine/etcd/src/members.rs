@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use synod_base::ClusterId;
-use synod_dial::{Address, Endpoints};
+use synod_dial::{DialTarget, SharedEndpoints};
 use synod_etcd_proto::etcdserverpb::MemberListRequest;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
@@ -36,7 +36,7 @@ const PING_TIME_MAX: Duration = Duration::from_secs(3);
 /// The members' addresses as `host:port`, and whose turn it is. Clones take turns together.
 #[derive(Clone)]
 pub(crate) struct Members {
-    endpoints: Endpoints,
+    endpoints: SharedEndpoints,
     next: Arc<AtomicUsize>,
     tls: Option<TlsConnector>,
     /// In whose name a learned member is asked for its cluster.
@@ -50,7 +50,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl Members {
     pub(crate) fn new(
-        endpoints: Endpoints,
+        endpoints: SharedEndpoints,
         tls: Option<Arc<ClientConfig>>,
         user: Option<User>,
     ) -> Self {
@@ -92,7 +92,10 @@ impl Members {
         Err(io::Error::other(reasons.join("; ")))
     }
 
-    async fn connect(&self, Address { address, cluster }: &Address) -> io::Result<Box<dyn Stream>> {
+    async fn connect(
+        &self,
+        DialTarget { address, cluster }: &DialTarget,
+    ) -> io::Result<Box<dyn Stream>> {
         if let Some(cluster) = cluster {
             self.check_cluster(address, *cluster).await?;
         }
@@ -113,8 +116,11 @@ impl Members {
 
     /// Asks on a connection of its own, since etcd names its cluster only in answers.
     async fn check_cluster(&self, address: &str, expected: ClusterId) -> io::Result<()> {
-        let alone =
-            Self { endpoints: Endpoints::named([address]), next: Arc::default(), ..self.clone() };
+        let alone = Self {
+            endpoints: SharedEndpoints::from_addresses([address]),
+            next: Arc::default(),
+            ..self.clone()
+        };
         let listed = alone.caller().unary(MemberListRequest { linearizable: false }).await;
         let listed = listed.map_err(|status| io::Error::other(status.message().to_owned()))?;
         match ClusterId::new(listed.header.unwrap_or_default().cluster_id) {
@@ -160,7 +166,7 @@ mod tests {
         }
         let addresses: Vec<_> =
             listeners.iter().map(|one| one.local_addr().unwrap().to_string()).collect();
-        let members = Members::new(Endpoints::named(&addresses), None, None);
+        let members = Members::new(SharedEndpoints::from_addresses(&addresses), None, None);
         let next = async || {
             members.dial().await.map(drop).unwrap();
             members.next.load(Ordering::Relaxed)

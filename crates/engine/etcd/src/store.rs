@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use prost::Message;
 use synod_base::{LeaseId, Revision};
-use synod_dial::Endpoints;
+use synod_dial::SharedEndpoints;
 use synod_etcd_proto::{VERIFIED_HEADER, etcdserverpb as pb};
 use synod_keyspace::{Command, Error as Refusal, RequestLimits};
 use synod_store::{
@@ -44,7 +44,7 @@ const FOLLOWER: TaskKind = TaskKind::errand("etcd-watch");
 #[must_use]
 pub struct Options {
     /// Its members as `host:port`.
-    pub endpoints: Endpoints,
+    pub endpoints: SharedEndpoints,
     /// What the keys begin with. Whoever uses the same prefix uses the same store.
     pub prefix: String,
     /// Where watches run as tasks.
@@ -64,7 +64,7 @@ impl Options {
     /// Keys below `synod/`, and a task tree of the store's own.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
-            endpoints: Endpoints::named(endpoints),
+            endpoints: SharedEndpoints::from_addresses(endpoints),
             prefix: "synod/".into(),
             tasks: Tasks::new(),
             tls: None,

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use synod_base::{Backoff, decode_all};
-use synod_dial::{Address, Endpoints};
+use synod_dial::{DialTarget, SharedEndpoints};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -43,7 +43,7 @@ pub(crate) enum Word {
 
 /// A client's connection to the cluster.
 pub(crate) struct Link {
-    endpoints: Endpoints,
+    endpoints: SharedEndpoints,
     security: Security,
     pause_max: Duration,
     words: UnboundedReceiver<Word>,
@@ -107,12 +107,12 @@ impl Link {
     }
 
     /// The next address of a round. The addresses may have changed since the round began.
-    fn untried(&self, tried: &[String]) -> Option<Address> {
+    fn untried(&self, tried: &[String]) -> Option<DialTarget> {
         self.endpoints.addresses().into_iter().find(|one| !tried.contains(&one.address))
     }
 
     /// Connects to a member and stays with it as long as that is of use. Answers whether it was.
-    async fn visit(&mut self, address: &Address) -> Result<bool, Unused> {
+    async fn visit(&mut self, address: &DialTarget) -> Result<bool, Unused> {
         let endpoint = address.address.as_str();
         let (to, security) = (endpoint.to_owned(), self.security.clone());
         let cluster = self.peer.borrow().as_ref().ok().map(|peer| peer.cluster).or(address.cluster);
@@ -235,14 +235,14 @@ impl Link {
 
 /// Whether the member lives, and is part of a cluster that does.
 struct Pulse {
-    endpoints: Endpoints,
+    endpoints: SharedEndpoints,
     heard: Instant,
     is_asked: bool,
     leaderless: Option<Instant>,
 }
 
 impl Pulse {
-    fn new(endpoints: Endpoints) -> Self {
+    fn new(endpoints: SharedEndpoints) -> Self {
         Self { endpoints, heard: Instant::now(), is_asked: false, leaderless: None }
     }
 

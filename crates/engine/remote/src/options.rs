@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_dial::Endpoints;
+use synod_dial::SharedEndpoints;
 use synod_task::Tasks;
 use tokio_rustls::rustls::ClientConfig;
 
@@ -18,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 #[must_use]
 pub struct Options {
     /// Members as `host:port`, or `unix:PATH` for one on this machine. One at a time is used, and the next one when that fails.
-    pub endpoints: Endpoints,
+    pub endpoints: SharedEndpoints,
     /// What protects the connection.
     pub security: Security,
     /// How long a call waits while no member can be reached.
@@ -33,7 +33,7 @@ impl Options {
     /// The usual patience, no encryption, and a task tree of the client's own.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
-            endpoints: Endpoints::named(endpoints),
+            endpoints: SharedEndpoints::from_addresses(endpoints),
             security: Security::Plain,
             patience: PATIENCE,
             pause_max: PAUSE_MAX,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use synod_base::{ClusterId, MemberId, encode_to_vec};
-use synod_dial::STEP_TIME_MAX;
+use synod_dial::STEP_TIMEOUT;
 use synod_keyspace::{Command, CommandOutcome, RequestOrigin};
 use synod_store::{
     AttachedKey, BoxFuture, Capabilities, ChangeError, Cluster, Consistency, Error, KeyspaceId,
@@ -78,7 +78,7 @@ impl Remote {
             let connected = async { peer.wait_for(Result::is_ok).await.is_ok() };
             // Machines that are gone must not use up the time of the members that replaced them.
             let has_learned = addresses.iter().any(|address| address.cluster.is_some());
-            let round = addresses.iter().filter(|_| has_learned).map(|_| STEP_TIME_MAX).sum();
+            let round = addresses.iter().filter(|_| has_learned).map(|_| STEP_TIMEOUT).sum();
             let _ = tokio::time::timeout(options.patience.max(round), connected).await;
             let found = peer.borrow().clone().map_err(|reason| Error::Unreachable { reason })?;
             if found.capabilities == SIGNED_ONLY {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use synod_controller::RangeWatcher;
 use synod_datadir::{DataDir, OutsideStore, StoreChoice, StoreClient, StoreMembers, StoreUrl};
-use synod_dial::Learned;
+use synod_dial::LearnedUrls;
 use synod_store::SYNOD;
 use synod_task::{TaskKind, Tasks};
 use tokio::time::{sleep, timeout};
@@ -73,16 +73,17 @@ impl Following {
 
     async fn learn(&self) {
         let endpoints = &self.store.endpoints;
-        let before = endpoints.reached();
+        let before = endpoints.last_connection();
         let listing = match self.store.listing().await {
             Ok(listing) => listing,
             Err(error) => return tracing::debug!(%error, "the store's members are not listed"),
         };
         // After a new connection it is not known which member has answered.
-        let Some(reached) = endpoints.reached().filter(|now| Some(now) == before.as_ref()) else {
+        let Some(reached) = endpoints.last_connection().filter(|now| Some(now) == before.as_ref())
+        else {
             return;
         };
-        let kept = |urls: Vec<String>| Learned::new(listing.cluster, urls, reached.is_loopback);
+        let kept = |urls: Vec<String>| LearnedUrls::new(listing.cluster, urls, reached.is_loopback);
         let (for_store, for_commands) = (kept(listing.store_urls), kept(listing.client_urls));
         endpoints.edit(|book| book.learned = Some(for_store.clone()));
         self.note(|known| {
@@ -106,7 +107,7 @@ impl Following {
             tracing::info!(store = %url, "the store has a new list of members");
             self.store
                 .endpoints
-                .edit(|book| (book.named, book.first) = (url.members().to_vec(), None));
+                .edit(|book| (book.configured, book.preferred) = (url.members().to_vec(), None));
             self.note(|known| known.store = url.to_string());
             used = url;
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use synod_crypto::ClientCertificate;
-use synod_dial::{Protection, is_loopback};
+use synod_dial::{ConnectionSecurity, is_loopback};
 use synod_etcd_store::User;
 use synod_member::split_url;
 use synod_operation::{Failure, FailureKind};
@@ -50,11 +50,11 @@ impl Access {
         Ok(Some(User { name: name.clone(), password: password(file)? }))
     }
 
-    pub(crate) fn protection(&self) -> Protection {
+    pub(crate) fn protection(&self) -> ConnectionSecurity {
         match (&self.cacert, &self.user) {
-            (Some(_), _) => Protection::Tls,
-            (None, Some(_)) => Protection::BarePassword,
-            (None, None) => Protection::Plain,
+            (Some(_), _) => ConnectionSecurity::Tls,
+            (None, Some(_)) => ConnectionSecurity::PlaintextPassword,
+            (None, None) => ConnectionSecurity::Plain,
         }
     }
 }

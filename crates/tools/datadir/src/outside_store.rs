@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use synod_base::ClusterId;
-use synod_dial::{AddressBook, Endpoints};
+use synod_dial::{AddressBook, SharedEndpoints};
 use synod_etcd_store::EtcdStore;
 use synod_operation::{Failure, FailureKind};
 use synod_remote::{Remote, Security};
@@ -18,7 +18,7 @@ use crate::store_url::{Kind, StoreUrl};
 pub struct OutsideStore {
     pub client: StoreClient,
     /// Where the client looks for members.
-    pub endpoints: Endpoints,
+    pub endpoints: SharedEndpoints,
 }
 
 pub enum StoreClient {
@@ -43,11 +43,11 @@ impl OutsideStore {
         tasks: &Tasks,
     ) -> Result<Self> {
         let access = url.access();
-        let endpoints = Endpoints::new(AddressBook {
-            named: url.members().to_vec(),
+        let endpoints = SharedEndpoints::new(AddressBook {
+            configured: url.members().to_vec(),
             learned: known.and_then(StoreMembers::for_store),
-            protection: access.protection(),
-            first: known.and_then(|known| known.reached.clone()),
+            security: access.protection(),
+            preferred: known.and_then(|known| known.reached.clone()),
         });
         let connected = match url.kind {
             Kind::Etcd => {

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use synod_base::ClusterId;
-use synod_dial::Learned;
+use synod_dial::LearnedUrls;
 use synod_sys::file::{Durability, replace};
 
 use crate::data_dir::DataDir;
@@ -48,11 +48,11 @@ impl StoreMembers {
         u64::from_str_radix(&self.cluster, 16).ok().map(ClusterId::new)
     }
 
-    pub(crate) fn for_store(&self) -> Option<Learned> {
-        Some(Learned { cluster: self.cluster()?, urls: self.store_urls.clone() })
+    pub(crate) fn for_store(&self) -> Option<LearnedUrls> {
+        Some(LearnedUrls { cluster: self.cluster()?, urls: self.store_urls.clone() })
     }
 
-    pub fn for_commands(&self) -> Option<Learned> {
-        Some(Learned { cluster: self.cluster()?, urls: self.client_urls.clone() })
+    pub fn for_commands(&self) -> Option<LearnedUrls> {
+        Some(LearnedUrls { cluster: self.cluster()?, urls: self.client_urls.clone() })
     }
 }
