@@ -12,7 +12,7 @@ use synod_datadir::access::{self, Access, is_tls};
 use synod_datadir::credentials::{credentials_file, tls_of_member};
 use synod_datadir::{DataDir, LocalCluster, StoreChoice, StoreMembers};
 use synod_dial::{AddressBook, ConnectionSecurity, DialTarget, is_loopback};
-use synod_etcd_store::User;
+use synod_etcd_store::EtcdCredentials;
 use synod_member::host_and_port;
 use synod_operation::{Failure, FailureKind};
 use tokio_rustls::rustls::ClientConfig;
@@ -134,7 +134,7 @@ impl EndpointArgs {
     }
 
     /// The user that was named. Else that of `--store`, as long as only that store's members are asked.
-    fn user(&self, data_dir: &DataDir) -> Result<Option<User>> {
+    fn user(&self, data_dir: &DataDir) -> Result<Option<EtcdCredentials>> {
         let Some(name) = self.user.clone() else {
             return match StoreChoice::of(data_dir) {
                 Ok(StoreChoice::Elsewhere(store)) if !self.is_named() && self.cacert.is_none() => {
@@ -154,7 +154,7 @@ impl EndpointArgs {
                 return Err(Failure::new(FailureKind::Usage, message).into());
             }
         };
-        Ok(Some(User { name, password: self.password.get_or_init(|| password).clone() }))
+        Ok(Some(EtcdCredentials { name, password: self.password.get_or_init(|| password).clone() }))
     }
 
     fn nameless_client_at(&self, url: &str, session: &Session) -> Result<Client> {

@@ -11,22 +11,22 @@ use synod_store::{
 };
 
 use crate::EtcdStore;
-use crate::failure::{Asked, plain};
+use crate::error::{CallKind, store_error};
 
 impl EtcdStore {
     /// The cluster and its members, from one answer. Every user may ask for it, unlike for the status.
     ///
     /// # Errors
     /// When no member answers.
-    pub async fn listing(
+    pub async fn member_list(
         &self,
         consistency: Consistency,
     ) -> Result<(ClusterId, Vec<MemberInfo>), Error> {
         let linearizable = consistency != Consistency::Serializable;
         let request = pb::MemberListRequest { linearizable };
         let listed = self.connection.unary(request).await;
-        let listed = listed.map_err(|status| plain(Asked::Read, &status))?;
-        let mut members: Vec<_> = listed.members.into_iter().map(member).collect();
+        let listed = listed.map_err(|status| store_error(CallKind::Read, &status))?;
+        let mut members: Vec<_> = listed.members.into_iter().map(member_info).collect();
         members.sort_unstable_by_key(|member| member.id);
         Ok((ClusterId::new(listed.header.unwrap_or_default().cluster_id), members))
     }
@@ -35,8 +35,8 @@ impl EtcdStore {
 impl Cluster for EtcdStore {
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, Error>> {
         Box::pin(async move {
-            let asked = self.connection.unary(pb::StatusRequest {}).await;
-            let status = asked.map_err(|status| plain(Asked::Read, &status))?;
+            let result = self.connection.unary(pb::StatusRequest {}).await;
+            let status = result.map_err(|status| store_error(CallKind::Read, &status))?;
             let header = status.header.unwrap_or_default();
             Ok(MemberStatus {
                 cluster: ClusterId::new(header.cluster_id),
@@ -55,34 +55,34 @@ impl Cluster for EtcdStore {
     }
 
     fn members(&self, consistency: Consistency) -> BoxFuture<'_, Result<Vec<MemberInfo>, Error>> {
-        Box::pin(async move { Ok(self.listing(consistency).await?.1) })
+        Box::pin(async move { Ok(self.member_list(consistency).await?.1) })
     }
 
     fn add_member(&self, _: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>> {
-        Box::pin(refuse())
+        Box::pin(unsupported_change())
     }
 
     fn remove_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(refuse())
+        Box::pin(unsupported_change())
     }
 
     fn promote_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(refuse())
+        Box::pin(unsupported_change())
     }
 
     fn update_member(&self, _: MemberId, _: Vec<String>) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(refuse())
+        Box::pin(unsupported_change())
     }
 
     fn transfer_leadership(
         &self,
         _: Option<MemberId>,
     ) -> BoxFuture<'_, Result<MemberId, ChangeError>> {
-        Box::pin(refuse())
+        Box::pin(unsupported_change())
     }
 
     fn invite(&self, _: Duration) -> BoxFuture<'_, Result<String, ChangeError>> {
-        Box::pin(refuse())
+        Box::pin(unsupported_change())
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
@@ -91,12 +91,12 @@ impl Cluster for EtcdStore {
     }
 }
 
-async fn refuse<T>() -> Result<T, ChangeError> {
+async fn unsupported_change<T>() -> Result<T, ChangeError> {
     let what = "changing an etcd cluster; do it with `etcdctl member`";
     Err(Error::Unsupported { what: what.into() }.into())
 }
 
-fn member(member: Member) -> MemberInfo {
+fn member_info(member: Member) -> MemberInfo {
     MemberInfo {
         id: MemberId::new(member.id),
         name: member.name,

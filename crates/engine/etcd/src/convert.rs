@@ -15,9 +15,9 @@ use synod_store::{
 
 /// Where the keyspace lies among etcd's keys.
 #[derive(Clone, Debug)]
-pub(crate) struct Prefix(Vec<u8>);
+pub(crate) struct KeyPrefix(Vec<u8>);
 
-impl Prefix {
+impl KeyPrefix {
     pub(crate) fn new(prefix: &str) -> Self {
         Self(prefix.as_bytes().to_vec())
     }
@@ -69,7 +69,7 @@ impl Prefix {
         Ok(Arc::new(Event { index, kv, prev }))
     }
 
-    pub(crate) fn asked(&self, request: &RangeRequest) -> Asked {
+    pub(crate) fn range_request(&self, request: &RangeRequest) -> Asked {
         let (key, range_end) = self.range(&request.range);
         let (sort_order, sort_target) = request.sort.map_or_else(Default::default, sort);
         let bound = |revision: Option<Revision>| revision.map_or(0, signed);
@@ -93,13 +93,14 @@ impl Prefix {
     }
 
     /// What was found, when the cluster was at `at` unless the answer says more.
-    pub(crate) fn found(&self, found: &Found, at: Revision) -> RangeResponse {
-        let at_least = found.header.as_ref().map_or(Revision::ZERO, |h| revision(h.revision));
+    pub(crate) fn range_response(&self, response: &Found, min_revision: Revision) -> RangeResponse {
+        let header_revision =
+            response.header.as_ref().map_or(Revision::ZERO, |h| revision(h.revision));
         RangeResponse {
-            kvs: found.kvs.iter().map(|kv| self.key_value(kv)).collect(),
-            more: found.more,
-            count: usize::try_from(found.count).unwrap_or_default(),
-            revision: at.max(at_least),
+            kvs: response.kvs.iter().map(|kv| self.key_value(kv)).collect(),
+            more: response.more,
+            count: usize::try_from(response.count).unwrap_or_default(),
+            revision: min_revision.max(header_revision),
         }
     }
 }
@@ -158,8 +159,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_stay_below_the_prefix() {
-        let prefix = Prefix::new("synod/");
+    fn ranges_stay_within_prefix() {
+        let prefix = KeyPrefix::new("synod/");
         let range = |range: KeyRange| {
             let (key, end) = prefix.range(&range);
             (String::from_utf8(key).unwrap(), String::from_utf8(end).unwrap())

@@ -6,17 +6,17 @@
 //! apply, leases that leave their keys, bounded reads, and client sessions. Without the last, a write
 //! whose answer is lost has an unknown outcome. A compaction concerns all of etcd's keys.
 
+mod auth;
 mod cluster;
 mod connection;
+mod connector;
 mod convert;
-mod failure;
-mod members;
-mod patience;
+mod error;
+mod idle_timeout;
 mod rpc;
 mod store;
 mod txn;
-mod user;
 mod watch;
 
-pub use store::{EtcdStore, Options, Room};
-pub use user::User;
+pub use auth::EtcdCredentials;
+pub use store::{EtcdStore, EtcdStoreOptions, StorageUsage};

@@ -18,15 +18,17 @@ use tokio::sync::mpsc;
 use tokio_rustls::rustls::ClientConfig;
 use tonic::{Response, Status};
 
-use crate::connection::{Connection, answer};
-use crate::convert::{Prefix, check_keyspace, check_range, lease, lease_number, signed, unsigned};
-use crate::failure::{Asked, Failure, plain, too_large};
-use crate::members::Members;
-use crate::patience::SILENCE_MAX;
+use crate::auth::EtcdCredentials;
+use crate::connection::{EtcdConnection, into_message};
+use crate::connector::MemberConnector;
+use crate::convert::{
+    KeyPrefix, check_keyspace, check_range, lease, lease_number, signed, unsigned,
+};
+use crate::error::{CallKind, EtcdError, store_error, too_large};
+use crate::idle_timeout::IDLE_TIMEOUT;
 use crate::rpc::UnaryRequest;
 use crate::txn;
-use crate::user::User;
-use crate::watch::Follower;
+use crate::watch::WatchForwarder;
 
 /// Operations per list of a transaction that etcd takes unless it is told otherwise.
 const OPS_MAX: usize = 128;
@@ -37,12 +39,12 @@ const TTL_SECONDS: std::ops::RangeInclusive<u64> = 1..=9_000_000_000;
 /// Batches that wait for a watcher. The rest waits at etcd.
 const WATCH_BATCHES: usize = 4;
 
-const FOLLOWER: TaskKind = TaskKind::errand("etcd-watch");
+const WATCH_FORWARDER: TaskKind = TaskKind::errand("etcd-watch");
 
 /// Where etcd is, and what of it is ours.
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct Options {
+pub struct EtcdStoreOptions {
     /// Its members as `host:port`.
     pub endpoints: SharedEndpoints,
     /// What the keys begin with. Whoever uses the same prefix uses the same store.
@@ -52,15 +54,15 @@ pub struct Options {
     /// How connections are encrypted, if they are.
     pub tls: Option<Arc<ClientConfig>>,
     /// In whose name calls are made, where etcd asks for one.
-    pub user: Option<User>,
+    pub user: Option<EtcdCredentials>,
     /// A key that this user may read, whether it is there or not: what etcd answers with tells the newest
     /// revision.
-    pub probe: String,
+    pub probe_key: String,
     /// Whether a member of a PBFT store will do, although its answers prove nothing.
-    pub takes_unverified: bool,
+    pub allow_unverified: bool,
 }
 
-impl Options {
+impl EtcdStoreOptions {
     /// Keys below `synod/`, and a task tree of the store's own.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
@@ -69,15 +71,15 @@ impl Options {
             tasks: Tasks::new(),
             tls: None,
             user: None,
-            probe: "a".into(),
-            takes_unverified: false,
+            probe_key: "a".into(),
+            allow_unverified: false,
         }
     }
 }
 
 /// What a cluster holds, and what it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct StorageUsage {
     /// Bytes in use, history included.
     pub used: u64,
     /// The most that there may be, where that is told: by etcd since 3.6.
@@ -89,8 +91,8 @@ pub struct Room {
 /// Cancel safety: as the port says.
 #[derive(Clone, Debug)]
 pub struct EtcdStore {
-    pub(crate) connection: Connection,
-    prefix: Prefix,
+    pub(crate) connection: EtcdConnection,
+    prefix: KeyPrefix,
     probe: KeyRange,
     tasks: Tasks,
 }
@@ -105,16 +107,16 @@ impl EtcdStore {
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub fn connect(options: Options) -> BoxFuture<'static, Result<Self, Error>> {
+    pub fn connect(options: EtcdStoreOptions) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let count = options.endpoints.addresses().len();
             if count == 0 {
                 return Err(Error::Unreachable { reason: "no endpoint was given".into() });
             }
-            let members = Members::new(options.endpoints, options.tls, options.user);
-            let connection = Connection::new(members, &options.tasks);
-            let prefix = Prefix::new(&options.prefix);
-            let probe = KeyRange::key(options.probe.as_bytes());
+            let connector = MemberConnector::new(options.endpoints, options.tls, options.user);
+            let connection = EtcdConnection::new(connector, &options.tasks);
+            let prefix = KeyPrefix::new(&options.prefix);
+            let probe = KeyRange::key(options.probe_key.as_bytes());
             let store = Self { connection, prefix, probe, tasks: options.tasks };
             let mut probed = store.probe().await;
             for _ in 1..count {
@@ -124,11 +126,11 @@ impl EtcdStore {
             }
             let headers = probed.as_ref().map_or_else(Status::metadata, Response::metadata);
             if headers.get(VERIFIED_HEADER).is_some_and(|it| it == "no")
-                && !options.takes_unverified
+                && !options.allow_unverified
             {
                 return Err(Error::runs_pbft());
             }
-            probed.map(|_| store).map_err(|status| plain(Asked::Read, &status))
+            probed.map(|_| store).map_err(|status| store_error(CallKind::Read, &status))
         })
     }
 
@@ -136,111 +138,119 @@ impl EtcdStore {
     ///
     /// # Errors
     /// When no member answers.
-    pub async fn room(&self) -> Result<Room, Error> {
+    pub async fn storage_usage(&self) -> Result<StorageUsage, Error> {
         let status = self.connection.unary(pb::StatusRequest {}).await;
-        let status = status.map_err(|status| plain(Asked::Read, &status))?;
+        let status = status.map_err(|status| store_error(CallKind::Read, &status))?;
         let quota = Some(unsigned(status.db_size_quota)).filter(|quota| *quota > 0);
-        Ok(Room { used: unsigned(status.db_size_in_use), quota })
+        Ok(StorageUsage { used: unsigned(status.db_size_in_use), quota })
     }
 
     /// The newest revision, agreed by a quorum.
     ///
     /// # Errors
     /// When no member answers, or the user may not read the probe.
-    pub async fn newest(&self) -> Result<Revision, Error> {
+    pub async fn newest_revision(&self) -> Result<Revision, Error> {
         match self.connection.unary(self.probe_request()).await {
-            Ok(found) => Ok(self.prefix.found(&found, Revision::ZERO).revision),
-            Err(status) => Err(plain(Asked::Read, &status)),
+            Ok(response) => Ok(self.prefix.range_response(&response, Revision::ZERO).revision),
+            Err(status) => Err(store_error(CallKind::Read, &status)),
         }
     }
 
     /// Reads the probe key, and returns only the response's metadata.
     async fn probe(&self) -> Result<Response<()>, Status> {
         let request = self.probe_request().encode_to_vec();
-        Ok(self.connection.caller().unary_raw(pb::RangeRequest::PATH, request).await?.map(drop))
+        Ok(self.connection.channel().unary_raw(pb::RangeRequest::PATH, request).await?.map(drop))
     }
 
     fn probe_request(&self) -> pb::RangeRequest {
         let probe = RangeRequest::new(SYNOD, self.probe.clone());
         let request = RangeRequest { count_only: true, ..probe };
-        self.prefix.asked(&request)
+        self.prefix.range_request(&request)
     }
 
     async fn range(
         &self,
         request: RangeRequest,
-        asked: pb::RangeRequest,
+        etcd_request: pb::RangeRequest,
     ) -> Result<RangeResponse, Error> {
-        let found = self.connection.unary(asked).await;
-        match found {
-            Ok(found) => Ok(self.prefix.found(&found, Revision::ZERO)),
-            Err(status) => Err(self.of_revision(Asked::Read, &status, request.revision).await),
+        let response = self.connection.unary(etcd_request).await;
+        match response {
+            Ok(response) => Ok(self.prefix.range_response(&response, Revision::ZERO)),
+            Err(status) => {
+                Err(self.revision_error(CallKind::Read, &status, request.revision).await)
+            }
         }
     }
 
     /// What etcd says of a revision, with the numbers that it leaves out.
-    async fn of_revision(
+    async fn revision_error(
         &self,
-        asked: Asked,
+        kind: CallKind,
         status: &Status,
         requested: Option<Revision>,
     ) -> Error {
         let requested = requested.unwrap_or(Revision::ZERO);
-        match Failure::new(asked, status) {
-            Failure::Compacted => match self.compaction(requested).await {
+        match EtcdError::new(kind, status) {
+            EtcdError::Compacted => match self.compaction_revision(requested).await {
                 Ok(compacted) => Refusal::Compacted { requested, compacted }.into(),
                 Err(error) => error,
             },
-            Failure::FutureRevision => match self.newest().await {
+            EtcdError::FutureRevision => match self.newest_revision().await {
                 Ok(newest) => Refusal::FutureRevision { requested, newest }.into(),
                 Err(error) => error,
             },
-            _ => plain(asked, status),
+            _ => store_error(kind, status),
         }
     }
 
     /// The compaction revision when `compacted` is gone. Etcd tells it only those who watch from before it,
     /// so nobody hears of the first revision.
-    async fn compaction(&self, compacted: Revision) -> Result<Revision, Error> {
-        let (watcher, mut batches) = mpsc::channel(1);
-        let mut follower = self.follower(self.probe.clone(), Revision::new(1));
-        let responses = follower.open().await.map_err(|status| plain(Asked::Read, &status))?;
-        let told = async {
+    async fn compaction_revision(&self, compacted: Revision) -> Result<Revision, Error> {
+        let (sender, mut batches) = mpsc::channel(1);
+        let mut forwarder = self.watch_forwarder(self.probe.clone(), Revision::new(1));
+        let responses =
+            forwarder.open().await.map_err(|status| store_error(CallKind::Read, &status))?;
+        let first_batch = async {
             tokio::select! {
                 // When it ends, what it told is still to be read.
-                () = follower.run(responses, watcher) => batches.try_recv().ok(),
+                () = forwarder.run(responses, sender) => batches.try_recv().ok(),
                 batch = batches.recv() => batch,
             }
         };
-        match tokio::time::timeout(SILENCE_MAX, told).await {
+        match tokio::time::timeout(IDLE_TIMEOUT, first_batch).await {
             Ok(Some(Err(Error::Refused(Refusal::Compacted { compacted, .. })))) => Ok(compacted),
             Ok(Some(Err(error))) => Err(error),
             _ => Ok(compacted),
         }
     }
 
-    fn follower(&self, range: KeyRange, next: Revision) -> Follower {
-        Follower { connection: self.connection.clone(), prefix: self.prefix.clone(), range, next }
+    fn watch_forwarder(&self, range: KeyRange, next: Revision) -> WatchForwarder {
+        WatchForwarder {
+            connection: self.connection.clone(),
+            prefix: self.prefix.clone(),
+            range,
+            next_revision: next,
+        }
     }
 
     async fn apply(&self, txn: &Txn) -> Result<TxnResponse, Error> {
         let limits = RequestLimits { ops_max: OPS_MAX, ..RequestLimits::default() };
         Command::Txn(txn.clone()).check(&limits)?;
-        let asked = txn::asked(&self.prefix, txn)?;
-        let len = asked.encoded_len();
-        match self.connection.unary(asked).await {
-            Ok(done) => Ok(txn::answered(&self.prefix, txn, &done)),
-            Err(status) => Err(match Failure::new(Asked::Write, &status) {
-                Failure::LeaseNotFound => self.missing(txn).await,
-                Failure::Full => self.full().await,
-                Failure::TooLarge(max) => too_large(len, max),
-                _ => plain(Asked::Write, &status),
+        let request = txn::to_request(&self.prefix, txn)?;
+        let len = request.encoded_len();
+        match self.connection.unary(request).await {
+            Ok(response) => Ok(txn::from_response(&self.prefix, txn, &response)),
+            Err(status) => Err(match EtcdError::new(CallKind::Write, &status) {
+                EtcdError::LeaseNotFound => self.missing_lease_error(txn).await,
+                EtcdError::NoSpace => self.quota_error().await,
+                EtcdError::TooLarge(max) => too_large(len, max),
+                _ => store_error(CallKind::Write, &status),
             }),
         }
     }
 
     /// Which of the transaction's leases is gone.
-    async fn missing(&self, txn: &Txn) -> Error {
+    async fn missing_lease_error(&self, txn: &Txn) -> Error {
         let leases = txn::leases(txn);
         for lease in &leases {
             if let Err(error) = self.lease_status(*lease).await {
@@ -252,10 +262,10 @@ impl EtcdStore {
     }
 
     /// That etcd has no room, and how much it has used.
-    async fn full(&self) -> Error {
-        let room = self.room().await.unwrap_or(Room { used: 0, quota: None });
-        let quota = room.quota.unwrap_or(room.used);
-        Refusal::QuotaExceeded { keyspace: SYNOD, used: room.used, quota }.into()
+    async fn quota_error(&self) -> Error {
+        let usage = self.storage_usage().await.unwrap_or(StorageUsage { used: 0, quota: None });
+        let quota = usage.quota.unwrap_or(usage.used);
+        Refusal::QuotaExceeded { keyspace: SYNOD, used: usage.used, quota }.into()
     }
 
     async fn time_to_live(
@@ -264,8 +274,8 @@ impl EtcdStore {
         keys: bool,
     ) -> Result<pb::LeaseTimeToLiveResponse, Error> {
         let request = pb::LeaseTimeToLiveRequest { id: lease_number(id), keys };
-        let answered = self.connection.unary(request).await;
-        let lease = answered.map_err(|status| of_lease(Asked::Read, &status, id))?;
+        let result = self.connection.unary(request).await;
+        let lease = result.map_err(|status| lease_error(CallKind::Read, &status, id))?;
         // One whose time is over lives on until etcd has ended it, and then its keys go, too. Only what is
         // gone was never granted any time.
         let is_gone = lease.ttl < 0 && lease.granted_ttl == 0;
@@ -274,11 +284,11 @@ impl EtcdStore {
 }
 
 /// What etcd says of a lease.
-fn of_lease(asked: Asked, status: &Status, id: LeaseId) -> Error {
-    match Failure::new(asked, status) {
-        Failure::LeaseExists => Refusal::LeaseExists(id).into(),
-        Failure::LeaseNotFound => Refusal::LeaseNotFound(id).into(),
-        _ => plain(asked, status),
+fn lease_error(kind: CallKind, status: &Status, id: LeaseId) -> Error {
+    match EtcdError::new(kind, status) {
+        EtcdError::LeaseExists => Refusal::LeaseExists(id).into(),
+        EtcdError::LeaseNotFound => Refusal::LeaseNotFound(id).into(),
+        _ => store_error(kind, status),
     }
 }
 
@@ -327,13 +337,13 @@ impl Store for EtcdStore {
         Box::pin(async move {
             check_keyspace(request.keyspace)?;
             check_range(&request.range)?;
-            let mut asked = self.prefix.asked(&request);
-            asked.serializable = match consistency {
+            let mut etcd_request = self.prefix.range_request(&request);
+            etcd_request.serializable = match consistency {
                 Consistency::Bounded(_) => return unsupported("bounded reads"),
                 Consistency::Linearizable => false,
                 Consistency::Serializable => true,
             };
-            self.range(request, asked).await
+            self.range(request, etcd_request).await
         })
     }
 
@@ -344,12 +354,13 @@ impl Store for EtcdStore {
             let start = match request.from {
                 Some(from) => from,
                 // The member that serves the watch may lag behind the newest revision.
-                None => self.newest().await?.next(),
+                None => self.newest_revision().await?.next(),
             };
-            let mut follower = self.follower(request.range, start);
-            let responses = follower.open().await.map_err(|status| plain(Asked::Read, &status))?;
-            let (watcher, batches) = mpsc::channel(WATCH_BATCHES);
-            self.tasks.spawn(FOLLOWER, follower.run(responses, watcher));
+            let mut forwarder = self.watch_forwarder(request.range, start);
+            let responses =
+                forwarder.open().await.map_err(|status| store_error(CallKind::Read, &status))?;
+            let (sender, batches) = mpsc::channel(WATCH_BATCHES);
+            self.tasks.spawn(WATCH_FORWARDER, forwarder.run(responses, sender));
             Ok(Watch::new(batches, start))
         })
     }
@@ -368,7 +379,9 @@ impl Store for EtcdStore {
             let request = pb::CompactionRequest { revision: signed(revision), physical: false };
             match self.connection.unary(request).await {
                 Ok(_) => Ok(()),
-                Err(status) => Err(self.of_revision(Asked::Write, &status, Some(revision)).await),
+                Err(status) => {
+                    Err(self.revision_error(CallKind::Write, &status, Some(revision)).await)
+                }
             }
         })
     }
@@ -381,29 +394,33 @@ impl Store for EtcdStore {
         Box::pin(async move {
             let is_short = ttl < Duration::from_secs(*TTL_SECONDS.start());
             // Etcd counts whole seconds, of which a lease gets no less than it asked for.
-            let whole = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
-            if is_short || !TTL_SECONDS.contains(&whole) {
+            let ttl_secs = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
+            if is_short || !TTL_SECONDS.contains(&ttl_secs) {
                 return Err(Refusal::LeaseTtlOutOfRange.into());
             }
-            let wanted = id.unwrap_or_default();
-            let request =
-                pb::LeaseGrantRequest { ttl: whole.cast_signed(), id: lease_number(wanted) };
+            let requested_id = id.unwrap_or_default();
+            let request = pb::LeaseGrantRequest {
+                ttl: ttl_secs.cast_signed(),
+                id: lease_number(requested_id),
+            };
             let granted = self.connection.unary(request).await;
-            let granted = granted.map_err(|status| of_lease(Asked::Write, &status, wanted))?;
+            let granted =
+                granted.map_err(|status| lease_error(CallKind::Write, &status, requested_id))?;
             let ttl = seconds(granted.ttl);
-            Ok(LeaseStatus { id: lease(granted.id).unwrap_or(wanted), ttl, remaining: ttl })
+            Ok(LeaseStatus { id: lease(granted.id).unwrap_or(requested_id), ttl, remaining: ttl })
         })
     }
 
     fn lease_keep_alive(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
         Box::pin(async move {
             let request = pb::LeaseKeepAliveRequest { id: lease_number(id) };
-            let renewed = answer(async {
+            let renewed = into_message(async {
                 let requests = futures_util::stream::iter([request]);
-                let answers = self.connection.lease().lease_keep_alive(requests).await?;
-                answers.into_inner().message().await.map(Response::new)
+                let responses = self.connection.lease().lease_keep_alive(requests).await?;
+                responses.into_inner().message().await.map(Response::new)
             });
-            let renewed = renewed.await.map_err(|status| of_lease(Asked::Read, &status, id))?;
+            let renewed =
+                renewed.await.map_err(|status| lease_error(CallKind::Read, &status, id))?;
             match renewed.map_or(0, |renewed| renewed.ttl) {
                 ..=0 => Err(Refusal::LeaseNotFound(id).into()),
                 ttl => Ok(LeaseStatus { id, ttl: seconds(ttl), remaining: seconds(ttl) }),
@@ -431,7 +448,7 @@ impl Store for EtcdStore {
         Box::pin(async move {
             let request = pb::LeaseRevokeRequest { id: lease_number(id) };
             let revoked = self.connection.unary(request).await;
-            revoked.map(drop).map_err(|status| of_lease(Asked::Write, &status, id))
+            revoked.map(drop).map_err(|status| lease_error(CallKind::Write, &status, id))
         })
     }
 
@@ -446,7 +463,7 @@ impl Store for EtcdStore {
     fn leases(&self) -> BoxFuture<'_, Result<Vec<LeaseId>, Error>> {
         Box::pin(async move {
             let listed = self.connection.unary(pb::LeaseLeasesRequest {}).await;
-            let listed = listed.map_err(|status| plain(Asked::Read, &status))?;
+            let listed = listed.map_err(|status| store_error(CallKind::Read, &status))?;
             let mut leases: Vec<_> =
                 listed.leases.iter().filter_map(|listed| lease(listed.id)).collect();
             leases.sort_unstable();

@@ -10,13 +10,13 @@ use synod_store::{
     TxnResponse, ValueChange,
 };
 
-use crate::convert::{Prefix, check_keyspace, lease_number, revision, signed, unsigned};
+use crate::convert::{KeyPrefix, check_keyspace, lease_number, revision, signed, unsigned};
 
 /// The transaction in etcd's words. It must have been checked.
-pub(crate) fn asked(prefix: &Prefix, txn: &Txn) -> Result<pb::TxnRequest, Error> {
+pub(crate) fn to_request(prefix: &KeyPrefix, txn: &Txn) -> Result<pb::TxnRequest, Error> {
     let ops =
-        |ops: &[Op]| ops.iter().map(|op| asked_op(prefix, op)).collect::<Result<Vec<_>, Error>>();
-    let compares = txn.compares.iter().map(|compare| asked_compare(prefix, compare));
+        |ops: &[Op]| ops.iter().map(|op| convert_op(prefix, op)).collect::<Result<Vec<_>, Error>>();
+    let compares = txn.compares.iter().map(|compare| convert_compare(prefix, compare));
     Ok(pb::TxnRequest {
         compare: compares.collect::<Result<_, Error>>()?,
         success: ops(&txn.then)?,
@@ -24,7 +24,7 @@ pub(crate) fn asked(prefix: &Prefix, txn: &Txn) -> Result<pb::TxnRequest, Error>
     })
 }
 
-fn asked_op(prefix: &Prefix, op: &Op) -> Result<pb::RequestOp, Error> {
+fn convert_op(prefix: &KeyPrefix, op: &Op) -> Result<pb::RequestOp, Error> {
     let request = match op {
         Op::Append(_) => return Err(Error::Unsupported { what: "streams".into() }),
         Op::Delete(delete) => {
@@ -36,17 +36,17 @@ fn asked_op(prefix: &Prefix, op: &Op) -> Result<pb::RequestOp, Error> {
                 prev_kv: delete.return_prev,
             })
         }
-        Op::Put(put) => Request::RequestPut(asked_put(prefix, put)?),
+        Op::Put(put) => Request::RequestPut(convert_put(prefix, put)?),
         Op::Range(range) => {
             check_keyspace(range.keyspace)?;
-            Request::RequestRange(prefix.asked(range))
+            Request::RequestRange(prefix.range_request(range))
         }
-        Op::Txn(txn) => Request::RequestTxn(asked(prefix, txn)?),
+        Op::Txn(txn) => Request::RequestTxn(to_request(prefix, txn)?),
     };
     Ok(pb::RequestOp { request: Some(request) })
 }
 
-fn asked_put(prefix: &Prefix, put: &Put) -> Result<pb::PutRequest, Error> {
+fn convert_put(prefix: &KeyPrefix, put: &Put) -> Result<pb::PutRequest, Error> {
     check_keyspace(put.keyspace)?;
     if put.suffix.is_some() {
         return Err(Error::Unsupported { what: "suffixes made at apply".into() });
@@ -74,7 +74,7 @@ fn asked_put(prefix: &Prefix, put: &Put) -> Result<pb::PutRequest, Error> {
     })
 }
 
-fn asked_compare(prefix: &Prefix, compare: &Compare) -> Result<pb::Compare, Error> {
+fn convert_compare(prefix: &KeyPrefix, compare: &Compare) -> Result<pb::Compare, Error> {
     check_keyspace(compare.keyspace)?;
     let (key, range_end) = prefix.range(&compare.range);
     let (ordering, target, union) = match &compare.check {
@@ -114,47 +114,55 @@ fn asked_compare(prefix: &Prefix, compare: &Compare) -> Result<pb::Compare, Erro
 }
 
 /// What came of `txn`.
-pub(crate) fn answered(prefix: &Prefix, txn: &Txn, answer: &pb::TxnResponse) -> TxnResponse {
-    let at = answer.header.as_ref().map_or(Revision::ZERO, |header| revision(header.revision));
-    let (mut answered, has_changed) = answered_at(prefix, txn, answer, at);
-    answered.changed = if has_changed { vec![(SYNOD, at)] } else { Vec::new() };
-    answered
+pub(crate) fn from_response(
+    prefix: &KeyPrefix,
+    txn: &Txn,
+    txn_response: &pb::TxnResponse,
+) -> TxnResponse {
+    let txn_revision =
+        txn_response.header.as_ref().map_or(Revision::ZERO, |header| revision(header.revision));
+    let (mut converted, has_changed) = convert_response(prefix, txn, txn_response, txn_revision);
+    converted.changed = if has_changed { vec![(SYNOD, txn_revision)] } else { Vec::new() };
+    converted
 }
 
 /// The answer, and whether anything was written.
-fn answered_at(
-    prefix: &Prefix,
+fn convert_response(
+    prefix: &KeyPrefix,
     txn: &Txn,
-    answer: &pb::TxnResponse,
-    at: Revision,
+    txn_response: &pb::TxnResponse,
+    txn_revision: Revision,
 ) -> (TxnResponse, bool) {
-    let ops = if answer.succeeded { &txn.then } else { &txn.otherwise };
+    let ops = if txn_response.succeeded { &txn.then } else { &txn.otherwise };
     let mut has_changed = false;
-    let pairs = ops.iter().zip(answer.responses.iter().map(|response| &response.response));
+    let pairs = ops.iter().zip(txn_response.responses.iter().map(|response| &response.response));
     let responses = pairs.filter_map(|(op, response)| {
         Some(match (op, response.as_ref()?) {
-            (Op::Put(put), Response::ResponsePut(done)) => {
+            (Op::Put(put), Response::ResponsePut(result)) => {
                 has_changed = true;
-                let prev = done.prev_kv.as_ref().map(|prev| prefix.key_value(prev));
+                let prev = result.prev_kv.as_ref().map(|prev| prefix.key_value(prev));
                 OpResponse::Put { key: put.key.clone(), prev }
             }
-            (_, Response::ResponseDeleteRange(done)) => {
-                has_changed |= done.deleted > 0;
-                let prev = done.prev_kvs.iter().map(|prev| prefix.key_value(prev)).collect();
-                let deleted = usize::try_from(unsigned(done.deleted)).unwrap_or(usize::MAX);
+            (_, Response::ResponseDeleteRange(result)) => {
+                has_changed |= result.deleted > 0;
+                let prev = result.prev_kvs.iter().map(|prev| prefix.key_value(prev)).collect();
+                let deleted = usize::try_from(unsigned(result.deleted)).unwrap_or(usize::MAX);
                 OpResponse::Delete { deleted, prev }
             }
-            (_, Response::ResponseRange(found)) => OpResponse::Range(prefix.found(found, at)),
-            (Op::Txn(txn), Response::ResponseTxn(done)) => {
-                let (answered, nested_has_changed) = answered_at(prefix, txn, done, at);
+            (_, Response::ResponseRange(result)) => {
+                OpResponse::Range(prefix.range_response(result, txn_revision))
+            }
+            (Op::Txn(txn), Response::ResponseTxn(result)) => {
+                let (converted, nested_has_changed) =
+                    convert_response(prefix, txn, result, txn_revision);
                 has_changed |= nested_has_changed;
-                OpResponse::Txn(answered)
+                OpResponse::Txn(converted)
             }
             _ => return None,
         })
     });
     let responses = responses.collect();
-    (TxnResponse { succeeded: answer.succeeded, changed: Vec::new(), responses }, has_changed)
+    (TxnResponse { succeeded: txn_response.succeeded, changed: Vec::new(), responses }, has_changed)
 }
 
 /// The leases that a transaction attaches keys to.

@@ -11,27 +11,27 @@ use synod_store::{Error, KeyRange, WatchBatch};
 use tokio::sync::mpsc;
 use tonic::{Code, Status, Streaming};
 
-use crate::connection::{Connection, answer};
-use crate::convert::{Prefix, revision, signed};
-use crate::failure::{Asked, plain};
-use crate::patience::SILENCE_MAX;
+use crate::connection::{EtcdConnection, into_message};
+use crate::convert::{KeyPrefix, revision, signed};
+use crate::error::{CallKind, store_error};
+use crate::idle_timeout::IDLE_TIMEOUT;
 
 const BACKOFF: Backoff = Backoff::from_millis(50, 1_000);
 
 /// A watch of etcd's, and where it goes on when its stream breaks.
-pub(crate) struct Follower {
-    pub(crate) connection: Connection,
-    pub(crate) prefix: Prefix,
+pub(crate) struct WatchForwarder {
+    pub(crate) connection: EtcdConnection,
+    pub(crate) prefix: KeyPrefix,
     pub(crate) range: KeyRange,
-    pub(crate) next: Revision,
+    pub(crate) next_revision: Revision,
 }
 
-impl Follower {
+impl WatchForwarder {
     /// Starts the watch. It is registered when this returns.
     pub(crate) async fn open(&mut self) -> Result<Streaming<WatchResponse>, Status> {
         match self.create().await {
             // It says so, too, when the token is worth nothing any more.
-            Err(status) if is_refusal(&status) && self.connection.renew_token() => {
+            Err(status) if is_rejection(&status) && self.connection.renew_token() => {
                 self.create().await
             }
             created => created,
@@ -43,7 +43,7 @@ impl Follower {
         let create = WatchCreateRequest {
             key: key.into(),
             range_end: range_end.into(),
-            start_revision: signed(self.next),
+            start_revision: signed(self.next_revision),
             prev_kv: true,
             // Now and then it says how far it is, so that a long rest is no reason to start anew.
             progress_notify: true,
@@ -54,14 +54,14 @@ impl Follower {
         let requests = stream::iter([request]).chain(stream::pending());
         let mut client = self.connection.watch();
         let opened = async {
-            let mut responses = answer(client.watch(requests)).await?;
+            let mut responses = into_message(client.watch(requests)).await?;
             match responses.message().await? {
                 Some(response) if response.created && !response.canceled => Ok(responses),
                 Some(response) => Err(Status::permission_denied(response.cancel_reason)),
                 None => Err(Status::unavailable("the watch ended")),
             }
         };
-        let opened = tokio::time::timeout(SILENCE_MAX, opened).await;
+        let opened = tokio::time::timeout(IDLE_TIMEOUT, opened).await;
         opened.unwrap_or_else(|_| Err(Status::deadline_exceeded("the watch was not taken")))
     }
 
@@ -69,33 +69,33 @@ impl Follower {
     pub(crate) async fn run(
         mut self,
         mut responses: Streaming<WatchResponse>,
-        watcher: mpsc::Sender<Result<WatchBatch, Error>>,
+        sender: mpsc::Sender<Result<WatchBatch, Error>>,
     ) {
-        let mut pause = BACKOFF.min;
+        let mut delay = BACKOFF.min;
         loop {
             let response = tokio::select! {
                 // In this order, because a watcher that is gone wants nothing.
                 biased;
-                () = watcher.closed() => return,
-                () = self.connection.moved() => Ok(None),
+                () = sender.closed() => return,
+                () = self.connection.member_changed() => Ok(None),
                 response = responses.message() => response,
             };
             match response {
-                Ok(Some(response)) if !self.has_lost_its_user(&response) => {
-                    pause = BACKOFF.min;
-                    let batch = self.take(&response);
-                    let is_over = matches!(batch, Some(Err(_)));
+                Ok(Some(response)) if !self.renew_token_if_cancelled(&response) => {
+                    delay = BACKOFF.min;
+                    let batch = self.handle_response(&response);
+                    let is_last = matches!(batch, Some(Err(_)));
                     if let Some(batch) = batch
-                        && (watcher.send(batch).await.is_err() || is_over)
+                        && (sender.send(batch).await.is_err() || is_last)
                     {
                         return;
                     }
                 }
-                _ => match self.reopen(&watcher, &mut pause).await {
-                    Some(Ok(again)) => responses = again,
-                    Some(Err(refusal)) => {
+                _ => match self.reopen(&sender, &mut delay).await {
+                    Some(Ok(reopened)) => responses = reopened,
+                    Some(Err(status)) => {
                         // A watcher that is gone wants nothing.
-                        let _ = watcher.send(Err(plain(Asked::Read, &refusal))).await;
+                        let _ = sender.send(Err(store_error(CallKind::Read, &status))).await;
                         return;
                     }
                     None => return,
@@ -105,11 +105,11 @@ impl Follower {
     }
 
     /// Whether the watch was ended for its token, maybe: a new one will show.
-    fn has_lost_its_user(&self, response: &WatchResponse) -> bool {
+    fn renew_token_if_cancelled(&self, response: &WatchResponse) -> bool {
         response.canceled && response.compact_revision == 0 && self.connection.renew_token()
     }
 
-    fn take(&mut self, response: &WatchResponse) -> Option<Result<WatchBatch, Error>> {
+    fn handle_response(&mut self, response: &WatchResponse) -> Option<Result<WatchBatch, Error>> {
         if response.canceled {
             return Some(Err(match response.compact_revision {
                 0 => Error::Unknown {
@@ -117,7 +117,7 @@ impl Follower {
                 },
                 compacted => {
                     let compacted = revision(compacted);
-                    Error::Refused(Refusal::Compacted { requested: self.next, compacted })
+                    Error::Refused(Refusal::Compacted { requested: self.next_revision, compacted })
                 }
             }));
         }
@@ -131,31 +131,32 @@ impl Follower {
         };
         let Some(last) = events.last() else {
             // Everything up to here was sent, and the watch waits for what comes.
-            let at = response.header.as_ref().map_or(Revision::ZERO, |h| revision(h.revision));
-            self.next = self.next.max(at.next());
+            let progress =
+                response.header.as_ref().map_or(Revision::ZERO, |h| revision(h.revision));
+            self.next_revision = self.next_revision.max(progress.next());
             return None;
         };
         let revision = last.kv.mod_revision;
-        self.next = revision.next();
+        self.next_revision = revision.next();
         Some(Ok(WatchBatch { events, revision }))
     }
 
     /// Tries until etcd takes or refuses the watch, or the watcher is gone.
     async fn reopen(
         &mut self,
-        watcher: &mpsc::Sender<Result<WatchBatch, Error>>,
-        pause: &mut Duration,
+        sender: &mpsc::Sender<Result<WatchBatch, Error>>,
+        delay: &mut Duration,
     ) -> Option<Result<Streaming<WatchResponse>, Status>> {
         loop {
             tokio::select! {
                 biased;
-                () = watcher.closed() => return None,
-                () = tokio::time::sleep(*pause) => {}
+                () = sender.closed() => return None,
+                () = tokio::time::sleep(*delay) => {}
             }
-            *pause = BACKOFF.after(*pause);
+            *delay = BACKOFF.after(*delay);
             match self.open().await {
                 Ok(responses) => return Some(Ok(responses)),
-                Err(status) if is_refusal(&status) => return Some(Err(status)),
+                Err(status) if is_rejection(&status) => return Some(Err(status)),
                 Err(error) => tracing::debug!(%error, "a watch of etcd waits for a connection"),
             }
         }
@@ -163,6 +164,6 @@ impl Follower {
 }
 
 /// Whether etcd does not want whoever asks, as against being away.
-fn is_refusal(status: &Status) -> bool {
+fn is_rejection(status: &Status) -> bool {
     matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated)
 }

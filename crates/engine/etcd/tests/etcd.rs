@@ -15,7 +15,7 @@ use synod_etcd_proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest,
     AuthenticateRequest, MemberAddRequest,
 };
-use synod_etcd_store::{EtcdStore, Options, User};
+use synod_etcd_store::{EtcdCredentials, EtcdStore, EtcdStoreOptions};
 use synod_keyspace::Error as Refusal;
 use synod_store::{
     Consistency, Error, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn, TxnResponse,
@@ -25,36 +25,36 @@ use synod_testkit::conformance;
 use tonic::transport::{Channel, Endpoint};
 
 /// Ports are chosen before etcd takes them, so that somebody else may be faster.
-const ATTEMPTS: usize = 5;
+const START_ATTEMPTS: usize = 5;
 
 /// The pause before a program that is just starting is asked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The longest that any awaited event may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Watches that are opened at once.
 const WATCHES: usize = 20;
 
 /// An etcd of one member in a directory of its own.
-struct Etcd {
+struct EtcdTestProcess {
     process: Child,
     address: String,
     _directory: tempfile::TempDir,
 }
 
-impl Drop for Etcd {
+impl Drop for EtcdTestProcess {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-impl Etcd {
+impl EtcdTestProcess {
     async fn start(program: &Path) -> (Self, EtcdStore) {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..START_ATTEMPTS {
             let mut etcd = Self::spawn(program);
-            let options = Options::new([etcd.address.clone()]);
+            let options = EtcdStoreOptions::new([etcd.address.clone()]);
             if let Some(store) = etcd.connect(options).await {
                 return (etcd, store);
             }
@@ -85,39 +85,39 @@ impl Etcd {
     /// Lets another member into the cluster that never comes, without which there is no quorum.
     async fn lose_quorum(&self) {
         let channel = Endpoint::from_shared(format!("http://{}", self.address)).unwrap();
-        let nobody = vec!["http://127.0.0.1:1".to_owned()];
-        let add = MemberAddRequest { peer_ur_ls: nobody, ..MemberAddRequest::default() };
+        let peer_urls = vec!["http://127.0.0.1:1".to_owned()];
+        let add = MemberAddRequest { peer_ur_ls: peer_urls, ..MemberAddRequest::default() };
         ClusterClient::new(channel.connect_lazy()).member_add(add).await.unwrap();
     }
 
-    fn users(&self) -> AuthClient<Channel> {
+    fn auth_client(&self) -> AuthClient<Channel> {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address)).unwrap();
         AuthClient::new(endpoint.connect_lazy())
     }
 
     /// Makes a root, whom nobody is asked for yet.
-    async fn add_root(&self) -> User {
+    async fn add_root(&self) -> EtcdCredentials {
         let (name, password) = ("root".to_owned(), "secret".to_owned());
-        let user = User { name: name.clone(), password: password.clone() };
+        let user = EtcdCredentials { name: name.clone(), password: password.clone() };
         let added = AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
-        self.users().user_add(added).await.unwrap();
+        self.auth_client().user_add(added).await.unwrap();
         let role = AuthUserGrantRoleRequest { user: name.clone(), role: name };
-        self.users().user_grant_role(role).await.unwrap();
+        self.auth_client().user_grant_role(role).await.unwrap();
         user
     }
 
     /// Ends every token of the user's, as a new password does, also when it is the same again.
-    async fn end_tokens(&self, User { name, password }: User) {
+    async fn invalidate_tokens(&self, EtcdCredentials { name, password }: EtcdCredentials) {
         let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
-        let token = self.users().authenticate(login).await.unwrap().into_inner().token;
+        let token = self.auth_client().authenticate(login).await.unwrap().into_inner().token;
         let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
         let mut change = tonic::Request::new(change);
         change.metadata_mut().insert("token", token.parse().unwrap());
-        self.users().user_change_password(change).await.unwrap();
+        self.auth_client().user_change_password(change).await.unwrap();
     }
 
     /// How often it was given a password.
-    fn logins(&self) -> u64 {
+    fn login_count(&self) -> u64 {
         let mut metrics = TcpStream::connect(&self.address).unwrap();
         metrics.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
         let mut text = String::new();
@@ -128,7 +128,7 @@ impl Etcd {
     }
 
     /// Tries until etcd answers; none when it has ended.
-    async fn connect(&mut self, options: Options) -> Option<EtcdStore> {
+    async fn connect(&mut self, options: EtcdStoreOptions) -> Option<EtcdStore> {
         while let Ok(None) = self.process.try_wait() {
             if let Ok(store) = EtcdStore::connect(options.clone()).await {
                 return Some(store);
@@ -140,7 +140,7 @@ impl Etcd {
 }
 
 /// The program in `SYNOD_ETCD`, or `etcd` on the path. Without one it says that the test is skipped.
-fn program() -> Option<PathBuf> {
+fn find_etcd() -> Option<PathBuf> {
     if let Some(program) = env::var_os("SYNOD_ETCD") {
         return Some(program.into());
     }
@@ -156,13 +156,13 @@ fn program() -> Option<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_etcd_cluster_is_a_store() {
-    let Some(program) = program() else { return };
+async fn passes_conformance_suite() {
+    let Some(program) = find_etcd() else { return };
     let running = Arc::new(Mutex::new(None));
     conformance::run(|| {
         let (running, program) = (Arc::clone(&running), program.clone());
         async move {
-            let (etcd, store) = Etcd::start(&program).await;
+            let (etcd, store) = EtcdTestProcess::start(&program).await;
             // The one before is done with.
             *running.lock().unwrap() = Some(etcd);
             let store: Arc<dyn Store> = Arc::new(store);
@@ -173,57 +173,58 @@ async fn an_etcd_cluster_is_a_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_has_ended_fails_no_call() {
-    let Some(program) = program() else { return };
-    let (etcd, _) = Etcd::start(&program).await;
+async fn retries_with_new_token() {
+    let Some(program) = find_etcd() else { return };
+    let (etcd, _) = EtcdTestProcess::start(&program).await;
     let root = etcd.add_root().await;
-    let options = Options::new([etcd.address.clone()]);
+    let options = EtcdStoreOptions::new([etcd.address.clone()]);
     let user = Some(root.clone());
-    let store = EtcdStore::connect(Options { user, ..options.clone() }).await.unwrap();
+    let store = EtcdStore::connect(EtcdStoreOptions { user, ..options.clone() }).await.unwrap();
     put(&store, "nobody asks yet").await.unwrap();
-    etcd.users().auth_enable(AuthEnableRequest {}).await.unwrap();
+    etcd.auth_client().auth_enable(AuthEnableRequest {}).await.unwrap();
     put(&store, "key").await.unwrap();
     EtcdStore::connect(options).await.unwrap_err();
-    etcd.end_tokens(root).await;
+    etcd.invalidate_tokens(root).await;
     put(&store, "key").await.unwrap();
 }
 
 /// On one thread, so that all are sent before the first one is refused.
 #[tokio::test]
-async fn watches_that_are_refused_together_log_in_once() {
-    let Some(program) = program() else { return };
-    let (etcd, _) = Etcd::start(&program).await;
+async fn concurrent_rejected_watches_log_in_once() {
+    let Some(program) = find_etcd() else { return };
+    let (etcd, _) = EtcdTestProcess::start(&program).await;
     let root = etcd.add_root().await;
-    etcd.users().auth_enable(AuthEnableRequest {}).await.unwrap();
-    let options = Options::new([etcd.address.clone()]);
-    let store = EtcdStore::connect(Options { user: Some(root.clone()), ..options }).await.unwrap();
-    etcd.end_tokens(root).await;
-    let before = etcd.logins();
+    etcd.auth_client().auth_enable(AuthEnableRequest {}).await.unwrap();
+    let options = EtcdStoreOptions::new([etcd.address.clone()]);
+    let store =
+        EtcdStore::connect(EtcdStoreOptions { user: Some(root.clone()), ..options }).await.unwrap();
+    etcd.invalidate_tokens(root).await;
+    let before = etcd.login_count();
     let from = Some(Revision::new(1));
     let all = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from };
     let watches = join_all((0..WATCHES).map(|_| store.watch(all.clone()))).await;
     assert!(watches.iter().all(Result::is_ok));
-    assert_eq!(etcd.logins(), before + 1);
+    assert_eq!(etcd.login_count(), before + 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_says_nothing_is_passed_by() {
-    let Some(program) = program() else { return };
-    let (etcd, _) = Etcd::start(&program).await;
+async fn skips_unresponsive_member() {
+    let Some(program) = find_etcd() else { return };
+    let (etcd, _) = EtcdTestProcess::start(&program).await;
     // Connections wait here for somebody to accept them.
     let silent = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let members = [silent.local_addr().unwrap().to_string(), etcd.address.clone()];
-    let store = EtcdStore::connect(Options::new(members)).await.unwrap();
+    let store = EtcdStore::connect(EtcdStoreOptions::new(members)).await.unwrap();
     put(&store, "key").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_has_lost_the_others_is_left() {
-    let Some(program) = program() else { return };
+async fn fails_over_from_member_without_quorum() {
+    let Some(program) = find_etcd() else { return };
     // Two clusters, so that one can fail alone. Their revisions are the same: a watch goes on there.
-    let (first, _) = Etcd::start(&program).await;
-    let (second, direct) = Etcd::start(&program).await;
-    let both = Options::new([first.address.clone(), second.address.clone()]);
+    let (first, _) = EtcdTestProcess::start(&program).await;
+    let (second, direct) = EtcdTestProcess::start(&program).await;
+    let both = EtcdStoreOptions::new([first.address.clone(), second.address.clone()]);
     let store = EtcdStore::connect(both).await.unwrap();
     let all = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from: None };
     let mut watch = store.watch(all).await.unwrap();
@@ -232,16 +233,16 @@ async fn a_member_that_has_lost_the_others_is_left() {
         while put(&store, "key").await.is_err() {}
         watch.next().await.unwrap()
     };
-    let batch = tokio::time::timeout(PATIENCE, moved).await.expect("the second one is used");
+    let batch = tokio::time::timeout(TIMEOUT, moved).await.expect("the second one is used");
     assert_eq!(&batch.events[0].kv.key[..], b"key");
     let key = RangeRequest::new(SYNOD, KeyRange::key("key"));
     assert_eq!(direct.range(key, Consistency::Linearizable).await.unwrap().count, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_lives_until_it_is_gone() {
-    let Some(program) = program() else { return };
-    let (_etcd, store) = Etcd::start(&program).await;
+async fn lease_exists_until_etcd_revokes_it() {
+    let Some(program) = find_etcd() else { return };
+    let (_etcd, store) = EtcdTestProcess::start(&program).await;
     let lease = store.lease_grant(None, Duration::from_secs(2)).await.unwrap().id;
     let mut remaining = Vec::new();
     let end = loop {
@@ -255,12 +256,14 @@ async fn a_lease_lives_until_it_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_refused_is_told_as_refused() {
-    let Some(program) = program() else { return };
-    let (_etcd, store) = Etcd::start(&program).await;
+async fn maps_size_and_compaction_errors() {
+    let Some(program) = find_etcd() else { return };
+    let (_etcd, store) = EtcdTestProcess::start(&program).await;
     let long = Put::new(SYNOD, "key", vec![b'x'; 3_000_000]);
-    let refused = store.txn(Txn::new(vec![Op::Put(long)])).await.unwrap_err();
-    let Error::TooLarge { len: 3_000_000.., max: 1_572_864 } = refused else { panic!("{refused}") };
+    let rejected = store.txn(Txn::new(vec![Op::Put(long)])).await.unwrap_err();
+    let Error::TooLarge { len: 3_000_000.., max: 1_572_864 } = rejected else {
+        panic!("{rejected}")
+    };
 
     let newest = put(&store, "key").await.unwrap().changed[0].1;
     store.compact(SYNOD, newest).await.unwrap();

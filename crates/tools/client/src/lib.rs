@@ -20,7 +20,7 @@ use hyper::body::{Bytes, Incoming};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use synod_api::{ProblemDocument, Version};
-use synod_etcd_store::User;
+use synod_etcd_store::EtcdCredentials;
 use synod_http_client::{ByteStream, RequestBody, connect_tls, send_once};
 use synod_member::split_url;
 use synod_operation::{Failure, FailureKind, kind_of};
@@ -234,7 +234,7 @@ impl Client {
     }
 
     /// The same, in the name of this user wherever the member refuses a request without one.
-    pub fn as_user(&self, user: User) -> Self {
+    pub fn as_user(&self, user: EtcdCredentials) -> Self {
         Self { login: Some(Arc::new(Login::new(user))), ..self.clone() }
     }
 

@@ -6,7 +6,7 @@ use http_body_util::BodyExt;
 use hyper::body::Bytes;
 use serde::Deserialize;
 use serde_json::json;
-use synod_etcd_store::User;
+use synod_etcd_store::EtcdCredentials;
 use synod_operation::{Failure, FailureKind};
 use tokio::sync::OnceCell;
 
@@ -15,7 +15,7 @@ use crate::{Asked, Endpoint, hung_up, refusal};
 /// A user at one member.
 #[derive(Debug)]
 pub(crate) struct Login {
-    user: User,
+    user: EtcdCredentials,
     /// None where the cluster has no users.
     token: OnceCell<Option<HeaderValue>>,
 }
@@ -29,7 +29,7 @@ struct Verdict {
 }
 
 impl Login {
-    pub(crate) fn new(user: User) -> Self {
+    pub(crate) fn new(user: EtcdCredentials) -> Self {
         Self { user, token: OnceCell::new() }
     }
 
@@ -44,7 +44,7 @@ impl Login {
     }
 
     async fn authenticate(&self, endpoint: &Endpoint) -> Result<Option<HeaderValue>> {
-        let User { name, password } = &self.user;
+        let EtcdCredentials { name, password } = &self.user;
         let body = Bytes::from(json!({ "name": name, "password": password }).to_string());
         let asked = Asked { method: Method::POST, path: "/v3/auth/authenticate", body, key: None };
         let response = endpoint.exchange(&asked, None).await?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use synod_crypto::ClientCertificate;
 use synod_dial::{ConnectionSecurity, is_loopback};
-use synod_etcd_store::User;
+use synod_etcd_store::EtcdCredentials;
 use synod_member::split_url;
 use synod_operation::{Failure, FailureKind};
 use tokio_rustls::rustls::ClientConfig;
@@ -36,7 +36,7 @@ impl Access {
 
     /// In whose name to call these members, each `host:port`. Whoever listened on the way could do so, too,
     /// if nothing were encrypted.
-    pub fn user(&self, members: &[String]) -> Result<Option<User>> {
+    pub fn user(&self, members: &[String]) -> Result<Option<EtcdCredentials>> {
         let Some((name, file)) = &self.user else { return Ok(None) };
         let distant = members.iter().find(|member| !is_loopback(member));
         if let (None, Some(member)) = (&self.cacert, distant) {
@@ -47,7 +47,7 @@ impl Access {
             );
             return Err(Failure::new(FailureKind::Usage, message).into());
         }
-        Ok(Some(User { name: name.clone(), password: password(file)? }))
+        Ok(Some(EtcdCredentials { name: name.clone(), password: password(file)? }))
     }
 
     pub(crate) fn protection(&self) -> ConnectionSecurity {

@@ -51,7 +51,7 @@ impl OutsideStore {
         });
         let connected = match url.kind {
             Kind::Etcd => {
-                let mut options = synod_etcd_store::Options::new(url.members());
+                let mut options = synod_etcd_store::EtcdStoreOptions::new(url.members());
                 options.tasks = tasks.child();
                 options.endpoints = endpoints.clone();
                 options.tls = access.tls(&["h2"])?;
@@ -88,7 +88,7 @@ impl OutsideStore {
     pub async fn listing(&self) -> Result<Listing, Error> {
         match &self.client {
             StoreClient::Etcd(store) => {
-                let (cluster, members) = store.listing(Consistency::Linearizable).await?;
+                let (cluster, members) = store.member_list(Consistency::Linearizable).await?;
                 // Etcd's learners accept connections and refuse nearly every call.
                 let voters = members.into_iter().filter(|member| !member.is_learner);
                 let client_urls: Vec<_> = voters.flat_map(|member| member.client_urls).collect();

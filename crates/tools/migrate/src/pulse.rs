@@ -20,7 +20,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(5);
 impl Migration<'_> {
     /// Asks the source for a sign of life now and then. Ends a cut-over that waits for one in vain.
     pub(crate) async fn feel_pulse(&self) -> Stop {
-        let ask = || (SystemTime::now(), Box::pin(self.source.store.newest()));
+        let ask = || (SystemTime::now(), Box::pin(self.source.store.newest_revision()));
         let (mut asked, mut question) = ask();
         loop {
             // A late answer counts, so the question stays: a new one would begin a slow login anew.

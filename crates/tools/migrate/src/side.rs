@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use synod_datadir::access::{Access, is_tls};
-use synod_etcd_store::{EtcdStore, Options, Room};
+use synod_etcd_store::{EtcdStore, EtcdStoreOptions, StorageUsage};
 use synod_keyspace::Error as Refusal;
 use synod_operation::{Failure, FailureKind};
 use synod_store::{
@@ -90,18 +90,18 @@ impl Side {
             );
             return Err(Failure::new(FailureKind::Usage, message).into());
         }
-        let mut options = Options::new(&members);
+        let mut options = EtcdStoreOptions::new(&members);
         options.tls = access.tls(&["h2"])?;
         options.user = access.user(&members)?;
         // All keys are meant, as they are.
         options.prefix = String::new();
         if !prefix.is_empty() {
             // The user may have no right to any other.
-            options.probe = prefix.to_owned();
+            options.probe_key = prefix.to_owned();
         }
         options.tasks = tasks.child();
         // Whoever copies keys chooses the member to believe.
-        options.takes_unverified = true;
+        options.allow_unverified = true;
         let store = EtcdStore::connect(options).await.map_err(|error| {
             let message = format!("{url} cannot be used, and nothing was changed: {error}");
             let is_denied = matches!(error, Error::Denied { .. });
@@ -131,7 +131,7 @@ impl Side {
     }
 
     pub(crate) async fn revision(&self) -> Result<Revision, Error> {
-        patiently(async || self.store.newest().await).await
+        patiently(async || self.store.newest_revision().await).await
     }
 
     pub(crate) async fn count(&self, keys: &KeyRange) -> Result<usize, Error> {
@@ -140,8 +140,8 @@ impl Side {
     }
 
     /// How full it is, and what it may hold.
-    pub(crate) async fn room(&self) -> Result<Room, Error> {
-        patiently(async || self.store.room().await).await
+    pub(crate) async fn room(&self) -> Result<StorageUsage, Error> {
+        patiently(async || self.store.storage_usage().await).await
     }
 
     /// Whether both lead to one cluster, whatever they are called and whoever is between. Then a lease that

@@ -8,18 +8,18 @@ use protox::prost_reflect::prost_types::FileDescriptorSet;
 use protox::prost_reflect::prost_types::field_descriptor_proto::Type;
 
 #[test]
-fn the_generated_code_is_up_to_date() {
+fn generated_code_is_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let made = tempfile::tempdir().unwrap();
-    generate(&root.join("proto"), made.path());
-    for entry in fs::read_dir(made.path()).unwrap() {
+    let generated = tempfile::tempdir().unwrap();
+    generate(&root.join("proto"), generated.path());
+    for entry in fs::read_dir(generated.path()).unwrap() {
         let file = entry.unwrap().path();
         let committed = root.join("src/generated").join(file.file_name().unwrap());
-        let made = fs::read(&file).unwrap();
+        let generated = fs::read(&file).unwrap();
         if env::var_os("SYNOD_REWRITE").is_some() {
-            fs::write(&committed, made).unwrap();
+            fs::write(&committed, generated).unwrap();
         } else {
-            let is_same = fs::read(&committed).is_ok_and(|old| old == made);
+            let is_same = fs::read(&committed).is_ok_and(|old| old == generated);
             assert!(is_same, "{} is stale; run this with SYNOD_REWRITE=1", committed.display());
         }
     }
@@ -29,7 +29,11 @@ fn generate(protos: &Path, out: &Path) {
     let files = ["auth", "election", "health", "lock", "mvcc", "rpc"];
     let files = files.map(|name| format!("{name}.proto"));
     let descriptors = protox::compile(files, [protos]).unwrap();
-    fs::write(out.join("descriptors.bin"), described(descriptors.clone()).encode_to_vec()).unwrap();
+    fs::write(
+        out.join("descriptors.bin"),
+        runtime_descriptors(descriptors.clone()).encode_to_vec(),
+    )
+    .unwrap();
     tonic_prost_build::configure()
         .bytes(".")
         // Servers answer by path, see `synod-etcd`.
@@ -41,11 +45,11 @@ fn generate(protos: &Path, out: &Path) {
 }
 
 /// The descriptors without comments, and with the events of a watch as the messages they are.
-fn described(mut descriptors: FileDescriptorSet) -> FileDescriptorSet {
+fn runtime_descriptors(mut descriptors: FileDescriptorSet) -> FileDescriptorSet {
     descriptors.file.iter_mut().for_each(|file| file.source_code_info = None);
     let messages = descriptors.file.iter_mut().flat_map(|file| &mut file.message_type);
-    let answers = messages.filter(|message| message.name() == "WatchResponse");
-    let mut fields = answers.flat_map(|message| &mut message.field);
+    let responses = messages.filter(|message| message.name() == "WatchResponse");
+    let mut fields = responses.flat_map(|message| &mut message.field);
     let events = fields.find(|field| field.name() == "events").expect("a watch has events");
     events.set_type(Type::Message);
     events.type_name = Some(".mvccpb.Event".into());

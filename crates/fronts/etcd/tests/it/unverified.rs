@@ -73,11 +73,12 @@ async fn our_etcd_client_refuses_a_party_unless_it_is_told_otherwise() {
     let (directory, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
     let (_parties, front) = start(&directory, &tasks).await;
     let listener = Listener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
-    let options = synod_etcd_store::Options::new([listener.address().unwrap().to_string()]);
+    let options =
+        synod_etcd_store::EtcdStoreOptions::new([listener.address().unwrap().to_string()]);
     Entry::new("etcd", [listener], &Room::new(8), front).open(&Metrics::default(), &tasks);
     let refused = EtcdStore::connect(options.clone()).await.unwrap_err();
     assert!(matches!(&refused, Error::Unsupported { what } if what.contains("Apps cannot run")));
-    EtcdStore::connect(synod_etcd_store::Options { takes_unverified: true, ..options })
+    EtcdStore::connect(synod_etcd_store::EtcdStoreOptions { allow_unverified: true, ..options })
         .await
         .unwrap();
 }

@@ -22,68 +22,68 @@ use tonic::codegen::http::Uri;
 use tonic::codegen::{BoxFuture, Service};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::user::{Caller, Login, User};
+use crate::auth::{AuthChannel, EtcdCredentials, EtcdLogin};
 
 /// How long one member may take for TLS: three ways there and back, and more than half a second each where a
 /// satellite is between.
-const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(4);
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How often the member is asked for a sign of life while somebody waits for it, and how long that may
 /// take. Etcd hangs up on those who ask more than once in five seconds.
 const PING_INTERVAL: Duration = Duration::from_secs(6);
-const PING_TIME_MAX: Duration = Duration::from_secs(3);
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The members' addresses as `host:port`, and whose turn it is. Clones take turns together.
 #[derive(Clone)]
-pub(crate) struct Members {
+pub(crate) struct MemberConnector {
     endpoints: SharedEndpoints,
     next: Arc<AtomicUsize>,
     tls: Option<TlsConnector>,
     /// In whose name a learned member is asked for its cluster.
-    user: Option<User>,
+    user: Option<EtcdCredentials>,
 }
 
 /// A connection, encrypted or not.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait MemberStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> MemberStream for T {}
 
-impl Members {
+impl MemberConnector {
     pub(crate) fn new(
         endpoints: SharedEndpoints,
         tls: Option<Arc<ClientConfig>>,
-        user: Option<User>,
+        user: Option<EtcdCredentials>,
     ) -> Self {
         Self { endpoints, next: Arc::default(), tls: tls.map(Into::into), user }
     }
 
-    pub(crate) fn are_several(&self) -> bool {
+    pub(crate) fn has_multiple_endpoints(&self) -> bool {
         self.endpoints.addresses().len() > 1
     }
 
     /// A new connection, which is made when it is needed.
-    pub(crate) fn caller(&self) -> Caller {
-        Caller { channel: self.channel(), login: self.user.clone().map(Login::new) }
+    pub(crate) fn auth_channel(&self) -> AuthChannel {
+        AuthChannel { channel: self.channel(), login: self.user.clone().map(EtcdLogin::new) }
     }
 
     pub(crate) fn channel(&self) -> Channel {
         // Who it is, the members decide: this name only stands in the requests.
         Endpoint::from_static("http://etcd")
             .http2_keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(PING_TIME_MAX)
+            .keep_alive_timeout(PING_TIMEOUT)
             .connect_with_connector_lazy(self.clone())
     }
 
     /// Connects to the first one that accepts, beginning behind the one that did so last.
-    async fn dial(&self) -> io::Result<Box<dyn Stream>> {
+    async fn dial(&self) -> io::Result<Box<dyn MemberStream>> {
         let addresses = self.endpoints.addresses();
         let first = self.next.load(Ordering::Relaxed);
         let mut reasons = Vec::new();
-        for turn in first..first + addresses.len() {
-            let address = &addresses[turn % addresses.len()];
+        for index in first..first + addresses.len() {
+            let address = &addresses[index % addresses.len()];
             match self.connect(address).await {
                 Ok(stream) => {
-                    self.next.store((turn + 1) % addresses.len(), Ordering::Relaxed);
+                    self.next.store((index + 1) % addresses.len(), Ordering::Relaxed);
                     return Ok(stream);
                 }
                 Err(error) => reasons.push(format!("{}: {error}", address.address)),
@@ -95,7 +95,7 @@ impl Members {
     async fn connect(
         &self,
         DialTarget { address, cluster }: &DialTarget,
-    ) -> io::Result<Box<dyn Stream>> {
+    ) -> io::Result<Box<dyn MemberStream>> {
         if let Some(cluster) = cluster {
             self.check_cluster(address, *cluster).await?;
         }
@@ -103,10 +103,10 @@ impl Members {
         // Calls are small and somebody waits for each.
         stream.set_nodelay(true)?;
         let peer = stream.peer_addr()?;
-        let stream: Box<dyn Stream> = match &self.tls {
+        let stream: Box<dyn MemberStream> = match &self.tls {
             None => Box::new(stream),
             Some(tls) => {
-                let handshake = timeout(HANDSHAKE_TIME_MAX, tls.connect(host(address)?, stream));
+                let handshake = timeout(TLS_HANDSHAKE_TIMEOUT, tls.connect(host(address)?, stream));
                 Box::new(handshake.await??)
             }
         };
@@ -116,14 +116,14 @@ impl Members {
 
     /// Asks on a connection of its own, since etcd names its cluster only in answers.
     async fn check_cluster(&self, address: &str, expected: ClusterId) -> io::Result<()> {
-        let alone = Self {
+        let single = Self {
             endpoints: SharedEndpoints::from_addresses([address]),
             next: Arc::default(),
             ..self.clone()
         };
-        let listed = alone.caller().unary(MemberListRequest { linearizable: false }).await;
-        let listed = listed.map_err(|status| io::Error::other(status.message().to_owned()))?;
-        match ClusterId::new(listed.header.unwrap_or_default().cluster_id) {
+        let response = single.auth_channel().unary(MemberListRequest { linearizable: false }).await;
+        let response = response.map_err(|status| io::Error::other(status.message().to_owned()))?;
+        match ClusterId::new(response.header.unwrap_or_default().cluster_id) {
             found if found == expected => Ok(()),
             found => Err(io::Error::other(format!("it belongs to another cluster, {found}"))),
         }
@@ -137,8 +137,8 @@ fn host(address: &str) -> io::Result<ServerName<'static>> {
     host.try_into().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 
-impl Service<Uri> for Members {
-    type Response = TokioIo<Box<dyn Stream>>;
+impl Service<Uri> for MemberConnector {
+    type Response = TokioIo<Box<dyn MemberStream>>;
     type Error = io::Error;
     type Future = BoxFuture<Self::Response, io::Error>;
 
@@ -147,8 +147,8 @@ impl Service<Uri> for Members {
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        let members = self.clone();
-        Box::pin(async move { members.dial().await.map(TokioIo::new) })
+        let connector = self.clone();
+        Box::pin(async move { connector.dial().await.map(TokioIo::new) })
     }
 }
 
@@ -159,24 +159,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn members_take_turns_and_those_that_are_away_are_passed_by() {
+    async fn rotates_and_skips_unavailable_members() {
         let mut listeners = Vec::new();
         for _ in 0..3 {
             listeners.push(TcpListener::bind(synod_testkit::reserved_address()).await.unwrap());
         }
         let addresses: Vec<_> =
             listeners.iter().map(|one| one.local_addr().unwrap().to_string()).collect();
-        let members = Members::new(SharedEndpoints::from_addresses(&addresses), None, None);
+        let connector =
+            MemberConnector::new(SharedEndpoints::from_addresses(&addresses), None, None);
         let next = async || {
-            members.dial().await.map(drop).unwrap();
-            members.next.load(Ordering::Relaxed)
+            connector.dial().await.map(drop).unwrap();
+            connector.next.load(Ordering::Relaxed)
         };
         assert_eq!(next().await, 1);
         drop(listeners.remove(1));
         assert_eq!(next().await, 0);
         assert_eq!(next().await, 1);
         drop(listeners);
-        let error = members.dial().await.map(drop).unwrap_err().to_string();
+        let error = connector.dial().await.map(drop).unwrap_err().to_string();
         assert!(addresses.iter().all(|address| error.contains(address)), "{error}");
     }
 }

@@ -14,16 +14,16 @@ const REQUEST_OVERHEAD: usize = 512 << 10;
 
 /// What was asked, and so what a lost answer leaves open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum CallKind {
     Read,
     Write,
 }
 
 /// An error of etcd's. Those with a name of their own need more than their text to be told.
 #[derive(Clone, Debug)]
-pub(crate) enum Failure {
+pub(crate) enum EtcdError {
     Compacted,
-    Full,
+    NoSpace,
     FutureRevision,
     KeyNotFound,
     LeaseExists,
@@ -33,45 +33,45 @@ pub(crate) enum Failure {
     TooLarge(Option<usize>),
 }
 
-impl Failure {
-    pub(crate) fn new(asked: Asked, status: &Status) -> Self {
+impl EtcdError {
+    pub(crate) fn new(kind: CallKind, status: &Status) -> Self {
         let text = status.message();
         let reason = || format!("etcd: {text}");
         match text {
             "etcdserver: key not found" => Self::KeyNotFound,
             "etcdserver: lease already exists" => Self::LeaseExists,
-            "etcdserver: mvcc: database space exceeded" => Self::Full,
+            "etcdserver: mvcc: database space exceeded" => Self::NoSpace,
             "etcdserver: mvcc: required revision has been compacted" => Self::Compacted,
             "etcdserver: mvcc: required revision is a future revision" => Self::FutureRevision,
             "etcdserver: request is too large" => Self::TooLarge(None),
             "etcdserver: requested lease not found" => Self::LeaseNotFound,
             "etcdserver: no leader" | "etcdserver: too many requests" => Self::Other(Error::Busy),
-            _ if was_unread(text) => Self::TooLarge(read_max(text)),
-            _ if was_not_sent(status) => Self::Other(Error::Unreachable { reason: reason() }),
-            _ if is_denial(status) => Self::Other(Error::Denied { reason: reason() }),
+            _ if is_grpc_size_error(text) => Self::TooLarge(parse_size_limit(text)),
+            _ if is_connect_error(status) => Self::Other(Error::Unreachable { reason: reason() }),
+            _ if is_auth_error(status) => Self::Other(Error::Denied { reason: reason() }),
             // Refused before anything was done.
-            _ if is_refusal(status.code()) => Self::Other(Error::Unsupported {
+            _ if is_rejection(status.code()) => Self::Other(Error::Unsupported {
                 what: format!("this request ({})", reason()).into(),
             }),
-            _ => Self::Other(match asked {
-                Asked::Read => Error::Unreachable { reason: reason() },
-                Asked::Write => Error::Unknown { reason: reason() },
+            _ => Self::Other(match kind {
+                CallKind::Read => Error::Unreachable { reason: reason() },
+                CallKind::Write => Error::Unknown { reason: reason() },
             }),
         }
     }
 }
 
 /// What etcd says, where nothing needs to be added.
-pub(crate) fn plain(asked: Asked, status: &Status) -> Error {
-    match Failure::new(asked, status) {
-        Failure::KeyNotFound => Refusal::KeyNotFound.into(),
-        Failure::TooLarge(max) => too_large(0, max),
-        Failure::Other(error) => error,
-        Failure::Compacted
-        | Failure::Full
-        | Failure::FutureRevision
-        | Failure::LeaseExists
-        | Failure::LeaseNotFound => {
+pub(crate) fn store_error(kind: CallKind, status: &Status) -> Error {
+    match EtcdError::new(kind, status) {
+        EtcdError::KeyNotFound => Refusal::KeyNotFound.into(),
+        EtcdError::TooLarge(max) => too_large(0, max),
+        EtcdError::Other(error) => error,
+        EtcdError::Compacted
+        | EtcdError::NoSpace
+        | EtcdError::FutureRevision
+        | EtcdError::LeaseExists
+        | EtcdError::LeaseNotFound => {
             Error::Unknown { reason: format!("etcd: {}", status.message()) }
         }
     }
@@ -85,33 +85,33 @@ pub(crate) fn too_large(len: usize, max: Option<usize>) -> Error {
 }
 
 /// Whether gRPC refused a message for its length before anybody looked at it.
-fn was_unread(text: &str) -> bool {
+fn is_grpc_size_error(text: &str) -> bool {
     text.contains("received message larger than max")
 }
 
 /// What such a refusal tells of the longest request that is taken.
-fn read_max(text: &str) -> Option<usize> {
+fn parse_size_limit(text: &str) -> Option<usize> {
     let (_, max) = text.strip_suffix(')')?.rsplit_once(" vs. ")?;
     max.parse::<usize>().ok()?.checked_sub(REQUEST_OVERHEAD)
 }
 
 /// Whether no member even accepted the connection.
-fn was_not_sent(status: &Status) -> bool {
+fn is_connect_error(status: &Status) -> bool {
     let mut causes = successors(status.source(), |&error| error.source());
     causes.any(<dyn Cause>::is::<ConnectError>)
 }
 
 /// Whether the user may not do that, or there is none.
-fn is_denial(status: &Status) -> bool {
-    let is_unknown = matches!(
+fn is_auth_error(status: &Status) -> bool {
+    let is_unknown_user = matches!(
         status.message(),
         "etcdserver: authentication failed, invalid user ID or password"
             | "etcdserver: user name is empty"
     );
-    is_unknown || matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
+    is_unknown_user || matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
 }
 
-fn is_refusal(code: Code) -> bool {
+fn is_rejection(code: Code) -> bool {
     matches!(
         code,
         Code::FailedPrecondition | Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented
@@ -125,46 +125,48 @@ mod tests {
     use synod_task::Tasks;
 
     use super::*;
-    use crate::connection::Connection;
-    use crate::members::Members;
+    use crate::connection::EtcdConnection;
+    use crate::connector::MemberConnector;
 
     #[test]
-    fn a_lost_answer_leaves_only_a_write_open() {
+    fn only_lost_writes_have_unknown_outcome() {
         let lost = Status::unavailable("the connection was reset");
-        let read = Failure::new(Asked::Read, &lost);
-        assert!(matches!(read, Failure::Other(Error::Unreachable { .. })), "{read:?}");
-        let write = Failure::new(Asked::Write, &lost);
-        assert!(matches!(write, Failure::Other(Error::Unknown { .. })), "{write:?}");
+        let read = EtcdError::new(CallKind::Read, &lost);
+        assert!(matches!(read, EtcdError::Other(Error::Unreachable { .. })), "{read:?}");
+        let write = EtcdError::new(CallKind::Write, &lost);
+        assert!(matches!(write, EtcdError::Other(Error::Unknown { .. })), "{write:?}");
         let denied = Status::permission_denied("etcdserver: permission denied");
-        let nameless = Status::invalid_argument("etcdserver: user name is empty");
-        for refusal in [denied, nameless] {
-            let write = Failure::new(Asked::Write, &refusal);
-            assert!(matches!(write, Failure::Other(Error::Denied { .. })), "{write:?}");
+        let anonymous = Status::invalid_argument("etcdserver: user name is empty");
+        for status in [denied, anonymous] {
+            let write = EtcdError::new(CallKind::Write, &status);
+            assert!(matches!(write, EtcdError::Other(Error::Denied { .. })), "{write:?}");
         }
     }
 
     #[test]
-    fn a_request_that_is_too_long_was_refused() {
+    fn recognizes_oversized_request() {
         // As etcd 3.5.1 with `--max-request-bytes 2000000` has it.
         let text = "grpc: received message larger than max (3000018 vs. 2524288)";
-        let refused = Failure::new(Asked::Write, &Status::resource_exhausted(text));
-        let Failure::TooLarge(max) = refused else { panic!("{refused:?}") };
+        let rejected = EtcdError::new(CallKind::Write, &Status::resource_exhausted(text));
+        let EtcdError::TooLarge(max) = rejected else { panic!("{rejected:?}") };
         assert!(matches!(
             too_large(3_000_018, max),
             Error::TooLarge { len: 3_000_018, max: 2_000_000 }
         ));
         // The same code also comes from HTTP/2, which has hung up.
-        let lost = Failure::new(Asked::Write, &Status::resource_exhausted("h2: too many pings"));
-        assert!(matches!(lost, Failure::Other(Error::Unknown { .. })), "{lost:?}");
+        let lost =
+            EtcdError::new(CallKind::Write, &Status::resource_exhausted("h2: too many pings"));
+        assert!(matches!(lost, EtcdError::Other(Error::Unknown { .. })), "{lost:?}");
     }
 
     #[tokio::test]
-    async fn a_write_that_no_member_took_was_not_done() {
+    async fn unsent_write_is_unreachable() {
         // Nobody listens on port 1.
-        let members = Members::new(SharedEndpoints::from_addresses(["127.0.0.1:1"]), None, None);
-        let connection = Connection::new(members, &Tasks::new());
-        let refused = connection.unary(TxnRequest::default()).await.unwrap_err();
-        let write = Failure::new(Asked::Write, &refused);
-        assert!(matches!(write, Failure::Other(Error::Unreachable { .. })), "{write:?}");
+        let connector =
+            MemberConnector::new(SharedEndpoints::from_addresses(["127.0.0.1:1"]), None, None);
+        let connection = EtcdConnection::new(connector, &Tasks::new());
+        let rejected = connection.unary(TxnRequest::default()).await.unwrap_err();
+        let write = EtcdError::new(CallKind::Write, &rejected);
+        assert!(matches!(write, EtcdError::Other(Error::Unreachable { .. })), "{write:?}");
     }
 }

@@ -20,11 +20,11 @@ use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::transport::Channel;
 
-use crate::patience;
+use crate::idle_timeout;
 use crate::rpc::{RawCodec, UnaryRequest};
 
 /// What etcd says of a call whose token is worth nothing any more. Nothing was done, so it is made again.
-const TOKEN_REFUSALS: [&str; 3] = [
+const TOKEN_ERRORS: [&str; 3] = [
     "etcdserver: invalid auth token",
     "etcdserver: revision of auth store is old",
     "etcdserver: user name is empty",
@@ -32,47 +32,47 @@ const TOKEN_REFUSALS: [&str; 3] = [
 
 /// A user of etcd's.
 #[derive(Clone)]
-pub struct User {
+pub struct EtcdCredentials {
     pub name: String,
     pub password: String,
 }
 
-impl fmt::Debug for User {
+impl fmt::Debug for EtcdCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("User").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
 /// A token, got when it is needed. There is none where etcd asks nobody who they are.
-type Token = Arc<OnceCell<Option<HeaderValue>>>;
+type LazyToken = Arc<OnceCell<Option<HeaderValue>>>;
 
 /// A user with the token that is good now. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Login {
-    user: Arc<User>,
-    token: Arc<Mutex<Token>>,
+pub(crate) struct EtcdLogin {
+    user: Arc<EtcdCredentials>,
+    token: Arc<Mutex<LazyToken>>,
 }
 
-impl Login {
-    pub(crate) fn new(user: User) -> Self {
+impl EtcdLogin {
+    pub(crate) fn new(user: EtcdCredentials) -> Self {
         Self { user: Arc::new(user), token: Arc::default() }
     }
 
     /// The same user, who keeps this token when the others get another one.
-    pub(crate) fn with_token_of_now(&self) -> Self {
+    pub(crate) fn pin_token(&self) -> Self {
         Self { user: Arc::clone(&self.user), token: Arc::new(Mutex::new(self.token())) }
     }
 
-    pub(crate) fn token(&self) -> Token {
+    pub(crate) fn token(&self) -> LazyToken {
         Arc::clone(&self.token.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Has the next call get another token than `refused`.
-    pub(crate) fn renew(&self, refused: &Token) {
+    pub(crate) fn renew(&self, rejected: &LazyToken) {
         let mut token = self.token.lock().unwrap_or_else(PoisonError::into_inner);
         // Of many calls that were refused together, the first one has done so.
-        if Arc::ptr_eq(&token, refused) {
-            *token = Token::default();
+        if Arc::ptr_eq(&token, rejected) {
+            *token = LazyToken::default();
         }
     }
 
@@ -81,22 +81,22 @@ impl Login {
         &self,
         mut channel: Channel,
         mut request: Request<Body>,
-    ) -> Result<(Response<Body>, Token), StdError> {
+    ) -> Result<(Response<Body>, LazyToken), StdError> {
         let token = self.token();
-        let got = token.get_or_try_init(|| self.authenticate(channel.clone())).await?;
-        if let Some(got) = got {
-            request.headers_mut().insert("token", got.clone());
+        let value = token.get_or_try_init(|| self.authenticate(channel.clone())).await?;
+        if let Some(value) = value {
+            request.headers_mut().insert("token", value.clone());
         }
         poll_fn(|context| channel.poll_ready(context)).await?;
         Ok((channel.call(request).await?, token))
     }
 
     async fn authenticate(&self, channel: Channel) -> Result<Option<HeaderValue>, Status> {
-        let User { name, password } = (*self.user).clone();
+        let EtcdCredentials { name, password } = (*self.user).clone();
         let request = AuthenticateRequest { name, password };
-        let nobody = Caller { channel, login: None };
-        match nobody.unary(request).await {
-            Ok(answered) => header(answered.token).map(Some),
+        let anonymous = AuthChannel { channel, login: None };
+        match anonymous.unary(request).await {
+            Ok(response) => token_header(response.token).map(Some),
             Err(status) if status.message() == "etcdserver: authentication is not enabled" => {
                 Ok(None)
             }
@@ -106,7 +106,7 @@ impl Login {
 }
 
 /// What a token is sent as.
-fn header(token: String) -> Result<HeaderValue, Status> {
+fn token_header(token: String) -> Result<HeaderValue, Status> {
     let header = HeaderValue::try_from(token);
     let mut header = header.map_err(|_| Status::unknown("etcd gave a token that can't be sent"))?;
     // It is as good as the password, and not to be printed either.
@@ -116,12 +116,12 @@ fn header(token: String) -> Result<HeaderValue, Status> {
 
 /// A channel whose calls are made in a user's name, if there is one.
 #[derive(Clone, Debug)]
-pub(crate) struct Caller {
+pub(crate) struct AuthChannel {
     pub(crate) channel: Channel,
-    pub(crate) login: Option<Login>,
+    pub(crate) login: Option<EtcdLogin>,
 }
 
-impl Caller {
+impl AuthChannel {
     /// Calls a unary method and decodes its response.
     pub(crate) async fn unary<R: UnaryRequest>(self, request: R) -> Result<R::Response, Status> {
         let response = self.unary_raw(R::PATH, request.encode_to_vec()).await?;
@@ -145,7 +145,7 @@ impl Caller {
     }
 }
 
-impl Service<Request<Body>> for Caller {
+impl Service<Request<Body>> for AuthChannel {
     type Response = Response<Body>;
     type Error = StdError;
     type Future = BoxFuture<Self::Response, StdError>;
@@ -173,30 +173,32 @@ impl Service<Request<Body>> for Caller {
             let len = request.body().len();
             let Some(login) = login else {
                 let request = request.map(Full::new).map(Body::new);
-                return patience::answered(len, async { Ok(channel.call(request).await?) }).await;
+                return idle_timeout::enforce(len, async { Ok(channel.call(request).await?) })
+                    .await;
             };
             let request = request.map(Full::new);
-            let (first, again) = (channel.clone(), request.clone());
-            let mut used = Token::default();
+            let (retry_channel, retry_request) = (channel.clone(), request.clone());
+            let mut used_token = LazyToken::default();
             let call = async {
                 let (response, token) = login.call(channel, request.map(Body::new)).await?;
-                used = token;
+                used_token = token;
                 Ok(response)
             };
-            let response = patience::answered(len, call).await?;
-            if !is_refused(response.headers()) {
+            let response = idle_timeout::enforce(len, call).await?;
+            if !is_token_rejected(response.headers()) {
                 return Ok(response);
             }
-            login.renew(&used);
-            let call = async { Ok(login.call(first, again.map(Body::new)).await?.0) };
-            patience::answered(len, call).await
+            login.renew(&used_token);
+            let call =
+                async { Ok(login.call(retry_channel, retry_request.map(Body::new)).await?.0) };
+            idle_timeout::enforce(len, call).await
         })
     }
 }
 
-fn is_refused(headers: &HeaderMap) -> bool {
+fn is_token_rejected(headers: &HeaderMap) -> bool {
     let status = Status::from_header_map(headers);
-    status.is_some_and(|status| TOKEN_REFUSALS.contains(&status.message()))
+    status.is_some_and(|status| TOKEN_ERRORS.contains(&status.message()))
 }
 
 #[cfg(test)]
@@ -204,9 +206,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neither_password_nor_token_is_printed() {
-        let login = Login::new(User { name: "guest".into(), password: "secret".into() });
-        login.token().set(Some(header("token.1".into()).unwrap())).unwrap();
+    fn debug_hides_password_and_token() {
+        let login =
+            EtcdLogin::new(EtcdCredentials { name: "guest".into(), password: "secret".into() });
+        login.token().set(Some(token_header("token.1".into()).unwrap())).unwrap();
         let printed = format!("{login:?}");
         assert!(printed.contains("guest"), "{printed}");
         assert!(!printed.contains("secret") && !printed.contains("token.1"), "{printed}");

@@ -13,30 +13,30 @@ use tonic::codegen::StdError;
 use tonic::codegen::http::Response;
 
 /// How long a member may say nothing: longer than etcd itself waits for a quorum.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Bytes of a request per second on the slowest link that is waited for. What has left is not told.
 const REQUEST_RATE_MIN: u64 = 32 << 10;
 
 /// Waits for the answer to a request of so many bytes, and limits the pauses in what follows.
-pub(crate) async fn answered(
+pub(crate) async fn enforce(
     request_len: usize,
     call: impl Future<Output = Result<Response<Body>, StdError>>,
 ) -> Result<Response<Body>, StdError> {
-    let sending = Duration::from_secs(request_len as u64 / REQUEST_RATE_MIN);
-    let response = timeout(SILENCE_MAX + sending, call).await.map_err(|_| silence())??;
+    let send_time = Duration::from_secs(request_len as u64 / REQUEST_RATE_MIN);
+    let response = timeout(IDLE_TIMEOUT + send_time, call).await.map_err(|_| timed_out())??;
     Ok(response.map(|body| {
         let frames = stream::unfold(body, |mut body| async {
-            let frame = timeout(SILENCE_MAX, body.frame()).await;
-            let frame = frame.unwrap_or_else(|_| Some(Err(silence())))?;
+            let frame = timeout(IDLE_TIMEOUT, body.frame()).await;
+            let frame = frame.unwrap_or_else(|_| Some(Err(timed_out())))?;
             Some((frame, body))
         });
         Body::new(StreamBody::new(frames))
     }))
 }
 
-fn silence() -> Status {
-    Status::deadline_exceeded(format!("the member said nothing for {SILENCE_MAX:?}"))
+fn timed_out() -> Status {
+    Status::deadline_exceeded(format!("the member said nothing for {IDLE_TIMEOUT:?}"))
 }
 
 #[cfg(test)]
@@ -50,9 +50,9 @@ mod tests {
     use super::*;
 
     /// A body of so many parts, each after such a pause.
-    fn slow(parts: u32, pause: Duration) -> Body {
+    fn slow_body(parts: u32, delay: Duration) -> Body {
         let frames = stream::unfold(0, move |sent| async move {
-            sleep(pause).await;
+            sleep(delay).await;
             let frame = http_body::Frame::data(Bytes::from_static(b"part"));
             (sent < parts).then_some((Ok::<_, Infallible>(frame), sent + 1))
         });
@@ -60,24 +60,25 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_may_take_any_time_as_long_as_it_comes() {
-        let body = async |pause| {
-            let response = answered(0, async { Ok(Response::new(slow(20, pause))) }).await.unwrap();
+    async fn times_out_only_when_idle() {
+        let body = async |delay| {
+            let response =
+                enforce(0, async { Ok(Response::new(slow_body(20, delay))) }).await.unwrap();
             response.into_body().collect().await
         };
-        let begun = Instant::now();
-        assert_eq!(body(SILENCE_MAX / 2).await.unwrap().to_bytes().len(), 80);
-        assert!(begun.elapsed() > SILENCE_MAX * 10);
-        body(SILENCE_MAX * 2).await.unwrap_err();
+        let started = Instant::now();
+        assert_eq!(body(IDLE_TIMEOUT / 2).await.unwrap().to_bytes().len(), 80);
+        assert!(started.elapsed() > IDLE_TIMEOUT * 10);
+        body(IDLE_TIMEOUT * 2).await.unwrap_err();
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_request_has_time_to_leave() {
+    async fn large_request_extends_timeout() {
         let call = async || {
-            sleep(SILENCE_MAX * 2).await;
+            sleep(IDLE_TIMEOUT * 2).await;
             Ok(Response::new(Body::empty()))
         };
-        answered(1 << 20, call()).await.unwrap();
-        answered(0, call()).await.unwrap_err();
+        enforce(1 << 20, call()).await.unwrap();
+        enforce(0, call()).await.unwrap_err();
     }
 }
