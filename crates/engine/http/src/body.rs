@@ -9,21 +9,21 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use synod_task::BoxFuture;
 
 #[derive(Debug)]
-pub enum RequestBody {
+pub enum ClientBody {
     /// An incoming body that is forwarded as it arrives.
     Forwarded(Incoming),
     /// Bytes in memory.
     Full(Bytes),
 }
 
-impl RequestBody {
+impl ClientBody {
     #[must_use]
     pub fn empty() -> Self {
         Self::Full(Bytes::new())
     }
 }
 
-impl Body for RequestBody {
+impl Body for ClientBody {
     type Data = Bytes;
     type Error = hyper::Error;
 

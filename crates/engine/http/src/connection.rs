@@ -6,14 +6,14 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use synod_task::{BoxFuture, TaskKind, Tasks};
 
-use crate::{ByteStream, RequestBody};
+use crate::{ByteStream, ClientBody};
 
 const SINGLE_REQUEST: TaskKind = TaskKind::errand("http-request");
 
 /// An HTTP/1 connection that supports upgrades. It closes once this handle and the last response
 /// are dropped.
 #[derive(Debug)]
-pub struct HttpConnection(http1::SendRequest<RequestBody>);
+pub struct HttpConnection(http1::SendRequest<ClientBody>);
 
 impl HttpConnection {
     /// Starts HTTP on `stream`, and spawns the task that performs its I/O.
@@ -39,7 +39,7 @@ impl HttpConnection {
     /// Sends `request` and waits for the response head. The caller sets the `Host` header.
     pub fn send(
         &mut self,
-        request: Request<RequestBody>,
+        request: Request<ClientBody>,
     ) -> BoxFuture<'_, hyper::Result<Response<Incoming>>> {
         Box::pin(self.0.send_request(request))
     }
@@ -49,7 +49,7 @@ impl HttpConnection {
 #[must_use]
 pub fn send_once(
     stream: Box<dyn ByteStream>,
-    request: Request<RequestBody>,
+    request: Request<ClientBody>,
 ) -> BoxFuture<'static, hyper::Result<Response<Incoming>>> {
     Box::pin(async move {
         HttpConnection::open(stream, &Tasks::new(), SINGLE_REQUEST).await?.send(request).await

@@ -13,7 +13,7 @@ mod pool;
 mod status_probe;
 mod stream;
 
-pub use body::{ReadBodyError, RequestBody, read_body};
+pub use body::{ClientBody, ReadBodyError, read_body};
 pub use connection::{HttpConnection, send_once};
 pub use pool::{ConnectionPool, SendError};
 pub use status_probe::{ProbeError, StatusProbe};

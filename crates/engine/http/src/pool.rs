@@ -10,11 +10,11 @@ use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use synod_task::BoxFuture;
 
-use crate::RequestBody;
+use crate::ClientBody;
 
 /// Sends requests to `http://` URLs over reused connections. Clones share the connections.
 #[derive(Clone)]
-pub struct ConnectionPool(Client<HttpConnector, RequestBody>);
+pub struct ConnectionPool(Client<HttpConnector, ClientBody>);
 
 /// A request got no response. `reason` is the message of the root cause.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +45,7 @@ impl ConnectionPool {
     #[must_use]
     pub fn send(
         &self,
-        request: Request<RequestBody>,
+        request: Request<ClientBody>,
     ) -> BoxFuture<'static, Result<Response<Incoming>, SendError>> {
         let response = self.0.request(request);
         Box::pin(async { response.await.map_err(|error| classify(&error)) })

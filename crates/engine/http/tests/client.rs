@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::Request;
 use synod_http_client::{
-    ConnectionPool, ReadBodyError, RequestBody, SendError, read_body, send_once,
+    ClientBody, ConnectionPool, ReadBodyError, SendError, read_body, send_once,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::net::TcpSocket;
@@ -15,7 +15,7 @@ async fn only_a_failed_connect_counts_as_not_sent() {
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let url = format!("http://{}/", socket.local_addr().unwrap());
     let pool = ConnectionPool::new(Duration::from_secs(30));
-    let send = || pool.send(Request::post(&url).body(RequestBody::empty()).unwrap());
+    let send = || pool.send(Request::post(&url).body(ClientBody::empty()).unwrap());
     assert!(matches!(send().await, Err(SendError::NotSent { .. })));
 
     let listener = socket.listen(1).unwrap();
@@ -32,7 +32,7 @@ async fn a_long_body_is_distinguished_from_a_truncated_one() {
             server.read_u8().await.unwrap();
             server.write_all(response.as_bytes()).await.unwrap();
         });
-        let response = send_once(Box::new(client), Request::new(RequestBody::empty())).await;
+        let response = send_once(Box::new(client), Request::new(ClientBody::empty())).await;
         read_body(response.unwrap().into_body(), len_max).await
     };
     assert_eq!(read("four", 4).await.unwrap(), "four");
@@ -44,7 +44,7 @@ async fn a_long_body_is_distinguished_from_a_truncated_one() {
 async fn dropping_the_request_or_the_response_closes_the_connection() {
     for responds in [false, true] {
         let (client, mut server) = duplex(1024);
-        let request = tokio::spawn(send_once(Box::new(client), Request::new(RequestBody::empty())));
+        let request = tokio::spawn(send_once(Box::new(client), Request::new(ClientBody::empty())));
         server.read_u8().await.unwrap();
         if responds {
             server.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\n").await.unwrap();

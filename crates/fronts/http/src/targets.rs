@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST};
 use http::{Request, StatusCode};
 use serde::{Deserialize, Serialize};
-use synod_http_client::{RequestBody, send_once};
+use synod_http_client::{ClientBody, send_once};
 use synod_registry::{Filter, Health, Protocol, RegisteredPort, Registration};
 use synod_rest::{Json, Params, Problem};
 use tokio::net::TcpStream;
@@ -77,7 +77,7 @@ async fn offers_metrics(address: SocketAddr) -> Option<bool> {
     let stream = TcpStream::connect(address).await.ok()?;
     let request =
         Request::get("/metrics").header(HOST, address.to_string()).header(ACCEPT, "text/plain");
-    let request = request.body(RequestBody::empty()).ok()?;
+    let request = request.body(ClientBody::empty()).ok()?;
     let (head, _) = send_once(Box::new(stream), request).await.ok()?.into_parts();
     let kind = head.headers.get(CONTENT_TYPE)?.to_str().ok()?;
     // Pages for browsers answer to every path.

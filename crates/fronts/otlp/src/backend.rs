@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST, RETRY_AFTER};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri};
-use synod_http_client::{HttpConnection, RequestBody, connect_tls, read_body};
+use synod_http_client::{ClientBody, HttpConnection, connect_tls, read_body};
 use synod_task::{TaskKind, Tasks};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -187,7 +187,7 @@ impl Backend {
         path: &str,
         message: Bytes,
     ) -> io::Result<(StatusCode, HeaderMap, Bytes)> {
-        let mut request = Request::new(RequestBody::Full(message));
+        let mut request = Request::new(ClientBody::Full(message));
         *request.method_mut() = http::Method::POST;
         *request.uri_mut() =
             format!("{}{path}", self.endpoint.path).parse().map_err(io::Error::other)?;

@@ -12,7 +12,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use synod_etcd::{Error, Front};
 use synod_http::ClusterApi;
-use synod_http_client::{HttpConnection, RequestBody};
+use synod_http_client::{ClientBody, HttpConnection};
 use synod_serve::{
     Connection, Front as _, Http2Options, HttpOptions, HttpService, HttpStream, Io,
     RequestExecutor, ResponseBody, serve_http,
@@ -204,7 +204,7 @@ impl Port {
         request: Request<Incoming>,
     ) -> hyper::Result<Response<Incoming>> {
         let mut connection = HttpConnection::open(Box::new(pipe), &self.tasks, PASSED_ON).await?;
-        connection.send(request.map(RequestBody::Forwarded)).await
+        connection.send(request.map(ClientBody::Forwarded)).await
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, LOCATION, RETRY_AFTER};
 use http::{Method, Request, Uri};
-use synod_http_client::{ConnectionPool, ReadBodyError, RequestBody, SendError, read_body};
+use synod_http_client::{ClientBody, ConnectionPool, ReadBodyError, SendError, read_body};
 use synod_spec::Listener;
 
 /// How long the gateway may hold a request while no instance takes it. Without this header a call says half its time:
@@ -111,7 +111,7 @@ impl Caller {
         })
     }
 
-    async fn ask(&self, request: Request<RequestBody>, to: &Listener, answer_max: usize) -> Answer {
+    async fn ask(&self, request: Request<ClientBody>, to: &Listener, answer_max: usize) -> Answer {
         let answer = match self.pool.send(request).await {
             Ok(answer) => answer,
             // The gateway, which comes back.
@@ -162,10 +162,10 @@ fn request(
     address: SocketAddr,
     to: &Listener,
     Call { headers, body, timeout, .. }: Call,
-) -> Result<Request<RequestBody>, http::Error> {
+) -> Result<Request<ClientBody>, http::Error> {
     let uri = Uri::try_from(format!("http://{address}{}", to.path))?;
     let len = body.len();
-    let mut request = Request::new(RequestBody::Full(body));
+    let mut request = Request::new(ClientBody::Full(body));
     (*request.method_mut(), *request.uri_mut()) = (Method::POST, uri);
     *request.headers_mut() = headers;
     // Also of nothing: small servers read as much as this says.

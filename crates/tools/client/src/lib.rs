@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use synod_api::{ProblemDocument, Version};
 use synod_etcd_store::EtcdCredentials;
-use synod_http_client::{ByteStream, RequestBody, connect_tls, send_once};
+use synod_http_client::{ByteStream, ClientBody, connect_tls, send_once};
 use synod_member::split_url;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_sys::socket::ShortPath;
@@ -142,7 +142,7 @@ impl Endpoint {
         if let Some(token) = token {
             request = request.header(http::header::AUTHORIZATION, token.clone());
         }
-        let request = request.body(RequestBody::Full(asked.body.clone()));
+        let request = request.body(ClientBody::Full(asked.body.clone()));
         let answer = send_once(stream, request.context("the request could not be built")?).await;
         Ok(answer.map_err(|error| self.hung_up(error))?)
     }

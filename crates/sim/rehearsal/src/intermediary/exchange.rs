@@ -12,7 +12,7 @@ use http_body::Body;
 use http_body_util::{BodyExt, Either, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use synod_http_client::{HttpConnection, RequestBody, read_body};
+use synod_http_client::{ClientBody, HttpConnection, read_body};
 use synod_task::TaskKind;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -100,7 +100,7 @@ impl<'a> Exchange<'a> {
         let body = body.collect().await.map_err(|_| Unanswered)?.to_bytes();
         let Some((number, identity, fault)) = self.meet(&mut head, &body) else {
             let answer =
-                self.send(&upstream, Request::from_parts(head, RequestBody::Full(body))).await?;
+                self.send(&upstream, Request::from_parts(head, ClientBody::Full(body))).await?;
             return Ok(answer.map(Either::Right));
         };
         self.suffer(fault, &Known { head, body, upstream, number, identity }).await
@@ -233,7 +233,7 @@ impl<'a> Exchange<'a> {
         let give_up = Instant::now() + AWAY_MAX;
         loop {
             let request =
-                Request::from_parts(call.head.clone(), RequestBody::Full(call.body.clone()));
+                Request::from_parts(call.head.clone(), ClientBody::Full(call.body.clone()));
             let answer = self.send(&call.upstream, request).await?;
             let is_away = answer.status() == StatusCode::SERVICE_UNAVAILABLE
                 && answer.headers().contains_key(CAUSE);
@@ -251,7 +251,7 @@ impl<'a> Exchange<'a> {
         mut request: Request<Incoming>,
     ) -> Result<Response<Content>, Unanswered> {
         let caller = hyper::upgrade::on(&mut request);
-        let mut answer = self.send(upstream, request.map(RequestBody::Forwarded)).await?;
+        let mut answer = self.send(upstream, request.map(ClientBody::Forwarded)).await?;
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
             let called = hyper::upgrade::on(&mut answer);
             self.intermediary.tasks().spawn(TUNNEL, async move {
@@ -267,7 +267,7 @@ impl<'a> Exchange<'a> {
     async fn send(
         &self,
         upstream: &Upstream,
-        mut request: Request<RequestBody>,
+        mut request: Request<ClientBody>,
     ) -> Result<Response<Incoming>, Unanswered> {
         let host = upstream.host.clone().unwrap_or_else(|| upstream.address.to_string());
         let host = HeaderValue::try_from(host).map_err(|_| Unanswered)?;

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use synod_api::LogRecordParams;
 use synod_client::Client;
 use synod_diagnosis::GatewayResponse;
-use synod_http_client::{RequestBody, read_body, send_once};
+use synod_http_client::{ClientBody, read_body, send_once};
 use synod_jobs::AppStatus;
 use synod_logs::{LogFilter, LogLine, LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind};
@@ -172,7 +172,7 @@ async fn get(uri: &Uri, gateway_port: u16, trace: &str) -> Result<Got> {
         .header("accept", "*/*")
         .header("traceparent", format!("00-{trace}-{}-01", synod_sys::random::hex(8)?))
         .header("user-agent", concat!("synod-why/", env!("CARGO_PKG_VERSION")))
-        .body(RequestBody::empty())?;
+        .body(ClientBody::empty())?;
     let response =
         send_once(Box::new(stream), request).await.context("the gateway ended the connection")?;
     let status = response.status().as_u16();
