@@ -24,7 +24,7 @@ pub(crate) const TARGET: Target = Target {
         }
         if let Ok(cluster) = InitialCluster::parse("token", &text) {
             for (name, _) in cluster.members() {
-                cluster.beginning(name).expect("it is one of them");
+                cluster.bootstrap_config(name).expect("it is one of them");
             }
         }
         assert_eq!(split_url(&text).is_ok(), host_and_port(&text).is_some());

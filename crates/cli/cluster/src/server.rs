@@ -233,7 +233,7 @@ impl ServerArgs {
                 let members = members.clone().unwrap_or_else(alone);
                 let cluster = InitialCluster::parse(&self.initial_cluster_token, &members);
                 let cluster = cluster.map_err(|error| usage(error.to_string()))?;
-                cluster.beginning(&name).map_err(|error| usage(error.to_string()))?;
+                cluster.bootstrap_config(&name).map_err(|error| usage(error.to_string()))?;
                 Start::New(cluster)
             }
             (peers, _) => Start::Join(Join {

@@ -162,7 +162,7 @@ fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
     // of them begin with the same, or do not find each other.
     let token = format!("{} after {}", args.initial_cluster_token, backup.digest());
     let cluster = InitialCluster::parse(&token, &args.initial_cluster).map_err(unfit)?;
-    let beginning = cluster.beginning(&args.name).map_err(unfit)?;
+    let beginning = cluster.bootstrap_config(&args.name).map_err(unfit)?;
     let identity = beginning.identity();
     session.data_dir.create()?;
     let store = session.data_dir.store();

@@ -12,20 +12,20 @@ use serde::{Deserialize, Serialize};
 use synod_base::MemberId;
 use synod_sys::file::{Durability, replace};
 
-use crate::beginning::Addresses;
-use crate::roster::Record;
-use crate::url::is_same_place;
+use crate::bootstrap::PeerAddresses;
+use crate::roster::MemberRecord;
+use crate::url::is_same_address;
 
 const FILE_NAME: &str = "peers.json";
 
 #[derive(Clone, Debug)]
 pub(crate) struct AddressFile(PathBuf);
 
-pub(crate) type Peers = BTreeMap<MemberId, Peer>;
+pub(crate) type KnownPeers = BTreeMap<MemberId, KnownPeer>;
 
 /// What is noted of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Peer {
+pub(crate) struct KnownPeer {
     /// Empty until the store has told it.
     pub(crate) name: String,
     pub(crate) peer_urls: Vec<String>,
@@ -36,9 +36,9 @@ pub(crate) struct Peer {
     pub(crate) updated: Option<u64>,
 }
 
-/// A [`Peer`] in the file.
+/// A [`KnownPeer`] in the file.
 #[derive(Serialize, Deserialize)]
-struct Line {
+struct StoredPeer {
     id: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     name: String,
@@ -49,20 +49,21 @@ struct Line {
     updated: Option<u64>,
 }
 
-impl Peer {
+impl KnownPeer {
     /// Takes the operator's word for where the member is.
     pub(crate) fn move_to(&mut self, urls: Vec<String>) {
         self.former_urls.append(&mut self.peer_urls);
-        self.former_urls.retain(|former| !urls.iter().any(|url| is_same_place(url, former)));
+        self.former_urls.retain(|former| !urls.iter().any(|url| is_same_address(url, former)));
         self.peer_urls = urls;
     }
 
     /// Takes the store's word, unless the operator has said that it is out of date, and has not repeated it since.
-    pub(crate) fn follow(&mut self, record: &Record) {
+    pub(crate) fn apply_record(&mut self, record: &MemberRecord) {
         if !record.name.is_empty() {
             self.name.clone_from(&record.name);
         }
-        let is_former = |url: &String| self.former_urls.iter().any(|at| is_same_place(at, url));
+        let is_former =
+            |url: &String| self.former_urls.iter().any(|former| is_same_address(former, url));
         if record.updated > self.updated || !record.peer_urls.iter().any(is_former) {
             self.peer_urls.clone_from(&record.peer_urls);
             self.former_urls.clear();
@@ -77,47 +78,47 @@ impl AddressFile {
     }
 
     /// The addresses written last, if any.
-    pub(crate) fn read(&self) -> io::Result<Option<Addresses>> {
+    pub(crate) fn read(&self) -> io::Result<Option<PeerAddresses>> {
         Ok(self.read_peers()?.as_ref().map(addresses))
     }
 
-    pub(crate) fn write(&self, addresses: &Addresses) -> io::Result<()> {
+    pub(crate) fn write(&self, addresses: &PeerAddresses) -> io::Result<()> {
         self.write_peers(&peers(addresses.iter().cloned()))
     }
 
-    pub(crate) fn read_peers(&self) -> io::Result<Option<Peers>> {
+    pub(crate) fn read_peers(&self) -> io::Result<Option<KnownPeers>> {
         let text = match fs::read(&self.0) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        let lines: Vec<Line> = serde_json::from_slice(&text)?;
-        let peer = |Line { id, name, peer_urls, former_urls, updated }| {
+        let entries: Vec<StoredPeer> = serde_json::from_slice(&text)?;
+        let peer = |StoredPeer { id, name, peer_urls, former_urls, updated }| {
             let member = u64::from_str_radix(&id, 16);
             let member = member.map_err(|_| io::Error::other(format!("{id:?} is no member")))?;
-            Ok((MemberId::new(member), Peer { name, peer_urls, former_urls, updated }))
+            Ok((MemberId::new(member), KnownPeer { name, peer_urls, former_urls, updated }))
         };
-        lines.into_iter().map(peer).collect::<io::Result<_>>().map(Some)
+        entries.into_iter().map(peer).collect::<io::Result<_>>().map(Some)
     }
 
-    pub(crate) fn write_peers(&self, peers: &Peers) -> io::Result<()> {
-        let line = |(id, peer): (&MemberId, &Peer)| {
-            let Peer { name, peer_urls, former_urls, updated } = peer.clone();
-            Line { id: id.to_string(), name, peer_urls, former_urls, updated }
+    pub(crate) fn write_peers(&self, peers: &KnownPeers) -> io::Result<()> {
+        let to_stored = |(id, peer): (&MemberId, &KnownPeer)| {
+            let KnownPeer { name, peer_urls, former_urls, updated } = peer.clone();
+            StoredPeer { id: id.to_string(), name, peer_urls, former_urls, updated }
         };
-        let lines: Vec<Line> = peers.iter().map(line).collect();
-        let text = serde_json::to_vec_pretty(&lines).expect("strings become JSON");
+        let entries: Vec<StoredPeer> = peers.iter().map(to_stored).collect();
+        let text = serde_json::to_vec_pretty(&entries).expect("strings become JSON");
         replace(&self.0, &text, Durability::Durable)
     }
 }
 
-pub(crate) fn addresses(peers: &Peers) -> Addresses {
+pub(crate) fn addresses(peers: &KnownPeers) -> PeerAddresses {
     peers.iter().map(|(id, peer)| (*id, peer.peer_urls.clone())).collect()
 }
 
 /// Members of which only the addresses are known.
-pub(crate) fn peers(addresses: impl IntoIterator<Item = (MemberId, Vec<String>)>) -> Peers {
-    let peer = |(id, peer_urls)| (id, Peer { peer_urls, ..Peer::default() });
+pub(crate) fn peers(addresses: impl IntoIterator<Item = (MemberId, Vec<String>)>) -> KnownPeers {
+    let peer = |(id, peer_urls)| (id, KnownPeer { peer_urls, ..KnownPeer::default() });
     addresses.into_iter().map(peer).collect()
 }
 
@@ -126,21 +127,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_update_takes_a_member_back_to_where_it_was() {
+    fn member_update_restores_former_url() {
         let (old, new) = (vec!["http://a:1".to_owned()], vec!["http://b:1".to_owned()]);
-        let mut record = Record { peer_urls: old.clone(), updated: Some(5), ..Record::default() };
-        let mut peer = Peer::default();
-        peer.follow(&record);
+        let mut record =
+            MemberRecord { peer_urls: old.clone(), updated: Some(5), ..MemberRecord::default() };
+        let mut peer = KnownPeer::default();
+        peer.apply_record(&record);
         peer.move_to(new.clone());
-        peer.follow(&record);
+        peer.apply_record(&record);
         assert_eq!(peer.peer_urls, new);
         record.updated = Some(9);
-        peer.follow(&record);
+        peer.apply_record(&record);
         assert_eq!(peer.peer_urls, old);
     }
 
     #[test]
-    fn addresses_are_read_back_and_damage_is_told() {
+    fn round_trips_and_reports_corruption() {
         let directory = tempfile::tempdir().unwrap();
         let file = AddressFile::new(directory.path());
         assert_eq!(file.read().unwrap(), None);

@@ -18,38 +18,38 @@ use synod_task::TaskKind;
 use synod_wal::FileName;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::leader::Leader;
-use crate::roster::Roster;
+use crate::leader::LeaderClient;
+use crate::roster::MemberRoster;
 use crate::salvage::salvage;
 use crate::store::MemberStore;
 
 /// How long a quorum may take to answer: enough for an election or two.
-const QUORUM_MAX: Duration = Duration::from_secs(5);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Bytes of a snapshot handed out at a time.
-const PART_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// Parts read ahead.
-const PARTS_MAX: usize = 4;
+const READ_AHEAD_CHUNKS: usize = 4;
 
 /// Hands out a snapshot. Nobody loses anything with it but who reads.
-const SNAPSHOT: TaskKind = TaskKind::errand("snapshot");
+const SNAPSHOT_TASK: TaskKind = TaskKind::errand("snapshot");
 
 #[derive(Clone)]
-pub(crate) struct Backups {
+pub(crate) struct BackupSource {
     pub(crate) data_dir: PathBuf,
     pub(crate) store: MemberStore,
-    pub(crate) leader: Leader,
+    pub(crate) leader: LeaderClient,
 }
 
-impl Backups {
+impl BackupSource {
     /// When this answers `None`, the member has applied all that was acknowledged before.
     pub(crate) async fn log_end_without_quorum(&self) -> Result<Option<LogPosition>, Error> {
         let view = self.leader.view().await?;
         if view.membership.is_only_voter(view.status.id) {
             return Ok(None);
         }
-        let read = Roster::read(&self.store, Consistency::Linearizable);
-        match tokio::time::timeout(QUORUM_MAX, read).await {
+        let read = MemberRoster::read(&self.store, Consistency::Linearizable);
+        match tokio::time::timeout(QUORUM_TIMEOUT, read).await {
             Ok(Ok(_)) => Ok(None),
             Ok(Err(Error::Busy | Error::Unknown { .. })) | Err(_) => {
                 Ok(Some(self.leader.view().await?.status.last))
@@ -59,32 +59,34 @@ impl Backups {
     }
 
     /// A snapshot of what the member has applied.
-    pub(crate) async fn of_applied(&self) -> Result<SnapshotStream, Error> {
-        let files = self.cut().await?;
+    pub(crate) async fn stream_applied(&self) -> Result<SnapshotStream, Error> {
+        let files = self.take_snapshot().await?;
         let len = files.iter().map(|(_, len)| len).sum();
-        let (sender, parts) = mpsc::channel(PARTS_MAX);
-        self.leader.tasks.spawn(SNAPSHOT, hand_out(files, sender));
+        let (sender, parts) = mpsc::channel(READ_AHEAD_CHUNKS);
+        self.leader.tasks.spawn(SNAPSHOT_TASK, stream_files(files, sender));
         Ok(SnapshotStream { len, parts })
     }
 
     /// A snapshot of the state after the last entry of the log.
-    pub(crate) async fn with_log(&self) -> Result<SnapshotStream, Error> {
-        let (path, (begun, stream)) = (self.data_dir.clone(), oneshot::channel());
+    pub(crate) async fn stream_with_log(&self) -> Result<SnapshotStream, Error> {
+        let (path, (stream_sender, stream)) = (self.data_dir.clone(), oneshot::channel());
         // A reader that stalls keeps this thread waiting, and the runtime would wait for one of its own at its end.
         let thread = std::thread::Builder::new().name("synod-backup".into());
-        thread.spawn(move || hand_out_log(&path, begun)).map_err(|error| unreadable(&error))?;
-        stream.await.unwrap_or_else(|error| Err(unreadable(&error)))
+        thread
+            .spawn(move || stream_salvaged_state(&path, stream_sender))
+            .map_err(|error| read_error(&error))?;
+        stream.await.unwrap_or_else(|error| Err(read_error(&error)))
     }
 
     /// Cuts a snapshot and opens its file, before a newer one takes its place, and those of the records that
     /// belong to it. Answers also how much of each that is.
-    async fn cut(&self) -> Result<Vec<(File, u64)>, Error> {
+    async fn take_snapshot(&self) -> Result<Vec<(File, u64)>, Error> {
         loop {
             let index = self.store.snapshot().await?;
             match self.open(index) {
                 Ok(files) => return Ok(files),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(unreadable(&error)),
+                Err(error) => return Err(read_error(&error)),
             }
         }
     }
@@ -104,10 +106,13 @@ impl Backups {
 }
 
 /// Applies the log in `path`, and encodes the state for as long as somebody wants it.
-fn hand_out_log(path: &Path, begun: oneshot::Sender<Result<SnapshotStream, Error>>) {
+fn stream_salvaged_state(
+    path: &Path,
+    stream_sender: oneshot::Sender<Result<SnapshotStream, Error>>,
+) {
     let SalvagedBackup { backup, report } = match salvage(path) {
         Ok(salvage) => salvage,
-        Err(error) => return drop(begun.send(Err(unreadable(&error)))),
+        Err(error) => return drop(stream_sender.send(Err(read_error(&error)))),
     };
     tracing::warn!(
         term = %report.last.term,
@@ -117,54 +122,54 @@ fn hand_out_log(path: &Path, begun: oneshot::Sender<Result<SnapshotStream, Error
         "no quorum answers: a backup is made of this member's whole log, and later writes may be missing"
     );
     let (len, file) = backup.into_file(synod_machine::MachineOptions::default());
-    let (sender, parts) = mpsc::channel(PARTS_MAX);
+    let (sender, parts) = mpsc::channel(READ_AHEAD_CHUNKS);
     // If nobody waits any more, the first part finds that out.
-    let _ = begun.send(Ok(SnapshotStream { len, parts }));
-    for part in file {
-        let part = part.map(Bytes::from).map_err(|error| unreadable(&error));
-        let is_over = part.is_err();
-        if sender.blocking_send(part).is_err() || is_over {
+    let _ = stream_sender.send(Ok(SnapshotStream { len, parts }));
+    for chunk in file {
+        let chunk = chunk.map(Bytes::from).map_err(|error| read_error(&error));
+        let failed = chunk.is_err();
+        if sender.blocking_send(chunk).is_err() || failed {
             return;
         }
     }
 }
 
 /// Reads the files, one after the other, for as long as somebody wants them.
-async fn hand_out(files: Vec<(File, u64)>, sender: mpsc::Sender<Result<Bytes, Error>>) {
+async fn stream_files(files: Vec<(File, u64)>, sender: mpsc::Sender<Result<Bytes, Error>>) {
     for (file, len) in files {
-        if !hand_out_file(Arc::new(file), len, &sender).await {
+        if !stream_file(Arc::new(file), len, &sender).await {
             return;
         }
     }
 }
 
 /// Answers whether it came to the end.
-async fn hand_out_file(
+async fn stream_file(
     file: Arc<File>,
     len: u64,
     sender: &mpsc::Sender<Result<Bytes, Error>>,
 ) -> bool {
     let mut offset = 0;
     while offset < len {
-        let left = usize::try_from(len - offset).unwrap_or(usize::MAX);
-        let (file, from, part_len) = (Arc::clone(&file), offset, left.min(PART_BYTES));
+        let remaining = usize::try_from(len - offset).unwrap_or(usize::MAX);
+        let (file, from, chunk_len) = (Arc::clone(&file), offset, remaining.min(CHUNK_BYTES));
         let read = tokio::task::spawn_blocking(move || {
-            let mut part = vec![0; part_len];
-            file.read_exact_at(&mut part, from).map(|()| part)
+            let mut chunk = vec![0; chunk_len];
+            file.read_exact_at(&mut chunk, from).map(|()| chunk)
         });
-        let part = match read.await.unwrap_or_else(|panic| Err(panic.into())) {
-            Ok(part) => Ok(part.into()),
-            Err(error) => Err(unreadable(&error)),
+        let chunk = match read.await.unwrap_or_else(|panic| Err(panic.into())) {
+            Ok(chunk) => Ok(chunk.into()),
+            Err(error) => Err(read_error(&error)),
         };
-        offset += part_len as u64;
-        let is_over = part.is_err();
-        if sender.send(part).await.is_err() || is_over {
+        offset += chunk_len as u64;
+        let failed = chunk.is_err();
+        if sender.send(chunk).await.is_err() || failed {
             return false;
         }
     }
     true
 }
 
-fn unreadable(error: &impl std::fmt::Display) -> Error {
+fn read_error(error: &impl std::fmt::Display) -> Error {
     Error::Unknown { reason: format!("the snapshot can't be read: {error}") }
 }

@@ -7,11 +7,11 @@ use synod_sys::clock::unix_time;
 
 /// A monotone clock for timers, counted from its making.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock {
+pub(crate) struct MonotonicClock {
     origin: Instant,
 }
 
-impl Clock {
+impl MonotonicClock {
     pub(crate) fn new() -> Self {
         Self { origin: Instant::now() }
     }

@@ -11,25 +11,25 @@ use synod_store::{
     MemberStatus, NewMember, SnapshotStream, Watched,
 };
 
-use crate::addresses::{Peer, Peers};
-use crate::backup::Backups;
-use crate::desk::{Desk, admission, authority};
-use crate::gauges::Gauges;
-use crate::leader::Leader;
-use crate::question::{Question, Reply};
-use crate::roster::{Record, Roster};
+use crate::addresses::{KnownPeer, KnownPeers};
+use crate::backup::BackupSource;
+use crate::leader::LeaderClient;
+use crate::leader_rpc::{LeaderRequest, LeaderResponse};
+use crate::metrics::MetricsHandle;
+use crate::roster::{MemberRecord, MemberRoster};
+use crate::rpc::{RpcHandler, admission, authority};
 use crate::store::MemberStore;
 
 /// The cluster that a member belongs to. Clones are the same.
 #[derive(Clone)]
 pub struct MemberCluster {
-    backups: Backups,
+    backups: BackupSource,
     /// The members as they were noted at the start. Without a quorum the records may not be applied yet.
-    known: Peers,
-    desk: Desk,
-    gauges: Gauges,
+    known_peers: KnownPeers,
+    rpc: RpcHandler,
+    metrics: MetricsHandle,
     store: MemberStore,
-    leader: Leader,
+    leader: LeaderClient,
 }
 
 impl fmt::Debug for MemberCluster {
@@ -41,45 +41,50 @@ impl fmt::Debug for MemberCluster {
 }
 
 impl MemberCluster {
-    pub(crate) fn new(data_dir: PathBuf, known: Peers, desk: Desk, gauges: Gauges) -> Self {
-        let leader = desk.leader.clone();
+    pub(crate) fn new(
+        data_dir: PathBuf,
+        known: KnownPeers,
+        rpc: RpcHandler,
+        metrics: MetricsHandle,
+    ) -> Self {
+        let leader = rpc.leader.clone();
         let store = MemberStore::new(leader.clone());
-        let backups = Backups { data_dir, store: store.clone(), leader: leader.clone() };
-        Self { backups, known, desk, gauges, store, leader }
+        let backups = BackupSource { data_dir, store: store.clone(), leader: leader.clone() };
+        Self { backups, known_peers: known, rpc, metrics, store, leader }
     }
 
-    async fn change(&self, question: Question) -> Result<(), ChangeError> {
-        self.leader.ask(question).await.map(drop)
+    async fn change(&self, request: LeaderRequest) -> Result<(), ChangeError> {
+        self.leader.call(request).await.map(drop)
     }
 }
 
 impl Cluster for MemberCluster {
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, Error>> {
-        Box::pin(self.desk.status())
+        Box::pin(self.rpc.status())
     }
 
-    fn checkup(&self) -> BoxFuture<'_, Result<Option<BTreeMap<MemberId, Checked>>, Error>> {
-        Box::pin(async move { self.desk.checkup().await.map(Some) })
+    fn check_health(&self) -> BoxFuture<'_, Result<Option<BTreeMap<MemberId, Checked>>, Error>> {
+        Box::pin(async move { self.rpc.cluster_health().await.map(Some) })
     }
 
-    fn measured(&self) -> Option<Measured> {
-        Some(self.gauges.read())
+    fn metrics(&self) -> Option<Measured> {
+        Some(self.metrics.read())
     }
 
-    fn watched(&self) -> Option<Vec<Watched>> {
+    fn watch_revisions(&self) -> Option<Vec<Watched>> {
         Some(self.leader.watchers.read())
     }
 
     fn members(&self, consistency: Consistency) -> BoxFuture<'_, Result<Vec<MemberInfo>, Error>> {
         Box::pin(async move {
-            let roster = Roster::read(&self.store, consistency).await?;
+            let roster = MemberRoster::read(&self.store, consistency).await?;
             let view = self.leader.view().await?;
             let mut records: BTreeMap<_, _> = roster.records;
             let info = |id| {
                 let record = records.remove(&id).unwrap_or_else(|| {
-                    let Peer { name, peer_urls, .. } =
-                        self.known.get(&id).cloned().unwrap_or_default();
-                    Record { name, peer_urls, ..Record::default() }
+                    let KnownPeer { name, peer_urls, .. } =
+                        self.known_peers.get(&id).cloned().unwrap_or_default();
+                    MemberRecord { name, peer_urls, ..MemberRecord::default() }
                 });
                 MemberInfo {
                     id,
@@ -95,8 +100,8 @@ impl Cluster for MemberCluster {
 
     fn add_member(&self, member: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>> {
         Box::pin(async move {
-            match self.leader.ask(Question::AddMember(member)).await? {
-                Reply::Member(member) => Ok(member),
+            match self.leader.call(LeaderRequest::AddMember(member)).await? {
+                LeaderResponse::Member(member) => Ok(member),
                 other => {
                     let reason = format!("an addition answered by {other:?}");
                     Err(ChangeError::Store(Error::Unknown { reason }))
@@ -106,11 +111,11 @@ impl Cluster for MemberCluster {
     }
 
     fn remove_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(self.change(Question::RemoveMember(id)))
+        Box::pin(self.change(LeaderRequest::RemoveMember(id)))
     }
 
     fn promote_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(self.change(Question::PromoteMember(id)))
+        Box::pin(self.change(LeaderRequest::PromoteMember(id)))
     }
 
     fn update_member(
@@ -119,10 +124,10 @@ impl Cluster for MemberCluster {
         peer_urls: Vec<String>,
     ) -> BoxFuture<'_, Result<(), ChangeError>> {
         Box::pin(async move {
-            let changed = self.change(Question::UpdateMember(id, peer_urls.clone())).await;
+            let changed = self.change(LeaderRequest::UpdateMember(id, peer_urls.clone())).await;
             // A member that applies a new address of the leader hangs up on it, before the answer has come.
             if let Err(ChangeError::Store(Error::Unknown { .. })) = changed
-                && let Ok(roster) = Roster::read(&self.store, Consistency::Serializable).await
+                && let Ok(roster) = MemberRoster::read(&self.store, Consistency::Serializable).await
                 && roster.records.get(&id).is_some_and(|record| record.peer_urls == peer_urls)
             {
                 return Ok(());
@@ -136,8 +141,8 @@ impl Cluster for MemberCluster {
         to: Option<MemberId>,
     ) -> BoxFuture<'_, Result<MemberId, ChangeError>> {
         Box::pin(async move {
-            match self.leader.ask(Question::Transfer(to)).await? {
-                Reply::Transferred(to) => Ok(to),
+            match self.leader.call(LeaderRequest::Transfer(to)).await? {
+                LeaderResponse::Transferred(to) => Ok(to),
                 other => {
                     let reason = format!("a transfer answered by {other:?}");
                     Err(ChangeError::Store(Error::Unknown { reason }))
@@ -147,18 +152,18 @@ impl Cluster for MemberCluster {
     }
 
     fn invite(&self, valid_for: Duration) -> BoxFuture<'_, Result<String, ChangeError>> {
-        Box::pin(admission::invite(&self.desk, valid_for))
+        Box::pin(admission::invite(&self.rpc, valid_for))
     }
 
     fn share_authority(&self, to: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(authority::share(&self.desk, to))
+        Box::pin(authority::share(&self.rpc, to))
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
         Box::pin(async move {
             match self.backups.log_end_without_quorum().await? {
-                Some(_) => self.backups.with_log().await,
-                None => self.backups.of_applied().await,
+                Some(_) => self.backups.stream_with_log().await,
+                None => self.backups.stream_applied().await,
             }
         })
     }
@@ -168,6 +173,6 @@ impl Cluster for MemberCluster {
     }
 
     fn snapshot_with_log(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
-        Box::pin(self.backups.with_log())
+        Box::pin(self.backups.stream_with_log())
     }
 }

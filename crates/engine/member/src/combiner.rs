@@ -20,19 +20,19 @@ use crate::sync::{
 
 /// Turns that a thread takes which has other things to do. What comes in meanwhile is for the core's
 /// own thread then.
-const TURNS_MAX: usize = 4;
+const INLINE_STEPS_MAX: usize = 4;
 
 /// What is worked on by one thread at a time.
 pub(crate) trait Core {
     /// Does what has come and what is due. Returns whether all that has come was taken.
-    fn turn(&mut self) -> bool;
+    fn step(&mut self) -> bool;
 
     /// Whether there are no turns any more.
-    fn is_over(&self) -> bool;
+    fn is_finished(&self) -> bool;
 
     /// How long there is nothing to do unless something comes; `None` for ever. The core's own thread
     /// asks, and is back by then.
-    fn rest(&mut self) -> Option<Duration>;
+    fn prepare_park(&mut self) -> Option<Duration>;
 
     /// Whether something is due before the thread that [rests](Self::rest) is back.
     fn is_due_early(&self) -> bool;
@@ -55,21 +55,21 @@ impl<C> Default for Combiner<C> {
 
 impl<C: Core> Combiner<C> {
     /// Leaves what was just brought to the core's own thread.
-    pub(crate) fn leave_to_core_thread(&self) {
+    pub(crate) fn defer_to_core_thread(&self) {
         self.has_work.store(true, Ordering::SeqCst);
         self.wake_thread();
     }
 
     /// Does what was just brought, unless another thread is at work on the core already.
-    pub(crate) fn work_here(&self) {
+    pub(crate) fn run_inline(&self) {
         self.has_work.store(true, Ordering::SeqCst);
-        for _ in 0..TURNS_MAX {
+        for _ in 0..INLINE_STEPS_MAX {
             // With the one in `has_work`: either the core is free here, or the thread that leaves it
             // sees that there is work.
             fence(Ordering::SeqCst);
             let Ok(mut slot) = self.core.try_lock() else { return };
-            self.take_turn(&mut slot);
-            let is_thread_needed = |core: &C| core.is_over() || core.is_due_early();
+            self.run_step(&mut slot);
+            let is_thread_needed = |core: &C| core.is_finished() || core.is_due_early();
             let is_thread_needed = slot.as_ref().is_none_or(is_thread_needed);
             drop(slot);
             if is_thread_needed {
@@ -84,24 +84,24 @@ impl<C: Core> Combiner<C> {
 
     /// Looks after the core until that is over, and says so by `end` before it is dropped. One that
     /// panics is dropped without.
-    pub(crate) fn run_core_thread(&self, core: C, end: impl FnOnce()) {
+    pub(crate) fn run_core_thread(&self, core: C, on_finish: impl FnOnce()) {
         let _ = self.thread.set(current());
-        *self.core() = Some(core);
+        *self.lock_core() = Some(core);
         loop {
-            let mut slot = self.core();
-            self.take_turn(&mut slot);
+            let mut slot = self.lock_core();
+            self.run_step(&mut slot);
             // It is gone if it panicked.
             let Some(core) = &mut *slot else { return };
-            if core.is_over() {
-                end();
+            if core.is_finished() {
+                on_finish();
                 *slot = None;
                 return;
             }
-            let rest = core.rest();
+            let timeout = core.prepare_park();
             drop(slot);
-            match rest {
+            match timeout {
                 _ if self.has_work() => {}
-                Some(rest) => park_timeout(rest),
+                Some(timeout) => park_timeout(timeout),
                 None => park(),
             }
         }
@@ -109,10 +109,10 @@ impl<C: Core> Combiner<C> {
 
     /// Lets the core take a turn if it can. One that panics is gone, and everybody who waits for it
     /// hears so.
-    fn take_turn(&self, slot: &mut Option<C>) {
-        let Some(core) = slot.as_mut().filter(|core| !core.is_over()) else { return };
+    fn run_step(&self, slot: &mut Option<C>) {
+        let Some(core) = slot.as_mut().filter(|core| !core.is_finished()) else { return };
         self.has_work.store(false, Ordering::SeqCst);
-        match catch_unwind(AssertUnwindSafe(|| core.turn())) {
+        match catch_unwind(AssertUnwindSafe(|| core.step())) {
             Ok(true) => {}
             Ok(false) => self.has_work.store(true, Ordering::SeqCst),
             Err(_) => *slot = None,
@@ -129,7 +129,7 @@ impl<C: Core> Combiner<C> {
         self.thread.get().into_iter().for_each(Thread::unpark);
     }
 
-    fn core(&self) -> MutexGuard<'_, Option<C>> {
+    fn lock_core(&self) -> MutexGuard<'_, Option<C>> {
         // Panics of the core are caught while it is held.
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -137,13 +137,13 @@ impl<C: Core> Combiner<C> {
 
 impl<C: Core + 'static> Combiner<C> {
     /// Does what was just brought when all that comes with it is there as well.
-    pub(crate) fn work_here_together(self: &Arc<Self>) {
+    pub(crate) fn run_inline_batched(self: &Arc<Self>) {
         self.has_work.store(true, Ordering::SeqCst);
         let combiner = Arc::clone(self);
         when_together(move || {
             // Whoever took a turn since then has done this, too.
             if combiner.has_work() {
-                combiner.work_here();
+                combiner.run_inline();
             }
         });
     }

@@ -17,56 +17,56 @@ use synod_net::Notebook;
 use synod_replica::{DiskLane, ReplicaInput, ReplicaOutput, ReplicaOutputs};
 use synod_store::{RecordsRequest, WatchBatch};
 
-use crate::clock::{Clock, wall_clock};
+use crate::clock::{MonotonicClock, wall_clock};
 use crate::combiner::Core;
-use crate::core_thread::mailbox::{Mailbox, Message};
-use crate::core_thread::protocol::Protocol;
-use crate::core_thread::waiters::{Waiter, Waiters};
-use crate::disk_job::Job;
-use crate::flight::Flight;
-use crate::outbox::Outbox;
-use crate::slow_writes::{SlowWrites, Told};
-use crate::view::Heard;
+use crate::core_thread::mailbox::{CoreMessage, Mailbox};
+use crate::core_thread::protocol::AnyReplica;
+use crate::core_thread::waiters::{PendingResponse, Waiters};
+use crate::disk_job::WriterJob;
+use crate::flight::FlightLog;
+use crate::outbox::RaftOutbox;
+use crate::slow_writes::{SlowWriteLog, SlowWriteTracker};
+use crate::view::PeerActivity;
 
 /// Messages taken in a turn. What follows from all of them is carried out at once, so that writes
 /// that arrive together share a batch; the limit keeps timers on time.
 const DRAIN_MAX: usize = 1024;
 
 /// How long a shutdown waits for requests that are under way.
-const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The replica and everyone who waits for it.
 pub(crate) struct CoreThread {
-    replica: Protocol,
-    flight: Option<Flight>,
-    clock: Clock,
+    replica: AnyReplica,
+    flight: Option<FlightLog>,
+    clock: MonotonicClock,
     mailbox: Mailbox,
-    messages: Receiver<Message>,
+    messages: Receiver<CoreMessage>,
     /// `None` once it has stopped: that ends the writer threads too.
-    disk: Option<Disk>,
-    outbox: Outbox,
+    disk: Option<DiskQueues>,
+    outbox: RaftOutbox,
     /// `None` under PBFT, and for a member that nobody else can reach.
-    notebook: Option<Arc<Notebook>>,
-    heard: Heard,
+    progress_store: Option<Arc<Notebook>>,
+    last_seen: PeerActivity,
     waiters: Waiters,
-    slow_writes: SlowWrites,
+    slow_writes: SlowWriteTracker,
     /// Questions about the keyspaces that came while a snapshot was loaded. Each holds its place in the mailbox.
-    put_off: Vec<Message>,
+    deferred: Vec<CoreMessage>,
     /// When to end although requests wait, once a shutdown was asked for.
-    ends_at: Option<Time>,
+    shutdown_deadline: Option<Time>,
     /// When the core thread looks at the timers next.
-    returns_at: Option<Time>,
+    wakes_at: Option<Time>,
 }
 
 /// A writer thread per lane: nobody may wait for a snapshot's sync but the snapshot.
-pub(crate) struct Disk {
-    pub(crate) log: Sender<Job>,
-    pub(crate) snapshot: Sender<Job>,
+pub(crate) struct DiskQueues {
+    pub(crate) log: Sender<WriterJob>,
+    pub(crate) snapshot: Sender<WriterJob>,
 }
 
-impl Disk {
+impl DiskQueues {
     /// A writer that has ended has reported why; the report is on its way.
-    fn send(&self, job: Job) {
+    fn send(&self, job: WriterJob) {
         let _ = match job.lane() {
             DiskLane::Log => self.log.send(job),
             DiskLane::Snapshot => self.snapshot.send(job),
@@ -82,13 +82,13 @@ impl fmt::Debug for CoreThread {
 
 impl CoreThread {
     pub(crate) fn new(
-        replica: Protocol,
-        flight: Option<Flight>,
-        clock: Clock,
+        replica: AnyReplica,
+        flight: Option<FlightLog>,
+        clock: MonotonicClock,
         mailbox: Mailbox,
-        messages: Receiver<Message>,
-        disk: Disk,
-        outbox: Outbox,
+        messages: Receiver<CoreMessage>,
+        disk: DiskQueues,
+        outbox: RaftOutbox,
     ) -> Self {
         Self {
             replica,
@@ -98,36 +98,36 @@ impl CoreThread {
             messages,
             disk: Some(disk),
             outbox,
-            notebook: None,
-            heard: Heard::default(),
+            progress_store: None,
+            last_seen: PeerActivity::default(),
             waiters: Waiters::default(),
-            slow_writes: SlowWrites::default(),
-            put_off: Vec::new(),
-            ends_at: None,
-            returns_at: None,
+            slow_writes: SlowWriteTracker::default(),
+            deferred: Vec::new(),
+            shutdown_deadline: None,
+            wakes_at: None,
         }
     }
 
-    pub(crate) fn with_notebook(self, notebook: Option<Arc<Notebook>>) -> Self {
-        Self { notebook, ..self }
+    pub(crate) fn with_progress_store(self, progress_store: Option<Arc<Notebook>>) -> Self {
+        Self { progress_store, ..self }
     }
 }
 
 impl Core for CoreThread {
-    fn turn(&mut self) -> bool {
+    fn step(&mut self) -> bool {
         let (now, wall) = (self.clock.now(), wall_clock());
         if self.replica.next_timeout().is_some_and(|timeout| timeout <= now) {
-            self.take(now, ReplicaInput::Timeout);
+            self.handle_input(now, ReplicaInput::Timeout);
         }
-        let mut room = DRAIN_MAX;
-        while room > 0
+        let mut budget = DRAIN_MAX;
+        while budget > 0
             && let Ok(message) = self.messages.try_recv()
         {
             self.on_message(now, wall, message);
-            room -= 1;
+            budget -= 1;
         }
         if !self.replica.is_loading() {
-            for message in std::mem::take(&mut self.put_off) {
+            for message in std::mem::take(&mut self.deferred) {
                 self.on_message(now, wall, message);
             }
         }
@@ -135,206 +135,216 @@ impl Core for CoreThread {
         if let Some(flight) = &mut self.flight {
             flight.recorder.flush(now, &outputs);
         }
-        self.carry_out(now, &mut outputs);
-        self.slow_writes.tell(now, wall, || self.replica.standing());
-        room > 0
+        self.execute_outputs(now, &mut outputs);
+        self.slow_writes.record_slowest(now, wall, || self.replica.write_role());
+        budget > 0
     }
 
     /// Whether it is shut down, or stopped by the disk.
-    fn is_over(&self) -> bool {
-        self.disk.is_none() || self.can_end()
+    fn is_finished(&self) -> bool {
+        self.disk.is_none() || self.can_shut_down()
     }
 
-    fn rest(&mut self) -> Option<Duration> {
-        self.returns_at = self.next_timeout();
-        self.returns_at.map(|timeout| timeout.since(self.clock.now()))
+    fn prepare_park(&mut self) -> Option<Duration> {
+        self.wakes_at = self.next_timeout();
+        self.wakes_at.map(|timeout| timeout.since(self.clock.now()))
     }
 
     fn is_due_early(&self) -> bool {
-        let returns_at = self.returns_at;
-        self.next_timeout().is_some_and(|timeout| returns_at.is_none_or(|at| timeout < at))
+        let wakes_at = self.wakes_at;
+        self.next_timeout().is_some_and(|timeout| wakes_at.is_none_or(|wakeup| timeout < wakeup))
     }
 }
 
 impl CoreThread {
     /// The slow writes that it tells of.
-    pub(crate) fn slow_writes(&self) -> Told {
-        self.slow_writes.told()
+    pub(crate) fn slow_writes(&self) -> SlowWriteLog {
+        self.slow_writes.log()
     }
 
     fn next_timeout(&self) -> Option<Time> {
-        [self.replica.next_timeout(), self.ends_at].into_iter().flatten().min()
+        [self.replica.next_timeout(), self.shutdown_deadline].into_iter().flatten().min()
     }
 
     /// Requests that wait for a quorum may wait for ever.
-    fn can_end(&self) -> bool {
-        let is_late = |ends_at| ends_at <= self.clock.now();
-        self.ends_at.is_some_and(|ends_at| self.replica.is_settled() || is_late(ends_at))
+    fn can_shut_down(&self) -> bool {
+        let has_passed = |deadline| deadline <= self.clock.now();
+        self.shutdown_deadline
+            .is_some_and(|deadline| self.replica.is_settled() || has_passed(deadline))
     }
 
-    fn take(&mut self, now: Time, input: ReplicaInput) {
+    fn handle_input(&mut self, now: Time, input: ReplicaInput) {
         if let Some(flight) = &mut self.flight {
             flight.recorder.record_input(now, &input);
         }
-        self.replica.take(now, input);
+        self.replica.handle_input(now, input);
     }
 
-    fn on_message(&mut self, now: Time, wall: Time, message: Message) {
+    fn on_message(&mut self, now: Time, wall: Time, message: CoreMessage) {
         let input = match message {
-            Message::Extent(..) | Message::Stats(..) if self.replica.is_loading() => {
-                return self.put_off.push(message);
+            CoreMessage::WatchLastPosition(..) | CoreMessage::Stats(..)
+                if self.replica.is_loading() =>
+            {
+                return self.deferred.push(message);
             }
-            Message::Change(change, answer, place) => ReplicaInput::ChangeMembership {
-                token: self.waiters.add(Waiter::Change(answer), place),
-                change,
-            },
-            Message::Checksum(index, response, _permit) => {
+            CoreMessage::ChangeMembership(change, responder, permit) => {
+                ReplicaInput::ChangeMembership {
+                    token: self.waiters.add(PendingResponse::Change(responder), permit),
+                    change,
+                }
+            }
+            CoreMessage::Checksum(index, response, _permit) => {
                 let _ = response.send(Ok(self.replica.checksum_at(index)));
                 return;
             }
-            Message::Command(origin, command, asked, answer, place) => {
-                let began = self.slow_writes.on_taken(self.clock.at(asked), now);
-                let token = self.waiters.add(Waiter::Applied(answer, began), place);
+            CoreMessage::Command(origin, command, submitted, responder, permit) => {
+                let timing = self.slow_writes.start_write(self.clock.at(submitted), now);
+                let token = self.waiters.add(PendingResponse::Applied(responder, timing), permit);
                 let request = CommandRequest { origin, time: wall, command };
                 ReplicaInput::Propose { token, request }
             }
-            Message::Disk(report) => {
-                if let ReplicaInput::DiskDone { lane: DiskLane::Log, ticket } = report {
+            CoreMessage::Disk(completion) => {
+                if let ReplicaInput::DiskDone { lane: DiskLane::Log, ticket } = completion {
                     self.slow_writes.on_durable(now);
                     self.outbox.on_durable(ticket);
                 }
-                report
+                completion
             }
             // Removed, it would serve clients old values; without its data, alone or with others that have
             // lost theirs, an empty store.
-            Message::Expelled(reason) => ReplicaInput::DiskFailed { reason },
-            Message::Extent(keyspace, answer, _place) => {
+            CoreMessage::Excluded(reason) => ReplicaInput::DiskFailed { reason },
+            CoreMessage::WatchLastPosition(keyspace, responder, _permit) => {
                 let last = self.replica.keyspaces().position(keyspace);
-                let extent = last.map(|last| self.waiters.follow_extent(keyspace, last));
-                let _ = answer.send(extent.map_err(synod_replica::Error::Rejected));
+                let receiver = last.map(|last| self.waiters.watch_last_position(keyspace, last));
+                let _ = responder.send(receiver.map_err(synod_replica::Error::Rejected));
                 return;
             }
-            Message::FlightRecording(answer, _place) => {
+            CoreMessage::FlightRecording(responder, _permit) => {
                 let flight = self.flight.as_ref();
-                let _ = answer.send(Ok(flight.map(|flight| flight.recorder.recording())));
+                let _ = responder.send(Ok(flight.map(|flight| flight.recorder.recording())));
                 return;
             }
-            Message::LeaseKeepAlive(lease, answer, place) => ReplicaInput::LeaseKeepAlive {
-                token: self.waiters.add(Waiter::Lease(answer), place),
+            CoreMessage::LeaseKeepAlive(lease, responder, permit) => ReplicaInput::LeaseKeepAlive {
+                token: self.waiters.add(PendingResponse::Lease(responder), permit),
                 lease,
             },
-            Message::LeaseKeys(lease, answer, place) => ReplicaInput::LeaseKeys {
-                token: self.waiters.add(Waiter::LeaseKeys(answer), place),
+            CoreMessage::LeaseKeys(lease, responder, permit) => ReplicaInput::LeaseKeys {
+                token: self.waiters.add(PendingResponse::LeaseKeys(responder), permit),
                 lease,
             },
-            Message::LeaseList(answer, place) => {
-                ReplicaInput::LeaseList { token: self.waiters.add(Waiter::Leases(answer), place) }
-            }
-            Message::LeaseStatus(lease, answer, place) => ReplicaInput::LeaseStatus {
-                token: self.waiters.add(Waiter::Lease(answer), place),
+            CoreMessage::LeaseList(responder, permit) => ReplicaInput::LeaseList {
+                token: self.waiters.add(PendingResponse::Leases(responder), permit),
+            },
+            CoreMessage::LeaseStatus(lease, responder, permit) => ReplicaInput::LeaseStatus {
+                token: self.waiters.add(PendingResponse::Lease(responder), permit),
                 lease,
             },
-            Message::Party(message) => {
-                if let Protocol::Pbft(driver) = &mut self.replica {
+            CoreMessage::Pbft(message) => {
+                if let AnyReplica::Pbft(driver) = &mut self.replica {
                     driver.on_message(now, message);
                 }
                 return;
             }
-            Message::ReadRecords(request, consistency, answer, place) => {
+            CoreMessage::ReadRecords(request, consistency, responder, permit) => {
                 let consistency = self.replica.consistency(consistency);
-                let token = self.waiters.add(Waiter::Records(answer), place);
+                let token = self.waiters.add(PendingResponse::Records(responder), permit);
                 let RecordsRequest { keyspace, pick, bytes_max, wait: _ } = request;
                 ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency }
             }
-            Message::Read(request, consistency, answer, place) => {
+            CoreMessage::Read(request, consistency, responder, permit) => {
                 let consistency = self.replica.consistency(consistency);
-                let token = self.waiters.add(Waiter::Range(answer), place);
+                let token = self.waiters.add(PendingResponse::Range(responder), permit);
                 ReplicaInput::Read { token, request, consistency }
             }
-            Message::Receive(from, mut messages, _load) => {
-                if let Some(notebook) = &self.notebook {
-                    notebook.with(|memory| messages.retain(|message| memory.admit(from, message)));
+            CoreMessage::Receive(from, mut messages, _permit) => {
+                if let Some(progress_store) = &self.progress_store {
+                    progress_store
+                        .with(|detector| messages.retain(|message| detector.admit(from, message)));
                 }
-                self.heard.note(from, now);
+                self.last_seen.record(from, now);
                 for message in messages {
-                    self.take(now, ReplicaInput::Receive { from, message });
+                    self.handle_input(now, ReplicaInput::Receive { from, message });
                 }
                 return;
             }
-            Message::RecordChecksums(is_on) => return self.replica.record_checksums(is_on),
-            Message::Shutdown => {
-                self.ends_at = Some(now + SHUTDOWN_PATIENCE);
+            CoreMessage::RecordChecksums(enabled) => return self.replica.record_checksums(enabled),
+            CoreMessage::Shutdown => {
+                self.shutdown_deadline = Some(now + SHUTDOWN_TIMEOUT);
                 return;
             }
-            Message::Snapshot(answer, place) => {
-                ReplicaInput::Snapshot { token: self.waiters.add(Waiter::Snapshot(answer), place) }
-            }
-            Message::Stats(keyspace, answer, _place) => {
-                let stats = self.replica.keyspaces().stats(keyspace);
-                let _ = answer.send(stats.map_err(synod_replica::Error::Rejected));
-                return;
-            }
-            Message::Transfer(to, answer, place) => ReplicaInput::TransferLeadership {
-                token: self.waiters.add(Waiter::Transfer(answer), place),
-                to,
+            CoreMessage::Snapshot(responder, permit) => ReplicaInput::Snapshot {
+                token: self.waiters.add(PendingResponse::Snapshot(responder), permit),
             },
-            Message::View(answer, _place) => {
-                let _ = answer.send(self.replica.view(&self.heard, now));
+            CoreMessage::Stats(keyspace, responder, _permit) => {
+                let stats = self.replica.keyspaces().stats(keyspace);
+                let _ = responder.send(stats.map_err(synod_replica::Error::Rejected));
                 return;
             }
-            Message::WatchClose(watch) => {
-                self.waiters.forget_watch(watch);
+            CoreMessage::TransferLeadership(to, responder, permit) => {
+                ReplicaInput::TransferLeadership {
+                    token: self.waiters.add(PendingResponse::Transfer(responder), permit),
+                    to,
+                }
+            }
+            CoreMessage::View(responder, _permit) => {
+                let _ = responder.send(self.replica.view(&self.last_seen, now));
+                return;
+            }
+            CoreMessage::WatchClose(watch) => {
+                self.waiters.remove_watch(watch);
                 ReplicaInput::WatchClose { watch }
             }
-            Message::WatchCredit(watch) => ReplicaInput::WatchCredit { watch, batches: 1 },
-            Message::WatchOpen(request, answer, place) => {
-                let watch = self.waiters.new_watch();
-                let token = self.waiters.add(Waiter::Watch(watch, answer), place);
+            CoreMessage::WatchCredit(watch) => ReplicaInput::WatchCredit { watch, batches: 1 },
+            CoreMessage::WatchOpen(request, responder, permit) => {
+                let watch = self.waiters.next_watch_id();
+                let token = self.waiters.add(PendingResponse::Watch(watch, responder), permit);
                 let synod_store::WatchRequest { keyspace, range, from } = request;
                 ReplicaInput::WatchOpen { token, watch, keyspace, range, from, credit: 0 }
             }
         };
-        self.take(now, input);
+        self.handle_input(now, input);
     }
 
     /// Carries out what the replica decided at its start.
-    pub(crate) fn begin(&mut self, outputs: &mut ReplicaOutputs) {
-        self.carry_out(self.clock.now(), outputs);
+    pub(crate) fn start(&mut self, outputs: &mut ReplicaOutputs) {
+        self.execute_outputs(self.clock.now(), outputs);
     }
 
     /// Notes how far the members have come, and drops the messages that this one may not send.
-    fn take_notes(&self, outputs: &mut ReplicaOutputs) {
-        let (Some(notebook), Protocol::Raft(replica)) = (&self.notebook, &self.replica) else {
+    fn track_progress(&self, outputs: &mut ReplicaOutputs) {
+        let (Some(progress_store), AnyReplica::Raft(replica)) =
+            (&self.progress_store, &self.replica)
+        else {
             return;
         };
-        notebook.with(|memory| {
-            memory.observe(replica.raft(), self.outbox.is_synced());
+        progress_store.with(|detector| {
+            detector.observe(replica.raft(), self.outbox.is_synced());
             outputs.retain(|output| match output {
-                ReplicaOutput::Send { message, .. } => memory.allows(message),
+                ReplicaOutput::Send { message, .. } => detector.allows(message),
                 _ => true,
             });
         });
     }
 
-    fn carry_out(&mut self, now: Time, outputs: &mut ReplicaOutputs) {
-        self.take_notes(outputs);
+    fn execute_outputs(&mut self, now: Time, outputs: &mut ReplicaOutputs) {
+        self.track_progress(outputs);
         for output in outputs.drain(..) {
             match output {
                 ReplicaOutput::Disk(job) => {
                     if job.lane == DiskLane::Log {
-                        self.slow_writes.on_sent(now);
+                        self.slow_writes.on_batch_sent(now);
                     }
-                    self.send_to_disk(Job::Execute(job));
+                    self.send_to_disk(WriterJob::Execute(job));
                 }
                 ReplicaOutput::DiskRead { ticket, file, offset, len } => {
-                    self.send_to_disk(Job::Read { ticket, file, offset, len });
+                    self.send_to_disk(WriterJob::Read { ticket, file, offset, len });
                 }
                 ReplicaOutput::RecordsAppended { keyspace, last } => {
-                    self.waiters.on_extended(keyspace, last)
+                    self.waiters.on_records_appended(keyspace, last)
                 }
                 ReplicaOutput::Halt { reason } => {
                     tracing::error!(reason, "the member stopped");
-                    self.flight.iter().for_each(Flight::leave);
+                    self.flight.iter().for_each(FlightLog::save);
                     self.mailbox.set_stop_reason(&reason);
                     self.disk = None;
                 }
@@ -353,7 +363,7 @@ impl CoreThread {
         }
     }
 
-    fn send_to_disk(&self, job: Job) {
+    fn send_to_disk(&self, job: WriterJob) {
         self.disk.as_ref().expect("no job comes after a halt").send(job);
     }
 }

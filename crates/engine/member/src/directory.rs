@@ -12,7 +12,7 @@ use synod_wal::FileName;
 const MODE: u32 = 0o700;
 
 /// Makes the directory durably, and those above it: its data would be lost with any of the names.
-pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
+pub(crate) fn create_data_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(MODE).create(path)?;
     if path.join(FileName::Format.to_string()).try_exists()? {
         return Ok(());
@@ -20,11 +20,11 @@ pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
     // Without data, even names that were there may be a start's that did not come as far as to sync
     // them. They are as private as ours then.
     let path = path.canonicalize()?;
-    let is_ours = |path: &Path| {
+    let is_private = |path: &Path| {
         fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & 0o777 == MODE)
     };
-    let ours = path.ancestors().take_while(|path| is_ours(path)).count().max(1);
-    let parents: Vec<&Path> = path.ancestors().skip(1).take(ours).collect();
+    let private_depth = path.ancestors().take_while(|path| is_private(path)).count().max(1);
+    let parents: Vec<&Path> = path.ancestors().skip(1).take(private_depth).collect();
     // From the top down: a name is worth nothing before those above it are there to stay.
     parents.into_iter().rev().try_for_each(|parent| match synod_sys::file::sync_directory(parent) {
         // Somebody else's, who has seen to the name.
@@ -34,12 +34,12 @@ pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Directory<'a> {
+pub(crate) struct OfflineDirectory<'a> {
     path: &'a Path,
     files: Vec<FileName>,
 }
 
-impl<'a> Directory<'a> {
+impl<'a> OfflineDirectory<'a> {
     pub(crate) fn new(path: &'a Path) -> io::Result<Self> {
         let mut files = Vec::new();
         for entry in fs::read_dir(path)? {
@@ -62,7 +62,7 @@ pub(crate) fn read_file(
     offset: u64,
     len: usize,
 ) -> Result<Vec<u8>, ImageReadError> {
-    let unreadable = |error: io::Error, is_damage| ImageReadError {
+    let read_error = |error: io::Error, is_damage| ImageReadError {
         file,
         reason: error.to_string(),
         is_corruption: is_damage,
@@ -70,22 +70,22 @@ pub(crate) fn read_file(
     // A file that can't be opened has no parts that are well.
     let opened = File::open(path.join(file.to_string()));
     let opened = opened.and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
-    let (content, file_len) = opened.map_err(|error| unreadable(error, false))?;
+    let (content, file_len) = opened.map_err(|error| read_error(error, false))?;
     read(&content, file_len, offset, len).map_err(|error| {
         let is_damage = synod_sys::file::is_damage(&error);
-        unreadable(error, is_damage)
+        read_error(error, is_damage)
     })
 }
 
 fn read(file: &File, file_len: u64, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     // What a damaged length claims is not believed beyond the file's end.
-    let rest = usize::try_from(file_len.saturating_sub(offset)).unwrap_or(usize::MAX);
-    let mut bytes = vec![0; rest.min(len)];
+    let remaining = usize::try_from(file_len.saturating_sub(offset)).unwrap_or(usize::MAX);
+    let mut bytes = vec![0; remaining.min(len)];
     file.read_exact_at(&mut bytes, offset)?;
     Ok(bytes)
 }
 
-impl DirectoryImage for Directory<'_> {
+impl DirectoryImage for OfflineDirectory<'_> {
     fn files(&self) -> Vec<FileName> {
         self.files.clone()
     }

@@ -6,7 +6,7 @@ use synod_wal::{DiskOp, FileName};
 
 /// Something for a writer thread to do.
 #[derive(Debug)]
-pub(crate) enum Job {
+pub(crate) enum WriterJob {
     Execute(DiskJob),
     /// A part of a file to be read.
     Read {
@@ -17,7 +17,7 @@ pub(crate) enum Job {
     },
 }
 
-impl Job {
+impl WriterJob {
     /// Whose turn it is.
     pub(crate) fn lane(&self) -> DiskLane {
         match self {
@@ -27,7 +27,7 @@ impl Job {
     }
 
     /// Whether it only reads records, or only writes them, as one does after each batch of the log that has any.
-    pub(crate) fn is_of_records(&self) -> bool {
+    pub(crate) fn is_records_only(&self) -> bool {
         let is_record =
             |op: &DiskOp| matches!(op, DiskOp::Write { file: FileName::Records { .. }, .. });
         match self {

@@ -19,11 +19,11 @@ use synod_store::{Consistency, Error};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use self::probe::Outcome;
-use crate::core_thread::mailbox::Message;
+use self::probe::ProbeOutcome;
+use crate::core_thread::mailbox::CoreMessage;
 use crate::divergence_state::DivergenceState;
-use crate::leader::Leader;
-use crate::roster::Roster;
+use crate::leader::LeaderClient;
+use crate::roster::MemberRoster;
 use crate::store::MemberStore;
 use crate::topic;
 use crate::view::voters;
@@ -39,17 +39,17 @@ const DECLINES_MAX: u32 = 3;
 const BACKOFF_ROUNDS: u64 = 60;
 
 /// The task that runs the comparisons.
-pub(crate) struct Monitor {
+pub(crate) struct DivergenceMonitor {
     id: MemberId,
-    leader: Leader,
+    leader: LeaderClient,
     data_dir: PathBuf,
     comparisons: PeerComparisons,
     declines: BTreeMap<MemberId, u32>,
     rounds: u64,
 }
 
-impl Monitor {
-    pub(crate) fn new(id: MemberId, leader: Leader, data_dir: PathBuf) -> Self {
+impl DivergenceMonitor {
+    pub(crate) fn new(id: MemberId, leader: LeaderClient, data_dir: PathBuf) -> Self {
         let (comparisons, declines) = Default::default();
         Self { id, leader, data_dir, comparisons, declines, rounds: 0 }
     }
@@ -62,7 +62,7 @@ impl Monitor {
         };
         // A member starts from its snapshot, which may predate the divergence. The read waits for the committed log.
         let store = MemberStore::new(self.leader.clone());
-        while Roster::read(&store, Consistency::Linearizable).await.is_err() {
+        while MemberRoster::read(&store, Consistency::Linearizable).await.is_err() {
             sleep(RETRY_DELAY).await;
         }
         loop {
@@ -81,7 +81,7 @@ impl Monitor {
     async fn round(&mut self, peers: &Handle) -> Result<DivergenceDecision, Error> {
         let voters = voters(self.id, &self.leader.view().await?.membership, &[]);
         self.rounds += 1;
-        self.leader.mailbox.send_to_core_thread(Message::RecordChecksums(true));
+        self.leader.mailbox.send_to_core_thread(CoreMessage::RecordChecksums(true));
         let mut probes = JoinSet::new();
         for peer in connected(peers).filter(|peer| voters.contains(peer) && self.is_due(*peer)) {
             let probe = probe::compare(self.leader.mailbox.clone(), peers.clone(), peer);
@@ -101,7 +101,7 @@ impl Monitor {
                 self.resume();
             }
         }
-        self.leader.mailbox.send_to_core_thread(Message::RecordChecksums(false));
+        self.leader.mailbox.send_to_core_thread(CoreMessage::RecordChecksums(false));
         Ok(self.comparisons.decide(self.id, &voters, &results))
     }
 
@@ -110,9 +110,9 @@ impl Monitor {
             || self.rounds.is_multiple_of(BACKOFF_ROUNDS)
     }
 
-    fn on_outcome(&mut self, peer: MemberId, outcome: Outcome) -> Option<ChecksumComparison> {
+    fn on_outcome(&mut self, peer: MemberId, outcome: ProbeOutcome) -> Option<ChecksumComparison> {
         match outcome {
-            Outcome::Compared(index, comparison) => {
+            ProbeOutcome::Compared(index, comparison) => {
                 self.declines.remove(&peer);
                 if comparison == ChecksumComparison::Mismatch
                     && self.comparisons.get(peer) != Some(comparison)
@@ -121,11 +121,11 @@ impl Monitor {
                 }
                 Some(comparison)
             }
-            Outcome::Declined => {
+            ProbeOutcome::Declined => {
                 *self.declines.entry(peer).or_default() += 1;
                 None
             }
-            Outcome::Failed => None,
+            ProbeOutcome::Failed => None,
         }
     }
 
@@ -159,7 +159,7 @@ impl Monitor {
                 .spawn(async move { peers.ask(peer, topic::DIVERGED, &[], NOTIFY_TIMEOUT).await });
         }
         while notifications.join_next().await.is_some() {}
-        self.leader.mailbox.send_to_core_thread(Message::Expelled(marker::reason(id)));
+        self.leader.mailbox.send_to_core_thread(CoreMessage::Excluded(marker::reason(id)));
     }
 
     fn state(&self) -> &DivergenceState {

@@ -12,14 +12,14 @@ pub(crate) const FILE_NAME: &str = "flight.recording";
 
 /// A recorder and where its recording goes.
 #[derive(Debug)]
-pub(crate) struct Flight {
+pub(crate) struct FlightLog {
     pub(crate) recorder: FlightRecorder,
     pub(crate) file: PathBuf,
 }
 
-impl Flight {
+impl FlightLog {
     /// Leaves the recording behind. The disk may be why the member stops, so this may fail.
-    pub(crate) fn leave(&self) {
+    pub(crate) fn save(&self) {
         match self.write() {
             Ok(()) => tracing::info!(file = %self.file.display(), "left a flight recording"),
             Err(error) => tracing::warn!(%error, "no flight recording could be left"),

@@ -3,8 +3,8 @@
 use synod_base::{ClusterId, MemberId, decode_all, encode_to_vec};
 use synod_store::{ChangeError, MemberInfo, NewMember};
 
-use crate::join::{self, Asked, Joined};
-use crate::question::{self, Question, Reply};
+use crate::join::{self, JoinResponse, WireJoinRequest};
+use crate::leader_rpc::{self, LeaderRequest, LeaderResponse};
 
 /// One of each kind.
 #[must_use]
@@ -12,27 +12,27 @@ pub fn samples() -> Vec<Vec<u8>> {
     let (member, urls) = (MemberId::new(7), vec!["http://127.0.0.1:2380".to_owned()]);
     let new = NewMember { peer_urls: urls.clone(), is_learner: true };
     let info = MemberInfo { id: member, peer_urls: urls.clone(), ..MemberInfo::default() };
-    let asked = Asked {
+    let join_request = WireJoinRequest {
         peer_urls: urls.clone(),
         token: Some("token".into()),
-        key: Some(vec![7; 9]),
+        csr: Some(vec![7; 9]),
         may_add: true,
         feature_level: 1,
     };
-    let joined = Joined {
+    let join_response = JoinResponse {
         cluster: ClusterId::new(7),
         member,
         addresses: vec![(member, urls.clone())],
         certificates: vec![vec![7; 9]],
     };
     vec![
-        Question::AddMember(new).to_bytes(),
-        Question::UpdateMember(member, urls).to_bytes(),
-        question::encode_answer(&Ok(Reply::Member(info))),
-        question::encode_answer(&Err(ChangeError::TooManyLearners(1))),
-        encode_to_vec(&asked),
-        join::encode_answer(&Ok(joined)),
-        join::encode_answer(&Err("reason".into())),
+        LeaderRequest::AddMember(new).to_bytes(),
+        LeaderRequest::UpdateMember(member, urls).to_bytes(),
+        leader_rpc::encode_result(&Ok(LeaderResponse::Member(info))),
+        leader_rpc::encode_result(&Err(ChangeError::TooManyLearners(1))),
+        encode_to_vec(&join_request),
+        join::encode_response(&Ok(join_response)),
+        join::encode_response(&Err("reason".into())),
     ]
 }
 
@@ -41,16 +41,19 @@ pub fn samples() -> Vec<Vec<u8>> {
 /// # Panics
 /// When what was read would be written otherwise.
 pub fn read(bytes: &[u8]) {
-    if let Ok(question) = Question::read(bytes) {
-        assert!(question.to_bytes() == bytes, "{question:?} has other bytes");
+    if let Ok(request) = LeaderRequest::from_bytes(bytes) {
+        assert!(request.to_bytes() == bytes, "{request:?} has other bytes");
     }
-    if let Ok(answer) = question::decode_answer(bytes) {
-        assert!(question::encode_answer(&answer) == bytes, "{answer:?} has other bytes");
+    if let Ok(response) = leader_rpc::decode_result(bytes) {
+        assert!(leader_rpc::encode_result(&response) == bytes, "{response:?} has other bytes");
     }
-    if let Ok(asked) = decode_all::<Asked>(bytes) {
-        assert!(encode_to_vec(&asked) == bytes, "a request to join has other bytes");
+    if let Ok(join_request) = decode_all::<WireJoinRequest>(bytes) {
+        assert!(encode_to_vec(&join_request) == bytes, "a request to join has other bytes");
     }
-    if let Ok(answer) = join::decode_answer(bytes) {
-        assert!(join::encode_answer(&answer) == bytes, "a place in the cluster has other bytes");
+    if let Ok(response) = join::decode_response(bytes) {
+        assert!(
+            join::encode_response(&response) == bytes,
+            "a place in the cluster has other bytes"
+        );
     }
 }

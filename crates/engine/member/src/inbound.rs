@@ -6,30 +6,30 @@ use synod_base::{GroupId, MemberId, decode_all};
 use synod_net::{Handler, Messages, Question};
 use synod_task::TaskKind;
 
-use crate::core_thread::mailbox::{Mailbox, Message};
-use crate::desk::Desk;
+use crate::core_thread::mailbox::{CoreMessage, Mailbox};
+use crate::rpc::RpcHandler;
 
 /// Answers a question. It ends with the member, and the asker hears that there is no answer.
-const ANSWER: TaskKind = TaskKind::errand("answer");
+const RPC_TASK: TaskKind = TaskKind::errand("answer");
 
 /// Finds out whether this member is one still. Whoever doubts it says so again.
-const DOUBT: TaskKind = TaskKind::errand("doubt");
+const EXCLUSION_CHECK_TASK: TaskKind = TaskKind::errand("doubt");
 
 /// Takes what the transport brings. It runs on the transport's only thread and never waits.
-pub(crate) struct Inbound {
+pub(crate) struct RaftPeerHandler {
     mailbox: Mailbox,
     group: GroupId,
     /// Set as soon as the transport is there, through which it asks others in turn.
-    desk: Arc<OnceLock<Desk>>,
+    rpc: Arc<OnceLock<RpcHandler>>,
 }
 
-impl Inbound {
-    pub(crate) fn new(mailbox: Mailbox, group: GroupId, desk: Arc<OnceLock<Desk>>) -> Self {
-        Self { mailbox, group, desk }
+impl RaftPeerHandler {
+    pub(crate) fn new(mailbox: Mailbox, group: GroupId, rpc: Arc<OnceLock<RpcHandler>>) -> Self {
+        Self { mailbox, group, rpc }
     }
 }
 
-impl Handler for Inbound {
+impl Handler for RaftPeerHandler {
     /// What came together is seen to in one turn.
     fn on_messages(&self, from: MemberId, received: Messages<'_>) {
         let mut bytes = 0;
@@ -42,25 +42,25 @@ impl Handler for Inbound {
             }
         }
         match self.mailbox.reserve_peer_bytes(bytes) {
-            Some(load) => self.mailbox.send_and_work_here(Message::Receive(from, messages, load)),
+            Some(permit) => self.mailbox.send_inline(CoreMessage::Receive(from, messages, permit)),
             None => tracing::debug!(peer = %from, bytes, "too much waits; messages are dropped"),
         }
     }
 
-    fn on_question(&self, question: Question) {
+    fn on_question(&self, request: Question) {
         // Before it is set nothing can be answered: dropped, the question says so.
-        let Some(desk) = self.desk.get().cloned() else { return };
-        let tasks = desk.leader.tasks.clone();
-        tasks.spawn(ANSWER, async move { desk.answer(question).await });
+        let Some(rpc) = self.rpc.get().cloned() else { return };
+        let tasks = rpc.leader.tasks.clone();
+        tasks.spawn(RPC_TASK, async move { rpc.handle(request).await });
     }
 
     fn on_refused(&self, reason: String) {
-        self.mailbox.send_to_core_thread(Message::Expelled(reason));
+        self.mailbox.send_to_core_thread(CoreMessage::Excluded(reason));
     }
 
     fn on_doubt(&self) {
-        let Some(desk) = self.desk.get().cloned() else { return };
-        let tasks = desk.leader.tasks.clone();
-        tasks.spawn(DOUBT, async move { desk.doubt().await });
+        let Some(rpc) = self.rpc.get().cloned() else { return };
+        let tasks = rpc.leader.tasks.clone();
+        tasks.spawn(EXCLUSION_CHECK_TASK, async move { rpc.check_exclusion().await });
     }
 }

@@ -14,13 +14,13 @@ use synod_replica::StoreIdentity;
 use synod_store::{ChangeError, Error};
 use thiserror::Error as ThisError;
 
-use crate::beginning::{Addresses, Beginning};
+use crate::bootstrap::{ClusterBootstrap, PeerAddresses};
 use crate::topic;
 
 const VERSION: u8 = 1;
 
 /// Adding a member takes a few round trips, or an election.
-const PATIENCE: Duration = Duration::from_secs(15);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a member that wants to join says of itself.
 #[derive(Clone, Debug)]
@@ -31,25 +31,25 @@ pub struct JoinRequest {
     /// What lets it in, where members have certificates.
     pub token: Option<JoinToken>,
     /// What it shows, where members have certificates of an operator's.
-    pub hosts: Option<HostCredentials>,
+    pub host_credentials: Option<HostCredentials>,
     /// Whether to add it if no place was made for it.
     pub may_add: bool,
     /// The newest feature level that it will understand.
     pub feature_level: u32,
     /// Whether a cluster without certificates may be asked beyond this machine.
-    pub is_open: bool,
+    pub allow_insecure: bool,
 }
 
 /// Why a member could not join.
 #[derive(Debug, ThisError)]
 #[non_exhaustive]
-pub enum JoinFailure {
+pub enum JoinClusterError {
     /// No member could be asked.
     #[error(transparent)]
-    Ask(#[from] synod_net::JoinError),
+    Request(#[from] synod_net::JoinError),
     /// The answer is of no use.
     #[error("the answer can't be read: {0}")]
-    Answer(String),
+    InvalidResponse(String),
     /// The key or certificate is of no use.
     #[error(transparent)]
     Certificate(#[from] synod_crypto::Error),
@@ -58,34 +58,34 @@ pub enum JoinFailure {
     Busy(String),
     /// The cluster said no.
     #[error("the cluster refused: {0}")]
-    Refused(String),
+    Rejected(String),
 }
 
 /// What is sent.
-pub(crate) struct Asked {
+pub(crate) struct WireJoinRequest {
     pub(crate) peer_urls: Vec<String>,
     pub(crate) token: Option<String>,
     /// A certificate request.
-    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) csr: Option<Vec<u8>>,
     pub(crate) may_add: bool,
     /// What it understands.
     pub(crate) feature_level: u32,
 }
 
 /// What is answered.
-pub(crate) struct Joined {
+pub(crate) struct JoinResponse {
     pub(crate) cluster: ClusterId,
     pub(crate) member: MemberId,
-    pub(crate) addresses: Addresses,
+    pub(crate) addresses: PeerAddresses,
     /// Its certificate and the authority's.
     pub(crate) certificates: Vec<Vec<u8>>,
 }
 
 /// Why nobody is let in.
-pub(crate) struct No {
+pub(crate) struct JoinRejection {
     pub(crate) reason: String,
     /// Whether asking again may help.
-    pub(crate) is_for_now: bool,
+    pub(crate) is_retryable: bool,
 }
 
 /// Asks the member at `address` (`host:port`) to be let in. Returns what the member begins with, and
@@ -97,74 +97,77 @@ pub(crate) struct No {
 pub async fn join(
     address: &str,
     request: JoinRequest,
-) -> Result<(Beginning, Option<MemberCredentials>), JoinFailure> {
-    let JoinRequest { peer_urls, token, hosts, may_add, feature_level, is_open } = request;
+) -> Result<(ClusterBootstrap, Option<MemberCredentials>), JoinClusterError> {
+    let JoinRequest { peer_urls, token, host_credentials, may_add, feature_level, allow_insecure } =
+        request;
     let key = token.is_some().then(MemberKey::create).transpose()?;
-    let security = match (&token, hosts) {
+    let security = match (&token, host_credentials) {
         (Some(token), _) => JoinSecurity::Trust(ClusterTrust::Digest(token.authority())),
         (None, Some(credentials)) => JoinSecurity::Hosts(credentials),
-        (None, None) if is_open => JoinSecurity::None,
+        (None, None) if allow_insecure => JoinSecurity::None,
         (None, None) => JoinSecurity::LoopbackOnly,
     };
-    let asked = Asked {
+    let message = WireJoinRequest {
         peer_urls,
         token: token.map(|token| token.to_string()),
-        key: key.as_ref().map(MemberKey::request).transpose()?,
+        csr: key.as_ref().map(MemberKey::request).transpose()?,
         may_add,
         feature_level,
     };
-    let asked = synod_base::encode_to_vec(&asked);
-    let answer = synod_net::ask_to_join(address, security, topic::JOIN, &asked, PATIENCE).await;
-    let answer = answer.map_err(|error| match error {
-        JoinError::Refused { reason, .. } => JoinFailure::Refused(reason),
+    let message = synod_base::encode_to_vec(&message);
+    let response =
+        synod_net::ask_to_join(address, security, topic::JOIN, &message, JOIN_TIMEOUT).await;
+    let response = response.map_err(|error| match error {
+        JoinError::Refused { reason, .. } => JoinClusterError::Rejected(reason),
         error => error.into(),
     })?;
-    let joined = decode_answer(&answer).map_err(|error| JoinFailure::Answer(error.to_string()))?;
-    let joined = joined.map_err(|No { reason, is_for_now }| match is_for_now {
-        true => JoinFailure::Busy(reason),
-        false => JoinFailure::Refused(reason),
+    let joined = decode_response(&response)
+        .map_err(|error| JoinClusterError::InvalidResponse(error.to_string()))?;
+    let joined = joined.map_err(|JoinRejection { reason, is_retryable }| match is_retryable {
+        true => JoinClusterError::Busy(reason),
+        false => JoinClusterError::Rejected(reason),
     })?;
     let identity = StoreIdentity { cluster: joined.cluster, member: joined.member };
     let certificates = joined.certificates.into_iter().map(Into::into).collect();
     let credentials = key.map(|key| key.with_certificates(certificates)).transpose()?;
-    Ok((Beginning::joining(identity, joined.addresses), credentials))
+    Ok((ClusterBootstrap::joining(identity, joined.addresses), credentials))
 }
 
-pub(crate) fn encode_answer(answer: &Result<Joined, No>) -> Vec<u8> {
+pub(crate) fn encode_response(response: &Result<JoinResponse, JoinRejection>) -> Vec<u8> {
     let mut out = vec![VERSION];
-    answer.is_ok().encode(&mut out);
-    match answer {
+    response.is_ok().encode(&mut out);
+    match response {
         Ok(joined) => joined.encode(&mut out),
-        Err(No { reason, is_for_now }) => {
+        Err(JoinRejection { reason, is_retryable }) => {
             reason.encode(&mut out);
-            is_for_now.encode(&mut out);
+            is_retryable.encode(&mut out);
         }
     }
     out
 }
 
-impl From<&str> for No {
+impl From<&str> for JoinRejection {
     fn from(reason: &str) -> Self {
         reason.to_owned().into()
     }
 }
 
-impl From<String> for No {
+impl From<String> for JoinRejection {
     fn from(reason: String) -> Self {
-        Self { reason, is_for_now: false }
+        Self { reason, is_retryable: false }
     }
 }
 
-impl From<Error> for No {
+impl From<Error> for JoinRejection {
     fn from(error: Error) -> Self {
         ChangeError::from(error).into()
     }
 }
 
-impl From<ChangeError> for No {
+impl From<ChangeError> for JoinRejection {
     /// While there is no quorum the store is busy, or does not know. A learner makes room when it has caught up.
     fn from(error: ChangeError) -> Self {
-        let is_for_now = matches!(
+        let is_retryable = matches!(
             error,
             ChangeError::Busy
                 | ChangeError::NotLeader
@@ -172,35 +175,35 @@ impl From<ChangeError> for No {
                 | ChangeError::TooManyLearners(_)
                 | ChangeError::Store(Error::Busy | Error::Stopped { .. } | Error::Unknown { .. })
         );
-        Self { reason: error.to_string(), is_for_now }
+        Self { reason: error.to_string(), is_retryable }
     }
 }
 
-impl Encode for Asked {
+impl Encode for WireJoinRequest {
     fn encode(&self, out: &mut Vec<u8>) {
         VERSION.encode(out);
         self.peer_urls.encode(out);
         self.token.encode(out);
-        self.key.encode(out);
+        self.csr.encode(out);
         self.may_add.encode(out);
         self.feature_level.encode(out);
     }
 }
 
-impl Decode for Asked {
+impl Decode for WireJoinRequest {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         check_version(input)?;
         Ok(Self {
             peer_urls: Decode::decode(input)?,
             token: Decode::decode(input)?,
-            key: Decode::decode(input)?,
+            csr: Decode::decode(input)?,
             may_add: Decode::decode(input)?,
             feature_level: Decode::decode(input)?,
         })
     }
 }
 
-impl Encode for Joined {
+impl Encode for JoinResponse {
     fn encode(&self, out: &mut Vec<u8>) {
         self.cluster.encode(out);
         self.member.encode(out);
@@ -209,7 +212,7 @@ impl Encode for Joined {
     }
 }
 
-impl Decode for Joined {
+impl Decode for JoinResponse {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             cluster: Decode::decode(input)?,
@@ -220,33 +223,35 @@ impl Decode for Joined {
     }
 }
 
-pub(crate) fn decode_answer(bytes: &[u8]) -> Result<Result<Joined, No>, DecodeError> {
+pub(crate) fn decode_response(
+    bytes: &[u8],
+) -> Result<Result<JoinResponse, JoinRejection>, DecodeError> {
     let mut input = Reader::new(bytes);
     check_version(&mut input)?;
     let is_joined = bool::decode(&mut input)?;
-    let answer = match is_joined {
-        true => Ok(Joined::decode(&mut input)?),
+    let response = match is_joined {
+        true => Ok(JoinResponse::decode(&mut input)?),
         false => {
             let reason = String::decode(&mut input)?;
-            Err(No { reason, is_for_now: bool::decode(&mut input)? })
+            Err(JoinRejection { reason, is_retryable: bool::decode(&mut input)? })
         }
     };
     input.finish()?;
-    Ok(answer)
+    Ok(response)
 }
 
 fn check_version(input: &mut Reader<'_>) -> Result<(), DecodeError> {
-    let at = input.clone();
-    if u8::decode(input)? == VERSION { Ok(()) } else { Err(at.error("version 1")) }
+    let start = input.clone();
+    if u8::decode(input)? == VERSION { Ok(()) } else { Err(start.error("version 1")) }
 }
 
 /// The cluster of the member at `address` (`host:port`), if it says so within `patience`. Release 0.1.0 does not. Needs
 /// a tokio runtime.
-pub async fn cluster_at(
+pub async fn query_cluster_id(
     address: &str,
     security: JoinSecurity,
-    patience: Duration,
+    timeout: Duration,
 ) -> Option<ClusterId> {
-    let answer = synod_net::ask_to_join(address, security, topic::CLUSTER, &[], patience).await;
-    decode_all(&answer.ok()?).ok()
+    let response = synod_net::ask_to_join(address, security, topic::CLUSTER, &[], timeout).await;
+    decode_all(&response.ok()?).ok()
 }

@@ -17,35 +17,35 @@ use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
 use tokio::sync::watch;
 
-use crate::addresses::{self, AddressFile, Peers};
-use crate::beginning::Beginning;
-use crate::clock::Clock;
+use crate::addresses::{self, AddressFile, KnownPeers};
+use crate::bootstrap::ClusterBootstrap;
+use crate::clock::MonotonicClock;
 use crate::cluster::MemberCluster;
 use crate::core_thread::CoreThread;
-use crate::core_thread::mailbox::{Mailbox, Message};
-use crate::core_thread::protocol::Protocol;
-use crate::desk::Desk;
-use crate::desk::authority::{Custody, signer};
-use crate::desk::checkup::Surroundings;
-use crate::desk::doubt::Start;
-use crate::directory::{Directory, make_directory};
-use crate::divergence::{Monitor, marker};
+use crate::core_thread::mailbox::{CoreMessage, Mailbox};
+use crate::core_thread::protocol::AnyReplica;
+use crate::directory::{OfflineDirectory, create_data_dir};
+use crate::divergence::{DivergenceMonitor, marker};
 use crate::error::store_error;
-use crate::flight::{self, Flight};
-use crate::gauges::Gauges;
-use crate::inbound::Inbound;
-use crate::leader::Leader;
-use crate::outbox::Outbox;
-use crate::presence::{Announcement, Presence, reach};
+use crate::flight::{self, FlightLog};
+use crate::inbound::RaftPeerHandler;
+use crate::leader::LeaderClient;
+use crate::metrics::MetricsHandle;
+use crate::outbox::RaftOutbox;
+use crate::roster_sync::{MemberAnnouncement, RosterSync, set_peer_addresses};
+use crate::rpc::RpcHandler;
+use crate::rpc::authority::{AuthorityStore, issuer_digest};
+use crate::rpc::exclusion::StartupInfo;
+use crate::rpc::health::HostInspector;
 use crate::store::MemberStore;
-use crate::threads::Threads;
-use crate::url::{host_and_port, is_same_place};
+use crate::threads::MemberThreads;
+use crate::url::{host_and_port, is_same_address};
 use crate::view::voters;
 
 /// Where and how a member runs.
 #[derive(Clone)]
 #[must_use]
-pub struct Options {
+pub struct MemberOptions {
     /// The directory with its data. It is made unless it exists, for this user only.
     pub data_dir: PathBuf,
     pub replica: synod_replica::ReplicaOptions,
@@ -53,9 +53,9 @@ pub struct Options {
     /// member that stops by itself leaves them in `flight.recording` in its data directory.
     pub flight_recorder_bytes: Option<usize>,
     /// What the member begins with if its directory is empty; a cluster of its own unless set.
-    pub beginning: Option<Beginning>,
+    pub bootstrap: Option<ClusterBootstrap>,
     /// How others reach the member, unless it is to be alone.
-    pub network: Option<Network>,
+    pub network: Option<PeerNetworkOptions>,
     /// The operator vouches that the directory, if it is a copy, holds all that the member ever had.
     pub is_moved: bool,
     /// Where the authority is written if another member hands it over; it is not taken unless set.
@@ -66,7 +66,7 @@ pub struct Options {
 
 /// How other members reach this one.
 #[derive(Clone, Debug)]
-pub struct Network {
+pub struct PeerNetworkOptions {
     /// Where it listens; port 0 takes a free one.
     pub listen: SocketAddr,
     /// How members make sure of each other.
@@ -75,20 +75,20 @@ pub struct Network {
     pub authority: Option<Arc<ClusterCa>>,
 }
 
-impl fmt::Debug for Options {
+impl fmt::Debug for MemberOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options").field("data_dir", &self.data_dir).finish_non_exhaustive()
     }
 }
 
-impl Options {
+impl MemberOptions {
     /// The usual bounds, and a task tree of the member's own.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         Self {
             data_dir: data_dir.into(),
             replica: synod_replica::ReplicaOptions::default(),
             flight_recorder_bytes: None,
-            beginning: None,
+            bootstrap: None,
             network: None,
             authority_file: None,
             is_moved: false,
@@ -100,7 +100,7 @@ impl Options {
 /// Why a member can't be opened. Nothing was changed in its data.
 #[derive(Debug, ThisError)]
 #[non_exhaustive]
-pub enum OpenError {
+pub enum OpenMemberError {
     /// The directory can't be made or read.
     #[error("the data directory {path} can't be opened", path = .path.display())]
     Directory {
@@ -121,7 +121,7 @@ pub enum OpenError {
     Diverged(String),
     /// The disk has no room for the log that a new member begins with.
     #[error("the disk of {path} is full: the store needs {} MiB there", .needed >> 20, path = .path.display())]
-    Full {
+    DiskFull {
         path: PathBuf,
         /// What it takes, in bytes.
         needed: u64,
@@ -134,7 +134,7 @@ pub enum OpenError {
     Network(#[from] BindError),
     /// The data of a PBFT member is damaged, or does not go with the roster and the key.
     #[error("the data directory {path} can't be opened", path = .path.display())]
-    Party {
+    PbftData {
         path: PathBuf,
         #[source]
         source: synod_byzantine::PbftOpenError,
@@ -147,16 +147,16 @@ pub enum OpenError {
 /// A running member. Dropping it shuts it down and waits for what is on its way to disk.
 pub struct Member {
     mailbox: Mailbox,
-    leader: Leader,
+    leader: LeaderClient,
     transport: Option<Transport>,
-    desk: Desk,
-    gauges: Gauges,
+    rpc: RpcHandler,
+    metrics: MetricsHandle,
     data_dir: PathBuf,
     /// Where the others were at the start.
-    known: Peers,
+    known_peers: KnownPeers,
     tasks: Tasks,
     feature_level: u32,
-    threads: Threads,
+    threads: MemberThreads,
     report: RecoveryReport,
     identity: StoreIdentity,
     /// Held until the threads have ended.
@@ -174,104 +174,108 @@ impl Member {
     ///
     /// # Errors
     /// When the directory is in use, damaged, of a newer release, or can't be read or written.
-    pub fn open(options: Options) -> Result<Self, OpenError> {
-        let Options {
+    pub fn open(options: MemberOptions) -> Result<Self, OpenMemberError> {
+        let MemberOptions {
             data_dir,
             replica,
             flight_recorder_bytes,
-            beginning,
+            bootstrap,
             network,
             is_moved,
             authority_file,
             tasks,
         } = options;
-        let in_directory = |source| OpenError::Directory { path: data_dir.clone(), source };
-        let (lock, directory) = claim_directory(&data_dir, replica.segment_bytes)?;
-        let surroundings = Surroundings::new(&data_dir, replica.segment_bytes);
-        let clock = Clock::new();
-        let beginning = beginning.map_or_else(Beginning::alone, Ok).map_err(OpenError::System)?;
-        let Beginning { fresh, addresses } = beginning;
-        let seed = random_seed().map_err(OpenError::System)?;
+        let directory_error =
+            |source| OpenMemberError::Directory { path: data_dir.clone(), source };
+        let (lock, directory) = lock_directory(&data_dir, replica.segment_bytes)?;
+        let host = HostInspector::new(&data_dir, replica.segment_bytes);
+        let clock = MonotonicClock::new();
+        let bootstrap = bootstrap
+            .map_or_else(ClusterBootstrap::single_member, Ok)
+            .map_err(OpenMemberError::System)?;
+        let ClusterBootstrap { fresh, addresses } = bootstrap;
+        let seed = random_seed().map_err(OpenMemberError::System)?;
         // What the directory says is newer than what the member was once told.
         let file = AddressFile::new(&data_dir);
-        let noted = file.read_peers().map_err(in_directory)?;
-        let is_noted = noted.is_some();
-        let noted = noted.unwrap_or_else(|| addresses::peers(addresses));
-        let known = addresses::addresses(&noted);
+        let stored_peers = file.read_peers().map_err(directory_error)?;
+        let has_address_file = stored_peers.is_some();
+        let stored_peers = stored_peers.unwrap_or_else(|| addresses::peers(addresses));
+        let known = addresses::addresses(&stored_peers);
         let (group, feature_level) = (replica.group, replica.feature_level);
         let now = clock.now();
-        let mut flight = flight_recorder_bytes.map(|bytes| Flight {
+        let mut flight = flight_recorder_bytes.map(|bytes| FlightLog {
             recorder: FlightRecorder::new(bytes, now, &replica, &fresh, seed, &directory),
             file: data_dir.join(flight::FILE_NAME),
         });
         let (mut replica, outputs) = Replica::open(now, replica, fresh, seed, &directory)
-            .map_err(|source| OpenError::Data { path: data_dir.clone(), source })?;
+            .map_err(|source| OpenMemberError::Data { path: data_dir.clone(), source })?;
         if let Some(flight) = &mut flight {
             flight.recorder.record_open(now, &replica, &outputs);
         }
         let (report, identity) = (replica.recovery_report().clone(), replica.identity());
-        if let Some(reason) = marker::read(&data_dir, identity.member).map_err(in_directory)? {
-            return Err(OpenError::Diverged(reason));
+        if let Some(reason) = marker::read(&data_dir, identity.member).map_err(directory_error)? {
+            return Err(OpenMemberError::Diverged(reason));
         }
-        warn_of(&report);
+        log_recovery_warnings(&report);
 
         let (mailbox, messages) = Mailbox::new();
         let tasks = tasks.child();
-        let desk = Arc::new(OnceLock::new());
-        let inbound = Inbound::new(mailbox.clone(), group, Arc::clone(&desk));
-        let (authority, is_guarded) = guard(network.as_ref());
-        let custody =
-            Custody::new(network.as_ref().map(|network| &network.security), authority_file);
-        let told: Vec<MemberId> = known.iter().map(|(member, _)| *member).collect();
-        let notebook =
-            network.as_ref().map(|_| open_notebook(&data_dir, &mut replica, &told, is_moved));
-        let notebook = notebook.transpose().map_err(in_directory)?;
+        let rpc = Arc::new(OnceLock::new());
+        let inbound = RaftPeerHandler::new(mailbox.clone(), group, Arc::clone(&rpc));
+        let (authority, requires_certificates) = certificate_settings(network.as_ref());
+        let authority_store =
+            AuthorityStore::new(network.as_ref().map(|network| &network.security), authority_file);
+        let configured_members: Vec<MemberId> = known.iter().map(|(member, _)| *member).collect();
+        let progress_store = network
+            .as_ref()
+            .map(|_| open_progress_store(&data_dir, &mut replica, &configured_members, is_moved));
+        let progress_store = progress_store.transpose().map_err(directory_error)?;
         // Nothing was written yet: a member that nobody could reach leaves its directory as it was.
         let transport = network
             .map(|network| {
-                let own = known.iter().filter(|(id, _)| is_noted && *id == identity.member);
+                let own = known.iter().filter(|(id, _)| has_address_file && *id == identity.member);
                 let own = own.flat_map(|(_, urls)| urls).filter_map(|url| host_and_port(url));
                 let mut options = transport_options(network, &data_dir, identity, own.collect());
                 options.feature_level = feature_level;
-                options.notebook.clone_from(&notebook);
+                options.notebook.clone_from(&progress_store);
                 options.tasks = tasks.clone();
                 Transport::bind(options, inbound)
             })
             .transpose()?;
-        if !is_noted {
-            file.write(&known).map_err(in_directory)?;
+        if !has_address_file {
+            file.write(&known).map_err(directory_error)?;
         }
         let peers = transport.as_ref().map(Transport::handle);
-        peers.iter().for_each(|peers| reach(peers, &known));
-        let leader = Leader::new(mailbox.clone(), peers.clone(), tasks.clone());
-        let own_desk = Desk {
+        peers.iter().for_each(|peers| set_peer_addresses(peers, &known));
+        let leader = LeaderClient::new(mailbox.clone(), peers.clone(), tasks.clone());
+        let handler = RpcHandler {
             cluster: identity.cluster,
             leader: leader.clone(),
-            is_guarded,
+            requires_certificates,
             authority: watch::Sender::new(authority),
-            start: Start { is_new: report.is_new, told },
-            custody,
-            surroundings,
-            letting_in: Arc::default(),
+            startup: StartupInfo { is_new: report.is_new, configured_members },
+            authority_store,
+            host,
+            join_lock: Arc::default(),
         };
-        let desk = desk.get_or_init(|| own_desk).clone();
-        let outbox = Outbox::new(peers.clone(), group);
-        let protocol = Protocol::Raft(Box::new(replica));
+        let rpc = rpc.get_or_init(|| handler).clone();
+        let outbox = RaftOutbox::new(peers.clone(), group);
+        let protocol = AnyReplica::Raft(Box::new(replica));
         let core = |disk| {
             CoreThread::new(protocol, flight, clock, mailbox.clone(), messages, disk, outbox)
-                .with_notebook(notebook)
+                .with_progress_store(progress_store)
         };
-        let (threads, gauges) =
-            Threads::start(&data_dir, &mailbox, peers, outputs, core).map_err(OpenError::System)?;
+        let (threads, metrics) = MemberThreads::start(&data_dir, &mailbox, peers, outputs, core)
+            .map_err(OpenMemberError::System)?;
         let _lock = lock;
         Ok(Self {
             mailbox,
             leader,
             transport,
-            desk,
-            gauges,
+            rpc,
+            metrics,
             data_dir,
-            known: noted,
+            known_peers: stored_peers,
             tasks,
             feature_level,
             threads,
@@ -290,8 +294,8 @@ impl Member {
     /// The port to the cluster that the member belongs to.
     #[must_use]
     pub fn cluster(&self) -> MemberCluster {
-        let (data_dir, known) = (self.data_dir.clone(), self.known.clone());
-        MemberCluster::new(data_dir, known, self.desk.clone(), self.gauges.clone())
+        let (data_dir, known) = (self.data_dir.clone(), self.known_peers.clone());
+        MemberCluster::new(data_dir, known, self.rpc.clone(), self.metrics.clone())
     }
 
     /// Where other members connect.
@@ -302,10 +306,10 @@ impl Member {
 
     /// Tells the other members who this one is, as soon as there is a leader, and follows where
     /// they are. Also starts comparing checksums with them. Needs a tokio runtime.
-    pub fn announce(&self, announcement: Announcement) {
+    pub fn announce(&self, announcement: MemberAnnouncement) {
         let file = AddressFile::new(&self.data_dir);
-        let noted = file.read_peers().ok().flatten();
-        let presence = Presence {
+        let stored_peers = file.read_peers().ok().flatten();
+        let sync = RosterSync {
             id: self.identity.member,
             announcement,
             feature_level: self.feature_level,
@@ -313,11 +317,14 @@ impl Member {
             leader: self.leader.clone(),
             peers: self.transport.as_ref().map(Transport::handle),
             file,
-            known: noted.unwrap_or_else(|| self.known.clone()),
+            known: stored_peers.unwrap_or_else(|| self.known_peers.clone()),
         };
-        self.tasks.spawn(TaskKind::lasting("presence"), presence.run());
-        let monitor =
-            Monitor::new(self.identity.member, self.leader.clone(), self.data_dir.clone());
+        self.tasks.spawn(TaskKind::lasting("presence"), sync.run());
+        let monitor = DivergenceMonitor::new(
+            self.identity.member,
+            self.leader.clone(),
+            self.data_dir.clone(),
+        );
         self.tasks.spawn(TaskKind::lasting("checksums"), monitor.run());
     }
 
@@ -329,24 +336,24 @@ impl Member {
 
     /// Where the others looked for this member when it last heard from them.
     #[must_use]
-    pub fn known_at(&self) -> &[String] {
-        self.known.get(&self.identity.member).map_or(&[], |own| &own.peer_urls)
+    pub fn last_known_urls(&self) -> &[String] {
+        self.known_peers.get(&self.identity.member).map_or(&[], |own| &own.peer_urls)
     }
 
     /// The name of another member that was last known at one of these URLs.
     #[must_use]
-    pub fn other_known_at(&self, urls: &[String]) -> Option<&str> {
-        let is_there = |known: &String| urls.iter().any(|url| is_same_place(url, known));
-        let mut others = self.known.iter().filter(|(id, _)| **id != self.identity.member);
-        others.find(|(_, peer)| peer.peer_urls.iter().any(is_there)).map(|(_, peer)| &*peer.name)
+    pub fn peer_name_at(&self, urls: &[String]) -> Option<&str> {
+        let matches_url = |known: &String| urls.iter().any(|url| is_same_address(url, known));
+        let mut others = self.known_peers.iter().filter(|(id, _)| **id != self.identity.member);
+        others.find(|(_, peer)| peer.peer_urls.iter().any(matches_url)).map(|(_, peer)| &*peer.name)
     }
 
     /// Has each checkup name the certificates that `ends` tells of. It may block. Only the first call counts.
-    pub fn tell_certificates(
+    pub fn set_certificate_source(
         &self,
-        ends: impl Fn() -> Vec<CertificateEnd> + Send + Sync + 'static,
+        source: impl Fn() -> Vec<CertificateEnd> + Send + Sync + 'static,
     ) {
-        self.desk.surroundings.certificates.get_or_init(|| Box::new(ends));
+        self.rpc.host.certificates.get_or_init(|| Box::new(source));
     }
 
     /// Shows peers other certificates from the next connection on, and trusts other authorities.
@@ -355,16 +362,16 @@ impl Member {
     /// When the certificate is not usable, or another member's. The old one stays then.
     pub fn renew(&self, security: Security) -> Result<(), BindError> {
         if let Some(transport) = &self.transport {
-            let signer = signer(&security);
+            let issuer = issuer_digest(&security);
             transport.handle().renew(security)?;
-            self.desk.custody.trust(signer);
+            self.rpc.authority_store.trust(issuer);
         }
         Ok(())
     }
 
     /// Signs the certificates of members that join here with `authority` from now on.
-    pub fn sign_with(&self, authority: ClusterCa) {
-        self.desk.authority.send_replace(Some(Arc::new(authority)));
+    pub fn set_authority(&self, authority: ClusterCa) {
+        self.rpc.authority.send_replace(Some(Arc::new(authority)));
     }
 
     /// What was found when the directory was opened.
@@ -385,26 +392,26 @@ impl Member {
     /// # Errors
     /// When the member has stopped, or is busy.
     pub async fn flight_recording(&self) -> Result<Option<Vec<u8>>, synod_store::Error> {
-        self.mailbox.ask(Message::FlightRecording).await.map_err(store_error)
+        self.mailbox.request(CoreMessage::FlightRecording).await.map_err(store_error)
     }
 
     /// Completes with the reason once the member stops by itself, as it does when its disk fails,
     /// or is shut down. Cancel safe.
     pub fn stopped(&self) -> impl Future<Output = String> + Send + use<> {
-        self.threads.ended()
+        self.threads.stopped()
     }
 
     /// Hands leadership over if it can, stops taking requests, finishes those taken, ends the
     /// watches, and closes the directory.
     pub async fn shutdown(self) {
-        self.hand_over().await;
-        self.threads.ask_to_end();
-        self.threads.ended().await;
+        self.step_down().await;
+        self.threads.request_shutdown();
+        self.threads.stopped().await;
     }
 
     /// Hands leadership over if this member has it: otherwise the others would first have to miss
     /// their leader.
-    pub async fn hand_over(&self) {
+    pub async fn step_down(&self) {
         let Ok(view) = self.leader.view().await else { return };
         if view.status.role == RaftRole::Leader
             && !view.membership.is_only_voter(view.status.id)
@@ -423,38 +430,38 @@ impl Drop for Member {
 }
 
 /// Makes the directory if need be, and takes it for this process.
-pub(crate) fn claim_directory(
+pub(crate) fn lock_directory(
     path: &Path,
     segment_bytes: u32,
-) -> Result<(LockFile, Directory<'_>), OpenError> {
-    let in_directory = |source| OpenError::Directory { path: path.to_owned(), source };
-    make_directory(path).map_err(in_directory)?;
+) -> Result<(LockFile, OfflineDirectory<'_>), OpenMemberError> {
+    let directory_error = |source| OpenMemberError::Directory { path: path.to_owned(), source };
+    create_data_dir(path).map_err(directory_error)?;
     let lock = LockFile::acquire(&path.join("lock"))?;
-    let directory = Directory::new(path).map_err(in_directory)?;
+    let directory = OfflineDirectory::new(path).map_err(directory_error)?;
     // It would be waited for, while nobody can use the store.
     let needed = segment_bytes.into();
     if !directory.has_log() && !synod_sys::file::has_room(path, needed) {
-        return Err(OpenError::Full { path: path.to_owned(), needed });
+        return Err(OpenMemberError::DiskFull { path: path.to_owned(), needed });
     }
     Ok((lock, directory))
 }
 
-fn open_notebook(
+fn open_progress_store(
     data_dir: &Path,
     replica: &mut Replica,
-    told: &[MemberId],
+    configured_members: &[MemberId],
     is_moved: bool,
 ) -> io::Result<Arc<Notebook>> {
-    let voters = voters(replica.identity().member, replica.raft().membership(), told);
-    let remember = |notes: &[(MemberId, MemberProgress)]| {
-        notes.iter().for_each(|(_, note)| replica.restore_commit(note.position));
-        RollbackDetector::new(replica.raft(), notes)
+    let voters = voters(replica.identity().member, replica.raft().membership(), configured_members);
+    let new_detector = |watermarks: &[(MemberId, MemberProgress)]| {
+        watermarks.iter().for_each(|(_, watermark)| replica.restore_commit(watermark.position));
+        RollbackDetector::new(replica.raft(), watermarks)
     };
-    Notebook::open(data_dir, voters, is_moved, remember).map(Arc::new)
+    Notebook::open(data_dir, voters, is_moved, new_detector).map(Arc::new)
 }
 
 /// Tells the operator what a start had to do without.
-pub(crate) fn warn_of(report: &RecoveryReport) {
+pub(crate) fn log_recovery_warnings(report: &RecoveryReport) {
     for file in &report.corrupt_snapshots {
         tracing::warn!(%file, "a damaged snapshot was done without");
     }
@@ -467,15 +474,15 @@ pub(crate) fn warn_of(report: &RecoveryReport) {
 }
 
 /// Who signs certificates here, and whether members need such.
-fn guard(network: Option<&Network>) -> (Option<Arc<ClusterCa>>, bool) {
+fn certificate_settings(network: Option<&PeerNetworkOptions>) -> (Option<Arc<ClusterCa>>, bool) {
     let authority = network.and_then(|network| network.authority.clone());
-    let is_guarded =
+    let requires_certificates =
         network.is_some_and(|network| matches!(network.security, Security::Certificates(_)));
-    (authority, is_guarded)
+    (authority, requires_certificates)
 }
 
 fn transport_options(
-    network: Network,
+    network: PeerNetworkOptions,
     data_dir: &Path,
     identity: StoreIdentity,
     own_addresses: Vec<String>,

@@ -7,7 +7,7 @@ use synod_net::{Frame, Handle};
 use synod_replica::RaftMessage;
 
 /// Sends what may leave, and holds what must not leave before the disk has kept something.
-pub(crate) struct Outbox {
+pub(crate) struct RaftOutbox {
     /// `None` for a member that nobody else can reach.
     peers: Option<Handle>,
     group: GroupId,
@@ -16,7 +16,7 @@ pub(crate) struct Outbox {
     held: BTreeMap<Ticket, Vec<(MemberId, Frame)>>,
 }
 
-impl Outbox {
+impl RaftOutbox {
     pub(crate) fn new(peers: Option<Handle>, group: GroupId) -> Self {
         Self { peers, group, durable: Ticket::ZERO, held: BTreeMap::new() }
     }

@@ -4,27 +4,27 @@ use synod_base::Time;
 use synod_raft::RaftRole;
 use synod_replica::{ReadConsistency, Replica};
 
-use crate::slow_writes::Standing;
-use crate::view::{Heard, View};
+use crate::slow_writes::WriteRole;
+use crate::view::{PeerActivity, ReplicaView};
 
-pub(crate) fn standing(replica: &Replica) -> Standing {
+pub(crate) fn write_role(replica: &Replica) -> WriteRole {
     match replica.raft().role() {
-        RaftRole::Leader if is_only_voter(replica) => Standing::Alone,
-        RaftRole::Leader => Standing::Leads,
-        _ => Standing::Follows,
+        RaftRole::Leader if is_only_voter(replica) => WriteRole::SoleVoter,
+        RaftRole::Leader => WriteRole::Leader,
+        _ => WriteRole::Follower,
     }
 }
 
 /// A sole voter is its own quorum: being up to date costs it nothing, and right after a start its state is
 /// older than its log.
-pub(crate) fn consistency(replica: &Replica, wanted: ReadConsistency) -> ReadConsistency {
-    if is_only_voter(replica) { ReadConsistency::Linearizable } else { wanted }
+pub(crate) fn consistency(replica: &Replica, requested: ReadConsistency) -> ReadConsistency {
+    if is_only_voter(replica) { ReadConsistency::Linearizable } else { requested }
 }
 
-pub(crate) fn view(replica: &Replica, heard: &Heard, now: Time) -> View {
+pub(crate) fn view(replica: &Replica, last_seen: &PeerActivity, now: Time) -> ReplicaView {
     let status = replica.status();
-    let active = heard.lately(now).chain([status.id]).collect();
-    View {
+    let active = last_seen.active_peers(now).chain([status.id]).collect();
+    ReplicaView {
         cluster: replica.identity().cluster,
         status,
         membership: replica.raft().membership().clone(),

@@ -10,9 +10,9 @@ use synod_base::MemberId;
 use synod_sys::lock::{self, LockFile};
 use thiserror::Error as ThisError;
 
-use crate::addresses::{AddressFile, Peer, Peers};
-use crate::beginning::InitialCluster;
-use crate::url::is_same_place;
+use crate::addresses::{AddressFile, KnownPeer, KnownPeers};
+use crate::bootstrap::InitialCluster;
+use crate::url::is_same_address;
 
 /// Why addresses were not changed. All of them are as they were.
 #[derive(Debug, ThisError)]
@@ -24,16 +24,17 @@ pub enum ReaddressError {
     #[error(transparent)]
     Lock(#[from] lock::Error),
     #[error("two members would be reached at {0}")]
-    Taken(String),
+    DuplicateUrl(String),
     #[error(
-        "this directory knows no member {word}; name one by its name, id or former URL: {known}"
+        "this directory knows no member {selector}; name one by its name, id or former URL: \
+         {known}"
     )]
-    Unknown { word: String, known: String },
+    UnknownMember { selector: String, known: String },
 }
 
 /// A member, and where a data directory looks for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Whereabouts {
+pub struct MemberAddress {
     pub id: MemberId,
     /// Empty where the directory has not noted it.
     pub name: String,
@@ -45,47 +46,53 @@ pub struct Whereabouts {
 ///
 /// # Errors
 /// When the member runs, `moves` does not fit the members, or the disk refuses.
-pub fn readdress(path: &Path, moves: &InitialCluster) -> Result<Vec<Whereabouts>, ReaddressError> {
+pub fn readdress(
+    path: &Path,
+    moves: &InitialCluster,
+) -> Result<Vec<MemberAddress>, ReaddressError> {
     let _lock = LockFile::acquire(&path.join("lock"))?;
     let file = AddressFile::new(path);
     let before = file.read_peers()?.unwrap_or_default();
     let mut peers = before.clone();
-    for (word, urls) in moves.members() {
-        peers.entry(find(&before, word)?).and_modify(|peer| peer.move_to(urls));
+    for (selector, urls) in moves.members() {
+        peers.entry(find_member(&before, selector)?).and_modify(|peer| peer.move_to(urls));
     }
-    if let Some(url) = shared_url(&peers) {
-        return Err(ReaddressError::Taken(url.clone()));
+    if let Some(url) = duplicate_url(&peers) {
+        return Err(ReaddressError::DuplicateUrl(url.clone()));
     }
     file.write_peers(&peers)?;
-    let each = peers.into_iter();
-    Ok(each.map(|(id, Peer { name, peer_urls, .. })| Whereabouts { id, name, peer_urls }).collect())
+    let entries = peers.into_iter();
+    Ok(entries
+        .map(|(id, KnownPeer { name, peer_urls, .. })| MemberAddress { id, name, peer_urls })
+        .collect())
 }
 
-fn find(peers: &Peers, word: &str) -> Result<MemberId, ReaddressError> {
-    let id = u64::from_str_radix(word, 16).ok().map(MemberId::new);
-    let mut meant = peers.iter().filter(|(member, peer)| {
-        let was_there = peer.peer_urls.iter().any(|url| is_same_place(url, word));
-        peer.name == word || Some(**member) == id || was_there
+fn find_member(peers: &KnownPeers, selector: &str) -> Result<MemberId, ReaddressError> {
+    let id = u64::from_str_radix(selector, 16).ok().map(MemberId::new);
+    let mut matching = peers.iter().filter(|(member, peer)| {
+        let has_url = peer.peer_urls.iter().any(|url| is_same_address(url, selector));
+        peer.name == selector || Some(**member) == id || has_url
     });
-    match (meant.next(), meant.next()) {
+    match (matching.next(), matching.next()) {
         (Some((member, _)), None) => Ok(*member),
-        (Some(_), Some(_)) => Err(ReaddressError::Ambiguous(word.to_owned())),
+        (Some(_), Some(_)) => Err(ReaddressError::Ambiguous(selector.to_owned())),
         (None, _) => {
             let known = peers.iter().map(|(member, peer)| {
-                let told = format!("{} {member} {}", peer.name, peer.peer_urls.join(" "));
-                told.trim().to_owned()
+                let description = format!("{} {member} {}", peer.name, peer.peer_urls.join(" "));
+                description.trim().to_owned()
             });
             let known = known.collect::<Vec<_>>().join(", ");
-            Err(ReaddressError::Unknown { word: word.to_owned(), known })
+            Err(ReaddressError::UnknownMember { selector: selector.to_owned(), known })
         }
     }
 }
 
 /// A URL at which two members would be looked for.
-fn shared_url(peers: &Peers) -> Option<&String> {
+fn duplicate_url(peers: &KnownPeers) -> Option<&String> {
     let urls =
         || peers.iter().flat_map(|(id, peer)| peer.peer_urls.iter().map(move |url| (id, url)));
-    let shared =
-        urls().find(|(id, url)| urls().any(|(by, at)| by != *id && is_same_place(at, url)));
-    shared.map(|(_, url)| url)
+    let duplicate = urls().find(|(id, url)| {
+        urls().any(|(other_id, other_url)| other_id != *id && is_same_address(other_url, url))
+    });
+    duplicate.map(|(_, url)| url)
 }

@@ -12,9 +12,9 @@ use synod_wal::FileName;
 use thiserror::Error as ThisError;
 
 use crate::addresses::AddressFile;
-use crate::beginning::Beginning;
-use crate::directory::make_directory;
-use crate::writer::Files;
+use crate::bootstrap::ClusterBootstrap;
+use crate::directory::create_data_dir;
+use crate::writer::DiskWriter;
 
 /// Why a data directory was not made. What is in it then is of no use.
 #[derive(Debug, ThisError)]
@@ -42,19 +42,19 @@ pub enum RestoreError {
 pub const REVISIONS_SKIPPED: u64 = 1 << 40;
 
 /// Bytes of a snapshot that are hashed at a time.
-const HASHED_AT_ONCE: usize = 1 << 20;
+const HASH_CHUNK_BYTES: usize = 1 << 20;
 
 /// Reads a snapshot file: one that a member has cut, or `etcdctl snapshot save` has saved from it.
 ///
 /// # Errors
 /// When it is damaged or can't be read.
 pub fn read_backup(path: &Path) -> Result<Backup, BackupError> {
-    let unreadable = |error: io::Error| BackupError::Unreadable(error.to_string());
-    let file = File::open(path).map_err(unreadable)?;
-    let len = content_len(&file).map_err(unreadable)?;
-    Backup::read(move |offset, wanted| {
-        let left = usize::try_from(len.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut bytes = vec![0; left.min(wanted)];
+    let on_error = |error: io::Error| BackupError::Unreadable(error.to_string());
+    let file = File::open(path).map_err(on_error)?;
+    let len = content_len(&file).map_err(on_error)?;
+    Backup::read(move |offset, max_len| {
+        let remaining = usize::try_from(len.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; remaining.min(max_len)];
         file.read_exact_at(&mut bytes, offset).map(|()| bytes)
     })
 }
@@ -65,17 +65,18 @@ fn content_len(file: &File) -> io::Result<u64> {
     let Some(content) = len.checked_sub(synod_crypto::Sha256Digest::default().len() as u64) else {
         return Ok(len);
     };
-    let (mut hash, mut bytes) = (synod_crypto::Sha256::default(), vec![0; HASHED_AT_ONCE]);
-    let mut at = 0;
-    while at < content {
-        let part = usize::try_from(content - at).unwrap_or(HASHED_AT_ONCE).min(HASHED_AT_ONCE);
-        file.read_exact_at(&mut bytes[..part], at)?;
-        hash.update(&bytes[..part]);
-        at += part as u64;
+    let (mut hash, mut bytes) = (synod_crypto::Sha256::default(), vec![0; HASH_CHUNK_BYTES]);
+    let mut offset = 0;
+    while offset < content {
+        let chunk_len =
+            usize::try_from(content - offset).unwrap_or(HASH_CHUNK_BYTES).min(HASH_CHUNK_BYTES);
+        file.read_exact_at(&mut bytes[..chunk_len], offset)?;
+        hash.update(&bytes[..chunk_len]);
+        offset += chunk_len as u64;
     }
-    let mut found = synod_crypto::Sha256Digest::default();
-    file.read_exact_at(&mut found, content)?;
-    Ok(if found == hash.finish() { content } else { len })
+    let mut trailer = synod_crypto::Sha256Digest::default();
+    file.read_exact_at(&mut trailer, content)?;
+    Ok(if trailer == hash.finish() { content } else { len })
 }
 
 /// Makes the data directory `path` for a member that begins with `backup` instead of nothing. Every
@@ -83,8 +84,12 @@ fn content_len(file: &File) -> io::Result<u64> {
 ///
 /// # Errors
 /// When there is data already, or the disk refuses.
-pub fn restore(path: &Path, backup: Backup, beginning: Beginning) -> Result<(), RestoreError> {
-    make_directory(path)?;
+pub fn restore(
+    path: &Path,
+    backup: Backup,
+    bootstrap: ClusterBootstrap,
+) -> Result<(), RestoreError> {
+    create_data_dir(path)?;
     let _lock = LockFile::acquire(&path.join("lock"))?;
     if std::fs::read_dir(path)?.count() > 1 {
         return Err(RestoreError::NotEmpty);
@@ -94,10 +99,10 @@ pub fn restore(path: &Path, backup: Backup, beginning: Beginning) -> Result<(), 
     let snapshot = FileName::Snapshot(backup.position().index).to_string();
     File::create_new(path.join(snapshot))?;
     synod_sys::file::sync_directory(path)?;
-    AddressFile::new(path).write(&beginning.addresses)?;
-    let mut files = Files::new(path.to_owned(), Arc::default());
+    AddressFile::new(path).write(&bootstrap.addresses)?;
+    let mut files = DiskWriter::new(path.to_owned(), Arc::default());
     let options = synod_replica::ReplicaOptions::default();
-    for ops in backup.into_restore_ops(&options, beginning.fresh) {
+    for ops in backup.into_restore_ops(&options, bootstrap.fresh) {
         for op in ops? {
             files.execute(op).map_err(|failure| RestoreError::Disk(failure.reason))?;
         }

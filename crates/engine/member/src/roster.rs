@@ -15,11 +15,11 @@ use synod_store::{
 };
 
 const PREFIX: &str = "members/";
-const REMOVED: &str = "members/removed/";
+const REMOVED_PREFIX: &str = "members/removed/";
 
 /// What others know of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct MemberRecord {
     /// Empty until it has started.
     #[serde(default)]
     pub(crate) name: String,
@@ -45,8 +45,8 @@ pub(crate) struct Record {
 
 /// The records, and the revision that they were read at.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Roster {
-    pub(crate) records: BTreeMap<MemberId, Record>,
+pub(crate) struct MemberRoster {
+    pub(crate) records: BTreeMap<MemberId, MemberRecord>,
     /// Those that were removed, unless they are members: then that was only tried.
     pub(crate) removed: BTreeSet<MemberId>,
     pub(crate) revision: Revision,
@@ -63,7 +63,7 @@ pub fn range() -> KeyRange {
 /// # Errors
 /// When the store fails.
 pub async fn native_urls(store: &dyn Store) -> Result<BTreeMap<MemberId, Vec<String>>, Error> {
-    let records = Roster::read(store, Consistency::Linearizable).await?.records;
+    let records = MemberRoster::read(store, Consistency::Linearizable).await?.records;
     Ok(records.into_iter().map(|(id, record)| (id, record.native_urls)).collect())
 }
 
@@ -71,18 +71,18 @@ pub(crate) fn key(member: MemberId) -> String {
     format!("{PREFIX}{member}")
 }
 
-impl Roster {
+impl MemberRoster {
     pub(crate) async fn read(store: &dyn Store, consistency: Consistency) -> Result<Self, Error> {
         let range = store.range(RangeRequest::new(SYNOD, range()), consistency).await?;
         let records = range.kvs.iter().filter_map(|kv| parse(kv)).collect();
-        let removed = range.kvs.iter().filter_map(|kv| id(&kv.key, REMOVED)).collect();
+        let removed = range.kvs.iter().filter_map(|kv| parse_id(&kv.key, REMOVED_PREFIX)).collect();
         Ok(Self { records, removed, revision: range.revision })
     }
 }
 
 /// A record, unless somebody else wrote something there.
-pub(crate) fn parse(kv: &KeyValue) -> Option<(MemberId, Record)> {
-    let member = id(&kv.key, PREFIX)?;
+pub(crate) fn parse(kv: &KeyValue) -> Option<(MemberId, MemberRecord)> {
+    let member = parse_id(&kv.key, PREFIX)?;
     match serde_json::from_slice(&kv.value) {
         Ok(record) => Some((member, record)),
         Err(error) => {
@@ -93,7 +93,7 @@ pub(crate) fn parse(kv: &KeyValue) -> Option<(MemberId, Record)> {
 }
 
 /// The member that a key names behind `prefix`.
-fn id(key: &[u8], prefix: &str) -> Option<MemberId> {
+fn parse_id(key: &[u8], prefix: &str) -> Option<MemberId> {
     let text = std::str::from_utf8(key).ok()?;
     u64::from_str_radix(text.strip_prefix(prefix)?, 16).ok().map(MemberId::new)
 }
@@ -102,7 +102,7 @@ fn id(key: &[u8], prefix: &str) -> Option<MemberId> {
 pub(crate) async fn write(
     store: &dyn Store,
     member: MemberId,
-    record: &Record,
+    record: &MemberRecord,
     compares: Vec<Compare>,
 ) -> Result<bool, Error> {
     let value = serde_json::to_vec(record).expect("a record has string keys");
@@ -112,8 +112,8 @@ pub(crate) async fn write(
 }
 
 /// Notes that a member is removed, before it is: afterwards nobody may be left to do it.
-pub(crate) async fn note_removal(store: &dyn Store, member: MemberId) -> Result<(), Error> {
-    let put = Put::new(SYNOD, format!("{REMOVED}{member}").as_str(), Vec::new());
+pub(crate) async fn write_tombstone(store: &dyn Store, member: MemberId) -> Result<(), Error> {
+    let put = Put::new(SYNOD, format!("{REMOVED_PREFIX}{member}").as_str(), Vec::new());
     store.txn(Txn::new(vec![Op::Put(put)])).await?;
     Ok(())
 }

@@ -11,12 +11,12 @@ use thiserror::Error as ThisError;
 use tokio::task::JoinSet;
 
 use crate::addresses::AddressFile;
-use crate::directory::{Directory, read_file};
+use crate::directory::{OfflineDirectory, read_file};
 use crate::url::host_and_port;
 
 /// Why a data directory gives no backup. Nothing was changed in it.
 #[derive(Debug, ThisError)]
-pub enum SalvageFailure {
+pub enum SalvageDirectoryError {
     #[error(transparent)]
     Data(#[from] SalvageError),
     #[error("the directory can't be read")]
@@ -28,8 +28,9 @@ pub enum SalvageFailure {
 ///
 /// # Errors
 /// When the directory is empty, of another release or unreadable, or records of streams are damaged.
-pub fn salvage(path: &Path) -> Result<SalvagedBackup, SalvageFailure> {
-    let image = Cached { path: path.to_owned(), files: Directory::new(path)?.files() };
+pub fn salvage(path: &Path) -> Result<SalvagedBackup, SalvageDirectoryError> {
+    let image =
+        PageCacheImage { path: path.to_owned(), files: OfflineDirectory::new(path)?.files() };
     Ok(synod_replica::salvage(&synod_replica::ReplicaOptions::default(), image)?)
 }
 
@@ -38,35 +39,35 @@ pub fn salvage(path: &Path) -> Result<SalvagedBackup, SalvageFailure> {
 ///
 /// # Errors
 /// When the addresses can't be read.
-pub async fn voters_up(
+pub async fn reachable_voters(
     path: &Path,
     membership: &Membership,
     security: &JoinSecurity,
 ) -> io::Result<Vec<(MemberId, String)>> {
     let known = AddressFile::new(path).read()?.unwrap_or_default();
-    let mut asked = JoinSet::new();
+    let mut probes = JoinSet::new();
     for (member, urls) in known.into_iter().filter(|(member, _)| membership.is_voter(*member)) {
         for url in urls {
             let security = security.clone();
-            asked.spawn(async move {
+            probes.spawn(async move {
                 let is_up = synod_net::is_up(member, &host_and_port(&url)?, security).await;
                 is_up.then_some((member, url))
             });
         }
     }
-    let mut up: Vec<_> = asked.join_all().await.into_iter().flatten().collect();
+    let mut up: Vec<_> = probes.join_all().await.into_iter().flatten().collect();
     up.sort_unstable();
     up.dedup_by_key(|(member, _)| *member);
     Ok(up)
 }
 
 /// The directory as the kernel shows it. What is read is written elsewhere, so the disk need not have it.
-struct Cached {
+struct PageCacheImage {
     path: PathBuf,
     files: Vec<FileName>,
 }
 
-impl DirectoryImage for Cached {
+impl DirectoryImage for PageCacheImage {
     fn files(&self) -> Vec<FileName> {
         self.files.clone()
     }

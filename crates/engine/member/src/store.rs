@@ -15,39 +15,39 @@ use synod_store::{
 use synod_task::TaskKind;
 use tokio::sync::mpsc;
 
-use crate::core_thread::mailbox::{Answer, Message, Place};
+use crate::core_thread::mailbox::{CoreMessage, RequestPermit, Responder};
 use crate::error::store_error;
-use crate::leader::Leader;
-use crate::pump;
-use crate::question::Question;
+use crate::leader::LeaderClient;
+use crate::leader_rpc::LeaderRequest;
+use crate::watch_forwarder;
 
 /// Batches that wait for a watcher. Beyond these its place in the history waits.
 const WATCH_BATCHES: usize = 4;
 
 /// Moves batches to a watcher. It holds nothing that its end could lose.
-const PUMP: TaskKind = TaskKind::errand("watch");
+const WATCH_TASK: TaskKind = TaskKind::errand("watch");
 
 /// A handle to a member. Clones are the same store.
 ///
 /// Cancel safety: as the port says. Watches need a tokio runtime to be started in.
 #[derive(Clone, Debug)]
 pub struct MemberStore {
-    leader: Leader,
+    leader: LeaderClient,
     has_streams: bool,
     /// Client requests are rejected while the member is suspended. Its own must still work, to track its peers.
     is_for_clients: bool,
 }
 
 impl MemberStore {
-    pub(crate) fn new(leader: Leader) -> Self {
+    pub(crate) fn new(leader: LeaderClient) -> Self {
         Self { leader, has_streams: true, is_for_clients: false }
     }
 
-    pub(crate) fn for_clients(leader: Leader) -> Self {
+    pub(crate) fn for_clients(leader: LeaderClient) -> Self {
         Self { is_for_clients: true, ..Self::new(leader) }
     }
 
-    pub(crate) fn without_streams(leader: Leader) -> Self {
+    pub(crate) fn without_streams(leader: LeaderClient) -> Self {
         Self { has_streams: false, ..Self::new(leader) }
     }
 
@@ -56,14 +56,17 @@ impl MemberStore {
     /// # Errors
     /// [`Error::Busy`] when the state changed so fast that it could not be held; [`Error::Stopped`].
     pub async fn snapshot(&self) -> Result<LogIndex, Error> {
-        self.ask(Message::Snapshot).await
+        self.request(CoreMessage::Snapshot).await
     }
 
-    async fn ask<T>(&self, message: impl FnOnce(Answer<T>, Place) -> Message) -> Result<T, Error> {
+    async fn request<T>(
+        &self,
+        message: impl FnOnce(Responder<T>, RequestPermit) -> CoreMessage,
+    ) -> Result<T, Error> {
         if self.is_for_clients && self.leader.divergence.is_suspended() {
             return Err(Error::Busy);
         }
-        self.leader.mailbox.ask(message).await.map_err(store_error)
+        self.leader.mailbox.request(message).await.map_err(store_error)
     }
 
     /// Puts to use what all voters understand.
@@ -71,41 +74,47 @@ impl MemberStore {
         self.apply(Command::RaiseFeatures { level }).await.map(drop)
     }
 
-    async fn page(
+    async fn read_page(
         &self,
         request: RecordsRequest,
-        wanted: Wanted,
+        consistency: Wanted,
     ) -> Result<RecordsResponse, Error> {
-        self.ask(|answer, place| Message::ReadRecords(request, wanted, answer, place)).await
+        self.request(|responder, permit| {
+            CoreMessage::ReadRecords(request, consistency, responder, permit)
+        })
+        .await
     }
 
     /// The first page with records. Whoever waits holds no place in the mailbox.
-    async fn next_page(&self, request: &RecordsRequest) -> Result<RecordsResponse, Error> {
+    async fn wait_for_page(&self, request: &RecordsRequest) -> Result<RecordsResponse, Error> {
         // Followed before it is read: no record comes unseen in between.
-        let follow = |answer, place| Message::Extent(request.keyspace, answer, place);
-        let mut extent = self.ask(follow).await?;
+        let subscribe =
+            |responder, permit| CoreMessage::WatchLastPosition(request.keyspace, responder, permit);
+        let mut last_position = self.request(subscribe).await?;
         loop {
             // It was up to date when it found nothing, and its state never goes back.
-            let page = self.page(request.clone(), Wanted::Serializable).await?;
+            let page = self.read_page(request.clone(), Wanted::Serializable).await?;
             if !page.records.is_empty() {
                 return Ok(page);
             }
             // When the member has ended the next read says why.
-            let _ = extent.changed().await;
+            let _ = last_position.changed().await;
         }
     }
 
     async fn apply(&self, command: Command) -> Result<ApplyEffects, Error> {
-        self.apply_of(RequestOrigin::default(), command).await
+        self.apply_with_origin(RequestOrigin::default(), command).await
     }
 
-    async fn apply_of(
+    async fn apply_with_origin(
         &self,
         origin: RequestOrigin,
         command: Command,
     ) -> Result<ApplyEffects, Error> {
-        self.ask(|answer, place| Message::Command(origin, command, Instant::now(), answer, place))
-            .await
+        self.request(|responder, permit| {
+            CoreMessage::Command(origin, command, Instant::now(), responder, permit)
+        })
+        .await
     }
 }
 
@@ -133,7 +142,7 @@ impl Store for MemberStore {
             let command = Command::CreateKeyspace { name: name.to_owned(), quota_bytes };
             match self.apply(command).await?.outcome {
                 CommandOutcome::Keyspace { id, .. } => Ok(id),
-                _ => Err(other_outcome("a keyspace's creation")),
+                _ => Err(unexpected_outcome("a keyspace's creation")),
             }
         })
     }
@@ -142,7 +151,7 @@ impl Store for MemberStore {
         Box::pin(async move {
             match self.apply(Command::Txn(txn)).await?.outcome {
                 CommandOutcome::Txn(response) => Ok(response),
-                _ => Err(other_outcome("a transaction")),
+                _ => Err(unexpected_outcome("a transaction")),
             }
         })
     }
@@ -152,24 +161,31 @@ impl Store for MemberStore {
         request: RangeRequest,
         consistency: Consistency,
     ) -> BoxFuture<'_, Result<RangeResponse, Error>> {
-        let wanted = wanted(consistency);
-        Box::pin(self.ask(move |answer, place| Message::Read(request, wanted, answer, place)))
+        let consistency = replica_consistency(consistency);
+        Box::pin(self.request(move |responder, permit| {
+            CoreMessage::Read(request, consistency, responder, permit)
+        }))
     }
 
     fn watch(&self, request: WatchRequest) -> BoxFuture<'_, Result<Watch, Error>> {
         Box::pin(async move {
-            let ask = |answer, place| Message::WatchOpen(request.clone(), answer, place);
-            let opened = self.ask(ask).await?;
+            let message =
+                |responder, permit| CoreMessage::WatchOpen(request.clone(), responder, permit);
+            let opened = self.request(message).await?;
             let start = opened.start;
             let (watcher, batches) = mpsc::channel(WATCH_BATCHES);
-            let listed = self.leader.watchers.list(request, &watcher);
-            self.leader.tasks.spawn(PUMP, pump::run(opened, watcher, listed));
+            let registration = self.leader.watchers.register(request, &watcher);
+            self.leader
+                .tasks
+                .spawn(WATCH_TASK, watch_forwarder::run(opened, watcher, registration));
             Ok(Watch::new(batches, start))
         })
     }
 
     fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
-        Box::pin(self.ask(move |answer, place| Message::Stats(keyspace, answer, place)))
+        Box::pin(
+            self.request(move |responder, permit| CoreMessage::Stats(keyspace, responder, permit)),
+        )
     }
 
     fn compact(
@@ -194,17 +210,19 @@ impl Store for MemberStore {
                 CommandOutcome::LeaseGranted(lease) => {
                     Ok(LeaseStatus { id: lease.id, ttl: lease.ttl, remaining: lease.ttl })
                 }
-                _ => Err(other_outcome("a lease's grant")),
+                _ => Err(unexpected_outcome("a lease's grant")),
             }
         })
     }
 
     fn lease_keep_alive(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
-        Box::pin(self.leader.ask_lease(Question::LeaseKeepAlive(id)))
+        Box::pin(self.leader.call_lease(LeaderRequest::LeaseKeepAlive(id)))
     }
 
     fn lease_keys(&self, id: LeaseId) -> BoxFuture<'_, Result<Vec<AttachedKey>, Error>> {
-        Box::pin(self.ask(move |answer, place| Message::LeaseKeys(id, answer, place)))
+        Box::pin(
+            self.request(move |responder, permit| CoreMessage::LeaseKeys(id, responder, permit)),
+        )
     }
 
     fn lease_revoke(&self, id: LeaseId) -> BoxFuture<'_, Result<(), Error>> {
@@ -215,11 +233,11 @@ impl Store for MemberStore {
     }
 
     fn lease_status(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
-        Box::pin(self.leader.ask_lease(Question::LeaseStatus(id)))
+        Box::pin(self.leader.call_lease(LeaderRequest::LeaseStatus(id)))
     }
 
     fn leases(&self) -> BoxFuture<'_, Result<Vec<LeaseId>, Error>> {
-        Box::pin(self.ask(Message::LeaseList))
+        Box::pin(self.request(CoreMessage::LeaseList))
     }
 
     fn records(
@@ -227,16 +245,16 @@ impl Store for MemberStore {
         request: RecordsRequest,
         consistency: Consistency,
     ) -> BoxFuture<'_, Result<RecordsResponse, Error>> {
-        let wanted = wanted(consistency);
+        let consistency = replica_consistency(consistency);
         Box::pin(async move {
-            let page = self.page(request.clone(), wanted).await?;
+            let page = self.read_page(request.clone(), consistency).await?;
             // Positions may have been left out, and whoever waits for the next record is beyond them.
-            let is_beyond =
+            let has_skipped =
                 matches!(request.pick, RecordSelector::After(after) if page.next > after);
-            if !page.records.is_empty() || is_beyond || request.wait.is_zero() {
+            if !page.records.is_empty() || has_skipped || request.wait.is_zero() {
                 return Ok(page);
             }
-            let found = tokio::time::timeout(request.wait, self.next_page(&request)).await;
+            let found = tokio::time::timeout(request.wait, self.wait_for_page(&request)).await;
             found.unwrap_or(Ok(page))
         })
     }
@@ -246,16 +264,16 @@ impl Store for MemberStore {
         origin: RequestOrigin,
         command: Command,
     ) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
-        Box::pin(async move { Ok(self.apply_of(origin, command).await?.outcome) })
+        Box::pin(async move { Ok(self.apply_with_origin(origin, command).await?.outcome) })
     }
 }
 
 /// Each command has one kind of outcome. Another kind is a bug, which fails only that request.
-fn other_outcome(command: &str) -> Error {
+fn unexpected_outcome(command: &str) -> Error {
     Error::Unknown { reason: format!("{command} had an outcome of another kind") }
 }
 
-fn wanted(consistency: Consistency) -> Wanted {
+fn replica_consistency(consistency: Consistency) -> Wanted {
     match consistency {
         // The newest state is as fresh as any bound asks.
         Consistency::Bounded(_) | Consistency::Linearizable => Wanted::Linearizable,

@@ -8,65 +8,66 @@ use std::thread::JoinHandle;
 use synod_net::Handle;
 use synod_replica::ReplicaOutputs;
 
-use crate::core_thread::mailbox::{Mailbox, Message};
-use crate::core_thread::{CoreThread, Disk};
-use crate::disk_job::Job;
-use crate::gauges::Gauges;
-use crate::writer::{self, Files};
+use crate::core_thread::mailbox::{CoreMessage, Mailbox};
+use crate::core_thread::{CoreThread, DiskQueues};
+use crate::disk_job::WriterJob;
+use crate::metrics::MetricsHandle;
+use crate::writer::{self, DiskWriter};
 
 /// Dropping it shuts the member down, and waits for what is on its way to disk.
-pub(crate) struct Threads {
+pub(crate) struct MemberThreads {
     mailbox: Mailbox,
     handles: Vec<JoinHandle<()>>,
 }
 
-impl Threads {
+impl MemberThreads {
     /// Starts the core that `core` makes, which first carries out `outputs`.
     pub(crate) fn start(
         data_dir: &Path,
         mailbox: &Mailbox,
         peers: Option<Handle>,
         mut outputs: ReplicaOutputs,
-        core: impl FnOnce(Disk) -> CoreThread,
-    ) -> io::Result<(Self, Gauges)> {
+        core: impl FnOnce(DiskQueues) -> CoreThread,
+    ) -> io::Result<(Self, MetricsHandle)> {
         let (log, log_jobs) = mpsc::channel();
         let (snapshot, snapshot_jobs) = mpsc::channel();
-        let mut core = core(Disk { log, snapshot });
-        let gauges = Gauges { log_syncs: Arc::default(), peers, slow_writes: core.slow_writes() };
-        let writer = |jobs: mpsc::Receiver<Job>, syncs| {
-            let (files, mailbox) = (Files::new(data_dir.to_owned(), syncs), mailbox.clone());
+        let mut core = core(DiskQueues { log, snapshot });
+        let metrics =
+            MetricsHandle { log_syncs: Arc::default(), peers, slow_writes: core.slow_writes() };
+        let writer = |jobs: mpsc::Receiver<WriterJob>, syncs| {
+            let (files, mailbox) = (DiskWriter::new(data_dir.to_owned(), syncs), mailbox.clone());
             move || writer::run(files, &jobs, &mailbox)
         };
-        let (core_mailbox, core_end) = (mailbox.clone(), EndGuard(mailbox.clone()));
+        let (core_mailbox, stop_guard) = (mailbox.clone(), CoreExitGuard(mailbox.clone()));
         let handles = vec![
-            thread("synod-log", writer(log_jobs, Arc::clone(&gauges.log_syncs)))?,
-            thread("synod-snapshot", writer(snapshot_jobs, Arc::default()))?,
-            thread("synod-core", move || {
+            spawn_thread("synod-log", writer(log_jobs, Arc::clone(&metrics.log_syncs)))?,
+            spawn_thread("synod-snapshot", writer(snapshot_jobs, Arc::default()))?,
+            spawn_thread("synod-core", move || {
                 // Outlives the core: when the end is told, the state is freed and the writers have
                 // no more jobs, so that whoever shuts down does not wait for that on a runtime.
-                let _end = core_end;
-                core.begin(&mut outputs);
+                let _stop_guard = stop_guard;
+                core.start(&mut outputs);
                 core_mailbox.run_core_thread(core);
             })?,
         ];
-        Ok((Self { mailbox: mailbox.clone(), handles }, gauges))
+        Ok((Self { mailbox: mailbox.clone(), handles }, metrics))
     }
 
     /// Completes with the reason once the core has ended. Cancel safe.
-    pub(crate) fn ended(&self) -> impl Future<Output = String> + Send + use<> {
+    pub(crate) fn stopped(&self) -> impl Future<Output = String> + Send + use<> {
         let mailbox = self.mailbox.clone();
-        async move { mailbox.wait_for_end().await }
+        async move { mailbox.wait_for_stop().await }
     }
 
     /// Has the core finish the requests that it has taken, and end.
-    pub(crate) fn ask_to_end(&self) {
-        self.mailbox.refuse_requests();
-        self.mailbox.send_to_core_thread(Message::Shutdown);
+    pub(crate) fn request_shutdown(&self) {
+        self.mailbox.reject_new_requests();
+        self.mailbox.send_to_core_thread(CoreMessage::Shutdown);
     }
 
     /// Ends the core and waits for all threads.
     pub(crate) fn join(&mut self) {
-        self.ask_to_end();
+        self.request_shutdown();
         for handle in self.handles.drain(..) {
             // A panic was printed, and handles tell it: nothing is left to do about it here.
             let _ = handle.join();
@@ -74,21 +75,21 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for MemberThreads {
     fn drop(&mut self) {
         self.join();
     }
 }
 
 /// Wakes those who wait for the core thread's end, also when it panics.
-struct EndGuard(Mailbox);
+struct CoreExitGuard(Mailbox);
 
-impl Drop for EndGuard {
+impl Drop for CoreExitGuard {
     fn drop(&mut self) {
-        self.0.announce_end();
+        self.0.notify_stopped();
     }
 }
 
-fn thread(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+fn spawn_thread(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     std::thread::Builder::new().name(name.to_owned()).spawn(body)
 }

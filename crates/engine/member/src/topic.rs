@@ -3,7 +3,7 @@
 /// Something that only the leader can do.
 pub(crate) const LEADER: u16 = 1;
 /// How the member that is asked stands.
-pub(crate) const CHECKUP: u16 = 16;
+pub(crate) const HEALTH: u16 = 16;
 /// Which cluster the member that is asked belongs to.
 pub(crate) const CLUSTER: u16 = 17;
 /// Becoming a member.

@@ -16,27 +16,27 @@ pub fn check_url(url: &str) -> Result<(), ChangeError> {
 /// # Errors
 /// [`ChangeError::InvalidUrl`] with what is missing.
 pub fn split_url(url: &str) -> Result<(&str, u16, bool), ChangeError> {
-    let wrong = |reason: &str| ChangeError::InvalidUrl { url: url.into(), reason: reason.into() };
+    let invalid = |reason: &str| ChangeError::InvalidUrl { url: url.into(), reason: reason.into() };
     let (is_tls, rest) = match (url.strip_prefix("http://"), url.strip_prefix("https://")) {
         (Some(rest), _) => (false, rest),
         (_, Some(rest)) => (true, rest),
-        _ => return Err(wrong("it begins with http:// or https://")),
+        _ => return Err(invalid("it begins with http:// or https://")),
     };
     let authority = rest.strip_suffix('/').unwrap_or(rest);
     if authority.contains(['/', '?', '#', '@', ',']) {
-        return Err(wrong("nothing follows the port"));
+        return Err(invalid("nothing follows the port"));
     }
     let Some((host, port)) = authority.rsplit_once(':') else {
-        return Err(wrong("a port is missing"));
+        return Err(invalid("a port is missing"));
     };
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let host = match bare {
         Some(bare) => bare,
-        None if host.is_empty() => return Err(wrong("a host is missing")),
-        None if host.contains(':') => return Err(wrong("an IPv6 address stands in brackets")),
+        None if host.is_empty() => return Err(invalid("a host is missing")),
+        None if host.contains(':') => return Err(invalid("an IPv6 address stands in brackets")),
         None => host,
     };
-    let port = port.parse().map_err(|_| wrong("the port is a number up to 65535"))?;
+    let port = port.parse().map_err(|_| invalid("the port is a number up to 65535"))?;
     Ok((host, port, is_tls))
 }
 
@@ -50,8 +50,8 @@ pub fn host_and_port(url: &str) -> Option<String> {
 /// Whether two peer URLs lead to the same host and port. Their schemes decide nothing: members speak TLS if they have
 /// certificates.
 #[must_use]
-pub fn is_same_place(one: &str, other: &str) -> bool {
-    host_and_port(one).is_some_and(|place| Some(place) == host_and_port(other))
+pub fn is_same_address(one: &str, other: &str) -> bool {
+    host_and_port(one).is_some_and(|address| Some(address) == host_and_port(other))
 }
 
 #[cfg(test)]
@@ -59,11 +59,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_has_scheme_host_and_port() {
+    fn requires_scheme_host_and_port() {
         assert_eq!(split_url("http://127.0.0.1:2380").unwrap(), ("127.0.0.1", 2380, false));
         assert_eq!(split_url("https://n1.example:1/").unwrap(), ("n1.example", 1, true));
         assert_eq!(split_url("http://[::1]:2380").unwrap(), ("::1", 2380, false));
-        for wrong in [
+        for invalid in [
             "",
             "127.0.0.1:2380",
             "http://",
@@ -76,7 +76,7 @@ mod tests {
             "unix://a:1",
             "http://a:1,http://b:1",
         ] {
-            assert!(check_url(wrong).is_err(), "{wrong}");
+            assert!(check_url(invalid).is_err(), "{invalid}");
         }
     }
 }

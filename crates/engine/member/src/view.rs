@@ -8,27 +8,27 @@ use synod_replica::{Membership, RaftStatus};
 
 /// A leader hears from each follower with every heartbeat, so who was silent for this long is down
 /// or cut off.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+const ACTIVITY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// When each other member was heard last.
 #[derive(Debug, Default)]
-pub(crate) struct Heard(BTreeMap<MemberId, Time>);
+pub(crate) struct PeerActivity(BTreeMap<MemberId, Time>);
 
-impl Heard {
-    pub(crate) fn note(&mut self, from: MemberId, now: Time) {
+impl PeerActivity {
+    pub(crate) fn record(&mut self, from: MemberId, now: Time) {
         self.0.insert(from, now);
     }
 
     /// Those who are not silent.
-    pub(crate) fn lately(&self, now: Time) -> impl Iterator<Item = MemberId> {
-        let recent = self.0.iter().filter(move |(_, at)| now.since(**at) <= SILENCE_MAX);
+    pub(crate) fn active_peers(&self, now: Time) -> impl Iterator<Item = MemberId> {
+        let recent = self.0.iter().filter(move |(_, time)| now.since(**time) <= ACTIVITY_TIMEOUT);
         recent.map(|(member, _)| *member)
     }
 }
 
 /// A member's view of itself and the others.
 #[derive(Clone, Debug)]
-pub(crate) struct View {
+pub(crate) struct ReplicaView {
     pub(crate) cluster: ClusterId,
     pub(crate) status: RaftStatus,
     pub(crate) membership: Membership,
@@ -44,19 +44,23 @@ pub(crate) struct View {
     pub(crate) active: Vec<MemberId>,
 }
 
-impl View {
+impl ReplicaView {
     /// The leader, as far as this member knows, unless it is itself.
-    pub(crate) fn other_leader(&self) -> Option<MemberId> {
+    pub(crate) fn remote_leader(&self) -> Option<MemberId> {
         self.status.leader.filter(|leader| *leader != self.status.id)
     }
 }
 
 /// The voters of the newest membership, of both halves while it is joint.
-pub(crate) fn voters(own: MemberId, membership: &Membership, told: &[MemberId]) -> Vec<MemberId> {
+pub(crate) fn voters(
+    own: MemberId,
+    membership: &Membership,
+    configured: &[MemberId],
+) -> Vec<MemberId> {
     let both = membership.voters().iter().chain(membership.outgoing());
     let mut voters: Vec<MemberId> = match membership.members().next() {
         Some(_) => both.copied().collect(),
-        None => told.iter().copied().filter(|told| *told != own).collect(),
+        None => configured.iter().copied().filter(|configured| *configured != own).collect(),
     };
     voters.sort_unstable();
     voters.dedup();

@@ -14,23 +14,23 @@ use synod_base::Bytes;
 use synod_replica::{DiskJob, DiskJobFailure, DiskLane, ReplicaInput};
 use synod_wal::{DiskOp, FileName};
 
-use crate::core_thread::mailbox::{Mailbox, Message};
-use crate::disk_job::Job;
-use crate::gauges::Stopwatch;
+use crate::core_thread::mailbox::{CoreMessage, Mailbox};
+use crate::disk_job::WriterJob;
+use crate::metrics::AtomicHistogram;
 
 /// Executes jobs until no more can come, or one of the log fails.
-pub(crate) fn run(mut files: Files, jobs: &Receiver<Job>, mailbox: &Mailbox) {
+pub(crate) fn run(mut files: DiskWriter, jobs: &Receiver<WriterJob>, mailbox: &Mailbox) {
     while let Ok(job) = jobs.recv() {
-        let is_routine = job.lane() == DiskLane::Log || job.is_of_records();
+        let run_inline = job.lane() == DiskLane::Log || job.is_records_only();
         let report = match job {
-            Job::Execute(DiskJob { lane, ticket, ops }) => {
-                let done = ops.into_iter().try_for_each(|op| match op {
+            WriterJob::Execute(DiskJob { lane, ticket, ops }) => {
+                let result = ops.into_iter().try_for_each(|op| match op {
                     DiskOp::Create { file, len } if lane == DiskLane::Log => {
-                        create_with_patience(&mut files, file, len, mailbox)
+                        create_with_retry(&mut files, file, len, mailbox)
                     }
                     op => files.execute(op),
                 });
-                match done {
+                match result {
                     Ok(()) => ReplicaInput::DiskDone { lane, ticket },
                     Err(DiskJobFailure { reason, .. }) if lane == DiskLane::Log => {
                         ReplicaInput::DiskFailed { reason }
@@ -39,17 +39,17 @@ pub(crate) fn run(mut files: Files, jobs: &Receiver<Job>, mailbox: &Mailbox) {
                 }
             }
             // A file that can't be read is no reason to stop: the replica makes another one.
-            Job::Read { ticket, file, offset, len } => {
+            WriterJob::Read { ticket, file, offset, len } => {
                 let bytes = files.read(file, offset, len);
                 let bytes = bytes.inspect_err(|error| tracing::warn!(%file, %error, "no reading"));
                 ReplicaInput::DiskRead { ticket, bytes: bytes.ok() }
             }
         };
         let has_failed = matches!(report, ReplicaInput::DiskFailed { .. });
-        match is_routine {
+        match run_inline {
             // This thread is awake, and waking another costs more than what follows.
-            true => mailbox.send_and_work_here(Message::Disk(report)),
-            false => mailbox.send_to_core_thread(Message::Disk(report)),
+            true => mailbox.send_inline(CoreMessage::Disk(report)),
+            false => mailbox.send_to_core_thread(CoreMessage::Disk(report)),
         }
         if has_failed {
             return;
@@ -58,14 +58,14 @@ pub(crate) fn run(mut files: Files, jobs: &Receiver<Job>, mailbox: &Mailbox) {
 }
 
 /// How long the log waits for room for its next segment, and how often it tries.
-const ROOM_PATIENCE: Duration = Duration::from_secs(60);
-const ROOM_PAUSE: Duration = Duration::from_millis(100);
+const DISK_FULL_TIMEOUT: Duration = Duration::from_secs(60);
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Makes a file of the log. While there is no room for it, nothing is lost yet, and snapshots may make
 /// some. They need for that what little there is, and a file system hands it out before it says that it
 /// is not enough: so it is asked first.
-fn create_with_patience(
-    files: &mut Files,
+fn create_with_retry(
+    files: &mut DiskWriter,
     file: FileName,
     len: u64,
     mailbox: &Mailbox,
@@ -73,12 +73,12 @@ fn create_with_patience(
     let started = Instant::now();
     let mut result = files.execute(DiskOp::Create { file, len });
     while let Err(DiskJobFailure { is_full: true, reason, .. }) = &result
-        && started.elapsed() < ROOM_PATIENCE
-        && !mailbox.has_ended()
+        && started.elapsed() < DISK_FULL_TIMEOUT
+        && !mailbox.has_stopped()
     {
         mailbox.set_disk_full(Some(reason.clone()));
-        mailbox.send_to_core_thread(Message::Disk(ReplicaInput::LogFull));
-        thread::sleep(ROOM_PAUSE);
+        mailbox.send_to_core_thread(CoreMessage::Disk(ReplicaInput::LogFull));
+        thread::sleep(DISK_FULL_RETRY_DELAY);
         if synod_sys::file::has_room(&files.directory, len) {
             result = files.execute(DiskOp::Create { file, len });
         }
@@ -90,40 +90,40 @@ fn create_with_patience(
 /// Bytes of a segment that are written as zeros before the log gets there. Preallocated ones are only
 /// promised: the first sync of each block has the file system note, in a journal of its own, that it
 /// is in use now, and that takes as long again as the sync itself.
-const AHEAD_BYTES: usize = 256 << 10;
+const ZERO_AHEAD_BYTES: usize = 256 << 10;
 
 /// The files of a data directory that this thread has open.
-pub(crate) struct Files {
+pub(crate) struct DiskWriter {
     directory: PathBuf,
     open: HashMap<FileName, File>,
     /// Files that lack what could not be written, and from where on. Jobs that were on their way must not finish them.
-    unfinished: HashMap<FileName, Option<u64>>,
-    syncs: Arc<Stopwatch>,
+    failed: HashMap<FileName, Option<u64>>,
+    syncs: Arc<AtomicHistogram>,
     /// Up to here the newest segment is written, zeros included; zero when that is not known.
     written: u64,
     /// The newest segment is one that an earlier life has written to.
-    is_found: bool,
+    is_recovered_segment: bool,
     zeros: Vec<u8>,
 }
 
-impl Files {
+impl DiskWriter {
     /// `syncs` is told how long each sync of a file takes.
-    pub(crate) fn new(directory: PathBuf, syncs: Arc<Stopwatch>) -> Self {
+    pub(crate) fn new(directory: PathBuf, syncs: Arc<AtomicHistogram>) -> Self {
         Self {
             directory,
             open: HashMap::new(),
-            unfinished: HashMap::new(),
+            failed: HashMap::new(),
             syncs,
             written: 0,
-            is_found: true,
-            zeros: vec![0; AHEAD_BYTES],
+            is_recovered_segment: true,
+            zeros: vec![0; ZERO_AHEAD_BYTES],
         }
     }
 
     /// Executes one operation; the error names what was done to which file.
     pub(crate) fn execute(&mut self, op: DiskOp) -> Result<(), DiskJobFailure> {
         let offset = if let DiskOp::Write { offset, .. } = &op { Some(*offset) } else { None };
-        let (what, subject, result) = match op {
+        let (operation, target, result) = match op {
             DiskOp::Create { file, len } => ("create", Some(file), self.create(file, len)),
             DiskOp::Remove { file } => ("remove", Some(file), self.remove(file)),
             DiskOp::Rename { from, to } => ("rename", Some(from), self.rename(from, to)),
@@ -137,22 +137,22 @@ impl Files {
         };
         result.map_err(|error| {
             // Later jobs fail, too; the first that did is the one to begin with again.
-            let is_record = matches!(subject, Some(FileName::Records { .. }));
-            if let Some(file) = subject {
-                self.unfinished.entry(file).or_insert(offset.filter(|_| is_record));
+            let is_record = matches!(target, Some(FileName::Records { .. }));
+            if let Some(file) = target {
+                self.failed.entry(file).or_insert(offset.filter(|_| is_record));
             }
             // What a sync had no room for may be gone from memory, too.
             let is_lost = is_record && offset.is_none() && error.raw_os_error().is_some();
-            let path = subject.map_or(self.directory.clone(), |file| self.path(file));
-            let reason = format!("{}: {what} failed: {error}", path.display());
-            DiskJobFailure { file: subject, is_full: is_full(&error) && !is_lost, reason }
+            let path = target.map_or(self.directory.clone(), |file| self.path(file));
+            let reason = format!("{}: {operation} failed: {error}", path.display());
+            DiskJobFailure { file: target, is_full: is_full(&error) && !is_lost, reason }
         })
     }
 
     fn sync(&mut self, name: FileName) -> io::Result<()> {
         let start = Instant::now();
         self.file(name)?.sync_data()?;
-        self.syncs.note(start.elapsed());
+        self.syncs.record(start.elapsed());
         Ok(())
     }
 
@@ -163,17 +163,17 @@ impl Files {
     }
 
     fn write(&mut self, name: FileName, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        if self.unfinished.get(&name).is_some_and(|from| from.is_some_and(|from| offset <= from)) {
+        if self.failed.get(&name).is_some_and(|from| from.is_some_and(|from| offset <= from)) {
             // Records that had no room are written again.
-            self.unfinished.remove(&name);
+            self.failed.remove(&name);
         }
         let is_segment = matches!(name, FileName::Segment { .. });
-        if is_segment && std::mem::take(&mut self.is_found) {
+        if is_segment && std::mem::take(&mut self.is_recovered_segment) {
             // A sync may have failed there, and the kernel not know any more what is still to be done.
             let file = self.file(name)?;
             let metadata = file.metadata()?;
-            let behind = offset.next_multiple_of(metadata.blksize().max(1));
-            synod_sys::file::reserve_anew(file, behind, metadata.len())?;
+            let next_block = offset.next_multiple_of(metadata.blksize().max(1));
+            synod_sys::file::reserve_anew(file, next_block, metadata.len())?;
         }
         self.file(name)?.write_all_at(bytes, offset)?;
         let end = offset + bytes.len() as u64;
@@ -182,8 +182,9 @@ impl Files {
         }
         // A segment is written from front to back: behind the end there is nothing to be lost.
         let file = &self.open[&name];
-        let room = file.metadata()?.len().saturating_sub(end);
-        let zeros = &self.zeros[..usize::try_from(room).unwrap_or(AHEAD_BYTES).min(AHEAD_BYTES)];
+        let remaining = file.metadata()?.len().saturating_sub(end);
+        let zeros = &self.zeros
+            [..usize::try_from(remaining).unwrap_or(ZERO_AHEAD_BYTES).min(ZERO_AHEAD_BYTES)];
         file.write_all_at(zeros, end)?;
         self.written = end + zeros.len() as u64;
         Ok(())
@@ -194,7 +195,7 @@ impl Files {
         options.write(true).create(true).truncate(true).mode(0o600);
         let file = options.open(self.path(name))?;
         synod_sys::file::preallocate(&file, len)?;
-        self.unfinished.remove(&name);
+        self.failed.remove(&name);
         self.open.insert(name, file);
         Ok(())
     }
@@ -202,7 +203,7 @@ impl Files {
     /// A file that is gone already is fine: a crash may have come between removal and record.
     fn remove(&mut self, name: FileName) -> io::Result<()> {
         self.open.remove(&name);
-        self.unfinished.remove(&name);
+        self.failed.remove(&name);
         match fs::remove_file(self.path(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -211,20 +212,20 @@ impl Files {
 
     /// A file under its final name takes the place of its predecessor, which is written no more.
     fn rename(&mut self, from: FileName, to: FileName) -> io::Result<()> {
-        self.check_finished(from)?;
+        self.check_not_failed(from)?;
         fs::rename(self.path(from), self.path(to))?;
         let file = self.open.remove(&from);
         if let FileName::Segment { .. } = to {
             self.written = 0;
-            self.is_found = false;
+            self.is_recovered_segment = false;
             self.open.retain(|name, _| !matches!(name, FileName::Segment { .. }));
             self.open.extend(file.map(|file| (to, file)));
         }
         Ok(())
     }
 
-    fn check_finished(&self, name: FileName) -> io::Result<()> {
-        match self.unfinished.get(&name) {
+    fn check_not_failed(&self, name: FileName) -> io::Result<()> {
+        match self.failed.get(&name) {
             None => Ok(()),
             Some(None) => Err(io::Error::other("an earlier write failed")),
             Some(Some(_)) => {
@@ -235,7 +236,7 @@ impl Files {
     }
 
     fn file(&mut self, name: FileName) -> io::Result<&File> {
-        self.check_finished(name)?;
+        self.check_not_failed(name)?;
         if !self.open.contains_key(&name) {
             let mut options = OpenOptions::new();
             options.write(true).create(matches!(name, FileName::Records { .. })).mode(0o600);
@@ -261,21 +262,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zeros_are_written_ahead_of_the_log_and_never_over_it() {
-        const LEN: usize = 2 * AHEAD_BYTES + 100;
+    fn writes_zeros_only_ahead_of_log() {
+        const LEN: usize = 2 * ZERO_AHEAD_BYTES + 100;
         let directory = tempfile::tempdir().unwrap();
         let file = FileName::Segment { sequence: 1, first: LogIndex::new(1) };
         let path = directory.path().join(file.to_string());
         let mut expected = vec![b'?'; LEN];
         fs::write(&path, &expected).unwrap();
-        let mut files = Files::new(directory.path().to_owned(), Arc::default());
-        files.is_found = false;
+        let mut files = DiskWriter::new(directory.path().to_owned(), Arc::default());
+        files.is_recovered_segment = false;
         // Where a write begins and ends, and where the zeros behind it end.
         for (start, end, zeros) in [
-            (50, 60, 60 + AHEAD_BYTES),
-            (60, 80, 60 + AHEAD_BYTES),
-            (80, 80 + AHEAD_BYTES, 80 + 2 * AHEAD_BYTES),
-            (80 + AHEAD_BYTES, 90 + 2 * AHEAD_BYTES, LEN),
+            (50, 60, 60 + ZERO_AHEAD_BYTES),
+            (60, 80, 60 + ZERO_AHEAD_BYTES),
+            (80, 80 + ZERO_AHEAD_BYTES, 80 + 2 * ZERO_AHEAD_BYTES),
+            (80 + ZERO_AHEAD_BYTES, 90 + 2 * ZERO_AHEAD_BYTES, LEN),
         ] {
             let bytes = vec![b'x'; end - start];
             files.execute(DiskOp::Write { file, offset: start as u64, bytes }).unwrap();

@@ -27,18 +27,18 @@ pub trait Cluster: Send + Sync + 'static {
     }
 
     /// What the member that was asked has measured; `None` where only it can tell.
-    fn measured(&self) -> Option<Measured> {
+    fn metrics(&self) -> Option<Measured> {
         None
     }
 
     /// The watches that are open on the member that was asked; `None` where only it can tell.
-    fn watched(&self) -> Option<Vec<Watched>> {
+    fn watch_revisions(&self) -> Option<Vec<Watched>> {
         None
     }
 
     /// Has the member ask all members how they stand, which needs no quorum; `None` where the member is remote,
     /// and under PBFT.
-    fn checkup(&self) -> BoxFuture<'_, Result<Option<BTreeMap<MemberId, Checked>>, Error>> {
+    fn check_health(&self) -> BoxFuture<'_, Result<Option<BTreeMap<MemberId, Checked>>, Error>> {
         Box::pin(async { Ok(None) })
     }
 

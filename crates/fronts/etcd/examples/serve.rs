@@ -12,7 +12,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use synod_etcd::{Front, Options};
-use synod_member::{Announcement, Member};
+use synod_member::{Member, MemberAnnouncement};
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_task::Tasks;
 
@@ -25,9 +25,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let listener = Listener::tcp(address.parse()?).await?;
     let address = listener.address().ok_or("it is no socket of TCP")?;
-    let member = Member::open(synod_member::Options::new(data_dir))?;
+    let member = Member::open(synod_member::MemberOptions::new(data_dir))?;
     let client_urls = vec![format!("http://{address}")];
-    member.announce(Announcement { name: "default".into(), client_urls, ..Default::default() });
+    member.announce(MemberAnnouncement {
+        name: "default".into(),
+        client_urls,
+        ..Default::default()
+    });
     let tasks = Tasks::new();
     let store = Arc::new(member.store());
     let front = Front::new(store, Arc::new(member.cluster()), Options::default(), &tasks).await?;

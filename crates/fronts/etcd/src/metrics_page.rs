@@ -61,7 +61,7 @@ pub(crate) async fn render(shared: &Shared) -> Result<String, Error> {
     page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers.", watching.watchers);
     page.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that lag.", watching.lagging);
 
-    if let Some(found) = shared.cluster.measured() {
+    if let Some(found) = shared.cluster.metrics() {
         measured(&mut page, &found);
     }
     page.process();

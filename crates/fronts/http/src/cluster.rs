@@ -123,7 +123,7 @@ routes! {
 
 async fn status(State(api): State<ClusterApi>) -> Result<Json<MemberStatus>, Problem> {
     let status = api.cluster.status().await?;
-    let measured = api.cluster.measured();
+    let measured = api.cluster.metrics();
     let since = unix_time();
     Ok(Json(MemberStatus {
         version: api.version.to_string(),

@@ -105,7 +105,7 @@ async fn store(page: &mut MetricsPage, api: &Api) -> Result<(), Error> {
     page.gauge("synod_store_keys", "Keys of Synod's own.", stats.keys);
     let bytes = stats.live_bytes + stats.history_bytes;
     page.gauge("synod_store_bytes", "Bytes that they and their history take.", bytes);
-    if let Some(measured) = cluster.measured() {
+    if let Some(measured) = cluster.metrics() {
         let (name, syncs) = ("synod_store_sync_duration_seconds", measured.log_syncs);
         page.family(name, "histogram", "How long syncs of the log took.");
         let bounds = Durations::BOUNDS.map(|bound| bound.as_secs_f64());

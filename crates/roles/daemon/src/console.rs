@@ -129,7 +129,7 @@ async fn of_cluster(cluster: &dyn Cluster) -> Option<MemberReport> {
         committed: status.committed.get(),
         applied: status.applied.get(),
         watched: cluster
-            .watched()
+            .watch_revisions()
             .map(|all| all.into_iter().map(|one| watched(one.into())).collect()),
     })
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use synod_datadir::{
     DataDir, LocalCluster, OutsideStore, StoreChoice, StoreMembers, start_failure,
 };
-use synod_member::{Announcement, Member, OpenError};
+use synod_member::{Member, MemberAnnouncement, OpenMemberError};
 use synod_operation::{Failure, FailureKind};
 use synod_store::{Cluster, Store};
 use synod_sys::file::{Durability, replace};
@@ -74,12 +74,15 @@ impl Kept {
     }
 
     fn open_member(data_dir: &DataDir, args: &DaemonOptions, tasks: &Tasks) -> Result<Self> {
-        let mut options = synod_member::Options::new(data_dir.store());
+        let mut options = synod_member::MemberOptions::new(data_dir.store());
         options.tasks = tasks.child();
         options.flight_recorder_bytes =
             args.flight_recorder.as_deref().map(flight_recorder::parse).transpose()?;
         let member = Member::open(options).map_err(start_failure::open)?;
-        member.announce(Announcement { name: NODE.to_owned(), ..Announcement::default() });
+        member.announce(MemberAnnouncement {
+            name: NODE.to_owned(),
+            ..MemberAnnouncement::default()
+        });
         let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
         Ok(Self { store, cluster, node: NODE.to_owned(), runs: Runs::Member(Box::new(member)) })
     }
@@ -149,7 +152,7 @@ pub(crate) fn explain_store_error(data_dir: &DataDir, error: anyhow::Error) -> a
         }
         cause => matches!(cause, Some(synod_store::Error::Busy)),
     };
-    let options = synod_member::Options::new(data_dir.store());
+    let options = synod_member::MemberOptions::new(data_dir.store());
     let (path, needed) = (options.data_dir, options.replica.segment_bytes.into());
     if !is_busy
         || !matches!(StoreChoice::of(data_dir), Ok(StoreChoice::Own))
@@ -157,5 +160,5 @@ pub(crate) fn explain_store_error(data_dir: &DataDir, error: anyhow::Error) -> a
     {
         return error;
     }
-    start_failure::open(OpenError::Full { path, needed })
+    start_failure::open(OpenMemberError::DiskFull { path, needed })
 }

@@ -32,7 +32,7 @@ pub(crate) async fn run(cluster: Arc<dyn Cluster>, sockets: Vec<PathBuf>, teleme
 
 /// The slow writes that each member knows of. One that does not answer is asked again later.
 async fn ask(cluster: &dyn Cluster, sockets: &[PathBuf]) -> Vec<(String, Vec<SlowWrite>)> {
-    if let Some(measured) = cluster.measured() {
+    if let Some(measured) = cluster.metrics() {
         let writes = measured.slow_writes.into_iter().map(SlowWrite::from).collect();
         return vec![(String::new(), writes)];
     }

@@ -169,6 +169,6 @@ fn reload_authority(member: &Member, data_dir: &DataDir) -> Result<()> {
     let own = MemberCredentials::load(&credentials_file(data_dir))?;
     let is_trusted = authority.digest() == sha256(own.authority_certificate());
     ensure!(is_trusted, "it is not the authority of this cluster");
-    member.sign_with(authority);
+    member.set_authority(authority);
     Ok(())
 }

@@ -14,7 +14,7 @@ use synod_base::{MemberId, Membership};
 use synod_crypto::ClusterCa;
 use synod_datadir::credentials::credentials_file;
 use synod_datadir::{DataDir, start_failure};
-use synod_member::{Backup, Beginning, SalvagedBackup, StoreIdentity};
+use synod_member::{Backup, ClusterBootstrap, SalvagedBackup, StoreIdentity};
 use synod_operation::{Failure, FailureKind};
 use synod_sys::file::{Durability, replace};
 use synod_sys::lock::LockFile;
@@ -81,13 +81,13 @@ async fn prepare(config: &Config, data_dir: &DataDir) -> Result<()> {
             "nothing was changed; take another survivor or a backup, since {store} can't be used"
         )
     })?;
-    let up = synod_member::voters_up(&store, backup.membership(), &security).await;
+    let up = synod_member::reachable_voters(&store, backup.membership(), &security).await;
     let up = up.with_context(|| format!("cannot read the addresses in {}", store.display()))?;
     refuse_quorum(backup.membership(), found.identity.member, &up)?;
 
     let revisions = backup.keyspaces().map(|(name, stats)| (name.to_owned(), stats.revision));
     let revisions = revisions.collect();
-    let beginning = Beginning::alone().context("the system has no randomness")?;
+    let beginning = ClusterBootstrap::single_member().context("the system has no randomness")?;
     let new = beginning.identity();
     stage::write(data_dir, |staged| {
         restore(staged, backup, beginning)?;
@@ -98,7 +98,7 @@ async fn prepare(config: &Config, data_dir: &DataDir) -> Result<()> {
     })
 }
 
-fn restore(staged: &DataDir, mut backup: Backup, beginning: Beginning) -> Result<()> {
+fn restore(staged: &DataDir, mut backup: Backup, beginning: ClusterBootstrap) -> Result<()> {
     for warning in mark_sagas(&mut backup)? {
         tracing::warn!("{warning}");
     }

@@ -15,8 +15,8 @@ use synod_crypto::{ClusterCa, ClusterTrust, HostCredentials, MemberCredentials, 
 use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
 use synod_member::{
-    Beginning, JoinFailure, JoinRequest, Network, StoreIdentity, cluster_at, host_and_port,
-    identity, join, split_url,
+    ClusterBootstrap, JoinClusterError, JoinRequest, PeerNetworkOptions, StoreIdentity,
+    host_and_port, identity, join, query_cluster_id, split_url,
 };
 use synod_net::{JoinError, JoinSecurity, Security};
 use synod_operation::{Failure, FailureKind};
@@ -39,7 +39,7 @@ const BUSY_MAX: Duration = Duration::from_secs(600);
 pub(crate) async fn find(
     config: &Config,
     data_dir: &DataDir,
-) -> Result<(Option<Beginning>, Option<Network>)> {
+) -> Result<(Option<ClusterBootstrap>, Option<PeerNetworkOptions>)> {
     let known = identity(&data_dir.store()).map_err(synod_datadir::start_failure::open)?;
     if let Some(known) = known {
         refuse_other_cluster(config, data_dir, known).await?;
@@ -57,7 +57,8 @@ pub(crate) async fn find(
     }
     let beginning = match &config.start {
         Start::New(cluster) => {
-            let beginning = cluster.beginning(&config.name).map_err(|e| usage(e.to_string()))?;
+            let beginning =
+                cluster.bootstrap_config(&config.name).map_err(|e| usage(e.to_string()))?;
             if config.makes_authority {
                 let authority = ClusterCa::create(beginning.identity().cluster)?;
                 certify(data_dir, &authority, beginning.identity(), &config.advertise_peer)?;
@@ -89,7 +90,7 @@ async fn refuse_other_cluster(
         None => stranger(network(config, data_dir)?.map(|network| network.security)),
     };
     for address in peers.iter().map(|url| host_and_port(url).unwrap_or_else(|| url.clone())) {
-        let found = cluster_at(&address, security.clone(), ASK_MAX).await;
+        let found = query_cluster_id(&address, security.clone(), ASK_MAX).await;
         if let Some(other) = found.filter(|found| *found != own.cluster) {
             let message = format!(
                 "{} holds a member of cluster {}, but --join leads to cluster {other} at {address}; \
@@ -150,7 +151,7 @@ pub fn certify(
     Ok(authority.save(&authority_file(data_dir))?)
 }
 
-async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result<Beginning> {
+async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result<ClusterBootstrap> {
     if cluster.peers.is_empty() {
         let message = "there is nobody to join: --initial-cluster names this member only, and with \
                        --initial-cluster-state existing it names those that run, too";
@@ -168,10 +169,10 @@ async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result
             let request = JoinRequest {
                 peer_urls: config.advertise_peer.clone(),
                 token: cluster.token.clone(),
-                hosts: hosts.clone(),
+                host_credentials: hosts.clone(),
                 may_add: cluster.may_add,
                 feature_level: config.feature_level,
-                is_open: config.openness != Openness::Refused,
+                allow_insecure: config.openness != Openness::Refused,
             };
             match join(&address, request).await {
                 Ok((beginning, credentials)) => {
@@ -181,7 +182,7 @@ async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result
                     }
                     return Ok(beginning);
                 }
-                Err(JoinFailure::Refused(reason)) => {
+                Err(JoinClusterError::Rejected(reason)) => {
                     return Err(Failure::new(
                         FailureKind::Conflict,
                         format!("{address}: {reason}"),
@@ -189,9 +190,11 @@ async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result
                     .into());
                 }
                 // Others may be named rightly.
-                Err(JoinFailure::Ask(error @ JoinError::Foreign(_))) => foreign = Some(error),
+                Err(JoinClusterError::Request(error @ JoinError::Foreign(_))) => {
+                    foreign = Some(error)
+                }
                 Err(error) => {
-                    if matches!(error, JoinFailure::Busy(_)) && begun.elapsed() < BUSY_MAX {
+                    if matches!(error, JoinClusterError::Busy(_)) && begun.elapsed() < BUSY_MAX {
                         tries = 0;
                     }
                     tracing::info!(address, %error, "the cluster can't be joined yet");
@@ -228,7 +231,7 @@ fn host_credentials(config: &Config) -> Result<Option<HostCredentials>> {
     Ok(config.peer_tls.as_ref().map(open).transpose()?)
 }
 
-pub(crate) fn network(config: &Config, data_dir: &DataDir) -> Result<Option<Network>> {
+pub(crate) fn network(config: &Config, data_dir: &DataDir) -> Result<Option<PeerNetworkOptions>> {
     let listen = match config.listen_peer[..] {
         [] => return Ok(None),
         [ref listen] => listen.address,
@@ -237,7 +240,7 @@ pub(crate) fn network(config: &Config, data_dir: &DataDir) -> Result<Option<Netw
     let security = security(config, data_dir, listen)?;
     let authority = authority_file(data_dir);
     let authority = authority.exists().then(|| ClusterCa::load(&authority)).transpose()?;
-    Ok(Some(Network { listen, security, authority: authority.map(Arc::new) }))
+    Ok(Some(PeerNetworkOptions { listen, security, authority: authority.map(Arc::new) }))
 }
 
 /// How members make sure of each other.

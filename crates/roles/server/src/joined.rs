@@ -11,7 +11,7 @@ use synod_base::MemberId;
 use synod_crypto::{JoinToken, MemberCredentials, MemberIdentity, sha256};
 use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
-use synod_member::{Beginning, StoreIdentity};
+use synod_member::{ClusterBootstrap, StoreIdentity};
 use synod_sys::file::{Durability, replace};
 
 use crate::config::Config;
@@ -40,7 +40,7 @@ pub(crate) fn keep(
     config: &Config,
     data_dir: &DataDir,
     token: Option<&JoinToken>,
-    beginning: &Beginning,
+    beginning: &ClusterBootstrap,
 ) -> Result<()> {
     let joined = Joined {
         member: beginning.identity().member.get(),
@@ -58,7 +58,7 @@ pub(crate) fn resume(
     config: &Config,
     data_dir: &DataDir,
     token: Option<&JoinToken>,
-) -> Result<Option<Beginning>> {
+) -> Result<Option<ClusterBootstrap>> {
     let (path, own) = (file(data_dir), credentials_file(data_dir));
     let Some(text) = DataDir::read(&path)?.filter(|_| own.exists()) else { return Ok(None) };
     let joined: Joined = serde_json::from_str(&text).with_context(|| {
@@ -79,7 +79,7 @@ pub(crate) fn resume(
         );
     }
     let others = joined.others.into_iter().map(|(id, urls)| (MemberId::new(id), urls));
-    Ok(Some(Beginning::joining(StoreIdentity { cluster, member }, others.collect())))
+    Ok(Some(ClusterBootstrap::joining(StoreIdentity { cluster, member }, others.collect())))
 }
 
 /// The store says who the member is. Should the store be lost, the member must not come back as the same one.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use synod_crypto::ed25519::SigningKey;
 use synod_datadir::{DataDir, start_failure};
-use synod_member::party::{PartyMember, PartyOptions};
+use synod_member::party::{PbftMember, PbftMemberOptions};
 use synod_operation::Failure;
 use synod_party::Party as _;
 use synod_pbft::{EpochChain, PublicKey, Roster, RosterMember};
@@ -65,14 +65,14 @@ impl Party {
         data_dir: &DataDir,
         fronts: &Fronts,
         (tasks, clients): (&Tasks, &Tasks),
-    ) -> Result<PartyMember> {
+    ) -> Result<PbftMember> {
         let listeners = bind(&self.listen_native, None).await?;
         let in_file = self.epochs.current().roster.clone();
         let mut options =
-            PartyOptions::new(data_dir.pbft(), self.key, self.epochs, self.listen_peer);
+            PbftMemberOptions::new(data_dir.pbft(), self.key, self.epochs, self.listen_peer);
         options.client_urls.clone_from(&config.advertise_client);
         options.tasks = tasks.child();
-        let member = PartyMember::open(options).map_err(start_failure::open)?;
+        let member = PbftMember::open(options).map_err(start_failure::open)?;
         let identity = member.identity();
         tracing::info!(name = self.name, member = %identity.member, cluster = %identity.cluster, "up");
         let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));

@@ -11,8 +11,8 @@ use synod_crypto::ed25519::SigningKey;
 use synod_datadir::{DataDir, start_failure};
 use synod_etcd::Front;
 use synod_http::ClusterApi;
-use synod_member::party::PartyMember;
-use synod_member::{Announcement, Member};
+use synod_member::party::PbftMember;
+use synod_member::{Member, MemberAnnouncement};
 use synod_net::Security;
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_process::{log_to_stderr, systemd};
@@ -78,7 +78,7 @@ pub fn run(config: &Config, party: Option<Party>) -> Result<Shutdown> {
 
 /// The member, under either protocol.
 enum Running {
-    Pbft(Box<PartyMember>),
+    Pbft(Box<PbftMember>),
     Raft(Box<Member>),
 }
 
@@ -153,7 +153,7 @@ async fn serve(
     let certificates = Certificates::new(config, data_dir);
     if let Some(member) = member.raft() {
         let certificates = certificates.clone();
-        member.tell_certificates(move || certificates.ends());
+        member.set_certificate_source(move || certificates.ends());
     }
     let ended = tokio::select! {
         biased;
@@ -174,7 +174,7 @@ async fn serve(
     drop(fronts);
     // Leadership goes first, so that clients who are turned away find another member that works.
     if let Running::Raft(member) = &member {
-        member.hand_over().await;
+        member.step_down().await;
     }
     // What is overdue is logged.
     let _ = clients.shutdown(STOP_DEADLINE).await;
@@ -206,8 +206,8 @@ async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Memb
         }
         _ => config.advertise_peer.clone(),
     };
-    let mut options = synod_member::Options::new(data_dir.store());
-    options.beginning = beginning;
+    let mut options = synod_member::MemberOptions::new(data_dir.store());
+    options.bootstrap = beginning;
     options.network = network;
     options.is_moved = config.is_moved;
     options.authority_file = Some(identity::authority_file(data_dir));
@@ -223,7 +223,7 @@ async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Memb
         tracing::warn!("{error:#}");
     }
     whereabouts::warn_of_hidden_clients(config);
-    member.announce(Announcement {
+    member.announce(MemberAnnouncement {
         name: config.name.clone(),
         peer_urls,
         client_urls: config.advertise_client.clone(),
@@ -297,7 +297,7 @@ async fn tell_why_waiting(config: &Config, member: &Running, cluster: &dyn Clust
 
 /// The members that there is no connection to, as people know them.
 async fn missing(cluster: &dyn Cluster) -> Vec<String> {
-    let peers = cluster.measured().map(|measured| measured.peers).unwrap_or_default();
+    let peers = cluster.metrics().map(|measured| measured.peers).unwrap_or_default();
     let members = cluster.members(Consistency::Serializable).await.unwrap_or_default();
     let is_missing = |member: &MemberInfo| {
         peers.iter().any(|peer| peer.member == member.id && !peer.is_connected)

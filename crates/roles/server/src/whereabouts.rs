@@ -1,7 +1,7 @@
 //! Whether others find this member where it says it is.
 
 use synod_datadir::access::is_loopback_url;
-use synod_member::{Member, is_same_place};
+use synod_member::{Member, is_same_address};
 
 use crate::config::Config;
 
@@ -21,11 +21,11 @@ pub(crate) fn warn_of_hidden_clients(config: &Config) {
 
 /// What to tell the operator of a member without a quorum, if it was last known at other URLs than it has now.
 pub(crate) fn moved(config: &Config, member: &Member) -> Option<String> {
-    let (name, urls, known_at) = (&config.name, &config.advertise_peer, member.known_at());
-    let is_here = |known: &String| urls.iter().any(|url| is_same_place(url, known));
+    let (name, urls, known_at) = (&config.name, &config.advertise_peer, member.last_known_urls());
+    let is_here = |known: &String| urls.iter().any(|url| is_same_address(url, known));
     (!known_at.is_empty() && !known_at.iter().any(is_here)).then(|| {
         let (old, new) = (known_at.join(" "), urls.join(" "));
-        if let Some(other) = member.other_known_at(urls) {
+        if let Some(other) = member.peer_name_at(urls) {
             return format!(
                 "this directory belongs to the member at {old}, but it was started at {new}, the \
                  address of member {other}. If the directories were exchanged, stop both members and \

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use synod_agent::Companion;
 use synod_crypto::{ClusterCa, MemberKey};
-use synod_member::{InitialCluster, OpenError};
+use synod_member::{InitialCluster, OpenMemberError};
 use synod_operation::{Failure, FailureKind};
 use synod_remote::{Remote, Security};
 use synod_sys::file::{Durability, replace};
@@ -87,12 +87,12 @@ impl LocalCluster {
         let is_new = |member: &&Member| {
             self.data_dir(member).is_ok_and(|data_dir| !data_dir.store().exists())
         };
-        let each = synod_member::Options::new(&self.directory).replica.segment_bytes;
+        let each = synod_member::MemberOptions::new(&self.directory).replica.segment_bytes;
         let needed = self.members.iter().filter(is_new).map(|_| u64::from(each)).sum();
         if synod_sys::file::has_room(&self.directory, needed) {
             return Ok(());
         }
-        Err(start_failure::open(OpenError::Full { path: self.directory.clone(), needed }))
+        Err(start_failure::open(OpenMemberError::DiskFull { path: self.directory.clone(), needed }))
     }
 
     /// Connects to the first member that serves clients, which takes a quorum.
@@ -167,10 +167,10 @@ impl LocalCluster {
     /// Gives each member a certificate of the cluster's own authority.
     fn certify(&self) -> Result<()> {
         let cluster = InitialCluster::parse(&self.token(), &self.initial_cluster())?;
-        let first = cluster.beginning(&self.members[0].name)?.identity();
+        let first = cluster.bootstrap_config(&self.members[0].name)?.identity();
         let authority = ClusterCa::create(first.cluster)?;
         for member in &self.members {
-            let identity = cluster.beginning(&member.name)?.identity();
+            let identity = cluster.bootstrap_config(&member.name)?.identity();
             let key = MemberKey::create()?;
             let hosts = [Ipv4Addr::LOCALHOST.to_string()];
             let certificates = authority.issue(identity.member, &key.request()?, &hosts)?;

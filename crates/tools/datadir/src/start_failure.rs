@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use synod_member::OpenError;
+use synod_member::OpenMemberError;
 use synod_operation::{DirectoryHeld, Failure, FailureKind};
 use synod_sys::lock::{self, LockFile};
 
@@ -44,21 +44,21 @@ fn acquire(data_dir: &DataDir, rival: &str, remedy: &str) -> Result<LockFile> {
 }
 
 /// Says what is wrong with the store.
-pub fn open(error: OpenError) -> anyhow::Error {
+pub fn open(error: OpenMemberError) -> anyhow::Error {
     let code = match &error {
-        OpenError::Full { .. } => {
+        OpenMemberError::DiskFull { .. } => {
             let message = format!(
                 "{error}; make room, or name a directory elsewhere with --data-dir [SYN-0009]"
             );
             return Failure::new(FailureKind::Failed, message).into();
         }
         // These errors name their own remedies.
-        OpenError::Diverged(_) | OpenError::Party { .. } => {
+        OpenMemberError::Diverged(_) | OpenMemberError::PbftData { .. } => {
             return Failure::new(FailureKind::Failed, format!("{:#}", anyhow::Error::new(error)))
                 .into();
         }
-        OpenError::Lock(lock::Error::Held { .. }) => "SYN-0003",
-        OpenError::Data { .. } => "SYN-0004",
+        OpenMemberError::Lock(lock::Error::Held { .. }) => "SYN-0003",
+        OpenMemberError::Data { .. } => "SYN-0004",
         _ => "SYN-0009",
     };
     let kind = if code == "SYN-0003" { FailureKind::Conflict } else { FailureKind::Failed };

@@ -82,7 +82,7 @@ fn start(given: &Given, name: &str, advertise_peer: &[String]) -> Result<Start, 
     let cluster = InitialCluster::parse(token, &members).map_err(|e| usage(e.to_string()))?;
     match given.get("initial-cluster-state") {
         None | Some("new") => {
-            cluster.beginning(name).map_err(|error| usage(error.to_string()))?;
+            cluster.bootstrap_config(name).map_err(|error| usage(error.to_string()))?;
             Ok(Start::New(cluster))
         }
         Some("existing") => {

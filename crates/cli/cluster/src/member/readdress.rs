@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 use synod_cli_session::Session;
-use synod_member::{InitialCluster, ReaddressError, Whereabouts};
+use synod_member::{InitialCluster, MemberAddress, ReaddressError};
 use synod_operation::{Failure, FailureKind};
 use synod_term::{Exit, Output, Table};
 
@@ -20,13 +20,13 @@ pub(super) fn run(session: &Session, moves: &[String], output: Output) -> Result
     }
     let members = synod_member::readdress(&store, &moves).map_err(explained)?;
     if output == Output::Json {
-        let member = |Whereabouts { id, name, peer_urls }: &Whereabouts| json!({ "id": id.to_string(), "name": name, "peer_urls": peer_urls });
+        let member = |MemberAddress { id, name, peer_urls }: &MemberAddress| json!({ "id": id.to_string(), "name": name, "peer_urls": peer_urls });
         let members: Vec<Value> = members.iter().map(member).collect();
         session.terminal.data(&serde_json::to_string_pretty(&json!({ "members": members }))?)?;
         return Ok(Exit::Done);
     }
     let mut table = Table::new(["MEMBER", "NAME", "PEERS"]);
-    for Whereabouts { id, name, peer_urls } in &members {
+    for MemberAddress { id, name, peer_urls } in &members {
         table.row([id.to_string().into(), name.as_str().into(), peer_urls.join(" ").into()]);
     }
     session.terminal.data(&table.lines(&session.terminal.for_data(), usize::MAX).join("\n"))?;
@@ -38,7 +38,9 @@ pub(super) fn run(session: &Session, moves: &[String], output: Output) -> Result
 
 fn explained(error: ReaddressError) -> Failure {
     let (kind, remedy) = match &error {
-        ReaddressError::Ambiguous(_) | ReaddressError::Taken(_) => (FailureKind::Conflict, ""),
+        ReaddressError::Ambiguous(_) | ReaddressError::DuplicateUrl(_) => {
+            (FailureKind::Conflict, "")
+        }
         ReaddressError::File(_) => (FailureKind::Failed, ""),
         ReaddressError::Lock(synod_sys::lock::Error::Held { .. }) => (
             FailureKind::Conflict,
@@ -46,7 +48,7 @@ fn explained(error: ReaddressError) -> Failure {
              an address",
         ),
         ReaddressError::Lock(_) => (FailureKind::Failed, ""),
-        ReaddressError::Unknown { .. } => (FailureKind::NotFound, ""),
+        ReaddressError::UnknownMember { .. } => (FailureKind::NotFound, ""),
     };
     Failure::new(kind, format!("{:#}; nothing was changed{remedy}", anyhow::Error::new(error)))
 }

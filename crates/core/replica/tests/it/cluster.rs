@@ -75,7 +75,7 @@ pub(crate) struct ReplicaCluster {
     pub(crate) paused: BTreeSet<MemberId>,
     pub(crate) replies: BTreeMap<RequestToken, Result<MachineResponse, Error>>,
     /// The keys' revisions delivered to each watch, and how it ended.
-    pub(crate) watched: BTreeMap<WatchId, Vec<u64>>,
+    pub(crate) watch_revisions: BTreeMap<WatchId, Vec<u64>>,
     pub(crate) watch_errors: BTreeMap<WatchId, Error>,
     last_token: u64,
     open_count: u64,
@@ -93,7 +93,7 @@ impl ReplicaCluster {
             stalled_snapshots: BTreeSet::new(),
             paused: BTreeSet::new(),
             replies: BTreeMap::new(),
-            watched: BTreeMap::new(),
+            watch_revisions: BTreeMap::new(),
             watch_errors: BTreeMap::new(),
             last_token: 0,
             open_count: 0,
@@ -431,7 +431,7 @@ impl ReplicaCluster {
                 ReplicaOutput::Warn(warning) => self.node(id).warnings.push(warning),
                 ReplicaOutput::WatchBatch { watch, events, .. } => {
                     let revisions = events.iter().map(|event| event.kv.mod_revision.get());
-                    self.watched.entry(watch).or_default().extend(revisions);
+                    self.watch_revisions.entry(watch).or_default().extend(revisions);
                     self.enqueue(id, ReplicaInput::WatchCredit { watch, batches: 1 });
                 }
                 ReplicaOutput::WatchEnded { watch, error } => {

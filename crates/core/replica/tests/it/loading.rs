@@ -78,7 +78,7 @@ fn frees_old_state_and_delays_requests_while_loading() {
     }
     cluster.wait_for_response(write).expect("it is applied");
     cluster.converge();
-    assert_eq!(cluster.watched[&WATCH].len(), 2, "both writes, once each");
+    assert_eq!(cluster.watch_revisions[&WATCH].len(), 2, "both writes, once each");
 }
 
 #[test]

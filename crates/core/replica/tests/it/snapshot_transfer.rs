@@ -160,10 +160,10 @@ fn watch_resumes_after_snapshot_unless_compacted() {
                 matches!(error, Error::Rejected(synod_keyspace::Error::Compacted { .. }))
             };
             assert!(ended.is_some_and(is_compacted), "{ended:?}");
-            assert_eq!(cluster.watched.get(&watch), None);
+            assert_eq!(cluster.watch_revisions.get(&watch), None);
         } else {
             let all: Vec<u64> = (start.get()..=last + 1).collect();
-            assert_eq!(cluster.watched[&watch], all);
+            assert_eq!(cluster.watch_revisions[&watch], all);
         }
     }
 }
@@ -203,7 +203,7 @@ fn idle_watch_resumes_at_last_applied_revision() {
             missed > 0,
             "{missed} revisions missed"
         );
-        assert_eq!(cluster.watched.contains_key(&watch), missed == 0);
+        assert_eq!(cluster.watch_revisions.contains_key(&watch), missed == 0);
     }
 }
 

@@ -5,8 +5,14 @@ use std::time::Duration;
 
 pub(crate) fn report(name: &str, latencies: &mut [Duration]) {
     latencies.sort_unstable();
-    let at = |share: f64| latencies[(latencies.len() as f64 * share) as usize].as_micros();
-    println!("{name}: p50 {} us, p99 {} us, p99.9 {} us", at(0.5), at(0.99), at(0.999));
+    let percentile =
+        |fraction: f64| latencies[(latencies.len() as f64 * fraction) as usize].as_micros();
+    println!(
+        "{name}: p50 {} us, p99 {} us, p99.9 {} us",
+        percentile(0.5),
+        percentile(0.99),
+        percentile(0.999)
+    );
 }
 
 pub(crate) fn resident_mb() -> u64 {

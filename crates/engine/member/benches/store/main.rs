@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use figures::{cpu_seconds, peak_mb, report, resident_mb};
-use synod_member::{Member, MemberStore, Options};
+use synod_member::{Member, MemberOptions, MemberStore};
 use synod_store::{Consistency, KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn};
 
 /// That of the program.
@@ -24,7 +24,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const IN_FLIGHT: usize = 64;
 const PUTS: usize = 200_000;
 /// Puts per round while the snapshot's end is looked out for, and in what it is compared with.
-const ROUND: usize = 10_000;
+const PUTS_PER_ROUND: usize = 10_000;
 const KEYS: usize = 1_000_000;
 const VALUE_LEN: usize = 256;
 
@@ -57,7 +57,7 @@ fn main() {
 }
 
 async fn durable_puts(directory: &Path) {
-    let member = Member::open(Options::new(directory)).expect("an empty directory");
+    let member = Member::open(MemberOptions::new(directory)).expect("an empty directory");
     let cpu = cpu_seconds();
     let (elapsed, mut latencies) = put_keys(&member.store(), 0..PUTS, KEYS).await;
     let cpu = (cpu_seconds() - cpu) / PUTS as f64 * 1e6;
@@ -69,7 +69,7 @@ async fn durable_puts(directory: &Path) {
 }
 
 async fn large_state(directory: &Path) {
-    let mut options = Options::new(directory);
+    let mut options = MemberOptions::new(directory);
     // The snapshot is cut when asked for, so that what it costs can be told apart.
     options.replica.snapshot_after_bytes = u64::MAX;
     let member = Member::open(options.clone()).expect("an empty directory");
@@ -80,8 +80,12 @@ async fn large_state(directory: &Path) {
     println!("rss/1M-keys: {} MB", resident_mb());
 
     let mut before = Vec::new();
-    for round in 0..PUTS / ROUND {
-        before.append(&mut put_keys(&store, round * ROUND..(round + 1) * ROUND, KEYS).await.1);
+    for round in 0..PUTS / PUTS_PER_ROUND {
+        before.append(
+            &mut put_keys(&store, round * PUTS_PER_ROUND..(round + 1) * PUTS_PER_ROUND, KEYS)
+                .await
+                .1,
+        );
     }
     report("put/64-in-flight/before-snapshot", &mut before);
     let snapshot = {
@@ -95,8 +99,8 @@ async fn large_state(directory: &Path) {
     let mut during = Vec::new();
     let mut round = 0;
     while !snapshot.is_finished() {
-        let from = round * ROUND % KEYS;
-        during.append(&mut put_keys(&store, from..from + ROUND, KEYS).await.1);
+        let from = round * PUTS_PER_ROUND % KEYS;
+        during.append(&mut put_keys(&store, from..from + PUTS_PER_ROUND, KEYS).await.1);
         round += 1;
     }
     let took = snapshot.await.expect("it ran");
@@ -112,11 +116,11 @@ async fn large_state(directory: &Path) {
             println!("  {} {} MB", file.file_name().display(), len >> 20);
         }
     }
-    start_again("restart", directory);
+    run_child("restart", directory);
 }
 
 /// In a process of its own, so that its memory is what a restarted member needs.
-fn start_again(role: &str, directory: &Path) {
+fn run_child(role: &str, directory: &Path) {
     let program = std::env::current_exe().expect("this program has a path");
     let child = std::process::Command::new(program).arg(role).arg(directory).status();
     assert!(child.expect("this program can be started again").success());
@@ -124,7 +128,7 @@ fn start_again(role: &str, directory: &Path) {
 
 async fn restart(directory: &Path) {
     let started = Instant::now();
-    let member = Member::open(Options::new(directory)).expect("intact");
+    let member = Member::open(MemberOptions::new(directory)).expect("intact");
     let all = RangeRequest { count_only: true, ..RangeRequest::new(SYNOD, KeyRange::all()) };
     let found = member.store().range(all, Consistency::Linearizable).await.expect("readable");
     println!(

@@ -7,29 +7,29 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use synod_member::{Announcement, Member, MemberStore, Options};
+use synod_member::{Member, MemberAnnouncement, MemberOptions, MemberStore};
 use synod_store::{
     Append, Consistency, Error, Op, RecordSelector, RecordsRequest, Revision, SYNOD, Store,
     StreamRecord, Txn,
 };
 
 use crate::figures::{cpu_seconds, peak_mb, report, resident_mb};
-use crate::{IN_FLIGHT, start_again};
+use crate::{IN_FLIGHT, run_child};
 
 /// The newest million records take memory for their names, so so many come before anything is compared.
-const FIRST: usize = 1 << 20;
+const WARMUP_RECORDS: usize = 1 << 20;
 /// Records of a transaction while the store is filled.
 const BATCH: usize = 100;
 /// Appends that are measured one by one.
-const SINGLE: usize = 100_000;
+const TIMED_APPENDS: usize = 100_000;
 const BODY_LEN: usize = 900;
 
 pub(crate) async fn measure(directory: &Path, numbers: &[usize]) {
     let streams = numbers.first().copied().unwrap_or(4_000_000);
     let records = numbers.get(1).copied().unwrap_or(20) * 1_000_000;
-    let member = Member::open(Options::new(directory)).expect("an empty directory");
+    let member = Member::open(MemberOptions::new(directory)).expect("an empty directory");
     // So that it comes to have streams.
-    member.announce(Announcement { name: "bench".into(), ..Announcement::default() });
+    member.announce(MemberAnnouncement { name: "bench".into(), ..MemberAnnouncement::default() });
     let store = member.store();
     while let Err(error) = append(&store, 0..1, 1).await {
         assert!(matches!(error, Error::Refused(_)), "{error}");
@@ -37,41 +37,42 @@ pub(crate) async fn measure(directory: &Path, numbers: &[usize]) {
     }
     append_one_by_one(&store, "empty", 0, 1000).await;
 
-    fill(&store, 0..FIRST, 1000).await;
+    fill(&store, 0..WARMUP_RECORDS, 1000).await;
     let before = resident_mb();
     println!("rss/1M-records-in-1000-streams: {before} MB");
-    fill(&store, FIRST..FIRST + streams, streams).await;
+    fill(&store, WARMUP_RECORDS..WARMUP_RECORDS + streams, streams).await;
     let with_streams = resident_mb();
-    let each = (with_streams.saturating_sub(before) << 20) / streams as u64;
-    println!("rss/{streams}-streams: {with_streams} MB, {each} bytes per stream");
-    let began = Instant::now();
-    let rest = FIRST + streams..records.max(FIRST + streams);
+    let bytes_each = (with_streams.saturating_sub(before) << 20) / streams as u64;
+    println!("rss/{streams}-streams: {with_streams} MB, {bytes_each} bytes per stream");
+    let started = Instant::now();
+    let rest = WARMUP_RECORDS + streams..records.max(WARMUP_RECORDS + streams);
     let count = rest.len().max(1);
     fill(&store, rest, streams).await;
-    let each = (resident_mb().saturating_sub(with_streams) << 20) as f64 / count as f64;
-    let rate = count as f64 / began.elapsed().as_secs_f64();
+    let bytes_each = (resident_mb().saturating_sub(with_streams) << 20) as f64 / count as f64;
+    let rate = count as f64 / started.elapsed().as_secs_f64();
     println!(
-        "rss/{records}-records: {} MB (peak {} MB), {each:.1} bytes per record, {rate:.0} came per second",
+        "rss/{records}-records: {} MB (peak {} MB), {bytes_each:.1} bytes per record, {rate:.0} \
+         came per second",
         resident_mb(),
         peak_mb()
     );
-    append_one_by_one(&store, "full", records.max(FIRST + streams), streams).await;
+    append_one_by_one(&store, "full", records.max(WARMUP_RECORDS + streams), streams).await;
     drop(store);
     member.shutdown().await;
-    start_again("reopen", directory);
+    run_child("reopen", directory);
 }
 
 /// Opens the directory again, and reads one stream.
 pub(crate) async fn reopen(directory: &Path) {
-    let began = Instant::now();
-    let member = Member::open(Options::new(directory)).expect("intact");
-    let pick = RecordSelector::Stream { stream: name(7).into(), after: Revision::ZERO };
+    let started = Instant::now();
+    let member = Member::open(MemberOptions::new(directory)).expect("intact");
+    let pick = RecordSelector::Stream { stream: stream_name(7).into(), after: Revision::ZERO };
     let request =
         RecordsRequest { keyspace: SYNOD, pick, bytes_max: 1 << 20, wait: Duration::ZERO };
     let found = member.store().records(request, Consistency::Linearizable).await;
     println!(
         "restart: {:.2} s until the first stream was read ({} records), {:.2} s of CPU, {} MB (peak {} MB)",
-        began.elapsed().as_secs_f64(),
+        started.elapsed().as_secs_f64(),
         found.expect("readable").records.len(),
         cpu_seconds(),
         resident_mb(),
@@ -100,16 +101,16 @@ async fn fill(store: &MemberStore, records: Range<usize>, streams: usize) {
     }
 }
 
-async fn append_one_by_one(store: &MemberStore, what: &str, first: usize, streams: usize) {
+async fn append_one_by_one(store: &MemberStore, label: &str, first: usize, streams: usize) {
     let cpu = cpu_seconds();
     let writers = (0..IN_FLIGHT).map(|writer| {
         let store = store.clone();
         tokio::spawn(async move {
-            let mut latencies = Vec::with_capacity(SINGLE / IN_FLIGHT + 1);
-            for nth in (first..first + SINGLE).skip(writer).step_by(IN_FLIGHT) {
-                let began = Instant::now();
+            let mut latencies = Vec::with_capacity(TIMED_APPENDS / IN_FLIGHT + 1);
+            for nth in (first..first + TIMED_APPENDS).skip(writer).step_by(IN_FLIGHT) {
+                let started = Instant::now();
                 append(&store, nth..nth + 1, streams).await.expect("appended");
-                latencies.push(began.elapsed());
+                latencies.push(started.elapsed());
             }
             latencies
         })
@@ -118,14 +119,14 @@ async fn append_one_by_one(store: &MemberStore, what: &str, first: usize, stream
     for writer in writers.collect::<Vec<_>>() {
         latencies.append(&mut writer.await.expect("it ran"));
     }
-    let cpu = (cpu_seconds() - cpu) / SINGLE as f64 * 1e6;
-    println!("append/{what}: {cpu:.1} us of CPU each");
-    report(&format!("append/{what}/{IN_FLIGHT}-in-flight"), &mut latencies);
+    let cpu = (cpu_seconds() - cpu) / TIMED_APPENDS as f64 * 1e6;
+    println!("append/{label}: {cpu:.1} us of CPU each");
+    report(&format!("append/{label}/{IN_FLIGHT}-in-flight"), &mut latencies);
 }
 
 async fn append(store: &MemberStore, records: Range<usize>, streams: usize) -> Result<(), Error> {
     let ops = records.map(|nth| {
-        let stream = name(nth % streams);
+        let stream = stream_name(nth % streams);
         let record = StreamRecord {
             kind: "order.placed".into(),
             tags: vec![stream.as_str().into()],
@@ -137,6 +138,6 @@ async fn append(store: &MemberStore, records: Range<usize>, streams: usize) -> R
     store.txn(Txn::new(ops.collect())).await.map(drop)
 }
 
-fn name(stream: usize) -> String {
+fn stream_name(stream: usize) -> String {
     format!("order-{stream:08}")
 }

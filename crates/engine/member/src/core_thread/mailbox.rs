@@ -25,8 +25,8 @@ use tokio::sync::{oneshot, watch};
 
 use crate::combiner::Combiner;
 use crate::core_thread::CoreThread;
-use crate::core_thread::pbft_request::ToParty;
-use crate::view::View;
+use crate::core_thread::pbft_request::PbftCoreMessage;
+use crate::view::ReplicaView;
 
 /// Requests that may wait for their answer at a time. A request takes a few hundred bytes here; at
 /// 64 in flight per client this serves hundreds of clients before anyone is told to come back.
@@ -36,64 +36,64 @@ const REQUESTS_MAX: usize = 16_384;
 const PEER_BYTES_MAX: usize = 64 << 20;
 
 /// Keys that are read in passing.
-const SHORT_RANGE: usize = 100;
+const INLINE_READ_KEYS_MAX: usize = 100;
 
 const PANICKED: &str = "the member's core thread panicked";
 
-pub(crate) type Answer<T> = oneshot::Sender<Result<T, Error>>;
+pub(crate) type Responder<T> = oneshot::Sender<Result<T, Error>>;
 
 /// Something for the core thread.
 #[derive(Debug)]
-pub(crate) enum Message {
+pub(crate) enum CoreMessage {
     /// Change who belongs to the cluster.
-    Change(MembershipChange, Answer<()>, Place),
+    ChangeMembership(MembershipChange, Responder<()>, RequestPermit),
     /// Look up the checksum of the log up to an index.
-    Checksum(LogIndex, Answer<ChecksumLookup>, Place),
+    Checksum(LogIndex, Responder<ChecksumLookup>, RequestPermit),
     /// Replicate and apply a command of whoever asked, at that time.
-    Command(RequestOrigin, Command, Instant, Answer<ApplyEffects>, Place),
+    Command(RequestOrigin, Command, Instant, Responder<ApplyEffects>, RequestPermit),
     /// The disk's report.
     Disk(ReplicaInput),
     /// The others refuse this member for good. Says why, and what to do.
-    Expelled(String),
+    Excluded(String),
     /// Follow how far a keyspace's records have come.
-    Extent(KeyspaceId, Answer<watch::Receiver<Position>>, Place),
+    WatchLastPosition(KeyspaceId, Responder<watch::Receiver<Position>>, RequestPermit),
     /// What the flight recorder holds, if there is one.
-    FlightRecording(Answer<Option<Vec<u8>>>, Place),
-    LeaseKeepAlive(LeaseId, Answer<LeaseStatus>, Place),
-    LeaseKeys(LeaseId, Answer<Vec<AttachedKey>>, Place),
-    LeaseList(Answer<Vec<LeaseId>>, Place),
-    LeaseStatus(LeaseId, Answer<LeaseStatus>, Place),
+    FlightRecording(Responder<Option<Vec<u8>>>, RequestPermit),
+    LeaseKeepAlive(LeaseId, Responder<LeaseStatus>, RequestPermit),
+    LeaseKeys(LeaseId, Responder<Vec<AttachedKey>>, RequestPermit),
+    LeaseList(Responder<Vec<LeaseId>>, RequestPermit),
+    LeaseStatus(LeaseId, Responder<LeaseStatus>, RequestPermit),
     /// What only a PBFT member is told.
-    Party(ToParty),
-    Read(RangeRequest, ReadConsistency, Answer<RangeResponse>, Place),
-    ReadRecords(RecordsRequest, ReadConsistency, Answer<RecordsResponse>, Place),
+    Pbft(PbftCoreMessage),
+    Read(RangeRequest, ReadConsistency, Responder<RangeResponse>, RequestPermit),
+    ReadRecords(RecordsRequest, ReadConsistency, Responder<RecordsResponse>, RequestPermit),
     /// Messages of another member, in order.
-    Receive(MemberId, Vec<synod_replica::RaftMessage>, Load),
+    Receive(MemberId, Vec<synod_replica::RaftMessage>, PeerBytesPermit),
     /// Start or stop recording checksums.
     RecordChecksums(bool),
     /// Finish what is under way and end.
     Shutdown,
-    Snapshot(Answer<LogIndex>, Place),
+    Snapshot(Responder<LogIndex>, RequestPermit),
     /// How full a keyspace is.
-    Stats(KeyspaceId, Answer<KeyspaceStats>, Place),
+    Stats(KeyspaceId, Responder<KeyspaceStats>, RequestPermit),
     /// Hand leadership over.
-    Transfer(Option<MemberId>, Answer<MemberId>, Place),
+    TransferLeadership(Option<MemberId>, Responder<MemberId>, RequestPermit),
     /// How the member and its cluster stand.
-    View(Answer<View>, Place),
+    View(Responder<ReplicaView>, RequestPermit),
     /// A watch's end is gone.
     WatchClose(WatchId),
     /// A watch has room for one more batch.
     WatchCredit(WatchId),
-    WatchOpen(WatchRequest, Answer<OpenedWatch>, Place),
+    WatchOpen(WatchRequest, Responder<WatchHandle>, RequestPermit),
 }
 
-impl Message {
+impl CoreMessage {
     /// Whether it may take so long that whoever has other things to do leaves it to the core thread.
-    fn is_long(&self) -> bool {
+    fn is_expensive(&self) -> bool {
         match self {
             Self::Read(request, ..) => {
                 let is_key = matches!(request.range, KeyRange::Key(_));
-                !is_key && request.limit.is_none_or(|limit| limit > SHORT_RANGE)
+                !is_key && request.limit.is_none_or(|limit| limit > INLINE_READ_KEYS_MAX)
             }
             Self::Snapshot(..) => true,
             _ => false,
@@ -103,7 +103,7 @@ impl Message {
 
 /// A watch that runs. Dropping it closes it.
 #[derive(Debug)]
-pub(crate) struct OpenedWatch {
+pub(crate) struct WatchHandle {
     pub(crate) id: WatchId,
     pub(crate) start: Revision,
     /// One batch per credit, then perhaps an error.
@@ -111,78 +111,78 @@ pub(crate) struct OpenedWatch {
     pub(crate) mailbox: Mailbox,
 }
 
-impl Drop for OpenedWatch {
+impl Drop for WatchHandle {
     fn drop(&mut self) {
-        self.mailbox.send_to_core_thread(Message::WatchClose(self.id));
+        self.mailbox.send_to_core_thread(CoreMessage::WatchClose(self.id));
     }
 }
 
 /// The sending end. Clones are the same mailbox.
 #[derive(Clone, Debug)]
 pub(crate) struct Mailbox {
-    sender: Sender<Message>,
-    shared: Arc<Shared>,
+    sender: Sender<CoreMessage>,
+    shared: Arc<MailboxState>,
     combiner: Arc<Combiner<CoreThread>>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    waiting: AtomicUsize,
+struct MailboxState {
+    pending_requests: AtomicUsize,
     /// Bytes of other members' messages.
     peer_bytes: AtomicUsize,
     is_closed: AtomicBool,
     /// Set once, before the core thread ends.
     stop_reason: OnceLock<String>,
-    ended: watch::Sender<bool>,
+    stopped: watch::Sender<bool>,
     /// The failed operation, while the log waits for disk space.
     disk_full: Mutex<Option<String>>,
 }
 
 /// A place among the requests that wait. Dropping it frees the place.
 #[derive(Debug)]
-pub(crate) struct Place(Arc<Shared>);
+pub(crate) struct RequestPermit(Arc<MailboxState>);
 
-impl Drop for Place {
+impl Drop for RequestPermit {
     fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
+        self.0.pending_requests.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// The bytes that a message of another member took on its way. Dropping it makes room for others.
 #[derive(Debug)]
-pub(crate) struct Load(Arc<Shared>, usize);
+pub(crate) struct PeerBytesPermit(Arc<MailboxState>, usize);
 
-impl Drop for Load {
+impl Drop for PeerBytesPermit {
     fn drop(&mut self) {
         self.0.peer_bytes.fetch_sub(self.1, Ordering::Relaxed);
     }
 }
 
 impl Mailbox {
-    pub(crate) fn new() -> (Self, Receiver<Message>) {
+    pub(crate) fn new() -> (Self, Receiver<CoreMessage>) {
         let (sender, receiver) = mpsc::channel();
-        let shared = Shared {
-            waiting: AtomicUsize::new(0),
+        let shared = MailboxState {
+            pending_requests: AtomicUsize::new(0),
             peer_bytes: AtomicUsize::new(0),
             is_closed: AtomicBool::new(false),
             stop_reason: OnceLock::new(),
-            ended: watch::Sender::new(false),
+            stopped: watch::Sender::new(false),
             disk_full: Mutex::default(),
         };
         (Self { sender, shared: Arc::new(shared), combiner: Arc::default() }, receiver)
     }
 
-    /// Queues a message and wakes the core thread for it. The message takes no [`Place`], so its sender
+    /// Queues a message and wakes the core thread for it. The message takes no [`RequestPermit`], so its sender
     /// must bound how many there are. A member that has ended ignores it.
-    pub(crate) fn send_to_core_thread(&self, message: Message) {
+    pub(crate) fn send_to_core_thread(&self, message: CoreMessage) {
         let _ = self.sender.send(message);
-        self.combiner.leave_to_core_thread();
+        self.combiner.defer_to_core_thread();
     }
 
     /// Queues such a message and processes it on this thread, unless another thread is at work on the core.
-    pub(crate) fn send_and_work_here(&self, message: Message) {
+    pub(crate) fn send_inline(&self, message: CoreMessage) {
         let _ = self.sender.send(message);
-        self.combiner.work_here();
+        self.combiner.run_inline();
     }
 
     /// The core thread's body. It returns when the core has shut down or stopped.
@@ -192,27 +192,27 @@ impl Mailbox {
     }
 
     /// Queues a request and waits for its answer.
-    pub(crate) async fn ask<T>(
+    pub(crate) async fn request<T>(
         &self,
-        message: impl FnOnce(Answer<T>, Place) -> Message,
+        message: impl FnOnce(Responder<T>, RequestPermit) -> CoreMessage,
     ) -> Result<T, Error> {
         if self.shared.is_closed.load(Ordering::Relaxed) {
             return Err(Error::Stopped { reason: "it is shutting down".into() });
         }
-        let place = self.take_place()?;
-        let (answer, answered) = oneshot::channel();
-        let message = message(answer, place);
-        match message.is_long() {
+        let permit = self.acquire_permit()?;
+        let (responder, response) = oneshot::channel();
+        let message = message(responder, permit);
+        match message.is_expensive() {
             true => self.send_to_core_thread(message),
             false => {
                 let _ = self.sender.send(message);
-                self.combiner.work_here_together();
+                self.combiner.run_inline_batched();
             }
         }
-        match answered.await {
+        match response.await {
             Ok(Err(Error::Unknown { reason })) => Err(self.unknown_outcome(reason)),
             Ok(result) => result,
-            Err(_) => Err(self.unanswered()),
+            Err(_) => Err(self.dropped_request_error()),
         }
     }
 
@@ -233,14 +233,14 @@ impl Mailbox {
     }
 
     /// Room for so many bytes of another member, unless too many wait.
-    pub(crate) fn reserve_peer_bytes(&self, bytes: usize) -> Option<Load> {
-        let load = Load(Arc::clone(&self.shared), bytes);
+    pub(crate) fn reserve_peer_bytes(&self, bytes: usize) -> Option<PeerBytesPermit> {
+        let permit = PeerBytesPermit(Arc::clone(&self.shared), bytes);
         let before = self.shared.peer_bytes.fetch_add(bytes, Ordering::Relaxed);
         // A single message is taken whatever its size: otherwise it would never arrive.
-        (before == 0 || before + bytes <= PEER_BYTES_MAX).then_some(load)
+        (before == 0 || before + bytes <= PEER_BYTES_MAX).then_some(permit)
     }
 
-    pub(crate) fn refuse_requests(&self) {
+    pub(crate) fn reject_new_requests(&self) {
         self.shared.is_closed.store(true, Ordering::Relaxed);
     }
 
@@ -250,33 +250,33 @@ impl Mailbox {
     }
 
     /// Wakes those who wait for the core thread to end.
-    pub(crate) fn announce_end(&self) {
-        self.shared.ended.send_replace(true);
+    pub(crate) fn notify_stopped(&self) {
+        self.shared.stopped.send_replace(true);
     }
 
     /// Whether the core thread has ended, and nobody waits for the disk any more.
-    pub(crate) fn has_ended(&self) -> bool {
-        *self.shared.ended.borrow()
+    pub(crate) fn has_stopped(&self) -> bool {
+        *self.shared.stopped.borrow()
     }
 
     /// Completes with the reason once the core thread has ended. Cancel safe.
-    pub(crate) async fn wait_for_end(&self) -> String {
-        let mut ended = self.shared.ended.subscribe();
+    pub(crate) async fn wait_for_stop(&self) -> String {
+        let mut stopped = self.shared.stopped.subscribe();
         // The sender lives in `self`, so waiting can't fail.
-        let _ = ended.wait_for(|ended| *ended).await;
+        let _ = stopped.wait_for(|stopped| *stopped).await;
         self.shared.stop_reason.get().map_or(PANICKED, String::as_str).to_owned()
     }
 
-    fn take_place(&self) -> Result<Place, Error> {
-        let place = Place(Arc::clone(&self.shared));
+    fn acquire_permit(&self) -> Result<RequestPermit, Error> {
+        let permit = RequestPermit(Arc::clone(&self.shared));
         // The place counts itself out when dropped, also when refused here.
-        let before = self.shared.waiting.fetch_add(1, Ordering::Relaxed);
-        if before < REQUESTS_MAX { Ok(place) } else { Err(Error::Busy) }
+        let before = self.shared.pending_requests.fetch_add(1, Ordering::Relaxed);
+        if before < REQUESTS_MAX { Ok(permit) } else { Err(Error::Busy) }
     }
 
     /// What a request is told that the core thread never answered. After an orderly end it was
     /// never looked at; after a panic nobody knows.
-    fn unanswered(&self) -> Error {
+    fn dropped_request_error(&self) -> Error {
         match self.shared.stop_reason.get() {
             Some(reason) => Error::Stopped { reason: reason.clone() },
             None => Error::Unknown { reason: PANICKED.into() },
@@ -292,20 +292,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn past_its_bound_the_mailbox_is_busy_until_a_place_is_free() {
+    fn full_mailbox_is_busy_until_permit_is_released() {
         let (mailbox, messages) = Mailbox::new();
         let mut context = Context::from_waker(Waker::noop());
-        let ask = || Box::pin(mailbox.ask(Message::Snapshot));
-        let mut waiting: Vec<_> = (0..REQUESTS_MAX).map(|_| ask()).collect();
-        assert!(waiting.iter_mut().all(|ask| ask.as_mut().poll(&mut context).is_pending()));
+        let request = || Box::pin(mailbox.request(CoreMessage::Snapshot));
+        let mut waiting: Vec<_> = (0..REQUESTS_MAX).map(|_| request()).collect();
+        assert!(waiting.iter_mut().all(|request| request.as_mut().poll(&mut context).is_pending()));
         for _ in 0..2 {
-            let refused = pin!(ask()).poll(&mut context);
-            assert!(matches!(refused, Poll::Ready(Err(Error::Busy))), "{refused:?}");
+            let rejected = pin!(request()).poll(&mut context);
+            assert!(matches!(rejected, Poll::Ready(Err(Error::Busy))), "{rejected:?}");
         }
         // Who has stopped waiting keeps the place until the core thread has seen to the request.
         drop(waiting.pop());
-        assert!(pin!(ask()).poll(&mut context).is_ready());
+        assert!(pin!(request()).poll(&mut context).is_ready());
         drop(messages.recv());
-        assert!(pin!(ask()).poll(&mut context).is_pending());
+        assert!(pin!(request()).poll(&mut context).is_pending());
     }
 }

@@ -17,32 +17,33 @@ use synod_replica::{ReplicaInput, ReplicaOutput, ReplicaOutputs};
 use synod_store::MemberStatus;
 
 use crate::clock::wall_clock;
-use crate::core_thread::mailbox::{Answer, Place};
-use crate::core_thread::pbft_request::ToParty;
+use crate::core_thread::mailbox::{RequestPermit, Responder};
+use crate::core_thread::pbft_request::PbftCoreMessage;
 use crate::key_reuse::TrackingSigner;
 
-pub(crate) struct Driver {
+pub(crate) struct PbftDriver {
     replica: PbftReplica,
     signer: TrackingSigner,
     peers: Handle,
     group: GroupId,
     /// Clients that wait for a signed reply.
-    orders: HashMap<RequestToken, (Answer<Result<SignedReply, PbftRequestError>>, Place)>,
-    last_order: u64,
+    pending:
+        HashMap<RequestToken, (Responder<Result<SignedReply, PbftRequestError>>, RequestPermit)>,
+    last_token: u64,
     /// Answers to what the replica was never asked.
-    refusals: ReplicaOutputs,
+    rejections: ReplicaOutputs,
 }
 
-impl Driver {
+impl PbftDriver {
     pub(crate) fn new(
         replica: PbftReplica,
         signer: TrackingSigner,
         peers: Handle,
         group: GroupId,
     ) -> Self {
-        let (orders, refusals) = (HashMap::new(), ReplicaOutputs::new());
-        let driver = Self { replica, signer, peers, group, orders, last_order: 0, refusals };
-        driver.follow_roster();
+        let (pending, rejections) = (HashMap::new(), ReplicaOutputs::new());
+        let driver = Self { replica, signer, peers, group, pending, last_token: 0, rejections };
+        driver.apply_roster();
         driver
     }
 
@@ -50,46 +51,46 @@ impl Driver {
         &self.replica
     }
 
-    pub(crate) fn take(&mut self, now: Time, input: ReplicaInput) {
+    pub(crate) fn handle_input(&mut self, now: Time, input: ReplicaInput) {
         if let ReplicaInput::Timeout = input {
             self.replica.handle(now, Told::Clock { wall: wall_clock() });
         }
         match translate(input) {
-            Ok(told) => self.replica.handle(now, told),
-            Err(token) => self.refusals.extend(token.map(|token| {
+            Ok(translated) => self.replica.handle(now, translated),
+            Err(token) => self.rejections.extend(token.map(|token| {
                 let reason = "a PBFT store has no streams, backups or leader".into();
                 ReplicaOutput::Reply { token, result: Err(Error::Denied { reason }) }
             })),
         }
     }
 
-    pub(crate) fn on_message(&mut self, now: Time, message: ToParty) {
+    pub(crate) fn on_message(&mut self, now: Time, message: PbftCoreMessage) {
         match message {
-            ToParty::Order(request, answer, place) => {
-                self.last_order += 1;
-                let token = RequestToken::new(self.last_order);
-                self.orders.insert(token, (answer, place));
+            PbftCoreMessage::Order(request, responder, permit) => {
+                self.last_token += 1;
+                let token = RequestToken::new(self.last_token);
+                self.pending.insert(token, (responder, permit));
                 self.replica.handle(now, Told::Order { token, request });
             }
-            ToParty::Overview(answer, _place) => {
+            PbftCoreMessage::Overview(responder, _permit) => {
                 let pbft = self.replica.pbft();
-                let _ = answer.send(Ok((pbft.overview(), pbft.epochs().clone())));
+                let _ = responder.send(Ok((pbft.overview(), pbft.epochs().clone())));
             }
-            ToParty::Receive(from, messages, _share) => {
+            PbftCoreMessage::Receive(from, messages, _permit) => {
                 for message in messages {
                     self.check_key_reuse(&message);
                     self.replica.handle(now, Told::Receive { from, message });
                 }
             }
-            ToParty::Status(answer, _place) => drop(answer.send(Ok(self.status()))),
+            PbftCoreMessage::Status(responder, _permit) => drop(responder.send(Ok(self.status()))),
         }
     }
 
     /// Carries out what only PBFT wants, and answers the rest.
     pub(crate) fn flush(&mut self, now: Time) -> ReplicaOutputs {
-        let mut outputs = mem::take(&mut self.refusals);
-        for wanted in self.replica.flush(now) {
-            match wanted {
+        let mut outputs = mem::take(&mut self.rejections);
+        for replica_output in self.replica.flush(now) {
+            match replica_output {
                 Wanted::Event(event) => self.on_event(event),
                 Wanted::Machine(output) => match output.without_message() {
                     Ok(output) => outputs.push(output),
@@ -99,9 +100,11 @@ impl Driver {
                     }
                 },
                 Wanted::Signed { token, result } => {
-                    let (answer, _place) = self.orders.remove(&token).expect("it is answered once");
+                    let (responder, _permit) =
+                        self.pending.remove(&token).expect("it is answered once");
                     let reason = || "this member has not seen the request executed".into();
-                    let _ = answer.send(result.ok_or_else(|| Error::Unknown { reason: reason() }));
+                    let _ =
+                        responder.send(result.ok_or_else(|| Error::Unknown { reason: reason() }));
                 }
             }
         }
@@ -140,34 +143,34 @@ impl Driver {
     fn on_event(&self, event: PbftEvent) {
         match event {
             PbftEvent::ClockSkew { primary } => tracing::warn!(
-                primary = self.name(primary),
+                primary = self.member_name(primary),
                 "a proposal is refused: it came late, or this member's clock or the primary's is wrong"
             ),
             // The replica halts, and says why.
             PbftEvent::Diverged { .. } => {}
             PbftEvent::EpochStarted { epoch } => {
                 tracing::info!(%epoch, "a new roster is in force");
-                self.follow_roster();
+                self.apply_roster();
             }
             PbftEvent::Equivocated { member } => tracing::error!(
-                member = self.name(member),
+                member = self.member_name(member),
                 "a member has signed contradicting votes; `synod evidence list` shows the proof"
             ),
             PbftEvent::ViewStarted { view, primary } => {
-                tracing::info!(%view, primary = self.name(primary), "a new view has begun");
+                tracing::info!(%view, primary = self.member_name(primary), "a new view has begun");
             }
             PbftEvent::ViewChanging { view } => {
                 tracing::info!(%view, "the primary is being replaced")
             }
             PbftEvent::SnapshotMismatch { from } => tracing::error!(
-                member = self.name(from),
+                member = self.member_name(from),
                 "a member has sent another snapshot than it had signed for"
             ),
         }
     }
 
     /// Tells the transport who the members are.
-    fn follow_roster(&self) {
+    fn apply_roster(&self) {
         let members = self.roster().members().iter();
         self.peers.set_pins(members.clone().map(|member| (member.id, member.key.0)));
         self.peers.set_peers(members.map(|member| (member.id, vec![member.peer_address.clone()])));
@@ -183,7 +186,7 @@ impl Driver {
         &self.replica.pbft().epochs().current().roster
     }
 
-    fn name(&self, id: MemberId) -> String {
+    fn member_name(&self, id: MemberId) -> String {
         self.roster().member(id).map_or_else(|| id.to_string(), |member| member.name.clone())
     }
 }
@@ -191,7 +194,7 @@ impl Driver {
 /// # Errors
 /// With the token of whoever waits, for what a PBFT member does not do.
 fn translate(input: ReplicaInput) -> Result<Told, Option<RequestToken>> {
-    let newest =
+    let linearizable_query =
         |token, query| Told::Query { token, query, consistency: ReadConsistency::Linearizable };
     Ok(match input {
         ReplicaInput::DiskDone { lane, ticket } => Told::DiskDone { lane, ticket },
@@ -200,8 +203,10 @@ fn translate(input: ReplicaInput) -> Result<Told, Option<RequestToken>> {
         ReplicaInput::LeaseKeepAlive { token, lease } => {
             Told::Call { token, call: PbftCall::LeaseKeepAlive(lease) }
         }
-        ReplicaInput::LeaseKeys { token, lease } => newest(token, MachineQuery::LeaseKeys(lease)),
-        ReplicaInput::LeaseList { token } => newest(token, MachineQuery::LeaseList),
+        ReplicaInput::LeaseKeys { token, lease } => {
+            linearizable_query(token, MachineQuery::LeaseKeys(lease))
+        }
+        ReplicaInput::LeaseList { token } => linearizable_query(token, MachineQuery::LeaseList),
         ReplicaInput::LeaseStatus { token, lease } => {
             Told::Call { token, call: PbftCall::LeaseStatus(lease) }
         }

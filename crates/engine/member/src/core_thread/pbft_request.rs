@@ -9,38 +9,38 @@ use synod_pbft::{
 };
 use synod_store::MemberStatus;
 
-use crate::core_thread::mailbox::{Answer, Place};
+use crate::core_thread::mailbox::{RequestPermit, Responder};
 
 #[derive(Debug)]
-pub(crate) enum ToParty {
+pub(crate) enum PbftCoreMessage {
     /// A client's signed request.
-    Order(SignedRequest, Answer<Result<SignedReply, PbftRequestError>>, Place),
-    Overview(Answer<(PbftOverview, EpochChain)>, Place),
+    Order(SignedRequest, Responder<Result<SignedReply, PbftRequestError>>, RequestPermit),
+    Overview(Responder<(PbftOverview, EpochChain)>, RequestPermit),
     /// Messages of another member, in order.
-    Receive(MemberId, Vec<PbftMessage>, Share),
-    Status(Answer<MemberStatus>, Place),
+    Receive(MemberId, Vec<PbftMessage>, PeerQuotaPermit),
+    Status(Responder<MemberStatus>, RequestPermit),
 }
 
 /// Bytes of one member that wait for the core. Dropping it makes room for more.
 #[derive(Debug)]
-pub(crate) struct Share {
-    waiting: Arc<AtomicUsize>,
+pub(crate) struct PeerQuotaPermit {
+    queued: Arc<AtomicUsize>,
     bytes: usize,
 }
 
-impl Share {
+impl PeerQuotaPermit {
     /// Each member has its own bound, so that a liar cannot crowd the others out.
     const BYTES_MAX: usize = 32 << 20;
 
     /// Room for so many more bytes, unless too many wait.
-    pub(crate) fn reserve(waiting: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
-        let share = Self { waiting: Arc::clone(waiting), bytes };
-        (waiting.fetch_add(bytes, Ordering::Relaxed) < Self::BYTES_MAX).then_some(share)
+    pub(crate) fn reserve(queued: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
+        let permit = Self { queued: Arc::clone(queued), bytes };
+        (queued.fetch_add(bytes, Ordering::Relaxed) < Self::BYTES_MAX).then_some(permit)
     }
 }
 
-impl Drop for Share {
+impl Drop for PeerQuotaPermit {
     fn drop(&mut self) {
-        self.waiting.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.queued.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

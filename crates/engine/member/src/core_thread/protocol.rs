@@ -6,20 +6,20 @@ use synod_replica::{
     ChecksumLookup, Error, ReadConsistency, Replica, ReplicaInput, ReplicaOutputs,
 };
 
-use crate::core_thread::pbft_driver::Driver;
+use crate::core_thread::pbft_driver::PbftDriver;
 use crate::raft;
-use crate::slow_writes::Standing;
-use crate::view::{Heard, View};
+use crate::slow_writes::WriteRole;
+use crate::view::{PeerActivity, ReplicaView};
 
-pub(crate) enum Protocol {
-    Pbft(Box<Driver>),
+pub(crate) enum AnyReplica {
+    Pbft(Box<PbftDriver>),
     Raft(Box<Replica>),
 }
 
-impl Protocol {
-    pub(crate) fn take(&mut self, now: Time, input: ReplicaInput) {
+impl AnyReplica {
+    pub(crate) fn handle_input(&mut self, now: Time, input: ReplicaInput) {
         match self {
-            Self::Pbft(driver) => driver.take(now, input),
+            Self::Pbft(driver) => driver.handle_input(now, input),
             Self::Raft(replica) => replica.handle(now, input),
         }
     }
@@ -58,10 +58,10 @@ impl Protocol {
     }
 
     /// PBFT compares states in its own checkpoints, and records nothing here.
-    pub(crate) fn record_checksums(&mut self, is_on: bool) {
+    pub(crate) fn record_checksums(&mut self, enabled: bool) {
         match self {
             Self::Pbft(_) => {}
-            Self::Raft(replica) if is_on => replica.start_checksums(),
+            Self::Raft(replica) if enabled => replica.start_checksums(),
             Self::Raft(replica) => replica.stop_checksums(),
         }
     }
@@ -74,26 +74,26 @@ impl Protocol {
     }
 
     /// Under PBFT every member's write waits for the others.
-    pub(crate) fn standing(&self) -> Standing {
+    pub(crate) fn write_role(&self) -> WriteRole {
         match self {
-            Self::Pbft(_) => Standing::Follows,
-            Self::Raft(replica) => raft::standing(replica),
+            Self::Pbft(_) => WriteRole::Follower,
+            Self::Raft(replica) => raft::write_role(replica),
         }
     }
 
-    pub(crate) fn consistency(&self, wanted: ReadConsistency) -> ReadConsistency {
+    pub(crate) fn consistency(&self, requested: ReadConsistency) -> ReadConsistency {
         match self {
-            Self::Pbft(_) => wanted,
-            Self::Raft(replica) => raft::consistency(replica, wanted),
+            Self::Pbft(_) => requested,
+            Self::Raft(replica) => raft::consistency(replica, requested),
         }
     }
 
     /// # Errors
     /// Under PBFT, which has no leader to ask for anything.
-    pub(crate) fn view(&self, heard: &Heard, now: Time) -> Result<View, Error> {
+    pub(crate) fn view(&self, last_seen: &PeerActivity, now: Time) -> Result<ReplicaView, Error> {
         match self {
             Self::Pbft(_) => Err(Error::NotLeader { leader: None }),
-            Self::Raft(replica) => Ok(raft::view(replica, heard, now)),
+            Self::Raft(replica) => Ok(raft::view(replica, last_seen, now)),
         }
     }
 }

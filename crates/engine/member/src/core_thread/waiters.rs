@@ -1,6 +1,6 @@
 //! Who waits for the replica: for an answer, for a watch's batches, or for new records.
 //!
-//! A caller waits for a value of its request's own type. [`FromAnswer`] says which of the replica's
+//! A caller waits for a value of its request's own type. [`FromResponse`] says which of the replica's
 //! answers holds a value of each type.
 
 use std::collections::HashMap;
@@ -12,48 +12,48 @@ use synod_replica::{Error, LeaseStatus, MachineResponse as Replied, RequestToken
 use synod_store::{RecordsResponse, WatchBatch};
 use tokio::sync::{mpsc, watch};
 
-use crate::core_thread::mailbox::{Answer, Mailbox, OpenedWatch, Place};
+use crate::core_thread::mailbox::{Mailbox, RequestPermit, Responder, WatchHandle};
 use crate::error::store_error;
-use crate::slow_writes::{Began, SlowWrites};
+use crate::slow_writes::{SlowWriteTracker, WriteTiming};
 
 /// Room in a watch's channel: one batch for the one credit given, and one error.
-const WATCH_ROOM: usize = 2;
+const WATCH_CHANNEL_CAPACITY: usize = 2;
 
 /// Everyone who waits. One who has gone away meanwhile needs no answer.
 #[derive(Default)]
 pub(crate) struct Waiters {
-    waiting: HashMap<RequestToken, (Waiter, Place)>,
+    pending: HashMap<RequestToken, (PendingResponse, RequestPermit)>,
     watches: HashMap<WatchId, mpsc::Sender<Result<WatchBatch, synod_store::Error>>>,
     /// How far the records have come of keyspaces that somebody waits at, or did when the last one came.
-    extents: HashMap<KeyspaceId, watch::Sender<Position>>,
+    last_positions: HashMap<KeyspaceId, watch::Sender<Position>>,
     /// The newest number of a token or a watch.
-    last_number: u64,
+    last_id: u64,
 }
 
 /// Who waits for an answer, and for which kind.
-pub(crate) enum Waiter {
-    Applied(Answer<ApplyEffects>, Began),
-    Change(Answer<()>),
-    Lease(Answer<LeaseStatus>),
-    LeaseKeys(Answer<Vec<AttachedKey>>),
-    Leases(Answer<Vec<LeaseId>>),
-    Range(Answer<RangeResponse>),
-    Records(Answer<RecordsResponse>),
-    Snapshot(Answer<LogIndex>),
-    Transfer(Answer<MemberId>),
-    Watch(WatchId, Answer<OpenedWatch>),
+pub(crate) enum PendingResponse {
+    Applied(Responder<ApplyEffects>, WriteTiming),
+    Change(Responder<()>),
+    Lease(Responder<LeaseStatus>),
+    LeaseKeys(Responder<Vec<AttachedKey>>),
+    Leases(Responder<Vec<LeaseId>>),
+    Range(Responder<RangeResponse>),
+    Records(Responder<RecordsResponse>),
+    Snapshot(Responder<LogIndex>),
+    Transfer(Responder<MemberId>),
+    Watch(WatchId, Responder<WatchHandle>),
 }
 
 impl Waiters {
     /// Answers the token under which the replica is to be asked.
-    pub(crate) fn add(&mut self, waiter: Waiter, place: Place) -> RequestToken {
-        let token = RequestToken::new(self.number());
-        self.waiting.insert(token, (waiter, place));
+    pub(crate) fn add(&mut self, waiter: PendingResponse, permit: RequestPermit) -> RequestToken {
+        let token = RequestToken::new(self.next_id());
+        self.pending.insert(token, (waiter, permit));
         token
     }
 
-    pub(crate) fn new_watch(&mut self) -> WatchId {
-        WatchId::new(self.number())
+    pub(crate) fn next_watch_id(&mut self) -> WatchId {
+        WatchId::new(self.next_id())
     }
 
     /// A watch that has opened is closed through `mailbox`.
@@ -62,24 +62,25 @@ impl Waiters {
         token: RequestToken,
         result: Result<Replied, Error>,
         mailbox: &Mailbox,
-        slow_writes: &mut SlowWrites,
+        slow_writes: &mut SlowWriteTracker,
     ) {
-        let (waiter, _place) = self.waiting.remove(&token).expect("each token is answered once");
+        let (waiter, _permit) = self.pending.remove(&token).expect("each token is answered once");
         match waiter {
-            Waiter::Applied(answer, began) => {
-                slow_writes.on_answered(began);
-                give(answer, result);
+            PendingResponse::Applied(responder, timing) => {
+                slow_writes.on_completed(timing);
+                respond(responder, result);
             }
-            Waiter::Change(answer) => give(answer, result),
-            Waiter::Lease(answer) => give(answer, result),
-            Waiter::LeaseKeys(answer) => give(answer, result),
-            Waiter::Leases(answer) => give(answer, result),
-            Waiter::Range(answer) => give(answer, result),
-            Waiter::Records(answer) => give(answer, result),
-            Waiter::Snapshot(answer) => give(answer, result),
-            Waiter::Transfer(answer) => give(answer, result),
-            Waiter::Watch(id, answer) => {
-                let _ = answer.send(typed(result).map(|start| self.open_watch(id, start, mailbox)));
+            PendingResponse::Change(responder) => respond(responder, result),
+            PendingResponse::Lease(responder) => respond(responder, result),
+            PendingResponse::LeaseKeys(responder) => respond(responder, result),
+            PendingResponse::Leases(responder) => respond(responder, result),
+            PendingResponse::Range(responder) => respond(responder, result),
+            PendingResponse::Records(responder) => respond(responder, result),
+            PendingResponse::Snapshot(responder) => respond(responder, result),
+            PendingResponse::Transfer(responder) => respond(responder, result),
+            PendingResponse::Watch(id, responder) => {
+                let _ = responder
+                    .send(extract(result).map(|start| self.open_watch(id, start, mailbox)));
             }
         }
     }
@@ -97,47 +98,47 @@ impl Waiters {
         }
     }
 
-    pub(crate) fn forget_watch(&mut self, watch: WatchId) {
+    pub(crate) fn remove_watch(&mut self, watch: WatchId) {
         self.watches.remove(&watch);
     }
 
     /// Follows the records of a keyspace, whose last one is `last` now.
-    pub(crate) fn follow_extent(
+    pub(crate) fn watch_last_position(
         &mut self,
         keyspace: KeyspaceId,
         last: Position,
     ) -> watch::Receiver<Position> {
-        self.extents.entry(keyspace).or_insert_with(|| watch::Sender::new(last)).subscribe()
+        self.last_positions.entry(keyspace).or_insert_with(|| watch::Sender::new(last)).subscribe()
     }
 
-    pub(crate) fn on_extended(&mut self, keyspace: KeyspaceId, last: Position) {
-        if let Entry::Occupied(extent) = self.extents.entry(keyspace)
-            && extent.get().send(last).is_err()
+    pub(crate) fn on_records_appended(&mut self, keyspace: KeyspaceId, last: Position) {
+        if let Entry::Occupied(entry) = self.last_positions.entry(keyspace)
+            && entry.get().send(last).is_err()
         {
             // Nobody waits there any more.
-            extent.remove();
+            entry.remove();
         }
     }
 
-    fn open_watch(&mut self, id: WatchId, start: Revision, mailbox: &Mailbox) -> OpenedWatch {
-        let (sender, batches) = mpsc::channel(WATCH_ROOM);
+    fn open_watch(&mut self, id: WatchId, start: Revision, mailbox: &Mailbox) -> WatchHandle {
+        let (sender, batches) = mpsc::channel(WATCH_CHANNEL_CAPACITY);
         self.watches.insert(id, sender);
-        OpenedWatch { id, start, batches, mailbox: mailbox.clone() }
+        WatchHandle { id, start, batches, mailbox: mailbox.clone() }
     }
 
-    fn number(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 }
 
-fn give<T: FromAnswer>(answer: Answer<T>, result: Result<Replied, Error>) {
-    let _ = answer.send(typed(result));
+fn respond<T: FromResponse>(responder: Responder<T>, result: Result<Replied, Error>) {
+    let _ = responder.send(extract(result));
 }
 
 /// An answer of another kind is a bug of the replica's. It fails that request, and the member works on.
-fn typed<T: FromAnswer>(result: Result<Replied, Error>) -> Result<T, Error> {
-    T::from_answer(result?).ok_or_else(|| {
+fn extract<T: FromResponse>(result: Result<Replied, Error>) -> Result<T, Error> {
+    T::from_response(result?).ok_or_else(|| {
         let expected = std::any::type_name::<T>();
         tracing::error!(expected, "a request was given an answer of another kind");
         Error::Unknown { reason: "the member gave an answer of another kind".into() }
@@ -145,15 +146,15 @@ fn typed<T: FromAnswer>(result: Result<Replied, Error>) -> Result<T, Error> {
 }
 
 /// What a caller waits for.
-trait FromAnswer: Sized {
-    fn from_answer(answer: Replied) -> Option<Self>;
+trait FromResponse: Sized {
+    fn from_response(response: Replied) -> Option<Self>;
 }
 
 /// Each row is a type, the answer that holds it, and the value.
 macro_rules! answers {
     ($($kind:ty: $answer:pat => $value:expr,)*) => {$(
-        impl FromAnswer for $kind {
-            fn from_answer(answer: Replied) -> Option<Self> {
+        impl FromResponse for $kind {
+            fn from_response(answer: Replied) -> Option<Self> {
                 if let $answer = answer { Some($value) } else { None }
             }
         }
@@ -179,11 +180,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_of_another_kind_fails_its_request() {
+    fn unexpected_response_type_fails_request() {
         let index = LogIndex::new(7);
-        assert_eq!(typed(Ok(Replied::Snapshot { index })), Ok(index));
-        assert_eq!(typed::<LogIndex>(Err(Error::Busy)), Err(Error::Busy));
-        let other = typed::<LogIndex>(Ok(Replied::MembershipChanged));
+        assert_eq!(extract(Ok(Replied::Snapshot { index })), Ok(index));
+        assert_eq!(extract::<LogIndex>(Err(Error::Busy)), Err(Error::Busy));
+        let other = extract::<LogIndex>(Ok(Replied::MembershipChanged));
         assert!(matches!(other, Err(Error::Unknown { .. })), "{other:?}");
     }
 }

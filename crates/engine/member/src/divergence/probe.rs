@@ -9,13 +9,13 @@ use synod_store::MemberStatus;
 use tokio::time::sleep;
 
 use super::ROUND_TIMEOUT;
-use crate::core_thread::mailbox::{Mailbox, Message};
+use crate::core_thread::mailbox::{CoreMessage, Mailbox};
 use crate::topic::{self, STATUS_ONLY};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Outcome {
+pub(super) enum ProbeOutcome {
     Compared(LogIndex, ChecksumComparison),
     /// The peer is overloaded, starting or stopping, or runs release 0.1.0.
     Declined,
@@ -23,20 +23,20 @@ pub(super) enum Outcome {
 }
 
 /// Waits for whichever member is behind, so the caller must set a timeout. Cancel safe.
-pub(super) async fn compare(mailbox: Mailbox, peers: Handle, peer: MemberId) -> Outcome {
+pub(super) async fn compare(mailbox: Mailbox, peers: Handle, peer: MemberId) -> ProbeOutcome {
     let backoff = Backoff::new(POLL_INTERVAL, Duration::MAX);
     let mut delay = backoff.min;
     loop {
-        let response = match peers.ask(peer, topic::CHECKUP, STATUS_ONLY, ROUND_TIMEOUT).await {
+        let response = match peers.ask(peer, topic::HEALTH, STATUS_ONLY, ROUND_TIMEOUT).await {
             Ok(response) => response,
-            Err(AskError::Declined) => return Outcome::Declined,
-            Err(_) => return Outcome::Failed,
+            Err(AskError::Declined) => return ProbeOutcome::Declined,
+            Err(_) => return ProbeOutcome::Failed,
         };
         let Ok(status) = MemberStatus::decode(&mut Reader::new(&response)) else {
-            return Outcome::Failed;
+            return ProbeOutcome::Failed;
         };
         if let Some(comparison) = compare_with(&mailbox, &status).await {
-            return Outcome::Compared(status.applied, comparison);
+            return ProbeOutcome::Compared(status.applied, comparison);
         }
         sleep(delay).await;
         delay = backoff.after(delay);
@@ -46,8 +46,8 @@ pub(super) async fn compare(mailbox: Mailbox, peers: Handle, peer: MemberId) -> 
 /// Returns `None` if this member has no checksum at the peer's index.
 async fn compare_with(mailbox: &Mailbox, peer: &MemberStatus) -> Option<ChecksumComparison> {
     loop {
-        let request = |response, permit| Message::Checksum(peer.applied, response, permit);
-        match mailbox.ask(request).await.ok()? {
+        let request = |response, permit| CoreMessage::Checksum(peer.applied, response, permit);
+        match mailbox.request(request).await.ok()? {
             ChecksumLookup::Known(digest) if digest == peer.digest => {
                 return Some(ChecksumComparison::Match);
             }

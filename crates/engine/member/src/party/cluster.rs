@@ -13,62 +13,69 @@ use synod_store::{
     NewMember, SnapshotStream, Watched,
 };
 
-use crate::core_thread::mailbox::{Answer, Message, Place};
-use crate::core_thread::pbft_request::ToParty;
+use crate::core_thread::mailbox::{CoreMessage, RequestPermit, Responder};
+use crate::core_thread::pbft_request::PbftCoreMessage;
 use crate::error::store_error;
-use crate::gauges::Gauges;
-use crate::leader::Leader;
+use crate::leader::LeaderClient;
+use crate::metrics::MetricsHandle;
 
 /// The cluster as one party sees it. Clones are the same.
 #[derive(Clone)]
-pub struct PartyCluster {
-    pub(super) leader: Leader,
-    pub(super) gauges: Gauges,
+pub struct PbftCluster {
+    pub(super) leader: LeaderClient,
+    pub(super) metrics: MetricsHandle,
     /// Where this member serves the etcd API. The roster does not say that of anybody.
     pub(super) client_urls: Vec<String>,
 }
 
-impl fmt::Debug for PartyCluster {
+impl fmt::Debug for PbftCluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PartyCluster").finish_non_exhaustive()
     }
 }
 
-impl PartyCluster {
-    async fn ask<T>(&self, question: impl FnOnce(Answer<T>, Place) -> ToParty) -> Result<T, Error> {
-        let asked =
-            self.leader.mailbox.ask(|answer, place| Message::Party(question(answer, place)));
-        asked.await.map_err(store_error)
+impl PbftCluster {
+    async fn request<T>(
+        &self,
+        message: impl FnOnce(Responder<T>, RequestPermit) -> PbftCoreMessage,
+    ) -> Result<T, Error> {
+        let response = self
+            .leader
+            .mailbox
+            .request(|responder, permit| CoreMessage::Pbft(message(responder, permit)));
+        response.await.map_err(store_error)
     }
 }
 
-impl Party for PartyCluster {
+impl Party for PbftCluster {
     fn order(
         &self,
         request: SignedRequest,
     ) -> BoxFuture<'_, Result<Result<SignedReply, PbftRequestError>, Error>> {
-        Box::pin(self.ask(|answer, place| ToParty::Order(request, answer, place)))
+        Box::pin(
+            self.request(|responder, permit| PbftCoreMessage::Order(request, responder, permit)),
+        )
     }
 
     fn overview(&self) -> BoxFuture<'_, Result<(PbftOverview, EpochChain), Error>> {
-        Box::pin(self.ask(ToParty::Overview))
+        Box::pin(self.request(PbftCoreMessage::Overview))
     }
 }
 
-impl Cluster for PartyCluster {
+impl Cluster for PbftCluster {
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, Error>> {
-        Box::pin(self.ask(ToParty::Status))
+        Box::pin(self.request(PbftCoreMessage::Status))
     }
 
     fn runs_pbft(&self) -> bool {
         true
     }
 
-    fn measured(&self) -> Option<Measured> {
-        Some(self.gauges.read())
+    fn metrics(&self) -> Option<Measured> {
+        Some(self.metrics.read())
     }
 
-    fn watched(&self) -> Option<Vec<Watched>> {
+    fn watch_revisions(&self) -> Option<Vec<Watched>> {
         Some(self.leader.watchers.read())
     }
 
@@ -91,15 +98,15 @@ impl Cluster for PartyCluster {
     }
 
     fn add_member(&self, _member: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>> {
-        refuse_change()
+        unsupported_change()
     }
 
     fn remove_member(&self, _id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
-        refuse_change()
+        unsupported_change()
     }
 
     fn promote_member(&self, _id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
-        refuse_change()
+        unsupported_change()
     }
 
     fn update_member(
@@ -107,30 +114,32 @@ impl Cluster for PartyCluster {
         _id: MemberId,
         _urls: Vec<String>,
     ) -> BoxFuture<'_, Result<(), ChangeError>> {
-        refuse_change()
+        unsupported_change()
     }
 
     fn transfer_leadership(
         &self,
         _to: Option<MemberId>,
     ) -> BoxFuture<'_, Result<MemberId, ChangeError>> {
-        refuse("choosing the primary: under PBFT the members take turns when one fails")
+        unsupported("choosing the primary: under PBFT the members take turns when one fails")
     }
 
     fn invite(&self, _valid_for: Duration) -> BoxFuture<'_, Result<String, ChangeError>> {
-        refuse_change()
+        unsupported_change()
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
-        refuse("backups: under PBFT nobody could check what one member hands out")
+        unsupported("backups: under PBFT nobody could check what one member hands out")
     }
 }
 
-fn refuse_change<T: Send + 'static>() -> BoxFuture<'static, Result<T, ChangeError>> {
-    refuse("changes by one member: under PBFT a quorum of operators makes them with `synod roster`")
+fn unsupported_change<T: Send + 'static>() -> BoxFuture<'static, Result<T, ChangeError>> {
+    unsupported(
+        "changes by one member: under PBFT a quorum of operators makes them with `synod roster`",
+    )
 }
 
-fn refuse<T: Send + 'static, E: From<Error> + Send + 'static>(
+fn unsupported<T: Send + 'static, E: From<Error> + Send + 'static>(
     what: &'static str,
 ) -> BoxFuture<'static, Result<T, E>> {
     Box::pin(std::future::ready(Err(Error::Unsupported { what: what.into() }.into())))

@@ -7,41 +7,41 @@ use std::sync::{Arc, Mutex, PoisonError};
 use synod_base::{MemberId, decode_all};
 use synod_net::{Handler, Messages, Question};
 
-use crate::core_thread::mailbox::{Mailbox, Message};
-use crate::core_thread::pbft_request::{Share, ToParty};
+use crate::core_thread::mailbox::{CoreMessage, Mailbox};
+use crate::core_thread::pbft_request::{PbftCoreMessage, PeerQuotaPermit};
 
 /// Takes what the transport brings. It runs on the transport's only thread and never waits.
-pub(super) struct Inbound {
+pub(super) struct PbftPeerHandler {
     mailbox: Mailbox,
     /// The bytes of each member that wait for the core.
-    waiting: Mutex<BTreeMap<MemberId, Arc<AtomicUsize>>>,
+    queued_bytes: Mutex<BTreeMap<MemberId, Arc<AtomicUsize>>>,
 }
 
-impl Inbound {
+impl PbftPeerHandler {
     pub(super) fn new(mailbox: Mailbox) -> Self {
-        Self { mailbox, waiting: Mutex::default() }
+        Self { mailbox, queued_bytes: Mutex::default() }
     }
 
-    fn reserve(&self, from: MemberId, bytes: usize) -> Option<Share> {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        Share::reserve(waiting.entry(from).or_default(), bytes)
+    fn reserve(&self, from: MemberId, bytes: usize) -> Option<PeerQuotaPermit> {
+        let mut queued = self.queued_bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        PeerQuotaPermit::reserve(queued.entry(from).or_default(), bytes)
     }
 }
 
-impl Handler for Inbound {
+impl Handler for PbftPeerHandler {
     fn on_messages(&self, from: MemberId, received: Messages<'_>) {
         let bytes = received.clone().map(|(_, payload)| payload.len()).sum();
-        let Some(share) = self.reserve(from, bytes) else {
+        let Some(permit) = self.reserve(from, bytes) else {
             return tracing::debug!(peer = %from, bytes, "too much waits; messages are dropped");
         };
         // A warning for each would let a liar fill the log.
-        let unreadable =
-            |error: &_| tracing::debug!(peer = %from, %error, "a message can't be read");
-        let messages = received.filter_map(|(_, it)| decode_all(it).inspect_err(unreadable).ok());
-        let receive = ToParty::Receive(from, messages.collect(), share);
-        self.mailbox.send_and_work_here(Message::Party(receive));
+        let on_error = |error: &_| tracing::debug!(peer = %from, %error, "a message can't be read");
+        let messages =
+            received.filter_map(|(_, payload)| decode_all(payload).inspect_err(on_error).ok());
+        let receive = PbftCoreMessage::Receive(from, messages.collect(), permit);
+        self.mailbox.send_inline(CoreMessage::Pbft(receive));
     }
 
     /// Members ask each other nothing outside the protocol. Dropped, the question says so.
-    fn on_question(&self, _question: Question) {}
+    fn on_question(&self, _request: Question) {}
 }

@@ -14,24 +14,24 @@ use synod_replica::{ReplicaOutputs, StoreIdentity};
 use synod_sys::lock::LockFile;
 use synod_task::Tasks;
 
-use super::cluster::PartyCluster;
-use super::inbound::Inbound;
-use crate::clock::{Clock, wall_clock};
+use super::cluster::PbftCluster;
+use super::inbound::PbftPeerHandler;
+use crate::clock::{MonotonicClock, wall_clock};
 use crate::core_thread::CoreThread;
 use crate::core_thread::mailbox::Mailbox;
-use crate::core_thread::pbft_driver::Driver;
-use crate::core_thread::protocol::Protocol;
+use crate::core_thread::pbft_driver::PbftDriver;
+use crate::core_thread::protocol::AnyReplica;
 use crate::key_reuse::TrackingSigner;
-use crate::leader::Leader;
-use crate::member::{OpenError, claim_directory, random_seed, warn_of};
-use crate::outbox::Outbox;
+use crate::leader::LeaderClient;
+use crate::member::{OpenMemberError, lock_directory, log_recovery_warnings, random_seed};
+use crate::outbox::RaftOutbox;
 use crate::store::MemberStore;
-use crate::threads::Threads;
+use crate::threads::MemberThreads;
 
 /// Where and as whom a PBFT member runs.
 #[derive(Debug)]
 #[must_use]
-pub struct PartyOptions {
+pub struct PbftMemberOptions {
     /// The directory with its data. It is made unless it exists, for this user only.
     pub data_dir: PathBuf,
     pub key: SigningKey,
@@ -48,9 +48,9 @@ pub struct PartyOptions {
 }
 
 /// A running PBFT member. Dropping it shuts it down and waits for what is on its way to disk.
-pub struct PartyMember {
-    threads: Threads,
-    cluster: PartyCluster,
+pub struct PbftMember {
+    threads: MemberThreads,
+    cluster: PbftCluster,
     transport: Transport,
     tasks: Tasks,
     identity: StoreIdentity,
@@ -58,7 +58,7 @@ pub struct PartyMember {
     _lock: LockFile,
 }
 
-impl PartyOptions {
+impl PbftMemberOptions {
     /// The usual bounds, and a task tree of the member's own.
     pub fn new(
         data_dir: impl Into<PathBuf>,
@@ -72,51 +72,52 @@ impl PartyOptions {
     }
 }
 
-impl fmt::Debug for PartyMember {
+impl fmt::Debug for PbftMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PartyMember").field("identity", &self.identity).finish_non_exhaustive()
     }
 }
 
-impl PartyMember {
+impl PbftMember {
     /// Opens the data directory and starts the member. Blocks while the state is read back.
     ///
     /// # Errors
     /// When the directory is in use, damaged or another member's, or the roster does not list the key.
-    pub fn open(options: PartyOptions) -> Result<Self, OpenError> {
-        let PartyOptions { data_dir, key, epochs, listen_peer, client_urls, replica, tasks } =
+    pub fn open(options: PbftMemberOptions) -> Result<Self, OpenMemberError> {
+        let PbftMemberOptions { data_dir, key, epochs, listen_peer, client_urls, replica, tasks } =
             options;
-        let (lock, directory) = claim_directory(&data_dir, replica.machine.segment_bytes)?;
-        let (clock, group) = (Clock::new(), replica.machine.group);
-        let seed = random_seed().map_err(OpenError::System)?;
+        let (lock, directory) = lock_directory(&data_dir, replica.machine.segment_bytes)?;
+        let (clock, group) = (MonotonicClock::new(), replica.machine.group);
+        let seed = random_seed().map_err(OpenMemberError::System)?;
         let signer = TrackingSigner::new(key.clone());
         let party = PbftCredentials { epochs, signer: Box::new(signer.clone()) };
         let replica =
             PbftReplica::open((clock.now(), wall_clock()), replica, party, seed, &directory)
-                .map_err(|source| OpenError::Party { path: data_dir.clone(), source })?;
-        warn_of(replica.recovery_report());
+                .map_err(|source| OpenMemberError::PbftData { path: data_dir.clone(), source })?;
+        log_recovery_warnings(replica.recovery_report());
         if !replica.recovery_report().is_new {
             signer.stop_tracking();
         }
 
         let (identity, tasks) = (replica.identity(), tasks.child());
         let (mailbox, messages) = Mailbox::new();
-        let speaker = MemberIdentity { cluster: identity.cluster, member: identity.member };
+        let local_identity = MemberIdentity { cluster: identity.cluster, member: identity.member };
         // The driver pins the keys of the newest roster that the journal has.
         let security = Security::Keys { key: Arc::new(key), pins: Default::default() };
-        let mut options = synod_net::Options::new(speaker, listen_peer, security);
+        let mut options = synod_net::Options::new(local_identity, listen_peer, security);
         options.tasks = tasks.clone();
-        let transport = Transport::bind(options, Inbound::new(mailbox.clone()))?;
+        let transport = Transport::bind(options, PbftPeerHandler::new(mailbox.clone()))?;
         let peers = transport.handle();
-        let protocol = Protocol::Pbft(Box::new(Driver::new(replica, signer, peers.clone(), group)));
-        let outbox = Outbox::new(None, group);
+        let protocol =
+            AnyReplica::Pbft(Box::new(PbftDriver::new(replica, signer, peers.clone(), group)));
+        let outbox = RaftOutbox::new(None, group);
         let core =
             |disk| CoreThread::new(protocol, None, clock, mailbox.clone(), messages, disk, outbox);
-        let (threads, gauges) =
-            Threads::start(&data_dir, &mailbox, Some(peers), ReplicaOutputs::new(), core)
-                .map_err(OpenError::System)?;
-        let leader = Leader::new(mailbox, None, tasks.clone());
-        let cluster = PartyCluster { leader, gauges, client_urls };
+        let (threads, metrics) =
+            MemberThreads::start(&data_dir, &mailbox, Some(peers), ReplicaOutputs::new(), core)
+                .map_err(OpenMemberError::System)?;
+        let leader = LeaderClient::new(mailbox, None, tasks.clone());
+        let cluster = PbftCluster { leader, metrics, client_urls };
         Ok(Self { threads, cluster, transport, tasks, identity, _lock: lock })
     }
 
@@ -127,7 +128,7 @@ impl PartyMember {
     }
 
     #[must_use]
-    pub fn cluster(&self) -> PartyCluster {
+    pub fn cluster(&self) -> PbftCluster {
         self.cluster.clone()
     }
 
@@ -144,17 +145,17 @@ impl PartyMember {
 
     /// Completes with the reason once the member stops by itself or is shut down. Cancel safe.
     pub fn stopped(&self) -> impl Future<Output = String> + Send + use<> {
-        self.threads.ended()
+        self.threads.stopped()
     }
 
     /// Stops taking requests, finishes those of its own fronts, and closes the directory.
     pub async fn shutdown(self) {
-        self.threads.ask_to_end();
-        self.threads.ended().await;
+        self.threads.request_shutdown();
+        self.threads.stopped().await;
     }
 }
 
-impl Drop for PartyMember {
+impl Drop for PbftMember {
     fn drop(&mut self) {
         self.threads.join();
         self.tasks.cancel();

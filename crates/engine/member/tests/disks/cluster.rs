@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use synod_member::{InitialCluster, Member, Network};
+use synod_member::{InitialCluster, Member, PeerNetworkOptions};
 use synod_net::Security;
 use synod_store::Cluster as _;
 
-use crate::{Acknowledged, find, options, put};
+use crate::{AckedWrites, assert_contains, options, put};
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) struct Cluster {
+pub(crate) struct InProcessCluster {
     initial: InitialCluster,
     directories: [PathBuf; 3],
     addresses: [String; 3],
@@ -19,7 +19,7 @@ pub(crate) struct Cluster {
     _others: tempfile::TempDir,
 }
 
-impl Cluster {
+impl InProcessCluster {
     pub(crate) async fn new(last: &Path) -> Self {
         let others = tempfile::tempdir().unwrap();
         // All of 127.0.0.0/8 is this machine, so clusters need not share its ports.
@@ -30,21 +30,22 @@ impl Cluster {
         let directories = [others.path().join("n1"), others.path().join("n2"), last.to_owned()];
         let mut cluster =
             Self { initial, directories, addresses, members: Vec::new(), _others: others };
-        (0..3).for_each(|place| cluster.start(place));
+        (0..3).for_each(|index| cluster.start(index));
         cluster
     }
 
-    fn start(&mut self, place: usize) {
-        let mut options = options(&self.directories[place]);
-        options.beginning = Some(self.initial.beginning(&format!("n{}", place + 1)).unwrap());
-        options.network = Some(Network {
-            listen: self.addresses[place].parse().unwrap(),
+    fn start(&mut self, index: usize) {
+        let mut options = options(&self.directories[index]);
+        options.bootstrap =
+            Some(self.initial.bootstrap_config(&format!("n{}", index + 1)).unwrap());
+        options.network = Some(PeerNetworkOptions {
+            listen: self.addresses[index].parse().unwrap(),
             security: Security::LoopbackOnly,
             authority: None,
         });
         options.replica.raft.election_timeout = Duration::from_millis(500);
         options.replica.raft.heartbeat_interval = Duration::from_millis(50);
-        self.members.insert(place, Member::open(options).expect("the others have what it lacks"));
+        self.members.insert(index, Member::open(options).expect("the others have what it lacks"));
     }
 
     pub(crate) fn start_last(&mut self) {
@@ -70,7 +71,7 @@ impl Cluster {
     }
 
     /// Waits until all members have applied the same.
-    pub(crate) async fn level(&self) {
+    pub(crate) async fn wait_for_convergence(&self) {
         eventually("the members are level", async || {
             let mut states = Vec::new();
             for member in &self.members {
@@ -82,16 +83,16 @@ impl Cluster {
         .await;
     }
 
-    pub(crate) async fn find_in_last(&self, acknowledged: &Acknowledged) {
-        find(&self.members[2].store(), acknowledged).await;
+    pub(crate) async fn assert_last_contains(&self, acknowledged: &AckedWrites) {
+        assert_contains(&self.members[2].store(), acknowledged).await;
     }
 }
 
-async fn eventually(what: &str, mut ask: impl AsyncFnMut() -> bool) {
-    let answer = async {
-        while !ask().await {
+async fn eventually(description: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let poll = async {
+        while !condition().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(DEADLINE, answer).await.unwrap_or_else(|_| panic!("never: {what}"));
+    tokio::time::timeout(TIMEOUT, poll).await.unwrap_or_else(|_| panic!("never: {description}"));
 }

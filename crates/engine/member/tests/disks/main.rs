@@ -6,47 +6,57 @@
 
 mod cluster;
 mod disk;
+mod disk_full;
 mod power;
-mod reading;
-mod room;
-mod syncing;
+mod read_errors;
+mod sync_errors;
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 
-use synod_member::{Member, MemberStore, Options};
+use synod_member::{Member, MemberOptions, MemberStore};
 use synod_store::{Consistency, Error, KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn};
 
 use crate::disk::FileSystem;
 
 /// Tells the program that it runs in its own namespace.
-const MARK: &str = "SYNOD_DISKS";
+const IN_NAMESPACE_ENV: &str = "SYNOD_DISKS";
 const SKIPPED: u8 = 77;
 
-const TRIALS: [(&str, fn(FileSystem)); 7] = [
+const TESTS: [(&str, fn(FileSystem)); 7] = [
     (
         "what is acknowledged after a failed sync outlives a reboot",
-        syncing::a_restart_believes_no_cache,
+        sync_errors::restart_distrusts_page_cache,
     ),
-    ("power fails in the middle of the very first start", power::in_the_first_start),
-    ("power fails under load", power::under_load),
-    ("a sole voter names the sector that it can't read", reading::a_sole_voter_refuses),
-    ("on a full disk the log goes on in the room that a snapshot makes", room::the_log_goes_on),
-    ("a member whose log waits for room can be stopped", room::the_member_stops),
-    ("a voter among others gets back what its disk can't read", reading::a_voter_is_healed),
+    ("power fails in the middle of the very first start", power::cut_during_first_start),
+    ("power fails under load", power::cut_under_load),
+    ("a sole voter names the sector that it can't read", read_errors::sole_voter_fails_to_open),
+    (
+        "on a full disk the log goes on in the room that a snapshot makes",
+        disk_full::snapshot_frees_space_for_log,
+    ),
+    (
+        "a member whose log waits for room can be stopped",
+        disk_full::shuts_down_while_waiting_for_space,
+    ),
+    (
+        "a voter among others gets back what its disk can't read",
+        read_errors::voter_recovers_from_peers,
+    ),
 ];
 
 fn main() -> ExitCode {
-    if std::env::var_os(MARK).is_none() {
+    if std::env::var_os(IN_NAMESPACE_ENV).is_none() {
         let program = std::env::current_exe().expect("this program has a path");
         let probe = Command::new("unshare").args(["--mount", "losetup", "--find"]).output();
         if !probe.is_ok_and(|probe| probe.status.success()) {
             println!("SKIPPED: members on failing disks take root and loop devices");
             return ExitCode::from(SKIPPED);
         }
-        let error = Command::new("unshare").arg("--mount").arg(program).env(MARK, "1").exec();
+        let error =
+            Command::new("unshare").arg("--mount").arg(program).env(IN_NAMESPACE_ENV, "1").exec();
         panic!("this program can't be started anew: {error}");
     }
     let mut is_skipped = false;
@@ -56,9 +66,9 @@ fn main() -> ExitCode {
             is_skipped = true;
             continue;
         }
-        for (what, trial) in TRIALS {
-            trial(file_system);
-            println!("{file_system}: {what} ... ok");
+        for (name, test) in TESTS {
+            test(file_system);
+            println!("{file_system}: {name} ... ok");
         }
     }
     ExitCode::from(if is_skipped { SKIPPED } else { 0 })
@@ -69,8 +79,8 @@ fn is_installed(tool: &str) -> bool {
     command.arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
 }
 
-fn options(directory: &Path) -> Options {
-    let mut options = Options::new(directory);
+fn options(directory: &Path) -> MemberOptions {
+    let mut options = MemberOptions::new(directory);
     options.replica.segment_bytes = 4 << 20;
     options
 }
@@ -80,23 +90,23 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 /// The writes that a client was told of, and how long their values are.
-type Acknowledged = BTreeMap<String, usize>;
+type AckedWrites = BTreeMap<String, usize>;
 
 async fn put(store: &MemberStore, key: &str, len: usize) -> Result<(), Error> {
     store.txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, "x".repeat(len)))])).await.map(drop)
 }
 
 /// Opens a member and looks for what was acknowledged.
-async fn check(directory: &Path, acknowledged: &Acknowledged) {
+async fn assert_recovers(directory: &Path, acknowledged: &AckedWrites) {
     let member = Member::open(options(directory)).expect("nothing that counts is damaged");
-    find(&member.store(), acknowledged).await;
+    assert_contains(&member.store(), acknowledged).await;
     member.shutdown().await;
 }
 
-async fn find(store: &MemberStore, acknowledged: &Acknowledged) {
+async fn assert_contains(store: &MemberStore, acknowledged: &AckedWrites) {
     let all = RangeRequest::new(SYNOD, KeyRange::all());
     let found = store.range(all, Consistency::Linearizable).await.expect("it can be read");
-    let found: Acknowledged =
+    let found: AckedWrites =
         found.kvs.iter().map(|kv| (kv.key.to_text_lossy(), kv.value.len())).collect();
     for (key, len) in acknowledged {
         assert_eq!(found.get(key), Some(len), "{key} was acknowledged");

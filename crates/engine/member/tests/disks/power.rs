@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use synod_member::Member;
 
-use crate::disk::{Disk, FileSystem};
-use crate::{Acknowledged, check, options, put, runtime};
+use crate::disk::{FileSystem, LoopDisk};
+use crate::{AckedWrites, assert_recovers, options, put, runtime};
 
 /// A directory that is half made is no obstacle, at whichever step the power fails.
-pub(crate) fn in_the_first_start(file_system: FileSystem) {
-    let mut disk = Disk::new(file_system);
+pub(crate) fn cut_during_first_start(file_system: FileSystem) {
+    let mut disk = LoopDisk::new(file_system);
     let runtime = runtime();
     for round in 0..24_u64 {
         let directory = disk.path().join(format!("round-{round}/data"));
-        let mut acknowledged = Acknowledged::new();
+        let mut acknowledged = AckedWrites::new();
         thread::scope(|scope| {
             scope.spawn(|| {
                 thread::sleep(Duration::from_micros(round * 400));
@@ -32,17 +32,17 @@ pub(crate) fn in_the_first_start(file_system: FileSystem) {
                 member.shutdown().await;
             });
         });
-        disk.restart();
-        runtime.block_on(check(&directory, &acknowledged));
+        disk.remount();
+        runtime.block_on(assert_recovers(&directory, &acknowledged));
     }
 }
 
-pub(crate) fn under_load(file_system: FileSystem) {
-    let mut disk = Disk::new(file_system);
+pub(crate) fn cut_under_load(file_system: FileSystem) {
+    let mut disk = LoopDisk::new(file_system);
     let directory = disk.path().join("data");
-    let (runtime, mut acknowledged) = (runtime(), Acknowledged::new());
+    let (runtime, mut acknowledged) = (runtime(), AckedWrites::new());
     for round in 0..8_u64 {
-        let told = runtime.block_on(async {
+        let acked_keys = runtime.block_on(async {
             let mut options = options(&directory);
             options.replica.segment_bytes = 256 << 10;
             options.replica.snapshot_after_bytes = 1 << 20;
@@ -50,13 +50,13 @@ pub(crate) fn under_load(file_system: FileSystem) {
             let writers = (0..4).map(|writer| {
                 let store = member.store();
                 tokio::spawn(async move {
-                    let mut told = Vec::new();
+                    let mut acked_keys = Vec::new();
                     for n in 0.. {
                         let key = format!("{round}-{writer}-{n}");
                         if put(&store, &key, 1000).await.is_err() {
-                            return told;
+                            return acked_keys;
                         }
-                        told.push(key);
+                        acked_keys.push(key);
                     }
                     unreachable!("it is refused some day")
                 })
@@ -64,16 +64,16 @@ pub(crate) fn under_load(file_system: FileSystem) {
             let writers: Vec<_> = writers.collect();
             tokio::time::sleep(Duration::from_millis(100 + 40 * round)).await;
             tokio::task::block_in_place(|| disk.cut_power());
-            let mut told = Vec::new();
+            let mut acked_keys = Vec::new();
             for writer in writers {
-                told.append(&mut writer.await.unwrap());
+                acked_keys.append(&mut writer.await.unwrap());
             }
             member.shutdown().await;
-            told
+            acked_keys
         });
-        assert!(!told.is_empty());
-        acknowledged.extend(told.into_iter().map(|key| (key, 1000)));
-        disk.restart();
-        runtime.block_on(check(&directory, &acknowledged));
+        assert!(!acked_keys.is_empty());
+        acknowledged.extend(acked_keys.into_iter().map(|key| (key, 1000)));
+        disk.remount();
+        runtime.block_on(assert_recovers(&directory, &acknowledged));
     }
 }

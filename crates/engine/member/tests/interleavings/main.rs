@@ -20,30 +20,30 @@ use combiner::{Combiner, Core};
 use together::together;
 
 /// Does what is in its box, and is over when it has done so much.
-struct Box {
-    work: Arc<Mutex<VecDeque<u32>>>,
-    left: u32,
+struct QueueCore {
+    queue: Arc<Mutex<VecDeque<u32>>>,
+    remaining: u32,
     /// What it takes in a turn.
-    turn: u32,
+    step_limit: u32,
 }
 
-impl Core for Box {
-    fn turn(&mut self) -> bool {
-        let mut work = self.work.lock().unwrap();
-        for _ in 0..self.turn {
-            match work.pop_front() {
-                Some(_) => self.left -= 1,
+impl Core for QueueCore {
+    fn step(&mut self) -> bool {
+        let mut queue = self.queue.lock().unwrap();
+        for _ in 0..self.step_limit {
+            match queue.pop_front() {
+                Some(_) => self.remaining -= 1,
                 None => return true,
             }
         }
         false
     }
 
-    fn is_over(&self) -> bool {
-        self.left == 0
+    fn is_finished(&self) -> bool {
+        self.remaining == 0
     }
 
-    fn rest(&mut self) -> Option<Duration> {
+    fn prepare_park(&mut self) -> Option<Duration> {
         None
     }
 
@@ -52,68 +52,68 @@ impl Core for Box {
     }
 }
 
-type Bring = fn(&Arc<Combiner<Box>>, &Mutex<VecDeque<u32>>);
+type SubmitFn = fn(&Arc<Combiner<QueueCore>>, &Mutex<VecDeque<u32>>);
 
-fn work(combiner: &Arc<Combiner<Box>>, work: &Mutex<VecDeque<u32>>) {
-    work.lock().unwrap().push_back(1);
-    combiner.work_here();
+fn submit_inline(combiner: &Arc<Combiner<QueueCore>>, queue: &Mutex<VecDeque<u32>>) {
+    queue.lock().unwrap().push_back(1);
+    combiner.run_inline();
 }
 
-fn leave(combiner: &Arc<Combiner<Box>>, work: &Mutex<VecDeque<u32>>) {
-    work.lock().unwrap().push_back(1);
-    combiner.leave_to_core_thread();
+fn submit_deferred(combiner: &Arc<Combiner<QueueCore>>, queue: &Mutex<VecDeque<u32>>) {
+    queue.lock().unwrap().push_back(1);
+    combiner.defer_to_core_thread();
 }
 
-fn two_together(combiner: &Arc<Combiner<Box>>, work: &Mutex<VecDeque<u32>>) {
+fn submit_two_batched(combiner: &Arc<Combiner<QueueCore>>, queue: &Mutex<VecDeque<u32>>) {
     together(|| {
         for _ in 0..2 {
-            work.lock().unwrap().push_back(1);
-            combiner.work_here_together();
+            queue.lock().unwrap().push_back(1);
+            combiner.run_inline_batched();
         }
     });
 }
 
 /// Has each of `bring` run in a thread of its own while another looks after a core that ends with the
 /// last of `amount`.
-fn check(amount: u32, turn: u32, bring: &'static [Bring]) {
+fn assert_recovers(total: u32, step_limit: u32, submit: &'static [SubmitFn]) {
     let mut model = loom::model::Builder::new();
     // Bugs of this kind need one or two threads to be interrupted, not many.
     model.preemption_bound = Some(2);
     model.check(move || {
         let combiner = Arc::new(Combiner::default());
-        let brought = Arc::new(Mutex::new(VecDeque::new()));
-        let core = Box { work: Arc::clone(&brought), left: amount, turn };
-        let bringers: Vec<_> = bring
+        let queue = Arc::new(Mutex::new(VecDeque::new()));
+        let core = QueueCore { queue: Arc::clone(&queue), remaining: total, step_limit };
+        let submitters: Vec<_> = submit
             .iter()
-            .map(|bring| {
-                let (combiner, brought) = (Arc::clone(&combiner), Arc::clone(&brought));
-                loom::thread::spawn(move || bring(&combiner, &brought))
+            .map(|submit| {
+                let (combiner, queue) = (Arc::clone(&combiner), Arc::clone(&queue));
+                loom::thread::spawn(move || submit(&combiner, &queue))
             })
             .collect();
-        let mut is_told = false;
-        combiner.run_core_thread(core, || is_told = true);
-        assert!(is_told);
-        bringers.into_iter().for_each(|bringer| bringer.join().unwrap());
-        assert!(brought.lock().unwrap().is_empty());
+        let mut has_finished = false;
+        combiner.run_core_thread(core, || has_finished = true);
+        assert!(has_finished);
+        submitters.into_iter().for_each(|submitter| submitter.join().unwrap());
+        assert!(queue.lock().unwrap().is_empty());
     });
 }
 
 #[test]
-fn what_one_leaves_to_another_is_done() {
-    check(2, 10, &[work, work]);
+fn processes_concurrent_inline_work() {
+    assert_recovers(2, 10, &[submit_inline, submit_inline]);
 }
 
 #[test]
-fn what_is_left_to_the_cores_thread_is_done() {
-    check(2, 10, &[leave, work]);
+fn processes_deferred_work() {
+    assert_recovers(2, 10, &[submit_deferred, submit_inline]);
 }
 
 #[test]
-fn what_is_brought_together_is_done() {
-    check(3, 10, &[two_together, work]);
+fn processes_batched_work() {
+    assert_recovers(3, 10, &[submit_two_batched, submit_inline]);
 }
 
 #[test]
-fn what_one_turn_does_not_take_is_done_in_the_next() {
-    check(2, 1, &[two_together]);
+fn processes_backlog_in_next_step() {
+    assert_recovers(2, 1, &[submit_two_batched]);
 }

@@ -13,27 +13,27 @@ pub(crate) use crate::together::when_together;
 /// A lock that may be found taken: loom does not try what happens while its own is held.
 #[derive(Debug)]
 pub(crate) struct Mutex<T> {
-    is_taken: AtomicBool,
+    is_locked: AtomicBool,
     value: std::sync::Mutex<T>,
 }
 
 #[derive(Debug)]
 pub(crate) struct MutexGuard<'a, T> {
-    is_taken: &'a AtomicBool,
+    is_locked: &'a AtomicBool,
     value: Option<std::sync::MutexGuard<'a, T>>,
 }
 
 impl<T> Mutex<T> {
     pub(crate) fn new(value: T) -> Self {
-        Self { is_taken: AtomicBool::new(false), value: std::sync::Mutex::new(value) }
+        Self { is_locked: AtomicBool::new(false), value: std::sync::Mutex::new(value) }
     }
 
     pub(crate) fn try_lock(&self) -> Result<MutexGuard<'_, T>, ()> {
-        let taken =
-            self.is_taken.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed);
-        taken.map_err(drop)?;
+        let acquired =
+            self.is_locked.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed);
+        acquired.map_err(drop)?;
         let value = self.value.try_lock().expect("one at a time gets here");
-        Ok(MutexGuard { is_taken: &self.is_taken, value: Some(value) })
+        Ok(MutexGuard { is_locked: &self.is_locked, value: Some(value) })
     }
 
     pub(crate) fn lock(&self) -> Result<MutexGuard<'_, T>, PoisonError<MutexGuard<'_, T>>> {
@@ -63,7 +63,7 @@ impl<T> DerefMut for MutexGuard<'_, T> {
 impl<T> Drop for MutexGuard<'_, T> {
     fn drop(&mut self) {
         self.value = None;
-        self.is_taken.store(false, Ordering::Release);
+        self.is_locked.store(false, Ordering::Release);
     }
 }
 
@@ -77,9 +77,9 @@ loom::thread_local! {
 
 impl Thread {
     pub(crate) fn unpark(&self) {
-        let (is_woken, change) = &*self.0;
+        let (is_woken, condvar) = &*self.0;
         *is_woken.lock().unwrap() = true;
-        change.notify_one();
+        condvar.notify_one();
     }
 }
 
@@ -89,10 +89,10 @@ pub(crate) fn current() -> Thread {
 
 pub(crate) fn park() {
     let this = current();
-    let (is_woken, change) = &*this.0;
+    let (is_woken, condvar) = &*this.0;
     let mut woken = is_woken.lock().unwrap();
     while !*woken {
-        woken = change.wait(woken).unwrap();
+        woken = condvar.wait(woken).unwrap();
     }
     *woken = false;
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use synod_member::{
-    Announcement, Beginning, InitialCluster, JoinFailure, JoinRequest, Member, MemberCluster,
-    MemberStore, Network, Options, join,
+    ClusterBootstrap, InitialCluster, JoinClusterError, JoinRequest, Member, MemberAnnouncement,
+    MemberCluster, MemberOptions, MemberStore, PeerNetworkOptions, join,
 };
 use synod_net::Security;
 use synod_store::{
@@ -15,62 +15,63 @@ use synod_store::{
     NewMember, Op, Revision, SYNOD, Store, StreamRecord, Txn,
 };
 
-use crate::subject::{options, put, value};
+use crate::support::{options, put, value};
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Members by name, and their directories.
-struct Cluster {
+struct InProcessCluster {
     directory: tempfile::TempDir,
     /// All of 127.0.0.0/8 is this machine, so clusters need not share its ports.
-    network: [u8; 2],
+    subnet: [u8; 2],
     /// What the release of members started from now on understands.
     feature_level: u32,
     members: BTreeMap<String, Member>,
 }
 
-impl Cluster {
+impl InProcessCluster {
     /// A new cluster of n1, n2 and so on.
     fn new(members: usize) -> Self {
-        Self::starting(members, members)
+        Self::partly_started(members, members)
     }
 
     /// The same, of which only the first few are started.
-    fn starting(started: usize, members: usize) -> Self {
+    fn partly_started(started: usize, members: usize) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let [high, low] = synod_sys::random::bytes::<2>().unwrap();
         let network = [high.max(1), low];
-        let mut cluster = Self { directory, network, feature_level: 1, members: BTreeMap::new() };
-        let initial = cluster.initial(members);
+        let mut cluster =
+            Self { directory, subnet: network, feature_level: 1, members: BTreeMap::new() };
+        let initial = cluster.initial_cluster(members);
         for name in (1..=started).map(|number| format!("n{number}")) {
-            cluster.start(&name, Some(initial.beginning(&name).unwrap()));
+            cluster.start(&name, Some(initial.bootstrap_config(&name).unwrap()));
         }
         cluster
     }
 
     /// What n1, n2 and so on are told when they found the cluster.
-    fn initial(&self, members: usize) -> InitialCluster {
+    fn initial_cluster(&self, members: usize) -> InitialCluster {
         let names = (1..=members).map(|number| format!("n{number}"));
         let pairs: Vec<String> = names.map(|name| format!("{name}={}", self.url(&name))).collect();
         InitialCluster::parse("test", &pairs.join(",")).unwrap()
     }
 
     /// Starts a member; one that was there before needs no beginning.
-    fn start(&mut self, name: &str, beginning: Option<Beginning>) {
-        let member = Member::open(self.options(name, beginning)).unwrap();
-        member.announce(Announcement {
+    fn start(&mut self, name: &str, bootstrap: Option<ClusterBootstrap>) {
+        let member = Member::open(self.options(name, bootstrap)).unwrap();
+        member.announce(MemberAnnouncement {
             name: name.to_owned(),
             peer_urls: vec![self.url(name)],
             client_urls: vec![format!("http://{name}:2379")],
-            ..Announcement::default()
+            ..MemberAnnouncement::default()
         });
         self.members.insert(name.to_owned(), member);
     }
 
-    fn options(&self, name: &str, beginning: Option<Beginning>) -> Options {
+    fn options(&self, name: &str, bootstrap: Option<ClusterBootstrap>) -> MemberOptions {
         let mut options = options(&self.path(name));
-        options.beginning = beginning;
-        options.network = Some(Network {
+        options.bootstrap = bootstrap;
+        options.network = Some(PeerNetworkOptions {
             listen: self.address(name).parse().unwrap(),
             security: Security::LoopbackOnly,
             authority: None,
@@ -93,7 +94,7 @@ impl Cluster {
     }
 
     fn address(&self, name: &str) -> String {
-        let ([high, low], number) = (self.network, name.trim_start_matches('n'));
+        let ([high, low], number) = (self.subnet, name.trim_start_matches('n'));
         format!("127.{high}.{low}.{number}:2380")
     }
 
@@ -109,7 +110,7 @@ impl Cluster {
         self.members[name].store()
     }
 
-    fn port(&self, name: &str) -> MemberCluster {
+    fn admin(&self, name: &str) -> MemberCluster {
         self.members[name].cluster()
     }
 
@@ -153,8 +154,8 @@ impl Cluster {
                 let status = member.cluster().status().await.unwrap();
                 states.push((status.applied, status.digest));
             }
-            let is_level = states.windows(2).all(|pair| pair[0].0 == pair[1].0);
-            is_level
+            let is_converged = states.windows(2).all(|pair| pair[0].0 == pair[1].0);
+            is_converged
                 .then(|| assert!(states.windows(2).all(|pair| pair[0] == pair[1]), "{states:?}"))
         })
         .await;
@@ -162,21 +163,21 @@ impl Cluster {
 }
 
 /// Asks again until there is an answer.
-async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
-    let answer = async {
+async fn eventually<T>(description: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+    let result = async {
         loop {
-            if let Some(answer) = ask().await {
-                return answer;
+            if let Some(result) = poll().await {
+                return result;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(DEADLINE, answer).await.unwrap_or_else(|_| panic!("never: {what}"))
+    tokio::time::timeout(TIMEOUT, result).await.unwrap_or_else(|_| panic!("never: {description}"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_one_member_acknowledges_all_have() {
-    let cluster = Cluster::new(3);
+async fn replicates_writes_to_all_members() {
+    let cluster = InProcessCluster::new(3);
     for n in 0..50 {
         cluster.write(&format!("key-{n}"), "value").await;
     }
@@ -187,10 +188,10 @@ async fn what_one_member_acknowledges_all_have() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_know_each_other_by_name_and_address() {
-    let cluster = Cluster::new(3);
+async fn lists_member_names_and_urls() {
+    let cluster = InProcessCluster::new(3);
     let infos = eventually("all have announced themselves", async || {
-        let infos = cluster.port("n2").members(Consistency::Linearizable).await.ok()?;
+        let infos = cluster.admin("n2").members(Consistency::Linearizable).await.ok()?;
         infos.iter().all(|info| !info.name.is_empty()).then_some(infos)
     })
     .await;
@@ -210,8 +211,8 @@ async fn members_know_each_other_by_name_and_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leases_are_renewed_through_any_member() {
-    let cluster = Cluster::new(3);
+async fn follower_forwards_lease_requests() {
+    let cluster = InProcessCluster::new(3);
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let lease = LeaseId::new(7);
     let store = cluster.store(&leader);
@@ -226,41 +227,42 @@ async fn leases_are_renewed_through_any_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_goes_where_it_is_sent_and_leaves_a_member_that_stops() {
-    let mut cluster = Cluster::new(3);
-    let heir = cluster.follower().await;
+async fn transfers_leadership_on_request_and_shutdown() {
+    let mut cluster = InProcessCluster::new(3);
+    let successor = cluster.follower().await;
     // Asked of the one that is to have it, which has to ask the leader.
-    let to = cluster.port(&heir).transfer_leadership(Some(cluster.id(&heir))).await.unwrap();
-    assert_eq!(to, cluster.id(&heir));
-    assert_eq!(cluster.leader().await, heir);
+    let to =
+        cluster.admin(&successor).transfer_leadership(Some(cluster.id(&successor))).await.unwrap();
+    assert_eq!(to, cluster.id(&successor));
+    assert_eq!(cluster.leader().await, successor);
     let unknown = MemberId::new(1);
-    let refused = cluster.port(&heir).transfer_leadership(Some(unknown)).await;
+    let rejected = cluster.admin(&successor).transfer_leadership(Some(unknown)).await;
     assert!(
-        matches!(refused, Err(ChangeError::MemberNotFound(id)) if id == unknown),
-        "{refused:?}"
+        matches!(rejected, Err(ChangeError::MemberNotFound(id)) if id == unknown),
+        "{rejected:?}"
     );
-    cluster.stop(&heir).await;
-    assert_ne!(cluster.leader().await, heir);
+    cluster.stop(&successor).await;
+    assert_ne!(cluster.leader().await, successor);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_away_catches_up() {
-    let mut cluster = Cluster::new(3);
-    let away = cluster.follower().await;
-    cluster.stop(&away).await;
+async fn restarted_member_catches_up() {
+    let mut cluster = InProcessCluster::new(3);
+    let stopped = cluster.follower().await;
+    cluster.stop(&stopped).await;
     let body = "x".repeat(1000);
     for n in 0..300 {
         cluster.write(&format!("key-{n}"), &body).await;
     }
     // So much was written that the log does not reach back that far any more.
-    cluster.start(&away, None);
+    cluster.start(&stopped, None);
     cluster.converge().await;
-    assert_eq!(value(&cluster.store(&away), "key-299").await, Some(body));
+    assert_eq!(value(&cluster.store(&stopped), "key-299").await, Some(body));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_members_at_once_find_each_other_after_a_restart() {
-    let mut cluster = Cluster::new(3);
+async fn recovers_from_full_cluster_restart() {
+    let mut cluster = InProcessCluster::new(3);
     cluster.write("key", "value").await;
     let names: Vec<String> = cluster.members.keys().cloned().collect();
     for name in &names {
@@ -282,17 +284,17 @@ async fn all_members_at_once_find_each_other_after_a_restart() {
 
 /// They have their old ids, but nobody is left who knows what was promised under them.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_all_lost_their_disks_begin_a_new_cluster() {
-    let mut cluster = Cluster::new(3);
+async fn bootstraps_again_after_all_disks_are_lost() {
+    let mut cluster = InProcessCluster::new(3);
     cluster.write("key", "value").await;
     let ids: Vec<MemberId> = ["n1", "n2", "n3"].iter().map(|name| cluster.id(name)).collect();
     for name in ["n1", "n2", "n3"] {
         cluster.stop(name).await;
         std::fs::remove_dir_all(cluster.path(name)).unwrap();
     }
-    let initial = cluster.initial(3);
+    let initial = cluster.initial_cluster(3);
     for (name, id) in ["n1", "n2", "n3"].iter().zip(ids) {
-        cluster.start(name, Some(initial.beginning(name).unwrap()));
+        cluster.start(name, Some(initial.bootstrap_config(name).unwrap()));
         assert_eq!(cluster.id(name), id);
     }
     cluster.write("other", "value").await;
@@ -301,52 +303,52 @@ async fn members_that_all_lost_their_disks_begin_a_new_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_is_replaced_by_another() {
-    let mut cluster = Cluster::new(3);
-    let gone = cluster.follower().await;
+async fn replaces_member() {
+    let mut cluster = InProcessCluster::new(3);
+    let removed = cluster.follower().await;
     let leader = cluster.leader().await;
     let body = "x".repeat(1000);
     for n in 0..300 {
         cluster.write(&format!("key-{n}"), &body).await;
     }
-    let gone_id = cluster.id(&gone);
-    cluster.stop(&gone).await;
-    let asked = cluster.follower().await;
+    let removed_id = cluster.id(&removed);
+    cluster.stop(&removed).await;
+    let contact = cluster.follower().await;
     eventually("the removal is taken", async || {
-        match cluster.port(&asked).remove_member(gone_id).await {
+        match cluster.admin(&contact).remove_member(removed_id).await {
             Ok(()) => Some(()),
             Err(ChangeError::Busy) => None,
             Err(error) => panic!("{error}"),
         }
     })
     .await;
-    let again = cluster.port(&asked).remove_member(gone_id).await;
+    let again = cluster.admin(&contact).remove_member(removed_id).await;
     assert!(matches!(again, Err(ChangeError::MemberNotFound(_))), "{again:?}");
 
-    let port = cluster.port(&asked);
-    let taken = NewMember { peer_urls: vec![cluster.url(&leader)], is_learner: false };
-    let refused = port.add_member(taken).await;
-    assert!(matches!(refused, Err(ChangeError::PeerUrlExists(_))), "{refused:?}");
+    let admin = cluster.admin(&contact);
+    let duplicate = NewMember { peer_urls: vec![cluster.url(&leader)], is_learner: false };
+    let rejected = admin.add_member(duplicate).await;
+    assert!(matches!(rejected, Err(ChangeError::PeerUrlExists(_))), "{rejected:?}");
     let new = NewMember { peer_urls: vec![cluster.url("n4")], is_learner: false };
-    let added = port.add_member(new).await.unwrap();
+    let added = admin.add_member(new).await.unwrap();
     assert_eq!((added.peer_urls.clone(), added.is_learner), (vec![cluster.url("n4")], true));
     let second = NewMember { peer_urls: vec![cluster.url("n5")], is_learner: true };
-    let refused = port.add_member(second).await;
-    assert!(matches!(refused, Err(ChangeError::TooManyLearners(1))), "{refused:?}");
+    let rejected = admin.add_member(second).await;
+    assert!(matches!(rejected, Err(ChangeError::TooManyLearners(1))), "{rejected:?}");
 
     let request = JoinRequest {
         peer_urls: vec![cluster.url("n4")],
         token: None,
-        hosts: None,
+        host_credentials: None,
         may_add: false,
         feature_level: cluster.feature_level,
-        is_open: false,
+        allow_insecure: false,
     };
-    let (beginning, credentials) = join(&cluster.address(&asked), request).await.unwrap();
-    assert_eq!((beginning.identity().member, credentials.is_none()), (added.id, true));
-    cluster.start("n4", Some(beginning));
+    let (bootstrap, credentials) = join(&cluster.address(&contact), request).await.unwrap();
+    assert_eq!((bootstrap.identity().member, credentials.is_none()), (added.id, true));
+    cluster.start("n4", Some(bootstrap));
     eventually("it has caught up and votes", async || {
-        let status = cluster.port("n4").status().await.unwrap();
+        let status = cluster.admin("n4").status().await.unwrap();
         (!status.is_learner).then_some(())
     })
     .await;
@@ -355,17 +357,17 @@ async fn a_member_is_replaced_by_another() {
 
 /// No leader has a word for it any more, so it would wait for a quorum for ever.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_member_hears_of_it_and_stops_for_good() {
-    let mut cluster = Cluster::new(4);
+async fn removed_member_stops_permanently() {
+    let mut cluster = InProcessCluster::new(4);
     for is_up in [true, false] {
-        let gone = cluster.follower().await;
-        let id = cluster.id(&gone);
+        let removed = cluster.follower().await;
+        let id = cluster.id(&removed);
         if !is_up {
-            cluster.stop(&gone).await;
+            cluster.stop(&removed).await;
         }
         let leader = cluster.leader().await;
         eventually("the removal is taken", async || {
-            match cluster.port(&leader).remove_member(id).await {
+            match cluster.admin(&leader).remove_member(id).await {
                 Ok(()) => Some(()),
                 Err(ChangeError::Busy) => None,
                 Err(error) => panic!("{error}"),
@@ -373,19 +375,19 @@ async fn a_removed_member_hears_of_it_and_stops_for_good() {
         })
         .await;
         if !is_up {
-            cluster.start(&gone, None);
+            cluster.start(&removed, None);
         }
-        let stopped = tokio::time::timeout(DEADLINE, cluster.members[&gone].stopped()).await;
+        let stopped = tokio::time::timeout(TIMEOUT, cluster.members[&removed].stopped()).await;
         let reason = stopped.expect("it stops");
         assert!(reason.contains(&format!("member {id} was removed from the cluster")), "{reason}");
-        cluster.stop(&gone).await;
-        let again = Member::open(cluster.options(&gone, None)).expect_err("it is over");
+        cluster.stop(&removed).await;
+        let again = Member::open(cluster.options(&removed, None)).expect_err("it is over");
         assert!(format!("{again:?}").contains("Removed"), "{again:?}");
     }
     cluster.write("key", "value").await;
 }
 
-impl Cluster {
+impl InProcessCluster {
     /// Changes the number by which a member that is down knows each other one, and makes its own what it
     /// was before others told it that it is none any more.
     fn forge_incarnations(&self, name: &str, own: &str) {
@@ -393,9 +395,9 @@ impl Cluster {
         let text = std::fs::read_to_string(&file).unwrap();
         let forge = |line: &str| match line.split_once(' ') {
             Some((id, _)) if own.starts_with(id) => format!("{own}\n"),
-            Some((id, met)) => {
-                let met = u64::from_str_radix(met, 16).unwrap().wrapping_add(5);
-                format!("{id} {met:016x}\n")
+            Some((id, incarnation)) => {
+                let incarnation = u64::from_str_radix(incarnation, 16).unwrap().wrapping_add(5);
+                format!("{id} {incarnation:016x}\n")
             }
             None => panic!("{line:?} is no member and its incarnation"),
         };
@@ -410,27 +412,26 @@ impl Cluster {
     }
 
     /// Waits until each member knows all others.
-    async fn meet(&self) {
-        let has_met_all = |name: &String| {
+    async fn wait_for_handshakes(&self) {
+        let knows_all = |name: &String| {
             let known = std::fs::read_to_string(self.path(name).join("data/incarnations")).unwrap();
             known.lines().count() == self.members.len()
         };
-        eventually("all have met", async || self.members.keys().all(has_met_all).then_some(()))
-            .await;
+        eventually("all have met", async || self.members.keys().all(knows_all).then_some(())).await;
     }
 }
 
 /// It says that each of the others is not the one that it has met, and that it was removed itself counts
 /// first.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_member_with_an_edited_directory_stops_nobody_but_itself() {
-    let mut cluster = Cluster::new(4);
-    cluster.meet().await;
-    let gone = cluster.follower().await;
-    let (id, own) = (cluster.id(&gone), cluster.own_incarnation(&gone));
+async fn removed_member_with_forged_incarnations_stops_only_itself() {
+    let mut cluster = InProcessCluster::new(4);
+    cluster.wait_for_handshakes().await;
+    let removed = cluster.follower().await;
+    let (id, own) = (cluster.id(&removed), cluster.own_incarnation(&removed));
     let leader = cluster.leader().await;
     eventually("the removal is taken", async || {
-        match cluster.port(&leader).remove_member(id).await {
+        match cluster.admin(&leader).remove_member(id).await {
             Ok(()) => Some(()),
             Err(ChangeError::Busy) => None,
             Err(error) => panic!("{error}"),
@@ -438,14 +439,14 @@ async fn a_removed_member_with_an_edited_directory_stops_nobody_but_itself() {
     })
     .await;
     for _ in 0..2 {
-        let stopped = tokio::time::timeout(DEADLINE, cluster.members[&gone].stopped()).await;
+        let stopped = tokio::time::timeout(TIMEOUT, cluster.members[&removed].stopped()).await;
         let reason = stopped.expect("it stops");
         assert!(reason.contains(&format!("member {id} was removed from the cluster")), "{reason}");
-        cluster.stop(&gone).await;
-        cluster.forge_incarnations(&gone, &own);
-        cluster.start(&gone, None);
+        cluster.stop(&removed).await;
+        cluster.forge_incarnations(&removed, &own);
+        cluster.start(&removed, None);
     }
-    cluster.stop(&gone).await;
+    cluster.stop(&removed).await;
     cluster.write("key", "value").await;
     cluster.converge().await;
     for name in cluster.members.keys().cloned().collect::<Vec<_>>() {
@@ -457,121 +458,121 @@ async fn a_removed_member_with_an_edited_directory_stops_nobody_but_itself() {
 
 /// Two with one identity would vote twice.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_a_running_members_directory_does_not_start() {
-    let cluster = Cluster::new(3);
-    let (one, copy) = (cluster.follower().await, cluster.path("n4").join("data"));
-    let file = cluster.path(&one).join("data/peers.json");
-    let id = cluster.id(&one).to_string();
+async fn copy_of_running_member_fails_to_open() {
+    let cluster = InProcessCluster::new(3);
+    let (original, copy) = (cluster.follower().await, cluster.path("n4").join("data"));
+    let file = cluster.path(&original).join("data/peers.json");
+    let id = cluster.id(&original).to_string();
     cluster.write("key", "value").await;
     eventually("it has noted its own address", async || {
         std::fs::read_to_string(&file).unwrap().contains(&id).then_some(())
     })
     .await;
     std::fs::create_dir_all(&copy).unwrap();
-    for entry in std::fs::read_dir(cluster.path(&one).join("data")).unwrap() {
+    for entry in std::fs::read_dir(cluster.path(&original).join("data")).unwrap() {
         let from = entry.unwrap().path();
         // The log goes on meanwhile; a copy that misses some of it is one, too.
         let _ = std::fs::copy(&from, copy.join(from.file_name().unwrap()));
     }
-    let refused = Member::open(cluster.options("n4", None)).expect_err("it is a copy");
-    assert!(refused.to_string().contains("runs already"), "{refused}");
+    let rejected = Member::open(cluster.options("n4", None)).expect_err("it is a copy");
+    assert!(rejected.to_string().contains("runs already"), "{rejected}");
 }
 
 /// What it says of the others is said by one member alone.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_takes_all_others_for_strangers_stops_none_of_them() {
-    let mut cluster = Cluster::new(3);
-    cluster.meet().await;
-    let wrong = cluster.follower().await;
-    let own = cluster.own_incarnation(&wrong);
-    cluster.stop(&wrong).await;
-    cluster.forge_incarnations(&wrong, &own);
-    cluster.start(&wrong, None);
+async fn forged_incarnations_do_not_stop_peers() {
+    let mut cluster = InProcessCluster::new(3);
+    cluster.wait_for_handshakes().await;
+    let forged = cluster.follower().await;
+    let own = cluster.own_incarnation(&forged);
+    cluster.stop(&forged).await;
+    cluster.forge_incarnations(&forged, &own);
+    cluster.start(&forged, None);
     // It connects within two seconds, if at all, and is heard then.
-    let later = tokio::time::Instant::now() + Duration::from_secs(5);
-    while tokio::time::Instant::now() < later {
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(5);
+    while tokio::time::Instant::now() < deadline {
         cluster.write("key", "value").await;
     }
-    cluster.stop(&wrong).await;
+    cluster.stop(&forged).await;
     cluster.write("key", "value").await;
     cluster.converge().await;
 }
 
 /// What is noted of a removal that was then refused, or of an addition that has not arrived, is no removal.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_was_nearly_removed_stays() {
-    let mut cluster = Cluster::new(3);
-    let stays = cluster.follower().await;
-    cluster.write(&format!("members/removed/{}", cluster.id(&stays)), "").await;
+async fn tombstone_alone_does_not_remove_member() {
+    let mut cluster = InProcessCluster::new(3);
+    let follower = cluster.follower().await;
+    cluster.write(&format!("members/removed/{}", cluster.id(&follower)), "").await;
     cluster.converge().await;
-    cluster.stop(&stays).await;
-    cluster.start(&stays, None);
+    cluster.stop(&follower).await;
+    cluster.start(&follower, None);
     cluster.write("key", "value").await;
     cluster.converge().await;
-    assert_eq!(value(&cluster.store(&stays), "key").await.as_deref(), Some("value"));
+    assert_eq!(value(&cluster.store(&follower), "key").await.as_deref(), Some("value"));
 }
 
 /// E17, etcd #21694 and #21667: a new address made a voter of a learner, in the list at least; and
 /// no member could be added while another was down.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_learner_comes_while_a_voter_is_down_and_stays_one_under_another_address() {
-    let cluster = Cluster::starting(2, 3);
-    let port = cluster.port(&cluster.leader().await);
+async fn adds_and_updates_learner_while_voter_is_down() {
+    let cluster = InProcessCluster::partly_started(2, 3);
+    let admin = cluster.admin(&cluster.leader().await);
     let added = eventually("a learner is added", async || {
         let new = NewMember { peer_urls: vec![cluster.url("n4")], is_learner: true };
-        match port.add_member(new).await {
+        match admin.add_member(new).await {
             Ok(added) => Some(added),
             Err(ChangeError::Busy | ChangeError::NotLeader) => None,
             Err(error) => panic!("{error}"),
         }
     })
     .await;
-    port.update_member(added.id, vec![cluster.url("n5")]).await.unwrap();
-    let members = port.members(Consistency::Linearizable).await.unwrap();
+    admin.update_member(added.id, vec![cluster.url("n5")]).await.unwrap();
+    let members = admin.members(Consistency::Linearizable).await.unwrap();
     let learner = members.iter().find(|info| info.id == added.id).expect("it is listed");
     assert_eq!((learner.is_learner, &learner.peer_urls), (true, &vec![cluster.url("n5")]));
     assert_eq!(members.iter().filter(|info| info.is_learner).count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_that_would_cost_the_quorum_is_refused() {
-    let cluster = Cluster::starting(2, 3);
+async fn rejects_removal_that_breaks_quorum() {
+    let cluster = InProcessCluster::partly_started(2, 3);
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     eventually("the removal of the one that is up is refused", async || {
-        match cluster.port(&leader).remove_member(cluster.id(&follower)).await {
+        match cluster.admin(&leader).remove_member(cluster.id(&follower)).await {
             Err(ChangeError::QuorumAtRisk) => Some(()),
             Err(ChangeError::Busy) => None,
             outcome => panic!("{outcome:?}"),
         }
     })
     .await;
-    let members = cluster.port(&leader).members(Consistency::Linearizable).await.unwrap();
+    let members = cluster.admin(&leader).members(Consistency::Linearizable).await.unwrap();
     let up = [cluster.id(&leader), cluster.id(&follower)];
     let down = members.into_iter().find(|info| !up.contains(&info.id)).unwrap();
-    cluster.port(&leader).remove_member(down.id).await.unwrap();
+    cluster.admin(&leader).remove_member(down.id).await.unwrap();
 }
 
 /// Who joins must ask again then, and not give up.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_without_a_quorum_lets_nobody_in_for_now() {
-    let cluster = Cluster::starting(1, 3);
+async fn join_without_quorum_is_retryable() {
+    let cluster = InProcessCluster::partly_started(1, 3);
     let peer_urls = vec![cluster.url("n4")];
     let request = JoinRequest {
         peer_urls,
         token: None,
-        hosts: None,
+        host_credentials: None,
         may_add: true,
-        is_open: false,
+        allow_insecure: false,
         feature_level: cluster.feature_level,
     };
-    let refused = join(&cluster.address("n1"), request).await.map(drop);
-    assert!(matches!(refused, Err(JoinFailure::Busy(_))), "{refused:?}");
+    let rejected = join(&cluster.address("n1"), request).await.map(drop);
+    assert!(matches!(rejected, Err(JoinClusterError::Busy(_))), "{rejected:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_is_handed_out_whole() {
+async fn streams_complete_snapshot() {
     let directory = tempfile::tempdir().unwrap();
-    let member = crate::subject::open(directory.path());
+    let member = crate::support::open(directory.path());
     put(&member.store(), "key", &"x".repeat(600_000)).await.unwrap();
     let mut snapshot = member.cluster().snapshot().await.unwrap();
     let mut bytes = 0;
@@ -583,17 +584,17 @@ async fn a_snapshot_is_handed_out_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_voter_stays() {
+async fn rejects_removal_of_last_voter() {
     let directory = tempfile::tempdir().unwrap();
-    let member = crate::subject::open(directory.path());
+    let member = crate::support::open(directory.path());
     let id = member.identity().member;
-    let refused = member.cluster().remove_member(id).await;
-    assert!(matches!(refused, Err(ChangeError::QuorumAtRisk)), "{refused:?}");
+    let rejected = member.cluster().remove_member(id).await;
+    assert!(matches!(rejected, Err(ChangeError::QuorumAtRisk)), "{rejected:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn features_are_used_once_all_voters_have_them() {
-    let mut cluster = Cluster::new(3);
+async fn raises_feature_level_once_all_voters_support_it() {
+    let mut cluster = InProcessCluster::new(3);
     cluster.feature_level = 2;
     for name in ["n1", "n2", "n3"] {
         cluster.stop(name).await;
@@ -623,10 +624,10 @@ async fn features_are_used_once_all_voters_have_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn appends_are_refused_until_the_last_member_is_upgraded() {
-    let mut cluster = Cluster::new(3);
+async fn rejects_appends_until_all_members_are_upgraded() {
+    let mut cluster = InProcessCluster::new(3);
     cluster.feature_level = 4;
-    let append = async |cluster: &Cluster, name: &str| {
+    let append = async |cluster: &InProcessCluster, name: &str| {
         let record = StreamRecord { body: name.into(), ..StreamRecord::default() };
         let append = Append::new(SYNOD, "stream", vec![record]);
         cluster.store(name).txn(Txn::new(vec![Op::Append(append)])).await
@@ -634,12 +635,12 @@ async fn appends_are_refused_until_the_last_member_is_upgraded() {
     for name in ["n1", "n2"] {
         cluster.stop(name).await;
         cluster.start(name, None);
-        let answer = eventually("it has read its log", async || {
-            let answer = append(&cluster, name).await;
-            (!matches!(answer, Err(Error::Busy))).then_some(answer)
+        let result = eventually("it has read its log", async || {
+            let result = append(&cluster, name).await;
+            (!matches!(result, Err(Error::Busy))).then_some(result)
         });
-        let refused = answer.await.expect_err("n3 could not read it");
-        assert!(refused.to_string().contains("once every voter runs a release"), "{refused}");
+        let rejected = result.await.expect_err("n3 could not read it");
+        assert!(rejected.to_string().contains("once every voter runs a release"), "{rejected}");
     }
     cluster.stop("n3").await;
     cluster.start("n3", None);

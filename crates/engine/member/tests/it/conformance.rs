@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use synod_store::Store;
 use synod_testkit::conformance;
 
-use crate::subject::open;
+use crate::support::open;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_is_a_store() {
+async fn passes_store_conformance() {
     let directory = tempfile::tempdir().unwrap();
     let members = Arc::new(Mutex::new(Vec::new()));
     conformance::run(|| {

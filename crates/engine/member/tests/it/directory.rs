@@ -4,17 +4,17 @@ use std::error::Error as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use synod_member::{Member, OpenError};
+use synod_member::{Member, OpenMemberError};
 
-use crate::subject::{open, options, put};
+use crate::support::{open, options, put};
 
-fn refusal(directory: &Path) -> String {
+fn open_error(directory: &Path) -> String {
     let error = Member::open(options(directory)).expect_err("refused");
     let source = error.source().map(|source| format!(": {source}")).unwrap_or_default();
     format!("{error}{source}")
 }
 
-fn file(directory: &Path, prefix: &str) -> PathBuf {
+fn first_file(directory: &Path, prefix: &str) -> PathBuf {
     let mut names: Vec<PathBuf> = fs::read_dir(directory.join("data"))
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -25,10 +25,10 @@ fn file(directory: &Path, prefix: &str) -> PathBuf {
 }
 
 #[tokio::test]
-async fn a_second_member_on_a_directory_is_told_who_has_it() {
+async fn lock_error_names_holder() {
     let directory = tempfile::tempdir().unwrap();
     let member = open(directory.path());
-    let text = refusal(directory.path());
+    let text = open_error(directory.path());
     assert!(text.contains(&std::process::id().to_string()), "{text}");
     assert!(text.contains("lock"), "{text}");
     member.shutdown().await;
@@ -36,58 +36,62 @@ async fn a_second_member_on_a_directory_is_told_who_has_it() {
 }
 
 #[tokio::test]
-async fn damage_names_file_offset_and_remedy_and_leaves_the_bytes_alone() {
+async fn reports_corruption_without_modifying_file() {
     let directory = tempfile::tempdir().unwrap();
     let member = open(directory.path());
     for n in 0..20 {
         put(&member.store(), &format!("key-{n}"), "value").await.unwrap();
     }
     member.shutdown().await;
-    let segment = file(directory.path(), "wal-");
+    let segment = first_file(directory.path(), "wal-");
     let mut bytes = fs::read(&segment).unwrap();
     bytes[600] ^= 1;
     fs::write(&segment, &bytes).unwrap();
 
-    let text = refusal(directory.path());
+    let text = open_error(directory.path());
     let name = segment.file_name().unwrap().to_str().unwrap();
     assert!(text.contains(name) && text.contains("at byte") && text.contains("backup"), "{text}");
     assert_eq!(fs::read(&segment).unwrap(), bytes);
 }
 
 #[tokio::test]
-async fn a_newer_format_is_refused() {
+async fn rejects_newer_format() {
     let directory = tempfile::tempdir().unwrap();
     open(directory.path()).shutdown().await;
-    let format = file(directory.path(), "synod.format");
+    let format = first_file(directory.path(), "synod.format");
     let mut bytes = fs::read(&format).unwrap();
     bytes[8] = 7;
     fs::write(&format, bytes).unwrap();
-    let text = refusal(directory.path());
+    let text = open_error(directory.path());
     assert!(text.contains("format 7"), "{text}");
 }
 
 #[test]
-fn a_file_where_the_directory_should_be_is_an_error() {
+fn rejects_file_as_data_dir() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("data"), "").unwrap();
     let error = Member::open(options(directory.path())).expect_err("no directory");
-    assert!(matches!(error, OpenError::Directory { .. }), "{error}");
+    assert!(matches!(error, OpenMemberError::Directory { .. }), "{error}");
 }
 
 #[tokio::test]
-async fn directories_above_are_made_too_for_this_user_only() {
+async fn creates_private_parent_directories() {
     use std::os::unix::fs::PermissionsExt;
 
     let directory = tempfile::tempdir().unwrap();
     let nested = directory.path().join("one/two");
     open(&nested).shutdown().await;
-    for made in [&nested.join("data"), &nested, &directory.path().join("one")] {
-        assert_eq!(fs::metadata(made).unwrap().permissions().mode() & 0o777, 0o700, "{made:?}");
+    for created in [&nested.join("data"), &nested, &directory.path().join("one")] {
+        assert_eq!(
+            fs::metadata(created).unwrap().permissions().mode() & 0o777,
+            0o700,
+            "{created:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn foreign_files_do_not_disturb() {
+async fn ignores_unrelated_files() {
     let directory = tempfile::tempdir().unwrap();
     open(directory.path()).shutdown().await;
     fs::write(directory.path().join("data/notes.txt"), "mine").unwrap();
@@ -96,11 +100,11 @@ async fn foreign_files_do_not_disturb() {
 }
 
 #[tokio::test]
-async fn a_directory_can_be_looked_at_without_a_start() {
+async fn inspect_does_not_modify_directory() {
     let directory = tempfile::tempdir().unwrap();
     let member = open(directory.path());
     let data = directory.path().join("data");
-    assert!(matches!(synod_member::inspect(&data), Err(OpenError::Lock(_))), "it is in use");
+    assert!(matches!(synod_member::inspect(&data), Err(OpenMemberError::Lock(_))), "it is in use");
     put(&member.store(), "key", "value").await.unwrap();
     let identity = member.identity();
     member.shutdown().await;

@@ -3,10 +3,10 @@
 use synod_member::Member;
 use synod_replica::FlightRecording;
 
-use crate::subject::{open, options, put, value};
+use crate::support::{open, options, put, value};
 
 #[tokio::test]
-async fn what_a_member_was_told_can_be_replayed() {
+async fn recording_replays() {
     let directory = tempfile::tempdir().unwrap();
     let member = open(directory.path());
     put(&member.store(), "before", "x").await.unwrap();

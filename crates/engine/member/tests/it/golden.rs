@@ -7,10 +7,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use synod_member::{InitialCluster, Member, Options};
+use synod_member::{InitialCluster, Member, MemberOptions};
 use synod_store::{Cluster, DeleteRange, KeyRange, LeaseId, Op, SYNOD, Store, Txn};
 
-use crate::subject::{put, value};
+use crate::support::{put, value};
 
 /// Directories by format, each with the digest of its state.
 const FORMATS: &[&str] = &["format-3"];
@@ -19,17 +19,17 @@ fn testdata(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(name)
 }
 
-fn small(directory: &Path) -> Options {
-    let mut options = Options::new(directory);
+fn small_options(directory: &Path) -> MemberOptions {
+    let mut options = MemberOptions::new(directory);
     options.replica.segment_bytes = 16 << 10;
     let cluster = InitialCluster::parse("golden", "n1=http://127.0.0.1:2380").unwrap();
-    options.beginning = Some(cluster.beginning("n1").unwrap());
+    options.bootstrap = Some(cluster.bootstrap_config("n1").unwrap());
     options
 }
 
 /// Something of everything that a directory can hold.
-async fn write(directory: &Path) {
-    let member = Member::open(small(directory)).unwrap();
+async fn write_golden(directory: &Path) {
+    let member = Member::open(small_options(directory)).unwrap();
     let store = member.store();
     store.create_keyspace("other", 1 << 20).await.unwrap();
     store.lease_grant(Some(LeaseId::new(7)), Duration::from_secs(3600)).await.unwrap();
@@ -51,7 +51,7 @@ async fn directories_of_all_formats_open() {
     let newest = testdata(FORMATS[FORMATS.len() - 1]);
     if std::env::var_os("SYNOD_REWRITE").is_some() {
         let _ = fs::remove_dir_all(&newest);
-        write(&newest).await;
+        write_golden(&newest).await;
     }
     for format in FORMATS {
         let directory = tempfile::tempdir().unwrap();
@@ -59,7 +59,7 @@ async fn directories_of_all_formats_open() {
             let entry = entry.unwrap();
             fs::copy(entry.path(), directory.path().join(entry.file_name())).unwrap();
         }
-        let member = Member::open(small(directory.path())).expect(format);
+        let member = Member::open(small_options(directory.path())).expect(format);
         let store = member.store();
         assert_eq!(value(&store, "key-0").await.as_deref(), Some("before the snapshot"));
         assert_eq!(value(&store, "key-1").await.as_deref(), Some("after it"));

@@ -10,4 +10,4 @@ mod restart;
 mod restore;
 mod shutdown;
 mod small_disk;
-mod subject;
+mod support;

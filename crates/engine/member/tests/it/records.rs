@@ -3,25 +3,25 @@
 use std::path::Path;
 use std::time::Duration;
 
-use synod_member::{Announcement, InitialCluster, Member};
+use synod_member::{InitialCluster, Member, MemberAnnouncement};
 use synod_store::{
     Append, Cluster, Consistency, Op, Position, RecordSelector, RecordsRequest, SYNOD, Store,
     StoredRecord, StreamRecord, Txn,
 };
 
-use crate::subject::options;
+use crate::support::options;
 
 /// The feature level that has streams.
-const LEVEL: u32 = 4;
+const STREAMS_FEATURE_LEVEL: u32 = 4;
 
 async fn open(directory: &Path) -> Member {
     let mut options = options(directory);
-    options.replica.feature_level = LEVEL;
+    options.replica.feature_level = STREAMS_FEATURE_LEVEL;
     options.replica.record_file_bytes = 50_000;
     let member = Member::open(options).expect("the directory is intact and free");
     // With it comes the news of what its release understands.
-    member.announce(Announcement { name: "n1".into(), ..Announcement::default() });
-    while member.cluster().status().await.expect("it runs").feature_level < LEVEL {
+    member.announce(MemberAnnouncement { name: "n1".into(), ..MemberAnnouncement::default() });
+    while member.cluster().status().await.expect("it runs").feature_level < STREAMS_FEATURE_LEVEL {
         tokio::task::yield_now().await;
     }
     member
@@ -35,7 +35,7 @@ async fn append(member: &Member, stream: &str, body: String) {
 }
 
 /// Everything that `pick` leads to.
-async fn read(member: &Member, mut pick: RecordSelector) -> Vec<StoredRecord> {
+async fn read_all(member: &Member, mut pick: RecordSelector) -> Vec<StoredRecord> {
     let mut all = Vec::new();
     loop {
         let is_back = !matches!(pick, RecordSelector::After(_));
@@ -57,13 +57,13 @@ async fn read(member: &Member, mut pick: RecordSelector) -> Vec<StoredRecord> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_outlive_the_process_and_go_into_backups() {
+async fn records_survive_restart_and_restore() {
     let directory = tempfile::tempdir().expect("a directory");
     let member = open(directory.path()).await;
     for nth in 0..60 {
         append(&member, ["a", "b"][nth % 2], format!("{nth:03000}")).await;
     }
-    let all = read(&member, RecordSelector::After(Position::ZERO)).await;
+    let all = read_all(&member, RecordSelector::After(Position::ZERO)).await;
     assert_eq!(all.len(), 60);
     let mut backup = Vec::new();
     let mut snapshot = member.cluster().snapshot().await.expect("it is cut");
@@ -73,9 +73,9 @@ async fn records_outlive_the_process_and_go_into_backups() {
     assert_eq!(backup.len() as u64, snapshot.len);
     member.shutdown().await;
     let member = open(directory.path()).await;
-    assert!(read(&member, RecordSelector::After(Position::ZERO)).await == all);
-    let of_a = read(&member, RecordSelector::Last("a".into())).await;
-    assert!(of_a.iter().eq(all.iter().rev().filter(|record| *record.stream == *b"a")));
+    assert!(read_all(&member, RecordSelector::After(Position::ZERO)).await == all);
+    let stream_a = read_all(&member, RecordSelector::Last("a".into())).await;
+    assert!(stream_a.iter().eq(all.iter().rev().filter(|record| *record.stream == *b"a")));
     member.shutdown().await;
 
     let other = tempfile::tempdir().expect("a directory");
@@ -83,11 +83,11 @@ async fn records_outlive_the_process_and_go_into_backups() {
     std::fs::write(&file, backup).expect("there is room");
     let backup = synod_member::read_backup(&file).expect("whole");
     let cluster = InitialCluster::parse("new", "n1=http://127.0.0.1:1").expect("a cluster");
-    let beginning = cluster.beginning("n1").expect("one of its members");
-    synod_member::restore(&other.path().join("data"), backup, beginning).expect("there is room");
+    let bootstrap = cluster.bootstrap_config("n1").expect("one of its members");
+    synod_member::restore(&other.path().join("data"), backup, bootstrap).expect("there is room");
     let member = open(other.path()).await;
     append(&member, "a", "after".into()).await;
-    let restored = read(&member, RecordSelector::After(Position::ZERO)).await;
+    let restored = read_all(&member, RecordSelector::After(Position::ZERO)).await;
     assert!(restored[..60] == all && restored.len() == 61);
     assert_eq!(restored[60].revision.get(), 31);
     member.shutdown().await;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use synod_store::{LeaseId, Store};
 
-use crate::subject::{open, put, value};
+use crate::support::{open, put, value};
 
 #[tokio::test]
-async fn keys_leases_and_keyspaces_outlive_a_restart() {
+async fn keys_leases_and_keyspaces_survive_restart() {
     let directory = tempfile::tempdir().unwrap();
     let member = open(directory.path());
     let store = member.store();
@@ -28,7 +28,7 @@ async fn keys_leases_and_keyspaces_outlive_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restart_reads_the_snapshot_and_the_tail_behind_it() {
+async fn restart_loads_snapshot_and_replays_tail() {
     let directory = tempfile::tempdir().unwrap();
     let member = open(directory.path());
     let store = member.store();
@@ -36,7 +36,7 @@ async fn a_restart_reads_the_snapshot_and_the_tail_behind_it() {
     for n in 0..1000 {
         put(&store, &format!("key-{:03}", n % 300), &format!("{n} {body}")).await.unwrap();
     }
-    let cut = store.snapshot().await.unwrap();
+    let snapshot_index = store.snapshot().await.unwrap();
     for n in 0..10 {
         put(&store, &format!("tail-{n}"), "value").await.unwrap();
     }
@@ -47,7 +47,7 @@ async fn a_restart_reads_the_snapshot_and_the_tail_behind_it() {
 
     let member = open(directory.path());
     let report = member.recovery_report();
-    assert_eq!(report.snapshot, cut);
+    assert_eq!(report.snapshot, snapshot_index);
     assert_eq!(report.replayed, 10);
     let store = member.store();
     assert!(value(&store, "key-299").await.unwrap().starts_with("899 "));

@@ -2,17 +2,19 @@
 
 use std::fs;
 
-use synod_member::{Announcement, InitialCluster, Member, RestoreError, read_backup, restore};
+use synod_member::{
+    InitialCluster, Member, MemberAnnouncement, RestoreError, read_backup, restore,
+};
 use synod_store::{Cluster, Consistency, NewMember};
 
-use crate::subject::{open, options, put, value};
+use crate::support::{open, options, put, value};
 
 /// E17, etcd #20071 and #20896: a cluster that was to begin anew kept old members.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_begins_another_cluster() {
+async fn restore_creates_new_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let old = open(directory.path());
-    old.announce(Announcement { name: "old".into(), ..Announcement::default() });
+    old.announce(MemberAnnouncement { name: "old".into(), ..MemberAnnouncement::default() });
     while old.cluster().members(Consistency::Linearizable).await.unwrap()[0].name.is_empty() {
         tokio::task::yield_now().await;
     }
@@ -40,31 +42,31 @@ async fn a_backup_begins_another_cluster() {
     fs::write(&saved, &bytes).unwrap();
     assert!(read_backup(&saved).is_err());
 
-    let backup = |by| {
+    let backup = |skipped| {
         let mut backup = read_backup(&file).unwrap();
         assert_eq!(backup.cluster(), old.identity().cluster);
-        backup.skip_revisions(by);
+        backup.skip_revisions(skipped);
         backup
     };
     let cluster = InitialCluster::parse("new", "n1=http://127.0.0.1:1").unwrap();
-    let beginning = cluster.beginning("n1").unwrap();
+    let bootstrap = cluster.bootstrap_config("n1").unwrap();
     let path = directory.path().join("new/data");
-    restore(&path, backup(1000), beginning.clone()).unwrap();
-    let again = restore(&path, backup(0), beginning.clone());
+    restore(&path, backup(1000), bootstrap.clone()).unwrap();
+    let again = restore(&path, backup(0), bootstrap.clone());
     assert!(matches!(again, Err(RestoreError::NotEmpty)), "{again:?}");
 
     let moved = "http://127.0.0.1:2";
     for _ in 0..2 {
         let new = Member::open(options(&directory.path().join("new"))).unwrap();
-        new.announce(Announcement {
+        new.announce(MemberAnnouncement {
             name: "n1".into(),
             peer_urls: vec![moved.into()],
-            ..Announcement::default()
+            ..MemberAnnouncement::default()
         });
-        assert_eq!(new.identity(), beginning.identity());
+        assert_eq!(new.identity(), bootstrap.identity());
         let members = new.cluster().members(Consistency::Linearizable).await.unwrap();
         let ids: Vec<_> = members.iter().map(|info| info.id).collect();
-        assert_eq!(ids, [beginning.identity().member]);
+        assert_eq!(ids, [bootstrap.identity().member]);
         assert_eq!(value(&new.store(), "key").await.as_deref(), Some("value"));
         let next = put(&new.store(), "next", "value").await.unwrap();
         assert!(next.get() > newest.get() + 1000, "{next} comes after {newest}");

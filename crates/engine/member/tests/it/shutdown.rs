@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use synod_store::{Error, KeyRange, SYNOD, Store, WatchRequest};
 
-use crate::subject::{open, put};
+use crate::support::{open, put};
 
-const DEADLINE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_taken_before_a_shutdown_are_answered_and_later_ones_refused() {
+async fn shutdown_finishes_accepted_writes_and_rejects_new_ones() {
     let directory = tempfile::tempdir().unwrap();
     let member = open(directory.path());
     let store = member.store();
@@ -21,16 +21,16 @@ async fn writes_taken_before_a_shutdown_are_answered_and_later_ones_refused() {
         })
         .collect();
     member.shutdown().await;
-    let mut taken = 0;
+    let mut accepted = 0;
     for write in writes {
         match write.await.unwrap() {
-            Ok(_) => taken += 1,
+            Ok(_) => accepted += 1,
             Err(Error::Stopped { .. }) => {}
             Err(other) => panic!("neither done nor refused: {other}"),
         }
     }
     assert!(matches!(put(&store, "late", "value").await, Err(Error::Stopped { .. })));
-    assert_eq!(tokio::time::timeout(DEADLINE, stopped).await.unwrap(), "it was shut down");
+    assert_eq!(tokio::time::timeout(TIMEOUT, stopped).await.unwrap(), "it was shut down");
 
     let member = open(directory.path());
     let keys = member
@@ -41,11 +41,11 @@ async fn writes_taken_before_a_shutdown_are_answered_and_later_ones_refused() {
         )
         .await
         .unwrap();
-    assert_eq!(keys.count, taken);
+    assert_eq!(keys.count, accepted);
 }
 
 #[tokio::test]
-async fn watches_end_with_their_member() {
+async fn shutdown_ends_watches() {
     let directory = tempfile::tempdir().unwrap();
     let member = open(directory.path());
     let request = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from: None };
@@ -53,12 +53,12 @@ async fn watches_end_with_their_member() {
     put(&member.store(), "key", "value").await.unwrap();
     assert_eq!(watch.next().await.unwrap().events.len(), 1);
     member.shutdown().await;
-    let end = tokio::time::timeout(DEADLINE, watch.next()).await.unwrap();
+    let end = tokio::time::timeout(TIMEOUT, watch.next()).await.unwrap();
     assert!(matches!(end, Err(Error::Stopped { .. })), "{end:?}");
 }
 
 #[tokio::test]
-async fn a_dropped_member_frees_its_directory() {
+async fn drop_unlocks_directory() {
     let directory = tempfile::tempdir().unwrap();
     let member = open(directory.path());
     let store = member.store();
@@ -68,7 +68,7 @@ async fn a_dropped_member_frees_its_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_that_lags_misses_nothing() {
+async fn slow_watcher_misses_no_events() {
     let directory = tempfile::tempdir().unwrap();
     let member = open(directory.path());
     let store = member.store();
@@ -79,7 +79,7 @@ async fn a_reader_that_lags_misses_nothing() {
     }
     let mut seen = Vec::new();
     while seen.len() < 200 {
-        let batch = tokio::time::timeout(DEADLINE, watch.next()).await.unwrap().unwrap();
+        let batch = tokio::time::timeout(TIMEOUT, watch.next()).await.unwrap().unwrap();
         seen.extend(batch.events.iter().map(|event| event.kv.mod_revision.get()));
     }
     let start = watch.start().get();

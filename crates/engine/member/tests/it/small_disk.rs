@@ -9,39 +9,43 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use synod_keyspace::HistoryBudget;
-use synod_member::{Member, OpenError, Options};
+use synod_member::{Member, MemberOptions, OpenMemberError};
 use synod_store::{Error, SYNOD, Store};
 
-use crate::subject::{put, value};
+use crate::support::{put, value};
 
 /// Where the small disk is, within the namespace.
 const DISK: &str = "SYNOD_TEST_SMALL_DISK";
 
 /// How long a write may take to find room.
-const PATIENCE: Duration = Duration::from_secs(45);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Room for two snapshots of 4 MB and for the log from the newer one on; not for a third snapshot and the
 /// log from the older one on.
 #[test]
-fn a_member_outlives_snapshots_that_do_not_fit() {
-    on_disk(24 << 20, "a_member_outlives_snapshots_that_do_not_fit", write_and_restart);
+fn survives_snapshots_that_do_not_fit() {
+    with_small_disk(24 << 20, "a_member_outlives_snapshots_that_do_not_fit", write_and_restart);
 }
 
 /// Room for two segments of the usual size, and for little else.
 #[test]
-fn a_member_starts_on_150_mb_that_were_filled_and_emptied() {
-    on_disk(150_000_000, "a_member_starts_on_150_mb_that_were_filled_and_emptied", fill_and_empty);
+fn restarts_after_disk_was_filled_and_freed() {
+    with_small_disk(
+        150_000_000,
+        "a_member_starts_on_150_mb_that_were_filled_and_emptied",
+        fill_and_empty,
+    );
 }
 
 #[test]
-fn a_write_that_times_out_names_the_full_disk() {
-    on_disk(8 << 20, "a_write_that_times_out_names_the_full_disk", async |disk: &Path| {
-        let mut options = Options::new(disk.join("data"));
+fn write_timeout_reports_full_disk() {
+    with_small_disk(8 << 20, "a_write_that_times_out_names_the_full_disk", async |disk: &Path| {
+        let mut options = MemberOptions::new(disk.join("data"));
         options.replica.segment_bytes = 1 << 20;
         options.replica.raft.request_timeout = Duration::from_millis(200);
         let member = Member::open(options).expect("a start on a small disk");
         let (store, body) = (member.store(), "x".repeat(64 << 10));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WRITE_TIMEOUT;
         let write_until_committed = async || {
             while let Err(error) = put(&store, "key", "value").await {
                 assert!(Instant::now() < deadline, "{error}");
@@ -62,10 +66,10 @@ fn a_write_that_times_out_names_the_full_disk() {
 }
 
 /// Runs the test of this `name` once more, and there runs `work` on a disk of so many bytes.
-fn on_disk(bytes: u64, name: &str, work: impl AsyncFnOnce(&Path)) {
+fn with_small_disk(bytes: u64, name: &str, body: impl AsyncFnOnce(&Path)) {
     if let Some(disk) = std::env::var_os(DISK) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        return runtime.block_on(work(Path::new(&disk)));
+        return runtime.block_on(body(Path::new(&disk)));
     }
     let mount = format!(r#"mount -t tmpfs -o size={bytes} tmpfs "${DISK}" && exec "$0" "$@""#);
     let directory = tempfile::tempdir().unwrap();
@@ -79,14 +83,15 @@ fn on_disk(bytes: u64, name: &str, work: impl AsyncFnOnce(&Path)) {
         return std::io::stderr().write_all(b"\nSKIPPED: no disk can be mounted here\n\n").unwrap();
     }
     let test = format!("small_disk::{name}");
-    let ran = unshare(&std::env::current_exe().unwrap(), &["--exact", &test, "--nocapture"]);
-    let ran = ran.unwrap();
-    let (out, error) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
-    assert!(ran.status.success() && out.contains("1 passed"), "{out}{error}");
+    let output = unshare(&std::env::current_exe().unwrap(), &["--exact", &test, "--nocapture"]);
+    let output = output.unwrap();
+    let (out, error) =
+        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success() && out.contains("1 passed"), "{out}{error}");
 }
 
 async fn write_and_restart(disk: &Path) {
-    let mut options = Options::new(disk.join("data"));
+    let mut options = MemberOptions::new(disk.join("data"));
     options.replica.segment_bytes = 4 << 20;
     options.replica.snapshot_after_bytes = 4 << 20;
     options.replica.history =
@@ -98,15 +103,15 @@ async fn write_and_restart(disk: &Path) {
         for n in 0..4000 {
             let key = format!("key-{:03}", n % 400);
             let value = format!("{round} {n} {body}");
-            let give_up = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + WRITE_TIMEOUT;
             // On a busy machine the log gets ahead of the snapshot that makes room for it, and a writer hears so.
             while let Err(error) = put(&store, &key, &value).await {
-                assert!(Instant::now() < give_up, "the member works on: {error}");
+                assert!(Instant::now() < deadline, "the member works on: {error}");
             }
             if n % 900 == 899 {
                 // The writer waits for a snapshot. Else the log of a busy machine can take the snapshot's room.
                 while let Err(error) = store.snapshot().await {
-                    assert!(Instant::now() < give_up, "no room is made: {error}");
+                    assert!(Instant::now() < deadline, "no room is made: {error}");
                 }
             }
         }
@@ -123,9 +128,9 @@ async fn write_and_restart(disk: &Path) {
     member.store().snapshot().await.expect("there is room again");
     member.shutdown().await;
     // A new member has nothing that it could do meanwhile, and does not wait.
-    let options = Options::new(disk.join("new"));
+    let options = MemberOptions::new(disk.join("new"));
     let error = Member::open(options).expect_err("a log needs more than the whole disk");
-    assert!(matches!(error, OpenError::Full { .. }), "{error}");
+    assert!(matches!(error, OpenMemberError::DiskFull { .. }), "{error}");
 }
 
 /// Takes all room that is left.
@@ -137,7 +142,7 @@ fn fill(disk: &Path) -> std::fs::File {
 
 /// More is written than the disk holds, to 3 MB of keys.
 async fn fill_and_empty(disk: &Path) {
-    let options = Options::new(disk.join("data"));
+    let options = MemberOptions::new(disk.join("data"));
     let body = "x".repeat(128 << 10);
     for round in 0..3 {
         let member = Member::open(options.clone()).expect("a start on a disk that was emptied");

@@ -10,14 +10,14 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use synod_member::{Member, MemberStore, Options};
+use synod_member::{Member, MemberOptions, MemberStore};
 use synod_store::{Consistency, Error, KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn};
 
 const ROUNDS: u64 = 24;
 /// Concurrent writers of a child: enough that batches hold several writes.
 const WRITERS: u64 = 8;
 /// Writes of a child that has little room: enough for several tries to make a snapshot.
-const WRITES_STARVED: u64 = 3000;
+const SIZE_LIMITED_WRITES: u64 = 3000;
 
 fn main() {
     let args: Vec<String> = std::env::args().collect();
@@ -30,9 +30,9 @@ fn main() {
         _ => {
             every_acknowledged_write_survives_sigkill();
             println!("test every_acknowledged_write_survives_sigkill ... ok");
-            a_full_disk_stops_the_member_and_loses_nothing();
+            full_disk_stops_member_without_data_loss();
             println!("test a_full_disk_stops_the_member_and_loses_nothing ... ok");
-            a_snapshot_without_room_ends_no_member();
+            member_survives_failed_snapshot();
             println!("test a_snapshot_without_room_ends_no_member ... ok");
         }
     }
@@ -50,19 +50,19 @@ fn every_acknowledged_write_survives_sigkill() {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         // Every fourth is killed while it opens.
         let lines = if round % 4 == 0 { 0 } else { (random >> 33) % 1500 };
-        let mut child = start("child-writer", directory.path(), &round.to_string());
+        let mut child = spawn_child("child-writer", directory.path(), &round.to_string());
         let mut output = BufReader::new(child.stdout.take().expect("it is piped")).lines();
         for _ in 0..lines {
-            note(&mut acknowledged, &output.next().expect("it writes on").expect("text"));
+            record_ack(&mut acknowledged, &output.next().expect("it writes on").expect("text"));
         }
         child.kill().expect("it runs until it is killed");
         child.wait().expect("it was started here");
         // A line that the kill cut short was printed after its acknowledgement all the same, but
         // it can't be read.
         for line in output {
-            note(&mut acknowledged, &line.expect("text"));
+            record_ack(&mut acknowledged, &line.expect("text"));
         }
-        snapshots += u64::from(check(directory.path(), &acknowledged).get() > 0);
+        snapshots += u64::from(assert_recovers(directory.path(), &acknowledged).get() > 0);
     }
     let writes = acknowledged.len() as u64;
     assert!(writes > 100 * rounds, "{writes} writes in {rounds} rounds");
@@ -70,42 +70,42 @@ fn every_acknowledged_write_survives_sigkill() {
     println!("{writes} writes were acknowledged, {rounds} processes killed");
 }
 
-fn a_full_disk_stops_the_member_and_loses_nothing() {
+fn full_disk_stops_member_without_data_loss() {
     // Not even the second segment can be made.
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (acknowledged, stopped) = starve(directory.path(), 40 << 10);
+    let (acknowledged, stopped) = run_with_size_limit(directory.path(), 40 << 10);
     let reason = stopped.expect("it said why it stopped");
     assert!(reason.contains("wal-") && reason.contains("File too large"), "{reason}");
     assert!(acknowledged.len() > 20, "{} writes before: {reason}", acknowledged.len());
-    check(directory.path(), &acknowledged);
+    assert_recovers(directory.path(), &acknowledged);
 }
 
-fn a_snapshot_without_room_ends_no_member() {
+fn member_survives_failed_snapshot() {
     // There is room for segments, and not for a snapshot of all that they hold.
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (acknowledged, stopped) = starve(directory.path(), 65 << 10);
-    assert_eq!((acknowledged.len() as u64, stopped), (1 + WRITES_STARVED, None));
-    check(directory.path(), &acknowledged);
+    let (acknowledged, stopped) = run_with_size_limit(directory.path(), 65 << 10);
+    assert_eq!((acknowledged.len() as u64, stopped), (1 + SIZE_LIMITED_WRITES, None));
+    assert_recovers(directory.path(), &acknowledged);
 }
 
 /// Lets a member write that may have no file above the limit. Answers what it acknowledged, and why it
 /// stopped, if it did.
-fn starve(directory: &Path, limit: u64) -> (BTreeMap<String, u64>, Option<String>) {
-    let mut child = start("child-starved", directory, &limit.to_string());
+fn run_with_size_limit(directory: &Path, limit: u64) -> (BTreeMap<String, u64>, Option<String>) {
+    let mut child = spawn_child("child-starved", directory, &limit.to_string());
     let mut acknowledged = BTreeMap::new();
     let mut stopped = None;
     for line in BufReader::new(child.stdout.take().expect("it is piped")).lines() {
         let line = line.expect("text");
         match line.strip_prefix("stopped ") {
             Some(text) => stopped = Some(text.to_owned()),
-            None => note(&mut acknowledged, &line),
+            None => record_ack(&mut acknowledged, &line),
         }
     }
     assert!(child.wait().expect("it was started here").success());
     (acknowledged, stopped)
 }
 
-fn start(role: &str, directory: &Path, argument: &str) -> Child {
+fn spawn_child(role: &str, directory: &Path, argument: &str) -> Child {
     let program = std::env::current_exe().expect("this program has a path");
     Command::new(program)
         .args([role, directory.to_str().expect("a plain path"), argument])
@@ -115,7 +115,7 @@ fn start(role: &str, directory: &Path, argument: &str) -> Child {
 }
 
 /// Notes an acknowledgement: key and revision. A line cut short by the kill is none.
-fn note(acknowledged: &mut BTreeMap<String, u64>, line: &str) {
+fn record_ack(acknowledged: &mut BTreeMap<String, u64>, line: &str) {
     if let Some((key, revision)) = line.strip_suffix('.').and_then(|line| line.split_once(' ')) {
         acknowledged.insert(key.to_owned(), revision.parse().expect("a revision"));
     }
@@ -123,7 +123,10 @@ fn note(acknowledged: &mut BTreeMap<String, u64>, line: &str) {
 
 /// Opens the directory and looks for every acknowledged write. Answers the snapshot it started
 /// from.
-fn check(directory: &Path, acknowledged: &BTreeMap<String, u64>) -> synod_store::LogIndex {
+fn assert_recovers(
+    directory: &Path,
+    acknowledged: &BTreeMap<String, u64>,
+) -> synod_store::LogIndex {
     let member = Member::open(options(directory)).expect("a killed process damages nothing");
     runtime().block_on(async {
         let all = RangeRequest::new(SYNOD, KeyRange::all());
@@ -137,8 +140,8 @@ fn check(directory: &Path, acknowledged: &BTreeMap<String, u64>) -> synod_store:
     member.recovery_report().snapshot
 }
 
-fn options(directory: &Path) -> Options {
-    let mut options = Options::new(directory.join("data"));
+fn options(directory: &Path) -> MemberOptions {
+    let mut options = MemberOptions::new(directory.join("data"));
     options.replica.segment_bytes = 64 << 10;
     options.replica.snapshot_after_bytes = 100 << 10;
     options.replica.snapshot_chunk_bytes = 8 << 10;
@@ -174,16 +177,16 @@ fn write_until_full(directory: &str, limit: u64) {
         // With the first write the first segment is there.
         write(&store, "first").await.expect("there is space at first");
         synod_sys::limit::limit_file_size(Some(limit)).expect("lowering is allowed");
-        let mut first = None;
-        for n in 0..WRITES_STARVED {
+        let mut first_error = None;
+        for n in 0..SIZE_LIMITED_WRITES {
             if let Err(error) = write(&store, &format!("key-{n}")).await {
-                first = Some(error);
+                first_error = Some(error);
                 break;
             }
         }
-        let Some(first) = first else { return };
-        let in_doubt = matches!(first, Error::Unknown { .. } | Error::Stopped { .. });
-        assert!(in_doubt, "the disk was full: {first}");
+        let Some(first_error) = first_error else { return };
+        let is_disk_error = matches!(first_error, Error::Unknown { .. } | Error::Stopped { .. });
+        assert!(is_disk_error, "the disk was full: {first_error}");
         let Err(Error::Stopped { reason }) = write(&store, "later").await else {
             panic!("a stopped member takes no writes")
         };

@@ -65,8 +65,8 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
     let (known, reports, keyspaces, leases) =
         tokio::join!(known, (parts.members)(), keyspaces(&console), leases(&console));
     // Members on other machines are not asked, so nothing is said of them.
-    let asks_all =
-        parts.cluster.watched().is_some() || reports.iter().any(|report| report.watched.is_some());
+    let asks_all = parts.cluster.watch_revisions().is_some()
+        || reports.iter().any(|report| report.watched.is_some());
     let mut members: Vec<_> =
         known.iter().map(|info| Member::new(info, &reports, asks_all)).collect();
     members.sort_by(|one, other| one.name.cmp(&other.name));

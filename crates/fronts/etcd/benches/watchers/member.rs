@@ -46,7 +46,7 @@ impl Drop for Served {
 /// Serves until the input ends.
 pub(crate) async fn serve() {
     let directory = tempfile::tempdir().unwrap();
-    let member = Member::open(synod_member::Options::new(directory.path())).unwrap();
+    let member = Member::open(synod_member::MemberOptions::new(directory.path())).unwrap();
     let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
     let tasks = Tasks::new();
     let front = Front::new(store, cluster, Options::default(), &tasks).await.unwrap();

@@ -12,7 +12,7 @@ use synod_etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
     MemberAddRequest, MemberRemoveRequest, MemberUpdateRequest, PutRequest,
 };
-use synod_member::{InitialCluster, Member, Network};
+use synod_member::{InitialCluster, Member, PeerNetworkOptions};
 use synod_net::Security;
 use synod_store::Cluster as _;
 use synod_task::Tasks;
@@ -46,10 +46,10 @@ impl Cluster {
         let initial = InitialCluster::parse("test", &pairs.join(",")).unwrap();
         let tasks = Tasks::new();
         let members = names.map(|name| {
-            let mut options = synod_member::Options::new(directory.path().join(name));
-            options.beginning = Some(initial.beginning(name).unwrap());
+            let mut options = synod_member::MemberOptions::new(directory.path().join(name));
+            options.bootstrap = Some(initial.bootstrap_config(name).unwrap());
             let (listen, security) = (address(name).parse().unwrap(), Security::LoopbackOnly);
-            options.network = Some(Network { listen, security, authority: None });
+            options.network = Some(PeerNetworkOptions { listen, security, authority: None });
             Member::open(options).unwrap()
         });
         let mut fronts = Vec::new();

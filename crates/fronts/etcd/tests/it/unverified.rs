@@ -10,7 +10,7 @@ use synod_etcd_proto::etcdserverpb::kv_client::KvClient;
 use synod_etcd_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use synod_etcd_proto::etcdserverpb::{MemberListRequest, PutRequest, StatusRequest};
 use synod_etcd_store::EtcdStore;
-use synod_member::party::{PartyMember, PartyOptions};
+use synod_member::party::{PbftMember, PbftMemberOptions};
 use synod_pbft::{EpochChain, Roster, RosterMember, Signer};
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_store::Error;
@@ -21,7 +21,7 @@ use crate::http::exchange;
 use crate::world::{Connection, World, dial, origin};
 
 /// Four parties, and the front of the first.
-async fn start(directory: &TempDir, tasks: &Tasks) -> (Vec<PartyMember>, Front) {
+async fn start(directory: &TempDir, tasks: &Tasks) -> (Vec<PbftMember>, Front) {
     let key = |seed| SigningKey::from_seed([seed; 32]);
     let member = |seed: u8| {
         let peer = synod_testkit::reserved_address_on([127, 0, 1, seed].into());
@@ -39,9 +39,9 @@ async fn start(directory: &TempDir, tasks: &Tasks) -> (Vec<PartyMember>, Front) 
     let open = |(member, seed): (&RosterMember, u8)| {
         let (dir, peer) = (directory.path().join(&member.name), member.peer_address.parse());
         let mut options =
-            PartyOptions::new(dir, key(seed), EpochChain::new(roster.clone()), peer.unwrap());
+            PbftMemberOptions::new(dir, key(seed), EpochChain::new(roster.clone()), peer.unwrap());
         options.replica.machine.segment_bytes = 8 << 20;
-        PartyMember::open(options).unwrap()
+        PbftMember::open(options).unwrap()
     };
     let parties: Vec<_> = roster.members().iter().zip(1..).map(open).collect();
     let (store, cluster) = (Arc::new(parties[0].store()), Arc::new(parties[0].cluster()));

@@ -23,7 +23,7 @@ use synod_etcd_proto::etcdserverpb::{
 };
 use synod_etcd_proto::v3electionpb::election_client::ElectionClient;
 use synod_etcd_proto::v3lockpb::lock_client::LockClient;
-use synod_member::{Announcement, Member};
+use synod_member::{Member, MemberAnnouncement};
 use synod_serve::{Entry, Front as _, Io, Listener, Metrics, Room};
 use synod_store::{Cluster, Consistency, Store};
 use synod_task::Tasks;
@@ -62,10 +62,14 @@ impl World {
 
     pub(crate) async fn with(options: Options) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let member = Member::open(synod_member::Options::new(directory.path())).unwrap();
+        let member = Member::open(synod_member::MemberOptions::new(directory.path())).unwrap();
         let tasks = Tasks::new();
         let client_urls = vec!["http://127.0.0.1:2379".into()];
-        member.announce(Announcement { name: "alone".into(), client_urls, ..Default::default() });
+        member.announce(MemberAnnouncement {
+            name: "alone".into(),
+            client_urls,
+            ..Default::default()
+        });
         let cluster = member.cluster();
         while cluster.members(Consistency::Linearizable).await.unwrap()[0].name.is_empty() {
             tokio::task::yield_now().await;

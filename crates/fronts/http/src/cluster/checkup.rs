@@ -44,7 +44,7 @@ fn member_vitals(vitals: synod_store::Vitals, clock_offset_ms: i64) -> Vitals {
 }
 
 pub(crate) async fn show(State(api): State<ClusterApi>) -> Result<Json<Checkup>, Problem> {
-    let checked = api.cluster().checkup().await?;
+    let checked = api.cluster().check_health().await?;
     let members = checked.map(|all| all.into_iter().map(checked_member).collect());
     Ok(Json(Checkup { members }))
 }

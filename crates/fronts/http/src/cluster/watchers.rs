@@ -7,6 +7,6 @@ use synod_rest::Json;
 use crate::cluster::ClusterApi;
 
 pub(crate) async fn list(State(api): State<ClusterApi>) -> Json<Watchers> {
-    let watched = api.cluster().watched();
+    let watched = api.cluster().watch_revisions();
     Json(Watchers { watched: watched.map(|all| all.into_iter().map(WatchedRange::from).collect()) })
 }

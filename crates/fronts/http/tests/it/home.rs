@@ -66,7 +66,7 @@ impl Home {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (store, tasks) = (MemoryStore::new(), Tasks::new());
         let port: Arc<dyn Store> = Arc::new(store.clone());
-        let mut options = synod_member::Options::new(dir.path().join("member"));
+        let mut options = synod_member::MemberOptions::new(dir.path().join("member"));
         options.replica.segment_bytes = 64 << 10;
         let member = Member::open(options).expect("an empty directory");
         let telemetry = Telemetry::open(&dir.path().join("telemetry"), Default::default());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_base::encode_to_vec;
 use synod_byzantine::PbftCall;
-use synod_member::party::{PartyMember, PartyOptions};
+use synod_member::party::{PbftMember, PbftMemberOptions};
 use synod_pbft::{Epoch, EpochChain, RosterMember, SignedReply, Signer};
 use synod_pbft_client::receipt::{self, Receipt};
 use synod_pbft_client::{Endorsed, Quorum, survey};
@@ -28,7 +28,7 @@ struct Parties {
 }
 
 struct Running {
-    member: PartyMember,
+    member: PbftMember,
     front: Tasks,
 }
 
@@ -63,10 +63,10 @@ impl Parties {
     async fn run(&mut self, seed: u8, epochs: &EpochChain, listener: Listener) {
         let entry = epochs.current().roster.member_by_key(Signer::public_key(&key(seed))).unwrap();
         let (dir, peer) = (self.directory.path().join(&entry.name), entry.peer_address.parse());
-        let mut options = PartyOptions::new(dir, key(seed), epochs.clone(), peer.unwrap());
+        let mut options = PbftMemberOptions::new(dir, key(seed), epochs.clone(), peer.unwrap());
         // The usual ones take 64 MiB of disk for a log of a few entries.
         options.replica.machine.segment_bytes = 8 << 20;
-        let (member, front) = (PartyMember::open(options).unwrap(), Tasks::new());
+        let (member, front) = (PbftMember::open(options).unwrap(), Tasks::new());
         serve(listener, member.store(), member.cluster(), &front).await;
         self.running.push(Running { member, front });
     }

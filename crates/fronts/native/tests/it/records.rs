@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use synod_member::{Announcement, FEATURE_LEVEL};
+use synod_member::{FEATURE_LEVEL, MemberAnnouncement};
 use synod_store::{
     Append, Cluster, Op, Position, Put, RecordSelector, RecordsRequest, SYNOD, Store, StreamRecord,
     Txn,
@@ -19,7 +19,9 @@ const READERS: usize = 2_500;
 async fn readers_who_wait_are_in_nobodys_way_and_all_hear_of_a_record() {
     let subject = Subject::start().await;
     // With it comes the news that its release has streams.
-    subject.member.announce(Announcement { name: "n1".into(), ..Announcement::default() });
+    subject
+        .member
+        .announce(MemberAnnouncement { name: "n1".into(), ..MemberAnnouncement::default() });
     while subject.member.cluster().status().await.expect("it runs").feature_level < FEATURE_LEVEL {
         tokio::task::yield_now().await;
     }

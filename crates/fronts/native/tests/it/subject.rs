@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use synod_member::{Member, Options};
+use synod_member::{Member, MemberOptions};
 use synod_native::Front;
 use synod_remote::Remote;
 use synod_serve::{Entry, Listener, Metrics, Room};
@@ -20,7 +20,7 @@ pub(crate) struct Subject {
 impl Subject {
     pub(crate) async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let mut options = Options::new(directory.path().join("data"));
+        let mut options = MemberOptions::new(directory.path().join("data"));
         // The usual ones take 64 MiB of disk for a log of a few entries.
         options.replica.segment_bytes = 1 << 20;
         let member = Member::open(options).unwrap();

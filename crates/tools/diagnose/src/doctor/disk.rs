@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use synod_base::LogPosition;
 use synod_datadir::DataDir;
-use synod_member::{Inspection, OpenError};
+use synod_member::{DirectoryInspection, OpenMemberError};
 use synod_operation::{Failure, FailureKind};
 
 use super::Finding;
@@ -35,7 +35,7 @@ pub fn check(directory: &Path) -> Result<Vec<Finding>> {
     }
     let mut findings = match synod_member::inspect(&data_dir.store()) {
         Ok(inspection) => found(&inspection),
-        Err(OpenError::Lock(held)) => {
+        Err(OpenMemberError::Lock(held)) => {
             vec![Finding::good("data", format!("in use, so it was not read: {held}"))]
         }
         Err(error) => {
@@ -47,7 +47,7 @@ pub fn check(directory: &Path) -> Result<Vec<Finding>> {
     Ok(findings)
 }
 
-fn found(inspection: &Inspection) -> Vec<Finding> {
+fn found(inspection: &DirectoryInspection) -> Vec<Finding> {
     let report = &inspection.report;
     let mut findings = vec![Finding::good(
         "data",
@@ -60,7 +60,7 @@ fn found(inspection: &Inspection) -> Vec<Finding> {
         ),
     )];
     findings.push(Finding::good("position", position(report.last)));
-    if let Some(refusal) = &inspection.refusal {
+    if let Some(refusal) = &inspection.rejection {
         findings.push(Finding::bad("member", format!("it does not start from here: {refusal}")));
     }
     if let Some(damage) = &report.log_damage {

@@ -5,7 +5,8 @@ use synod_diagnosis::{Cause, Reason};
 
 /// Returns a finding if the store is in the data directory and its next log segment does not fit.
 pub fn full(data_dir: &DataDir) -> Option<Cause> {
-    let needed = u64::from(synod_member::Options::new(data_dir.store()).replica.segment_bytes);
+    let needed =
+        u64::from(synod_member::MemberOptions::new(data_dir.store()).replica.segment_bytes);
     let room = synod_sys::file::room(data_dir.path())?;
     if room.free >= needed || matches!(StoreChoice::of(data_dir), Ok(StoreChoice::Elsewhere(_))) {
         return None;

@@ -1,14 +1,14 @@
 //! Members that have applied different entries at the same positions.
 
-use synod_member::{OpenError, inspect, read_backup, restore};
+use synod_member::{OpenMemberError, inspect, read_backup, restore};
 use synod_wal::FileName;
 
 use super::*;
-use crate::subject::open;
+use crate::support::open;
 
 /// Returns a stopped cluster in which `owner` is `ann` on n1 and `bob` on the others, at the same log position.
-async fn diverged_cluster() -> Cluster {
-    let cluster = Cluster::starting(0, 3);
+async fn diverged_cluster() -> InProcessCluster {
+    let cluster = InProcessCluster::partly_started(0, 3);
     for (owner, names) in [("ann", &["n1"][..]), ("bob", &["n2", "n3"])] {
         let source = open(&cluster.path(owner));
         put(&source.store(), "owner", owner).await.unwrap();
@@ -16,16 +16,16 @@ async fn diverged_cluster() -> Cluster {
         source.shutdown().await;
         let file = cluster.path(owner).join("data").join(FileName::Snapshot(index).to_string());
         for name in names {
-            let beginning = cluster.initial(3).beginning(name).unwrap();
-            restore(&cluster.path(name).join("data"), read_backup(&file).unwrap(), beginning)
+            let bootstrap = cluster.initial_cluster(3).bootstrap_config(name).unwrap();
+            restore(&cluster.path(name).join("data"), read_backup(&file).unwrap(), bootstrap)
                 .unwrap();
         }
     }
     cluster
 }
 
-async fn expect_only_n1_to_stop(cluster: &mut Cluster) {
-    let stopped = tokio::time::timeout(DEADLINE, cluster.members["n1"].stopped()).await.unwrap();
+async fn expect_only_n1_to_stop(cluster: &mut InProcessCluster) {
+    let stopped = tokio::time::timeout(TIMEOUT, cluster.members["n1"].stopped()).await.unwrap();
     assert!(stopped.contains("[SYN-0020]"), "{stopped}");
     let verified = tokio::time::timeout(Duration::ZERO, cluster.members["n1"].verified()).await;
     assert!(verified.is_err(), "n1 was allowed to serve");
@@ -38,7 +38,7 @@ async fn expect_only_n1_to_stop(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_diverged_member_stops_under_load_and_does_not_start_again() {
+async fn diverged_member_stops_permanently_under_load() {
     let mut cluster = diverged_cluster().await;
     cluster.start("n2", None);
     cluster.start("n3", None);
@@ -55,13 +55,13 @@ async fn a_diverged_member_stops_under_load_and_does_not_start_again() {
     load.await.unwrap();
 
     let reopened = Member::open(cluster.options("n1", None));
-    assert!(matches!(reopened, Err(OpenError::Diverged(_))), "{reopened:?}");
-    let refusal = inspect(&cluster.path("n1").join("data")).unwrap().refusal;
-    assert!(refusal.unwrap().contains("[SYN-0020]"));
+    assert!(matches!(reopened, Err(OpenMemberError::Diverged(_))), "{reopened:?}");
+    let rejection = inspect(&cluster.path("n1").join("data")).unwrap().rejection;
+    assert!(rejection.unwrap().contains("[SYN-0020]"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tie_suspends_both_members_until_the_third_outvotes_the_leader() {
+async fn tie_suspends_both_until_third_member_starts() {
     let mut cluster = diverged_cluster().await;
     cluster.start("n1", None);
     cluster.start("n2", None);
@@ -72,7 +72,7 @@ async fn a_tie_suspends_both_members_until_the_third_outvotes_the_leader() {
         assert!(matches!(put(&store, "key", "x").await, Err(Error::Busy)));
     }
     eventually("n1 leads", async || {
-        let _ = cluster.port("n1").transfer_leadership(Some(cluster.id("n1"))).await;
+        let _ = cluster.admin("n1").transfer_leadership(Some(cluster.id("n1"))).await;
         (cluster.leader().await == "n1").then_some(())
     })
     .await;

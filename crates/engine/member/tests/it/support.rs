@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use synod_member::{Member, MemberStore, Options};
+use synod_member::{Member, MemberOptions, MemberStore};
 use synod_store::{
     Consistency, Error, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn,
 };
 
 /// Small sizes, so that a short run crosses segments and snapshots.
-pub(crate) fn options(directory: &Path) -> Options {
-    let mut options = Options::new(directory.join("data"));
+pub(crate) fn options(directory: &Path) -> MemberOptions {
+    let mut options = MemberOptions::new(directory.join("data"));
     options.replica.segment_bytes = 64 << 10;
     options.replica.snapshot_after_bytes = 128 << 10;
     options.replica.snapshot_chunk_bytes = 4 << 10;

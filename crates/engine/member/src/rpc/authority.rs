@@ -13,35 +13,35 @@ use synod_net::{AskError, Security};
 use synod_store::{ChangeError, Consistency, Error};
 use tokio::sync::watch;
 
-use crate::desk::Desk;
-use crate::roster::Roster;
+use crate::roster::MemberRoster;
+use crate::rpc::RpcHandler;
 use crate::store::MemberStore;
 use crate::topic;
 
 /// The receiver writes one small file.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Which authority a member takes from another, and where it puts it. Clones are the same.
 #[derive(Clone)]
-pub(crate) struct Custody {
+pub(crate) struct AuthorityStore {
     /// The digest of the authority that has signed this member's certificate.
     trusted: watch::Sender<Option<Sha256Digest>>,
     file: Option<PathBuf>,
 }
 
-impl Custody {
+impl AuthorityStore {
     pub(crate) fn new(security: Option<&Security>, file: Option<PathBuf>) -> Self {
-        let trusted = security.and_then(signer);
+        let trusted = security.and_then(issuer_digest);
         Self { trusted: watch::Sender::new(trusted), file }
     }
 
     /// The member shows another certificate from now on.
-    pub(crate) fn trust(&self, signer: Option<Sha256Digest>) {
-        self.trusted.send_replace(signer);
+    pub(crate) fn trust(&self, issuer: Option<Sha256Digest>) {
+        self.trusted.send_replace(issuer);
     }
 
     /// Checks the authority, and writes it durably.
-    fn take(&self, pem: &[u8]) -> Result<ClusterCa, String> {
+    fn save(&self, pem: &[u8]) -> Result<ClusterCa, String> {
         let authority = ClusterCa::from_pem(&String::from_utf8_lossy(pem));
         let authority = authority.map_err(|error| error.to_string())?;
         if *self.trusted.borrow() != Some(authority.digest()) {
@@ -57,7 +57,7 @@ impl Custody {
 }
 
 /// The digest of the authority behind the certificate that a member shows.
-pub(crate) fn signer(security: &Security) -> Option<Sha256Digest> {
+pub(crate) fn issuer_digest(security: &Security) -> Option<Sha256Digest> {
     match security {
         Security::Certificates(own) => Some(sha256(own.authority_certificate())),
         _ => None,
@@ -65,12 +65,12 @@ pub(crate) fn signer(security: &Security) -> Option<Sha256Digest> {
 }
 
 /// Answers a member that hands the authority over: with the reason if it was not taken.
-pub(crate) async fn on_shared(desk: &Desk, from: MemberId, pem: Vec<u8>) -> Vec<u8> {
-    let custody = desk.custody.clone();
-    let taken = tokio::task::spawn_blocking(move || custody.take(&pem)).await;
-    let refusal = match taken.unwrap_or_else(|panic| Err(panic.to_string())) {
+pub(crate) async fn handle_share(rpc: &RpcHandler, from: MemberId, pem: Vec<u8>) -> Vec<u8> {
+    let store = rpc.authority_store.clone();
+    let saved = tokio::task::spawn_blocking(move || store.save(&pem)).await;
+    let rejection = match saved.unwrap_or_else(|panic| Err(panic.to_string())) {
         Ok(authority) => {
-            desk.authority.send_replace(Some(Arc::new(authority)));
+            rpc.authority.send_replace(Some(Arc::new(authority)));
             tracing::info!(peer = %from, "this member holds the authority now");
             None
         }
@@ -79,28 +79,29 @@ pub(crate) async fn on_shared(desk: &Desk, from: MemberId, pem: Vec<u8>) -> Vec<
             Some(reason)
         }
     };
-    encode_to_vec(&refusal)
+    encode_to_vec(&rejection)
 }
 
 /// Hands the authority to the member `to`, which has it on its disk when this returns.
-pub(crate) async fn share(desk: &Desk, to: MemberId) -> Result<(), ChangeError> {
+pub(crate) async fn share(rpc: &RpcHandler, to: MemberId) -> Result<(), ChangeError> {
     let unsupported = |what: &'static str| Error::Unsupported { what: what.into() };
-    let peers = desk.leader.peers().filter(|_| desk.is_guarded);
+    let peers = rpc.leader.peers().filter(|_| rpc.requires_certificates);
     let peers = peers.ok_or(unsupported("an authority: its cluster was not made with --init"))?;
-    let authority = desk.authority().ok_or(unsupported(
+    let authority = rpc.authority().ok_or(unsupported(
         "sharing the authority from this member, which has no authority.pem; ask one that has",
     ))?;
     // A member that was removed must not get the key from one that has not heard of that yet.
-    Roster::read(&MemberStore::new(desk.leader.clone()), Consistency::Linearizable).await?;
-    let view = desk.leader.view().await?;
+    MemberRoster::read(&MemberStore::new(rpc.leader.clone()), Consistency::Linearizable).await?;
+    let view = rpc.leader.view().await?;
     if !view.membership.members().any(|member| member == to) {
         return Err(ChangeError::MemberNotFound(to));
     }
     if to == view.status.id {
         return Ok(());
     }
-    let answer = peers.ask(to, topic::AUTHORITY, authority.to_pem().as_bytes(), PATIENCE).await;
-    let reason = match answer.map(|answer| decode_all::<Option<String>>(&answer)) {
+    let response =
+        peers.ask(to, topic::AUTHORITY, authority.to_pem().as_bytes(), SHARE_TIMEOUT).await;
+    let reason = match response.map(|response| decode_all::<Option<String>>(&response)) {
         Ok(Ok(None)) => return Ok(()),
         Ok(Ok(Some(reason))) => reason,
         Ok(Err(error)) => format!("its answer can't be read: {error}"),

@@ -13,7 +13,7 @@ const VERSION: u8 = 1;
 
 /// Something that only the leader can do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Question {
+pub(crate) enum LeaderRequest {
     AddMember(NewMember),
     LeaseKeepAlive(LeaseId),
     LeaseStatus(LeaseId),
@@ -25,14 +25,14 @@ pub(crate) enum Question {
 
 /// What the leader answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Reply {
+pub(crate) enum LeaderResponse {
     Done,
     Lease(LeaseStatus),
     Member(MemberInfo),
     Transferred(MemberId),
 }
 
-impl Question {
+impl LeaderRequest {
     /// Whether asking twice does no more than asking once.
     pub(crate) fn is_idempotent(&self) -> bool {
         matches!(self, Self::LeaseKeepAlive(_) | Self::LeaseStatus(_))
@@ -75,15 +75,15 @@ impl Question {
         out
     }
 
-    pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         decode_all(bytes)
     }
 }
 
-impl Decode for Question {
+impl Decode for LeaderRequest {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         check_version(input)?;
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
             1 => Self::AddMember(NewMember {
                 peer_urls: Decode::decode(input)?,
@@ -95,17 +95,17 @@ impl Decode for Question {
             5 => Self::RemoveMember(Decode::decode(input)?),
             6 => Self::Transfer(Decode::decode(input)?),
             7 => Self::UpdateMember(Decode::decode(input)?, Decode::decode(input)?),
-            _ => return Err(at.error("a kind of question (1 to 7)")),
+            _ => return Err(start.error("a kind of question (1 to 7)")),
         })
     }
 }
 
-pub(crate) fn encode_answer(answer: &Result<Reply, ChangeError>) -> Vec<u8> {
+pub(crate) fn encode_result(response: &Result<LeaderResponse, ChangeError>) -> Vec<u8> {
     let mut out = vec![VERSION];
-    match answer {
+    match response {
         Ok(reply) => {
             out.push(0);
-            encode_reply(reply, &mut out);
+            encode_response(reply, &mut out);
         }
         Err(error) => {
             out.push(1);
@@ -116,31 +116,33 @@ pub(crate) fn encode_answer(answer: &Result<Reply, ChangeError>) -> Vec<u8> {
 }
 
 /// The answer that has these bytes.
-pub(crate) fn decode_answer(bytes: &[u8]) -> Result<Result<Reply, ChangeError>, DecodeError> {
+pub(crate) fn decode_result(
+    bytes: &[u8],
+) -> Result<Result<LeaderResponse, ChangeError>, DecodeError> {
     let mut input = Reader::new(bytes);
     check_version(&mut input)?;
     let is_error = bool::decode(&mut input)?;
-    let answer =
-        if is_error { Err(decode_error(&mut input)?) } else { Ok(decode_reply(&mut input)?) };
+    let response =
+        if is_error { Err(decode_error(&mut input)?) } else { Ok(decode_response(&mut input)?) };
     input.finish()?;
-    Ok(answer)
+    Ok(response)
 }
 
 fn check_version(input: &mut Reader<'_>) -> Result<(), DecodeError> {
-    let at = input.clone();
-    if u8::decode(input)? == VERSION { Ok(()) } else { Err(at.error("version 1")) }
+    let start = input.clone();
+    if u8::decode(input)? == VERSION { Ok(()) } else { Err(start.error("version 1")) }
 }
 
-fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
+fn encode_response(reply: &LeaderResponse, out: &mut Vec<u8>) {
     match reply {
-        Reply::Done => out.push(1),
-        Reply::Lease(LeaseStatus { id, ttl, remaining }) => {
+        LeaderResponse::Done => out.push(1),
+        LeaderResponse::Lease(LeaseStatus { id, ttl, remaining }) => {
             out.push(2);
             id.encode(out);
             nanos(*ttl).encode(out);
             nanos(*remaining).encode(out);
         }
-        Reply::Member(member) => {
+        LeaderResponse::Member(member) => {
             out.push(3);
             member.id.encode(out);
             member.name.encode(out);
@@ -148,31 +150,31 @@ fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
             member.client_urls.encode(out);
             member.is_learner.encode(out);
         }
-        Reply::Transferred(to) => {
+        LeaderResponse::Transferred(to) => {
             out.push(4);
             to.encode(out);
         }
     }
 }
 
-fn decode_reply(input: &mut Reader<'_>) -> Result<Reply, DecodeError> {
-    let at = input.clone();
+fn decode_response(input: &mut Reader<'_>) -> Result<LeaderResponse, DecodeError> {
+    let start = input.clone();
     Ok(match u8::decode(input)? {
-        1 => Reply::Done,
-        2 => Reply::Lease(LeaseStatus {
+        1 => LeaderResponse::Done,
+        2 => LeaderResponse::Lease(LeaseStatus {
             id: Decode::decode(input)?,
             ttl: Duration::from_nanos(Decode::decode(input)?),
             remaining: Duration::from_nanos(Decode::decode(input)?),
         }),
-        3 => Reply::Member(MemberInfo {
+        3 => LeaderResponse::Member(MemberInfo {
             id: Decode::decode(input)?,
             name: Decode::decode(input)?,
             peer_urls: Decode::decode(input)?,
             client_urls: Decode::decode(input)?,
             is_learner: Decode::decode(input)?,
         }),
-        4 => Reply::Transferred(Decode::decode(input)?),
-        _ => return Err(at.error("a kind of reply (1 to 4)")),
+        4 => LeaderResponse::Transferred(Decode::decode(input)?),
+        _ => return Err(start.error("a kind of reply (1 to 4)")),
     })
 }
 
@@ -202,9 +204,9 @@ fn encode_error(error: &ChangeError, out: &mut Vec<u8>) {
             url.encode(out);
         }
         ChangeError::QuorumAtRisk => out.push(9),
-        ChangeError::Store(Error::Refused(refusal)) => {
+        ChangeError::Store(Error::Refused(rejection)) => {
             out.push(10);
-            refusal.encode(out);
+            rejection.encode(out);
         }
         ChangeError::TransferTimedOut(after) => {
             out.push(11);
@@ -228,7 +230,7 @@ fn encode_error(error: &ChangeError, out: &mut Vec<u8>) {
 }
 
 fn decode_error(input: &mut Reader<'_>) -> Result<ChangeError, DecodeError> {
-    let at = input.clone();
+    let start = input.clone();
     Ok(match u8::decode(input)? {
         1 => ChangeError::Busy,
         2 => {
@@ -248,7 +250,7 @@ fn decode_error(input: &mut Reader<'_>) -> Result<ChangeError, DecodeError> {
             ChangeError::TooManyLearners(usize::try_from(count).unwrap_or(usize::MAX))
         }
         13 => ChangeError::Store(Error::Unknown { reason: Decode::decode(input)? }),
-        _ => return Err(at.error("a kind of error (1 to 13)")),
+        _ => return Err(start.error("a kind of error (1 to 13)")),
     })
 }
 
@@ -257,28 +259,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_have_fixed_bytes_and_are_read_back() {
+    fn requests_match_golden_bytes() {
         let id = MemberId::new(0x0102);
         let new = NewMember { peer_urls: vec!["ab".into()], is_learner: true };
-        let golden: [(Question, &[u8]); 7] = [
-            (Question::AddMember(new), &[1, 1, 1, 0, 0, 0, 2, 0, 0, 0, b'a', b'b', 1]),
-            (Question::LeaseKeepAlive(LeaseId::new(7)), &[1, 2, 7, 0, 0, 0, 0, 0, 0, 0]),
-            (Question::LeaseStatus(LeaseId::new(7)), &[1, 3, 7, 0, 0, 0, 0, 0, 0, 0]),
-            (Question::PromoteMember(id), &[1, 4, 2, 1, 0, 0, 0, 0, 0, 0]),
-            (Question::RemoveMember(id), &[1, 5, 2, 1, 0, 0, 0, 0, 0, 0]),
-            (Question::Transfer(None), &[1, 6, 0]),
-            (Question::UpdateMember(id, vec![]), &[1, 7, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]),
+        let golden: [(LeaderRequest, &[u8]); 7] = [
+            (LeaderRequest::AddMember(new), &[1, 1, 1, 0, 0, 0, 2, 0, 0, 0, b'a', b'b', 1]),
+            (LeaderRequest::LeaseKeepAlive(LeaseId::new(7)), &[1, 2, 7, 0, 0, 0, 0, 0, 0, 0]),
+            (LeaderRequest::LeaseStatus(LeaseId::new(7)), &[1, 3, 7, 0, 0, 0, 0, 0, 0, 0]),
+            (LeaderRequest::PromoteMember(id), &[1, 4, 2, 1, 0, 0, 0, 0, 0, 0]),
+            (LeaderRequest::RemoveMember(id), &[1, 5, 2, 1, 0, 0, 0, 0, 0, 0]),
+            (LeaderRequest::Transfer(None), &[1, 6, 0]),
+            (LeaderRequest::UpdateMember(id, vec![]), &[1, 7, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]),
         ];
-        for (question, bytes) in golden {
-            assert_eq!(question.to_bytes(), bytes);
-            assert_eq!(Question::read(bytes), Ok(question));
-            assert!(Question::read(&bytes[..bytes.len() - 1]).is_err());
+        for (request, bytes) in golden {
+            assert_eq!(request.to_bytes(), bytes);
+            assert_eq!(LeaderRequest::from_bytes(bytes), Ok(request));
+            assert!(LeaderRequest::from_bytes(&bytes[..bytes.len() - 1]).is_err());
         }
-        assert!(Question::read(&[2, 6, 0]).is_err(), "another version");
+        assert!(LeaderRequest::from_bytes(&[2, 6, 0]).is_err(), "another version");
     }
 
     #[test]
-    fn answers_come_back_as_they_were() {
+    fn responses_round_trip() {
         let id = MemberId::new(3);
         let lease = LeaseStatus {
             id: LeaseId::new(9),
@@ -292,13 +294,16 @@ mod tests {
             client_urls: vec!["http://a:2".into()],
             is_learner: true,
         };
-        for reply in
-            [Reply::Done, Reply::Lease(lease), Reply::Member(member), Reply::Transferred(id)]
-        {
-            let read = decode_answer(&encode_answer(&Ok(reply.clone()))).expect("whole");
-            assert_eq!(read.expect("a reply"), reply);
+        for reply in [
+            LeaderResponse::Done,
+            LeaderResponse::Lease(lease),
+            LeaderResponse::Member(member),
+            LeaderResponse::Transferred(id),
+        ] {
+            let decoded = decode_result(&encode_result(&Ok(reply.clone()))).expect("whole");
+            assert_eq!(decoded.expect("a reply"), reply);
         }
-        let lost = synod_keyspace::Error::LeaseNotFound(LeaseId::new(9));
+        let not_found = synod_keyspace::Error::LeaseNotFound(LeaseId::new(9));
         for error in [
             ChangeError::Busy,
             ChangeError::InvalidUrl { url: "x".into(), reason: "y".into() },
@@ -309,18 +314,18 @@ mod tests {
             ChangeError::NotReady(id),
             ChangeError::PeerUrlExists("http://a:1".into()),
             ChangeError::QuorumAtRisk,
-            ChangeError::Store(Error::Refused(lost)),
+            ChangeError::Store(Error::Refused(not_found)),
             ChangeError::TransferTimedOut(Duration::from_secs(1)),
             ChangeError::TooManyLearners(1),
         ] {
-            let read = decode_answer(&encode_answer(&Err(error.clone()))).expect("whole");
-            assert_eq!(read.expect_err("an error").to_string(), error.to_string());
+            let decoded = decode_result(&encode_result(&Err(error.clone()))).expect("whole");
+            assert_eq!(decoded.expect_err("an error").to_string(), error.to_string());
         }
         let unknown = ChangeError::Store(Error::Unknown { reason: "cut off".into() });
-        let read = decode_answer(&encode_answer(&Err(unknown))).expect("whole");
+        let decoded = decode_result(&encode_result(&Err(unknown))).expect("whole");
         assert!(
-            matches!(&read, Err(ChangeError::Store(Error::Unknown { reason })) if reason == "cut off"),
-            "{read:?}"
+            matches!(&decoded, Err(ChangeError::Store(Error::Unknown { reason })) if reason == "cut off"),
+            "{decoded:?}"
         );
     }
 }

@@ -7,17 +7,17 @@ use std::time::Duration;
 use synod_net::Handle;
 use synod_store::{Durations, Measured, PeerTraffic};
 
-use crate::slow_writes::Told;
+use crate::slow_writes::SlowWriteLog;
 
 /// What is measured, readable at any time. Clones are the same.
 #[derive(Clone)]
-pub(crate) struct Gauges {
-    pub(crate) log_syncs: Arc<Stopwatch>,
+pub(crate) struct MetricsHandle {
+    pub(crate) log_syncs: Arc<AtomicHistogram>,
     pub(crate) peers: Option<Handle>,
-    pub(crate) slow_writes: Told,
+    pub(crate) slow_writes: SlowWriteLog,
 }
 
-impl Gauges {
+impl MetricsHandle {
     pub(crate) fn read(&self) -> Measured {
         let peers = self.peers.iter().flat_map(Handle::peers);
         let peers = peers.map(|peer| PeerTraffic {
@@ -37,13 +37,13 @@ impl Gauges {
 
 /// Counts durations as they happen.
 #[derive(Default)]
-pub(crate) struct Stopwatch {
+pub(crate) struct AtomicHistogram {
     counts: [AtomicU64; Durations::BOUNDS.len() + 1],
     sum_us: AtomicU64,
 }
 
-impl Stopwatch {
-    pub(crate) fn note(&self, duration: Duration) {
+impl AtomicHistogram {
+    pub(crate) fn record(&self, duration: Duration) {
         self.counts[Durations::place(duration)].fetch_add(1, Ordering::Relaxed);
         let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         self.sum_us.fetch_add(micros, Ordering::Relaxed);

@@ -3,17 +3,17 @@
 use synod_store::{Error, WatchBatch};
 use tokio::sync::mpsc;
 
-use crate::core_thread::mailbox::{Message, OpenedWatch};
-use crate::watchers::Listed;
+use crate::core_thread::mailbox::{CoreMessage, WatchHandle};
+use crate::watch_registry::WatchRegistration;
 
 /// Moves batches until either end is gone. Dropping the future closes the watch.
 pub(crate) async fn run(
-    mut watch: OpenedWatch,
+    mut watch: WatchHandle,
     watcher: mpsc::Sender<Result<WatchBatch, Error>>,
-    _listed: Listed,
+    _registration: WatchRegistration,
 ) {
-    while let Ok(place) = watcher.reserve().await {
-        watch.mailbox.send_and_work_here(Message::WatchCredit(watch.id));
+    while let Ok(permit) = watcher.reserve().await {
+        watch.mailbox.send_inline(CoreMessage::WatchCredit(watch.id));
         let batch = tokio::select! {
             // In this order, because a watcher that is gone wants nothing.
             biased;
@@ -21,8 +21,8 @@ pub(crate) async fn run(
             batch = watch.batches.recv() => batch,
         };
         match batch {
-            Some(Ok(batch)) => place.send(Ok(batch)),
-            Some(Err(error)) => return place.send(Err(error)),
+            Some(Ok(batch)) => permit.send(Ok(batch)),
+            Some(Err(error)) => return permit.send(Err(error)),
             None => return,
         }
     }

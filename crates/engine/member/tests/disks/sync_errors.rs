@@ -5,52 +5,60 @@ use std::path::{Path, PathBuf};
 
 use synod_member::Member;
 
-use crate::disk::{Disk, FileSystem};
-use crate::{Acknowledged, check, options, put, runtime};
+use crate::disk::{FileSystem, LoopDisk};
+use crate::{AckedWrites, assert_recovers, options, put, runtime};
 
 const VALUE_LEN: usize = 45_000;
 
 /// The kernel keeps what it could not write, and takes it for written. A member that starts again reads
 /// that, and may acknowledge nothing behind it before it is on disk.
-pub(crate) fn a_restart_believes_no_cache(file_system: FileSystem) {
-    let mut disk = Disk::new(file_system);
+pub(crate) fn restart_distrusts_page_cache(file_system: FileSystem) {
+    let mut disk = LoopDisk::new(file_system);
     let directory = disk.path().join("data");
-    let mut acknowledged = Acknowledged::new();
+    let mut acknowledged = AckedWrites::new();
     runtime().block_on(async {
         let member = Member::open(options(&directory)).unwrap();
         put(&member.store(), "first", 1).await.unwrap();
         acknowledged.insert("first".into(), 1);
         // Ahead of the log, within the segment that it has made.
-        let segment = disk.extents(&segment(&directory))[0];
-        disk.take_room(segment.physical + (1 << 20), 1 << 20);
-        let refused = write(&member, "before", 60, &mut acknowledged).await;
-        assert!(refused, "the pool is full");
+        let segment = disk.extents(&first_segment(&directory))[0];
+        disk.exhaust_pool(segment.physical + (1 << 20), 1 << 20);
+        let failed = write_until_error(&member, "before", 60, &mut acknowledged).await;
+        assert!(failed, "the pool is full");
         assert!(member.stopped().await.contains("sync failed"));
         member.shutdown().await;
-        disk.give_room();
+        disk.free_pool();
 
         let member = Member::open(options(&directory)).unwrap();
-        assert!(!write(&member, "after", 30, &mut acknowledged).await, "there is room again");
+        assert!(
+            !write_until_error(&member, "after", 30, &mut acknowledged).await,
+            "there is room again"
+        );
         member.shutdown().await;
-        disk.restart();
-        check(&directory, &acknowledged).await;
+        disk.remount();
+        assert_recovers(&directory, &acknowledged).await;
     });
 }
 
 /// Writes one value after the other; answers whether one was refused.
-async fn write(member: &Member, prefix: &str, count: usize, to: &mut Acknowledged) -> bool {
+async fn write_until_error(
+    member: &Member,
+    prefix: &str,
+    count: usize,
+    acknowledged: &mut AckedWrites,
+) -> bool {
     for n in 0..count {
         let key = format!("{prefix}-{n}");
         if put(&member.store(), &key, VALUE_LEN).await.is_err() {
             return true;
         }
-        to.insert(key, VALUE_LEN);
+        acknowledged.insert(key, VALUE_LEN);
     }
     false
 }
 
 /// The first segment of the log.
-pub(crate) fn segment(directory: &Path) -> PathBuf {
+pub(crate) fn first_segment(directory: &Path) -> PathBuf {
     segments(directory).swap_remove(0)
 }
 

@@ -2,8 +2,8 @@
 
 pub(crate) mod admission;
 pub(crate) mod authority;
-pub(crate) mod checkup;
-pub(crate) mod doubt;
+pub(crate) mod exclusion;
+pub(crate) mod health;
 
 use std::sync::Arc;
 
@@ -13,29 +13,29 @@ use synod_net::Question;
 use synod_store::{Error, MemberStatus};
 use tokio::sync::{Mutex, watch};
 
-use crate::desk::authority::Custody;
-use crate::desk::checkup::Surroundings;
-use crate::desk::doubt::Start;
-use crate::leader::Leader;
+use crate::leader::LeaderClient;
+use crate::rpc::authority::AuthorityStore;
+use crate::rpc::exclusion::StartupInfo;
+use crate::rpc::health::HostInspector;
 use crate::topic::{self, STATUS_ONLY};
 
 /// Answers questions. Clones are the same.
 #[derive(Clone)]
-pub(crate) struct Desk {
+pub(crate) struct RpcHandler {
     pub(crate) cluster: ClusterId,
-    pub(crate) leader: Leader,
+    pub(crate) leader: LeaderClient,
     /// Whether members need certificates that name them.
-    pub(crate) is_guarded: bool,
+    pub(crate) requires_certificates: bool,
     /// Signs certificates, on the members that have it.
     pub(crate) authority: watch::Sender<Option<Arc<ClusterCa>>>,
-    pub(crate) custody: Custody,
-    pub(crate) start: Start,
-    pub(crate) surroundings: Arc<Surroundings>,
+    pub(crate) authority_store: AuthorityStore,
+    pub(crate) startup: StartupInfo,
+    pub(crate) host: Arc<HostInspector>,
     /// Held while one is let in that shows a token.
-    pub(crate) letting_in: Arc<Mutex<()>>,
+    pub(crate) join_lock: Arc<Mutex<()>>,
 }
 
-impl Desk {
+impl RpcHandler {
     pub(crate) fn authority(&self) -> Option<Arc<ClusterCa>> {
         self.authority.borrow().clone()
     }
@@ -56,34 +56,34 @@ impl Desk {
     }
 
     /// A question that is dropped tells the asker that it has no answer here.
-    pub(crate) async fn answer(&self, question: Question) {
-        match (question.topic, question.from) {
-            (topic::CHECKUP, Some(_)) if question.bytes == STATUS_ONLY => {
+    pub(crate) async fn handle(&self, request: Question) {
+        match (request.topic, request.from) {
+            (topic::HEALTH, Some(_)) if request.bytes == STATUS_ONLY => {
                 if let Ok(status) = self.status().await {
-                    question.answer(&encode_to_vec(&status));
+                    request.answer(&encode_to_vec(&status));
                 }
             }
-            (topic::CHECKUP, Some(_)) => {
-                if let Ok(vitals) = self.vitals().await {
-                    question.answer(&encode_to_vec(&vitals));
+            (topic::HEALTH, Some(_)) => {
+                if let Ok(health) = self.local_health().await {
+                    request.answer(&encode_to_vec(&health));
                 }
             }
-            (topic::CLUSTER, _) => question.answer(&encode_to_vec(&self.cluster)),
+            (topic::CLUSTER, _) => request.answer(&encode_to_vec(&self.cluster)),
             (topic::DIVERGED, Some(from)) => {
                 self.leader.divergence.on_peer_stopped(from);
-                question.answer(&[]);
+                request.answer(&[]);
             }
             (topic::LEADER, Some(_)) => {
-                let answer = self.leader.answer(&question.bytes).await;
-                question.answer(&answer);
+                let response = self.leader.handle_forwarded(&request.bytes).await;
+                request.answer(&response);
             }
             (topic::JOIN, _) => {
-                let answer = admission::answer(self, &question.bytes).await;
-                question.answer(&answer);
+                let response = admission::handle_join(self, &request.bytes).await;
+                request.answer(&response);
             }
             (topic::AUTHORITY, Some(from)) => {
-                let answer = authority::on_shared(self, from, question.bytes.clone()).await;
-                question.answer(&answer);
+                let response = authority::handle_share(self, from, request.bytes.clone()).await;
+                request.answer(&response);
             }
             (topic, from) => tracing::warn!(topic, ?from, "a question that nobody answers here"),
         }

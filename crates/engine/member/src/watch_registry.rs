@@ -8,37 +8,37 @@ use tokio::sync::mpsc::{Sender, WeakSender};
 
 /// Clones are the same.
 #[derive(Clone, Default)]
-pub(crate) struct Watchers(Arc<Mutex<Open>>);
+pub(crate) struct WatchRegistry(Arc<Mutex<OpenWatches>>);
 
 #[derive(Default)]
-struct Open {
-    by_number: BTreeMap<u64, (WatchRequest, WeakSender<Result<WatchBatch, Error>>)>,
-    next: u64,
+struct OpenWatches {
+    by_id: BTreeMap<u64, (WatchRequest, WeakSender<Result<WatchBatch, Error>>)>,
+    next_id: u64,
 }
 
 /// A watch is listed until this is dropped.
-pub(crate) struct Listed {
-    watchers: Watchers,
-    number: u64,
+pub(crate) struct WatchRegistration {
+    watchers: WatchRegistry,
+    id: u64,
 }
 
-impl Watchers {
-    pub(crate) fn list(
+impl WatchRegistry {
+    pub(crate) fn register(
         &self,
         request: WatchRequest,
         watcher: &Sender<Result<WatchBatch, Error>>,
-    ) -> Listed {
+    ) -> WatchRegistration {
         let mut open = self.lock();
-        let number = open.next;
-        open.next += 1;
-        open.by_number.insert(number, (request, watcher.downgrade()));
-        Listed { watchers: self.clone(), number }
+        let id = open.next_id;
+        open.next_id += 1;
+        open.by_id.insert(id, (request, watcher.downgrade()));
+        WatchRegistration { watchers: self.clone(), id }
     }
 
     /// By keyspace and first key.
     pub(crate) fn read(&self) -> Vec<Watched> {
         let mut all = BTreeMap::new();
-        for (WatchRequest { keyspace, range, .. }, watcher) in self.lock().by_number.values() {
+        for (WatchRequest { keyspace, range, .. }, watcher) in self.lock().by_id.values() {
             let Some(watcher) = watcher.upgrade() else { continue };
             let bounds = match range.clone() {
                 KeyRange::From(first) => (first, None),
@@ -54,14 +54,14 @@ impl Watchers {
         all.into_values().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Open> {
+    fn lock(&self) -> MutexGuard<'_, OpenWatches> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Listed {
+impl Drop for WatchRegistration {
     fn drop(&mut self) {
-        self.watchers.lock().by_number.remove(&self.number);
+        self.watchers.lock().by_id.remove(&self.id);
     }
 }
 
@@ -73,16 +73,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn watches_of_the_same_keys_are_counted_together_until_they_end() {
-        let watchers = Watchers::default();
+    fn groups_open_watches_by_range() {
+        let watchers = WatchRegistry::default();
         let request = WatchRequest { keyspace: SYNOD, range: KeyRange::prefix("a/"), from: None };
         let ((quick, _read), (slow, _unread)) = (mpsc::channel(1), mpsc::channel(1));
-        let _quick = watchers.list(request.clone(), &quick);
-        let listed = watchers.list(request, &slow);
+        let _quick = watchers.register(request.clone(), &quick);
+        let registration = watchers.register(request, &slow);
         slow.try_send(Ok(WatchBatch { events: Vec::new(), revision: Revision::ZERO })).unwrap();
-        let counts = || Vec::from_iter(watchers.read().iter().map(|one| (one.watchers, one.slow)));
+        let counts =
+            || Vec::from_iter(watchers.read().iter().map(|group| (group.watchers, group.slow)));
         assert_eq!(counts(), [(2, 1)]);
-        drop(listed);
+        drop(registration);
         assert_eq!(counts(), [(1, 0)]);
     }
 }

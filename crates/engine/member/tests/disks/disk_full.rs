@@ -5,23 +5,23 @@ use std::time::{Duration, Instant};
 use synod_keyspace::HistoryBudget;
 use synod_member::Member;
 
-use crate::disk::{Disk, FileSystem};
-use crate::{Acknowledged, check, options, put, runtime};
+use crate::disk::{FileSystem, LoopDisk};
+use crate::{AckedWrites, assert_recovers, options, put, runtime};
 
 const VALUE_LEN: usize = 45_000;
 
 /// A write that takes so long waits for room, which the log does for a minute.
-const IN_VAIN: Duration = Duration::from_secs(3);
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Enough for a snapshot and not for a segment.
-const LEFT_BYTES: u64 = 3 << 20;
+const FREE_BYTES: u64 = 3 << 20;
 
 /// File systems hand out what there is of a segment before they say that it is not enough. The snapshot that
 /// is to free the older ones needs that room.
-pub(crate) fn the_log_goes_on(file_system: FileSystem) {
-    let disk = Disk::new(file_system);
+pub(crate) fn snapshot_frees_space_for_log(file_system: FileSystem) {
+    let disk = LoopDisk::new(file_system);
     let directory = disk.path().join("data");
-    let mut acknowledged = Acknowledged::new();
+    let mut acknowledged = AckedWrites::new();
     runtime().block_on(async {
         let mut options = options(&directory);
         options.replica.history =
@@ -30,7 +30,7 @@ pub(crate) fn the_log_goes_on(file_system: FileSystem) {
         for n in 0..600 {
             // By then the log has several segments.
             if n == 300 {
-                disk.leave(LEFT_BYTES);
+                disk.fill_except(FREE_BYTES);
             }
             let key = format!("key-{}", n % 10);
             put(&member.store(), &key, VALUE_LEN + n).await.expect("the member works on");
@@ -38,20 +38,20 @@ pub(crate) fn the_log_goes_on(file_system: FileSystem) {
         }
         member.shutdown().await;
         // What a start writes has its place already.
-        disk.leave(0);
-        check(&directory, &acknowledged).await;
+        disk.fill_except(0);
+        assert_recovers(&directory, &acknowledged).await;
     });
 }
 
 /// Nothing can make room here but an operator, who may want to stop the member first.
-pub(crate) fn the_member_stops(file_system: FileSystem) {
-    let disk = Disk::new(file_system);
+pub(crate) fn shuts_down_while_waiting_for_space(file_system: FileSystem) {
+    let disk = LoopDisk::new(file_system);
     runtime().block_on(async {
         let member = Member::open(options(&disk.path().join("data"))).unwrap();
         put(&member.store(), "first", VALUE_LEN).await.unwrap();
-        disk.leave(0);
+        disk.fill_except(0);
         let store = member.store();
-        while tokio::time::timeout(IN_VAIN, put(&store, "next", VALUE_LEN)).await.is_ok() {}
+        while tokio::time::timeout(STALL_TIMEOUT, put(&store, "next", VALUE_LEN)).await.is_ok() {}
         let stopping = Instant::now();
         member.shutdown().await;
         assert!(stopping.elapsed() < Duration::from_secs(30), "it took {:?}", stopping.elapsed());

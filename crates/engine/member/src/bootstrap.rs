@@ -13,25 +13,25 @@ use thiserror::Error as ThisError;
 use crate::url::check_url;
 
 /// Members and where each is reached.
-pub type Addresses = Vec<(MemberId, Vec<String>)>;
+pub type PeerAddresses = Vec<(MemberId, Vec<String>)>;
 
 /// What a member begins with.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Beginning {
+pub struct ClusterBootstrap {
     pub(crate) fresh: BootstrapConfig,
-    pub(crate) addresses: Addresses,
+    pub(crate) addresses: PeerAddresses,
 }
 
-impl Beginning {
+impl ClusterBootstrap {
     /// A cluster of its own.
     ///
     /// # Errors
     /// When the system has no randomness.
-    pub fn alone() -> io::Result<Self> {
+    pub fn single_member() -> io::Result<Self> {
         let (cluster, member) = (ClusterId::new(random_id()?), MemberId::new(random_id()?));
         let identity = StoreIdentity { cluster, member };
         let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
-        Ok(Self { fresh, addresses: Addresses::new() })
+        Ok(Self { fresh, addresses: PeerAddresses::new() })
     }
 
     #[must_use]
@@ -41,13 +41,13 @@ impl Beginning {
 
     /// Where the members are reached.
     #[must_use]
-    pub fn addresses(&self) -> &Addresses {
+    pub fn addresses(&self) -> &PeerAddresses {
         &self.addresses
     }
 
     /// A member that was added to a running cluster, whose members are reached at `addresses`.
     #[must_use]
-    pub fn joining(identity: StoreIdentity, addresses: Addresses) -> Self {
+    pub fn joining(identity: StoreIdentity, addresses: PeerAddresses) -> Self {
         Self { fresh: BootstrapConfig { identity, membership: Membership::default() }, addresses }
     }
 }
@@ -71,20 +71,20 @@ pub struct InitialCluster {
 pub enum InitialClusterError {
     /// Something that is not `name=url`.
     #[error("{0:?} is not NAME=URL; members are written n1=http://10.0.0.1:2380,n2=...")]
-    NoPair(String),
+    InvalidPair(String),
     /// The member that is to be started is not among them.
     #[error("member {name:?} is not among the members of the new cluster: {known}")]
-    Unknown {
+    UnknownMember {
         name: String,
         /// Those that are.
         known: String,
     },
     /// A URL that can't be one.
     #[error("{0}")]
-    Url(String),
+    InvalidUrl(String),
     /// Two members are reached at one place.
     #[error("{0} is given for two members")]
-    UrlTwice(String),
+    DuplicateUrl(String),
 }
 
 impl InitialCluster {
@@ -100,15 +100,15 @@ impl InitialCluster {
             let (name, url) = pair
                 .split_once('=')
                 .filter(|(name, _)| !name.is_empty())
-                .ok_or_else(|| InitialClusterError::NoPair(pair.to_owned()))?;
-            check_url(url).map_err(|error| InitialClusterError::Url(error.to_string()))?;
+                .ok_or_else(|| InitialClusterError::InvalidPair(pair.to_owned()))?;
+            check_url(url).map_err(|error| InitialClusterError::InvalidUrl(error.to_string()))?;
             if !seen.insert(url) {
-                return Err(InitialClusterError::UrlTwice(url.to_owned()));
+                return Err(InitialClusterError::DuplicateUrl(url.to_owned()));
             }
             members.entry(name.to_owned()).or_default().insert(url.to_owned());
         }
         if members.is_empty() {
-            return Err(InitialClusterError::NoPair(text.to_owned()));
+            return Err(InitialClusterError::InvalidPair(text.to_owned()));
         }
         Ok(Self { token: token.to_owned(), members })
     }
@@ -122,16 +122,16 @@ impl InitialCluster {
     ///
     /// # Errors
     /// When there is none of that name.
-    pub fn beginning(&self, name: &str) -> Result<Beginning, InitialClusterError> {
+    pub fn bootstrap_config(&self, name: &str) -> Result<ClusterBootstrap, InitialClusterError> {
         let Some(urls) = self.members.get(name) else {
             let known = self.members.keys().cloned().collect::<Vec<_>>().join(", ");
-            return Err(InitialClusterError::Unknown { name: name.to_owned(), known });
+            return Err(InitialClusterError::UnknownMember { name: name.to_owned(), known });
         };
         let ids: Vec<MemberId> = self.members.values().map(|urls| self.member_id(urls)).collect();
         let identity =
             StoreIdentity { cluster: self.cluster_id(&ids), member: self.member_id(urls) };
         let addresses = ids.iter().copied().zip(self.members().map(|(_, urls)| urls)).collect();
-        Ok(Beginning {
+        Ok(ClusterBootstrap {
             fresh: BootstrapConfig { identity, membership: Membership::new(ids) },
             addresses,
         })
@@ -153,32 +153,37 @@ impl InitialCluster {
 mod tests {
     use super::*;
 
-    const THREE: &str = "n1=http://a:1,n2=http://b:1,n3=http://c:1,n3=http://c:2";
+    const THREE_MEMBERS: &str = "n1=http://a:1,n2=http://b:1,n3=http://c:1,n3=http://c:2";
 
     #[test]
-    fn members_agree_whatever_order_they_are_told_in() {
-        let one = InitialCluster::parse("token", THREE).unwrap();
-        let turned = "n3=http://c:2,n2=http://b:1, n3=http://c:1,n1=http://a:1";
-        let other = InitialCluster::parse("token", turned).unwrap();
+    fn ids_ignore_member_order() {
+        let one = InitialCluster::parse("token", THREE_MEMBERS).unwrap();
+        let reordered = "n3=http://c:2,n2=http://b:1, n3=http://c:1,n1=http://a:1";
+        let other = InitialCluster::parse("token", reordered).unwrap();
         let mut ids = BTreeSet::new();
         for name in ["n1", "n2", "n3"] {
-            let beginning = one.beginning(name).unwrap();
-            assert_eq!(beginning, other.beginning(name).unwrap());
-            assert_eq!(beginning.fresh.identity.cluster, one.cluster_id(&ids_of(&one)));
-            assert_eq!(beginning.addresses.len(), 3);
-            ids.insert(beginning.fresh.identity.member);
+            let bootstrap = one.bootstrap_config(name).unwrap();
+            assert_eq!(bootstrap, other.bootstrap_config(name).unwrap());
+            assert_eq!(bootstrap.fresh.identity.cluster, one.cluster_id(&member_ids(&one)));
+            assert_eq!(bootstrap.addresses.len(), 3);
+            ids.insert(bootstrap.fresh.identity.member);
         }
-        assert_eq!(ids.into_iter().collect::<Vec<_>>(), sorted(ids_of(&one)));
+        assert_eq!(ids.into_iter().collect::<Vec<_>>(), sorted(member_ids(&one)));
     }
 
     #[test]
-    fn another_token_or_member_is_another_cluster() {
+    fn cluster_id_depends_on_token_and_members() {
         let identity = |token, text: &str| {
-            InitialCluster::parse(token, text).unwrap().beginning("n1").unwrap().fresh.identity
+            InitialCluster::parse(token, text)
+                .unwrap()
+                .bootstrap_config("n1")
+                .unwrap()
+                .fresh
+                .identity
         };
-        let one = identity("token", THREE);
-        assert_ne!(identity("other", THREE).cluster, one.cluster);
-        assert_ne!(identity("other", THREE).member, one.member);
+        let one = identity("token", THREE_MEMBERS);
+        assert_ne!(identity("other", THREE_MEMBERS).cluster, one.cluster);
+        assert_ne!(identity("other", THREE_MEMBERS).member, one.member);
         let two = identity("token", "n1=http://a:1,n2=http://b:1");
         assert_eq!((two.member, two.cluster == one.cluster), (one.member, false));
     }
@@ -187,13 +192,13 @@ mod tests {
     #[test]
     fn ids_never_change() {
         let one = InitialCluster::parse("synod", "n1=http://127.0.0.1:2380").unwrap();
-        let identity = one.beginning("n1").unwrap().fresh.identity;
+        let identity = one.bootstrap_config("n1").unwrap().fresh.identity;
         assert_eq!(identity.member.to_string(), "fffe009e53f9ea79");
         assert_eq!(identity.cluster.to_string(), "298a8d86978e6345");
     }
 
     #[test]
-    fn what_makes_no_cluster_is_refused_with_the_part_that_is_wrong() {
+    fn errors_name_the_invalid_part() {
         for (text, part) in [
             ("", "NAME=URL"),
             ("n1", "\"n1\""),
@@ -204,11 +209,12 @@ mod tests {
             let error = InitialCluster::parse("", text).expect_err(text).to_string();
             assert!(error.contains(part), "{text}: {error}");
         }
-        let error = InitialCluster::parse("", THREE).unwrap().beginning("n4").unwrap_err();
+        let error =
+            InitialCluster::parse("", THREE_MEMBERS).unwrap().bootstrap_config("n4").unwrap_err();
         assert!(error.to_string().contains("n1, n2, n3"), "{error}");
     }
 
-    fn ids_of(cluster: &InitialCluster) -> Vec<MemberId> {
+    fn member_ids(cluster: &InitialCluster) -> Vec<MemberId> {
         cluster.members.values().map(|urls| cluster.member_id(urls)).collect()
     }
 

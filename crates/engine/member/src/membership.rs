@@ -12,26 +12,26 @@ use synod_store::{
     NewMember, Revision, SYNOD,
 };
 
-use crate::beginning::random_id;
-use crate::core_thread::mailbox::Message;
-use crate::leader::{Leader, change_error};
-use crate::roster::{self, Record, Roster};
+use crate::bootstrap::random_id;
+use crate::core_thread::mailbox::CoreMessage;
+use crate::leader::{LeaderClient, change_error};
+use crate::roster::{self, MemberRecord, MemberRoster};
 use crate::store::MemberStore;
-use crate::url::{check_url, is_same_place};
-use crate::view::View;
+use crate::url::{check_url, is_same_address};
+use crate::view::ReplicaView;
 
 /// How many members without a vote there may be. Each takes as much of the leader as a voter.
 pub(crate) const LEARNERS_MAX: usize = 1;
 
-impl Leader {
+impl LeaderClient {
     pub(crate) async fn add_member(&self, new: NewMember) -> Result<MemberInfo, ChangeError> {
-        let _turn = self.changing.lock().await;
-        let view = self.leading_view().await?;
+        let _guard = self.membership_lock.lock().await;
+        let view = self.view_if_leader().await?;
         if view.membership.learners().len() >= LEARNERS_MAX {
             return Err(ChangeError::TooManyLearners(LEARNERS_MAX));
         }
         let store = self.store();
-        let roster = Roster::read(&store, Consistency::Linearizable).await?;
+        let roster = MemberRoster::read(&store, Consistency::Linearizable).await?;
         check_peer_urls(&view, &roster, None, &new.peer_urls)?;
         let id = MemberId::new(random_id().map_err(|error| Error::Unknown {
             reason: format!("the system has no randomness for an id: {error}"),
@@ -39,18 +39,22 @@ impl Leader {
         let peer_urls = new.peer_urls;
         let wants_vote = !new.is_learner;
         let added_to = Some(view.cluster.get());
-        let record =
-            Record { peer_urls: peer_urls.clone(), wants_vote, added_to, ..Record::default() };
+        let record = MemberRecord {
+            peer_urls: peer_urls.clone(),
+            wants_vote,
+            added_to,
+            ..MemberRecord::default()
+        };
         // The record comes first: a member whose address nobody knows could not be reached. One
         // without a member does no harm.
         roster::write(&store, id, &record, Vec::new()).await?;
-        self.change(id, MembershipChange::AddLearner(id)).await?;
+        self.propose_change(id, MembershipChange::AddLearner(id)).await?;
         Ok(MemberInfo { id, peer_urls, is_learner: true, ..MemberInfo::default() })
     }
 
     pub(crate) async fn remove_member(&self, id: MemberId) -> Result<(), ChangeError> {
-        let _turn = self.changing.lock().await;
-        let view = self.leading_view().await?;
+        let _guard = self.membership_lock.lock().await;
+        let view = self.view_if_leader().await?;
         let membership = &view.membership;
         if !membership.members().any(|member| member == id) {
             return Err(ChangeError::MemberNotFound(id));
@@ -65,15 +69,15 @@ impl Leader {
             return Err(ChangeError::NotLeader);
         }
         let store = self.store();
-        roster::note_removal(&store, id).await?;
-        self.change(id, MembershipChange::Remove(id)).await?;
+        roster::write_tombstone(&store, id).await?;
+        self.propose_change(id, MembershipChange::Remove(id)).await?;
         roster::remove(&store, id).await?;
         Ok(())
     }
 
     pub(crate) async fn promote_member(&self, id: MemberId) -> Result<(), ChangeError> {
-        let _turn = self.changing.lock().await;
-        let view = self.leading_view().await?;
+        let _guard = self.membership_lock.lock().await;
+        let view = self.view_if_leader().await?;
         let membership = &view.membership;
         if !membership.members().any(|member| member == id) {
             return Err(ChangeError::MemberNotFound(id));
@@ -83,7 +87,7 @@ impl Leader {
         }
         let voters: Vec<MemberId> = membership.voters().iter().copied().chain([id]).collect();
         check_quorum(&view, &voters)?;
-        self.change(id, MembershipChange::Promote(id)).await
+        self.propose_change(id, MembershipChange::Promote(id)).await
     }
 
     pub(crate) async fn update_member(
@@ -91,20 +95,22 @@ impl Leader {
         id: MemberId,
         peer_urls: Vec<String>,
     ) -> Result<(), ChangeError> {
-        let _turn = self.changing.lock().await;
-        let view = self.leading_view().await?;
+        let _guard = self.membership_lock.lock().await;
+        let view = self.view_if_leader().await?;
         if !view.membership.members().any(|member| member == id) {
             return Err(ChangeError::MemberNotFound(id));
         }
         let store = self.store();
         loop {
-            let mut roster = Roster::read(&store, Consistency::Linearizable).await?;
+            let mut roster = MemberRoster::read(&store, Consistency::Linearizable).await?;
             check_peer_urls(&view, &roster, Some(id), &peer_urls)?;
             let mut record = roster.records.remove(&id).unwrap_or_default();
             record.peer_urls.clone_from(&peer_urls);
             record.updated = Some(roster.revision.get());
             // The member itself may write its record meanwhile.
-            if roster::write(&store, id, &record, vec![unchanged(id, roster.revision)]).await? {
+            if roster::write(&store, id, &record, vec![record_unchanged(id, roster.revision)])
+                .await?
+            {
                 return Ok(());
             }
         }
@@ -114,15 +120,22 @@ impl Leader {
         MemberStore::new(self.clone())
     }
 
-    async fn leading_view(&self) -> Result<View, ChangeError> {
+    async fn view_if_leader(&self) -> Result<ReplicaView, ChangeError> {
         let view = self.view().await?;
         if view.status.is_confirmed_leader { Ok(view) } else { Err(ChangeError::NotLeader) }
     }
 
-    async fn change(&self, id: MemberId, change: MembershipChange) -> Result<(), ChangeError> {
+    async fn propose_change(
+        &self,
+        id: MemberId,
+        change: MembershipChange,
+    ) -> Result<(), ChangeError> {
         let is_promotion = matches!(change, MembershipChange::Promote(_));
-        let asked = self.mailbox.ask(|answer, place| Message::Change(change, answer, place)).await;
-        asked.map_err(|error| match error {
+        let result = self
+            .mailbox
+            .request(|responder, permit| CoreMessage::ChangeMembership(change, responder, permit))
+            .await;
+        result.map_err(|error| match error {
             synod_replica::Error::ChangeRejected(ReconfigureError::Invalid(_)) if is_promotion => {
                 ChangeError::NotReady(id)
             }
@@ -132,23 +145,23 @@ impl Leader {
 }
 
 /// Holds as long as a member's record is as it was at `revision`.
-pub(crate) fn unchanged(id: MemberId, revision: Revision) -> Compare {
+pub(crate) fn record_unchanged(id: MemberId, revision: Revision) -> Compare {
     let range = KeyRange::key(roster::key(id).as_str());
     let check = KeyCheck::ModRevision(CompareOp::Less, revision.next());
     Compare { keyspace: SYNOD, range, check }
 }
 
 /// Fewer voters up than a quorum takes would leave the cluster unable to go on.
-fn check_quorum(view: &View, voters: &[MemberId]) -> Result<(), ChangeError> {
+fn check_quorum(view: &ReplicaView, voters: &[MemberId]) -> Result<(), ChangeError> {
     let up = voters.iter().filter(|voter| view.active.contains(voter)).count();
     if up > voters.len() / 2 { Ok(()) } else { Err(ChangeError::QuorumAtRisk) }
 }
 
 /// URLs must be such, and nobody else's.
 fn check_peer_urls(
-    view: &View,
-    roster: &Roster,
-    of: Option<MemberId>,
+    view: &ReplicaView,
+    roster: &MemberRoster,
+    owner: Option<MemberId>,
     urls: &[String],
 ) -> Result<(), ChangeError> {
     if urls.is_empty() {
@@ -157,9 +170,10 @@ fn check_peer_urls(
     }
     urls.iter().try_for_each(|url| check_url(url))?;
     let members: BTreeSet<MemberId> = view.membership.members().collect();
-    let others = roster.records.iter().filter(|(id, _)| Some(**id) != of && members.contains(id));
+    let others =
+        roster.records.iter().filter(|(id, _)| Some(**id) != owner && members.contains(id));
     let mut taken = others.flat_map(|(_, record)| &record.peer_urls);
-    match taken.find(|taken| urls.iter().any(|url| is_same_place(url, taken))) {
+    match taken.find(|taken| urls.iter().any(|url| is_same_address(url, taken))) {
         Some(url) => Err(ChangeError::PeerUrlExists(url.clone())),
         None => Ok(()),
     }
